@@ -1,123 +1,90 @@
 /**
- * Runs every built test file, or those whose path contains one of the words given: `npm test -- sqlite`.
+ * Runs test tiers. Each tier is a directory in `test/`.
  *
- * Those that measure how soon something happens would measure each other on a small machine: they run first, one at a time. Beside them run those
- * for which nothing depends on time, with what is left of the processor (`giveWay` in `test/support/outside.ts`). All others have servers and folders
- * of their own, mostly wait, and allow for a busy machine: they run side by side. A file that has not ended after five minutes has failed; without that
- * limit a hung one would hide every result. What failed is said once more at the very end.
+ *     node dist/scripts/test.js TIER[,TIER...] [FILTER...] [--concurrency N] [--verbose]
+ *
+ * A filter selects the directory of that name or, if there is none, the files whose path contains it.
  */
-import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { Readable } from 'node:stream'
-import { run } from 'node:test'
-import { spec, tap } from 'node:test/reporters'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { readdirSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
+import { join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { parseArgs } from 'node:util'
+import { type FileResult, runFile } from './test/run-file.js'
 
-const MEASURES =
-  /quorum-contenders|quorum-incumbents|cases\/processes|redis-(?:connections|hidden-restart|hung|lost-replies|many-waiters|take-over)|cli\/(?:loss|watchdog)|stores\/sqlite(?!-(?:absent|file|names))|system-clock/
-const CROWDS =
-  /stores\/(?:redis|quorum-|postgres|mysql|etcd|zookeeper)|cases\/quorum|cli\/(?:redis|postgres|mysql|etcd|zookeeper)|fencing\/(?:paused|sql|clients|triggers)/
-/** So many of them at once, where nothing else is left. */
-const MOST_CROWDS = 3
-/** More than one file at a time only while the machine is not busy: what is late there may look like a fault. */
-const BUSY_PERCENT = 50
-const GIVES_WAY =
-  /simulation\/(?:schedules|mutants|every-order|hand-over)|cases\/leak|package|docs|bench|cli\/(?:usage|completion)/
-const LIMIT_MS = 300_000
-
-const root = fileURLToPath(new URL('../..', import.meta.url))
-process.chdir(root)
-const words = process.argv.slice(2)
-const files = readdirSync('dist/test', { recursive: true, encoding: 'utf8' })
-  .filter((file) => file.endsWith('.test.js'))
-  .filter((file) => words.length === 0 || words.some((word) => file.includes(word)))
-  .sort()
-
-if (files.length === 0) {
-  console.error(`no test file matches ${words.join(' ')}`)
-  process.exit(1)
+/** In the order in which they start. */
+const TIERS: Readonly<Record<string, string>> = {
+  simulation: 'long simulations and mutants',
+  package: 'installation and consumer projects',
+  integration: 'Redis, quorums, PostgreSQL, MySQL, etcd, ZooKeeper',
+  compat: 'the released API and stored formats',
+  matrix: 'newer versions of Node.js and the servers',
+  system: 'terminals, namespaces, cron, systemd, Prometheus',
+  local: 'SQLite and the CLI',
+  unit: 'unit tests and a short simulation',
 }
 
-// TAP where nobody watches: its summary comes last, and is what machines look for.
-const reporter = () => (process.stdout.isTTY ? new spec() : tap)
-/** The counts of the summary, which is printed once more for all. */
-const totals = new Map<string, number>()
-const failures: { type: 'test:fail'; data: unknown }[] = []
-
-const COUNT = /^(tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) ([\d.]+)$/
-interface Event {
-  readonly type: string
-  readonly data?: { readonly nesting?: number; readonly message?: string }
+function usageError(message: string): never {
+  console.error(message)
+  process.exit(64)
 }
 
-const write = (text: string): void => void process.stdout.write(text)
-
-/** One file after the other. Prints when all have ended, not in the midst of what others print. */
-async function runAll(these: readonly string[], timeout = LIMIT_MS): Promise<void> {
-  if (these.length === 0) return
-  const events = run({ files: these.map((file) => join(root, 'dist/test', file)), concurrency: 1, timeout })
-  events.on('test:fail', (data) => failures.push({ type: 'test:fail', data }))
-  events.on('test:diagnostic', ({ nesting, message }) => {
-    const [, name, count] = COUNT.exec(message) ?? []
-    if (nesting === 0 && name !== undefined) totals.set(name, (totals.get(name) ?? 0) + Number(count))
+function selectFiles(tiers: readonly string[], filters: readonly string[]): string[] {
+  const built = readdirSync('dist/test', { recursive: true, encoding: 'utf8' }).sort()
+  const files = tiers.flatMap((tier) =>
+    built.filter((file) => file.startsWith(tier + sep) && file.endsWith('.test.js')),
+  )
+  if (filters.length === 0) return files
+  const selected = filters.flatMap((filter) => {
+    const inDirectory = files.filter((file) => file.split(sep).includes(filter))
+    const matches = inDirectory.length > 0 ? inDirectory : files.filter((file) => file.includes(filter))
+    return matches.length > 0 ? matches : usageError(`No test file in ${tiers.join(', ')} matches "${filter}".`)
   })
-  const texts: string[] = []
-  for await (const text of Readable.from(withoutSummary(events)).compose(reporter())) texts.push(text)
-  write(texts.join(''))
+  return [...new Set(selected)]
 }
 
-/** The counts of each run are added up, and told once. */
-async function* withoutSummary(events: AsyncIterable<Event>) {
-  for await (const event of events) {
-    const { nesting, message = '' } = event.data ?? {}
-    const isSummary =
-      nesting === 0 && (event.type === 'test:plan' || (event.type === 'test:diagnostic' && COUNT.test(message)))
-    if (!isSummary) yield event
+process.chdir(fileURLToPath(new URL('../..', import.meta.url)))
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: { concurrency: { type: 'string' }, verbose: { type: 'boolean', default: false } },
+})
+const [tierList = 'all', ...filters] = positionals
+const tiers = tierList === 'all' ? Object.keys(TIERS) : tierList.split(',')
+for (const tier of tiers) {
+  if (!Object.hasOwn(TIERS, tier)) usageError(`Unknown tier "${tier}". Valid tiers: ${Object.keys(TIERS).join(', ')}.`)
+}
+// Most tests wait for timers or servers, so more than one file runs per core.
+const concurrency = Number(values.concurrency ?? Math.min(2 * availableParallelism(), 12))
+if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency must be a positive integer.')
+
+// Node.js 20 parses these certificates at every start, and the tests start thousands of processes that only use the
+// loopback interface. Tests that run npm restore the variable.
+if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
+  process.env.HOLDFAST_TEST_NPM_CA_CERTS = process.env.NODE_EXTRA_CA_CERTS
+  delete process.env.NODE_EXTRA_CA_CERTS
+}
+
+const queue = selectFiles(tiers, filters)
+const results: FileResult[] = []
+async function runQueue(): Promise<void> {
+  for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
+    const result = await runFile(join('dist/test', file))
+    results.push(result)
+    const seconds = (result.durationMs / 1000).toFixed(1).padStart(6)
+    console.log(`${result.failures.length > 0 ? 'FAIL' : 'ok  '} ${seconds} s  ${file} (${result.passed} passed)`)
+    for (const line of [...(values.verbose ? result.log : []), ...result.skipped]) console.log(`       ${line}`)
   }
 }
+await Promise.all(Array.from({ length: concurrency }, runQueue))
 
-const kindOf = (file: string) => {
-  if (GIVES_WAY.test(file)) return 'gives-way'
-  if (MEASURES.test(file)) return 'measures'
-  return CROWDS.test(file) ? 'crowd' : 'other'
-}
-const those = (kind: ReturnType<typeof kindOf>) => files.filter((file) => kindOf(file) === kind)
-await Promise.all([runAll(those('measures')), runAll(those('gives-way'), 3 * LIMIT_MS)])
+const failures = results.flatMap((result) => result.failures)
+for (const failure of failures) console.log(`\n${failure}`)
+const passed = results.reduce((sum, result) => sum + result.passed, 0)
+const skipped = results.flatMap((result) => result.skipped).length
+console.log(`\n${results.length} files in ${Math.round(performance.now() / 1000)} s`)
+console.log(`${passed} passed, ${failures.length} failed, ${skipped} skipped`)
 
-const left = { other: those('other'), crowd: those('crowd') }
-let [running, crowds] = [0, 0]
-
-/** For how much of the last ten seconds somebody waited for the processor, in percent; 0 where the system does not tell. */
-function pressure(): number {
-  try {
-    return Number(/^some avg10=([\d.]+)/.exec(readFileSync('/proc/pressure/cpu', 'utf8'))?.[1] ?? 0)
-  } catch {
-    return 0
-  }
-}
-
-/** One file after the other: of the first kind, then of the second. */
-async function lane(first: keyof typeof left, second: keyof typeof left): Promise<void> {
-  for (;;) {
-    while (running > 0 && pressure() > BUSY_PERCENT) await sleep(250)
-    const kind = left[first].length > 0 ? first : second
-    const file = kind === 'crowd' && crowds === MOST_CROWDS ? undefined : left[kind].shift()
-    if (file === undefined) return
-    running++
-    if (kind === 'crowd') crowds++
-    await runAll([file])
-    if (kind === 'crowd') crowds--
-    running--
-  }
-}
-await Promise.all([...[1, 2].map(() => lane('other', 'crowd')), ...[1, 2].map(() => lane('crowd', 'other'))])
-if (failures.length > 0) {
-  console.log('# failed:')
-  for await (const text of Readable.from(failures).compose(reporter())) write(text)
-}
-// Some of it passed side by side.
-totals.set('duration_ms', performance.now())
-console.log('# in all')
-for (const [name, count] of totals) console.log(`# ${name} ${count}`)
-process.exitCode = failures.length > 0 ? 1 : 0
+const notRun = Object.entries(TIERS).filter(([tier]) => !tiers.includes(tier))
+if (notRun.length > 0) console.log('\nTiers not run by this command (npm run test:all runs every tier):')
+for (const [tier, summary] of notRun) console.log(`  ${tier.padEnd(13)}${summary}`)
+process.exitCode = failures.length > 0 || passed === 0 ? 1 : 0

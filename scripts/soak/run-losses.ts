@@ -1,4 +1,4 @@
-import { Bench } from '../../test/cli/support.js'
+import { Bench } from '../../test/support/cli.js'
 import { judge, LOSSES, type Loss, round } from '../../test/support/run-losses.js'
 
 export const summary = 'holdfast run loses its lease or its life, 30 times in each way: nothing of its command is left'

@@ -3,7 +3,7 @@ import { after, type TestContext } from 'node:test'
 import { type TcpProxy, tcpProxy } from '../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../src/index.js'
 import { type EtcdOptions, etcdStore } from '../../src/stores/etcd.js'
-import { type EtcdCluster, type EtcdClusterOptions, etcdCluster, withEtcd } from './servers/etcd.js'
+import { type EtcdCluster, type EtcdClusterOptions, etcdCluster } from './servers/etcd.js'
 
 type Ending = Pick<TestContext, 'after'>
 
@@ -46,9 +46,7 @@ export class EtcdBed {
   }
 }
 
-/** `null` where there is no server: the tests are skipped then. */
 export async function etcdBed(options: EtcdClusterOptions = {}): Promise<EtcdBed> {
-  if (withEtcd.skip) return null as unknown as EtcdBed
   const cluster = await etcdCluster(options)
   after(() => cluster.end())
   return new EtcdBed(cluster)

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type Bench, MAIN, type Running } from '../cli/support.js'
+import { type Bench, MAIN, type Running } from './cli.js'
 
 export const example = (name: string): string => fileURLToPath(new URL(`../../../examples/${name}`, import.meta.url))
 export const exampleText = (name: string): string => readFileSync(example(name), 'utf8')

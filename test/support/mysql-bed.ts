@@ -6,7 +6,7 @@ import { createLeases, type Leases, type LeasesOptions, type Store } from '../..
 import { lockOf } from '../../src/stores/mysql/lock.js'
 import { type MysqlOptions, mysqlStore } from '../../src/stores/mysql.js'
 import { FRESH } from './mysql-harness.js'
-import { type MariadbServer, mariadbServer, withMariadb } from './servers/mariadb.js'
+import { type MariadbServer, mariadbServer } from './servers/mariadb.js'
 
 type Ending = Pick<TestContext, 'after'>
 
@@ -48,9 +48,7 @@ export class MysqlBed {
   }
 }
 
-/** `null` where there is no server: the tests are skipped then. */
 export async function mysqlBed(settings: readonly string[] = []): Promise<MysqlBed> {
-  if (withMariadb.skip) return null as unknown as MysqlBed
   const server = await mariadbServer(['max-connections=500', ...settings])
   after(() => server.end())
   return new MysqlBed(server)

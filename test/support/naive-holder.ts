@@ -1,5 +1,5 @@
 /**
- * A holder as many would write it, right or with one classic fault. The tests of `test/cases/held.test.ts` must pass
+ * A holder as many would write it, right or with one classic fault. The tests of `test/unit/cases/held.test.ts` must pass
  * with the right one and fail with each of the others, or they would show nothing about ours.
  */
 import type { Environment, HeldRef, Store } from '../../src/index.js'

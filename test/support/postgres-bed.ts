@@ -5,7 +5,7 @@ import { type TcpProxy, tcpProxy } from '../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../src/index.js'
 import { type PostgresOptions, postgresStore } from '../../src/stores/postgres.js'
 import { FRESH } from './postgres-harness.js'
-import { type PostgresServer, postgresServer, withPostgres } from './servers/postgres.js'
+import { type PostgresServer, postgresServer } from './servers/postgres.js'
 
 type Ending = Pick<TestContext, 'after'>
 
@@ -44,9 +44,7 @@ export class PostgresBed {
   }
 }
 
-/** `null` where there is no server: the tests are skipped then. */
 export async function postgresBed(settings: readonly string[] = []): Promise<PostgresBed> {
-  if (withPostgres.skip) return null as unknown as PostgresBed
   const server = await postgresServer(settings)
   after(() => server.end())
   return new PostgresBed(server)

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { alive, type Bench, eventually, killed, type Running } from '../cli/support.js'
+import { alive, type Bench, eventually, killed, type Running } from './cli.js'
 
 const source = (name: string) => fileURLToPath(new URL(`../../../test/support/${name}`, import.meta.url))
 const FAMILY = ['command', 'child', 'grandchild', 'session', 'orphan']

@@ -2,7 +2,7 @@
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { afterEach } from 'node:test'
-import { type Bench, eventually, killed, MAIN } from '../cli/support.js'
+import { type Bench, eventually, killed, MAIN } from './cli.js'
 import { Screen, type Size, WITHIN_MS } from './tmux.js'
 
 let opened = 0

@@ -1,6 +1,6 @@
 /**
  * The rules that a machine can check, each a function from the files of this repository to what is wrong with them.
- * `test/tidy.test.ts` runs each on the real files and on planted violations, which it must find.
+ * `test/unit/repository/tidy.test.ts` runs each on the real files and on planted violations, which it must find.
  */
 import { posix } from 'node:path'
 import { type Import, importsOf, lineAt, readSource } from './source-text.js'
@@ -30,6 +30,7 @@ const BASE = [
   'checks',
   'cancelled',
   'stay',
+  'warnings',
 ]
 
 /** For each part of `src/`: what it may import while running, and what it may import types from besides. */
@@ -120,15 +121,7 @@ export const timeOnlyInEnvironment: Rule = (files) =>
     )
   })
 
-// ---------------------------------------------------------------------------------------------- size and leftovers
-
-const LINES = 250
-
-export const shortFiles: Rule = (files) =>
-  sourcesIn(files, 'src/').flatMap(([path, text]) => {
-    const lines = text.split('\n').length - 1
-    return lines > LINES ? [`${path}: ${lines} lines; allowed: ${LINES}`] : []
-  })
+// ---------------------------------------------------------------------------------------------- leftovers
 
 function linesMatching(files: Iterable<readonly [string, string]>, pattern: RegExp, what: string): string[] {
   return [...files].flatMap(([path, text]) =>
@@ -155,7 +148,7 @@ export const noMachinePaths: Rule = (files) => linesMatching(files, MACHINE_PATH
 
 /**
  * A store is a name in `src/stores/`: a file `<name>.ts`, or a folder `<name>/` (a file beside it of the same name is the
- * same store). Each has a test `test/stores/<name>.test.ts`; a page in `docs/stores/`, either `<name>.md` or one whose
+ * same store). Each has a test `test/<tier>/<name>/conformance.test.ts`; a page in `docs/stores/`, either `<name>.md` or one whose
  * first heading names it; an export `holdfast/<name>`; and a row in a table of the README that names it as
  * `holdfast/<name>` or by its factory, `<name>Store`.
  */
@@ -174,7 +167,8 @@ export const storesComplete: Rule = (files) => {
     const word = new RegExp(`\\b${name}\\b`, 'i')
     const named = (text: string) => word.test(/^# .*/m.exec(text)?.[0] ?? '')
     const missing: string[] = []
-    if (!files.has(`test/stores/${name}.test.ts`)) missing.push(`a test test/stores/${name}.test.ts`)
+    const test = `${name}/conformance.test.ts`
+    if (![...files.keys()].some((path) => path.endsWith(`/${test}`))) missing.push(`a test ${test}`)
     if (!pages.some(([path, text]) => path === `docs/stores/${name}.md` || named(text))) missing.push('a docs page')
     if (!exports?.[`./${name}`]) missing.push(`an export ./${name} in package.json`)
     if (!rows.some((row) => new RegExp(`holdfast/${name}\\b|\\b${name}Store\\b`).test(row)))

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { after } from 'node:test'
-import { type Bench, eventually } from '../cli/support.js'
+import { type Bench, eventually } from './cli.js'
 
 /** With `CI` set nothing may be missing: the tests run, and fail where they cannot. */
 export function needsCommands(...commands: string[]): { skip?: string } {

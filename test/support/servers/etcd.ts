@@ -6,13 +6,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
-import { needsCommands } from '../tmux.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 import { freePort, type Launched, launch } from './launched.js'
-
-/** For the options of a suite: skipped visibly where the server is missing, and failed under `CI`. */
-export const withEtcd = needsCommands('etcd', 'etcdctl')
-export const withEtcdTls = needsCommands('etcd', 'etcdctl', 'openssl')
 
 const STARTED_WITHIN_MS = 30_000
 const PASSWORD = 'pass word'

@@ -6,12 +6,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { type ConnectionOptions, createConnection, createPool, type Pool, type PoolOptions } from 'mysql2/promise'
-import { needsCommands } from '../tmux.js'
 import { freePort, type Launched, launch } from './launched.js'
 import { type SteppedClock, steppedClock } from './stepped-clock.js'
-
-/** For the options of a suite: skipped visibly where the server is missing, and failed under `CI`. */
-export const withMariadb = needsCommands('mariadbd', 'mariadb-install-db')
 
 const STARTED_WITHIN_MS = 30_000
 /** It refuses to run as root unless that is said. */

@@ -1,5 +1,3 @@
-/** A real PgBouncer before a PostgreSQL server, in one of its modes. */
-import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -7,9 +5,6 @@ import { freePort, type Launched, launch } from './launched.js'
 import { asPostgres, type PostgresServer, postgresFolder } from './postgres.js'
 
 const PROGRAM = '/usr/sbin/pgbouncer'
-const isThere = spawnSync(PROGRAM, ['--version']).status === 0
-/** For the options of a suite: skipped visibly where it is missing, and failed under `CI`. */
-export const withPgbouncer: { skip?: string } = isThere || process.env.CI ? {} : { skip: 'needs pgbouncer' }
 
 export interface Pgbouncer {
   readonly port: number

@@ -21,8 +21,6 @@ const programs = (): string => {
 const program = (name: string): string => join(programs(), name)
 
 const isThere = spawnSync(program('postgres'), ['--version']).status === 0
-/** For the options of a suite: skipped visibly where the server is missing, and failed under `CI`. */
-export const withPostgres: { skip?: string } = isThere || process.env.CI ? {} : { skip: 'needs postgresql' }
 
 /** The server refuses to run as root. */
 const asRoot = process.getuid?.() === 0

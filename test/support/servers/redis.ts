@@ -3,16 +3,10 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { needsCommands } from '../tmux.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 import { freePort, type Launched, launch } from './launched.js'
 import { type RawConnection, type RawOptions, type Reply, rawConnection } from './resp.js'
 import { type SteppedClock, steppedClock } from './stepped-clock.js'
-
-/** For the options of a suite: skipped visibly where the server is missing, and failed under `CI`. */
-export const withRedis = needsCommands('redis-server')
-export const withRedisTls = needsCommands('redis-server', 'openssl')
-export const withRedisClock = needsCommands('redis-server', 'cc')
 
 const STARTED_WITHIN_MS = 10_000
 

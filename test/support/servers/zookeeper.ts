@@ -1,21 +1,16 @@
 /** Real ZooKeeper servers of the test's own: their data in a temporary folder, their ports free on the loopback interface. */
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { needsCommands } from '../tmux.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 import { freePort, type Launched, launch } from './launched.js'
 
 const JARS = '/usr/share/java'
 const PARTS = ['zookeeper', 'netty-all', 'netty-codec', 'netty-resolver', 'slf4j-simple']
 const CLASSPATH = PARTS.map((name) => `${JARS}/${name}.jar`).join(':')
-const hasJar = existsSync(`${JARS}/zookeeper.jar`)
-
-/** For the options of a suite: skipped visibly where the server is missing, and failed under `CI`. */
-export const withZookeeper = hasJar ? needsCommands('java') : needsCommands('java', 'zookeeper')
 
 /** A Java machine starts in half a second, and on a busy one in many. */
 const STARTED_WITHIN_MS = 60_000

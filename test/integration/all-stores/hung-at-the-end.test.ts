@@ -1,0 +1,45 @@
+/** A store that hangs keeps no process running that has closed its leases. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { runChild } from '../../support/child.js'
+import { etcdCluster } from '../../support/servers/etcd.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
+
+const PROCESS = new URL('../../support/hung-process.js', import.meta.url)
+/** More than a busy machine needs to get around to it, and less than any server's own patience. */
+const ENDS_WITHIN_MS = 5_000
+
+const SERVERS = [
+  { url: 'redis://127.0.0.1', start: redisServer },
+  { url: 'postgres://postgres@127.0.0.1/postgres', start: postgresServer },
+  { url: 'mysql://root@127.0.0.1/test', start: mariadbServer },
+  { url: 'etcd://127.0.0.1', start: etcdCluster },
+  { url: 'zookeeper://127.0.0.1', start: zookeeperServer },
+]
+
+describe('the server hangs while a process has something to ask, and the process closes its leases', {
+  concurrency: 2,
+}, () => {
+  for (const { url, start } of SERVERS) {
+    test(`${new URL(url).protocol.slice(0, -1)}: it ends`, async () => {
+      const server = await start()
+      const proxy = await tcpProxy({ port: server.port })
+      const at = new URL(url)
+      at.port = String(proxy.port)
+      const { signal, stdout, stderr } = await runChild(PROCESS, [at.href], {
+        onStderr: (child, text) => {
+          if (text.includes('held')) proxy.hole()
+          if (text.includes('closed')) setTimeout(() => child.kill('SIGKILL'), ENDS_WITHIN_MS).unref()
+        },
+      })
+      await proxy.close()
+      await server.end()
+      assert.deepEqual([stdout, stderr], ['ERR_LEASE_UNAVAILABLE unknown\n', 'held\nclosed\n'])
+      assert.equal(signal, null, 'it was still running')
+    })
+  }
+})

@@ -1,0 +1,35 @@
+/** The command on a real etcd member, with TLS and users. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { bench, ONE_LINE } from '../../support/cli.js'
+import { everyCommand } from '../../support/cli-walk.js'
+import { etcdCluster } from '../../support/servers/etcd.js'
+
+const cli = bench()
+const cluster = await etcdCluster({ tls: true, auth: true })
+after(() => cluster?.end())
+const store = cluster?.cliUrl ?? ''
+const env = { HOLDFAST_STORE: store }
+
+describe('etcds://', () => {
+  test('run, ls, show, revoke and doctor', async () => {
+    const doctor = await everyCommand(cli, env)
+    assert.match(doctor, /^etcd at localhost:\d+, version 3\./)
+    assert.match(doctor, /3\.4\.31/, 'Debian has a version with known faults')
+  })
+
+  test('what was wrong is told in one line, without the password', async () => {
+    for (const [url, code, expected] of [
+      [store.replace(/:[^:@/]*@/, ':secret@'), 69, /user name or the password is wrong/],
+      [store.replace(/\?.*$/, ''), 69, /certificate is not trusted/],
+      [store.replace(/^etcds/, 'etcd').replace(/\?.*$/, ''), 69, /expects TLS/],
+      [`${store}&cert=/none`, 64, /takes both/],
+    ] as const) {
+      const { code: got, stderr } = await cli.run(['run', '--store', url, 'k', '--', 'true'])
+      assert.equal(got, code, stderr)
+      assert.match(stderr, ONE_LINE)
+      assert.match(stderr, expected)
+      assert.doesNotMatch(stderr, /secret|pass word|pass%20word/)
+    }
+  })
+})

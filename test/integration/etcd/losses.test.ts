@@ -1,0 +1,209 @@
+/** A holder's key is deleted, its lease revoked, its connection cut or silent; the server is restarted. */
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { once } from 'node:events'
+import { describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import type { LeaseLostError } from '../../../src/index.js'
+import { plainClaim } from '../../support/claims.js'
+import { etcdBed } from '../../support/etcd-bed.js'
+import { partition } from '../../support/etcd-take-over.js'
+import { until } from '../../support/until.js'
+
+const now = () => performance.now()
+const bed = await etcdBed()
+
+describe('a lease on etcd', { concurrency: 6 }, () => {
+  for (const [what, strike] of [
+    ['deletes its key', async (key: string) => bed.cluster.ctl('del', key)],
+    [
+      'revokes its etcd lease',
+      async (key: string) => {
+        return bed.cluster.ctl('lease', 'revoke', await bed.carrierOf(key))
+      },
+    ],
+  ] as const) {
+    test(`an operator ${what}: told at once, with the reason`, async (t) => {
+      const lease = await bed.leases(t).acquire(what)
+      const [key = ''] = await bed.keys(`holdfast/default/${what}/`)
+      const told = once(lease.signal, 'abort')
+      await sleep(100)
+      await strike(key)
+      const struckAt = now()
+      await told
+      const ms = now() - struckAt
+      t.diagnostic(`${ms.toFixed(0)} ms after the command had ended`)
+      assert.ok(ms < 500, `${ms} ms`)
+      assert.equal((lease.signal.reason as LeaseLostError).reason, 'missing')
+      assert.equal(await lease.release(), 'lost')
+    })
+  }
+
+  test('B160: its connection is reset in the midst of a heartbeat: it goes on over a new one', async (t) => {
+    const proxy = await bed.proxy(t)
+    const lease = await bed.leases(t, { ttlMs: 6_000 }, { endpoints: proxy.endpoints }).acquire('reset')
+    for (let cut = 0; cut < 3; cut++) {
+      await sleep(1_000)
+      proxy.cut()
+    }
+    await sleep(2_500)
+    assert.equal(lease.held, true)
+    assert.equal(await lease.release(), 'released')
+  })
+
+  test('B118 B153: everything is dropped silently: it stops believing before the server gives the key away', async (t) => {
+    const { stoppedMs, freedMs } = await partition(bed.cluster, 2_000)
+    t.diagnostic(`after the cut: stopped believing at ${stoppedMs.toFixed(0)} ms, free at ${freedMs.toFixed(0)} ms`)
+    assert.ok(stoppedMs < freedMs)
+  })
+
+  test('B012: whole seconds are asked for, and no more than were wanted are believed', async (t) => {
+    const lease = await bed.leases(t, { ttlMs: 4_500 }).acquire('seconds')
+    const [key = ''] = await bed.keys('holdfast/default/seconds/')
+    assert.match(await bed.cluster.ctl('lease', 'timetolive', await bed.carrierOf(key)), /granted with TTL\(5s\)/)
+    assert.ok(lease.remainingMs <= 5_000)
+    await lease.release()
+  })
+
+  test('B157: leases that were closed without a release end, and nothing is left behind', async (t) => {
+    const leases = bed.leases(t, { ttlMs: 2_000 })
+    await leases.acquire('closed')
+    await leases.close()
+    assert.deepEqual(await bed.keys('holdfast/default/closed/'), [])
+  })
+
+  test('who never closes its leases ends all the same', async () => {
+    const [index, etcd] = ['index', 'stores/etcd'].map(
+      (name) => new URL(`../../../src/${name}.js`, import.meta.url).href,
+    )
+    const code = `
+      const [{ createLeases }, { etcdStore }] = await Promise.all([import('${index}'), import('${etcd}')])
+      const leases = createLeases(etcdStore(${JSON.stringify(bed.cluster.options)}))
+      console.log(await leases.run('never closed', async () => 'done'))`
+    const args = ['--input-type=module', '--eval', code]
+    const { stdout } = await promisify(execFile)(process.execPath, args, { timeout: 30_000 })
+    assert.equal(stdout, 'done\n')
+  })
+
+  test('waits that are cancelled at once leave no etcd lease for its whole time', async (t) => {
+    const leases = bed.leases(t, { ttlMs: 3_600_000, callTimeoutMs: 5_000 })
+    await (await leases.acquire('hurried')).release()
+    for (let round = 0; round < 20; round++) {
+      const cancel = new AbortController()
+      const asked = leases.acquire('hurried', { signal: cancel.signal })
+      setImmediate(() => cancel.abort())
+      await asked.then((lease) => lease.release()).catch(() => {})
+    }
+    const long = async () => {
+      const ids = (await bed.cluster.ctl('lease', 'list')).split('\n').slice(1)
+      const told = await Promise.all(ids.map((id) => bed.cluster.ctl('lease', 'timetolive', id)))
+      return told.filter((text) => /TTL\(3600s\)/.test(text)).length
+    }
+    await until('they are gone', async () => (await long()) === 0)
+  })
+
+  test('a question that comes to the server after the release of its claim takes nothing', async (t) => {
+    const ways = await Promise.all([bed.proxy(t), bed.proxy(t)])
+    const store = bed.store(t, { endpoints: ways.map((way) => way.endpoints) })
+    const call = { signal: new AbortController().signal }
+    const key = { namespace: 'late', name: 'k' }
+    const claimed = (owner: string) => plainClaim(owner, { key, ttlMs: 30_000 })
+    // Its etcd lease is used again: the next question is the one that takes the key.
+    await store.acquire(claimed('first'), call)
+    await store.release(claimed('first'), call)
+    const used = () => ways.filter((way) => way.open > 0)
+    await until('it goes one way', async () => used().length === 1)
+    used()[0]?.delay({ requests: 5_000 })
+    const late = store.acquire(claimed('slow'), call).catch((error) => error)
+    // Who gives up sends the next questions another way.
+    await assert.rejects(store.probe({ signal: AbortSignal.timeout(200) }))
+    assert.equal((await store.acquire(claimed('slow'), call)).kind, 'granted')
+    assert.equal((await store.release(claimed('slow'), call)).kind, 'released')
+    assert.match(`${await late}`, /released before/)
+    assert.equal(await store.inspect(key, call), null)
+  })
+
+  test('B169: a thousand attempts that fail leave no key and no etcd lease', async (t) => {
+    const holder = await bed.leases(t, { namespace: 'busy', ttlMs: 30_000 }).acquire('k')
+    const leasesOf = async () => (await bed.cluster.ctl('lease', 'list')).split('\n').length
+    const others = bed.leases(t, { namespace: 'busy', ttlMs: 30_000 })
+    const before = await leasesOf()
+    for (let round = 0; round < 20; round++) {
+      const got = await Promise.all(Array.from({ length: 50 }, () => others.tryAcquire('k')))
+      assert.ok(got.every((lease) => lease === null))
+    }
+    const after = await leasesOf()
+    // Those of as many as asked at once are kept to be used again, and end by themselves.
+    assert.ok(after - before <= 150, `${after} leases, ${before} before`)
+    assert.equal((await bed.keys('holdfast/busy/k/')).length, 1)
+    await holder.release()
+    assert.deepEqual(await bed.keys('holdfast/busy/'), [])
+  })
+
+  test('names with slashes, dots and more stay below the prefix, and namespaces do not see each other (B132, B159)', async (t) => {
+    const names = [
+      'a',
+      'a/',
+      'a/b',
+      'a/@kept',
+      '..',
+      '../..',
+      '@ahead',
+      '%2F',
+      '🔒/🔒',
+      'x'.repeat(1024),
+      '\u0000',
+      '\uffff',
+    ]
+    const [one, other] = [bed.leases(t, { namespace: 'n/a' }), bed.leases(t, { namespace: 'n' })]
+    const all = await Promise.all(names.flatMap((name) => [one.acquire(name), other.acquire(name)]))
+    assert.equal(new Set(all.map(({ fence }) => fence)).size, 2 * names.length)
+    const keys = await bed.keys('')
+    assert.ok(keys.every((key) => key.startsWith('holdfast/')))
+    assert.deepEqual(
+      await Promise.all(
+        ['n/a', 'n'].map(async (namespace) => {
+          const found: string[] = []
+          for await (const { key } of bed.leases(t, { namespace }).list()) found.push(key)
+          return found
+        }),
+      ),
+      [names, names].map((some) => [...some].sort((a, b) => (a < b ? -1 : 1))),
+    )
+    await Promise.all(all.map((lease) => lease.release()))
+    assert.deepEqual(await bed.keys('holdfast/n/'), [])
+  })
+})
+
+describe('a lease on etcd, alone', () => {
+  test('B165: a process that was blocked for longer than its lease learns it once, and releases quietly', async (t) => {
+    const lease = await bed.leases(t, { ttlMs: 2_000 }).acquire('blocked')
+    let told = 0
+    lease.signal.addEventListener('abort', () => told++)
+    const until = now() + 4_000
+    while (now() < until);
+    assert.equal(lease.held, false)
+    await sleep(50)
+    assert.equal(told, 1)
+    assert.equal(await lease.release(), 'lost')
+  })
+
+  test('its server is killed and restarted: nobody has lost anything, and fences grow', async (t) => {
+    const own = await etcdBed()
+    const leases = own.leases(t)
+    const lease = await leases.acquire('k')
+    const waiting = own.leases(t).acquire('k')
+    await sleep(200)
+    const [member] = own.cluster.members
+    await member?.kill()
+    await sleep(500)
+    await member?.start()
+    await until('it renews', async () => lease.renew().then(() => true))
+    assert.equal(lease.held, true)
+    await lease.release()
+    const next = await waiting
+    assert.ok(next.fence > lease.fence)
+    await next.release()
+  })
+})

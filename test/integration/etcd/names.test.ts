@@ -1,0 +1,93 @@
+/** Entries of etcd have names that are used again, since etcd passes all that ever were. Nothing may rest on them. */
+import assert from 'node:assert/strict'
+import { describe, type TestContext, test } from 'node:test'
+import { systemEnvironment } from '../../../src/index.js'
+import { plainClaim } from '../../support/claims.js'
+import { etcdBed } from '../../support/etcd-bed.js'
+import { until } from '../../support/until.js'
+
+const bed = await etcdBed()
+const call = { signal: new AbortController().signal }
+const claimOf = (owner: string, name: string) => plainClaim(owner, { key: { namespace: 'default', name } })
+
+/** Clients that all begin with the same name, and find another one where they have to. */
+function namesake(t: TestContext) {
+  const environment = systemEnvironment()
+  let isMade = false
+  const random = { id: () => environment.random.id(), next: () => (isMade ? environment.random.next() : 0) }
+  const store = bed.store(t, { environment: { ...environment, random } })
+  isMade = true
+  return store
+}
+
+describe('names of entries on etcd', () => {
+  test('one after the other has the same, also while others wait; waiters have few', async (t) => {
+    const leases = bed.leases(t)
+    const seen = new Set<string>()
+    for (let round = 0; round < 20; round++) {
+      const lease = await leases.acquire('again')
+      for (const key of await bed.keys('holdfast/default/again/')) seen.add(key)
+      await lease.release()
+    }
+    assert.equal(seen.size, 1, [...seen].join(' '))
+    await Promise.all(Array.from({ length: 200 }, (_, i) => leases.run(`crowd ${i % 2}`, { waitMs: 60_000 }, () => {})))
+    const lease = await leases.acquire('again')
+    const [key] = await bed.keys('holdfast/default/again/')
+    assert.ok(Number(key?.split('-').at(-1)) < 200, key)
+    await lease.release()
+  })
+
+  test('clients that choose the same: each has its place, each is released alone, and nobody has what another has', async (t) => {
+    const stores = Array.from({ length: 4 }, () => namesake(t))
+    const [first, ...others] = stores
+    const held = await first?.acquire(claimOf('owner 0', 'same'), call)
+    assert.equal(held?.kind, 'granted')
+    for (const [i, store] of others.entries()) {
+      const claim = { ...claimOf(`owner ${i + 1}`, 'same'), queue: true }
+      const outcome = await store.acquire(claim, call)
+      assert.ok(outcome.kind === 'held' && outcome.queued, JSON.stringify(outcome.kind))
+    }
+    const keys = await bed.keys('holdfast/default/same/')
+    assert.equal(new Set(keys).size, 4)
+    assert.ok(keys.includes('holdfast/default/same/0-0'), keys.join(' '))
+
+    // Whose name another has by now does not take that away.
+    assert.equal((await first?.release(claimOf('owner 0', 'same'), call))?.kind, 'released')
+    const late = namesake(t)
+    const queued = await late.acquire({ ...claimOf('late', 'same'), queue: true }, call)
+    assert.ok(queued.kind === 'held' && queued.queued)
+    assert.ok(
+      (await bed.keys('holdfast/default/same/')).includes('holdfast/default/same/0-0'),
+      'the name is used again',
+    )
+    assert.equal((await first?.release(claimOf('owner 0', 'same'), call))?.kind, 'absent')
+    const fence = held?.kind === 'granted' ? held.fence : 0n
+    const renewed = await first?.renew({ ...claimOf('owner 0', 'same'), fence }, call)
+    assert.deepEqual(renewed, { kind: 'lost', reason: 'taken' })
+    assert.equal((await bed.keys('holdfast/default/same/')).length, 4, 'all of them still stand in line')
+
+    // Each in turn, and then nobody.
+    for (const [owner, store] of [
+      ...others.map((each, i) => [`owner ${i + 1}`, each] as const),
+      ['late', late] as const,
+    ]) {
+      await until(`${owner} has it`, async () => {
+        return (await store.acquire({ ...claimOf(owner, 'same'), queue: true }, call)).kind === 'granted'
+      })
+      assert.equal((await store.release(claimOf(owner, 'same'), call)).kind, 'released')
+    }
+    assert.deepEqual(await bed.keys('holdfast/default/same/'), [])
+  })
+
+  test('another client lets go of it, and renews it, by the owner alone', async (t) => {
+    const [mine, theirs] = [bed.store(t), bed.store(t)]
+    const claim = claimOf('handed over', 'detached')
+    const outcome = await mine.acquire(claim, call)
+    assert.ok(outcome.kind === 'granted')
+    const held = { ...claim, fence: outcome.fence }
+    assert.equal((await theirs.renew(held, call)).kind, 'renewed')
+    assert.equal((await theirs.release({ ...claim, owner: 'somebody else' }, call)).kind, 'absent')
+    assert.equal((await theirs.release(claim, call)).kind, 'released')
+    assert.equal((await mine.renew(held, call)).kind, 'lost')
+  })
+})

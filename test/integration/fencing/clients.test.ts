@@ -1,0 +1,207 @@
+/** `checkFence` and `rowGuard` with the clients and query builders that people have, as docs/fencing.md shows them. */
+import assert from 'node:assert/strict'
+import { createRequire } from 'node:module'
+import { after, before, describe, test } from 'node:test'
+import knex from 'knex'
+import { CompiledQuery, Kysely, MysqlDialect, PostgresDialect } from 'kysely'
+import { createPool as callbackPool } from 'mysql2'
+import pg from 'pg'
+import { checkFence, fenceMigration, type Run, rowGuard, type SqlDialect } from '../../../src/fencing/index.js'
+import { StaleFenceError } from '../../../src/index.js'
+import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
+import { type PostgresServer, postgresServer } from '../../support/servers/postgres.js'
+
+/** Its declarations do not compile where every one is checked, as here. */
+const require = createRequire(import.meta.url)
+interface Drizzle {
+  execute(query: unknown): Promise<unknown>
+  transaction(work: (tx: Drizzle) => Promise<void>): Promise<unknown>
+}
+
+const lease = (fence: bigint) => ({ key: 'job', fence })
+
+interface Client {
+  readonly dialect: SqlDialect
+  /** A transaction; what it throws undoes it. */
+  transaction(work: (run: Run) => Promise<void>): Promise<unknown>
+  readonly run: Run
+  end(): unknown
+}
+
+describe('the fence with clients of all kinds', () => {
+  let postgres: PostgresServer
+  let mysql: MariadbServer
+  before(async () => {
+    const servers = await Promise.all([postgresServer(), mariadbServer()])
+    ;[postgres, mysql] = servers
+    const table =
+      'CREATE TABLE invoices (id INTEGER PRIMARY KEY, total INTEGER, lock_version BIGINT NOT NULL DEFAULT 0)'
+    for (const [dialect, server] of [
+      ['postgres', postgres],
+      ['mysql', mysql],
+    ] as const)
+      for (const statement of [
+        ...fenceMigration({ dialect }).up,
+        table,
+        'INSERT INTO invoices (id, total) VALUES (1, 10)',
+      ])
+        await server.sql(statement)
+  })
+  after(() => Promise.all([postgres.end(), mysql.end()]))
+
+  const clients: Record<string, () => Client> = {
+    'knex on pg': () => fromKnex('postgres', { client: 'pg', connection: postgres.url() }),
+    'knex on mysql2': () => fromKnex('mysql', { client: 'mysql2', connection: mysql.config }),
+    'kysely on pg': () =>
+      fromKysely('postgres', new PostgresDialect({ pool: new pg.Pool({ connectionString: postgres.url() }) })),
+    'kysely on mysql2': () => fromKysely('mysql', new MysqlDialect({ pool: callbackPool(mysql.config) })),
+    'drizzle on pg'() {
+      const pool = new pg.Pool({ connectionString: postgres.url() })
+      return fromDrizzle('postgres', require('drizzle-orm/node-postgres').drizzle(pool), pool)
+    },
+    'drizzle on mysql2'() {
+      const pool = mysql.pool()
+      return fromDrizzle('mysql', require('drizzle-orm/mysql2').drizzle(pool), pool)
+    },
+    pg() {
+      const pool = new pg.Pool({ connectionString: postgres.url() })
+      const run: Run = ({ sql, params }) => pool.query(sql, [...params])
+      return { dialect: 'postgres', transaction: (work) => inOne(pool, work), run, end: () => pool.end() }
+    },
+    'mysql2 that counts only what it changed'() {
+      const pool = mysql.pool({ flags: ['-FOUND_ROWS'] })
+      const run: Run = ({ sql, params }) => pool.execute(sql, params as string[])
+      const transaction: Client['transaction'] = async (work) => {
+        const connection = await pool.getConnection()
+        await connection.beginTransaction()
+        await work(({ sql, params }) => connection.execute(sql, params as string[]))
+          .then(
+            () => connection.commit(),
+            async (error) => {
+              await connection.rollback()
+              throw error
+            },
+          )
+          .finally(() => connection.release())
+      }
+      return { dialect: 'mysql', transaction, run, end: () => pool.end() }
+    },
+  }
+
+  for (const [name, open] of Object.entries(clients)) {
+    test(name, async () => {
+      const { dialect, transaction, run, end } = open()
+      const resource = `invoices of ${name}`
+      const check = (fence: bigint) => transaction((run) => checkFence(lease(fence), { dialect, run, resource }))
+      await check(5n)
+      await check(5n)
+      await assert.rejects(check(4n), (error) => error instanceof StaleFenceError && error.current === 5n)
+      const guard = rowGuard({ dialect, run, table: 'invoices' })
+      const top = BigInt(Date.now()) * 1000n
+      assert.equal(await guard.advance(lease(top), { id: 1 }), true)
+      assert.equal(await guard.update(lease(top), { id: 1 }, { total: 11 }), true)
+      assert.equal(await guard.update(lease(top), { id: 1 }, { total: 11 }), true, 'the same once more')
+      await assert.rejects(guard.update(lease(top - 1n), { id: 1 }, { total: 12 }), {
+        current: top,
+        presented: top - 1n,
+      })
+      assert.equal(await guard.update(lease(top), { id: 2 }, { total: 1 }), false)
+      await end()
+    })
+  }
+
+  test('in a transaction that began before a later holder came, a late update is refused too', async () => {
+    const pool = mysql.pool()
+    const guardOf = (on: { execute: typeof pool.execute }) =>
+      rowGuard({ dialect: 'mysql', run: ({ sql, params }) => on.execute(sql, params), table: 'invoices' })
+    await mysql.sql('INSERT INTO invoices (id, total) VALUES (7, 100)')
+    const [late, later] = [lease(5n), lease(10n)]
+    await guardOf(pool).advance(late, { id: 7 })
+    const connection = await pool.getConnection()
+    await connection.beginTransaction()
+    await connection.query('SELECT total FROM invoices WHERE id = 7')
+    await guardOf(pool).update(later, { id: 7 }, { total: 500 })
+    await assert.rejects(guardOf(connection).update(late, { id: 7 }, { total: 101 }), StaleFenceError)
+    await connection.rollback()
+    connection.release()
+    await pool.end()
+  })
+
+  test('a row is found by all columns of its key, null too; undefined is refused', async () => {
+    await postgres.sql('CREATE TABLE parts (a INTEGER, b TEXT, n INTEGER, lock_version BIGINT NOT NULL DEFAULT 0)')
+    await postgres.sql("INSERT INTO parts VALUES (1, NULL, 0), (1, 'x', 0)")
+    const pool = new pg.Pool({ connectionString: postgres.url() })
+    const guard = rowGuard({
+      dialect: 'postgres',
+      run: ({ sql, params }) => pool.query(sql, [...params]),
+      table: 'parts',
+    })
+    await guard.update(lease(1n), { a: 1, b: null }, { n: 7 })
+    assert.deepEqual(await postgres.sql("SELECT n || coalesce(b, '-') FROM parts ORDER BY b"), ['0x', '7-'])
+    for (const [key, values] of [
+      [{}, { n: 1 }],
+      [{ a: undefined }, { n: 1 }],
+      [{ a: 1 }, { n: undefined }],
+      [null, {}],
+    ])
+      await assert.rejects(guard.update(lease(1n), key as never, values as never), TypeError)
+    await pool.end()
+  })
+})
+
+function fromKnex(dialect: SqlDialect, config: knex.Knex.Config): Client {
+  const db = knex(config)
+  // Knex writes ? for every param, whatever the database.
+  const runOf =
+    (on: knex.Knex): Run =>
+    ({ strings, params }) =>
+      on.raw(strings.join('?'), params as string[])
+  return {
+    dialect,
+    transaction: (work) => db.transaction((trx) => work(runOf(trx))),
+    run: runOf(db),
+    end: () => db.destroy(),
+  }
+}
+
+function fromKysely(dialect: SqlDialect, on: PostgresDialect | MysqlDialect): Client {
+  const db = new Kysely<unknown>({ dialect: on })
+  const runOf =
+    (db: Pick<Kysely<unknown>, 'executeQuery'>): Run =>
+    ({ sql, params }) =>
+      db.executeQuery(CompiledQuery.raw(sql, [...params]))
+  return {
+    dialect,
+    transaction: (work) => db.transaction().execute((trx) => work(runOf(trx))),
+    run: runOf(db),
+    end: () => db.destroy(),
+  }
+}
+
+function fromDrizzle(dialect: SqlDialect, db: Drizzle, pool: { end(): Promise<void> }): Client {
+  const { sql } = require('drizzle-orm')
+  const runOf =
+    (on: Drizzle): Run =>
+    ({ strings, params }) =>
+      on.execute(sql(strings, ...params))
+  return {
+    dialect,
+    transaction: (work) => db.transaction((tx) => work(runOf(tx))),
+    run: runOf(db),
+    end: () => pool.end(),
+  }
+}
+
+async function inOne(pool: pg.Pool, work: (run: Run) => Promise<void>): Promise<void> {
+  const client = await pool.connect()
+  try {
+    await client.query('BEGIN')
+    await work(({ sql, params }) => client.query(sql, [...params]))
+    await client.query('COMMIT')
+  } catch (error) {
+    await client.query('ROLLBACK')
+    throw error
+  } finally {
+    client.release()
+  }
+}

@@ -1,0 +1,79 @@
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
+import { Redis } from 'ioredis'
+import { createClient } from 'redis'
+import { type RedisGuardClient, redisGuard } from '../../../src/fencing/index.js'
+import { FenceScopeError, StaleFenceError } from '../../../src/index.js'
+import { type RedisServer, redisServer } from '../../support/servers/redis.js'
+
+const HIGHEST = 2n ** 63n - 1n
+const lease = (fence: bigint, scope = '') => ({ key: 'job', fence, scope })
+
+describe('redisGuard', () => {
+  let server: RedisServer
+  before(async () => {
+    server = await redisServer()
+  })
+  after(() => server.end())
+
+  const clients: Record<string, () => Promise<{ client: RedisGuardClient; end(): unknown }>> = {
+    async ioredis() {
+      const client = new Redis(server.url())
+      return { client, end: () => client.disconnect() }
+    },
+    async 'node-redis'() {
+      const client = createClient({ url: server.url() })
+      await client.connect()
+      return { client, end: () => client.destroy() }
+    },
+  }
+
+  for (const [name, open] of Object.entries(clients)) {
+    test(`${name}: writes, replies, refusals`, async () => {
+      const { client, end } = await open()
+      const guard = redisGuard(client, { resource: name })
+      await guard.advance(lease(5n))
+      const replies = await guard.write(
+        lease(5n),
+        ['SET', 'report', 'a b'],
+        ['GET', 'nothing'],
+        ['INCRBY', 'n', 7n],
+        ['GET', 'report'],
+      )
+      assert.deepEqual(replies.slice(1), [null, name === 'ioredis' ? 7 : 14, 'a b'])
+      await assert.rejects(guard.write(lease(4n), ['SET', 'report', 'late']), (error) => {
+        assert.ok(error instanceof StaleFenceError)
+        assert.deepEqual([error.resource, error.presented, error.current], [name, 4n, 5n])
+        return true
+      })
+      await assert.rejects(guard.write(lease(9n, 'eu'), ['SET', 'report', 'late']), FenceScopeError)
+      assert.equal(await server.send('GET', 'report'), 'a b')
+      await end()
+    })
+  }
+
+  test('fences around 2^53 and up to the end of 64 bits are exact', async () => {
+    const client = new Redis(server.url())
+    const guard = redisGuard(client, { resource: 'exact', ceiling: HIGHEST })
+    for (const fence of [9n, 10n, 2n ** 53n - 1n, 2n ** 53n, 2n ** 53n + 1n, HIGHEST - 1n, HIGHEST]) {
+      await guard.advance(lease(fence))
+      await assert.rejects(guard.advance(lease(fence - 1n)), { current: fence })
+    }
+    client.disconnect()
+  })
+
+  test('wrong arguments are refused before anything is written', async () => {
+    const client = new Redis(server.url())
+    const guard = redisGuard(client, { resource: 'wrong' })
+    for (const command of [[], 'GET a', ['SET', 'a', null], ['SET', 'a', Number.NaN], ['SET', 'a', {}]])
+      await assert.rejects(guard.write(lease(1n), command as never), TypeError)
+    assert.equal(await server.send('EXISTS', 'holdfast:guard:{wrong}'), 0)
+    await assert.rejects(guard.write(lease(1n), ['DEL', ...Array.from({ length: 7_000 }, String)]), RangeError)
+    assert.equal(await server.send('EXISTS', 'holdfast:guard:{wrong}'), 0)
+    assert.throws(() => redisGuard({} as never), TypeError)
+    // It would stand before the key of the fence, and not before those of the data.
+    const prefixed = new Redis(server.url(), { keyPrefix: 'app:', lazyConnect: true })
+    assert.throws(() => redisGuard(prefixed), /keyPrefix/)
+    client.disconnect()
+  })
+})

@@ -1,0 +1,305 @@
+/** `postgresGuard` and `mysqlGuard`: writes in a transaction that looks at the fence first. */
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
+import { deferred } from '../../../src/deferred.js'
+import { mysqlGuard, postgresGuard } from '../../../src/fencing/index.js'
+import { FenceScopeError, StaleFenceError } from '../../../src/index.js'
+import { type DatabaseServer, mysqlDatabase, POOL_SIZE, postgresDatabase } from '../../support/databases.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+
+const HIGHEST = 2n ** 63n - 1n
+const lease = (fence: bigint, key = 'job', scope = '') => ({ key, fence, scope })
+
+for (const [name, open] of [
+  ['postgresGuard', postgresDatabase],
+  ['mysqlGuard', mysqlDatabase],
+] as const) {
+  describe(name, () => {
+    let server: DatabaseServer
+    before(async () => {
+      server = await open()
+      await server.sql('CREATE TABLE account (total INTEGER NOT NULL)', 'INSERT INTO account VALUES (100)')
+    })
+    after(() => server.end())
+
+    const total = async () => Number((await server.sql('SELECT total FROM account'))[0])
+    const set = (value: number) => (client: { query(sql: string): Promise<unknown> }) =>
+      client.query(`UPDATE account SET total = ${value}`)
+
+    test('its table is made at the first use, also by many at once', async () => {
+      const table = 'made by "many" `at` once?'
+      const all = Array.from({ length: 12 }, (_, i) => server.guard({ table }).advance(lease(1n, `job ${i % 3}`)))
+      await Promise.all(all)
+    })
+
+    test('accepts higher fences and equal ones, refuses lower ones with nothing written', async () => {
+      const guard = server.guard({ resource: 'order' })
+      await guard.write(lease(5n), set(1))
+      await guard.write(lease(5n), set(2))
+      await guard.write(lease(7n), set(3))
+      await assert.rejects(guard.write(lease(6n), set(4)), (error) => {
+        assert.ok(error instanceof StaleFenceError)
+        assert.deepEqual([error.resource, error.presented, error.current], ['order', 6n, 7n])
+        return true
+      })
+      assert.equal(await total(), 3)
+    })
+
+    test('resolves with what the write resolved with; a write that throws undoes itself, and its fence', async () => {
+      const guard = server.guard({ resource: 'undone' })
+      assert.equal(await guard.write(lease(5n), () => 'value'), 'value')
+      await server.sql('UPDATE account SET total = 10')
+      const fault = new Error('fault')
+      const failing = guard.write(lease(9n), async (client) => {
+        await set(11)(client)
+        throw fault
+      })
+      await assert.rejects(failing, (error) => error === fault)
+      assert.equal(await total(), 10)
+      await guard.write(lease(6n), set(12))
+      assert.equal(await total(), 12)
+    })
+
+    test('a write that swallowed the error of a statement is not taken for done', async () => {
+      const guard = server.guard({ resource: 'swallowed' })
+      const swallowing = guard.write(lease(1n), async (client) => {
+        await set(20)(client)
+        await client.query('SELECT FROM nowhere').catch(() => {})
+      })
+      // MySQL takes back the statement alone, and commits the rest.
+      if (server.dialect === 'mysql') return void (await swallowing)
+      await assert.rejects(swallowing, /nothing was written: a statement had failed/)
+      assert.notEqual(await total(), 20)
+    })
+
+    test('a COMMIT or ROLLBACK inside a write is told: what comes after it is not guarded', async () => {
+      const guard = server.guard({ resource: 'own' })
+      for (const ending of ['ROLLBACK', 'COMMIT', 'ROLLBACK; BEGIN']) {
+        const write = guard.write(lease(1n), async (client) => {
+          for (const statement of ending.split('; ')) await client.query(statement)
+        })
+        await assert.rejects(write, /the transaction ended before its time/, ending)
+      }
+    })
+
+    test('a write within a write to the same thing is refused, and does not wait for itself', async () => {
+      const guard = server.guard({ resource: 'nested' })
+      await assert.rejects(
+        guard.write(lease(1n), () => guard.advance(lease(1n))),
+        /would wait for itself/,
+      )
+      await guard.write(lease(1n), () => server.guard({ resource: 'another' }).advance(lease(1n)))
+    })
+
+    test('writes that hold all connections, and wait for one more each, end: the pool is free again', async () => {
+      const outer = Array.from({ length: POOL_SIZE }, (_, i) =>
+        server
+          .guard({ resource: `outer ${i}`, idleMs: 1_000 })
+          .write(lease(1n), () => server.guard({ resource: 'inner' }).advance(lease(1n))),
+      )
+      const failed = (await Promise.allSettled(outer)).filter(({ status }) => status === 'rejected')
+      assert.ok(failed.length > 0, 'the control: they waited for each other')
+      for (const each of failed)
+        assert.match(
+          `${(each as PromiseRejectedResult).reason}`,
+          /ended in the midst of the write, and nothing was written/,
+        )
+      await server.guard({ resource: 'afterwards' }).advance(lease(1n))
+    })
+
+    test('a statement that ends the transaction is told', async () => {
+      const guard = server.guard({ resource: 'ended' })
+      const altering = guard.write(lease(1n), (client) => client.query('CREATE TABLE another (id INTEGER)'))
+      if (server.dialect === 'postgres') return void (await altering)
+      await assert.rejects(altering, /the transaction ended before its time/)
+    })
+
+    test('fences at 2^53 ± 1 and up to the end of 64 bits are exact', async () => {
+      const guard = server.guard({ resource: 'exact', ceiling: HIGHEST })
+      for (const fence of [2n ** 53n - 1n, 2n ** 53n, 2n ** 53n + 1n, HIGHEST - 1n, HIGHEST]) {
+        await guard.advance(lease(fence))
+        await assert.rejects(guard.advance(lease(fence - 1n)), { current: fence, presented: fence - 1n })
+      }
+    })
+
+    test('an absurd fence locks nobody out: it is above the ceiling', async () => {
+      const guard = server.guard({ resource: 'absurd' })
+      await assert.rejects(guard.advance(lease(HIGHEST)), RangeError)
+      await guard.advance(lease(BigInt(Date.now()) * 1000n))
+    })
+
+    test('fences of another store are refused, higher or lower', async () => {
+      const guard = server.guard({ resource: 'scoped' })
+      await guard.advance(lease(5n, 'job', 'eu'))
+      for (const [fence, scope] of [
+        [9n, 'us'],
+        [1n, 'us'],
+        [9n, ''],
+      ] as const)
+        await assert.rejects(guard.advance(lease(fence, 'job', scope)), FenceScopeError)
+      await guard.advance(lease(6n, 'job', 'eu'))
+    })
+
+    test('resources are told apart by every letter, case, accent and space', async () => {
+      const guard = server.guard({ ceiling: HIGHEST })
+      const names = ['a', 'A', 'á', 'a ', ' a', 'a\\', "a'", '"a"', '💡', 'x'.repeat(1_024)]
+      for (const [i, key] of names.entries()) await guard.advance(lease(BigInt(names.length - i), key))
+      await assert.rejects(guard.advance(lease(1n, 'y'.repeat(1_025))), RangeError)
+    })
+
+    test('20 at once: writes come one after the other, and none is lost', async () => {
+      const guard = server.guard({ resource: 'crowd' })
+      await server.sql('UPDATE account SET total = 0')
+      const add = () =>
+        guard.write(lease(3n), async (client) => {
+          await client.query('UPDATE account SET total = total + 1')
+        })
+      await Promise.all(Array.from({ length: 20 }, add))
+      assert.equal(await total(), 20)
+    })
+
+    test('while a write goes on, nobody with a later fence gets by', async () => {
+      const guard = server.guard({ resource: 'slow' })
+      const order: string[] = []
+      const begun = deferred()
+      const write = guard.write(lease(1n), async () => {
+        begun.resolve()
+        await new Promise((resolve) => setTimeout(resolve, 100))
+        order.push('write')
+      })
+      await begun.promise
+      await guard.advance(lease(2n))
+      order.push('later')
+      await write
+      assert.deepEqual(order, ['write', 'later'])
+    })
+  })
+}
+
+test('what is no pool is refused', () => {
+  for (const wrong of [undefined, null, {}, { connect() {} }, { getConnection() {}, promise() {} }]) {
+    assert.throws(() => postgresGuard(wrong as never), TypeError)
+    assert.throws(() => mysqlGuard(wrong as never), TypeError)
+  }
+})
+
+describe('postgresGuard', () => {
+  test('writers with different search paths meet; a holder that is paused in the midst of a write does not keep the next one waiting', async () => {
+    const { default: pg } = await import('pg')
+    const server = await postgresServer()
+    await server.sql('CREATE SCHEMA a; CREATE SCHEMA b')
+    const pools = ['a', 'b'].map(
+      (schema) => new pg.Pool({ connectionString: server.url(), options: `-c search_path=${schema},public` }),
+    )
+    const guards = pools.map((pool) => postgresGuard(pool, { idleMs: 300 }))
+    const [a, b] = guards as [(typeof guards)[0], (typeof guards)[0]]
+    await a.advance(lease(5n))
+    await assert.rejects(b.advance(lease(4n)), StaleFenceError)
+    // As long as it does nothing: the server ends its transaction.
+    const paused = assert.rejects(
+      a.write(lease(5n), () => new Promise(() => {})),
+      /ended in the midst of the write, and nothing was written: .*idleMs/,
+    )
+    await new Promise((resolve) => setTimeout(resolve, 50))
+    await b.advance(lease(6n))
+    await paused
+    await Promise.all(pools.map((pool) => pool.end()))
+    await server.end()
+  })
+
+  test('its client is typed as what the pool gives', () => {
+    const typed = (pool: import('pg').Pool, lease: import('../../../src/index.js').Lease) =>
+      postgresGuard(pool).write(lease, async (client) => {
+        const { rows, rowCount } = await client.query<{ total: number }>('SELECT 1 AS total')
+        return (rows[0]?.total ?? 0) + (rowCount ?? 0)
+      })
+    assert.equal(typeof typed, 'function')
+  })
+})
+
+describe('mysqlGuard', () => {
+  test('writers with different characters, and clients that give rows in other forms, meet', async () => {
+    const server = await mariadbServer()
+    const pools = [{}, { charset: 'latin1' }, { rowsAsArray: true }, { nestTables: true }, { typeCast: false }].map(
+      (options) => server.pool(options),
+    )
+    const fenced = { key: 'café', scope: 'zürich' }
+    for (const [index, pool] of pools.entries()) {
+      const guard = mysqlGuard(pool)
+      await guard.advance({ ...fenced, fence: BigInt(index + 5) })
+      await assert.rejects(guard.advance({ ...fenced, fence: BigInt(index + 4) }), StaleFenceError)
+    }
+    await Promise.all(pools.map((pool) => pool.end()))
+    await server.end()
+  })
+
+  test('a holder that is paused in the midst of a write does not keep the next one waiting; a connection goes back as it was', async (t) => {
+    const server = await mariadbServer()
+    const [pool, another] = [server.pool({ connectionLimit: 1 }), server.pool()]
+    t.after(async () => {
+      await server.end()
+      for (const each of [pool, another]) await each.end().catch(() => {})
+    })
+    const [slow, next] = [mysqlGuard(pool, { idleMs: 1_000 }), mysqlGuard(another)]
+    const settings = async () =>
+      (await pool.query('SELECT @@SESSION.wait_timeout AS wait, @@SESSION.autocommit AS auto'))[0]
+    const before = await settings()
+    await slow.advance(lease(5n))
+    assert.deepEqual(await settings(), before)
+    // As long as it does nothing: the server ends its connection.
+    const paused = assert.rejects(
+      slow.write(lease(5n), () => new Promise(() => {})),
+      /ended in the midst of the write, and nothing was written: .*idleMs/,
+    )
+    await new Promise((resolve) => setTimeout(resolve, 50))
+    await next.advance(lease(6n))
+    await paused
+    await assert.rejects(slow.advance(lease(5n)), StaleFenceError)
+  })
+
+  test('after a deadlock that its work has swallowed nothing more is written', async (t) => {
+    const server = await mariadbServer()
+    await server.sql(
+      'CREATE TABLE test.pair (id INT PRIMARY KEY, value INT)',
+      'INSERT INTO test.pair VALUES (1, 0), (2, 0), (3, 0)',
+    )
+    const mine = server.pool()
+    const theirs = await server.pool().getConnection()
+    t.after(async () => {
+      theirs.destroy()
+      await mine.end().catch(() => {})
+      await server.end()
+    })
+    await theirs.query('START TRANSACTION')
+    // More of it: the server ends the other one.
+    await theirs.query('INSERT INTO pair VALUES (11, 0), (12, 0), (13, 0), (14, 0)')
+    await theirs.query('UPDATE pair SET value = 2 WHERE id = 2')
+    const stale = mysqlGuard(mine).write(lease(1n), async (client) => {
+      await client.query('UPDATE pair SET value = 1 WHERE id = 1')
+      const other = theirs.query('UPDATE pair SET value = 2 WHERE id = 1')
+      await assert.rejects(client.query('UPDATE pair SET value = 1 WHERE id = 2'), /Deadlock/)
+      await other
+      await theirs.query('COMMIT')
+      await client.query('UPDATE pair SET value = 666 WHERE id = 3')
+    })
+    await assert.rejects(stale, /the transaction ended before its time/)
+    const [rows] = await theirs.query('SELECT value FROM pair WHERE id < 10 ORDER BY id')
+    assert.deepEqual(
+      (rows as { value: number }[]).map(({ value }) => value),
+      [2, 2, 0],
+    )
+  })
+})
+
+describe('postgresGuard without the right to make its table', () => {
+  test('says what an administrator has to run', async () => {
+    const { default: pg } = await import('pg')
+    const server = await postgresServer()
+    await server.sql('CREATE ROLE guest LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC')
+    const pool = new pg.Pool({ connectionString: server.url('guest') })
+    await assert.rejects(postgresGuard(pool).advance(lease(1n)), /npx holdfast fence sql --dialect postgres prints/)
+    await pool.end()
+    await server.end()
+  })
+})

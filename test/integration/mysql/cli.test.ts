@@ -1,0 +1,102 @@
+/** The command on a real MariaDB server. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { after, describe, test } from 'node:test'
+import { bench, ONE_LINE } from '../../support/cli.js'
+import { killedWith } from '../../support/cli-walk.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+
+const cli = bench()
+const server = await mariadbServer()
+after(() => server?.end())
+const store = server?.database.url ?? ''
+const env = { HOLDFAST_STORE: store }
+const FRESH = '--trust-restart'
+
+describe('mysql://', () => {
+  test('run, show, revoke and doctor; ls is refused', async () => {
+    const holder = cli.start(
+      ['run', FRESH, '--quiet', 'job', '--', 'sh', '-c', 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'],
+      { env },
+    )
+    await holder.saw(/fence \d{16}/)
+    const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
+    assert.deepEqual([shown.key, shown.state], ['job', 'held'])
+    assert.match(shown.label, /^connection \d+ of app@/)
+    const refused = await cli.run(['run', FRESH, '-n', 'job', '--', 'true'], { env })
+    assert.equal(refused.code, 75)
+    assert.match(
+      refused.stderr,
+      /"job" is held by connection \d+ of app@.*free it at your risk: holdfast revoke --force job/,
+    )
+    const listed = await cli.run(['ls'], { env })
+    assert.equal(listed.code, 64)
+    assert.match(listed.stderr, ONE_LINE)
+    assert.match(listed.stderr, /cannot list leases: it knows keys by their hashes only; .*: holdfast show KEY/)
+    const asked = await cli.run(['revoke', 'job'], { env })
+    assert.equal(asked.code, 64)
+    assert.match(asked.stderr, /cannot ask for a lease back; free it by force: holdfast revoke/)
+    const freed = await cli.run(['revoke', '--force', '--yes', 'job'], { env })
+    assert.equal(freed.code, 0)
+    assert.match(freed.stderr, /freed with it: whatever else connection \d+ held; whoever held it is told at once/)
+    assert.equal(await holder.exited, 76)
+    assert.equal((await cli.run(['show', 'job'], { env })).code, 1)
+    const free = await cli.run(['revoke', 'job'], { env })
+    assert.equal(free.code, 1)
+    assert.match(free.stderr, /nobody holds "job"/)
+    const doctor = await cli.run(['doctor'], { env })
+    assert.equal(doctor.code, 0)
+    assert.match(doctor.stdout, /^mysql at 127\.0\.0\.1:\d+, database test, version 10\./)
+  })
+
+  test('holdfast is killed with -9: its command is dead before the next one starts', () =>
+    killedWith(cli, env, [FRESH]))
+
+  test('members of a quorum that do not answer are named, without their passwords', async (t) => {
+    const servers = ['mysql', 'mysql', 'postgres'].map((kind) => ({
+      kind,
+      silent: createServer().listen(0, '127.0.0.1'),
+    }))
+    await Promise.all(servers.map(({ silent }) => once(silent, 'listening')))
+    t.after(() => servers.map(({ silent }) => silent.close()))
+    const places = servers.map(({ kind, silent }) => ({
+      kind,
+      at: `127.0.0.1:${(silent.address() as AddressInfo).port}`,
+    }))
+    const stores = places.flatMap(({ kind, at }) => ['--store', `${kind}://app:secret@${at}/test`])
+    const { code, stderr } = await cli.run(['show', ...stores, 'k'])
+    assert.equal(code, 69, stderr)
+    const named = places.map(({ kind, at }) => `${kind} at ${at}, database test`)
+    assert.ok(stderr.endsWith(`: ${named.join(' and ')}: no answer\n`), stderr)
+    assert.doesNotMatch(stderr, /secret/)
+  })
+
+  test('a locked table of fences is said to be that, while run waits', async () => {
+    const running = () => cli.start(['run', FRESH, '--ttl', '4s', 'nobodyhas', '--', 'true'], { env })
+    assert.equal(await running().exited, 0)
+    const locker = server?.sql('LOCK TABLES holdfast_lease_fences READ', 'SELECT SLEEP(4)')
+    const { code, stderr } = await running().ended
+    await locker
+    assert.equal(code, 0)
+    assert.match(stderr, /is not ready to grant "nobodyhas": somebody has locked the table of fences/)
+    assert.doesNotMatch(stderr, /held by|revoke|does not answer/)
+  })
+
+  test('a young server is waited for; a wrong password and a URL without a database are told in one line, without the password', async () => {
+    const told = (stderr: string) => stderr.replace(/^holdfast: --trust-restart.*\n/, '')
+    const young = await cli.run(['run', '-n', 'young', '--', 'true'], { env })
+    assert.equal(young.code, 75, young.stderr)
+    assert.match(young.stderr, /is not ready/)
+    for (const [url, code] of [
+      [store.replace('app@', 'app:secret@'), 69],
+      [store.replace(/\/test$/, ''), 64],
+      [`${store}?ssl=verify`, 69],
+    ] as const) {
+      const { code: got, stderr } = await cli.run(['run', FRESH, '--store', url, 'k', '--', 'true'])
+      assert.equal(got, code, stderr)
+      assert.match(told(stderr), ONE_LINE)
+      assert.doesNotMatch(stderr, /secret/)
+    }
+  })
+})

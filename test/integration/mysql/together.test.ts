@@ -1,0 +1,95 @@
+/** What is asked at once goes out together: few statements, and each key has what it would have alone. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { createLeases, type Lease, type Leases } from '../../../src/index.js'
+import { mysqlBed } from '../../support/mysql-bed.js'
+
+const bed = await mysqlBed()
+/** More than there are rows for fences. */
+const KEYS = Array.from({ length: 200 }, (_, number) => `key ${number}`)
+/** A busy machine may take long over so many. */
+const PATIENT = { ttlMs: 30_000 }
+const MINUTE_IN_US = 60_000_000n
+
+const statements = async () => {
+  const text = "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'QUESTIONS'"
+  return Number((await bed.server.sql(text))[0])
+}
+
+/** Each key once, all at the same time; more than one question is under way when most of them come. */
+const acquireAll = (leases: Leases): Promise<Lease[]> =>
+  Promise.all(KEYS.map((key) => leases.acquire(key, { heartbeat: false })))
+const releaseAll = (all: readonly Lease[]) => Promise.all(all.map((lease) => lease.release()))
+
+describe('many leases at once on MySQL', () => {
+  test('200 are taken, renewed and released in a few statements, and others see each of them held', async (t) => {
+    const leases = bed.leases(t, PATIENT)
+    await (await leases.acquire('first')).release()
+    const before = await statements()
+    const all = await acquireAll(leases)
+    await Promise.all(all.map((lease) => lease.renew()))
+    const others = bed.leases(t, PATIENT)
+    const taken = await Promise.all(KEYS.map((key) => others.tryAcquire(key)))
+    assert.ok(taken.every((lease) => lease === null))
+    assert.deepEqual(new Set(await releaseAll(all)), new Set(['released']))
+    const asked = (await statements()) - before
+    t.diagnostic(`${asked} statements`)
+    // Who is refused asks who holds the key, one by one.
+    assert.ok(asked < KEYS.length + 100)
+    for (const key of KEYS) assert.equal(await bed.holderOf(key), null, key)
+  })
+
+  test('fences grow for each key, also beside one that is far ahead of the clock', async (t) => {
+    const ahead = BigInt(Date.now()) * 1_000n + 100n * MINUTE_IN_US
+    const store = bed.store(t)
+    const [leases, withFloor, others] = [
+      createLeases(store, PATIENT),
+      createLeases(store, { ...PATIENT, fenceFloor: ahead }),
+      bed.leases(t, PATIENT),
+    ]
+    const last = new Map<string, bigint>()
+    for (let round = 0; round < 6; round++) {
+      const far = round === 2 ? withFloor.acquire('far') : undefined
+      const all = await acquireAll(round % 2 === 0 ? leases : others)
+      for (const { key, fence } of all) {
+        assert.ok(fence > (last.get(key) ?? 0n), `${key}: ${fence} after ${last.get(key)}`)
+        last.set(key, fence)
+      }
+      await releaseAll(all)
+      if (far) assert.equal((await far).fence, ahead)
+      await (await far)?.release()
+    }
+    const isAhead = [...last.values()].filter((fence) => fence > ahead - MINUTE_IN_US)
+    assert.ok(isAhead.length > 0 && isAhead.length < 20, `${isAhead.length} keys share its row`)
+  })
+
+  test('few statements also where other processes write at the same moment', async (t) => {
+    const clients = Array.from({ length: 8 }, () => bed.leases(t, PATIENT))
+    await Promise.all(clients.map(async (leases) => (await leases.acquire('first')).release()))
+    const before = await statements()
+    const rounds = 6
+    await Promise.all(
+      clients.map(async (leases, client) => {
+        for (let round = 0; round < rounds; round++) {
+          const all = KEYS.map((key) => leases.acquire(`${client} ${key}`, { heartbeat: false }))
+          await releaseAll(await Promise.all(all))
+        }
+      }),
+    )
+    const each = ((await statements()) - before) / clients.length / rounds
+    t.diagnostic(`${each.toFixed(0)} statements for ${KEYS.length} leases`)
+    assert.ok(each < KEYS.length / 4)
+  })
+
+  test('where the server refuses the fences nobody has a lease, and no lock is left', async (t) => {
+    const leases = bed.leases(t, PATIENT)
+    await (await leases.acquire('first')).release()
+    const trigger = 'BEFORE UPDATE ON holdfast_lease_fences FOR EACH ROW SIGNAL SQLSTATE'
+    await bed.server.sql(`CREATE TRIGGER full ${trigger} '45000' SET MESSAGE_TEXT = 'the disk is full'`)
+    const asked = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
+    for (const each of asked) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
+    for (const key of KEYS) assert.equal(await bed.holderOf(key), null, key)
+    await bed.server.sql('DROP TRIGGER full')
+    await releaseAll(await acquireAll(leases))
+  })
+})

@@ -1,0 +1,199 @@
+/** Who waits for a key on MySQL stands in the server's own line, and leaves it for good; fences and names. */
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createConnection } from 'mysql2/promise'
+import { createLeases } from '../../../src/index.js'
+import { lockOf } from '../../../src/stores/mysql/lock.js'
+import { mysqlStore } from '../../../src/stores/mysql.js'
+import { mysqlBed } from '../../support/mysql-bed.js'
+import { manyKeys, sixteenProcesses } from '../../support/session-crowds.js'
+import { SessionWorker } from '../../support/session-workers.js'
+import { until } from '../../support/until.js'
+
+const bed = await mysqlBed()
+const questions = async () =>
+  Number(
+    (
+      await bed.server.sql(
+        "SELECT VARIABLE_VALUE FROM information_schema.GLOBAL_STATUS WHERE VARIABLE_NAME = 'QUESTIONS'",
+      )
+    )[0],
+  )
+
+describe('waiting on MySQL', () => {
+  test('16 processes wait for one key: each is served in the order of asking, and told at once', async (t) => {
+    const first = await bed.leases(t).acquire('k', { ttlMs: 30_000 })
+    await sixteenProcesses(
+      t,
+      bed.server.database,
+      first,
+      () => bed.waiting(),
+      async () => {
+        const [before, from] = [await questions(), performance.now()]
+        await sleep(2_000)
+        const perSecond = ((await questions()) - before) / ((performance.now() - from) / 1_000)
+        t.diagnostic(`${perSecond.toFixed(1)} statements a second while 16 wait`)
+        assert.ok(perSecond < 100)
+      },
+    )
+  })
+
+  test('B128: a wait that was cancelled, or whose time is over, never has the lock afterwards: 200 rounds', async (t) => {
+    const [holder, waiter] = [bed.leases(t), bed.leases(t)]
+    let had = 0
+    for (let round = 0; round < 200; round++) {
+      const lease = await holder.acquire('k', { heartbeat: false })
+      const cancel = new AbortController()
+      const waitMs = round % 3 === 0 ? 5 : 1_000
+      const asked = waiter.acquire('k', { signal: cancel.signal, waitMs, heartbeat: false })
+      setTimeout(() => cancel.abort(), round % 13)
+      setTimeout(() => void lease.release(), round % 11)
+      const got = await asked.catch(() => null)
+      if (got) had++
+      await got?.release()
+      await lease.release()
+    }
+    t.diagnostic(`${had} of 200 had it before they gave up`)
+    await until(
+      'nobody has the lock, or waits for it',
+      async () => (await bed.holderOf('k')) === null && (await bed.waiting()) === 0,
+    )
+  })
+
+  test('the first of two waiters is cancelled while its grant is under way: the second waits for the lock itself, and nobody holds beside it', async (t) => {
+    let cancel = new AbortController()
+    let isArmed = false
+    // The connections of the two tell when a fence is asked for.
+    const watched = async () => {
+      const connection = await createConnection(bed.server.config)
+      const { connection: core } = connection as unknown as {
+        connection: { query(asked: { sql: string }, done: unknown): void }
+      }
+      const query = core.query.bind(core)
+      core.query = (asked, done) => {
+        if (isArmed && /holdfast_lease_fences/.test(asked.sql)) {
+          isArmed = false
+          setImmediate(() => cancel.abort())
+        }
+        query(asked, done)
+      }
+      return connection
+    }
+    const [holder, both] = [bed.leases(t), createLeases(mysqlStore(watched, { trustRestart: true }), { ttlMs: 10_000 })]
+    t.after(() => both.close())
+    for (let round = 0; round < 5; round++) {
+      cancel = new AbortController()
+      const held = await holder.acquire('two')
+      const first = both.acquire('two', { signal: cancel.signal }).catch(() => null)
+      await until('it stands in line', async () => (await bed.waiting()) === 1)
+      const second = both.acquire('two')
+      await sleep(50)
+      isArmed = true
+      await held.release()
+      const [one, two] = [await first, await second]
+      assert.equal(await holder.tryAcquire('two'), null, 'two holders')
+      await two.renew()
+      await Promise.all([one?.release(), two.release()])
+    }
+  })
+
+  test('the connection on which four wait is killed: they wait on, and are served at once when the key is free', async (t) => {
+    const [holder, waiters] = [bed.leases(t), bed.leases(t)]
+    const lease = await holder.acquire('k')
+    const waits = Array.from({ length: 4 }, () => waiters.run('k', async () => performance.now()))
+    await until('one stands in line for them', async () => (await bed.waiting()) === 1)
+    await sleep(100)
+    const [id] = await bed.server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")
+    await bed.server.sql(`KILL ${id}`)
+    await sleep(500)
+    const freedAt = performance.now()
+    await lease.release()
+    const served = (await Promise.all(waits)).map((at) => at - freedAt)
+    t.diagnostic(`served ${served.map((ms) => ms.toFixed(0)).join(', ')} ms after the release`)
+    assert.ok(Math.max(...served) < 1_500)
+  })
+
+  test('a waiter that is killed with -9 leaves the line; 100 waiters of one process take one connection for each key', async (t) => {
+    const leases = bed.leases(t)
+    const lease = await leases.acquire('k', { ttlMs: 30_000 })
+    const killed = new SessionWorker(bed.server.database)
+    t.after(() => killed.kill())
+    await until('it stands in line', async () => (await bed.waiting()) === 1)
+    let served = 0
+    const waits = Array.from({ length: 100 }, () => leases.run('k', async () => void served++))
+    await until('both stand in line', async () => (await bed.waiting()) === 2)
+    await killed.kill()
+    const releasedAt = performance.now()
+    await lease.release()
+    await waits[0]
+    t.diagnostic(`held ${(performance.now() - releasedAt).toFixed(0)} ms after the release`)
+    assert.ok(performance.now() - releasedAt < 2_000)
+    await Promise.all(waits)
+    assert.equal(served, 100)
+  })
+})
+
+describe('fences on MySQL', () => {
+  test('they grow through kill -9 of the server', async (t) => {
+    let last = 0n
+    for (let life = 0; life < 3; life++) {
+      const leases = bed.leases(t)
+      for (let round = 0; round < 20; round++) {
+        const lease = await leases.acquire('k', { heartbeat: false })
+        assert.ok(lease.fence > last, `${lease.fence} after ${last}, in life ${life}`)
+        last = lease.fence
+        await lease.release()
+      }
+      await bed.server.kill()
+      await bed.server.start()
+    }
+  })
+
+  test('64 clients acquire different keys at once: no key has a number twice, and each has larger ones each time', async (t) => {
+    await manyKeys(Array.from({ length: 64 }, () => bed.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })))
+  })
+
+  test('a floor near the end of 64 bits is kept, exactly, and the next one is above it', async (t) => {
+    const floor = 2n ** 61n + 1n
+    const first = await bed.leases(t, { fenceFloor: floor }).acquire('high')
+    assert.equal(first.fence, floor)
+    await first.release()
+    const next = await bed.leases(t).acquire('high')
+    assert.equal(next.fence, floor + 1n)
+    await next.release()
+  })
+
+  test('without the right to make the table: what an administrator has to run; without fences it does without', async (t) => {
+    await bed.server.sql(
+      'DROP TABLE holdfast_lease_fences',
+      "CREATE USER guest@'%'",
+      "GRANT SELECT ON test.* TO guest@'%'",
+    )
+    const user = { user: 'guest' }
+    await assert.rejects(
+      bed.leases(t, {}, {}, user).acquire('k', { waitMs: 0 }),
+      /somebody who may has to run: CREATE TABLE/,
+    )
+    const lease = await bed.leases(t, {}, { fencing: 'none' }, user).acquire('k', { waitMs: 0 })
+    assert.equal(lease.fence, 0n)
+    await lease.release()
+  })
+})
+
+test('B136 B137: 10,000 hostile and random names: no two have the same lock, and none is longer than 64 characters', () => {
+  const parts = ['', ' ', '\0', '/', '..', ':', "'", '"', 'a', 'A', 'é', 'é', '🔒', '%', '\n', '0', 'x'.repeat(50)]
+  const names = new Set<string>()
+  for (const a of parts) for (const b of parts) for (const c of parts) names.add(`${a}${b}${c}`)
+  while (names.size < 10_000) names.add(randomBytes(1 + (names.size % 40)).toString('latin1'))
+  const locks = new Set<string>()
+  for (const name of names) for (const namespace of ['a', 'ab']) locks.add(lockOf({ namespace, name }).id.toLowerCase())
+  assert.equal(locks.size, 2 * names.size)
+  for (const lock of locks) assert.match(lock, /^hf:[0-9a-f]{60}$/)
+  assert.equal(
+    lockOf({ namespace: 'default', name: 'k' }).id,
+    'hf:392837af92d780c6c672989724e52440419c77b036f329dd219c05ce9474',
+    'part of the wire format',
+  )
+})

@@ -1,0 +1,159 @@
+/** The command on a real PostgreSQL server. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { alive, bench, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli.js'
+import { everyCommand, killedWith, livingOf } from '../../support/cli-walk.js'
+import { companion, companions } from '../../support/run-losses.js'
+import { freePort } from '../../support/servers/launched.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
+import { redisServer } from '../../support/servers/redis.js'
+
+const cli = bench()
+const server = await postgresServer()
+after(() => server?.end())
+const store = server?.url() ?? ''
+const env = { HOLDFAST_STORE: store }
+const FRESH = '--trust-restart'
+
+describe('postgres://', () => {
+  test('run, ls, show, revoke and doctor', async () => {
+    assert.match(await everyCommand(cli, env, [FRESH]), /^postgres at 127\.0\.0\.1:\d+, database postgres, version \d+/)
+  })
+
+  test('holdfast is killed with -9: its command is dead before the next one starts', () =>
+    killedWith(cli, env, [FRESH]))
+
+  test('control: nobody is left who has a copy of the connection, and the next one starts beside the command', async () => {
+    const holder = cli.start(['run', FRESH, 'alone', '--', 'sh', '-c', FAMILY], { env })
+    await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+    const family = pidsIn(holder.stdout())
+    await companion(holder.pid, 'watchdog')
+    const { watchdog, sentinel } = companions(holder.pid)
+    // Stopped first: whoever is left for a moment would end the command.
+    for (const signal of ['SIGSTOP', 'SIGKILL'] as const)
+      for (const pid of [sentinel, watchdog, holder.pid]) process.kill(pid, signal)
+    const next = await cli.run(['run', FRESH, 'alone', '--', 'sh', '-c', livingOf(family)], { env })
+    for (const pid of family) killed(pid)
+    await holder.ended
+    assert.equal(next.stdout, 'alive\nalive\nalive\nalive\ndone\n')
+  })
+
+  test('over TLS too: a copy of the connection is below it', async () => {
+    const secure = await postgresServer()
+    try {
+      const ca = secure.useTls()
+      await secure.stopNow()
+      await secure.start()
+      const url = `postgres://postgres@localhost:${secure.port}/postgres?sslmode=verify-full&sslrootcert=${ca}`
+      const holder = cli.start(['run', FRESH, 'k', '--', 'sh', '-c', FAMILY], { env: { HOLDFAST_STORE: url } })
+      await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+      assert.deepEqual(
+        await secure.sql(`select ssl from pg_stat_ssl join pg_locks using (pid) where objid::bigint % 2 = 0`),
+        ['true'],
+      )
+      const next = cli.start(['run', FRESH, 'k', '--', 'sh', '-c', livingOf(pidsIn(holder.stdout()))], {
+        env: { HOLDFAST_STORE: url },
+      })
+      await eventually('it waits', () => /waiting/.test(next.stderr()), START_MS)
+      holder.process.kill('SIGKILL')
+      assert.equal((await next.ended).stdout, 'done\n')
+      await holder.ended
+    } finally {
+      await secure.end()
+    }
+  })
+
+  test('its session is ended: the command is dead, 76', async () => {
+    const holder = cli.start(['run', FRESH, 'ended', '--', 'sh', '-c', FAMILY], { env })
+    await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+    await server?.sql(
+      `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`,
+    )
+    assert.equal(await holder.exited, 76)
+    assert.deepEqual(pidsIn(holder.stdout()).filter(alive), [])
+    assert.match((await holder.ended).stderr, /the session that carried it ended|session/)
+  })
+
+  test('a server that was just started grants nothing at first, and says for how long', async () => {
+    const young = await postgresServer()
+    try {
+      const { code, stderr } = await cli.run(['run', '-n', 'k', '--', 'true'], { env: { HOLDFAST_STORE: young.url() } })
+      assert.equal(code, 75)
+      assert.match(stderr, /it was started, .*, \d+ s ago, and knows no lock from before.*max-ttl 30s.*--trust-restart/)
+      const short = { HOLDFAST_STORE: `${young.url()}?max-ttl=1s` }
+      await sleep(500)
+      assert.equal((await cli.run(['run', '--ttl', '1s', 'k', '--', 'true'], { env: short })).code, 0)
+    } finally {
+      await young.end()
+    }
+  })
+})
+
+describe('what is refused on PostgreSQL, without the password', () => {
+  const refuses = async (url: string, code: number, message: RegExp) => {
+    const ways = [['run', '-n', 'k', '--', 'touch', 'ran'], ['ls'], ['show', 'k'], ['revoke', 'k'], ['doctor']]
+    for (const args of ways) {
+      const result = await cli.run(args, { env: { HOLDFAST_STORE: url } })
+      const about = `${args.join(' ')}\n${result.stdout}\n${result.stderr}`
+      assert.equal(result.code, code, about)
+      assert.doesNotMatch(result.stdout + result.stderr, /geheim/, about)
+      if (args[0] === 'doctor' && code === 78) assert.match(result.stdout, message, about)
+      else {
+        assert.match(result.stderr, message, about)
+        assert.match(result.stderr, ONE_LINE, about)
+      }
+    }
+  }
+
+  test('a server that is down: 69', async () => {
+    const port = await freePort()
+    await refuses(
+      `postgres://u:geheim@127.0.0.1:${port}/db`,
+      69,
+      new RegExp(`postgres at 127\\.0\\.0\\.1:${port}, database db.*ECONNREFUSED`),
+    )
+  })
+
+  test('no such database, a wrong password: 69', async () => {
+    await refuses(`postgres://postgres:geheim@127.0.0.1:${server?.port}/nowhere`, 69, /there is no such database/)
+    await refuses(
+      `postgres://nobody:geheim@127.0.0.1:${server?.port}/postgres`,
+      69,
+      /may not log in|role "nobody" does not exist/,
+    )
+  })
+
+  test('what answers is no PostgreSQL: 69', async () => {
+    const redis = await redisServer()
+    try {
+      await refuses(`postgres://u:geheim@127.0.0.1:${redis.port}/db`, 69, /postgres at .*(?:no answer|not connected)/)
+    } finally {
+      await redis.end()
+    }
+  })
+
+  test('what answers is MariaDB: 69', async () => {
+    const mariadb = await mariadbServer()
+    try {
+      await refuses(`postgres://u:geheim@127.0.0.1:${mariadb.port}/db`, 69, /what answers there is no PostgreSQL/)
+    } finally {
+      await mariadb.end()
+    }
+  })
+
+  test('a standby: 78', async () => {
+    if (!server) return
+    const standby = await postgresStandby(server)
+    try {
+      await refuses(
+        `postgres://postgres:geheim@127.0.0.1:${standby.port}/postgres`,
+        78,
+        /is a standby .*give the primary's address/,
+      )
+    } finally {
+      await standby.end()
+    }
+  })
+})

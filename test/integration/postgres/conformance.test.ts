@@ -1,0 +1,25 @@
+/** The whole suite on a real server, directly and through a pooler in session mode. Skipped visibly where there is none. */
+import { after, describe, it } from 'node:test'
+import { conformance } from '../../../src/conformance/index.js'
+import { postgresHarness } from '../../support/postgres-harness.js'
+import { pgbouncer } from '../../support/servers/pgbouncer.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+
+const server = await postgresServer()
+after(() => server.end())
+const pooler = await pgbouncer(server, 'session', 60)
+after(() => pooler.end())
+const checks: [string, () => Promise<void>][] = []
+for (const harness of [
+  postgresHarness('PostgreSQL', server),
+  postgresHarness('behind PgBouncer', server, { pooler: 'session' }, pooler.port),
+])
+  await conformance({ ...harness, ttlMs: 3_000, test: (name, run) => checks.push([name, run]) })
+// A holder that does not answer is listed by the numbers of its locks, in every namespace, and other checks make such ones.
+const lists = (name: string) => name.includes(': list: ')
+describe('conformance', { concurrency: 8 }, () => {
+  for (const [name, run] of checks) if (!lists(name)) it(name, run)
+})
+describe('conformance of lists', () => {
+  for (const [name, run] of checks) if (lists(name)) it(name, run)
+})

@@ -1,0 +1,53 @@
+/** Keys on PostgreSQL are numbers of 63 bits: no two names meet, and if two did, one would wait for the other. */
+import assert from 'node:assert/strict'
+import crypto from 'node:crypto'
+import { syncBuiltinESMExports } from 'node:module'
+import { describe, test } from 'node:test'
+import { lockOf } from '../../../src/stores/postgres/lock.js'
+import { postgresBed } from '../../support/postgres-bed.js'
+
+const bed = await postgresBed()
+const PARTS = ['', ' ', '\0', '/', '..', ':', "'", '"', '{}', 'a', 'A', 'é', 'é', '🔒', '%', '\n', '0', 'x'.repeat(50)]
+
+describe('names on PostgreSQL', () => {
+  test('10,000 hostile and random names: no two have the same lock, and a thousand are held at once', async (t) => {
+    const names = new Set<string>()
+    for (const a of PARTS) for (const b of PARTS) for (const c of PARTS) names.add(`${a}${b}${c}`)
+    while (names.size < 10_000) names.add(crypto.randomBytes(1 + (names.size % 40)).toString('latin1'))
+    names.delete('')
+    const locks = new Set<string>()
+    for (const name of names) for (const namespace of ['a', 'ab']) locks.add(lockOf({ namespace, name }).id)
+    assert.equal(locks.size, 2 * names.size)
+    const leases = bed.leases(t)
+    const some = [...names].slice(0, 1_000)
+    const held = await Promise.all(some.map((name) => leases.acquire(name, { heartbeat: false, waitMs: 0 })))
+    assert.equal(
+      await bed.number(`select count(*) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`),
+      some.length,
+    )
+    assert.deepEqual(new Set(await Promise.all(held.map((lease) => lease.release()))), new Set(['released']))
+  })
+
+  test('the numbers are part of the wire format', () => {
+    assert.deepEqual(lockOf({ namespace: 'default', name: 'k' }), { id: '4118603086452719814', line: '1181915287' })
+  })
+
+  test('a forged collision is contention, within one process and between two', async (t) => {
+    const { createHash } = crypto
+    // Every name has the same hash.
+    const fake = { update: () => ({ digest: () => createHash('sha256').digest() }) }
+    crypto.createHash = () => fake as unknown as crypto.Hash
+    syncBuiltinESMExports()
+    t.after(() => {
+      crypto.createHash = createHash
+      syncBuiltinESMExports()
+    })
+    assert.equal(lockOf({ namespace: 'a', name: 'b' }).id, lockOf({ namespace: 'c', name: 'd' }).id, 'the control')
+    const [one, two] = [bed.leases(t), bed.leases(t)]
+    const lease = await one.acquire('first')
+    for (const leases of [one, two]) assert.equal(await leases.tryAcquire('second'), null)
+    const waiting = one.acquire('second')
+    await lease.release()
+    await (await waiting).release()
+  })
+})

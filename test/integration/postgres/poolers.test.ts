@@ -1,0 +1,162 @@
+/** What stands between, and what only follows: PgBouncer in its modes, a standby, and its promotion. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import pg from 'pg'
+import { postgresGuard } from '../../../src/fencing/index.js'
+import { createLeases, StoreUnsafeError } from '../../../src/index.js'
+import { type Connect, postgresStore } from '../../../src/stores/postgres.js'
+import { postgresBed } from '../../support/postgres-bed.js'
+import { FRESH } from '../../support/postgres-harness.js'
+import { pgbouncer } from '../../support/servers/pgbouncer.js'
+import { postgresStandby } from '../../support/servers/postgres.js'
+import { until } from '../../support/until.js'
+
+const call = { signal: new AbortController().signal }
+const bed = await postgresBed()
+
+describe('a pooler', () => {
+  for (const mode of ['session', 'transaction'] as const) {
+    test(`B124: in ${mode} mode it is refused, with what was seen and what to do`, async (t) => {
+      const pooler = await pgbouncer(bed.server, mode)
+      t.after(() => pooler.end())
+      const leases = bed.leases(t, {}, {}, { port: pooler.port })
+      await assert.rejects(leases.acquire('k', { waitMs: 10_000 }), (error) => {
+        assert.ok(error instanceof StoreUnsafeError)
+        assert.match(
+          error.message,
+          /a pooler stands between \(it named process -?\d+, and process \d+ answers\).*pooler: 'session'/,
+        )
+        return true
+      })
+      const { findings } = await bed.store(t, {}, { port: pooler.port }).probe(call)
+      assert.deepEqual(
+        findings.map(({ level }) => level),
+        ['unsafe', 'warning'],
+      )
+    })
+  }
+
+  test('B125: in session mode, and declared: the key of a process that was killed is free at once', async (t) => {
+    const pooler = await pgbouncer(bed.server, 'session')
+    t.after(() => pooler.end())
+    const { SessionWorker } = await import('../../support/session-workers.js')
+    const options = { ...FRESH, pooler: 'session' } as const
+    const config = { host: '127.0.0.1', port: pooler.port, user: 'postgres', database: 'postgres' }
+    const holder = new SessionWorker({ config, options })
+    await holder.hear('held')
+    const leases = bed.leases(t, {}, options, { port: pooler.port })
+    assert.equal(await leases.tryAcquire('k'), null)
+    const waiting = leases.acquire('k')
+    await holder.kill()
+    const killedAt = performance.now()
+    await (await waiting).release()
+    assert.ok(performance.now() - killedAt < 1_000, `${performance.now() - killedAt} ms`)
+  })
+
+  test('control: in transaction mode, were it let through, two would hold one key, or their lease would go at once', async (t) => {
+    const pooler = await pgbouncer(bed.server, 'transaction', 1)
+    t.after(() => pooler.end())
+    const config = { port: pooler.port }
+    const [one, two] = [bed.server.client(config), bed.server.client(config)]
+    await Promise.all([one.connect(), two.connect()])
+    const takes = async (client: typeof one) =>
+      (await client.query('select pg_try_advisory_lock(77) as got')).rows[0].got
+    assert.deepEqual([await takes(one), await takes(two)], [true, true])
+    await Promise.all([one.end(), two.end()])
+  })
+})
+
+describe('what makes the client', () => {
+  const acquire = async (connect: Connect): Promise<void> => {
+    const leases = createLeases(postgresStore(connect, FRESH))
+    await leases.acquire('made', { waitMs: 0 }).then((lease) => lease.release())
+    await leases.close()
+  }
+
+  test('may take its time, and fail; a pool that lends a client gets it back', async () => {
+    await acquire(async () => bed.server.client())
+    await assert.rejects(
+      acquire(() => Promise.reject(new Error('no password today'))),
+      {
+        code: 'ERR_LEASE_UNAVAILABLE',
+        message: /no password today$/,
+      },
+    )
+    const pool = new pg.Pool({ connectionString: bed.server.url(), max: 1 })
+    for (let round = 0; round < 3; round++)
+      await assert.rejects(
+        acquire(() => pool.connect()),
+        { code: 'ERR_LEASE_UNSAFE', message: /connected already/ },
+      )
+    assert.equal((await pool.query('select 1')).rowCount, 1)
+    await assert.rejects(
+      acquire(() => pool as never),
+      { code: 'ERR_LEASE_UNSAFE', message: /made a Pool/ },
+    )
+    await pool.end()
+  })
+
+  test('must be a function', () => {
+    for (const wrong of [
+      undefined,
+      null,
+      'postgres://h',
+      new pg.Pool(),
+      bed.server.client(),
+      Object.assign(() => {}, { begin: 1, unsafe: 1 }),
+    ])
+      assert.throws(
+        () => postgresStore(wrong as never),
+        /^TypeError: postgresStore: expected a function that makes a client/,
+      )
+  })
+})
+
+describe('a standby', () => {
+  test('is refused; when it is promoted it waits until every lease of before must have ended, and fences grow, though its clock is 5 s back', async (t) => {
+    const settings = { maxTtlMs: 1_500 }
+    const primary = bed.leases(t, { ttlMs: 1_500 }, settings)
+    const standby = await postgresStandby(bed.server, -5_000)
+    t.after(() => standby.end())
+    const behind =
+      Date.now() - Number((await standby.sql('select floor(extract(epoch from clock_timestamp()) * 1000)'))[0])
+    assert.ok(behind > 4_000, 'the control: its clock is back')
+    const store = postgresStore(() => standby.client(), settings)
+    t.after(() => store.close())
+    const claim = {
+      key: { namespace: 'default', name: 'k' },
+      owner: 'x'.repeat(27),
+      ttlMs: 1_500,
+      lockDelayMs: 0,
+      minHoldMs: 0,
+    }
+    const ask = () => store.acquire({ ...claim, fenceFloor: 0n, queue: false, life: { pids: [] } }, call)
+    const lease = await primary.acquire('k')
+    let lastBeliefAt = Number.NaN
+    lease.signal.addEventListener('abort', () => {
+      lastBeliefAt = performance.now()
+    })
+    await assert.rejects(ask(), /is a standby .*give the primary's address/)
+    assert.ok(!lease.signal.aborted, 'the control: it is held')
+    const [written] = await bed.server.sql('select pg_current_wal_lsn()')
+    await until('its fence is on the standby', async () => {
+      return (await standby.sql(`select pg_last_wal_replay_lsn() >= '${written}'`))[0] === 'true'
+    })
+    await bed.server.kill()
+    await standby.promote()
+    let fence = 0n
+    await until('it grants', async () => {
+      const outcome = await ask()
+      if (outcome.kind === 'granted') fence = outcome.fence
+      else assert.equal(outcome.kind, 'not-ready')
+      return outcome.kind === 'granted'
+    })
+    assert.ok(performance.now() > lastBeliefAt, 'the holder of before has stopped')
+    assert.ok(fence > lease.fence, `${fence} after ${lease.fence}`)
+    // 19 hours above the clock for each promotion: it is no nonsense to who guards a resource.
+    const pool = new pg.Pool({ connectionString: standby.url() })
+    await postgresGuard(pool).advance({ key: 'k', fence })
+    await pool.end()
+    await bed.server.start()
+  })
+})

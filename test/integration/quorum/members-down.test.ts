@@ -1,0 +1,171 @@
+/** Real members that hang, refuse, die or lose their memory: a minority costs a time-out at most, a majority the verdict. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { type Leases, StoreUnavailableError } from '../../../src/index.js'
+import { now } from '../../support/redis-bed.js'
+import { establishedServers, redisQuorum } from '../../support/redis-quorum.js'
+import type { RedisServer } from '../../support/servers/redis.js'
+import { until } from '../../support/until.js'
+
+/** The default for the TTL of 10 s. */
+const MEMBER_TIMEOUT_MS = 500
+/** Enough for each member to be the chair of some. */
+const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
+
+const FAULTS: readonly (readonly [string, (server: RedisServer) => unknown])[] = [
+  ['hung', (server) => server.pause()],
+  ['refusing writes', (server) => server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')],
+  ['killed', (server) => server.kill()],
+  ['restarted empty', (server) => server.kill().then(() => server.start({ empty: true }))],
+]
+
+/** The longest that an acquisition took, in ms. Each must succeed. */
+async function slowest(leases: Leases): Promise<number> {
+  let longest = 0
+  for (const key of KEYS) {
+    const began = now()
+    const lease = await leases.acquire(key, { waitMs: 0, heartbeat: false })
+    longest = Math.max(longest, now() - began)
+    assert.equal(await lease.release(), 'released')
+  }
+  return longest
+}
+
+const leasesAt = async (server: RedisServer) => (await server.send('KEYS', 'holdfast:lease:*')) as string[]
+
+describe('members that fail', { concurrency: 2 }, () => {
+  for (const [what, strike] of FAULTS) {
+    for (const [count, few] of [
+      [3, 1],
+      [5, 2],
+    ] as const) {
+      test(`${few} of ${count} ${what}: an acquisition takes less than one time-out of a member longer`, async (t) => {
+        const quorum = await redisQuorum(t, establishedServers(count))
+        const [known, healthy] = [await quorum.leases(), await quorum.leases()]
+        const without = Math.max(await slowest(known), await slowest(healthy))
+        for (const server of quorum.servers.slice(0, few)) await strike(server)
+        const [after, first] = [await slowest(known), await slowest(await quorum.leases())]
+        const times = [without, after, first].map((ms) => ms.toFixed(0))
+        t.diagnostic(`slowest: ${times[0]} ms without; ${times[1]} ms for who knew them, ${times[2]} ms for a newcomer`)
+        assert.ok(Math.max(after, first) < without + MEMBER_TIMEOUT_MS, `${times}`)
+        // People are answered too, before the time-out of a call.
+        const lease = await known.acquire('shown')
+        assert.equal((await known.inspect('shown'))?.fence, lease.fence)
+        const listed: string[] = []
+        for await (const { key } of known.list()) listed.push(key)
+        assert.deepEqual(listed, ['shown'])
+        assert.equal((await known.revoke('shown')).kind, 'refusing')
+        await lease.release()
+      })
+    }
+
+    test(`2 of 3 ${what}: no verdict, with the answer of each, and nothing is left on the third`, async (t) => {
+      const quorum = await redisQuorum(t, establishedServers(3))
+      const [sound, ...others] = quorum.servers as [RedisServer, ...RedisServer[]]
+      const leases = await quorum.leases()
+      const holder = await quorum.held(leases, 'held by another', { heartbeat: false })
+      for (const server of others) await strike(server)
+      // The time-out of a call is more than a second longer than what the members are given.
+      const asking = await quorum.leases({ ttlMs: 30_000 })
+      const began = now()
+      const error = await asking.acquire('k', { waitMs: 0 }).then(
+        () => assert.fail('granted by one of three'),
+        (reason) => reason,
+      )
+      t.diagnostic(`${(now() - began).toFixed(0)} ms: ${(error as Error).message}`)
+      assert.ok(error instanceof StoreUnavailableError)
+      if (what === 'restarted empty')
+        for (const { port } of others)
+          assert.match(
+            error.message,
+            new RegExp(
+              `too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: it started`,
+            ),
+          )
+      else {
+        for (const { port } of quorum.servers)
+          assert.match(error.message, new RegExp(`no majority.*127.0.0.1:${port}[:, ]`))
+        assert.equal(error.errors.length, 3)
+      }
+      await until('it has given back what the third granted', async () => {
+        const [, ...more] = await leasesAt(sound)
+        return more.length === 0
+      })
+      assert.match(`${await leasesAt(sound)}`, /held by another$/)
+      assert.equal(holder.held, true, 'who held before goes on until its deadline')
+    })
+  }
+
+  test('one of three is down, another restarted empty: not ready, and what each of them said', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    const [down, young] = quorum.servers as [RedisServer, RedisServer]
+    await down.kill()
+    await young.kill()
+    await young.start({ empty: true })
+    const leases = await quorum.leases()
+    const told = new RegExp(`:${down.port}: .*ECONNREFUSED.*; .*:${young.port}: not ready: it started`)
+    await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: told })
+  })
+
+  test('two of three hang: whoever looks, or asks the lease back, is told what each of them said', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    const [short, leases] = [await quorum.leases({ ttlMs: 1_000 }), await quorum.leases()]
+    await quorum.held(short, 'k', { heartbeat: false })
+    for (const server of quorum.servers.slice(1)) server.pause()
+    for (const asked of [short.inspect('k'), leases.revoke('k'), leases.revoke('k', { force: true })]) {
+      const error = await asked.then(
+        () => assert.fail('a verdict of one of three'),
+        (reason) => reason,
+      )
+      assert.ok(error instanceof StoreUnavailableError)
+      assert.match(error.message, /no majority \(2 of 3 are needed\): redis at .*: no answer/)
+      assert.equal(error.errors.length, 3)
+    }
+  })
+
+  test('one of three is down and two hold: held, and by whom', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    const holder = await quorum.leases({ label: 'the holder' })
+    for (const key of KEYS) await quorum.held(holder, key)
+    quorum.servers[1]?.pause()
+    const others = await quorum.leases()
+    for (const key of KEYS)
+      await assert.rejects(others.acquire(key, { waitMs: 0 }), { code: 'ERR_LEASE_HELD', holder: 'the holder' })
+  })
+
+  test('a member that comes back with the leases of before does not keep their keys from others', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    const leases = await quorum.leases()
+    const held = await Promise.all(KEYS.map((key) => leases.acquire(key, { heartbeat: false })))
+    await quorum.servers[0]?.kill()
+    for (const lease of held) assert.equal(await lease.release(), 'released')
+    await quorum.servers[0]?.start()
+    assert.ok(quorum.servers[0] && (await leasesAt(quorum.servers[0])).length > 0, 'it still has them')
+    // Younger than this, they could be those of somebody who is about to ask the others.
+    await until('they are older than a time-out', async () =>
+      held.every(({ fence }) => Date.now() - Number(fence) / 1000 > MEMBER_TIMEOUT_MS),
+    )
+    await slowest(await quorum.leases())
+  })
+
+  test('one server by two names, the second of which answers late, does not vote twice', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(2))
+    const [server, silent] = quorum.servers as [RedisServer, RedisServer]
+    const [late] = await quorum.proxies()
+    late?.delay(100)
+    silent.pause()
+    const ports = [server.port, late?.port ?? 0, silent.port]
+    const leases = await quorum.leases({}, { ports })
+    await assert.rejects(leases.acquire('k', { waitMs: 0 }), /are one server, whose vote would count twice/)
+  })
+
+  test('a lease of two members, one of which falls silent: it is still shown as held', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    await quorum.servers[0]?.kill()
+    const leases = await quorum.leases()
+    const lease = await quorum.held(leases, 'k', { heartbeat: false })
+    await quorum.servers[0]?.start()
+    quorum.servers[1]?.pause()
+    assert.equal((await (await quorum.leases()).inspect('k'))?.fence, lease.fence)
+  })
+})

@@ -1,0 +1,266 @@
+/** What happens to leases while a Redis Cluster changes under them. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
+import { type Belief, judge } from '../../support/beliefs.js'
+import { now } from '../../support/redis-bed.js'
+import { endOfBelief } from '../../support/redis-belief.js'
+import { clusterBed, nameWhere, slotOfName } from '../../support/redis-cluster-bed.js'
+import { refusal, SECRET } from '../../support/redis-errors.js'
+import { type RedisServer, redisServer } from '../../support/servers/redis.js'
+import { CLIENTS } from '../../support/servers/redis-clients.js'
+import { redisCluster } from '../../support/servers/redis-cluster.js'
+import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
+import { LEAST_RIGHTS, RIGHTS_IN_CLUSTER } from '../../support/servers/redis-rights.js'
+import { until } from '../../support/until.js'
+
+const call = { signal: new AbortController().signal }
+const granted = () => assert.fail('granted')
+
+const [IOREDIS = assert.fail('no client'), , , NODE_REDIS = assert.fail('no client')] = CLUSTER_CLIENTS
+
+describe('a cluster with replicas', { concurrency: 1 }, async () => {
+  const cluster = await redisCluster()
+  after(() => cluster?.end())
+
+  test('the slot of a key that is held and wanted moves ten times: nothing is lost, nothing doubled, fences grow', async () => {
+    assert.ok(cluster)
+    const beds = [IOREDIS, NODE_REDIS, IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library))
+    const slot = slotOfName('held')
+    const wanted = nameWhere('wanted', (each) => each === slot)
+    const beliefs: Belief[] = []
+    let over = false
+    try {
+      const held = await beds[0]?.leases.acquire('held')
+      assert.ok(held)
+      const contenders = beds.map(async ({ leases }, i) => {
+        while (!over) {
+          const lease = await leases.acquire(wanted, { waitMs: 10_000 })
+          const from = now()
+          await sleep(5)
+          assert.ok(lease.held)
+          beliefs.push({ key: wanted, who: `${i}`, fence: lease.fence, from, until: now() })
+          await lease.release()
+        }
+      })
+      for (let i = 0; i < 10; i++) {
+        const from = await cluster.masterOf(slot)
+        const masters = cluster.servers.slice(0, 3)
+        const to = masters[(masters.indexOf(from) + 1) % 3]
+        assert.ok(to)
+        const migration = await cluster.migration(slot, to)
+        await sleep(20)
+        await migration.move(1)
+        await sleep(20)
+        await migration.move()
+        await migration.finish()
+        await sleep(150)
+      }
+      over = true
+      await Promise.all(contenders)
+      assert.ok(held.held)
+      await held.release()
+      assert.deepEqual(judge(beliefs), { overlaps: [], fencesOutOfOrder: [] })
+      assert.ok(beliefs.length > 40, `${beliefs.length} leases in the meantime`)
+    } finally {
+      over = true
+      await Promise.all(beds.map((bed) => bed.end()))
+    }
+  })
+
+  for (const library of [IOREDIS, NODE_REDIS]) {
+    test(`${library.name}: who waits follows the slot of the key, and is told on its new node`, async () => {
+      assert.ok(cluster)
+      const beds = [clusterBed(cluster, library), clusterBed(cluster, library)] as const
+      const slot = slotOfName('followed')
+      try {
+        const held = await beds[0].leases.acquire('followed')
+        const waiting = beds[1].leases.acquire('followed')
+        await sleep(200)
+        const from = await cluster.masterOf(slot)
+        const to = cluster.servers.slice(0, 3).find((each) => each !== from)
+        assert.ok(to)
+        const migration = await cluster.migration(slot, to)
+        await migration.move()
+        await migration.finish()
+        // It asks every third of its TTL, and finds the new node.
+        await until('it listens there', async () => {
+          const channels = (await to.send('PUBSUB', 'SHARDCHANNELS', 'holdfast:*')) as string[]
+          return channels.some((channel) => channel.includes(':turns:'))
+        })
+        await held.release()
+        await (await waiting).release()
+      } finally {
+        await Promise.all(beds.map((bed) => bed.end()))
+      }
+    })
+  }
+
+  test('the master of a key that is held dies, and its replica takes over: the lease goes on', async () => {
+    assert.ok(cluster)
+    const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { ttlMs: 6_000 }))
+    try {
+      const slot = slotOfName('a')
+      const names = ['a', nameWhere('b', (each) => each === slot)]
+      const held = await Promise.all(beds.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
+      await sleep(100)
+      const [before] = await Promise.all(beds.map(({ store }) => store.probe(call)))
+      const { old } = await cluster.failover(slot)
+      await sleep(2_500)
+      for (const lease of held) assert.ok(lease.held)
+      const after = await beds[0]?.store.probe(call)
+      assert.equal(after?.id, before?.id, 'the same cluster')
+      assert.notEqual(after?.incarnation, before?.incarnation, 'another life')
+      const waiting = beds[1]?.leases.acquire('a', { waitMs: 5_000 })
+      const [first] = held
+      await first?.release()
+      const next = await waiting
+      assert.ok(next && first && next.fence > first.fence)
+      await Promise.all([next.release(), held[1]?.release()])
+      await old.start()
+      await cluster.waitUntilSettled()
+    } finally {
+      await Promise.all(beds.map((bed) => bed.end()))
+    }
+  })
+
+  test('the master changes by order, and one that hangs is replaced: leases go on, by what the others say', async () => {
+    assert.ok(cluster)
+    const beds = [IOREDIS, NODE_REDIS].map((library) =>
+      clusterBed(cluster, library, { ttlMs: 8_000, callTimeoutMs: 500 }),
+    )
+    const slot = slotOfName('c')
+    const names = ['c', nameWhere('d', (each) => each === slot)]
+    let hung: RedisServer | undefined
+    try {
+      const held = await Promise.all(beds.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
+      await cluster.manualFailover(slot)
+      await cluster.waitUntilSettled()
+      hung = await cluster.masterOf(slot)
+      hung.pause()
+      await cluster.replaced(slot, hung)
+      await sleep(3_000)
+      for (const lease of held) assert.ok(lease.held)
+      await held[0]?.release()
+      const again = await beds[1]?.leases.acquire('c', { waitMs: 2_000 })
+      assert.ok(again && held[0] && again.fence > held[0].fence)
+      await Promise.all([again.release(), held[1]?.release()])
+    } finally {
+      hung?.resume()
+      await Promise.all(beds.map((bed) => bed.end()))
+      await cluster.waitUntilSettled()
+    }
+  })
+
+  test('a lease that its replica never had is lost with the master: its holder is told, and fences still grow', async () => {
+    assert.ok(cluster)
+    const bed = clusterBed(cluster, IOREDIS, { ttlMs: 4_000 })
+    const other = clusterBed(cluster, NODE_REDIS, { ttlMs: 4_000 })
+    const careful = clusterBed(cluster, IOREDIS, { store: { waitReplicas: 1 } })
+    try {
+      const slot = slotOfName('lost')
+      const name = nameWhere('safe', (each) => each === slot)
+      await (await careful.leases.acquire(name)).release()
+      await cluster.stallReplication(slot)
+      const refused = await careful.leases.acquire(name, { waitMs: 0 }).then(granted, (each) => each)
+      assert.match(`${refused}`, /replica/)
+      const lease = await bed.leases.acquire('lost')
+      await cluster.failover(slot)
+      const next = await other.leases.acquire('lost', { waitMs: 5_000 })
+      assert.ok(next.fence > lease.fence)
+      assert.match(`${(await endOfBelief(lease)).reason}`, /missing|taken/)
+      await next.release()
+    } finally {
+      await Promise.all([bed.end(), other.end(), careful.end()])
+    }
+  })
+})
+
+describe('a cluster without replicas', { concurrency: 1 }, async () => {
+  const cluster = await redisCluster({ replicas: false, password: SECRET })
+  after(() => cluster?.end())
+  const client = { password: SECRET }
+
+  test('a wrong password, an unknown user: told by name, without secrets', async () => {
+    assert.ok(cluster)
+    for (const library of CLUSTER_CLIENTS) {
+      const bed = clusterBed(cluster, library, { client: { password: `${SECRET}?` } })
+      const error = await bed.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
+      assert.ok(error instanceof StoreUnavailableError, `${error}`)
+      assert.match(
+        error.message,
+        /^redis cluster at .* could not acquire "k": .*the user name or the password is wrong \(WRONGPASS /,
+      )
+      assert.ok(!error.message.includes(SECRET))
+      await bed.end()
+    }
+  })
+
+  test('a user with the least rights of a cluster has all of a life of a lease, and is told what is missing', async () => {
+    assert.ok(cluster)
+    const user = { username: 'leases', password: SECRET }
+    const rights = [...LEAST_RIGHTS, ...RIGHTS_IN_CLUSTER]
+    const grant = (given: readonly string[]) =>
+      Promise.all(
+        cluster.servers.map((server) => server.send('ACL', 'SETUSER', 'leases', 'reset', 'on', `>${SECRET}`, ...given)),
+      )
+    await grant(rights)
+    const bed = clusterBed(cluster, IOREDIS, { client: user })
+    const lease = await bed.leases.acquire('rights')
+    const waiting = bed.leases.acquire('rights', { waitMs: 3_000 })
+    const names = []
+    for await (const { key } of bed.leases.list()) names.push(key)
+    assert.deepEqual(names, ['rights'])
+    await lease.release()
+    await (await waiting).release()
+    await bed.end()
+    for (const missing of ['+cluster|slots', '+cluster|info']) {
+      await grant(rights.filter((right) => right !== missing))
+      const poor = clusterBed(cluster, NODE_REDIS, { client: user })
+      const error = await poor.leases.acquire('rights', { waitMs: 0 }).then(granted, (each) => each)
+      assert.match(`${error}`, /its user may not run CLUSTER\|(?:SLOTS|INFO); what the user needs is in docs/)
+      await poor.end()
+    }
+  })
+
+  test('a client for one server is refused by a node, and a cluster client by a single server', async () => {
+    assert.ok(cluster)
+    const [ONE = assert.fail('no client')] = CLIENTS
+    const error = await refusal(ONE, { port: cluster.ports[0] ?? 0, password: SECRET })
+    assert.ok(error instanceof StoreUnsafeError, `${error}`)
+    assert.match(error.message, /is a node of a Redis Cluster .* give the store a cluster client/)
+    const single = await redisServer()
+    const bed = clusterBed({ ports: [single.port] }, IOREDIS)
+    const told = await bed.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
+    assert.ok(told instanceof StoreUnsafeError, `${told}`)
+    assert.match(told.message, /is no node of a Redis Cluster .* give the store a client for one server, or redis:\/\//)
+    await bed.end()
+    await single.end()
+  })
+
+  test('one node down: only what lies there cannot be had, and says so; all down: nothing', async () => {
+    assert.ok(cluster)
+    const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { client }))
+    try {
+      const master = await cluster.masterOf(slotOfName('x'))
+      const [first, last] = (await cluster.told(master)).find(({ port }) => port === master.port)?.slots[0] ?? [0, 0]
+      const elsewhere = nameWhere('y', (slot) => slot < first || slot > last)
+      for (const { leases } of beds) await (await leases.acquire('x')).release()
+      await master.kill()
+      for (const { leases } of beds) {
+        await (await leases.acquire(elsewhere, { waitMs: 1_000 })).release()
+        const error = await leases.acquire('x', { waitMs: 0 }).then(granted, (each) => each)
+        assert.ok(error instanceof StoreUnavailableError, `${error}`)
+        assert.match(error.message, /could not acquire "x": /)
+      }
+      await Promise.all(cluster.servers.map((server) => server.kill()))
+      for (const { leases } of beds) {
+        const error = await leases.acquire(elsewhere, { waitMs: 0 }).then(granted, (each) => each)
+        assert.ok(error instanceof StoreUnavailableError, `${error}`)
+      }
+    } finally {
+      await Promise.all(beds.map((bed) => bed.end()))
+    }
+  })
+})

@@ -1,0 +1,38 @@
+/** A server that hangs carries out a claim when it goes on: by then nobody wants it, and who asked may be gone. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { ownerAt, redisBed } from '../../support/redis-bed.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { CLIENTS, type ClientLibrary } from '../../support/servers/redis-clients.js'
+import { until } from '../../support/until.js'
+
+/** For as long the claim may be granted late, and would the key stay taken then. */
+const TTL_MS = 8_000
+/** Long enough for the connection to be given up, so that what is asked next goes elsewhere. */
+const CALL_MS = TTL_MS / 8 + 200
+
+async function claimedWhileHung(library: ClientLibrary): Promise<void> {
+  const server = await redisServer()
+  const bed = await redisBed(server, library, { ttlMs: TTL_MS, callTimeoutMs: CALL_MS })
+  try {
+    const warm = await bed.leases.acquire('warm')
+    await warm.release()
+    server.pause()
+    await assert.rejects(bed.leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_UNAVAILABLE' })
+    await bed.end()
+    server.resume()
+    await until(
+      'the claim was granted',
+      async () => BigInt(`${await server.send('GET', 'holdfast:fence')}`) > warm.fence,
+    )
+    assert.equal(await ownerAt(server, 'k'), null)
+  } finally {
+    server.resume()
+    await server.end()
+  }
+}
+
+describe('a claim that nobody waits for any more is granted late', { concurrency: true }, () => {
+  for (const library of CLIENTS)
+    test(`${library.name}: it is let go at once, although its client is closed`, () => claimedWhileHung(library))
+})

@@ -1,0 +1,53 @@
+/** The command on a real ZooKeeper server. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { bench, ONE_LINE } from '../../support/cli.js'
+import { everyCommand, killedWith } from '../../support/cli-walk.js'
+import { freePort } from '../../support/servers/launched.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
+
+const cli = bench()
+const server = await zookeeperServer()
+after(() => server?.end())
+const store = `zookeeper://app:secret@127.0.0.1:${server?.port}/jobs?max-ttl=4s`
+const env = { HOLDFAST_STORE: store }
+const TTL = ['--ttl', '4s']
+
+describe('zookeeper://', () => {
+  test('run, ls, show, revoke and doctor', async () => {
+    const doctor = await everyCommand(cli, env, TTL)
+    assert.match(doctor, /^zookeeper at 127\.0\.0\.1:\d+/)
+    assert.match(doctor, /warning: the password goes over the network/)
+    assert.doesNotMatch(doctor, /secret/)
+  })
+
+  test('holdfast is killed with -9: its command is dead before the next one starts', () => killedWith(cli, env, TTL))
+
+  test('what is wrong is told in one line, without the password', async () => {
+    const nobody = `127.0.0.1:${await freePort()}`
+    const at = `127.0.0.1:${server?.port}`
+    for (const [args, code, said] of [
+      [['--store', store.replace(at, nobody)], 69, /ECONNREFUSED/],
+      [['--store', store.replace(':secret', ':guessed')], 69, /are the user and the password right/],
+      [['--store', `${store}&tls=yes`], 69, /TLS/],
+      [['--store', `${store}&tick=1`], 64, /knows no parameter "tick"/],
+      [['--store', store, '--ttl', '10s'], 64, /--ttl must lie between .* and 4s .*max-ttl=30s/],
+      [['--store', store, '--store', store], 64, /a quorum by themselves/],
+      [['--store', store, '--trust-restart'], 64, /keeps its leases/],
+      [['--store', store, '--min-hold', '1s'], 64, /--min-hold must be 0s/],
+    ] as const) {
+      const { code: got, stderr } = await cli.run([
+        'run',
+        ...(args.includes('--ttl' as never) ? [] : TTL),
+        ...args,
+        'k',
+        '--',
+        'true',
+      ])
+      assert.equal(got, code, stderr)
+      assert.match(stderr, ONE_LINE)
+      assert.match(stderr, said)
+      assert.doesNotMatch(stderr, /secret|guessed/)
+    }
+  })
+})

@@ -1,0 +1,14 @@
+/** The whole suite on a real server. Skipped visibly where there is none. */
+import { after, describe, it } from 'node:test'
+import { conformance } from '../../../src/conformance/index.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { zookeeperHarness } from '../../support/zookeeper-harness.js'
+
+const server = await zookeeperServer()
+after(() => server.end())
+const checks: [string, () => Promise<void>][] = []
+const harness = zookeeperHarness('ZooKeeper', server, { servers: server.address })
+await conformance({ ...harness, ttlMs: 2_000, test: (name, run) => checks.push([name, run]) })
+describe('conformance', { concurrency: 8 }, () => {
+  for (const [name, run] of checks) it(name, run)
+})

@@ -1,0 +1,109 @@
+/** Three members, over TLS, for one user, below a chroot: the whole suite, and then the members fail one by one. */
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, describe, it, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { conformance } from '../../../src/conformance/index.js'
+import { createLeases } from '../../../src/index.js'
+import { getChildren, getData } from '../../../src/stores/zookeeper/messages.js'
+import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { zookeeperEnsemble } from '../../support/servers/zookeeper-ensemble.js'
+import { until } from '../../support/until.js'
+import { zookeeperHarness } from '../../support/zookeeper-harness.js'
+import { outage } from '../../support/zookeeper-outage.js'
+import { rawClient } from '../../support/zookeeper-raw.js'
+
+const ensemble = await zookeeperEnsemble({ tls: true, tickMs: 1_000 }, { isLastFar: true })
+after(() => ensemble.end())
+const auth = { user: 'app', password: 'never shown' }
+const tls = { ca: ensemble.members.map(({ certificates }) => certificates?.ca ?? '') }
+const given = { servers: `${ensemble.servers}/some/where`, auth, tls }
+const [near, , far] = ensemble.members
+assert.ok(near && far)
+
+// The first handshakes take a cold server longer than a lease of the suite lasts.
+for (let i = 0; i < 10; i++)
+  await Promise.all(ensemble.members.map(async (member) => (await rawClient(member, auth)).close()))
+
+const checks: [string, () => Promise<void>][] = []
+const harness = zookeeperHarness('three members', near, { ...given, sessionTimeoutMs: 10_000 })
+await conformance({ ...harness, ttlMs: 4_000, slackMs: 300, test: (name, run) => checks.push([name, run]) })
+describe('conformance', { concurrency: 8 }, () => {
+  for (const [name, run] of checks) it(name, run)
+})
+
+test('what one user has written is for nobody else', async () => {
+  const [other, stranger] = [await rawClient(near, { user: 'app', password: 'guessed' }), await rawClient(near)]
+  for (const raw of [other, stranger]) {
+    await assert.rejects(raw.ask(getChildren('/some/where/holdfast')), /not for this user/)
+    await raw.close()
+  }
+  const store = zookeeperStore({ ...given, auth: { user: 'app', password: 'guessed' } })
+  await assert.rejects(createLeases(store).acquire('k'), (error: Error) => {
+    assert.match(error.message, /not for this user: are the user and the password right\?/)
+    assert.doesNotMatch(error.message, /guessed|never shown|\n/)
+    return true
+  })
+  await store.close()
+})
+
+test('TLS on one side only, and an authority that nobody trusts, are told apart', async () => {
+  const open = (options: Partial<ZookeeperOptions>) =>
+    createLeases(zookeeperStore({ servers: near.address, ...options }), { callTimeoutMs: 5_000 })
+  const plainPort = /clientPort=(\d+)/.exec(readFileSync(join(near.home, 'zoo.cfg'), 'utf8'))?.[1]
+  for (const [options, expected] of [
+    [{}, /closed the connection at once: .*does it want TLS/],
+    [{ tls: true }, /self-signed certificate|unable to/],
+    [{ tls, servers: `127.0.0.1:${plainPort}` }, /TLS|SSL/],
+  ] as const) {
+    const leases = open(options)
+    await assert.rejects(leases.acquire('k'), ({ message }: Error) => {
+      assert.match(message, expected)
+      assert.ok(!message.includes('\n'), message)
+      return true
+    })
+    await leases.close()
+  }
+})
+
+test('a member that has lost the others goes on answering: whoever trusts only it stops in time', async () => {
+  const timeout = { sessionTimeoutMs: 4_000 }
+  const cutOff = createLeases(zookeeperStore({ ...given, ...timeout, servers: `${far.address}/some/where` }), {
+    ttlMs: 4_000,
+  })
+  const others = Array.from({ length: 6 }, () =>
+    createLeases(zookeeperStore({ ...given, ...timeout }), { ttlMs: 4_000 }),
+  )
+  const admin = await rawClient(near, auth)
+  const key = { namespace: 'default', name: 'cut off' }
+  const lease = await cutOff.acquire(key.name)
+  const kept = await Promise.all(others.map((leases, number) => leases.acquire(`kept ${number}`)))
+  const folder = folderOf('/some/where/holdfast', key)
+  const path = `${folder}/${(await admin.children(folder))[0]}`
+  const stopped = new Promise<number>((resolve) =>
+    lease.signal.addEventListener('abort', () => resolve(performance.now())),
+  )
+  const freed = new Promise<number>((resolve, reject) => {
+    admin.client.watch(getData(path, true), 'data', path, () => resolve(performance.now())).catch(reject)
+  })
+  for (const link of ensemble.links) link.hole()
+  const [stoppedAt, freedAt] = await Promise.all([stopped, freed])
+  assert.ok(stoppedAt < freedAt, `believed for ${stoppedAt - freedAt} ms after the key was free`)
+  // Those who know other members, too, have turned to them.
+  await sleep(2_000)
+  assert.deepEqual(
+    kept.map(({ signal }) => signal.reason?.message),
+    kept.map(() => undefined),
+  )
+  for (const link of ensemble.links) link.heal()
+  await Promise.all([admin.close(), ...[cutOff, ...others].map((leases) => leases.close().catch(() => {}))])
+  await until('it is back', async () => (await far.mode()) === 'follower', 60_000)
+})
+
+test('the leader is killed, then a member is restarted: no lease is lost, and none is doubled', async () => {
+  const { lost, doubled, fencesGrow, sessions } = await outage(ensemble, given, 8, 1)
+  assert.deepEqual({ lost, doubled, fencesGrow }, { lost: [], doubled: 0, fencesGrow: true })
+  assert.equal(sessions, 8, 'a session was not resumed')
+})

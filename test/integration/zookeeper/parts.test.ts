@@ -1,0 +1,115 @@
+/** What of the ZooKeeper store needs no server. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { Frames, frame } from '../../../src/stores/zookeeper/frames.js'
+import { int, MalformedError, Reader, text } from '../../../src/stores/zookeeper/jute.js'
+import { Lifetime } from '../../../src/stores/zookeeper/lifetime.js'
+import { decode, encode } from '../../../src/stores/zookeeper/names.js'
+import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+
+describe('ZooKeeper: frames', () => {
+  test('messages are cut out of any pieces', () => {
+    const messages = ['', 'a', 'b'.repeat(70_000), 'c'].map((each) => Buffer.from(each))
+    const bytes = Buffer.concat(messages.map((message) => frame(message)))
+    for (const size of [1, 3, 4, 5, 4_096, bytes.length]) {
+      const frames = new Frames()
+      const got: Buffer[] = []
+      for (let at = 0; at < bytes.length; at += size) got.push(...frames.take(bytes.subarray(at, at + size)))
+      assert.deepEqual(got.map(String), messages.map(String), `in pieces of ${size}`)
+    }
+  })
+
+  test('a length that no message has is refused before anything is kept', () => {
+    for (const length of [-1, 2 ** 26 + 1, 2 ** 31 - 1])
+      assert.throws(() => new Frames().take(int(length)), MalformedError, String(length))
+  })
+
+  test('a message that is shorter than it says, or longer than itself, is refused', () => {
+    assert.throws(() => new Reader(text('abc').subarray(0, 6)).text(), MalformedError)
+    assert.throws(() => new Reader(int(-2)).buffer(), MalformedError)
+    // Four thousand million names would fit into nothing.
+    assert.throws(() => new Reader(int(2 ** 31 - 1)).texts(), MalformedError)
+    assert.equal(new Reader(int(-1)).text(), '')
+  })
+})
+
+describe('ZooKeeper: how long a session certainly lives', () => {
+  const TIMEOUT_MS = 4_000
+
+  test('a time-out from its beginning, and pings alone do not prolong it', () => {
+    const lifetime = new Lifetime(TIMEOUT_MS, 1_000)
+    for (let at = 1_000; at < 9_000; at += 300) lifetime.sent(at)
+    assert.equal(lifetime.certainUntil, 5_000)
+  })
+
+  test('what a majority has agreed to proves what was sent a quarter of the time-out before', () => {
+    const lifetime = new Lifetime(TIMEOUT_MS, 0)
+    for (let at = 0; at <= 3_000; at += 250) lifetime.sent(at)
+    lifetime.agreed(3_000)
+    // The last ping before 3,000 - 1,000 - 50.
+    assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS)
+    lifetime.agreed(2_000)
+    assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS, 'it went back')
+  })
+
+  test('another connection begins anew: what the old one has sent may have reached nobody', () => {
+    const lifetime = new Lifetime(TIMEOUT_MS, 0)
+    lifetime.sent(2_000)
+    lifetime.resumed(3_500)
+    assert.equal(lifetime.certainUntil, 3_500 + TIMEOUT_MS)
+    lifetime.agreed(3_600)
+    assert.equal(lifetime.certainUntil, 3_500 + TIMEOUT_MS)
+  })
+})
+
+test('ZooKeeper: names are encoded without a loss, and none has a meaning there', () => {
+  const names = [
+    '',
+    '.',
+    '..',
+    '...',
+    'a.b',
+    '%',
+    '%2E',
+    '/',
+    'a/b',
+    '\u0000',
+    '\u007f',
+    '\ufeff',
+    '🔒',
+    "!'()*~",
+    'zookeeper',
+  ]
+  const encoded = names.map(encode)
+  assert.deepEqual(encoded.map(decode), names)
+  assert.equal(new Set(encoded).size, names.length)
+  for (const each of encoded) assert.match(each, /^(?!\.+$)[\w.%-]+$/)
+  for (const foreign of ['a b', '%zz', '%2e', '%61']) assert.equal(decode(foreign), null)
+})
+
+test('ZooKeeper: options are refused with what is wrong, and without a password', () => {
+  const refused = (options: object, expected: RegExp) =>
+    assert.throws(
+      () => zookeeperStore(options as Parameters<typeof zookeeperStore>[0]),
+      ({ message }: Error) => {
+        assert.match(message, expected)
+        assert.doesNotMatch(message, /secret|\n/)
+        return true
+      },
+    )
+  refused({}, /servers must be a string/)
+  refused({ servers: 'h', port: 1 }, /knows no option "port"/)
+  refused({ servers: 'h1,,h2' }, /servers must be 'host:port,host:port\/chroot'/)
+  refused({ servers: 'zookeeper://user:secret@h' }, /servers/)
+  refused({ servers: 'h:0' }, /"h:0"/)
+  for (const chroot of ['/../x', '//', '/a//b', '/zookeeper', '/a\u0000'])
+    refused({ servers: `h${chroot}` }, /can be no chroot/)
+  refused({ servers: 'h', sessionTimeoutMs: 10 }, /sessionTimeoutMs must be .* between 100 and/)
+  refused({ servers: 'h', auth: { user: 'a:b', password: 'secret' } }, /no colon/)
+  refused({ servers: 'h', auth: { user: 'a' } }, /auth.password must be a string/)
+  refused({ servers: 'h', tls: 'yes' }, /tls must be true or false/)
+  assert.equal(
+    zookeeperStore({ servers: '[::1]:1, h/a/b/', auth: { user: 'u', password: 'secret' } }).location,
+    'zookeeper at [::1]:1,h:2181/a/b',
+  )
+})

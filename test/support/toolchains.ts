@@ -1,0 +1,28 @@
+/** Versions of Node.js and the servers that come from conda-forge. `npm run test:setup` installs them. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+
+export const TOOLCHAINS = {
+  node22: { program: 'node', packages: ['nodejs=22'] },
+  node24: { program: 'node', packages: ['nodejs=24'] },
+  redis8: { program: 'redis-server', packages: ['redis-server=8'] },
+  valkey9: { program: 'valkey-server', packages: ['valkey-server=9'] },
+  postgres18: { program: 'postgres', packages: ['postgresql=18'] },
+  mysql8: { program: 'mysqld', packages: ['mysql-server=8.4', 'mysql-client=8.4'] },
+  mysql9: { program: 'mysqld', packages: ['mysql-server=9', 'mysql-client=9'] },
+} as const
+
+export type Toolchain = keyof typeof TOOLCHAINS
+
+/** Not in the home directory: when root runs the tests, PostgreSQL runs as another user, who must be able to read it. */
+export const TOOLS_DIRECTORY = process.env.HOLDFAST_TEST_TOOLS ?? `/var/tmp/holdfast-test-tools-${process.getuid?.()}`
+
+export function isInstalled(name: Toolchain): boolean {
+  return existsSync(join(TOOLS_DIRECTORY, name, 'bin', TOOLCHAINS[name].program))
+}
+
+/** Returns the `bin` directory of a toolchain, and throws if it is not installed. */
+export function toolchainBin(name: Toolchain): string {
+  if (!isInstalled(name)) throw new Error(`${name} is not installed in ${TOOLS_DIRECTORY}. Run: npm run test:setup`)
+  return join(TOOLS_DIRECTORY, name, 'bin')
+}

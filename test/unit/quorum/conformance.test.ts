@@ -1,0 +1,43 @@
+/** The whole suite on quorums of memory stores: three, five, and a quorum of quorums. */
+import { test } from 'node:test'
+import { conformance } from '../../../src/conformance/index.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import type { Key, Store } from '../../../src/store.js'
+import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+
+const environment = virtualEnvironment(1)
+const servers = (count: number, name: string) =>
+  Array.from({ length: count }, (_, i) => memoryServer({ environment: environment.machine(`${name} ${i}`) }))
+const quorum = (members: readonly Store[]) => quorumStore(members, { allowLocalMembers: true, environment })
+
+/** What a majority of the servers has: the owner, and the largest fence. */
+function truth(all: readonly MemoryServer[], key: Key) {
+  const rows = all.flatMap((server) => server.truth(key) ?? [])
+  if (rows.length <= all.length / 2) return null
+  const [first] = rows
+  return { owner: first?.owner ?? null }
+}
+
+for (const count of [3, 4, 5]) {
+  const all = servers(count, `of ${count}`)
+  await conformance({
+    name: `quorum of ${count}`,
+    test,
+    open: async () => quorum(all.map((server) => server.connect())),
+    truth: async (key) => truth(all, key),
+    wait: environment.advance,
+    environment,
+    slackMs: 20,
+  })
+}
+
+const groups = [0, 1, 2].map((group) => servers(3, `group ${group}`))
+await conformance({
+  name: 'quorum of quorums',
+  test,
+  open: async () => quorum(groups.map((group) => quorum(group.map((server) => server.connect())))),
+  wait: environment.advance,
+  environment,
+  slackMs: 20,
+})

@@ -1,0 +1,68 @@
+/** One member is slower than the others to hear that a key was let go: nobody may find it taken there afterwards. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { delayRequest, faultyStore, pass } from '../../../src/faults/index.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { memoryServer } from '../../../src/stores/memory.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+import { plainClaim } from '../../support/claims.js'
+
+const call = { signal: new AbortController().signal }
+/** Less than a member has for an answer; a revocation is longer waited for. */
+const LATE_MS: Readonly<Record<string, number>> = { release: 20, revoke: 100 }
+
+function bed(slow: number) {
+  const env = virtualEnvironment(`slow ${slow}`)
+  const servers = [0, 1, 2].map((index) => memoryServer({ environment: env.machine(`${index}`) }))
+  const connect = () => {
+    const members = servers.map((server, index) =>
+      faultyStore(server.connect(), {
+        clock: env.clock,
+        plan: (operation) => {
+          const lateMs = index === slow ? LATE_MS[operation] : undefined
+          return lateMs === undefined ? pass : delayRequest(lateMs)
+        },
+      }),
+    )
+    return quorumStore(members, { allowLocalMembers: true, environment: env })
+  }
+  return { env, servers, connect }
+}
+
+// Enough for each member to be the chair of some.
+const CASES = [0, 1, 2].flatMap((slow) => Array.from({ length: 6 }, (_, number) => ({ slow, name: `key ${number}` })))
+
+describe('a member that hears of a release later than the others', () => {
+  test('who asks right after a release is granted the key', async () => {
+    for (const { slow, name } of CASES) {
+      const { env, connect } = bed(slow)
+      const [first, second] = [connect(), connect()]
+      const [one, other] = ['one', 'other'].map((owner) => plainClaim(owner, { key: { namespace: 'default', name } }))
+      assert.ok(one && other)
+      await env.runUntil(second.probe(call))
+      assert.equal((await env.runUntil(first.acquire(one, call))).kind, 'granted')
+      assert.equal((await env.runUntil(first.release(one, call))).kind, 'released')
+      const outcome = await env.runUntil(second.acquire(other, call))
+      assert.equal(outcome.kind, 'granted', `${name}, member ${slow} is slow`)
+    }
+  })
+
+  for (const how of ['release', 'revoke'] as const)
+    test(`who closes the store right after a ${how} leaves nothing behind`, async () => {
+      for (const { slow, name } of CASES) {
+        const { env, servers, connect } = bed(slow)
+        const store = connect()
+        const claim = plainClaim('owner', { key: { namespace: 'default', name } })
+        assert.equal((await env.runUntil(store.acquire(claim, call))).kind, 'granted')
+        await env.runUntil(
+          (how === 'release'
+            ? store.release(claim, call)
+            : store.revoke?.(claim.key, { force: true }, call)) as Promise<unknown>,
+        )
+        await env.runUntil(store.close())
+        await env.advance(200)
+        const left = servers.map((server) => server.truth(claim.key))
+        assert.deepEqual(left, [null, null, null], `${name}, member ${slow} is slow`)
+      }
+    })
+})

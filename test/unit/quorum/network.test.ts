@@ -1,0 +1,37 @@
+/** The whole suite on a quorum whose members are reached over the simulated network, where each message takes its time. */
+import { after, test } from 'node:test'
+import { conformance } from '../../../src/conformance/index.js'
+import { sleep } from '../../../src/index.js'
+import { connect, Link, SimulatedServer, virtualEnvironment } from '../../../src/simulation/index.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+
+const world = virtualEnvironment('network')
+const options = { memory: 'kept', silenceMs: 0 } as const
+const servers = [1, 2, 3].map((i) => new SimulatedServer(`server ${i}`, world.machine(`server ${i}`), options))
+let clients = 0
+
+/** Time passes by itself, as on a real network: the suite awaits what takes time. */
+let isOver = false
+async function pass(): Promise<void> {
+  while (!isOver) await world.advance(1)
+}
+void pass()
+after(() => {
+  isOver = true
+})
+
+await conformance({
+  name: 'quorum over a network',
+  test,
+  async open() {
+    const machine = world.machine(`client ${++clients}`)
+    const members = servers.map((server, i) => {
+      const link = new Link(machine.random.fork(`way to ${i}`), { delayMs: [0.1, 2], loss: 0, duplicates: 0 })
+      return connect(server, machine, link)
+    })
+    return quorumStore(members, { allowLocalMembers: true, environment: machine })
+  },
+  wait: (ms) => sleep(world.clock, ms, { keepAlive: true }),
+  environment: world,
+  slackMs: 50,
+})
