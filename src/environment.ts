@@ -1,6 +1,6 @@
 /**
  * The second seam: time and randomness. This is the only file that may touch real clocks, timers and randomness
- * (`test/tidy.test.ts` says so); everything else takes an {@link Environment}.
+ * (`test/unit/repository/tidy.test.ts` says so); everything else takes an {@link Environment}.
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { uptime } from 'node:os'

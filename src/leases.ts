@@ -48,6 +48,7 @@ export class Leases implements AsyncDisposable {
     reached: false,
   }
   readonly #onOver = (lease: ActiveLease) => void this.#active.delete(lease)
+  readonly #unsubscribeWarnings: (() => void) | undefined
   #closing: LeaseError | null = null
   #closed: Promise<void> | null = null
 
@@ -57,6 +58,7 @@ export class Leases implements AsyncDisposable {
     this.#settings = resolveSettings(store, options, this.#observers)
     this.#wishes = new Wishes(store, this.#settings, options)
     if (options.observe) this.observe(options.observe)
+    this.#unsubscribeWarnings = store.onWarning?.(({ code, message }) => this.#settings.warn(code, message, message))
     users.set(store, (users.get(store) ?? 0) + 1)
   }
 
@@ -182,6 +184,7 @@ export class Leases implements AsyncDisposable {
       }),
     )
     while (this.#background.size > 0) await Promise.all(this.#background)
+    this.#unsubscribeWarnings?.()
     const left = (users.get(this.#store) ?? 1) - 1
     users.set(this.#store, left)
     if (left === 0) await this.#store.close()

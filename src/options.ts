@@ -2,8 +2,9 @@ import { hostname } from 'node:os'
 import * as check from './checks.js'
 import { type Environment, systemEnvironment } from './environment.js'
 import type { Observe, Observers } from './events.js'
-import type { Life, Store, StoreTraits } from './store.js'
+import type { Life, Store, StoreTraits, WarningListener } from './store.js'
 import { deadlineOf } from './validity.js'
+import { createWarn, type Warn } from './warnings.js'
 
 /** Options of `createLeases`. Every one is checked on entry, with its relations; nothing is ever "fixed". */
 export interface LeasesOptions {
@@ -32,6 +33,8 @@ export interface LeasesOptions {
   readonly label?: string
   /** Called with every event of these leases; `Leases.observe` adds others later. */
   readonly observe?: Observe
+  /** Receives warnings, once per store and cause. By default they go to `process.emitWarning`. */
+  readonly onWarning?: WarningListener
   /** Clock and randomness. Default the real ones. */
   readonly environment?: Environment
 }
@@ -93,6 +96,7 @@ const LEASES_OPTIONS = [
   'fenceScope',
   'label',
   'observe',
+  'onWarning',
   'environment',
 ]
 const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
@@ -111,6 +115,7 @@ export interface Settings {
   readonly fenceScope: string
   readonly label: string
   readonly observers: Observers
+  readonly warn: Warn
   readonly environment: Environment
 }
 
@@ -129,6 +134,7 @@ export function resolveSettings(store: Store, given: LeasesOptions, observers: O
   check.known('createLeases', given, LEASES_OPTIONS)
   const ttlMs = or(given.ttlMs, DEFAULTS.ttlMs)
   check.length('ttlMs', ttlMs, MAX_MS)
+  if (given.onWarning !== undefined) check.callable('onWarning', given.onWarning)
   const settings: Settings = {
     namespace: or(given.namespace, DEFAULTS.namespace),
     ttlMs,
@@ -141,6 +147,7 @@ export function resolveSettings(store: Store, given: LeasesOptions, observers: O
     fenceScope: or(given.fenceScope, DEFAULTS.fenceScope),
     label: or(given.label, DEFAULTS.label()),
     observers,
+    warn: createWarn(store, given.onWarning),
     environment: or(given.environment, systemEnvironment()),
   }
   check.text('namespace', settings.namespace, 255)

@@ -189,6 +189,17 @@ export interface Probe {
   readonly findings: readonly Finding[]
 }
 
+/** A problem that does not stop the current operation, such as a risky setting. */
+export interface LeaseWarning {
+  readonly name: 'HoldfastWarning'
+  /** A stable identifier that starts with `HOLDFAST_`. */
+  readonly code: string
+  /** The cause and the remedy. The wording may change between releases. */
+  readonly message: string
+}
+
+export type WarningListener = (warning: LeaseWarning) => void
+
 export interface Store {
   /** For people: `"redis"`, `"quorum(redis,redis,redis)"`. */
   readonly name: string
@@ -219,6 +230,8 @@ export interface Store {
    * death of this one does not end the lease. `null` where there is none (any more).
    */
   carrier?(ref: ClaimRef): number | null
+  /** Subscribes to the store's warnings, including earlier ones. Returns a function that unsubscribes. */
+  onWarning?(listener: WarningListener): () => void
   /** Closes what the store opened, never what its caller opened. Idempotent. */
   close(): Promise<void>
 }

@@ -78,7 +78,8 @@ export function observedStore(
     probe: (call) => report('probe', undefined, () => store.probe(call), done),
     close: () => report('close', undefined, () => store.close(), done),
   }
-  const { carrier, list, revoke, watch } = store
+  const { carrier, list, onWarning, revoke, watch } = store
+  if (onWarning) observed.onWarning = (listener) => onWarning.call(store, listener)
   if (carrier) observed.carrier = (ref) => carrier.call(store, ref)
   if (revoke)
     observed.revoke = (key, how, call) => report('revoke', key, () => revoke.call(store, key, how, call), kind)

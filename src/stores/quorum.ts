@@ -51,6 +51,12 @@ export function quorumStore(members: readonly Store[], options: QuorumOptions = 
     release: (ref, call) => ask(call, () => release(board, ref, call)),
     inspect: (key, call) => ask(call, () => inspect(board, key, call)),
     probe: (call) => ask(call, () => probe(board, traits)),
+    onWarning(listener) {
+      const subscriptions = members.map((member) => member.onWarning?.(listener))
+      return () => {
+        for (const unsubscribe of subscriptions) unsubscribe?.()
+      }
+    },
     /** What was lost is given back first, so that it does not stand in the way of others. */
     async close() {
       if (isClosed) return

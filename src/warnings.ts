@@ -1,0 +1,50 @@
+import type { LeaseWarning, Store, WarningListener } from './store.js'
+
+/** Reports a warning unless one with the same `cause` (by default, the code) was already reported. */
+export type Warn = (code: string, message: string, cause?: string) => void
+
+/** A store's side of {@link Store.onWarning}: reports each cause once, and replays it to later listeners. */
+export class StoreWarnings {
+  readonly #reported = new Map<string, LeaseWarning>()
+  readonly #listeners = new Set<WarningListener>()
+
+  readonly warn: Warn = (code, message, cause = code) => {
+    if (this.#reported.has(cause)) return
+    const warning: LeaseWarning = { name: 'HoldfastWarning', code, message }
+    this.#reported.set(cause, warning)
+    for (const listener of this.#listeners) notify(listener, warning)
+  }
+
+  readonly subscribe = (listener: WarningListener): (() => void) => {
+    this.#listeners.add(listener)
+    for (const warning of this.#reported.values()) notify(listener, warning)
+    return () => void this.#listeners.delete(listener)
+  }
+}
+
+const reportedCauses = new WeakMap<Store, WeakMap<WarningListener, Set<string>>>()
+
+/** Creates the `warn` function of a `Leases`. Instances that share a store and a listener report each cause once. */
+export function createWarn(store: Store, listener: WarningListener = emitProcessWarning): Warn {
+  const byListener = reportedCauses.get(store) ?? new WeakMap<WarningListener, Set<string>>()
+  const causes = byListener.get(listener) ?? new Set<string>()
+  reportedCauses.set(store, byListener.set(listener, causes))
+  return (code, message, cause = code) => {
+    if (causes.has(cause)) return
+    causes.add(cause)
+    notify(listener, { name: 'HoldfastWarning', code, message })
+  }
+}
+
+function emitProcessWarning({ name, code, message }: LeaseWarning): void {
+  process.emitWarning(message, { type: name, code })
+}
+
+/** A failing listener must not change the outcome of a lease operation; the process gets the warning instead. */
+function notify(listener: WarningListener, warning: LeaseWarning): void {
+  try {
+    Promise.resolve(listener(warning)).catch(() => emitProcessWarning(warning))
+  } catch {
+    emitProcessWarning(warning)
+  }
+}
