@@ -3,6 +3,7 @@
  *
  *     node dist/scripts/test.js TIER[,TIER...] [FILTER...] [--concurrency N] [--verbose]
  *
+ * `all` stands for every tier, and `extended` for those that `npm test` leaves out.
  * A filter selects the directory of that name or, if there is none, the files whose path contains it.
  */
 import { readdirSync } from 'node:fs'
@@ -10,6 +11,7 @@ import { availableParallelism } from 'node:os'
 import { join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { describeSteps, pendingSteps, SEARCH_PATH } from './test/prerequisites.js'
 import { type FileResult, runFile } from './test/run-file.js'
 
 /** In the order in which they start. */
@@ -22,6 +24,16 @@ const TIERS: Readonly<Record<string, string>> = {
   system: 'terminals, namespaces, cron, systemd, Prometheus',
   local: 'SQLite and the CLI',
   unit: 'unit tests and a short simulation',
+}
+
+const EXTENDED = Object.keys(TIERS).filter((tier) => tier !== 'local' && tier !== 'unit')
+
+/** Prints the missing servers and tools, and returns whether there are any. */
+function reportMissingPrerequisites(): boolean {
+  const steps = pendingSteps()
+  if (steps.length === 0) return false
+  console.error(`\nServers or tools are missing. Run "npm run test:setup", or:\n${describeSteps(steps)}`)
+  return true
 }
 
 function usageError(message: string): never {
@@ -49,7 +61,7 @@ const { values, positionals } = parseArgs({
   options: { concurrency: { type: 'string' }, verbose: { type: 'boolean', default: false } },
 })
 const [tierList = 'all', ...filters] = positionals
-const tiers = tierList === 'all' ? Object.keys(TIERS) : tierList.split(',')
+const tiers = { all: Object.keys(TIERS), extended: EXTENDED }[tierList] ?? tierList.split(',')
 for (const tier of tiers) {
   if (!Object.hasOwn(TIERS, tier)) usageError(`Unknown tier "${tier}". Valid tiers: ${Object.keys(TIERS).join(', ')}.`)
 }
@@ -63,6 +75,9 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
   process.env.HOLDFAST_TEST_NPM_CA_CERTS = process.env.NODE_EXTRA_CA_CERTS
   delete process.env.NODE_EXTRA_CA_CERTS
 }
+
+process.env.PATH = SEARCH_PATH
+if (tierList === 'all' && filters.length === 0 && reportMissingPrerequisites()) process.exit(1)
 
 const queue = selectFiles(tiers, filters)
 const results: FileResult[] = []
@@ -79,6 +94,7 @@ await Promise.all(Array.from({ length: concurrency }, runQueue))
 
 const failures = results.flatMap((result) => result.failures)
 for (const failure of failures) console.log(`\n${failure}`)
+if (failures.length > 0 && tiers.some((tier) => EXTENDED.includes(tier))) reportMissingPrerequisites()
 const passed = results.reduce((sum, result) => sum + result.passed, 0)
 const skipped = results.flatMap((result) => result.skipped).length
 console.log(`\n${results.length} files in ${Math.round(performance.now() / 1000)} s`)

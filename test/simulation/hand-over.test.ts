@@ -1,17 +1,15 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { handOver } from '../support/hand-over.js'
+import { outside } from '../support/outside.js'
 
 const SCHEDULES = 10_000
 const only = process.env.HOLDFAST_SEED
 
 test(`B222: cancel and hand-over in ${SCHEDULES} random interleavings: one outcome each, nobody left behind`, async () => {
   const seeds = only === undefined ? Array.from({ length: SCHEDULES }, (_, n) => n + 1) : [Number(only)]
-  for (const seed of seeds) {
-    const problem = await handOver(seed)
-    const again = `HOLDFAST_SEED=${seed} node --test dist/test/simulation/hand-over.test.js`
-    assert.equal(problem, null, `${problem}; to see it again: ${again}`)
-  }
+  const problem = await outside(new URL('../support/hand-over.js', import.meta.url), 'firstProblem', seeds)
+  assert.equal(problem, null, `${problem}; set HOLDFAST_SEED to run only that seed`)
 })
 
 test('B222: the check finds a store that grants a held key, a release that never arrives, a cancel that is ignored', async () => {

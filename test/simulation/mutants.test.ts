@@ -9,7 +9,7 @@ import { outside } from '../support/outside.js'
 
 const LIMIT = 10_000
 
-describe('with a guard taken away', { concurrency: 2 }, () => {
+describe('with a guard taken away', () => {
   for (const { name, check } of MUTANTS) {
     test(`${check} notices: ${name}`, async (t) => {
       const list = new URL('../support/mutant-list.js', import.meta.url)

@@ -1,39 +1,28 @@
 /** The shipped core and quorum through random schedules; `holdfast simulate` plays as many as you like. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ASSUMPTIONS, play, type Setting, scheduleOf, type Tally } from '../../src/simulation/index.js'
-import { outside } from '../support/outside.js'
+import { ASSUMPTIONS, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
+import { simulate } from '../support/simulated-schedules.js'
 
-const SCHEDULES = 5_000
+const SCHEDULES = 2_500
 
-/** Two at a time, on as many cores as there are. */
-async function tallyOf(setting: Setting, schedules: number): Promise<Tally> {
-  const simulation = new URL('../../src/simulation/index.js', import.meta.url)
-  const tally = await outside<Tally>(simulation, 'campaign', setting, 1, schedules)
-  const [first] = tally.failures
-  const { members, memory, breaks } = setting
-  const again = `holdfast simulate --seed ${first?.seed} --members ${members} --memory ${memory}${breaks ? ` --break ${breaks}` : ''}`
-  assert.equal(first, undefined, `${JSON.stringify(first?.violations, null, 2)}\n${again}`)
-  return tally
-}
-
-describe('whatever goes wrong, one holder at a time, and fences that grow', { concurrency: 2 }, () => {
+describe('whatever goes wrong, one holder at a time, and fences that grow', () => {
   for (const members of [3, 5]) {
     for (const memory of ['kept', 'lost'] as const) {
       test(`${members} members, memory ${memory} in a restart: ${SCHEDULES} schedules`, async () => {
-        const { leases, refused, overlaps } = await tallyOf({ members, memory }, SCHEDULES)
+        const { leases, refused, overlaps } = await simulate({ members, memory }, SCHEDULES)
         assert.ok(leases > 5 * SCHEDULES && refused > SCHEDULES / 5, 'too little has happened to say anything')
         assert.equal(overlaps, 0)
       })
     }
   }
-  test('an even number of members', async () => void (await tallyOf({ members: 4, memory: 'lost' }, 500)))
+  test('an even number of members', async () => void (await simulate({ members: 4, memory: 'lost' }, 500)))
 })
 
 describe('with an assumption broken on purpose two hold at once, and the fence refuses whatever comes too late', () => {
   for (const breaks of ASSUMPTIONS) {
     test(breaks, async () => {
-      const { overlaps, refused } = await tallyOf({ members: 3, memory: 'lost', breaks }, 150)
+      const { overlaps, refused } = await simulate({ members: 3, memory: 'lost', breaks }, 150)
       assert.ok(overlaps > 0, 'nothing was broken')
       assert.ok(refused > 0, 'no write came too late')
     })

@@ -81,3 +81,11 @@ export async function handOver(seed: number, wrong: Break = {}): Promise<string 
   }
   return problems.length > 0 ? problems.join('; ') : null
 }
+
+export async function firstProblem(seeds: readonly number[]): Promise<string | null> {
+  for (const seed of seeds) {
+    const problem = await handOver(seed)
+    if (problem !== null) return `seed ${seed}: ${problem}`
+  }
+  return null
+}

@@ -2,7 +2,7 @@
  * A process that uses the store behind a URL, which hangs as soon as it says so; then it asks in vain, closes what it has, and has nothing more to do:
  * `node hung-process.js URL`. What keeps it running then is a fault.
  */
-import { setTimeout as sleep } from 'node:timers/promises'
+import { once } from 'node:events'
 import { Redis } from 'ioredis'
 import { createConnection } from 'mysql2'
 import pg from 'pg'
@@ -25,11 +25,14 @@ const STORES: Record<string, () => Store> = {
 
 const store = STORES[new URL(url).protocol]?.()
 if (!store) throw new Error(`no store for ${url}`)
-const leases = createLeases(store, { ttlMs: 3_000 })
+const leases = createLeases(store, { ttlMs: 5_000, callTimeoutMs: 1_500 })
 const lease = await leases.acquire('k')
+// The test sends the signal once the link is down. A signal listener alone does not keep the process running.
+const linkDown = once(process, 'SIGUSR2')
+const keepAlive = setInterval(() => {}, 1_000)
 console.error('held')
-// By then it hangs.
-await sleep(200)
+await linkDown
+clearInterval(keepAlive)
 const asked = leases.acquire('other', { waitMs: 0 }).catch(({ code }) => code)
 console.log(await asked, await lease.release())
 await leases.close()

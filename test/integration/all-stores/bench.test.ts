@@ -5,9 +5,6 @@ import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import type { Turn } from '../../../bench/jobs/contend.js'
 import { turnsBetween } from '../../../bench/support/turns.js'
-import { giveWay } from '../../support/outside.js'
-
-giveWay()
 
 const bench = (...args: string[]) =>
   spawnSync(process.execPath, [fileURLToPath(new URL('../../../scripts/bench.js', import.meta.url)), ...args], {

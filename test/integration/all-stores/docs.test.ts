@@ -27,14 +27,11 @@ import { delimiter, dirname, join, relative } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { anchors, type CodeBlock, codeBlocks, links } from '../../support/markdown.js'
-import { giveWay } from '../../support/outside.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { establishedMariadb } from '../../support/servers/mariadb.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
-
-giveWay()
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
@@ -61,12 +58,10 @@ const SERVERS = [
   ['localhost:3306', await establishedMariadb()],
   ['localhost:2181', await zookeeperServer()],
 ] as const
-after(() => Promise.all(SERVERS.map(([, server]) => server?.end())))
+after(() => Promise.all(SERVERS.map(([, server]) => server.end())))
 const here = (text: string): string =>
-  SERVERS.reduce((all, [name, server]) => (server ? all.replaceAll(name, `127.0.0.1:${server.port}`) : all), text)
-const blocks = [...pages]
-  .flatMap(([page, text]) => codeBlocks(page, here(text)))
-  .filter(({ code }) => !SERVERS.some(([name]) => code.includes(name)))
+  SERVERS.reduce((all, [name, server]) => all.replaceAll(name, `127.0.0.1:${server.port}`), text)
+const blocks = [...pages].flatMap(([page, text]) => codeBlocks(page, here(text)))
 
 let folder = ''
 before(() => {

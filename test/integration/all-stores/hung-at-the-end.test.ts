@@ -22,7 +22,7 @@ const SERVERS = [
 ]
 
 describe('the server hangs while a process has something to ask, and the process closes its leases', {
-  concurrency: 2,
+  concurrency: 3,
 }, () => {
   for (const { url, start } of SERVERS) {
     test(`${new URL(url).protocol.slice(0, -1)}: it ends`, async () => {
@@ -32,7 +32,10 @@ describe('the server hangs while a process has something to ask, and the process
       at.port = String(proxy.port)
       const { signal, stdout, stderr } = await runChild(PROCESS, [at.href], {
         onStderr: (child, text) => {
-          if (text.includes('held')) proxy.hole()
+          if (text.includes('held')) {
+            proxy.hole()
+            child.kill('SIGUSR2')
+          }
           if (text.includes('closed')) setTimeout(() => child.kill('SIGKILL'), ENDS_WITHIN_MS).unref()
         },
       })

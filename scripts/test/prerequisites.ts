@@ -1,0 +1,90 @@
+/** The servers and tools that the tiers beyond `npm test` need, and the commands that install them. */
+import { existsSync, readdirSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
+import { isInstalled, TOOLCHAINS, TOOLS_DIRECTORY, type Toolchain } from '../../test/support/toolchains.js'
+
+/** Debian packages, with the commands or files that show that they are installed. */
+const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
+  // The tests start their own servers and never use a service that one of these packages starts.
+  'redis-server': ['redis-server'],
+  postgresql: ['/usr/lib/postgresql/*/bin/postgres'],
+  pgbouncer: ['/usr/sbin/pgbouncer'],
+  'mariadb-server': ['mariadbd', 'mariadb-install-db', 'mariadb'],
+  'etcd-server': ['etcd'],
+  'etcd-client': ['etcdctl'],
+  zookeeper: ['/usr/share/java/zookeeper.jar'],
+  'default-jre-headless': ['java'],
+  sqlite3: ['sqlite3'],
+  openssl: ['openssl'],
+  git: ['git'],
+  // Fault injection.
+  'util-linux': ['unshare', 'mount', 'setpriv', 'setsid'],
+  procps: ['ps'],
+  iproute2: ['ip'],
+  gcc: ['cc'],
+  python3: ['python3'],
+  libfaketime: ['/usr/lib/*/faketime/libfaketime.so.1'],
+  sshfs: ['sshfs'],
+  'openssh-sftp-server': ['/usr/lib/openssh/sftp-server'],
+  // Terminals, shell completion and the manual page.
+  tmux: ['tmux'],
+  'vim-tiny': ['vi'],
+  less: ['less'],
+  zsh: ['zsh'],
+  fish: ['fish'],
+  'groff-base': ['groff'],
+  mandoc: ['mandoc'],
+  // Examples and metrics.
+  cron: ['cron'],
+  systemd: ['systemd-analyze'],
+  'python3-yaml': ['/usr/lib/python3/dist-packages/yaml'],
+  prometheus: ['promtool'],
+  'prometheus-node-exporter': ['prometheus-node-exporter'],
+}
+
+/** Debian installs servers in /usr/sbin, which is not in an ordinary user's PATH. */
+export const SEARCH_PATH = `${process.env.PATH}${delimiter}/usr/sbin`
+
+/** Checks for a command, or for an absolute path in which one directory may be `*`. */
+function exists(name: string): boolean {
+  if (!name.startsWith('/')) return SEARCH_PATH.split(delimiter).some((directory) => existsSync(join(directory, name)))
+  const [parent = '', rest] = name.split('*')
+  if (!existsSync(parent)) return false
+  return rest === undefined || readdirSync(parent).some((entry) => existsSync(join(parent, entry, rest)))
+}
+
+export interface InstallStep {
+  readonly command: readonly [string, ...string[]]
+  /** Why this process cannot run the command, if it cannot. */
+  readonly obstacle: string | undefined
+}
+
+function debianSteps(): InstallStep[] {
+  const missing = Object.entries(DEBIAN_PACKAGES).flatMap(([name, files]) => (files.every(exists) ? [] : [name]))
+  if (missing.length === 0) return []
+  const permission = process.getuid?.() === 0 ? undefined : 'as root'
+  const obstacle = exists('apt-get') ? permission : 'on Debian or Ubuntu'
+  return [
+    { command: ['apt-get', 'update', '-qq'], obstacle },
+    { command: ['apt-get', 'install', '-y', '-qq', '--no-install-recommends', ...missing], obstacle },
+  ]
+}
+
+function condaSteps(): InstallStep[] {
+  const conda = ['micromamba', 'mamba', 'conda'].find(exists)
+  const create = [conda ?? 'micromamba', 'create', '-q', '-y', '--override-channels', '-c', 'conda-forge'] as const
+  return (Object.keys(TOOLCHAINS) as Toolchain[])
+    .filter((name) => !isInstalled(name))
+    .map((name) => ({
+      command: [...create, '-p', join(TOOLS_DIRECTORY, name), ...TOOLCHAINS[name].packages],
+      obstacle: conda ? undefined : 'install micromamba, mamba or conda first',
+    }))
+}
+
+export function pendingSteps(): InstallStep[] {
+  return [...debianSteps(), ...condaSteps()]
+}
+
+export function describeSteps(steps: readonly InstallStep[]): string {
+  return steps.map(({ command, obstacle }) => `  ${command.join(' ')}${obstacle ? `  # ${obstacle}` : ''}`).join('\n')
+}
