@@ -3,12 +3,13 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { TOOLCHAINS, toolchainBin } from '../toolchains.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 import { freePort, type Launched, launch } from './launched.js'
 import { type RawConnection, type RawOptions, type Reply, rawConnection } from './resp.js'
 import { type SteppedClock, steppedClock } from './stepped-clock.js'
 
-const STARTED_WITHIN_MS = 10_000
+const STARTED_WITHIN_MS = 30_000
 
 export interface RedisServerOptions {
   /** More of its command line: `['--appendonly', 'yes']`. */
@@ -19,6 +20,8 @@ export interface RedisServerOptions {
   readonly tls?: boolean
   /** Its wall clock can be stepped. Default `false`. */
   readonly clock?: boolean
+  /** Runs this version instead of the `redis-server` on the PATH. */
+  readonly toolchain?: 'redis8' | 'valkey9'
 }
 
 export interface StartOptions {
@@ -39,6 +42,7 @@ export class RedisServer {
   /** Where its data is: the append-only file, the dump. */
   readonly folder: string
   readonly #home: string
+  readonly #program: string
   readonly #password: string | undefined
   readonly #certificates: Certificates | undefined
   readonly #clock: SteppedClock | undefined
@@ -49,6 +53,8 @@ export class RedisServer {
     this.port = ports.port
     this.tlsPort = ports.tlsPort
     this.#home = home
+    const { toolchain } = options
+    this.#program = toolchain ? join(toolchainBin(toolchain), TOOLCHAINS[toolchain].program) : 'redis-server'
     this.folder = join(home, 'data')
     this.#args = options.args ?? []
     this.#password = options.password
@@ -91,7 +97,7 @@ export class RedisServer {
     if (empty) rmSync(this.folder, { recursive: true, force: true })
     mkdirSync(this.folder, { recursive: true })
     this.#args = args ?? this.#args
-    const life = await launch('redis-server', this.#commandLine(), this.#clock?.env ?? {})
+    const life = await launch(this.#program, this.#commandLine(), this.#clock?.env ?? {})
     this.#life = life
     const until = performance.now() + STARTED_WITHIN_MS
     for (;;) {
@@ -173,9 +179,9 @@ export async function redisServer(options: RedisServerOptions = {}): Promise<Red
 }
 
 /** One that may grant at once: durable, with a counter that an earlier life of it left. */
-export async function establishedRedis(): Promise<RedisServer> {
+export async function establishedRedis(options: Omit<RedisServerOptions, 'args'> = {}): Promise<RedisServer> {
   const args = ['--appendonly', 'yes', '--appendfsync', 'always', '--no-appendfsync-on-rewrite', 'no']
-  const server = await redisServer({ args })
+  const server = await redisServer({ ...options, args })
   await server.send('SET', 'holdfast:fence', '1')
   await server.send('SET', 'holdfast:born', '0'.repeat(40))
   return server
