@@ -74,6 +74,7 @@ function ourImport(path: string, { specifier, kind }: Import, rule: (typeof DIRE
 /** The package has no runtime dependency: drivers are loaded while running, by stores and by the command line only. */
 function foreignImport(part: string, { specifier, kind }: Import): string | null {
   if (specifier?.startsWith('node:') && specifier !== 'node:sqlite') return null
+  if (part === 'cli' && specifier === 'string-width') return null // Bundled into the CLI.
   if (kind === 'dynamic' && ['stores', 'cli'].includes(part)) return null
   return `imports ${specifier ?? 'a module whose name is computed'}; allowed: node's own modules and our files`
 }
