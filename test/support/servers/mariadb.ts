@@ -1,26 +1,42 @@
-/** A real MariaDB server of the test's own: its data in a temporary folder, its port free on the loopback interface. */
+/** Launches MariaDB or Oracle MySQL with a temporary data directory, on a free loopback port. */
 import { execFile } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { type ConnectionOptions, createConnection, createPool, type Pool, type PoolOptions } from 'mysql2/promise'
+import { toolchainBin } from '../toolchains.js'
+import { copyTemplate } from './data-template.js'
 import { freePort, type Launched, launch } from './launched.js'
 import { type SteppedClock, steppedClock } from './stepped-clock.js'
 
-const STARTED_WITHIN_MS = 30_000
+const STARTED_WITHIN_MS = 90_000
 /** It refuses to run as root unless that is said. */
 const AS = process.getuid?.() === 0 ? ['--user=root'] : []
 
+export type MysqlFlavor = 'mariadb' | 'mysql8' | 'mysql9'
+
+/** Small files and buffers make copying the template and starting faster. */
+const MARIADB_ARGS = ['--innodb-log-file-size=8M', '--innodb-buffer-pool-size=32M']
+/** The X plugin would listen on every interface. */
+const ORACLE_ARGS = [
+  '--innodb-redo-log-capacity=8M',
+  '--innodb-buffer-pool-size=32M',
+  '--innodb-doublewrite=OFF',
+  '--loose-mysqlx=OFF',
+]
+
 export class MariadbServer {
   readonly port: number
+  readonly flavor: MysqlFlavor
   readonly #home: string
   readonly #settings: readonly string[]
   #clock: SteppedClock | undefined
   #life: Launched | undefined
 
-  constructor(home: string, port: number, settings: readonly string[]) {
+  constructor(home: string, port: number, settings: readonly string[], flavor: MysqlFlavor = 'mariadb') {
+    this.flavor = flavor
     this.#home = home
     this.port = port
     this.#settings = settings
@@ -57,14 +73,36 @@ export class MariadbServer {
     }
   }
 
+  /** The command-line client that matches the server. */
+  get clientProgram(): string {
+    return this.flavor === 'mariadb' ? 'mariadb' : join(toolchainBin(this.flavor), 'mysql')
+  }
+
+  get #program(): string {
+    return this.flavor === 'mariadb' ? 'mariadbd' : join(toolchainBin(this.flavor), 'mysqld')
+  }
+
+  #args(home: string): string[] {
+    const tuning = this.flavor === 'mariadb' ? MARIADB_ARGS : ORACLE_ARGS
+    // Servers that start at the same time would collide in the default temporary directory.
+    return ['--no-defaults', ...AS, `--datadir=${join(home, 'data')}`, `--tmpdir=${home}`, ...tuning]
+  }
+
   async create(): Promise<void> {
-    const args = [
-      '--auth-root-authentication-method=normal',
-      '--skip-test-db',
-      `--datadir=${join(this.#home, 'data')}`,
-      `--tmpdir=${this.#home}`,
-    ]
-    await promisify(execFile)('mariadb-install-db', ['--no-defaults', ...AS, ...args])
+    const run = promisify(execFile)
+    const initialize = async (home: string) => {
+      const args = this.#args(home)
+      if (this.flavor === 'mariadb') {
+        await run('mariadb-install-db', [...args, '--auth-root-authentication-method=normal', '--skip-test-db'])
+        return
+      }
+      const script = join(home, 'init.sql')
+      writeFileSync(script, "CREATE USER root@'127.0.0.1';\nGRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;\n")
+      await run(this.#program, [...args, '--initialize-insecure', `--init-file=${script}`])
+      // Each copy generates its own server UUID.
+      rmSync(join(home, 'data', 'auto.cnf'))
+    }
+    await copyTemplate({ program: this.#program, args: this.#args(''), initialize }, join(this.#home, 'data'))
   }
 
   /** Resolves when it answers. */
@@ -75,16 +113,8 @@ export class MariadbServer {
       `socket=${join(this.#home, 'socket')}`,
       ...this.#settings,
     ]
-    const args = [
-      '--no-defaults',
-      ...AS,
-      `--datadir=${join(this.#home, 'data')}`,
-      // Several that start at once would meet in the usual place.
-      `--tmpdir=${this.#home}`,
-      `--port=${this.port}`,
-      ...settings.map((each) => `--${each}`),
-    ]
-    const life = await launch('mariadbd', args, this.#clock?.env ?? {})
+    const args = [...this.#args(this.#home), `--port=${this.port}`, ...settings.map((each) => `--${each}`)]
+    const life = await launch(this.#program, args, this.#clock?.env ?? {})
     this.#life = life
     const until = performance.now() + STARTED_WITHIN_MS
     const create = () => this.as({ database: '' }, 'create database if not exists test')
@@ -94,8 +124,8 @@ export class MariadbServer {
         () => false,
       ))
     ) {
-      if (life.exited || performance.now() > until) throw new Error(`mariadbd did not answer: ${life.log()}`)
-      await sleep(20)
+      if (life.exited || performance.now() > until) throw new Error(`${this.flavor} did not answer: ${life.log()}`)
+      await sleep(50)
     }
     await this.sql("create user if not exists app@'%'", "grant all on *.* to app@'%'")
   }
@@ -119,8 +149,17 @@ export class MariadbServer {
 }
 
 /** Resolves when it answers. The caller ends it. */
-export async function mariadbServer(settings: readonly string[] = [], clockMs = 0): Promise<MariadbServer> {
-  const server = new MariadbServer(mkdtempSync(join(tmpdir(), 'holdfast-mariadb-')), await freePort(), settings)
+export async function mysqlServer(
+  flavor: MysqlFlavor,
+  settings: readonly string[] = [],
+  clockMs = 0,
+): Promise<MariadbServer> {
+  const server = new MariadbServer(
+    mkdtempSync(join(tmpdir(), `holdfast-${flavor}-`)),
+    await freePort(),
+    settings,
+    flavor,
+  )
   try {
     await server.create()
     if (clockMs !== 0) server.stepClock(clockMs)
@@ -133,8 +172,16 @@ export async function mariadbServer(settings: readonly string[] = [], clockMs = 
 }
 
 /** One that may grant at once: by its own clock it started a minute ago. */
-export async function establishedMariadb(): Promise<MariadbServer> {
-  const server = await mariadbServer([], -60_000)
+export async function establishedMysql(flavor: MysqlFlavor): Promise<MariadbServer> {
+  const server = await mysqlServer(flavor, [], -60_000)
   server.stepClock(60_000)
   return server
+}
+
+export function mariadbServer(settings: readonly string[] = [], clockMs = 0): Promise<MariadbServer> {
+  return mysqlServer('mariadb', settings, clockMs)
+}
+
+export function establishedMariadb(): Promise<MariadbServer> {
+  return establishedMysql('mariadb')
 }

@@ -6,11 +6,13 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import pg from 'pg'
+import { toolchainBin } from '../toolchains.js'
 import { makeCertificates } from './certificates.js'
+import { copyTemplate } from './data-template.js'
 import { freePort, type Launched, launch } from './launched.js'
 import { type SteppedClock, steppedClock } from './stepped-clock.js'
 
-const STARTED_WITHIN_MS = 20_000
+const STARTED_WITHIN_MS = 60_000
 const PACKAGES = '/usr/lib/postgresql'
 
 /** Debian keeps them out of the PATH. */
@@ -18,22 +20,28 @@ const programs = (): string => {
   const versions = existsSync(PACKAGES) ? readdirSync(PACKAGES).sort((a, b) => Number(b) - Number(a)) : []
   return versions[0] ? join(PACKAGES, versions[0], 'bin') : ''
 }
-const program = (name: string): string => join(programs(), name)
+const INITDB_ARGS = '-A trust -U postgres --no-sync --no-instructions -E UTF8 --locale C --wal-segsize 2'.split(' ')
 
-const isThere = spawnSync(program('postgres'), ['--version']).status === 0
+export interface PostgresLaunchOptions {
+  /** Default: the system's PostgreSQL. */
+  readonly toolchain?: 'postgres18'
+  /** Runs `initdb` instead of copying the template, so that the server has its own system identifier. */
+  readonly distinct?: boolean
+}
 
 /** The server refuses to run as root. */
 const asRoot = process.getuid?.() === 0
-const idOf = (flag: string): number => Number(spawnSync('id', [flag, 'postgres'], { encoding: 'utf8' }).stdout)
-const owner = asRoot && isThere ? { uid: idOf('-u'), gid: idOf('-g') } : null
+const idOf = (flag: string, user: string): number => Number(spawnSync('id', [flag, user], { encoding: 'utf8' }).stdout)
+const account = asRoot && idOf('-u', 'postgres') ? 'postgres' : 'nobody'
+const owner = asRoot ? { uid: idOf('-u', account), gid: idOf('-g', account) } : null
 const AS_POSTGRES = owner ? ['--reuid', `${owner.uid}`, '--regid', `${owner.gid}`, '--clear-groups'] : []
 
 /** A command line that runs as whom the server may run as. The kernel ends it with us: a new identity would forget that. */
 export const asPostgres = (command: string, args: readonly string[]): [string, string[]] =>
   owner ? ['setpriv', [...AS_POSTGRES, '--pdeathsig', 'KILL', command, ...args]] : [command, [...args]]
 
-const run = (name: string, args: readonly string[]) =>
-  promisify(execFile)(...asPostgres(program(name), args), { cwd: '/' })
+const run = (program: string, args: readonly string[]) =>
+  promisify(execFile)(...asPostgres(program, args), { cwd: '/' })
 
 /** A folder that the server may write to. */
 export function postgresFolder(): string {
@@ -44,12 +52,14 @@ export function postgresFolder(): string {
 
 export class PostgresServer {
   readonly port: number
+  readonly options: PostgresLaunchOptions
   readonly #home: string
   readonly #settings: readonly string[]
   #clock: SteppedClock | undefined
   #life: Launched | undefined
 
-  constructor(home: string, port: number, settings: readonly string[]) {
+  constructor(home: string, port: number, settings: readonly string[], options: PostgresLaunchOptions = {}) {
+    this.options = options
     this.#home = home
     this.port = port
     this.#settings = settings
@@ -57,6 +67,11 @@ export class PostgresServer {
 
   get #data(): string {
     return join(this.#home, 'data')
+  }
+
+  /** The path of a program of this server's version, such as `psql`. */
+  program(name: string): string {
+    return join(this.options.toolchain ? toolchainBin(this.options.toolchain) : programs(), name)
   }
 
   get pid(): number {
@@ -102,27 +117,30 @@ export class PostgresServer {
   }
 
   async create(): Promise<void> {
-    await run('initdb', [
-      '-D',
-      this.#data,
-      '-A',
-      'trust',
-      '-U',
-      'postgres',
-      '--no-sync',
-      '--no-instructions',
-      '-E',
-      'UTF8',
-      '--locale',
-      'C',
-    ])
+    const initialize = (home: string) => {
+      if (owner) chownSync(home, owner.uid, owner.gid)
+      return run(this.program('initdb'), ['-D', join(home, 'data'), ...INITDB_ARGS])
+    }
+    if (this.options.distinct) await initialize(this.#home)
+    else await copyTemplate({ program: this.program('postgres'), args: INITDB_ARGS, initialize }, this.#data)
     // Hosts that tests make.
     appendFileSync(join(this.#data, 'pg_hba.conf'), 'host all all 10.0.0.0/8 trust\n')
   }
 
   /** A copy that follows `primary`. */
   async follow(primary: PostgresServer): Promise<void> {
-    await run('pg_basebackup', ['-d', primary.url(), '-D', this.#data, '-R', '-X', 'stream', '-c', 'fast', '--no-sync'])
+    await run(this.program('pg_basebackup'), [
+      '-d',
+      primary.url(),
+      '-D',
+      this.#data,
+      '-R',
+      '-X',
+      'stream',
+      '-c',
+      'fast',
+      '--no-sync',
+    ])
   }
 
   /** From its next start on it speaks TLS too. The authority that clients have to trust, a PEM file. */
@@ -151,7 +169,7 @@ export class PostgresServer {
     const until = performance.now() + STARTED_WITHIN_MS
     while (true) {
       if (!this.#life || this.#life.exited)
-        this.#life = await launch(...asPostgres(program('postgres'), args), this.#clock?.env ?? {})
+        this.#life = await launch(...asPostgres(this.program('postgres'), args), this.#clock?.env ?? {})
       if (
         await this.sql('select 1').then(
           () => true,
@@ -190,13 +208,16 @@ export class PostgresServer {
 }
 
 /** Resolves when it answers. The caller ends it. */
-export async function postgresServer(settings: readonly string[] = []): Promise<PostgresServer> {
-  return made(settings, (server) => server.create())
+export async function postgresServer(
+  settings: readonly string[] = [],
+  options: PostgresLaunchOptions = {},
+): Promise<PostgresServer> {
+  return made(settings, options, (server) => server.create())
 }
 
 /** One that may grant at once: by its own clock it started a minute ago. */
-export async function establishedPostgres(): Promise<PostgresServer> {
-  const server = await made([], async (young) => {
+export async function establishedPostgres(options: PostgresLaunchOptions = {}): Promise<PostgresServer> {
+  const server = await made([], options, async (young) => {
     await young.create()
     young.stepClock(-60_000)
   })
@@ -206,7 +227,7 @@ export async function establishedPostgres(): Promise<PostgresServer> {
 
 /** A streaming standby of `primary`, whose wall clock is so far from ours. */
 export async function postgresStandby(primary: PostgresServer, clockMs = 0): Promise<PostgresServer> {
-  return made([], async (server) => {
+  return made([], primary.options, async (server) => {
     await server.follow(primary)
     if (clockMs !== 0) server.stepClock(clockMs)
   })
@@ -214,9 +235,10 @@ export async function postgresStandby(primary: PostgresServer, clockMs = 0): Pro
 
 async function made(
   settings: readonly string[],
+  options: PostgresLaunchOptions,
   create: (server: PostgresServer) => Promise<void>,
 ): Promise<PostgresServer> {
-  const server = new PostgresServer(postgresFolder(), await freePort(), settings)
+  const server = new PostgresServer(postgresFolder(), await freePort(), settings, options)
   try {
     await create(server)
     await server.start()
