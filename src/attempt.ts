@@ -1,6 +1,7 @@
 import { inspect } from 'node:util'
 import type { Clock, Timer } from './environment.js'
 import { StoreError, StoreUnsafeError } from './errors.js'
+import { formatMs } from './message-style.js'
 import { CallScope } from './scope.js'
 import type { AcquireOutcome, Cancellation, Claim, ClaimRef, Key, Store } from './store.js'
 
@@ -34,7 +35,7 @@ export interface Grant {
 /** Nothing was heard of the store: it may have done what was asked, or may still do it. */
 export class SilenceError extends StoreError {
   constructor(ms: number) {
-    super(`no answer within ${Math.round(ms)} ms`, 'unknown')
+    super(`no answer within ${formatMs(ms)}`, 'unknown')
   }
 }
 
@@ -127,7 +128,7 @@ class Questions {
     )
     // The books are kept while the question is on its way.
     const tooLate = () => this.#noVerdict(new SilenceError(timeoutMs))
-    this.#timer = this.#clock.timer(timeoutMs, tooLate, KEEP_ALIVE)
+    this.#timer = this.#clock.timer(timeoutMs, tooLate, CALL_TIMEOUT)
   }
 
   #answered(question: number, sentAt: number, outcome: AcquireOutcome): void {
@@ -181,7 +182,7 @@ class Questions {
   }
 }
 
-const KEEP_ALIVE = { keepAlive: true } as const
+const CALL_TIMEOUT = { keepAlive: true, afterIo: true } as const
 
 /** A store written in a hurry must not be able to hand out a lease without an end, or without a fence. */
 export const isGrant = (outcome: { readonly fence: unknown; readonly ttlMs: unknown }): boolean =>
@@ -241,6 +242,6 @@ export function ask<T>(
       finish({ error: new SilenceError(timeoutMs) })
       scope.abort()
     },
-    KEEP_ALIVE,
+    CALL_TIMEOUT,
   )
 }

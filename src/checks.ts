@@ -1,4 +1,5 @@
 /** Checks of what callers hand in. A message says option, expectation, value. Wrong kind: TypeError; wrong value: RangeError. */
+import { forAudience, optionMs, optionName } from './message-style.js'
 
 export const show = (value: unknown): string => {
   if (typeof value === 'string') return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}…` : value)
@@ -6,9 +7,9 @@ export const show = (value: unknown): string => {
   return typeof value === 'object' && value !== null ? `an ${Array.isArray(value) ? 'array' : 'object'}` : String(value)
 }
 const wrongKind = (option: string, expected: string, value: unknown) =>
-  new TypeError(`${option} must be ${expected}, but got ${show(value)}`)
+  new TypeError(`${optionName(option)} must be ${expected}, but got ${show(value)}`)
 const wrongValue = (option: string, expected: string, value: unknown) =>
-  new RangeError(`${option} must be ${expected}, but got ${show(value)}`)
+  new RangeError(`${optionName(option)} must be ${expected}, but got ${show(value)}`)
 
 /** Refuses names that nobody reads: a misspelt option must not be a silent default. */
 export function known(where: string, given: unknown, names: readonly string[]): void {
@@ -21,7 +22,11 @@ export function known(where: string, given: unknown, names: readonly string[]): 
 
 /** Whole milliseconds, 0 allowed. */
 export function duration(option: string, value: unknown, max: number, min = 0, or = ''): asserts value is number {
-  whole(option, value, [min, max], 'a whole number of milliseconds', or)
+  if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return
+  const unit = forAudience({ library: 'a whole number of milliseconds ', cli: '' })
+  const expected = `${unit}between ${optionMs(min)} and ${optionMs(max)}${or}`
+  if (typeof value !== 'number') throw wrongKind(option, expected, value)
+  throw new RangeError(`${optionName(option)} must be ${expected}, but got ${optionMs(value)}`)
 }
 
 /** A whole number within bounds, both allowed. */
@@ -60,7 +65,8 @@ export function text(option: string, value: unknown, maxBytes: number): asserts 
   // No character takes more than three bytes for each unit of its UTF-16.
   if (value.length * 3 <= maxBytes) return
   const bytes = Buffer.byteLength(value)
-  if (bytes > maxBytes) throw new RangeError(`${option} must be at most ${maxBytes} bytes of UTF-8, but got ${bytes}`)
+  if (bytes > maxBytes)
+    throw new RangeError(`${optionName(option)} must be at most ${maxBytes} bytes of UTF-8, but got ${bytes}`)
 }
 
 /** A key's name. */

@@ -34,6 +34,12 @@ export interface TimerOptions {
    * machine slept. For deadlines; it costs a look at the clock ten times a second. Default `false`.
    */
   readonly prompt?: boolean
+  /**
+   * For timeouts on I/O, never for lease deadlines. Pending I/O is processed before the callback, so a reply that has
+   * arrived can still cancel the timer. If the event loop was blocked, the timer is first extended once, by at most
+   * half its duration. Default `false`.
+   */
+  readonly afterIo?: boolean
 }
 
 /**

@@ -173,7 +173,7 @@ export class Keeper {
           timedOut = true
           noVerdict(new SilenceError(this.#rhythm.callTimeoutMs))
         },
-        { keepAlive: this.#timing === PROMPT_AND_ALIVE },
+        { keepAlive: this.#timing === PROMPT_AND_ALIVE, afterIo: true },
       )
       call(() => this.#store.renew(held, scope)).then(
         // An answer that comes after the time-out but before the deadline still counts, by its send time.

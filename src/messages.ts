@@ -1,4 +1,5 @@
 import { AcquireTimeoutError, LeaseError, LeaseLostError, StoreError, StoreUnavailableError } from './errors.js'
+import { forAudience, formatMs } from './message-style.js'
 import type { LossReason, Store } from './store.js'
 
 /** The words of errors that are made in more than one place. */
@@ -22,7 +23,7 @@ export function notReadyError(
   { why, retryAfterMs }: { readonly why: string; readonly retryAfterMs: number },
 ): StoreUnavailableError {
   const name = JSON.stringify(key)
-  const message = `${placeOf(store)} is not ready to grant ${name}: ${why} (ask again in ${retryAfterMs} ms)`
+  const message = `${placeOf(store)} is not ready to grant ${name}: ${why} (ask again in ${formatMs(retryAfterMs)})`
   return new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })
 }
 
@@ -39,7 +40,7 @@ export function heldError(
   const { key, holder, waitedMs, attempts } = facts
   const by = holder === undefined ? '' : ` by ${holder}`
   const own = byUs ? '; this process holds it itself, and leases are not re-entrant' : ''
-  const message = `${JSON.stringify(key)} is held${by}; waited ${waitedMs} ms, asked ${attempts} times${own}`
+  const message = `${JSON.stringify(key)} is held${by}; waited ${formatMs(waitedMs)}, asked ${attempts} times${own}`
   return new AcquireTimeoutError(message, facts)
 }
 
@@ -47,7 +48,8 @@ export function heldError(
 export const namelessError = (store: Store): LeaseError =>
   new LeaseError(
     'ERR_LEASE_UNSUPPORTED',
-    `${placeOf(store)} cannot list leases: it knows keys by their hashes only; ask for one by its name: inspect(key)`,
+    `${placeOf(store)} cannot list leases: it knows keys by their hashes only; ask for one by its name: ` +
+      forAudience({ library: 'inspect(key)', cli: 'holdfast show KEY' }),
   )
 
 /** For `close`: these could not be released. */
@@ -79,11 +81,11 @@ export interface LossFacts {
 /** `lastError`: why the last renewal gave no verdict, where one did not. */
 export function lostError(facts: LossFacts, lastError?: unknown): LeaseLostError {
   const { key, fence, reason, heldForMs, lateByMs } = facts
-  const late = lateByMs >= 20 ? `; noticed ${Math.round(lateByMs)} ms late: this process was blocked or paused` : ''
+  const late = lateByMs >= 20 ? `; noticed ${formatMs(lateByMs)} late: this process was blocked or paused` : ''
   const failed =
     reason === 'expired' && lastError !== undefined ? `; the last renewal failed: ${textOf(lastError)}` : ''
   const lease = `the lease on ${JSON.stringify(key)} (fence ${fence})`
-  const message = `lost ${lease} after ${Math.round(heldForMs)} ms: ${BECAUSE[reason]}${late}${failed}`
+  const message = `lost ${lease} after ${formatMs(heldForMs)}: ${BECAUSE[reason]}${late}${failed}`
   return new LeaseLostError(message, facts, lastError === undefined ? {} : { cause: lastError })
 }
 

@@ -2,6 +2,7 @@ import { hostname } from 'node:os'
 import * as check from './checks.js'
 import { type Environment, systemEnvironment } from './environment.js'
 import type { Observe, Observers } from './events.js'
+import { formatMs, optionMs, optionName } from './message-style.js'
 import type { Life, Store, StoreTraits, WarningListener } from './store.js'
 import { deadlineOf } from './validity.js'
 import { createWarn, type Warn } from './warnings.js'
@@ -236,15 +237,17 @@ function checkRelations(s: Settings, store: Store): void {
   const { ttlMinMs, ttlMaxMs } = store.traits
   if (s.ttlMs < ttlMinMs || s.ttlMs + s.lockDelayMs > ttlMaxMs) {
     throw new RangeError(
-      `ttlMs (with lockDelayMs) must lie between ${ttlMinMs} and ${ttlMaxMs} on ${store.name}, but got ${s.ttlMs}` +
-        (s.lockDelayMs > 0 ? ` + ${s.lockDelayMs}` : ''),
+      `${optionName('ttlMs')} (with ${optionName('lockDelayMs')}) must lie between ${optionMs(ttlMinMs)} and ` +
+        `${optionMs(ttlMaxMs)} on ${store.name}, but got ${optionMs(s.ttlMs)}` +
+        (s.lockDelayMs > 0 ? ` + ${optionMs(s.lockDelayMs)}` : ''),
     )
   }
   const span = deadlineOf(0, s.ttlMs, s)
   if (s.renewEveryMs + s.callTimeoutMs >= span) {
     throw new RangeError(
-      `renewEveryMs + callTimeoutMs must end before the deadline (${span} ms for a ttlMs of ${s.ttlMs}), ` +
-        `but got ${s.renewEveryMs} + ${s.callTimeoutMs}`,
+      'renewEveryMs + callTimeoutMs must end before the deadline ' +
+        `(${formatMs(span)} for a ${optionName('ttlMs')} of ${optionMs(s.ttlMs)}), ` +
+        `but got ${optionMs(s.renewEveryMs)} + ${optionMs(s.callTimeoutMs)}`,
     )
   }
   if (s.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
@@ -253,5 +256,5 @@ function checkRelations(s: Settings, store: Store): void {
 
 function requireTrait(store: Store, trait: keyof StoreTraits, option: string): void {
   if (!store.traits[trait])
-    throw new RangeError(`${option} is not possible on ${store.name} (its trait ${trait} is false)`)
+    throw new RangeError(`${optionName(option)} is not possible on ${store.name} (its trait ${trait} is false)`)
 }

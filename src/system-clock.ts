@@ -1,15 +1,23 @@
 /** Part of the environment: the only other file that touches real clocks and timers. */
 import { AsyncResource } from 'node:async_hooks'
+import { performance as nodePerformance } from 'node:perf_hooks'
 import { Agenda, type Entry } from './agenda.js'
+import { inRootContext } from './async-context.js'
 import type { Clock, Timer, TimerOptions } from './environment.js'
 import type { SuspendMeter } from './suspend-meter.js'
 
 // Taken once, so that a test framework's fake clocks in the user's process cannot reach a deadline.
 export const monotonic = performance.now.bind(performance)
 const wall = Date.now.bind(Date)
-const startTimer = setTimeout
+const realTimeout = setTimeout
+const realInterval = setInterval
+const afterPoll = setImmediate
 const stopTimer = clearTimeout
-const startTicker = setInterval
+const { nodeTiming } = nodePerformance
+
+// All callers share these two timers.
+const startTimer = (callback: () => void, ms: number) => inRootContext(() => realTimeout(callback, ms))
+const startTicker = (callback: () => void, ms: number) => inRootContext(() => realInterval(callback, ms))
 
 /** Node's timers fire at once beyond this. */
 const MAX_TIMER_MS = 2 ** 31 - 1
@@ -19,6 +27,9 @@ const RESUME_LOOK_MS = 100
 const WALL_TOLERANCE_MS = 2
 /** The longest time for which a look at the boot clock is trusted. */
 const BOOT_LOOK_MS = 250
+/** Shorter delays are ordinary timer jitter. */
+const MIN_STALL_MS = 5
+
 /**
  * `now()` counts suspend where the boot clock can be believed (`meter`). All its timers are one of
  * Node's, set for the earliest: most are cancelled long before their time, and then cost a tenth of what Node's own do.
@@ -61,7 +72,8 @@ export class SystemClock implements Clock {
     return wall()
   }
 
-  timer(ms: number, callback: () => void, { keepAlive = false, prompt = false }: TimerOptions = {}): Timer {
+  timer(ms: number, callback: () => void, { keepAlive = false, prompt = false, afterIo }: TimerOptions = {}): Timer {
+    if (afterIo) return this.#ioTimer(ms, callback, { keepAlive, prompt })
     // What is no number is due at once, as with Node's.
     const timer = new SystemTimer(this, this.now() + Math.max(ms || 0, 0), callback, keepAlive, prompt)
     this.#agenda.add(timer)
@@ -73,6 +85,27 @@ export class SystemClock implements Clock {
     return timer
   }
 
+  #ioTimer(ms: number, callback: () => void, options: TimerOptions): Timer {
+    const due = monotonic() + ms
+    const idleBefore = nodeTiming.idleTime
+    let cancelled = false
+    const expire = () => afterPoll(() => cancelled || callback())
+    const extendOrExpire = () => {
+      // One poll is not enough after a stall: the request may be unsent, or need several round trips. A stall shows
+      // as a late timer or, if it ended just before the timer was due, as a loop that was hardly ever idle.
+      const stalledMs = Math.max(monotonic() - due, ms / 2 - (nodeTiming.idleTime - idleBefore))
+      if (stalledMs >= MIN_STALL_MS) timer = this.timer(Math.min(stalledMs, ms / 2), expire, options)
+      else expire()
+    }
+    let timer = this.timer(ms, extendOrExpire, options)
+    return {
+      cancel() {
+        cancelled = true
+        timer.cancel()
+      },
+    }
+  }
+
   cancel(timer: SystemTimer): void {
     if (this.#agenda.cancel(timer)) this.#forget(timer)
   }
@@ -81,7 +114,9 @@ export class SystemClock implements Clock {
     return this.#meter?.suspended ?? 0
   }
 
-  #forget({ keepAlive, prompt }: SystemTimer): void {
+  #forget(timer: SystemTimer): void {
+    const { keepAlive, prompt } = timer
+    timer.context = null
     if (prompt) this.#prompt--
     if (keepAlive && --this.#keptAliveBy === 0) this.#handle?.unref()
   }
@@ -112,9 +147,10 @@ export class SystemClock implements Clock {
         const timer = this.#agenda.first
         if (!timer || timer.due > now || timer.sequence >= added) return
         const callback = this.#agenda.take()
+        const { context } = timer
         this.#forget(timer)
         // One that throws ends this; the rest are called in the next turn.
-        if (callback) timer.runInAsyncScope(callback)
+        if (callback) context?.runInAsyncScope(callback)
       }
     } finally {
       this.#arm()
@@ -133,8 +169,9 @@ export class SystemClock implements Clock {
   }
 }
 
-/** It is called in the async context (AsyncLocalStorage) of whoever wanted it, not of whoever armed Node's timer. */
-class SystemTimer extends AsyncResource implements Timer, Entry {
+class SystemTimer implements Timer, Entry {
+  /** The creator's async context. Cleared when the timer ends, since the heap or a store may still refer to it. */
+  context: AsyncResource | null = new AsyncResource('HoldfastTimer')
   readonly due: number
   sequence = 0
   callback: (() => void) | null
@@ -143,7 +180,6 @@ class SystemTimer extends AsyncResource implements Timer, Entry {
   readonly #clock: SystemClock
 
   constructor(clock: SystemClock, due: number, callback: () => void, keepAlive: boolean, prompt: boolean) {
-    super('HoldfastTimer')
     this.due = due
     this.callback = callback
     this.keepAlive = keepAlive

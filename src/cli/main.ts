@@ -1,13 +1,17 @@
 #!/usr/bin/env node
 import { readFileSync } from 'node:fs'
+import { setMessageStyle } from '../message-style.js'
 import { has, type Parsed, parse } from './args.js'
 import { commandNamed } from './commands.js'
-import { CliError, EXIT, exitCodeOf, isAdrift } from './exit.js'
-import { inOurWords } from './text/our-words.js'
+import { EXIT, exitCodeOf, isAdrift } from './exit.js'
+import { CLI_STYLE } from './text/cli-style.js'
 import { flushed, print, printError, say } from './text/output.js'
 
 /** How long the end of holdfast waits for a reader of its messages. */
 const FLUSH_MS = 2_000
+
+setMessageStyle(CLI_STYLE)
+
 const debug = process.env.HOLDFAST_DEBUG === '1'
 
 /** Each command is loaded when it is asked for: start-up time is part of every cron job. */
@@ -51,12 +55,10 @@ function version(): string {
 
 const ADRIFT = 'the current folder does not exist any more; go to another one, or give absolute paths'
 
-const wordsOf = (error: Error): string => (error instanceof CliError ? error.message : inOurWords(error.message))
-
 /** One line and an exit code for whatever went wrong. */
 function failed(error: unknown): number {
   const exitCode = exitCodeOf(error)
-  const text = isAdrift(error) ? ADRIFT : error instanceof Error ? wordsOf(error) : String(error)
+  const text = isAdrift(error) ? ADRIFT : error instanceof Error ? error.message : String(error)
   say(exitCode === null ? `unexpected: ${text}; please report it, with what HOLDFAST_DEBUG=1 prints` : text)
   if (debug && error instanceof Error) for (const line of (error.stack ?? '').split('\n')) say(line)
   return exitCode ?? EXIT.software
