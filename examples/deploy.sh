@@ -20,11 +20,15 @@ export HOLDFAST_STORE
 # A migration that can (most databases roll back) should run in a transaction. A resource that can refuse a late writer
 # by itself gets $HOLDFAST_FENCE, a number that grows with every holder.
 status=0
-holdfast run --wait 10m --ttl 30s --grace 5s --label "deploy of $release by $(id -un)" \
+holdfast run --wait 10m --ttl 30s --grace 5s --not-ready-exit-code 69 --label "deploy of $release by $(id -un)" \
   migrate:production -- ./migrate "$release" || status=$?
 
 case $status in
   0) ;;
+  69)
+    echo "deploy: the lease store is unavailable or not ready; $release was not deployed" >&2
+    exit 69
+    ;;
   75)
     echo "deploy: another migration runs for more than ten minutes; $release was not deployed" >&2
     exit 75

@@ -32,10 +32,11 @@ jobs:
         #          lost, holdfast itself sends TERM, and kills after this
         run: |
           status=0
-          npx --no-install holdfast run --wait 20m --ttl 1m --grace 10s \
+          npx --no-install holdfast run --wait 20m --ttl 1m --grace 10s --not-ready-exit-code 69 \
             --label "$GITHUB_REPOSITORY run $GITHUB_RUN_ID" \
             migrate:production -- npm run migrate || status=$?
           case $status in
+            69) echo "::error::The lease store is unavailable or not ready." ;;
             75) echo "::error::Another migration runs for longer than 20 minutes. Who: the lines above." ;;
             76) echo "::error::The lease was lost and the migration was stopped, perhaps half way. Look at the database first." ;;
           esac

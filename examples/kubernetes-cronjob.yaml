@@ -29,11 +29,14 @@ spec:
           containers:
             - name: invoices
               image: images.example.com/invoices:1
-              command: [holdfast, run]
+              # The image must contain tini. As PID 1 it reaps orphaned processes, which holdfast cannot do.
+              command: [tini, --, holdfast, run]
               args:
                 # Wait a moment: the run before may be ending just now. Skipped after that, which is no failure.
                 - --wait=5s
                 - --conflict-exit-code=0
+                # Fail if the store is not ready (after a restart, for example): the job then runs nowhere.
+                - --not-ready-exit-code=69
                 # Longer than a pause of a busy node; after a node is lost, the key stays taken this long.
                 - --ttl=1m
                 # From TERM to KILL when the lease is lost. Shorter than terminationGracePeriodSeconds.

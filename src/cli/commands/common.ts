@@ -6,6 +6,7 @@ import type { Store } from '../../store.js'
 import type { Parsed } from '../args.js'
 import { asUsage } from '../as-usage.js'
 import { openStore, type Target } from '../target/connect.js'
+import { checkNestedNamespace, printWarning } from '../warnings.js'
 
 export function keyOf(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''
@@ -23,11 +24,12 @@ export const closedSoon = (leases: Leases): Promise<void> =>
 /** For commands that hold nothing themselves. */
 export async function withLeases<T>(target: Target, work: (leases: Leases, store: Store) => Promise<T>): Promise<T> {
   const { namespace } = target
+  checkNestedNamespace(namespace, printWarning)
   const store = await openStore(target)
   // Nothing depends on it; a store may know none so long.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
   const callTimeoutMs = Math.min(DEFAULTS.callTimeoutMs(DEFAULTS.ttlMs), Math.floor(ttlMs / 2))
-  const options = { ttlMs, callTimeoutMs, ...(namespace !== undefined && { namespace }) }
+  const options = { ttlMs, callTimeoutMs, onWarning: printWarning, ...(namespace !== undefined && { namespace }) }
   const leases = asUsage(() => createLeases(store, options))
   try {
     return await work(leases, store)

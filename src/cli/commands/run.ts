@@ -4,13 +4,13 @@ import type { Observe } from '../../events.js'
 import type { Lease } from '../../lease.js'
 import { createLeases, type Leases } from '../../leases.js'
 import { type AcquireOptions, DEFAULTS, type LeasesOptions } from '../../options.js'
-import type { StoreTraits } from '../../store.js'
+import type { StoreTraits, WarningListener } from '../../store.js'
 import { has, optionOf, type Parsed } from '../args.js'
 import { asUsage } from '../as-usage.js'
 import { CliError, EXIT, exitCodeOf, exitOfSignal, nameOfSignal, usageError } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { Cgroup } from '../process/cgroup.js'
-import { refuseMangledArguments } from '../process/child.js'
+import { refuseMangledArguments, refuseWindows } from '../process/child.js'
 import { Interrupted, Signals } from '../process/signals.js'
 import { hold } from '../run/hold.js'
 import type { Journal } from '../run/journal.js'
@@ -24,6 +24,7 @@ import { formatDuration, parseDuration, parseDurationOrForever } from '../text/d
 import { holdingLine } from '../text/holding-line.js'
 import { inOurWords } from '../text/our-words.js'
 import { leaveStderrAlone, say } from '../text/output.js'
+import { checkInitProcess, checkNestedNamespace, printWarning } from '../warnings.js'
 import { closedSoon, keyOf } from './common.js'
 
 interface Request {
@@ -34,6 +35,7 @@ interface Request {
   readonly label: string | undefined
   readonly waitMs: number
   readonly conflictExitCode: number
+  readonly notReadyExitCode: number | undefined
   readonly inheritStore: boolean
   readonly quiet: boolean
   readonly trustRestart: boolean
@@ -74,12 +76,20 @@ async function metricsOf(parsed: Parsed): Promise<MetricsFile | undefined> {
 }
 
 async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | undefined): Promise<number> {
+  refuseWindows()
   refuseMangledArguments(process.argv)
   const request = requestOf(parsed)
   const { key, target, lengths, waitMs, quiet } = request
-  report.asks({ namespace: target.namespace ?? DEFAULTS.namespace, key, store: target.place }, waitMs > 0)
+  const namespace = target.namespace ?? DEFAULTS.namespace
+  report.asks({ namespace, key, store: target.place }, waitMs > 0)
   const signals = new Signals()
   leaveStderrAlone()
+  const onWarning: WarningListener = (warning) => {
+    printWarning(warning)
+    report.warning(warning)
+  }
+  checkNestedNamespace(target.namespace, onWarning)
+  checkInitProcess(onWarning)
   const newGroup = () => (has(parsed, 'cgroup') ? new Cgroup(systemEnvironment().random.id()) : null)
   // Refused before the wait; made for good after it.
   newGroup()?.remove()
@@ -92,7 +102,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
     metrics?.observe(event)
     progress.seen(event)
   }
-  const leases: Leases = asUsage(() => createLeases(store, { ...leasesOptions(request), observe }))
+  const leases: Leases = asUsage(() => createLeases(store, { ...leasesOptions(request), observe, onWarning }))
   // What could not be released was said already, and lingers up to its ttl.
   const close = () => leases.close().catch(() => {})
   await meet(store, lengths.ttlMs, signals.interrupted)
@@ -105,6 +115,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
       HOLDFAST_KEY: key,
       HOLDFAST_FENCE: String(lease.fence),
       HOLDFAST_STORE: request.inheritStore ? target.url : 'refuse:',
+      HOLDFAST_PARENT_NAMESPACE: namespace,
     }
     return await hold({
       lease,
@@ -118,7 +129,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
       environment: systemEnvironment(),
       carrier: () =>
         store.carrier?.({
-          key: { namespace: target.namespace ?? DEFAULTS.namespace, name: key },
+          key: { namespace, name: key },
           owner: lease.owner,
         }) ?? null,
       close,
@@ -164,9 +175,10 @@ async function acquire(
     await progress.over()
     if (error instanceof Interrupted) return interrupted(error)
     if (error instanceof LeaseLostError || exitCodeOf(error) !== EXIT.held) throw error
+    if (!(error instanceof AcquireTimeoutError)) throw notReadyError(error as Error, request)
     const { quiet, conflictExitCode } = request
     // Declared to be no failure, where only failures are asked for: cron would mail it at every turn.
-    if (quiet && conflictExitCode === 0 && error instanceof AcquireTimeoutError) {
+    if (quiet && conflictExitCode === 0) {
       report.failed(error, conflictExitCode)
       return EXIT.ok
     }
@@ -174,9 +186,20 @@ async function acquire(
   }
 }
 
-async function conflict(error: unknown, leases: Leases, { key, target, waitMs }: Request): Promise<string> {
-  const wait = waitMs === 0 ? 'wait for it with --wait 5m' : 'wait longer with --wait'
-  if (!(error instanceof AcquireTimeoutError)) return `${inOurWords((error as Error).message)}; try again, or ${wait}`
+const waitAdvice = (waitMs: number): string => (waitMs === 0 ? 'wait for it with --wait 5m' : 'wait longer with --wait')
+
+/** Unlike a conflict, this does not mean that another host runs the job, so `--quiet` never hides it. */
+function notReadyError(error: Error, { waitMs, conflictExitCode, notReadyExitCode }: Request): CliError {
+  const exitCode = notReadyExitCode ?? conflictExitCode
+  const flag =
+    notReadyExitCode === undefined
+      ? `as for a held key; use --not-ready-exit-code ${EXIT.unavailable} to distinguish the two`
+      : 'set by --not-ready-exit-code'
+  const advice = `try again, or ${waitAdvice(waitMs)}. The command did not run (exit ${exitCode}, ${flag})`
+  return new CliError(`${inOurWords(error.message)}; ${advice}`, { exitCode, cause: error })
+}
+
+async function conflict(error: AcquireTimeoutError, leases: Leases, { key, target, waitMs }: Request): Promise<string> {
   const holding = await leases.inspect(key).catch(() => null)
   const by = error.holder === undefined ? '' : ` by ${error.holder}`
   // The holder may have let go since, or be another one by now: what was answered is what counts.
@@ -184,7 +207,7 @@ async function conflict(error: unknown, leases: Leases, { key, target, waitMs }:
   const waited = waitMs > 0 ? `; waited ${formatDuration(error.waitedMs)}` : ''
   const isKept = holding?.state === 'kept'
   const ask = isKept ? `free it now, at your risk: ${suggest(target, 'revoke', key, '--force')}` : askBack(target, key)
-  return `${who}${waited} (${askedText(target)}); ${wait}, or ${ask}`
+  return `${who}${waited} (${askedText(target)}); ${waitAdvice(waitMs)}, or ${ask}`
 }
 
 function requestOf(parsed: Parsed): Request {
@@ -206,7 +229,8 @@ function requestOf(parsed: Parsed): Request {
     plan: planOf(lengths.ttlMs, lengths.graceMs),
     label: optionOf(parsed, 'label'),
     waitMs: waitOf(parsed),
-    conflictExitCode: conflictExitCodeOf(parsed),
+    conflictExitCode: exitCodeOption(parsed, 'conflict-exit-code', '--conflict-exit-code (-E)') ?? EXIT.held,
+    notReadyExitCode: exitCodeOption(parsed, 'not-ready-exit-code'),
     inheritStore: !has(parsed, 'no-inherit-store'),
     quiet: has(parsed, 'quiet'),
     trustRestart: has(parsed, 'trust-restart'),
@@ -239,11 +263,11 @@ function waitOf(parsed: Parsed): number {
   return 0
 }
 
-function conflictExitCodeOf(parsed: Parsed): number {
-  const text = optionOf(parsed, 'conflict-exit-code')
-  if (text === undefined) return EXIT.held
+function exitCodeOption(parsed: Parsed, name: string, flag = `--${name}`): number | undefined {
+  const text = optionOf(parsed, name)
+  if (text === undefined) return undefined
   if (!/^\d{1,3}$/.test(text) || Number(text) > 255) {
-    throw usageError(`--conflict-exit-code (-E) must be a whole number from 0 to 255, but got ${JSON.stringify(text)}`)
+    throw usageError(`${flag} must be a whole number from 0 to 255, but got ${JSON.stringify(text)}`)
   }
   return Number(text)
 }

@@ -112,3 +112,12 @@ export function refuseMangledArguments(argv: readonly string[]): void {
       'an argument is not UTF-8, and could not be passed on unchanged; rename the file, or use a wrapper script',
     )
 }
+
+/** Stopping a command depends on POSIX signals, process groups and `/bin/sh`. */
+export function refuseWindows(): void {
+  if (process.platform !== 'win32') return
+  throw usageError(
+    'run is not supported on Windows, where it cannot stop the command if the lease is lost; ' +
+      'use WSL, a Linux container or the library API',
+  )
+}

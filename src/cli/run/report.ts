@@ -3,7 +3,7 @@ import type { Clock } from '../../environment.js'
 import { AcquireTimeoutError, StoreUnavailableError } from '../../errors.js'
 import type { LeaseEvent } from '../../events.js'
 import { textOf } from '../../messages.js'
-import type { LossReason } from '../../store.js'
+import type { LeaseWarning, LossReason } from '../../store.js'
 import { EXIT } from '../exit.js'
 import type { Ended } from '../process/child.js'
 import { isoTime } from '../text/wall-time.js'
@@ -52,6 +52,7 @@ export class Report {
   #commandExitCode: number | null = null
   #signal: string | null = null
   #isAtRisk = false
+  #isConcluded = false
 
   constructor(journal: Journal | null, clock: Clock, key: string | null) {
     this.#journal = journal
@@ -96,6 +97,10 @@ export class Report {
 
   get outcome(): Outcome {
     return this.#outcome
+  }
+
+  warning({ code, message }: LeaseWarning): void {
+    this.#write('warning', { code, message })
   }
 
   started(pid: number | null): void {
@@ -151,6 +156,7 @@ export class Report {
   /** The last line. */
   async conclude(exitCode: number): Promise<void> {
     if (!this.#journal) return
+    this.#isConcluded = true
     process.off('exit', this.#onExit)
     this.#journal.write(this.#conclusion(this.#outcome, exitCode))
     await this.#journal.close()
@@ -163,7 +169,7 @@ export class Report {
   }
 
   #write(event: string, facts: Readonly<Record<string, unknown>>): void {
-    this.#journal?.write({ ...this.#line(event), ...facts })
+    if (!this.#isConcluded) this.#journal?.write({ ...this.#line(event), ...facts })
   }
 
   #conclusion(outcome: Outcome, exitCode: number): Record<string, unknown> {

@@ -17,7 +17,11 @@ export const EXIT_CODES: readonly ExitCode[] = [
     meaning:
       'signal n ended the command of `run` (143: TERM, 137: KILL), or ended a wait, a `--watch`, a question or a long `simulate` (130: Ctrl-C, 129: the terminal went, 131, 143)',
   },
-  { code: `${EXIT.ok}`, of: ['ls', 'show', 'revoke', 'doctor', 'simulate', 'completion', 'help'], meaning: 'done' },
+  {
+    code: `${EXIT.ok}`,
+    of: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
+    meaning: 'done',
+  },
   {
     code: `${EXIT.no}`,
     of: ['show', 'revoke', 'simulate'],
@@ -33,14 +37,15 @@ export const EXIT_CODES: readonly ExitCode[] = [
   { code: `${EXIT.software}`, meaning: 'a fault of holdfast; `HOLDFAST_DEBUG=1` prints more' },
   {
     code: `${EXIT.output}`,
-    of: ['ls', 'show', 'revoke', 'doctor', 'simulate', 'completion', 'help'],
+    of: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
     meaning:
       'the output could not be written: it is incomplete. A reader that went is no error; a closed stdout (`>&-`) goes unnoticed, since Node puts `/dev/null` in its place',
   },
   {
     code: `${EXIT.held}`,
     of: ['run'],
-    meaning: 'held by another, or the store not ready, to the end of the wait (or what `-E` says)',
+    meaning:
+      'held by another, or the store not ready, to the end of the wait (changed by `-E` and `--not-ready-exit-code`)',
   },
   { code: `${EXIT.lost}`, of: ['run'], meaning: 'the lease was lost while the command ran' },
   {

@@ -23,6 +23,11 @@ export const RUN: CommandSpec = {
       help: 'exit with N in place of 75 when the key is held, or the store not ready, to the end of the wait',
     },
     {
+      name: 'not-ready-exit-code',
+      value: 'N',
+      help: 'exit with N if the store is still not ready when the wait ends, as after a restart (default: same as -E)',
+    },
+    {
       name: 'grace',
       value: 'DURATION',
       help: 'time from TERM to KILL (default: the smaller of 5s and a fifth of the ttl)',
@@ -69,11 +74,15 @@ export const RUN: CommandSpec = {
   notes: [
     'The command gets HOLDFAST_KEY, HOLDFAST_FENCE and HOLDFAST_STORE in its environment, and your stdin, stdout, stderr and signals. It is never run through a shell.',
     "If the lease cannot be renewed, the command and everything it started gets TERM, then KILL, all of it dead before the lease can be another's; exit 76.",
+    'Not supported on Windows. In a container, start it under an init process (docker run --init, or tini).',
   ],
   examples: [
     ['holdfast run nightly -- ./backup.sh', 'one at a time; the second waits for the first'],
     ['holdfast run -n nightly -- ./backup.sh', 'skip this time if it is still running (exit 75)'],
-    ['holdfast run --wait 5m -E 0 deploy -- make deploy', 'wait five minutes at most; being late is no failure'],
+    [
+      'holdfast run --wait 5m -E 0 --not-ready-exit-code 69 deploy -- make deploy',
+      'wait five minutes at most; being late is no failure',
+    ],
     ['holdfast run k -- sh -c \'echo "$HOLDFAST_FENCE"\'', 'a number that grows with each holder'],
     ['holdfast run --store redis://cache:6379 nightly -- ./backup.sh', 'one at a time among all hosts'],
     ['holdfast run --ttl 30s --grace 10s k -- ./worker', 'up to ten seconds to tidy up when the lease is at risk'],

@@ -31,6 +31,10 @@ export const GIVES: readonly Variable[] = [
     meaning:
       'so that a `holdfast` inside the command asks the same store; with `--no-inherit-store` it is `refuse:`, and a nested call must name its store',
   },
+  {
+    name: 'HOLDFAST_PARENT_NAMESPACE',
+    meaning: 'the namespace of the lease; a nested `holdfast` reads it only to warn about a missing `--namespace`',
+  },
   { name: 'HOLDFAST_TREE', meaning: 'by which holdfast finds what the command started' },
 ]
 

@@ -1,50 +1,45 @@
-/** How many cells of a terminal a text takes, and cutting to that measure. */
+/** Measures and truncates text in terminal cells, without splitting grapheme clusters. */
+import { createRequire } from 'node:module'
 
-// Combining marks and format characters (joiners, variation selectors) take none.
-const ZERO = /^[\p{Mn}\p{Me}\p{Cf}]$/u
-/** East Asian wide and full-width characters, and pictographs. */
-const WIDE: readonly (readonly [number, number])[] = [
-  [0x1100, 0x115f],
-  [0x2e80, 0x303e],
-  [0x3041, 0xa4cf],
-  [0xac00, 0xd7a3],
-  [0xf900, 0xfaff],
-  [0xfe30, 0xfe6f],
-  [0xff00, 0xff60],
-  [0xffe0, 0xffe6],
-  [0x1f300, 0x1f64f],
-  [0x1f680, 0x1f6ff],
-  [0x1f900, 0x1faff],
-  [0x20000, 0x3fffd],
-]
+const PRINTABLE_ASCII = /^[ -~]*$/
+let segmenter: Intl.Segmenter | undefined
 
-function cellsOf(character: string): number {
-  const code = character.codePointAt(0) ?? 0
-  if (code < 0x300) return 1
-  if (ZERO.test(character)) return 0
-  return WIDE.some(([from, to]) => code >= from && code <= to) ? 2 : 1
+/** Loading `string-width` takes tens of milliseconds, so it is deferred until a text is not ASCII. */
+function stringWidth(text: string): number {
+  // The bundler inlines a plain `require` call. The unbundled ES module, which tests import, has no `require`.
+  const loaded: { default(text: string): number } =
+    typeof require === 'function' ? require('string-width') : createRequire(import.meta.url)('string-width')
+  return loaded.default(text)
 }
 
-export const cells = (text: string): number => [...text].reduce((sum, character) => sum + cellsOf(character), 0)
+export const cells = (text: string): number => (PRINTABLE_ASCII.test(text) ? text.length : stringWidth(text))
 
 export const padded = (text: string, width: number): string => text + ' '.repeat(Math.max(0, width - cells(text)))
 
-/** As much of the beginning as fits. */
-export function beginning(text: string, width: number): string {
-  let taken = 0
-  let result = ''
-  for (const character of text) {
-    taken += cellsOf(character)
-    if (taken > width) break
-    result += character
-  }
-  return result
+function graphemes(text: string): string[] {
+  if (PRINTABLE_ASCII.test(text)) return [...text]
+  segmenter ??= new Intl.Segmenter()
+  return Array.from(segmenter.segment(text), ({ segment }) => segment)
 }
 
-/** Without its middle where it is too long: the ends of keys and labels tell more (a tenant, a process). */
+function takeCells(clusters: readonly string[], width: number): string[] {
+  const taken: string[] = []
+  let used = 0
+  for (const cluster of clusters) {
+    used += cells(cluster)
+    if (used > width) break
+    taken.push(cluster)
+  }
+  return taken
+}
+
+/** Returns the longest prefix that fits. */
+export const beginning = (text: string, width: number): string => takeCells(graphemes(text), width).join('')
+
+/** Removes the middle of text that does not fit: keys and labels usually differ at their ends. */
 export function shortened(text: string, width: number): string {
   if (cells(text) <= width) return text
   const half = Math.ceil((width - 1) / 2)
-  const end = [...beginning([...text].reverse().join(''), width - 1 - half)].reverse().join('')
-  return `${beginning(text, half)}…${end}`
+  const end = takeCells(graphemes(text).reverse(), width - 1 - half).reverse()
+  return `${beginning(text, half)}…${end.join('')}`
 }

@@ -1,0 +1,39 @@
+/** Warnings are printed even with `--quiet`: each one describes a setup that can give wrong results. */
+import { DEFAULTS } from '../options.js'
+import type { LeaseWarning, WarningListener } from '../store.js'
+import { shellWord } from './shell.js'
+import { say } from './text/output.js'
+
+const printed = new Set<string>()
+
+/** Prints each warning once, even if the command opens a store several times. */
+export function printWarning({ code, message }: LeaseWarning): void {
+  if (printed.has(message)) return
+  printed.add(message)
+  say(`warning: ${message} [${code}]`)
+}
+
+/** A nested call inherits the store but not the namespace. Inheriting it would change the locks of existing scripts. */
+export function checkNestedNamespace(namespace: string | undefined, warn: WarningListener): void {
+  const parent = process.env.HOLDFAST_PARENT_NAMESPACE
+  if (namespace !== undefined || !parent || parent === DEFAULTS.namespace) return
+  warn({
+    name: 'HoldfastWarning',
+    code: 'HOLDFAST_NESTED_NAMESPACE',
+    message:
+      `this call uses the default namespace, but the enclosing holdfast run uses ${JSON.stringify(parent)}. ` +
+      `Namespaces are not inherited: pass --namespace=${shellWord(parent)} or --namespace=${DEFAULTS.namespace}.`,
+  })
+}
+
+/** PID 1 inherits every orphaned process, and Node.js can only reap children that it spawned. */
+export function checkInitProcess(warn: WarningListener): void {
+  if (process.pid !== 1) return
+  warn({
+    name: 'HoldfastWarning',
+    code: 'HOLDFAST_PID_1',
+    message:
+      'holdfast is running as PID 1 and cannot reap orphaned processes, so zombies can accumulate. ' +
+      'Start it under an init process: docker run --init, or tini -- holdfast run.',
+  })
+}

@@ -1,0 +1,42 @@
+import assert from 'node:assert/strict'
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
+
+const cli = bench()
+const nested = (namespace: string, ...args: string[]) =>
+  cli.run(['run', '--namespace', namespace, 'a', '--', process.execPath, MAIN, ...args])
+
+test('a nested run keeps the default namespace and warns, also with --quiet and in the JSON log', async () => {
+  const { code, stderr } = await nested('my shop', 'run', '-n', '--quiet', '--json-log', 'log', 'a', '--', 'true')
+  assert.equal(code, 0)
+  assert.match(stderr, /--namespace='my shop' or --namespace=default/)
+  const [first = ''] = readFileSync(join(cli.folder, 'log'), 'utf8').split('\n')
+  const logged = JSON.parse(first) as Record<string, string>
+  assert.deepEqual([logged.event, logged.code, logged.namespace], ['warning', 'HOLDFAST_NESTED_NAMESPACE', 'default'])
+  assert.equal(stderr, `holdfast: warning: ${logged.message} [${logged.code}]\n`)
+})
+
+test('nested ls, show and revoke warn on stderr and keep stdout valid', async () => {
+  for (const [command, expected] of Object.entries({ ls: [], show: null, revoke: { key: 'a', outcome: 'absent' } })) {
+    const { stdout, stderr } = await nested('shop', command, '--json', 'a')
+    assert.deepEqual(JSON.parse(stdout), expected)
+    assert.match(stderr, ONE_LINE)
+    assert.match(stderr, /--namespace=shop/)
+  }
+})
+
+test('a nested call with an explicit namespace does not warn', async () => {
+  const { code, stderr } = await nested('shop', 'run', '--namespace=default', 'b', '--', 'true')
+  assert.deepEqual([code, stderr], [0, ''])
+})
+
+test('run refuses to start on Windows, before it opens the store', async () => {
+  const preload = "data:text/javascript,Object.defineProperty(process,'platform',{value:'win32'})"
+  const args = ['--import', preload, MAIN, 'run', '--store', 'sqlite:windows.db', 'k', '--', 'echo', 'ran']
+  const { code, stdout, stderr } = await cli.spawn(process.execPath, args).ended
+  assert.deepEqual([code, stdout], [64, ''])
+  assert.match(stderr, /not supported on Windows.*WSL/)
+  assert.equal(existsSync(join(cli.folder, 'windows.db')), false)
+})

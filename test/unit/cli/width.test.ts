@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { table } from '../../../src/cli/text/layout.js'
+import { beginning, cells, shortened } from '../../../src/cli/text/width.js'
+
+const FAMILY = '👨\u200d👩\u200d👧'
+
+test('counts terminal cells per grapheme cluster', () => {
+  assert.deepEqual(['', 'abc', '✅', FAMILY, '鍵', 'e\u0301', '🇩🇪', '…'].map(cells), [0, 3, 2, 2, 2, 1, 2, 1])
+})
+
+test('truncation keeps grapheme clusters intact', () => {
+  assert.equal(beginning(FAMILY.repeat(3), 5), FAMILY.repeat(2))
+  assert.equal(shortened(`${FAMILY}abcdef${FAMILY}`, 5), `${FAMILY}…${FAMILY}`)
+  assert.equal(shortened('e\u0301'.repeat(9), 3), 'e\u0301…e\u0301')
+})
+
+test('table columns align after an emoji', () => {
+  assert.equal(table([{ head: 'KEY' }, { head: 'N' }], [['✅', '1']]), 'KEY  N\n✅   1\n')
+})
