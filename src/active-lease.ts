@@ -1,9 +1,10 @@
+import { AsyncResource } from 'node:async_hooks'
 import type { Grant, Owner } from './attempt.js'
 import { type Deferred, deferred } from './deferred.js'
 import type { Timer } from './environment.js'
 import type { LeaseLostError } from './errors.js'
 import { emit } from './events.js'
-import { giveBack } from './give-back.js'
+import { giveBack, type UnconfirmedRelease } from './give-back.js'
 import { Keeper, type KeeperEvents } from './keeper.js'
 import type { LeaseCore, ReleaseResult } from './lease.js'
 import { listen } from './listen.js'
@@ -11,6 +12,16 @@ import { lostError, releasedError, unavailable } from './messages.js'
 import { resolveLife, type Wish } from './options.js'
 import { Scope } from './scope.js'
 import type { Life, LossReason, ReleaseOutcome, Store, Watch } from './store.js'
+
+/** What a lease needs from its `Leases`. */
+export interface LeaseRegistry {
+  /** Stops tracking the lease. Idempotent. */
+  remove(lease: ActiveLease): void
+  /** Makes `close()` wait for `work`, which must not reject. */
+  track(work: Promise<unknown>): void
+  /** True once `close()` no longer waits for anything. */
+  isClosed(): boolean
+}
 
 /** The working part of a lease: from its grant to its loss or release, and the clean-up after either. */
 export class ActiveLease implements LeaseCore, KeeperEvents {
@@ -26,7 +37,9 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
   readonly #keeper: Keeper
   /** Made when somebody asks for the signal. */
   #scope: Scope | undefined
-  readonly #onOver: (lease: ActiveLease) => void
+  readonly #registry: LeaseRegistry
+  /** The acquirer's async context. Abort listeners and observers run in it, whatever triggered them. */
+  readonly #context = new AsyncResource('HoldfastLease')
   #state: 'held' | 'lost' | 'releasing' = 'held'
   #lost: LeaseLostError | null = null
   #lastError: unknown
@@ -34,21 +47,14 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
   #release: Promise<ReleaseResult> | null = null
   /** Made when somebody waits for it. */
   #settled: Deferred | undefined
-  #lingers = false
+  #retry: Promise<ReleaseResult> | null = null
+  #unconfirmed: UnconfirmedRelease | null = null
   #maxHoldAt: number | undefined
   #maxHold: Timer | undefined
   #cleanUp: Timer | undefined
   readonly #watch: Watch | undefined
 
-  /** `onOver` is called once, when nothing of this lease is left to do. */
-  constructor(
-    store: Store,
-    wish: Wish,
-    owner: Owner,
-    grant: Grant,
-    keepAlive: boolean,
-    onOver: (lease: ActiveLease) => void,
-  ) {
+  constructor(store: Store, wish: Wish, owner: Owner, grant: Grant, keepAlive: boolean, registry: LeaseRegistry) {
     this.key = owner.key.name
     this.owner = owner.owner
     this.fence = grant.fence
@@ -58,7 +64,7 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
     this.#wish = wish
     this.#owner = owner
     this.#grant = grant
-    this.#onOver = onOver
+    this.#registry = registry
     const { clock } = wish.environment
     const { ttlMs, lockDelayMs, fenceFloor } = wish
     const held = { key: owner.key, owner: owner.owner, ttlMs, lockDelayMs, fence: grant.fence, fenceFloor }
@@ -68,7 +74,8 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
       const left = Math.max(this.#maxHoldAt - clock.now(), 0)
       this.#maxHold = clock.timer(left, () => this.look(), { keepAlive, prompt: true })
     }
-    if (wish.heartbeat) this.#watch = listen(store, held, () => this.#keeper.hint())
+    if (wish.heartbeat)
+      this.#watch = listen(store, held, () => this.#context.runInAsyncScope(() => this.#keeper.hint()))
     emit(wish.observers, 'acquired', () => {
       const { waitedMs, attempts } = grant
       return { type: 'acquired', ...this.#about(), waitedMs, attempts }
@@ -94,9 +101,9 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
     return this.#settled.promise
   }
 
-  /** No answer to the release: it may stand in the store up to its TTL. */
-  get lingers(): boolean {
-    return this.#lingers
+  /** Set if the store did not confirm the release: the key may stay taken until its TTL ends. */
+  get unconfirmed(): UnconfirmedRelease | null {
+    return this.#unconfirmed
   }
 
   get lost(): LeaseLostError | null {
@@ -115,7 +122,7 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
   async renew(): Promise<void> {
     this.look()
     if (this.#state === 'held') {
-      const error = await this.#keeper.renew()
+      const error = await this.#context.runInAsyncScope(() => this.#keeper.renew())
       this.look()
       if (error !== null && this.#state === 'held')
         throw unavailable(this.#store, `renew ${JSON.stringify(this.key)}`, error)
@@ -140,13 +147,48 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
     this.ended(reason)
   }
 
+  /** Releases the lease, or retries a release that ended as `unknown`. */
   release(): Promise<ReleaseResult> {
-    this.#release ??= this.#doRelease()
+    if (this.#unconfirmed && !this.#lost && !this.#retry && !this.#registry.isClosed()) {
+      this.#retry = this.#retryRelease(this.#unconfirmed)
+      this.#registry.track(this.#retry)
+    }
+    return this.#retry ?? this.releaseOnce()
+  }
+
+  /** Returns the result of the first release, starting it if necessary. */
+  releaseOnce(): Promise<ReleaseResult> {
+    // Before the check below: this can run an abort listener, which may itself release the lease.
+    this.look()
+    this.#release ??= this.#context.runInAsyncScope(() => this.#doRelease())
     return this.#release
   }
 
+  /** Cleans up after a loss that the caller is told about anyway. `close()` waits for it, but reports no failure. */
+  releaseInBackground(): void {
+    this.#registry.track(this.releaseOnce())
+    this.#registry.remove(this)
+  }
+
+  /** Emits no event: observers count on one `released` event for each `acquired` event. */
+  async #retryRelease(previous: UnconfirmedRelease): Promise<ReleaseResult> {
+    const answer = await this.#sendRelease(this.#now(), true)
+    if (answer.kind === 'unknown') {
+      this.#unconfirmed = { ...answer, mayHaveLanded: answer.mayHaveLanded || previous.mayHaveLanded }
+      this.#retry = null
+      return 'unknown'
+    }
+    this.#unconfirmed = null
+    return previous.mayHaveLanded ? 'released' : resultOf(answer)
+  }
+
+  #sendRelease(startedAt: number, wasHeld: boolean): Promise<ReleaseOutcome | UnconfirmedRelease> {
+    const { clock } = this.#wish.environment
+    const until = startedAt + 2 * this.#wish.callTimeoutMs
+    return giveBack(this.#store, clock, this.#owner, until, this.#wish, () => this.#keepMs(wasHeld))
+  }
+
   async #doRelease(): Promise<ReleaseResult> {
-    this.look()
     const wasHeld = this.#state === 'held'
     const now = this.#now()
     if (wasHeld) {
@@ -160,11 +202,9 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
     this.#owner.retired = true
     this.#settled?.resolve()
     // Within two call time-outs in all: a renewal in flight first, then the release, then once more if time is left.
-    const { clock } = this.#wish.environment
-    const until = now + 2 * this.#wish.callTimeoutMs
     if (this.#keeper.renewing) await this.#keeper.renewing
-    const answer = await giveBack(this.#store, clock, this.#owner, until, this.#wish, () => this.#keepMs(wasHeld))
-    this.#lingers = answer === null
+    const answer = await this.#sendRelease(now, wasHeld)
+    if (answer.kind === 'unknown') this.#unconfirmed = answer
     const outcome = wasHeld ? resultOf(answer) : 'lost'
     this.#keeper.dispose()
     // It was gone before, and this is how we learn of it.
@@ -174,8 +214,9 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
       ...this.#about(),
       outcome,
       heldForMs: this.#heldForMs(),
+      ...(answer.kind === 'unknown' && { error: answer.error }),
     }))
-    this.#onOver(this)
+    this.#registry.remove(this)
     return outcome
   }
 
@@ -196,9 +237,11 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
     this.#lost = lostError(this.#facts(reason, lateByMs), this.#lastError)
     this.#maxHold?.cancel()
     this.#watch?.close()
-    this.#armCleanUp()
-    this.#tellLost(reason, lateByMs)
-    this.#scope?.abort(this.#lost)
+    this.#context.runInAsyncScope(() => {
+      this.#armCleanUp()
+      this.#tellLost(reason, lateByMs)
+      this.#scope?.abort(this.#lost)
+    })
   }
 
   #tellLost(reason: LossReason, lateByMs: number): void {
@@ -245,5 +288,4 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
   }
 }
 
-const resultOf = (answer: ReleaseOutcome | null): ReleaseResult =>
-  answer === null ? 'unknown' : answer.kind === 'released' ? 'released' : 'lost'
+const resultOf = ({ kind }: ReleaseOutcome | UnconfirmedRelease): ReleaseResult => (kind === 'absent' ? 'lost' : kind)

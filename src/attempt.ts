@@ -1,4 +1,5 @@
 import { inspect } from 'node:util'
+import { inRootContext } from './async-context.js'
 import type { Clock, Timer } from './environment.js'
 import { StoreError, StoreUnsafeError } from './errors.js'
 import { formatMs } from './message-style.js'
@@ -202,10 +203,10 @@ export function effectOf(error: unknown): StoreError['effect'] {
   return error instanceof StoreError ? error.effect : 'unknown'
 }
 
-/** A store that throws instead of rejecting must not escape our handlers. */
+/** Calls a store outside the caller's async context, and turns a synchronous throw into a rejection. */
 export function call<T>(op: () => Promise<T>): Promise<T> {
   try {
-    return Promise.resolve(op())
+    return Promise.resolve(inRootContext(op))
   } catch (error) {
     return Promise.reject(error)
   }

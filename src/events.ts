@@ -19,6 +19,12 @@ export type LeaseEvent = About &
         readonly holder?: string | undefined
         readonly retryAfterMs?: number | undefined
         readonly why?: string
+        /** With `granted`: the fencing token. */
+        readonly fence?: bigint
+        /** With `granted`: the TTL that the store granted. */
+        readonly ttlMs?: number
+        /** With `held`: whether the caller is in the wait queue. */
+        readonly queued?: boolean
         readonly error?: unknown
       }
     | { readonly type: 'acquired'; readonly fence: bigint; readonly waitedMs: number; readonly attempts: number }
@@ -38,6 +44,8 @@ export type LeaseEvent = About &
         readonly fence: bigint
         readonly outcome: 'released' | 'lost' | 'unknown'
         readonly heldForMs: number
+        /** The store's last error, if it did not confirm the release. */
+        readonly error?: unknown
       }
   )
 

@@ -1,11 +1,14 @@
 import { call, isGrant, nonsense, SilenceError } from './attempt.js'
 import type { Clock, Timer, TimerOptions } from './environment.js'
+import { HintLimiter } from './hint-limiter.js'
 import { CallScope } from './scope.js'
 import type { HeldRef, Life, LossReason, RenewOutcome, Store } from './store.js'
 import { deadlineOf, type Validity } from './validity.js'
 
 /** Hints about our own claim are answered by at most one renewal in this time. */
 const HINT_GAP_MS = 100
+/** The gap when hints keep arriving. */
+const SUSTAINED_HINT_GAP_MS = 1_000
 
 const PROMPT: TimerOptions = { prompt: true }
 const PROMPT_AND_ALIVE: TimerOptions = { prompt: true, keepAlive: true }
@@ -70,6 +73,7 @@ export class Keeper {
   #timer: Timer | undefined
   #hintWaits = false
   #hintedAt: number | undefined
+  #hintLimiter: HintLimiter | undefined
 
   constructor(
     store: Store,
@@ -112,9 +116,11 @@ export class Keeper {
     if (this.#hintWaits) return
     const gap = Math.min(HINT_GAP_MS, this.#rhythm.renewEveryMs / 4)
     const now = this.#clock.now()
-    const askAt = this.#hintedAt === undefined ? now : Math.max(now, this.#hintedAt + gap)
+    this.#hintLimiter ??= new HintLimiter(Math.min(SUSTAINED_HINT_GAP_MS, this.#rhythm.renewEveryMs / 4))
+    const askAt = this.#hintedAt === undefined ? now : Math.max(now, this.#hintedAt + gap, this.#hintLimiter.allowedAt)
     if (askAt >= this.#beat.renewAt) return
     this.#hintedAt = askAt
+    this.#hintLimiter.record(askAt)
     this.#beat = { ...this.#beat, renewAt: askAt }
     this.#arm()
   }

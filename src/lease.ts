@@ -99,7 +99,10 @@ export class Lease implements AsyncDisposable {
     return this.#core.setLife(life)
   }
 
-  /** Idempotent. Never throws because of loss. Settles within two call time-outs. */
+  /**
+   * Idempotent. Never throws because of loss. Settles within two call timeouts. If the result was `unknown`, another
+   * call sends the release again.
+   */
   release(): Promise<ReleaseResult> {
     return this.#core.release()
   }

@@ -1,4 +1,5 @@
-import { ActiveLease } from './active-lease.js'
+import { ActiveLease, type LeaseRegistry } from './active-lease.js'
+import { inRootContext } from './async-context.js'
 import { type Owner, timed } from './attempt.js'
 import * as check from './checks.js'
 import { sleep } from './environment.js'
@@ -40,16 +41,29 @@ export class Leases implements AsyncDisposable {
   readonly #wishes: Wishes
   readonly #observers = new Set<Observe>()
   readonly #active = new Set<ActiveLease>()
+  /** The most recently granted lease of each key in `#active`. */
+  readonly #latestByKey = new Map<string, ActiveLease>()
   readonly #waiting = new Map<Acquisition, Promise<unknown>>()
   readonly #background = new Set<Promise<unknown>>()
   readonly #acquirer: Acquirer = {
     retire: (owner, wish) => this.#retire(owner, wish),
-    holds: (name) => this.heldKeys().includes(name),
+    holds: (name) => (this.#latestByKey.get(name)?.remainingMs() ?? 0) > 0,
     reached: false,
   }
-  readonly #onOver = (lease: ActiveLease) => void this.#active.delete(lease)
+  readonly #registry: LeaseRegistry = {
+    remove: (lease) => {
+      this.#active.delete(lease)
+      if (this.#latestByKey.get(lease.key) === lease) this.#latestByKey.delete(lease.key)
+    },
+    track: (work) => {
+      this.#background.add(work)
+      void work.then(() => this.#background.delete(work))
+    },
+    isClosed: () => this.#drained,
+  }
   readonly #unsubscribeWarnings: (() => void) | undefined
   #closing: LeaseError | null = null
+  #drained = false
   #closed: Promise<void> | null = null
 
   /** Use {@link createLeases}. */
@@ -92,6 +106,12 @@ export class Leases implements AsyncDisposable {
     const [options, work] =
       typeof optionsOrWork === 'function' ? [undefined, optionsOrWork] : [optionsOrWork, maybeWork]
     check.callable('work', work)
+    if (typeof optionsOrWork === 'function' && maybeWork !== undefined) {
+      this.#settings.warn(
+        'HOLDFAST_RUN_ARGUMENT_ORDER',
+        'run() ignores arguments after the work function. Pass the options first: run(key, options, work).',
+      )
+    }
     return underLease(await this.#acquire(key, options, 'waits', true), work as Work<T>)
   }
 
@@ -106,7 +126,7 @@ export class Leases implements AsyncDisposable {
     if (typeof prefix !== 'string') throw new TypeError(`prefix must be a string, but got ${check.show(prefix)}`)
     this.#refuseWhenClosed()
     const scope = new CallScope()
-    const holdings = this.#store.list?.(this.#settings.namespace, prefix, scope)
+    const holdings = inRootContext(() => this.#store.list?.(this.#settings.namespace, prefix, scope))
     if (!holdings) throw namelessError(this.#store)
     const iterator = holdings[Symbol.asyncIterator]()
     try {
@@ -117,7 +137,7 @@ export class Leases implements AsyncDisposable {
       }
     } finally {
       scope.abort()
-      iterator.return?.().catch(() => {})
+      inRootContext(() => iterator.return?.().catch(() => {}))
     }
   }
 
@@ -179,15 +199,16 @@ export class Leases implements AsyncDisposable {
         const settled = new Scope()
         void lease.settled.then(() => settled.abort())
         await sleep(clock, lease.deadline - clock.now(), { signal: settled, keepAlive: true })
-        await lease.release()
-        if (lease.lingers) unknown.push(lease.key)
+        await lease.releaseOnce()
+        if (lease.unconfirmed) unknown.push(lease.key)
       }),
     )
     while (this.#background.size > 0) await Promise.all(this.#background)
+    this.#drained = true
     this.#unsubscribeWarnings?.()
     const left = (users.get(this.#store) ?? 1) - 1
     users.set(this.#store, left)
-    if (left === 0) await this.#store.close()
+    if (left === 0) await inRootContext(() => this.#store.close())
     if (unknown.length > 0) throw lingeringError(unknown)
   }
 
@@ -206,8 +227,9 @@ export class Leases implements AsyncDisposable {
         this.#retire(owner, wish)
         throw acquisition.cancelled.reason
       }
-      const active = new ActiveLease(this.#store, wish, owner, grant, keepAlive, this.#onOver)
+      const active = new ActiveLease(this.#store, wish, owner, grant, keepAlive, this.#registry)
       this.#active.add(active)
+      this.#latestByKey.set(name, active)
       return active
     } finally {
       this.#waiting.delete(acquisition)
@@ -219,9 +241,7 @@ export class Leases implements AsyncDisposable {
   #retire(owner: Owner, wish: Wish): void {
     owner.retired = true
     const { clock } = this.#settings.environment
-    const work = giveBack(this.#store, clock, owner, clock.now() + 2 * wish.callTimeoutMs, wish)
-    this.#background.add(work)
-    void work.then(() => this.#background.delete(work))
+    this.#registry.track(giveBack(this.#store, clock, owner, clock.now() + 2 * wish.callTimeoutMs, wish))
   }
 
   #key(name: string): Key {

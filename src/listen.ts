@@ -1,3 +1,4 @@
+import { inRootContext } from './async-context.js'
 import { call } from './attempt.js'
 import { CallScope } from './scope.js'
 import type { ClaimRef, HeldRef, Store, Watch } from './store.js'
@@ -49,7 +50,7 @@ class Listening implements Watch {
 /** Whoever stops listening is in the midst of something that matters more. */
 function closed(watch: Watch | undefined): void {
   try {
-    watch?.close()
+    if (watch) inRootContext(() => watch.close())
   } catch {
     // A watch that cannot be closed is of no use, and does no harm: its hints are ignored.
   }

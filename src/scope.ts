@@ -1,3 +1,4 @@
+import { inRootContext } from './async-context.js'
 import type { Cancellation, ReleaseOptions } from './store.js'
 
 /**
@@ -60,6 +61,11 @@ export class CallScope extends Scope implements ReleaseOptions {
     this.keepMs = keepMs
     // A property of its own, not of the class: a store may be called with a copy, `{ ...call, keepMs: 0 }`.
     Object.defineProperty(this, 'signal', OWN_SIGNAL)
+  }
+
+  /** The listeners belong to the store, which may react by opening a connection. */
+  override abort(reason?: unknown): void {
+    inRootContext(() => super.abort(reason))
   }
 
   get cancellation(): Cancellation {

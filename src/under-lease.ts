@@ -12,14 +12,20 @@ export async function underLease<T>(active: ActiveLease, work: Work<T>): Promise
   try {
     result = await work(new Lease(active))
   } catch (error) {
-    attach(error, await active.release(), active)
+    attach(error, await finish(active), active)
     throw error
   }
-  active.look()
-  const { lost } = active
-  const outcome = await active.release()
-  if (lost || outcome === 'lost') throw lostWithResult(lost ?? active.missing, result)
+  const outcome = await finish(active)
+  if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missing, result)
   return result
+}
+
+/** The store's reply cannot change the result for a lease that is already lost, so the caller does not wait for it. */
+function finish(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
+  active.look()
+  if (!active.lost) return active.releaseOnce()
+  active.releaseInBackground()
+  return 'lost'
 }
 
 /** The work's own error is what the caller gets; what happened to the lease is attached, never put in its place. */
@@ -30,5 +36,9 @@ function attach(error: unknown, outcome: ReleaseResult, lease: ActiveLease): voi
   Object.defineProperty(error, 'releaseError', { value: releaseError, configurable: true, writable: true })
 }
 
-const lingering = ({ key }: ActiveLease) =>
-  new StoreUnavailableError(`no answer to the release of ${JSON.stringify(key)}: it may linger up to its TTL`)
+const lingering = ({ key, unconfirmed }: ActiveLease) =>
+  new StoreUnavailableError(
+    `no answer to the release of ${JSON.stringify(key)}: it may linger up to its TTL`,
+    {},
+    { cause: unconfirmed?.error },
+  )

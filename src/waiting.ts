@@ -1,9 +1,11 @@
 import { type Attempt, attempt, type Grant, Owner, SilenceError } from './attempt.js'
 import { backoff, POLL, POLL_BESIDE_HINTS, POLL_UNAVAILABLE } from './backoff.js'
 import { StoreUnsafeError } from './errors.js'
+import { HintLimiter } from './hint-limiter.js'
 import { listen } from './listen.js'
 import { heldError, notReadyError, unavailable } from './messages.js'
 import type { Wish } from './options.js'
+import { isPermanent } from './permanent.js'
 import { reportAttempt } from './report-attempt.js'
 import { Scope } from './scope.js'
 import type { AcquireOutcome, Cancellation, Key, Store, Watch } from './store.js'
@@ -11,6 +13,8 @@ import { deadlineOf } from './validity.js'
 
 /** Hints may come in storms; questions do not. Those for a place in line are for one waiter, and come once. */
 const MIN_GAP_MS = 2
+/** The average gap between attempts when hints keep arriving but the key is not granted. */
+const SUSTAINED_HINT_GAP_MS = 100
 
 /** A store that says nothing at all is given so long for its first answer, whatever the time-out of a call. */
 const FIRST_ANSWER_MS = 3_000
@@ -43,6 +47,7 @@ export class Acquisition {
   #askedAt = Number.NEGATIVE_INFINITY
   #holder: string | undefined
   #hinted = false
+  readonly #hintLimiter = new HintLimiter(SUSTAINED_HINT_GAP_MS)
   #wake: (() => void) | undefined
   #watch: Watch | undefined
   #armed = false
@@ -82,6 +87,7 @@ export class Acquisition {
         if (this.#cancelled.aborted) throw this.#cancelled.reason
         if (answer.kind === 'unavailable' && !this.#mayAnswerYet(answer.error)) throw this.#errorFor(answer)
         if (this.#now() >= this.#endsAt) throw this.#errorFor(answer)
+        if (answer.kind === 'unavailable' && answer.error instanceof StoreUnsafeError) this.#warnUnsafe(answer.error)
         await this.#pause(answer)
         if (this.#cancelled.aborted) throw this.#cancelled.reason
       }
@@ -93,8 +99,13 @@ export class Acquisition {
 
   /** A store that was never reached is more likely a wrong address; but silence may be our own, while a process starts. */
   #mayAnswerYet(error: unknown): boolean {
-    if (error instanceof StoreUnsafeError) return false
+    if (error instanceof StoreUnsafeError) return this.#acquirer.reached && !isPermanent(error)
     return this.#acquirer.reached || (error instanceof SilenceError && this.#now() < this.#startedAt + FIRST_ANSWER_MS)
+  }
+
+  /** The condition may pass, as in a failover. If it does not, an unlimited wait would otherwise hide it. */
+  #warnUnsafe({ message }: StoreUnsafeError): void {
+    this.#wish.warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${message}`)
   }
 
   #ask(): Promise<Attempt> {
@@ -186,7 +197,7 @@ export class Acquisition {
   #pause(answer: Answer): Promise<void> {
     const { clock } = this.#wish.environment
     const gapMs = this.#queued ? 0 : MIN_GAP_MS
-    const ms = this.#hinted ? this.#askedAt + gapMs - this.#now() : this.#pollMs(answer)
+    const ms = this.#hinted ? Math.max(this.#askedAt + gapMs - this.#now(), this.#throttleMs()) : this.#pollMs(answer)
     if (ms <= 0 && this.#hinted) return Promise.resolve(this.#forgetHint())
     return new Promise((resolve) => {
       const wake = () => {
@@ -196,13 +207,31 @@ export class Acquisition {
         if (this.#hinted) this.#forgetHint()
         resolve()
       }
-      const timer = clock.timer(Math.max(Math.min(ms, this.#endsAt - this.#now()), 0), wake, { keepAlive: true })
-      if (!this.#hinted) this.#wake = wake
+      const wakeAfter = (delayMs: number) =>
+        clock.timer(Math.max(Math.min(delayMs, this.#endsAt - this.#now()), 0), wake, { keepAlive: true })
+      const wakeAt = this.#now() + ms
+      let timer = wakeAfter(ms)
+      const onHint = () => {
+        this.#wake = undefined
+        const delayMs = Math.min(this.#throttleMs(), wakeAt - this.#now())
+        if (delayMs <= 0) return wake()
+        timer.cancel()
+        timer = wakeAfter(delayMs)
+      }
+      if (!this.#hinted) this.#wake = onHint
       this.#cancelled.addEventListener('abort', wake)
     })
   }
 
+  /** How long to delay following a hint. Without jitter, waiters would wake together and leave the key idle between. */
+  #throttleMs(): number {
+    const delayMs = this.#hintLimiter.allowedAt - this.#now()
+    if (delayMs <= 0) return 0
+    return Math.min(delayMs, SUSTAINED_HINT_GAP_MS) * (0.5 + this.#wish.environment.random.next())
+  }
+
   #forgetHint(): void {
+    this.#hintLimiter.record(this.#now())
     this.#hinted = false
     this.#polls = 0
   }

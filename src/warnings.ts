@@ -1,6 +1,6 @@
 import type { LeaseWarning, Store, WarningListener } from './store.js'
 
-/** Reports a warning unless one with the same `cause` (by default, the code) was already reported. */
+/** Reports a warning unless one with the same `code` and `cause` was already reported. */
 export type Warn = (code: string, message: string, cause?: string) => void
 
 /** A store's side of {@link Store.onWarning}: reports each cause once, and replays it to later listeners. */
@@ -8,17 +8,20 @@ export class StoreWarnings {
   readonly #reported = new Map<string, LeaseWarning>()
   readonly #listeners = new Set<WarningListener>()
 
-  readonly warn: Warn = (code, message, cause = code) => {
-    if (this.#reported.has(cause)) return
+  readonly warn: Warn = (code, message, cause = '') => {
+    const id = `${code} ${cause}`
+    if (this.#reported.has(id)) return
     const warning: LeaseWarning = { name: 'HoldfastWarning', code, message }
-    this.#reported.set(cause, warning)
-    for (const listener of this.#listeners) notify(listener, warning)
+    this.#reported.set(id, warning)
+    for (const listener of [...this.#listeners]) notify(listener, warning)
   }
 
   readonly subscribe = (listener: WarningListener): (() => void) => {
-    this.#listeners.add(listener)
-    for (const warning of this.#reported.values()) notify(listener, warning)
-    return () => void this.#listeners.delete(listener)
+    // A wrapper keeps two subscriptions of the same function independent.
+    const subscription: WarningListener = (warning) => listener(warning)
+    this.#listeners.add(subscription)
+    for (const warning of [...this.#reported.values()]) notify(listener, warning)
+    return () => void this.#listeners.delete(subscription)
   }
 }
 
@@ -29,9 +32,10 @@ export function createWarn(store: Store, listener: WarningListener = emitProcess
   const byListener = reportedCauses.get(store) ?? new WeakMap<WarningListener, Set<string>>()
   const causes = byListener.get(listener) ?? new Set<string>()
   reportedCauses.set(store, byListener.set(listener, causes))
-  return (code, message, cause = code) => {
-    if (causes.has(cause)) return
-    causes.add(cause)
+  return (code, message, cause = '') => {
+    const id = `${code} ${cause}`
+    if (causes.has(id)) return
+    causes.add(id)
     notify(listener, { name: 'HoldfastWarning', code, message })
   }
 }

@@ -145,7 +145,8 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
       return open
     },
   }
-  const { list, revoke, watch } = store
+  const { list, onWarning, revoke, watch } = store
+  if (onWarning) faulty.onWarning = (listener) => onWarning.call(store, listener)
   if (revoke)
     faulty.revoke = (key, how, call) => through('revoke', key, call, (sent) => revoke.call(store, key, how, sent))
   if (watch) {
