@@ -7,8 +7,8 @@ import {
   type SqlGuard,
   type SqlGuardOptions,
 } from '../../src/fencing/index.js'
-import { mariadbServer } from './servers/mariadb.js'
-import { postgresServer } from './servers/postgres.js'
+import { type MariadbServer, type MysqlFlavor, mysqlServer } from './servers/mariadb.js'
+import { type PostgresServer, postgresServer } from './servers/postgres.js'
 
 /** A connection out of the pool, as a write gets it. */
 export interface Connection {
@@ -29,12 +29,13 @@ export interface DatabaseServer {
   end(): Promise<void>
 }
 
-export async function postgresDatabase(): Promise<DatabaseServer> {
+export async function postgresDatabase(): Promise<DatabaseServer & { readonly server: PostgresServer }> {
   const { default: pg } = await import('pg')
   const server = await postgresServer()
   const pool = new pg.Pool({ connectionString: server.url(), max: POOL_SIZE })
   pool.on('error', () => {})
   return {
+    server,
     dialect: 'postgres',
     url: server.url(),
     async sql(...statements) {
@@ -56,10 +57,13 @@ export async function postgresDatabase(): Promise<DatabaseServer> {
   }
 }
 
-export async function mysqlDatabase(): Promise<DatabaseServer> {
-  const server = await mariadbServer()
+export async function mysqlDatabase(
+  flavor: MysqlFlavor = 'mariadb',
+): Promise<DatabaseServer & { readonly server: MariadbServer }> {
+  const server = await mysqlServer(flavor)
   const pool = server.pool({ connectionLimit: POOL_SIZE })
   return {
+    server,
     dialect: 'mysql',
     url: `mysql://root@127.0.0.1:${server.port}/test`,
     sql: (...statements) => server.sql(...statements),

@@ -1,4 +1,5 @@
 import { fenceMigration, type SqlDialect } from '../../fencing/index.js'
+import { privilegesComment } from '../../fencing/sql/privileges.js'
 import { has, optionOf, type Parsed } from '../args.js'
 import { asUsage } from '../as-usage.js'
 import { EXIT, usageError } from '../exit.js'
@@ -25,7 +26,8 @@ export async function fence(parsed: Parsed): Promise<number> {
   )
   const { up, down } = asUsage(() => fenceMigration({ dialect, ...names }))
   const statements = has(parsed, 'undo') ? down : up
-  await print(has(parsed, 'json') ? `${JSON.stringify(statements, null, 2)}\n` : script(dialect, statements))
+  const header = has(parsed, 'undo') ? '' : privilegesComment({ dialect, ...names })
+  await print(has(parsed, 'json') ? `${JSON.stringify(statements, null, 2)}\n` : header + script(dialect, statements))
   return EXIT.ok
 }
 

@@ -6,7 +6,14 @@ import { quoted } from './statement.js'
 const COMMENT = 'the fence of the last write, kept by holdfast'
 /** The server says that there is no such procedure: nothing else that can be prepared fails with words of ours. */
 const REFUSE = 'CALL `holdfast: only for tables with transactions, such as InnoDB`()'
+const NOT_INSTALLED = 'CALL `holdfast: triggers are missing or belong to a renamed table`()'
+/** MySQL before 8.0.29 lacks the clause. There, a second run fails with "Trigger already exists", which is harmless. */
+const CREATE_TRIGGER = 'CREATE TRIGGER /*!80029 IF NOT EXISTS */ /*M! IF NOT EXISTS */'
 
+/**
+ * MySQL cannot roll back DDL, and a user who may drop a trigger is not always allowed to create one. So `up` never drops
+ * a trigger that protects the table. A release that changes a trigger's body must give it a new name.
+ */
 export function mysql({ table, schema, column, trigger }: Guarded): Migration {
   const name = (identifier: string) => quoted('mysql', identifier)
   const inSchema = (identifier: string) =>
@@ -17,9 +24,10 @@ export function mysql({ table, schema, column, trigger }: Guarded): Migration {
     trigger: inSchema(`${trigger}_${event.toLowerCase()}`),
   }))
   const drops = triggers.map(({ trigger }) => `DROP TRIGGER IF EXISTS ${trigger}`)
-  const of = `table_schema = ${schema === undefined ? 'DATABASE()' : literal(schema)} AND table_name = ${literal(table)}`
-  const prepared = (condition: string, yes: string, no: string) => [
-    `SET @holdfast = (SELECT IF(COUNT(*) > 0, ${literal(yes)}, ${literal(no)}) FROM ${condition})`,
+  const database = schema === undefined ? 'DATABASE()' : literal(schema)
+  const of = `table_schema = ${database} AND table_name = ${literal(table)}`
+  const prepared = (condition: string, yes: string, no: string, minRows = 1) => [
+    `SET @holdfast = (SELECT IF(COUNT(*) >= ${minRows}, ${literal(yes)}, ${literal(no)}) FROM ${condition})`,
     'PREPARE holdfast FROM @holdfast',
     'EXECUTE holdfast',
     'DEALLOCATE PREPARE holdfast',
@@ -38,13 +46,29 @@ export function mysql({ table, schema, column, trigger }: Guarded): Migration {
       isOurs,
       isNot,
     )
+  // Fail before adding the column: with the column but no triggers, stale writes would succeed unnoticed.
+  const probe = inSchema(`${trigger}_probe`)
+  const checkTriggerPrivilege = [
+    `${CREATE_TRIGGER} ${probe} AFTER DELETE ON ${whole} FOR EACH ROW DO 0`,
+    `DROP TRIGGER IF EXISTS ${probe}`,
+  ]
+  const checkAlterPrivilege = ifOurs(`ALTER TABLE ${whole} ALTER COLUMN ${mark} SET DEFAULT 0`, 'DO 0')
+  // In MariaDB, a trigger of the same name on another table also satisfies IF NOT EXISTS.
+  const checkInstalled = prepared(
+    `information_schema.triggers
+  WHERE event_object_schema = ${database} AND event_object_table = ${literal(table)}
+  AND trigger_name IN ('${trigger}_insert', '${trigger}_update')`,
+    'DO 0',
+    NOT_INSTALLED,
+    triggers.length,
+  )
   return {
     up: [
       ...refuseOthers,
+      ...checkTriggerPrivilege,
       ...ifOurs('DO 0', `ALTER TABLE ${whole} ADD COLUMN ${mark} BIGINT NOT NULL DEFAULT 0 COMMENT '${COMMENT}'`),
-      ...drops,
       ...triggers.map(
-        ({ event, trigger }) => `CREATE TRIGGER ${trigger} BEFORE ${event} ON ${whole} FOR EACH ROW
+        ({ event, trigger }) => `${CREATE_TRIGGER} ${trigger} BEFORE ${event} ON ${whole} FOR EACH ROW
 BEGIN
   DECLARE said VARCHAR(128);
   IF NEW.${mark} IS NULL OR NEW.${mark} < 0 THEN
@@ -63,8 +87,9 @@ BEGIN
   END IF;
 END`,
       ),
+      ...checkInstalled,
     ],
-    down: [...drops, ...ifOurs(`ALTER TABLE ${whole} DROP COLUMN ${mark}`, 'DO 0')],
+    down: [...checkAlterPrivilege, ...drops, ...ifOurs(`ALTER TABLE ${whole} DROP COLUMN ${mark}`, 'DO 0')],
   }
 }
 

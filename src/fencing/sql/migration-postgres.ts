@@ -13,15 +13,15 @@ export function postgres({ table, schema, column, trigger }: Guarded): Migration
   // Ours, by its comment: a column that was there before is neither taken over nor dropped.
   const ours = `SELECT FROM pg_attribute WHERE attrelid = ${literal(whole)}::regclass AND attname = ${literal(column)} AND col_description(attrelid, attnum) = ${literal(COMMENT)}`
   return {
-    up: [
+    up: atomically([
       // Triggers of rows belong to the table in which the row is.
-      block(`IF EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhparent WHERE inhparent = ${literal(whole)}::regclass AND relkind = 'r') THEN
+      `IF EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhparent WHERE inhparent = ${literal(whole)}::regclass AND relkind = 'r') THEN
     RAISE EXCEPTION USING MESSAGE = ${literal(`holdfast: other tables inherit from ${table}, and their rows would not be protected; nothing was changed`)};
-  END IF;`),
-      block(`IF NOT EXISTS (${ours}) THEN
+  END IF`,
+      `IF NOT EXISTS (${ours}) THEN
     ALTER TABLE ${whole} ADD COLUMN ${mark} BIGINT NOT NULL DEFAULT 0;
     COMMENT ON COLUMN ${whole}.${mark} IS ${literal(COMMENT)};
-  END IF;`),
+  END IF`,
       `CREATE OR REPLACE FUNCTION ${routine}() RETURNS trigger LANGUAGE plpgsql AS ${dollars(`
 BEGIN
   IF NEW.${mark} IS NULL OR NEW.${mark} < 0 THEN
@@ -38,14 +38,14 @@ END
 `)}`,
       `DROP TRIGGER IF EXISTS ${name(trigger)} ON ${whole}`,
       `CREATE TRIGGER ${name(trigger)} BEFORE INSERT OR UPDATE ON ${whole} FOR EACH ROW EXECUTE FUNCTION ${routine}()`,
-    ],
-    down: [
+    ]),
+    down: atomically([
       `DROP TRIGGER IF EXISTS ${name(trigger)} ON ${whole}`,
       `DROP FUNCTION IF EXISTS ${routine}()`,
-      block(`IF EXISTS (${ours}) THEN
+      `IF EXISTS (${ours}) THEN
     ALTER TABLE ${whole} DROP COLUMN ${mark};
-  END IF;`),
-    ],
+  END IF`,
+    ]),
   }
 }
 
@@ -54,12 +54,10 @@ const literal = (text: string): string => {
   return text.includes('\\') ? `E'${escaped.replaceAll('\\', '\\\\')}'` : `'${escaped}'`
 }
 
-const block = (body: string): string =>
-  `DO ${dollars(`
-BEGIN
-  ${body}
-END
-`)}`
+/** Joins the steps into one statement, so that they fail together even without a transaction around them. */
+const atomically = (steps: readonly string[]): string[] => [
+  `DO ${dollars(`\nBEGIN\n  ${steps.join(';\n\n  ')};\nEND\n`)}`,
+]
 
 /** Between two marks that the text does not contain. */
 function dollars(text: string): string {

@@ -19,9 +19,12 @@ export interface MigrationOptions {
 }
 
 export interface Migration {
-  /** Statements, one by one. To apply them twice is harmless: SQLite refuses the second time, and has changed nothing. */
+  /**
+   * Statements to run in order on one connection. Running them again is harmless (SQLite reports an error), and a
+   * failure never removes triggers that are already installed.
+   */
   readonly up: readonly string[]
-  /** Takes all of that back. */
+  /** Statements that undo `up`. On SQLite, run them in a transaction. */
   readonly down: readonly string[]
 }
 

@@ -2,26 +2,30 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { deferred } from '../../../src/deferred.js'
-import { mysqlGuard, postgresGuard } from '../../../src/fencing/index.js'
+import { mysqlGuard, postgresGuard, type SqlGuard } from '../../../src/fencing/index.js'
 import { FenceScopeError, StaleFenceError } from '../../../src/index.js'
-import { type DatabaseServer, mysqlDatabase, POOL_SIZE, postgresDatabase } from '../../support/databases.js'
-import { mariadbServer } from '../../support/servers/mariadb.js'
-import { postgresServer } from '../../support/servers/postgres.js'
+import { mysqlDatabase, POOL_SIZE, postgresDatabase } from '../../support/databases.js'
 
 const HIGHEST = 2n ** 63n - 1n
 const lease = (fence: bigint, key = 'job', scope = '') => ({ key, fence, scope })
 
-for (const [name, open] of [
-  ['postgresGuard', postgresDatabase],
-  ['mysqlGuard', mysqlDatabase],
-] as const) {
-  describe(name, () => {
-    let server: DatabaseServer
+const [postgres, mysql] = await Promise.all([postgresDatabase(), mysqlDatabase()])
+after(() => Promise.all([postgres.end(), mysql.end()]))
+
+/** Starts a write that never finishes, and resolves once it holds the fence's row. `ended` expects the idle timeout. */
+async function pausedWrite(guard: SqlGuard<unknown>): Promise<{ ended: Promise<void> }> {
+  const begun = deferred()
+  const write = guard.write(lease(5n), () => new Promise(() => begun.resolve()))
+  const ended = assert.rejects(write, /ended in the midst of the write, and nothing was written: .*idleMs/)
+  await Promise.race([begun.promise, ended])
+  return { ended }
+}
+
+for (const server of [postgres, mysql]) {
+  describe(`${server.dialect}Guard`, () => {
     before(async () => {
-      server = await open()
       await server.sql('CREATE TABLE account (total INTEGER NOT NULL)', 'INSERT INTO account VALUES (100)')
     })
-    after(() => server.end())
 
     const total = async () => Number((await server.sql('SELECT total FROM account'))[0])
     const set = (value: number) => (client: { query(sql: string): Promise<unknown> }) =>
@@ -93,10 +97,14 @@ for (const [name, open] of [
     })
 
     test('writes that hold all connections, and wait for one more each, end: the pool is free again', async () => {
+      const exhausted = deferred()
+      let begun = 0
       const outer = Array.from({ length: POOL_SIZE }, (_, i) =>
-        server
-          .guard({ resource: `outer ${i}`, idleMs: 1_000 })
-          .write(lease(1n), () => server.guard({ resource: 'inner' }).advance(lease(1n))),
+        server.guard({ resource: `outer ${i}`, idleMs: 2_000 }).write(lease(1n), async () => {
+          if (++begun === POOL_SIZE) exhausted.resolve()
+          await exhausted.promise
+          await server.guard({ resource: 'inner' }).advance(lease(1n))
+        }),
       )
       const failed = (await Promise.allSettled(outer)).filter(({ status }) => status === 'rejected')
       assert.ok(failed.length > 0, 'the control: they waited for each other')
@@ -187,25 +195,20 @@ test('what is no pool is refused', () => {
 describe('postgresGuard', () => {
   test('writers with different search paths meet; a holder that is paused in the midst of a write does not keep the next one waiting', async () => {
     const { default: pg } = await import('pg')
-    const server = await postgresServer()
+    const { server } = postgres
     await server.sql('CREATE SCHEMA a; CREATE SCHEMA b')
     const pools = ['a', 'b'].map(
       (schema) => new pg.Pool({ connectionString: server.url(), options: `-c search_path=${schema},public` }),
     )
-    const guards = pools.map((pool) => postgresGuard(pool, { idleMs: 300 }))
+    const guards = pools.map((pool) => postgresGuard(pool, { idleMs: 2_000 }))
     const [a, b] = guards as [(typeof guards)[0], (typeof guards)[0]]
     await a.advance(lease(5n))
     await assert.rejects(b.advance(lease(4n)), StaleFenceError)
     // As long as it does nothing: the server ends its transaction.
-    const paused = assert.rejects(
-      a.write(lease(5n), () => new Promise(() => {})),
-      /ended in the midst of the write, and nothing was written: .*idleMs/,
-    )
-    await new Promise((resolve) => setTimeout(resolve, 50))
+    const paused = await pausedWrite(a)
     await b.advance(lease(6n))
-    await paused
+    await paused.ended
     await Promise.all(pools.map((pool) => pool.end()))
-    await server.end()
   })
 
   test('its client is typed as what the pool gives', () => {
@@ -220,7 +223,7 @@ describe('postgresGuard', () => {
 
 describe('mysqlGuard', () => {
   test('writers with different characters, and clients that give rows in other forms, meet', async () => {
-    const server = await mariadbServer()
+    const { server } = mysql
     const pools = [{}, { charset: 'latin1' }, { rowsAsArray: true }, { nestTables: true }, { typeCast: false }].map(
       (options) => server.pool(options),
     )
@@ -231,35 +234,29 @@ describe('mysqlGuard', () => {
       await assert.rejects(guard.advance({ ...fenced, fence: BigInt(index + 4) }), StaleFenceError)
     }
     await Promise.all(pools.map((pool) => pool.end()))
-    await server.end()
   })
 
   test('a holder that is paused in the midst of a write does not keep the next one waiting; a connection goes back as it was', async (t) => {
-    const server = await mariadbServer()
+    const { server } = mysql
     const [pool, another] = [server.pool({ connectionLimit: 1 }), server.pool()]
     t.after(async () => {
-      await server.end()
       for (const each of [pool, another]) await each.end().catch(() => {})
     })
-    const [slow, next] = [mysqlGuard(pool, { idleMs: 1_000 }), mysqlGuard(another)]
+    const [slow, next] = [mysqlGuard(pool, { idleMs: 2_000 }), mysqlGuard(another)]
     const settings = async () =>
       (await pool.query('SELECT @@SESSION.wait_timeout AS wait, @@SESSION.autocommit AS auto'))[0]
     const before = await settings()
     await slow.advance(lease(5n))
     assert.deepEqual(await settings(), before)
     // As long as it does nothing: the server ends its connection.
-    const paused = assert.rejects(
-      slow.write(lease(5n), () => new Promise(() => {})),
-      /ended in the midst of the write, and nothing was written: .*idleMs/,
-    )
-    await new Promise((resolve) => setTimeout(resolve, 50))
+    const paused = await pausedWrite(slow)
     await next.advance(lease(6n))
-    await paused
+    await paused.ended
     await assert.rejects(slow.advance(lease(5n)), StaleFenceError)
   })
 
   test('after a deadlock that its work has swallowed nothing more is written', async (t) => {
-    const server = await mariadbServer()
+    const { server } = mysql
     await server.sql(
       'CREATE TABLE test.pair (id INT PRIMARY KEY, value INT)',
       'INSERT INTO test.pair VALUES (1, 0), (2, 0), (3, 0)',
@@ -269,13 +266,12 @@ describe('mysqlGuard', () => {
     t.after(async () => {
       theirs.destroy()
       await mine.end().catch(() => {})
-      await server.end()
     })
     await theirs.query('START TRANSACTION')
     // More of it: the server ends the other one.
     await theirs.query('INSERT INTO pair VALUES (11, 0), (12, 0), (13, 0), (14, 0)')
     await theirs.query('UPDATE pair SET value = 2 WHERE id = 2')
-    const stale = mysqlGuard(mine).write(lease(1n), async (client) => {
+    const stale = mysqlGuard(mine, { resource: 'pair' }).write(lease(1n), async (client) => {
       await client.query('UPDATE pair SET value = 1 WHERE id = 1')
       const other = theirs.query('UPDATE pair SET value = 2 WHERE id = 1')
       await assert.rejects(client.query('UPDATE pair SET value = 1 WHERE id = 2'), /Deadlock/)
@@ -295,11 +291,13 @@ describe('mysqlGuard', () => {
 describe('postgresGuard without the right to make its table', () => {
   test('says what an administrator has to run', async () => {
     const { default: pg } = await import('pg')
-    const server = await postgresServer()
+    const { server } = postgres
     await server.sql('CREATE ROLE guest LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC')
     const pool = new pg.Pool({ connectionString: server.url('guest') })
-    await assert.rejects(postgresGuard(pool).advance(lease(1n)), /npx holdfast fence sql --dialect postgres prints/)
+    await assert.rejects(
+      postgresGuard(pool, { table: 'missing' }).advance(lease(1n)),
+      /npx holdfast fence sql --dialect postgres prints/,
+    )
     await pool.end()
-    await server.end()
   })
 })

@@ -38,6 +38,7 @@ async function sqliteDatabase(): Promise<Server> {
 for (const [name, open] of [
   ['PostgreSQL', postgresDatabase],
   ['MariaDB', mysqlDatabase],
+  ['MySQL 8.4', () => mysqlDatabase('mysql8')],
   ['SQLite', sqliteDatabase],
 ] as const) {
   describe(`triggers on ${name}`, () => {
