@@ -38,6 +38,7 @@ async function azure(require: NodeJS.Require): Promise<void> {
     require.resolve('azurite/dist/src/blob/main.js'),
     '--inMemoryPersistence',
     '--skipApiVersionCheck',
+    '--disableTelemetry',
     '--blobPort',
     `${port}`,
   ]
@@ -64,7 +65,11 @@ async function google(require: NodeJS.Require): Promise<void> {
     return checksum.toString()
   })
   try {
-    const storage = new Storage({ apiEndpoint: server.url, projectId: 'test' })
+    const storage = new Storage({
+      apiEndpoint: server.url,
+      projectId: 'test',
+      credentials: { client_email: 'test', private_key: 'test' },
+    })
     await prove('Google Cloud', gcsObjects(storage.bucket('bucket')))
   } finally {
     server.end()

@@ -1,3 +1,4 @@
+import { waitToRetry } from '../retry.js'
 import type { Objects } from './port.js'
 
 interface BlobLike {
@@ -27,14 +28,17 @@ export function azureObjects(container: AzureContainerLike): Objects {
     throw new TypeError('azureObjects takes a ContainerClient of @azure/storage-blob')
   return {
     async get(name) {
-      try {
-        const { etag = '', readableStreamBody } = await container.getBlockBlobClient(name).download()
-        const parts: Buffer[] = []
-        for await (const part of readableStreamBody ?? []) parts.push(Buffer.from(part as Uint8Array))
-        return { body: Buffer.concat(parts), version: etag }
-      } catch (error) {
-        if (statusOf(error) === 404) return null
-        throw error
+      for (let attempt = 1; ; attempt++) {
+        try {
+          const { etag = '', readableStreamBody } = await container.getBlockBlobClient(name).download()
+          const parts: Buffer[] = []
+          for await (const part of readableStreamBody ?? []) parts.push(Buffer.from(part as Uint8Array))
+          return { body: Buffer.concat(parts), version: etag }
+        } catch (error) {
+          if (statusOf(error) === 404 && codeOf(error) !== 'ContainerNotFound') return null
+          // The SDK resumes an interrupted download with If-Match, which fails if the blob was replaced in between.
+          if (!isConflict(error) || !(await waitToRetry(attempt))) throw error
+        }
       }
     },
     async put(name, body, version) {
@@ -43,7 +47,7 @@ export function azureObjects(container: AzureContainerLike): Objects {
         await container.getBlockBlobClient(name).upload(body, Buffer.byteLength(body), { conditions })
         return true
       } catch (error) {
-        if ([409, 412].includes(statusOf(error))) return false
+        if (isConflict(error)) return false
         throw error
       }
     },
@@ -51,6 +55,18 @@ export function azureObjects(container: AzureContainerLike): Objects {
       await container.getBlockBlobClient(name).deleteIfExists()
     },
   }
+}
+
+/** Whether another write came first. Azure also uses 409 and 412 for lasting conditions, such as a legal hold. */
+function isConflict(error: unknown): boolean {
+  if (![409, 412].includes(statusOf(error))) return false
+  const code = codeOf(error)
+  return code === undefined || code === 'ConditionNotMet' || code === 'BlobAlreadyExists'
+}
+
+function codeOf(error: unknown): unknown {
+  const { code, details } = error as { code?: unknown; details?: { errorCode?: unknown } }
+  return code ?? details?.errorCode
 }
 
 const statusOf = (error: unknown): number => Number((error as { statusCode?: unknown } | null)?.statusCode)

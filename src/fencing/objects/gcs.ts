@@ -1,3 +1,4 @@
+import { waitToRetry } from '../retry.js'
 import type { Objects } from './port.js'
 
 interface FileLike {
@@ -23,28 +24,53 @@ export function gcsObjects(bucket: GcsBucketLike): Objects {
   if (typeof bucket?.file !== 'function') throw new TypeError('gcsObjects takes a Bucket of @google-cloud/storage')
   return {
     async get(name) {
-      try {
-        const [{ generation = 0 }] = await bucket.file(name).getMetadata()
-        // Of that generation: the content must be what the version says.
-        const [body] = await bucket.file(name, { generation }).download()
-        return { body, version: String(generation) }
-      } catch (error) {
-        if (codeOf(error) === 404) return null
-        throw error
+      for (let attempt = 1; ; attempt++) {
+        const generation = await currentGeneration(bucket.file(name))
+        if (generation === null) return null
+        try {
+          // Download that generation, so that the content matches the version.
+          const [body] = await bucket.file(name, { generation }).download()
+          return { body, version: String(generation) }
+        } catch (error) {
+          // A 404 here only says that this generation is gone: a concurrent write may have replaced it.
+          if (codeOf(error) !== 404) throw error
+          if (!(await waitToRetry(attempt))) {
+            throw new Error(`Could not read ${JSON.stringify(name)}: it was replaced during all ${attempt} attempts.`, {
+              cause: error,
+            })
+          }
+        }
       }
     },
     async put(name, body, version) {
-      try {
-        await bucket.file(name).save(body, { resumable: false, preconditionOpts: { ifGenerationMatch: version ?? 0 } })
-        return true
-      } catch (error) {
-        if (codeOf(error) === 412) return false
-        throw error
+      for (let attempt = 1; ; attempt++) {
+        try {
+          await bucket
+            .file(name)
+            .save(body, { resumable: false, preconditionOpts: { ifGenerationMatch: version ?? 0 } })
+          return true
+        } catch (error) {
+          if (codeOf(error) === 412) return false
+          // GCS allows about one write per second to a name. The precondition makes it safe to send the write again.
+          if (codeOf(error) !== 429 || !(await waitToRetry(attempt))) throw error
+        }
       }
     },
     async delete(name) {
       await bucket.file(name).delete({ ignoreNotFound: true })
     },
+  }
+}
+
+/** Returns null if the object does not exist. */
+async function currentGeneration(file: FileLike): Promise<string | number | null> {
+  try {
+    const [{ generation = 0 }] = await file.getMetadata()
+    return generation
+  } catch (error) {
+    // Only the message distinguishes a missing bucket from a missing object.
+    if (codeOf(error) === 404 && !/^The specified bucket does not exist/.test((error as Error).message)) return null
+    throw error
   }
 }
 

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { systemEnvironment } from '../../environment.js'
 import { LeaseError, LeaseLostError } from '../../errors.js'
 import {
   checkedGuardOptions,
@@ -9,6 +10,7 @@ import {
   type Presented,
   presentedBy,
 } from '../fenced.js'
+import { waitToRetry } from '../retry.js'
 import type { Objects } from './port.js'
 
 export interface ObjectGuardOptions extends GuardOptions {
@@ -73,12 +75,15 @@ export function objectGuard(objects: Objects, name: string, options: ObjectGuard
     return { state: found ? stateIn(name, found.body) : null, version: found?.version ?? null }
   }
 
+  const present = (lease: Fenced): Presented => presentedBy(lease, { ...options, resource: options.resource ?? name })
+
   /** Puts `object` in place, or leaves what is there, in the name of the lease. What it replaced. */
   async function change(lease: Fenced, object?: string): Promise<string | null> {
-    const presented = presentedBy(lease, { ...options, resource: options.resource ?? name })
+    const presented = present(lease)
     const { fence, scope } = presented
     const owner = by === 'owner' ? ownerOf(lease) : undefined
-    for (let replaced: string | null = null; ; ) {
+    let replaced: string | null = null
+    for (let attempt = 1; ; attempt++) {
       const { state, version } = await load()
       // The answer to our own write was lost, and the client has sent it again.
       if (state && object !== undefined && [state.object, state.inherited].includes(object)) return replaced
@@ -97,6 +102,7 @@ export function objectGuard(objects: Objects, name: string, options: ObjectGuard
         inherited: isOurs ? last.inherited : last.object,
       }
       if (await objects.put(name, JSON.stringify(next), version)) return replaced
+      if (!(await waitToRetry(attempt))) throw tooManyConflicts('update', name, attempt)
     }
   }
 
@@ -106,30 +112,38 @@ export function objectGuard(objects: Objects, name: string, options: ObjectGuard
     if (replaced?.startsWith(`${name}.`) && replaced !== object) await objects.delete(replaced).catch(() => {})
   }
 
-  /** Under a name that no other content has had. */
+  /**
+   * Uploads under a new name. The number is random because concurrent writes would collide on a counter, and could reuse
+   * the name of deleted content that a reader or the pointer still refers to.
+   */
   async function upload(fence: bigint, body: Uint8Array | string): Promise<string> {
-    for (let number = ((await load()).state?.count ?? 0) + 1; ; number++) {
-      const object = `${name}.${fence}.${number}`
+    for (let attempt = 1; ; attempt++) {
+      const object = `${name}.${fence}.${Math.floor(systemEnvironment().random.next() * 2 ** 32)}`
       if (await objects.put(object, body, null)) return object
+      if (!(await waitToRetry(attempt))) throw tooManyConflicts('upload the content of', name, attempt)
     }
   }
 
   return {
     advance: async (lease) => void (await change(lease)),
     async read() {
-      for (let last: string | null = null; ; ) {
+      let last: string | null = null
+      for (let attempt = 1; ; attempt++) {
         const object = (await load()).state?.object ?? null
         if (object === null) return null
         const found = await objects.get(object)
         if (found) return found.body
         if (object === last) throw new Error(`${name} names ${object} as its content, and there is no such object`)
         last = object
+        if (!(await waitToRetry(attempt))) throw tooManyConflicts('read', name, attempt)
       }
     },
     async write(lease, body) {
-      // First, so that a late holder uploads nothing.
-      if (by === 'fence') await change(lease)
-      const object = await upload(presentedBy(lease, options).fence, body)
+      // Spare a stale holder the upload. Only publish writes the pointer: some stores limit writes to one name.
+      const presented = present(lease)
+      const { state } = await load()
+      if (state && by === 'fence') judge(presented, { fence: BigInt(state.fence), scope: state.scope })
+      const object = await upload(presented.fence, body)
       await publish(lease, object).catch(async (error) => {
         // Only after a definite no: otherwise it may be in place.
         if (error instanceof LeaseError) await objects.delete(object).catch(() => {})
@@ -138,6 +152,13 @@ export function objectGuard(objects: Objects, name: string, options: ObjectGuard
     },
     publish,
   }
+}
+
+/** Not a LeaseError, which would mean that nothing was written: an attempt whose reply was lost may have succeeded. */
+function tooManyConflicts(action: string, name: string, attempts: number): Error {
+  return new Error(
+    `Could not ${action} ${JSON.stringify(name)}: all ${attempts} attempts ended in a conflict. Check for concurrent writers, and for a lock or retention policy on the object.`,
+  )
 }
 
 function stateIn(name: string, body: Uint8Array): State {

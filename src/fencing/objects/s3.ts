@@ -1,3 +1,4 @@
+import { waitToRetry } from '../retry.js'
 import type { Objects } from './port.js'
 
 /** The members used of an `S3` of `@aws-sdk/client-s3`. */
@@ -32,7 +33,11 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
         const { Body, ETag = '' } = await client.getObject(at(name))
         return { body: (await Body?.transformToByteArray()) ?? new Uint8Array(), version: ETag }
       } catch (error) {
-        if (statusOf(error) === 404) return null
+        if (statusOf(error) === 404 && !isNoBucket(error)) return null
+        // The object may exist, so this is not null. Keep the SDK's error, whose name and status callers may test.
+        if (error instanceof Error && error.name === 'AccessDenied') {
+          error.message += ` (reading ${JSON.stringify(name)} needs s3:GetObject and s3:ListBucket; without s3:ListBucket, S3 reports a missing object as access denied)`
+        }
         throw error
       }
     },
@@ -47,7 +52,7 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
           // The condition does not hold, or the object was deleted meanwhile.
           if (status === 412 || (status === 404 && !isNoBucket(error))) return false
           // Another write came at the same time, and nobody says which of the two was first: to be sent again.
-          if (status !== 409 || attempt === ATTEMPTS) throw error
+          if (status !== 409 || !(await waitToRetry(attempt))) throw error
         }
       }
     },
@@ -56,8 +61,6 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
     },
   }
 }
-
-const ATTEMPTS = 20
 
 const statusOf = (error: unknown): number =>
   (error as { $metadata?: { httpStatusCode?: number } } | null)?.$metadata?.httpStatusCode ?? 0

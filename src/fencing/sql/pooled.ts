@@ -9,6 +9,7 @@ import {
   type Presented,
   presentedBy,
 } from '../fenced.js'
+import { waitToRetry } from '../retry.js'
 import { raiseFence } from './check-fence.js'
 import { createTable, FENCE_TABLE } from './fence-table.js'
 import type { SqlDialect, Statement } from './statement.js'
@@ -127,8 +128,9 @@ export function pooledGuard<Client>(port: Port<Client>, where: string, options: 
         return await raiseFence(dialect, (statement) => session.run(statement), place, presented)
       } catch (error) {
         const reason = port.reasonOf(error)
-        if (reason === null || attempt === ATTEMPTS) throw error
+        if (reason === null) throw error
         await session.run(ROLLBACK)
+        if (!(await waitToRetry(attempt, ATTEMPTS))) throw error
         if (reason === 'missing') await create(session)
       }
     }

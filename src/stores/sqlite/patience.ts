@@ -1,5 +1,6 @@
 /** How long one call tries at a file that others keep locked, and how it says that this was in vain. */
 import { StoreError } from '../../errors.js'
+import { formatMs } from '../../message-style.js'
 
 /**
  * A part of the lease's TTL that leaves time to ask again, so that the caller learns that nothing was done rather than
@@ -13,7 +14,7 @@ export const patienceOf = (ttlMs: number): number =>
 /** Certainly nothing was done. */
 export class LockedError extends StoreError {
   constructor(path: string, waitedMs: number, tries: number, cause?: unknown) {
-    const message = `${path} was locked by another process for ${Math.round(waitedMs)} ms (${tries} tries); nothing was changed`
+    const message = `${path} was locked by another process for ${formatMs(waitedMs)} (${tries} tries); nothing was changed`
     super(message, 'none', { cause })
   }
 }

@@ -109,8 +109,9 @@ describe('objectGuard', () => {
   })
 
   // A thousand: `npm run soak -- object-races`.
-  test('two processes race for 200 objects: one winner each, also where some are told to come again', async (t) => {
-    const { wins, wrong } = await races(server, 200)
+  test('two processes race for 50 objects: one winner each, also where some are told to come again', async (t) => {
+    server.conflict(5)
+    const { wins, wrong } = await races(server, 50)
     const { conflicts, failed } = server.counts
     t.diagnostic(`won ${wins.join(' and ')}; ${failed} answers 412, ${conflicts} answers 409`)
     assert.equal(wrong, 0)

@@ -16,6 +16,8 @@ export interface S3Server {
   readonly counts: { conflicts: number; failed: number }
   /** The next so many writes are carried out, and their answers lost. */
   loseAnswers(count: number): void
+  /** Rejects the next `count` conditional writes with 409, as if they had overlapped with others. */
+  conflict(count: number): void
   end(): Promise<void>
 }
 
@@ -23,6 +25,8 @@ export const s3Client = (url: string, options = {}): S3 =>
   new S3({
     endpoint: url,
     region: 'eu-central-1',
+    // With 'auto' from the environment, the SDK would query the instance metadata service.
+    defaultsMode: 'legacy',
     forcePathStyle: true,
     credentials: { accessKeyId: 'test', secretAccessKey: 'test' },
     ...options,
@@ -34,6 +38,7 @@ export async function s3Server(): Promise<S3Server> {
   const writing = new Map<string, number>()
   const counts = { conflicts: 0, failed: 0 }
   let lost = 0
+  let forcedConflicts = 0
   let overlaps = 0
 
   async function answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -72,7 +77,7 @@ export async function s3Server(): Promise<S3Server> {
     const content = request.method === 'POST' ? Buffer.concat(uploads.get(name) ?? []) : body
     const { 'if-match': match, 'if-none-match': none } = request.headers
     const isConditional = match !== undefined || none !== undefined
-    if (isConditional && !isAlone && ++overlaps % 3 === 0) {
+    if (isConditional && (forcedConflicts-- > 0 || (!isAlone && ++overlaps % 3 === 0))) {
       counts.conflicts++
       return void refuse(409, 'ConditionalRequestConflict')
     }
@@ -99,6 +104,9 @@ export async function s3Server(): Promise<S3Server> {
     counts,
     loseAnswers(count) {
       lost = count
+    },
+    conflict(count) {
+      forcedConflicts = count
     },
     async end() {
       server.closeAllConnections()

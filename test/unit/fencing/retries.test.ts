@@ -1,0 +1,234 @@
+/** Conflicts and service errors in the guards, with in-memory clients. Pauses are recorded, not waited for. */
+import assert from 'node:assert/strict'
+import { Readable } from 'node:stream'
+import { afterEach, beforeEach, mock, test } from 'node:test'
+import { azureObjects, gcsObjects, type Objects, objectGuard, s3Objects } from '../../../src/fencing/index.js'
+import { pooledGuard } from '../../../src/fencing/sql/pooled.js'
+import { StaleFenceError, systemEnvironment } from '../../../src/index.js'
+
+const lease = (fence: bigint) => ({ key: 'job', fence })
+const serviceError = (fields: object): Error => Object.assign(new Error('service error'), fields)
+const s3Error = (httpStatusCode: number, name: string): Error => serviceError({ name, $metadata: { httpStatusCode } })
+
+let pauses: number[] = []
+let requests = 0
+beforeEach(() => {
+  pauses = []
+  requests = 0
+  mock.method(systemEnvironment().clock, 'timer', (ms: number, callback: () => void) => {
+    pauses.push(ms)
+    queueMicrotask(callback)
+    return { cancel() {} }
+  })
+})
+afterEach(() => mock.restoreAll())
+
+function assertBackedOff(): void {
+  const totalMs = pauses.reduce((sum, ms) => sum + ms, 0)
+  assert.equal(pauses.length, 28)
+  assert.ok(totalMs > 20_000 && totalMs < 45_000, `paused for ${totalMs} ms`)
+}
+
+/** Runs before each request, and may throw or write. */
+type Hook = (request: 'metadata' | 'get' | 'put', name: string) => unknown
+
+/** An unversioned bucket: a write discards the previous generation. */
+class Bucket implements Objects {
+  readonly #objects = new Map<string, { body: Buffer; version: string }>()
+  #generation = 0
+
+  async get(name: string) {
+    return this.#objects.get(name) ?? null
+  }
+  async put(name: string, body: Uint8Array | string, version: string | null): Promise<boolean> {
+    if ((this.#objects.get(name)?.version ?? null) !== version) return false
+    this.#objects.set(name, { body: Buffer.from(body), version: String(++this.#generation) })
+    return true
+  }
+  async delete(name: string): Promise<void> {
+    this.#objects.delete(name)
+  }
+}
+
+const ADAPTERS = {
+  gcs: (bucket: Bucket, hook: Hook) =>
+    gcsObjects({
+      file: (name, options) => ({
+        async getMetadata() {
+          await hook('metadata', name)
+          const found = await bucket.get(name)
+          if (!found) throw serviceError({ code: 404 })
+          return [{ generation: found.version }]
+        },
+        async download() {
+          await hook('get', name)
+          const found = await bucket.get(name)
+          if (!found || found.version !== options?.generation) throw serviceError({ code: 404 })
+          return [found.body]
+        },
+        async save(body, { preconditionOpts: { ifGenerationMatch: version } }) {
+          await hook('put', name)
+          if (!(await bucket.put(name, body, version ? String(version) : null))) throw serviceError({ code: 412 })
+        },
+        delete: () => bucket.delete(name),
+      }),
+    }),
+  azure: (bucket: Bucket, hook: Hook) =>
+    azureObjects({
+      getBlockBlobClient: (name) => ({
+        async download() {
+          await hook('get', name)
+          const found = await bucket.get(name)
+          if (!found) throw serviceError({ statusCode: 404, code: 'BlobNotFound' })
+          return { etag: found.version, readableStreamBody: Readable.from(found.body) }
+        },
+        async upload(body, _length, { conditions: { ifMatch } }) {
+          await hook('put', name)
+          if (await bucket.put(name, body, ifMatch ?? null)) return
+          throw serviceError(
+            ifMatch ? { statusCode: 412, code: 'ConditionNotMet' } : { statusCode: 409, code: 'BlobAlreadyExists' },
+          )
+        },
+        deleteIfExists: () => bucket.delete(name),
+      }),
+    }),
+  s3: (bucket: Bucket, hook: Hook) =>
+    s3Objects(
+      {
+        async getObject({ Key }) {
+          await hook('get', Key)
+          const found = await bucket.get(Key)
+          if (!found) throw s3Error(404, 'NoSuchKey')
+          return { ETag: found.version, Body: { transformToByteArray: async () => found.body } }
+        },
+        async putObject({ Key, Body, IfMatch }) {
+          await hook('put', Key)
+          if (!(await bucket.put(Key, Body, IfMatch ?? null))) throw s3Error(412, 'PreconditionFailed')
+        },
+        deleteObject: ({ Key }) => bucket.delete(Key),
+      },
+      'bucket',
+    ),
+}
+type Service = keyof typeof ADAPTERS
+
+/** `guard` goes through the adapter and the hook; `other` uses the same bucket directly. */
+function setUp(service: Service, hook: Hook = () => {}) {
+  const bucket = new Bucket()
+  const objects = ADAPTERS[service](bucket, (request, name) => {
+    assert.ok(++requests < 2_000, 'unbounded retries')
+    return hook(request, name)
+  })
+  return { guard: objectGuard(objects, 'report'), other: objectGuard(bucket, 'report') }
+}
+
+function failing(kind: Parameters<Hook>[0], error: Error, times = Number.POSITIVE_INFINITY): Hook {
+  let count = 0
+  return (request) => {
+    if (request === kind && count++ < times) throw error
+  }
+}
+
+for (const service of ['gcs', 'azure', 's3'] as const) {
+  test(`${service}: read() returns the new content, whichever of its requests a write precedes`, async () => {
+    for (let position = 1; position <= (service === 'gcs' ? 4 : 2); position++) {
+      let count = 0
+      const { guard, other } = setUp(service, (): unknown => ++count === position && other.write(lease(1n), 'new'))
+      await other.write(lease(1n), 'old')
+      assert.equal(String(await guard.read()), 'new', `request ${position}`)
+    }
+    assert.equal(await setUp(service).guard.read(), null)
+  })
+
+  test(`${service}: read() backs off and rejects if a write precedes every request`, async () => {
+    const { guard, other } = setUp(service, (): unknown => other.write(lease(1n), 'new'))
+    await assert.rejects(guard.read(), /Could not read "report".* 30 attempts/)
+    assertBackedOff()
+  })
+
+  test(`${service}: of concurrent writes, the highest fence wins`, async () => {
+    const { guard } = setUp(service)
+    const writes = [1n, 3n, 3n, 2n, 3n].map((fence) =>
+      guard.write(lease(fence), `${fence}`).catch((error) => assert.ok(fence < 3n && error instanceof StaleFenceError)),
+    )
+    await Promise.all(writes)
+    assert.equal(String(await guard.read()), '3')
+  })
+}
+
+for (const [service, request, error] of [
+  ['azure', 'put', serviceError({ statusCode: 412, code: 'LeaseIdMissing' })],
+  ['azure', 'put', serviceError({ statusCode: 409, details: { errorCode: 'BlobImmutableDueToPolicy' } })],
+  ['azure', 'get', serviceError({ statusCode: 404, code: 'ContainerNotFound' })],
+  ['s3', 'get', s3Error(404, 'NoSuchBucket')],
+  ['gcs', 'metadata', serviceError({ code: 404, message: 'The specified bucket does not exist.' })],
+] as const) {
+  test(`${service}: ${JSON.stringify(error)} rejects without a retry`, async () => {
+    const { guard } = setUp(service, failing(request, error, 1))
+    await assert.rejects(request === 'put' ? guard.write(lease(1n), 'x') : guard.read(), error)
+  })
+}
+
+for (const [service, error, expected] of [
+  ['azure', serviceError({ statusCode: 412 }), /30 attempts/],
+  ['s3', s3Error(409, 'ConditionalRequestConflict'), /service error/],
+  ['gcs', serviceError({ code: 429 }), /service error/],
+] as const) {
+  for (const method of ['advance', 'write'] as const) {
+    test(`${service}: ${method}() retries ${JSON.stringify(error)} with backoff, up to a limit`, async () => {
+      await assert.rejects(setUp(service, failing('put', error)).guard[method](lease(2n), 'x'), expected)
+      assertBackedOff()
+      const { guard, other } = setUp(service, failing('put', error, 5))
+      await guard[method](lease(2n), 'x')
+      await assert.rejects(other.advance(lease(1n)), StaleFenceError)
+    })
+  }
+}
+
+test('azure: a download that cannot resume because the blob was replaced starts again', async () => {
+  const { guard, other } = setUp('azure', failing('get', serviceError({ statusCode: 412, code: 'ConditionNotMet' }), 1))
+  await other.write(lease(1n), 'content')
+  assert.equal(String(await guard.read()), 'content')
+})
+
+test('s3: access denied names s3:ListBucket', async () => {
+  const { guard } = setUp('s3', failing('get', s3Error(403, 'AccessDenied')))
+  await assert.rejects(guard.write(lease(1n), 'x'), { name: 'AccessDenied', message: /s3:ListBucket/ })
+})
+
+test("a new holder's write updates the pointer once, and a stale holder uploads nothing", async () => {
+  const written: string[] = []
+  const { guard } = setUp('gcs', (request, name) => request === 'put' && written.push(name))
+  await guard.write(lease(2n), 'x')
+  await assert.rejects(guard.write(lease(1n), 'x'), StaleFenceError)
+  assert.match(written.join(' '), /^report\.2\.\d+ report$/)
+})
+
+test('a delayed upload is not mistaken for an accepted write of the same holder', async () => {
+  const { guard, other } = setUp('s3', async (request, name): Promise<void> => {
+    if (request !== 'put' || name === 'report') return
+    await other.write(lease(1n), 'accepted')
+    await other.write(lease(2n), 'successor')
+  })
+  await assert.rejects(guard.write(lease(1n), 'delayed'), StaleFenceError)
+  assert.equal(String(await other.read()), 'successor')
+})
+
+test('an SQL guard backs off between deadlocks, and gives up after five', async () => {
+  const begin = mock.fn(() => Promise.reject(new Error('deadlock')))
+  const session = {
+    client: null,
+    broken: new Promise<never>(() => {}),
+    begin,
+    async run() {},
+    async commit() {},
+    end() {},
+  }
+  const guard = pooledGuard(
+    { dialect: 'mysql', pool: {}, schema: undefined, connect: async () => session, reasonOf: () => 'again' },
+    'test',
+    {},
+  )
+  await assert.rejects(guard.advance(lease(1n)), /deadlock/)
+  assert.deepEqual([begin.mock.callCount(), pauses.length], [5, 3])
+})
