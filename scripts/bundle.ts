@@ -6,6 +6,8 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build } from 'esbuild'
+import { BUNDLED_DRIVERS } from '../src/cli/target/drivers.js'
+import { licenseNotices } from './licenses.js'
 
 /** As deep as `dist/src/cli`: what a module finds relative to its own place (package.json), it finds from here too. */
 const FOLDER = 'dist/bundle/cli'
@@ -14,21 +16,36 @@ export async function bundle(root: string): Promise<void> {
   const compiled = join(root, 'dist/src/cli')
   // A program that another one starts (`new URL('./name-main.js', import.meta.url)`) lies beside it, here as there.
   const programs = readdirSync(compiled).filter((file) => /(?:^|-)main\.js$/.test(file))
-  await build({
+  const options = {
     absWorkingDir: root,
-    entryPoints: programs.map((file) => join(compiled, file)),
     outdir: FOLDER,
     bundle: true,
     platform: 'node',
     format: 'cjs',
     target: 'node20.19',
-    define: { 'import.meta.url': 'importMetaUrl' },
-    banner: { js: `'use strict'\nconst importMetaUrl = require('node:url').pathToFileURL(__filename).href` },
-    // Less to read for Node. Names stay, and lines are short: a stack trace can still be followed.
+    // Names are kept and lines are short, so that stack traces remain readable.
     minifyWhitespace: true,
     lineLimit: 120,
+    metafile: true,
     logLevel: 'warning',
-  })
+  } as const
+  const results = await Promise.all([
+    build({
+      ...options,
+      entryPoints: programs.map((file) => join(compiled, file)),
+      define: { 'import.meta.url': 'importMetaUrl' },
+      banner: { js: `'use strict'\nconst importMetaUrl = require('node:url').pathToFileURL(__filename).href` },
+    }),
+    // Each driver is a separate file, which is read only when its store is used.
+    build({
+      ...options,
+      entryPoints: BUNDLED_DRIVERS.map((name) => ({ in: name, out: `drivers/${name}` })),
+      // The drivers work without these optional packages.
+      external: ['pg-native', 'supports-color', 'cardinal'],
+    }),
+  ])
+  const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs).map((file) => join(root, file)))
+  writeFileSync(join(root, FOLDER, 'THIRD-PARTY-LICENSES.txt'), licenseNotices(inputs))
   // The package as a whole is of the other kind.
   writeFileSync(join(root, FOLDER, 'package.json'), '{ "type": "commonjs" }\n')
 }

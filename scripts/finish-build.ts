@@ -7,11 +7,12 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { manualPage } from '../src/cli/man.js'
 import { bundle } from './bundle.js'
+import { buildCommonJs } from './commonjs.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
 /** `src/index.d.ts` and `src/index.js` come from `src/index.ts`. */
-const sourceOf = (output: string) => output.replace(/(\.d\.ts|\.js)$/, '.ts')
+const sourceOf = (output: string) => output.replace(/(?:\.d)?\.(c?)[jt]s$/, '.$1ts')
 
 /** Removes every output below `dist/<folder>` without a source, then the folders that this empties. */
 function sweep(folder: string): void {
@@ -31,6 +32,6 @@ const { bin, man, version } = JSON.parse(readFileSync(join(root, 'package.json')
 }
 
 sweep('.')
-await bundle(root)
+await Promise.all([bundle(root), buildCommonJs(root)])
 for (const file of Object.values(bin)) chmodSync(join(root, file), 0o755)
 writeFileSync(join(root, man), manualPage(version))

@@ -1,7 +1,29 @@
 import type { LossReason } from './store.js'
 
+const ordinaryHasInstance = Function.prototype[Symbol.hasInstance]
+
+/**
+ * Makes `instanceof` accept errors from another copy of this module, such as the CommonJS build. Subclasses without a
+ * brand of their own keep the ordinary prototype check.
+ */
+function brand(errorClass: { readonly prototype: Error }, name: string): void {
+  const symbol = Symbol.for(`holdfast.${name}`)
+  Object.defineProperty(errorClass.prototype, symbol, { value: true })
+  // Bundlers rename classes, and `error.name` is derived from the class name.
+  Object.defineProperty(errorClass, 'name', { value: name })
+  Object.defineProperty(errorClass, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      if (this !== errorClass) return ordinaryHasInstance.call(this, value)
+      return typeof value === 'object' && value !== null && symbol in value && !Object.hasOwn(value, symbol)
+    },
+  })
+}
+
 /** Base of every error of this package. `code` is stable; messages are for people and may change. */
 export class LeaseError extends Error {
+  static {
+    brand(LeaseError, 'LeaseError')
+  }
   readonly code: string
   constructor(code: string, message: string, options?: ErrorOptions) {
     super(message, options)
@@ -12,6 +34,9 @@ export class LeaseError extends Error {
 
 /** The key is held by another, and the wait (if any) has ended. */
 export class AcquireTimeoutError extends LeaseError {
+  static {
+    brand(AcquireTimeoutError, 'AcquireTimeoutError')
+  }
   readonly key: string
   /** The label of the holder, where known. */
   readonly holder: string | undefined
@@ -28,6 +53,9 @@ export class AcquireTimeoutError extends LeaseError {
 
 /** The lease is no longer ours; work after this moment is not protected. */
 export class LeaseLostError extends LeaseError {
+  static {
+    brand(LeaseLostError, 'LeaseLostError')
+  }
   readonly key: string
   readonly fence: bigint
   readonly reason: LossReason
@@ -60,6 +88,9 @@ export class LeaseLostError extends LeaseError {
 
 /** The store gave no verdict. `ERR_LEASE_NOT_READY`: it answers, but must not grant yet. */
 export class StoreUnavailableError extends LeaseError {
+  static {
+    brand(StoreUnavailableError, 'StoreUnavailableError')
+  }
   /** Why the store is not ready, and for how long; only with `ERR_LEASE_NOT_READY`. */
   readonly why: string | undefined
   readonly retryAfterMs: number | undefined
@@ -79,6 +110,9 @@ export class StoreUnavailableError extends LeaseError {
 
 /** A setting makes the promise impossible: which, seen how, what to do. */
 export class StoreUnsafeError extends LeaseError {
+  static {
+    brand(StoreUnsafeError, 'StoreUnsafeError')
+  }
   constructor(message: string, options?: ErrorOptions) {
     super('ERR_LEASE_UNSAFE', message, options)
   }
@@ -86,6 +120,9 @@ export class StoreUnsafeError extends LeaseError {
 
 /** A write carried a fence below the one that the resource has seen. Nothing was written. */
 export class StaleFenceError extends LeaseError {
+  static {
+    brand(StaleFenceError, 'StaleFenceError')
+  }
   readonly resource: string
   readonly presented: bigint
   readonly current: bigint
@@ -107,6 +144,9 @@ export class StaleFenceError extends LeaseError {
 
 /** The fence comes from another store than those that the resource has seen: they do not compare. Nothing was written. */
 export class FenceScopeError extends LeaseError {
+  static {
+    brand(FenceScopeError, 'FenceScopeError')
+  }
   readonly resource: string
   readonly presented: string
   readonly current: string
@@ -127,6 +167,9 @@ export class FenceScopeError extends LeaseError {
  * `released`: the store sent a release for this owner while answering, so the owner must never be used again.
  */
 export class StoreError extends Error {
+  static {
+    brand(StoreError, 'StoreError')
+  }
   readonly effect: 'none' | 'unknown' | 'released'
   /** One for each part of the store that was asked, where it has several. */
   readonly errors: readonly unknown[]

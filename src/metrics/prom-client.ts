@@ -1,6 +1,7 @@
 /** What is used of `prom-client`: by shape, since it is an optional peer that our declarations must not need. */
-import { createRequire } from 'node:module'
 import { LeaseError } from '../errors.js'
+import { loadOptionalModule } from '../optional-module.js'
+import requirePromClient from './require-prom-client.cjs'
 import type { Metric } from './table.js'
 
 /** A registry of `prom-client`. */
@@ -34,13 +35,18 @@ export interface PromClient {
   readonly Histogram: new (settings: Settings) => Histogram
 }
 
-/** When first needed, and by `require`: so `prometheus` can answer at once, and gets the copy that an `import` gets. */
+/** Loads prom-client synchronously. The application gets the same copy from `import` and from `require`. */
 export function loadPromClient(): PromClient {
+  const message = 'prometheus() needs prom-client: npm install prom-client'
+  let client: unknown
   try {
-    return createRequire(import.meta.url)('prom-client') as PromClient
+    // An ESM bundle that leaves prom-client external may have no `require`.
+    client = (requirePromClient as () => unknown)() ?? loadOptionalModule('prom-client')
   } catch (cause) {
-    throw new LeaseError('ERR_LEASE_UNSUPPORTED', 'prometheus() needs prom-client: npm install prom-client', { cause })
+    throw new LeaseError('ERR_LEASE_UNSUPPORTED', message, { cause })
   }
+  if (client === undefined) throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
+  return client as PromClient
 }
 
 export const isRegistry = (value: unknown): value is PrometheusRegistry =>

@@ -26,6 +26,7 @@ const BASE = [
   'suspend-meter',
   'process-stat',
   'random-bytes',
+  'optional-module',
   'scope',
   'checks',
   'cancelled',
@@ -42,7 +43,7 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   simulation: { values: ['base', 'core', 'stores', 'simulation'] },
   conformance: { values: ['base', 'core', 'stores', 'conformance'] },
   fencing: { values: ['errors', 'checks', 'environment', 'fencing'], types: ['base', 'core'] },
-  metrics: { values: ['errors', 'events', 'metrics'], types: ['base', 'core'] },
+  metrics: { values: ['errors', 'events', 'optional-module', 'metrics'], types: ['base', 'core'] },
   cli: { values: ['base', 'core', 'stores', 'faults', 'simulation', 'conformance', 'fencing', 'metrics', 'cli'] },
 }
 
@@ -65,7 +66,7 @@ export const importDirections: Rule = (files) =>
   })
 
 function ourImport(path: string, { specifier, kind }: Import, rule: (typeof DIRECTIONS)[string]): string | null {
-  const target = posix.join(posix.dirname(path), specifier ?? '').replace(/\.js$/, '.ts')
+  const target = posix.join(posix.dirname(path), specifier ?? '').replace(/\.c?js$/, '.ts')
   const allowed = kind === 'type' ? [...rule.values, ...(rule.types ?? [])] : rule.values
   if (partsOf(target).some((each) => allowed.includes(each))) return null
   return `imports ${target}${kind === 'type' ? ' (types)' : ''}; allowed: ${allowed.join(', ')}`

@@ -1,36 +1,38 @@
 import { readFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import type { MysqlConnect, MysqlConnectionLike } from '../../stores/mysql.js'
-import { CliError, EXIT, usageError } from '../exit.js'
+import { usageError } from '../exit.js'
 import { muteLibraries } from '../text/output.js'
+import { bundledDriver, installedDriver } from './drivers.js'
 import type { MysqlDescription } from './mysql-url.js'
+import { setTlsHost } from './tls-files.js'
 
-/**
- * The library is looked for where holdfast is installed, never in the current folder: see `postgres-client.ts`.
- * @throws CliError (exit 69) that says what to install.
- */
+interface Mysql {
+  createConnection(config: object): MysqlConnectionLike & { readonly stream: object }
+}
+
 export function mysqlConnect({ endpoints: [server], credentials, database, way }: MysqlDescription): MysqlConnect {
   muteLibraries()
-  const load = createRequire(import.meta.url)
-  let mysql: { createConnection(config: object): MysqlConnectionLike }
-  try {
-    mysql = load('mysql2') as typeof mysql
-  } catch (cause) {
-    throw new CliError(
-      'mysql:// needs the client library mysql2 beside holdfast: npm install mysql2, or npm install --global mysql2 where holdfast is global',
-      { exitCode: EXIT.unavailable, cause },
-    )
-  }
+  const verifyIdentity = way.ssl === 'verify'
+  // Early versions of mysql2 silently ignore `verifyIdentity`, so it is entrusted only to the tested version or later.
+  const mysql = (installedDriver('mysql2', 3, verifyIdentity ? 27 : 0) ?? bundledDriver('mysql2')) as Mysql
   const config = {
     ...(server && { host: server.host, port: server.port }),
     ...(way.socket !== undefined && { socketPath: way.socket }),
     ...(credentials && { user: credentials.username, password: credentials.password }),
     ...(database && { database }),
     ...(way.ssl && {
-      ssl: { rejectUnauthorized: way.ssl === 'verify', ...(way.sslCa && { ca: certificate(way.sslCa) }) },
+      ssl: {
+        rejectUnauthorized: way.ssl !== 'encrypt',
+        verifyIdentity,
+        ...(way.sslCa && { ca: certificate(way.sslCa) }),
+      },
     }),
   }
-  return () => mysql.createConnection(config)
+  return () => {
+    const connection = mysql.createConnection(config)
+    if (server) setTlsHost(connection.stream, server.host)
+    return connection
+  }
 }
 
 function certificate(path: string): string {

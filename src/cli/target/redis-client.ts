@@ -1,8 +1,8 @@
-/** A client for `redisStore`, of the library that is installed. It is never connected: the store duplicates it. */
-import { createRequire } from 'node:module'
+/** A client for `redisStore`. It is never connected: the store duplicates it. */
+
 import { type RedisClientLike, redisSentinel } from '../../stores/redis.js'
-import { CliError, EXIT } from '../exit.js'
 import { muteLibraries } from '../text/output.js'
+import { bundledDriver, installedDriver } from './drivers.js'
 import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
 import { readNamed, readTlsFiles } from './tls-files.js'
 
@@ -23,100 +23,83 @@ interface NodeRedis {
   readonly createClient: (options: object) => RedisClientLike
 }
 
-/** In this order: ioredis is loaded in half the time. */
-const LIBRARIES: readonly Library[] = [
-  {
-    name: 'ioredis',
-    from: 5,
-    fromForCluster: 5,
-    client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }) => {
-      const { host, port } = endpointOf(description)
-      const tls = tlsOf(description)
-      return new Redis({ host, port, ...loginOf(description), db: database, ...(tls && { tls }), lazyConnect: true })
-    },
-    sentinel: ({ default: Redis }: { readonly default: Ioredis }, description) => {
-      const tls = tlsOf(description)
-      const { username, password } = sentinelLoginOf(description)
-      return new Redis({
-        sentinels: description.endpoints,
-        name: description.master,
-        ...loginOf(description),
-        db: description.database,
-        ...(username !== undefined && { sentinelUsername: username }),
-        ...(password !== undefined && { sentinelPassword: password }),
-        ...(tls && { tls, sentinelTLS: tls, enableTLSForSentinelMode: true }),
-        lazyConnect: true,
-      })
-    },
-    cluster: (
-      { Cluster }: { readonly Cluster: new (nodes: object, options: object) => RedisClientLike },
-      description,
-    ) => {
-      const tls = tlsOf(description)
-      const redisOptions = { ...loginOf(description), ...(tls && { tls }) }
-      return new Cluster([...description.endpoints], { redisOptions, lazyConnect: true })
-    },
+const IOREDIS: Library = {
+  name: 'ioredis',
+  from: 5,
+  fromForCluster: 5,
+  client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }) => {
+    const { host, port } = endpointOf(description)
+    const tls = tlsOf(description)
+    return new Redis({ host, port, ...loginOf(description), db: database, ...(tls && { tls }), lazyConnect: true })
   },
-  {
-    name: 'redis',
-    from: 4,
-    fromForCluster: 5,
-    client: ({ createClient }: NodeRedis, { database, ...description }) => {
-      const tls = tlsOf(description)
-      const socket = { ...endpointOf(description), ...(tls && { ...tls, tls: true }) }
-      return createClient({ socket, ...loginOf(description), database })
-    },
-    sentinel: ({ createClient }: NodeRedis, description) => {
-      const tls = tlsOf(description)
-      const socket = tls && { socket: { ...tls, tls: true } }
-      return redisSentinel(createClient, {
-        name: description.master,
-        sentinelRootNodes: description.endpoints,
-        nodeClientOptions: { ...loginOf(description), database: description.database, ...socket },
-        sentinelClientOptions: { ...sentinelLoginOf(description), ...socket },
-      })
-    },
-    cluster: ({ createCluster }: NodeRedis, description) => {
-      const tls = tlsOf(description)
-      const defaults = { ...loginOf(description), ...(tls && { socket: { ...tls, tls: true } }) }
-      return createCluster({ rootNodes: description.endpoints.map((socket) => ({ socket })), defaults })
-    },
+  sentinel: ({ default: Redis }: { readonly default: Ioredis }, description) => {
+    const tls = tlsOf(description)
+    const { username, password } = sentinelLoginOf(description)
+    return new Redis({
+      sentinels: description.endpoints,
+      name: description.master,
+      ...loginOf(description),
+      db: description.database,
+      ...(username !== undefined && { sentinelUsername: username }),
+      ...(password !== undefined && { sentinelPassword: password }),
+      ...(tls && { tls, sentinelTLS: tls, enableTLSForSentinelMode: true }),
+      lazyConnect: true,
+    })
   },
-]
+  cluster: (
+    { Cluster }: { readonly Cluster: new (nodes: object, options: object) => RedisClientLike },
+    description,
+  ) => {
+    const tls = tlsOf(description)
+    const redisOptions = { ...loginOf(description), ...(tls && { tls }) }
+    return new Cluster([...description.endpoints], { redisOptions, lazyConnect: true })
+  },
+}
 
-/**
- * Libraries are looked for where holdfast is installed, never in the current folder: a job of root may run anywhere, and
- * code that lies there must not become part of it.
- * @throws CliError (exit 69) that says what to install, or (exit 64) when a file of TLS cannot be read.
- */
+const NODE_REDIS: Library = {
+  name: 'redis',
+  from: 4,
+  fromForCluster: 5,
+  client: ({ createClient }: NodeRedis, { database, ...description }) => {
+    const tls = tlsOf(description)
+    const socket = { ...endpointOf(description), ...(tls && { ...tls, tls: true }) }
+    return createClient({ socket, ...loginOf(description), database })
+  },
+  sentinel: ({ createClient }: NodeRedis, description) => {
+    const tls = tlsOf(description)
+    const socket = tls && { socket: { ...tls, tls: true } }
+    return redisSentinel(createClient, {
+      name: description.master,
+      sentinelRootNodes: description.endpoints,
+      nodeClientOptions: { ...loginOf(description), database: description.database, ...socket },
+      sentinelClientOptions: { ...sentinelLoginOf(description), ...socket },
+    })
+  },
+  cluster: ({ createCluster }: NodeRedis, description) => {
+    const tls = tlsOf(description)
+    const defaults = { ...loginOf(description), ...(tls && { socket: { ...tls, tls: true } }) }
+    return createCluster({ rootNodes: description.endpoints.map((socket) => ({ socket })), defaults })
+  },
+}
+
+/** @throws CliError (exit 64) if a TLS file cannot be read. */
 export function redisClient(description: AnyRedis): RedisClientLike {
   // They write to the console: of a password that was not needed, and with DEBUG of every command, passwords too.
   muteLibraries()
-  const load = createRequire(import.meta.url)
-  const tooOld: string[] = []
-  for (const { name, from, fromForCluster, client, sentinel, cluster } of LIBRARIES) {
-    const version = versionOf(load, name)
-    if (version === null) continue
-    if (Number.parseInt(version, 10) >= (description.kind === 'redis-cluster' ? fromForCluster : from)) {
-      const library = load(name) as never
-      if (description.kind === 'redis-cluster') return cluster(library, description)
-      return description.kind === 'redis' ? client(library, description) : sentinel(library, description)
-    }
-    tooOld.push(`${name} ${version} is too old`)
+  // ioredis comes first because it loads in half the time.
+  for (const library of [IOREDIS, NODE_REDIS]) {
+    const driver = installedDriver(
+      library.name,
+      description.kind === 'redis-cluster' ? library.fromForCluster : library.from,
+    )
+    if (driver) return clientOf(library, driver as never, description)
   }
-  const found = tooOld.length > 0 ? ` (${tooOld.join(', ')})` : ''
-  throw new CliError(
-    `redis:// needs a client library beside holdfast, and there is none${found}: npm install ioredis, or npm install --global ioredis where holdfast is global`,
-    { exitCode: EXIT.unavailable },
-  )
+  return clientOf(IOREDIS, bundledDriver('ioredis') as never, description)
 }
 
-function versionOf(load: NodeJS.Require, name: string): string | null {
-  try {
-    return String((load(`${name}/package.json`) as { version: unknown }).version)
-  } catch {
-    return null
-  }
+function clientOf({ client, sentinel, cluster }: Library, driver: never, description: AnyRedis): RedisClientLike {
+  if (description.kind === 'redis-cluster') return cluster(driver, description)
+  return description.kind === 'redis' ? client(driver, description) : sentinel(driver, description)
 }
 
 function endpointOf({ endpoints }: Pick<RedisDescription, 'endpoints'>): { host: string; port: number } {

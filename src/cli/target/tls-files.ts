@@ -46,3 +46,11 @@ export function readNamed(name: string, path: string): Buffer {
     throw usageError(`cannot read ${path} (${why}), which the URL of the store names with ${name}=`, { cause })
   }
 }
+
+/**
+ * Sets the host that the certificate must match when a driver upgrades `socket` to TLS. For an IP address, mysql2 and
+ * older versions of pg pass no host to `tls.connect()`, which then uses the socket's `_host` or else "localhost".
+ */
+export function setTlsHost(socket: object, host: string): void {
+  Object.assign(socket, { _host: host })
+}

@@ -2,8 +2,8 @@
  * The driver port: the few members that `node:sqlite` and `better-sqlite3` share. Fences travel as text, so neither
  * needs its mode for big integers.
  */
-import { createRequire } from 'node:module'
 import { StoreError } from '../../errors.js'
+import { loadOptionalModule } from '../../optional-module.js'
 
 export type Value = string | number | null
 export type Row = Record<string, unknown>
@@ -53,29 +53,32 @@ export function driverFrom(database: SqliteDatabase): { driver: Driver; path: st
   return { driver: driverOf(database.constructor as unknown as ConnectionClass), path }
 }
 
-/** `node:sqlite` where Node has it, else `better-sqlite3`. Nothing is loaded before the first call needs it. */
+const NO_DRIVER =
+  'cannot load a SQLite driver: use Node.js 22.13 or later, reinstall holdfast with its optional dependencies, or run ' +
+  '"npm install better-sqlite3" (with --global if holdfast is global). Bundling does not include the driver: ' +
+  'install it beside the bundle'
+
+/** Loads `node:sqlite` if Node.js has it, and otherwise an installed driver. */
 export async function loadDriver(): Promise<Driver> {
-  const builtIn = loadBuiltIn()
-  if (builtIn) return driverOf(builtIn)
+  let Connection: ConnectionClass | undefined
   try {
-    // Not a literal: the package is an optional peer, and must be no condition for compiling or bundling this one.
-    const name: string = 'better-sqlite3'
-    return driverOf(await load(name))
+    Connection = loadBuiltIn() ?? loadInstalled()
   } catch (cause) {
-    throw new StoreError(
-      'the SQLite store needs a driver: install better-sqlite3 (npm install better-sqlite3), or use Node 22.13 or newer, which has one built in',
-      'none',
-      { cause },
-    )
+    throw new StoreError(NO_DRIVER, 'none', { cause })
   }
+  if (!Connection) throw new StoreError(NO_DRIVER, 'none')
+  return driverOf(Connection)
 }
 
-/** `require` loads it in less time than `import`, by 5 ms of 15. A bundler may have taken away the address that it needs. */
-async function load(name: string): Promise<ConnectionClass> {
-  const module = (typeof import.meta.url === 'string' ? createRequire(import.meta.url)(name) : await import(name)) as
-    | ConnectionClass
-    | { default: ConnectionClass }
-  return 'default' in module ? module.default : module
+/**
+ * The application's better-sqlite3 comes first. POSIX locks belong to the process, so two copies of SQLite that open
+ * the same file in one process would release each other's locks.
+ */
+function loadInstalled(): ConnectionClass | undefined {
+  return (
+    (loadOptionalModule('better-sqlite3') as ConnectionClass | undefined) ??
+    (loadOptionalModule('@photostructure/sqlite') as { DatabaseSync: ConnectionClass } | undefined)?.DatabaseSync
+  )
 }
 
 /** The built-in module announces that it is experimental; that is our business, not a line for our user's stderr. */
