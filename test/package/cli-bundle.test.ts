@@ -39,7 +39,7 @@ test('package.json names the file that the tests run', () => {
   assert.equal(join(root, bin.holdfast), MAIN)
   const folder = join(root, 'test')
   const elsewhere = readdirSync(folder, { recursive: true, encoding: 'utf8' })
-    .filter((file) => file.endsWith('.ts') && file !== 'cli/bundle.test.ts')
+    .filter((file) => file.endsWith('.ts') && file !== 'package/cli-bundle.test.ts')
     .filter((file) => readFileSync(join(folder, file), 'utf8').includes('src/cli/main.js'))
   assert.deepEqual(elsewhere, [], 'these run something that does not ship')
 })

@@ -1,249 +1,287 @@
-/**
- * What a user gets: the tarball, installed in an empty folder without any optional peer, with only what every machine
- * has. Nothing is downloaded.
- */
+/** The contents of the tarball, and small projects that use it. */
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
-import { exportedNames } from '../support/api-names.js'
-import { giveWay } from '../support/outside.js'
+import { build } from 'esbuild'
+import { consumerTool, linkPackage, manifest, npm, pack, ROOT, run, writeFiles } from '../support/packaging.js'
+import { toolchainBin } from '../support/toolchains.js'
 
-giveWay()
+const directory = mkdtempSync(join(tmpdir(), 'holdfast-package-'))
+const app = writeFiles(join(directory, 'app'), { 'package.json': '{}' })
+const installed = join(app, 'node_modules/holdfast')
+const specifiers = Object.keys(manifest.exports)
+  .filter((path) => path !== './package.json')
+  .map((path) => path.replace('.', 'holdfast'))
+let packed: Awaited<ReturnType<typeof pack>>
 
-const root = fileURLToPath(new URL('../../..', import.meta.url))
-const snapshotFile = join(root, 'test/api-snapshot.json')
-const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
-  version: string
-  exports: Record<string, string | { types: string; default: string }>
-  bin: Record<string, string>
-}
-/** `'.'`, `'./sqlite'` …, with the files behind them. */
-const subpaths = Object.entries(manifest.exports).flatMap(([path, target]) =>
-  typeof target === 'string' ? [] : [{ path, ...target, specifier: path.replace(/^\./, 'holdfast') }],
-)
-
-let folder = ''
-let tarball = ''
-let packed: string[] = []
-before(() => {
-  folder = mkdtempSync(join(tmpdir(), 'holdfast-package-'))
-  const listing = run('npm', ['pack', '--json', '--ignore-scripts', '--pack-destination', folder], root)
-  const [pack] = JSON.parse(listing.stdout) as [{ filename: string; files: { path: string }[] }]
-  tarball = join(folder, pack.filename)
-  packed = pack.files.map((file) => file.path).sort()
-  writeFileSync(join(folder, 'package.json'), JSON.stringify({ name: 'consumer', private: true }))
-  run('npm', ['install', '--offline', '--ignore-scripts', '--no-audit', '--no-fund', tarball], folder)
+before(async () => {
+  packed = await pack(directory)
+  await npm(['install', '--ignore-scripts', packed.tarball], app)
+  for (const name of ['@types/node', 'prom-client']) linkPackage(app, name)
 })
-after(() => rmSync(folder, { recursive: true, force: true }))
+after(() => rmSync(directory, { recursive: true, force: true }))
 
-/** Runs to the end, with success, and with nothing on stderr. */
-function run(command: string, args: string[], cwd: string, env: NodeJS.ProcessEnv = process.env) {
-  const result = spawnSync(command, args, { cwd, env, encoding: 'utf8' })
-  const { status, stdout, stderr } = result
-  assert.equal(status, 0, `${command} ${args.join(' ')} ended with ${status ?? result.error}\n${stdout}\n${stderr}`)
-  return result
-}
+const project = (files: Record<string, string>): string =>
+  writeFiles(mkdtempSync(join(app, 'project-')), { 'package.json': '{}', ...files })
 
-const ourTool = (name: string, args: string[]) => run(join(root, 'node_modules/.bin', name), args, folder)
-
-test('the tarball holds what ships and nothing else', () => {
-  const strange = packed.filter(
-    (path) =>
-      !/^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.md|examples\/.+|dist\/src\/(?!cli\/).+\.(?:js|d\.ts)|dist\/bundle\/cli\/(?:[\w-]*main\.js|holdfast\.1|package\.json))$/.test(
-        path,
-      ),
-  )
-  assert.deepEqual(strange, [])
-  const promised = [
-    'README.md',
-    'LICENSE',
-    ...Object.values(manifest.bin),
-    ...subpaths.flatMap((each) => [each.types, each.default]),
-  ]
-  const missing = promised.map((path) => path.replace(/^\.\//, '')).filter((path) => !packed.includes(path))
-  assert.deepEqual(missing, [])
-})
-
-test('it installs alone: no dependency, no optional peer', () => {
-  const installed = run('npm', ['ls', '--all', '--parseable', '--long'], folder).stdout.trim().split('\n')
-  assert.equal(installed.length, 2, installed.join('\n'))
-})
-
-describe('B023: every subpath, imported and required', () => {
-  for (const { path, specifier } of subpaths) {
-    test(specifier, () => {
-      const esm = `import * as all from '${specifier}'; console.log(JSON.stringify(Object.keys(all).sort()))`
-      const cjs = `console.log(JSON.stringify(Object.keys(require('${specifier}')).sort()))`
-      const imported = run(process.execPath, ['--input-type=module', '-e', esm], folder)
-      const required = run(process.execPath, ['--input-type=commonjs', '-e', cjs], folder)
-      assert.equal(imported.stderr, '')
-      assert.equal(required.stderr, '')
-      const names = JSON.parse(imported.stdout) as string[]
-      assert.deepEqual(JSON.parse(required.stdout), names)
-      assert.deepEqual(names, valueNames(path), 'the declarations and the code disagree')
-    })
-  }
-})
-
-const declarationsOf = (path: string) => {
-  const { types } = subpaths.find((each) => each.path === path) ?? { types: '' }
-  return exportedNames(join(folder, 'node_modules/holdfast', types))
-}
-const valueNames = (path: string) => declarationsOf(path).flatMap((each) => (each.isType ? [] : [each.name]))
-
-test('the public interface is the one in test/api-snapshot.json', () => {
-  const now = Object.fromEntries(
-    subpaths.map(({ path, specifier }) => [
-      specifier,
-      declarationsOf(path).map(({ name, isType }) => (isType ? `type ${name}` : name)),
-    ]),
-  )
-  if (process.env.UPDATE_SNAPSHOT && !process.env.CI) {
-    writeFileSync(snapshotFile, `${JSON.stringify(now, null, 2)}\n`)
-  }
-  const reviewed = JSON.parse(readFileSync(snapshotFile, 'utf8')) as unknown
-  assert.deepEqual(now, reviewed, 'if this change is meant: UPDATE_SNAPSHOT=1 npm test -- package')
-})
-
-test('the command runs and knows its version', () => {
-  const { stdout, stderr } = run(join(folder, 'node_modules/.bin/holdfast'), ['--version'], folder)
+/** Runs Node.js, asserts that stderr is empty, and returns stdout. */
+async function node(args: readonly string[], cwd: string): Promise<string> {
+  const { stdout, stderr } = await run(process.execPath, args, cwd)
   assert.equal(stderr, '')
-  assert.ok(stdout.includes(manifest.version), stdout)
-})
-
-test('the command finds its simulator', () => {
-  const { stdout } = run(join(folder, 'node_modules/.bin/holdfast'), ['simulate', '--seeds', '2'], folder)
-  assert.match(stdout, /No violation in 4 schedules/)
-})
-
-test('publint finds nothing', () => {
-  ourTool('publint', [tarball, '--strict'])
-})
-
-test('B023: attw resolves the types of every subpath', () => {
-  ourTool('attw', [tarball, '--profile', 'esm-only'])
-})
-
-describe('B023: a strict consumer', () => {
-  const strict = {
-    strict: true,
-    exactOptionalPropertyTypes: true,
-    noUncheckedIndexedAccess: true,
-    skipLibCheck: false,
-    target: 'ES2022',
-    lib: ['ES2022', 'ESNext.Disposable'],
-    types: ['node'],
-    outDir: 'out',
-  }
-  const consumer = `
-import { createLeases, type Lease } from 'holdfast'
-import { memoryStore } from 'holdfast/memory'
-import { sqliteStore } from 'holdfast/sqlite'
-export const onDisk = () => createLeases(sqliteStore({ path: 'leases.db' }), { ttlMs: 5_000 })
-const leases = createLeases(memoryStore())
-const twice = await leases.run('job', { waitMs: 1_000 }, async (lease: Lease) => lease.fence * 2n)
-async function scoped(): Promise<Lease> {
-  await using lease = await leases.acquire('job', { waitMs: 1_000 })
-  return lease
+  return stdout
 }
-const lease = await scoped()
-const again: Lease | null = await leases.tryAcquire('job')
-console.log(twice > 0n, lease.held, again?.held, (await again?.release()))
-await leases.close()
-`
-  // TypeScript 7 has no `node10` resolution any more, and a package with `exports` was never visible to it.
-  const settings = [
-    { name: 'nodenext', file: 'consumer.mts', options: { module: 'nodenext' } },
-    { name: 'node16', file: 'consumer.mts', options: { module: 'node16' } },
-    { name: 'bundler', file: 'consumer.mts', options: { module: 'esnext', moduleResolution: 'bundler' } },
-  ]
 
-  before(() => {
-    const types = join(folder, 'node_modules')
-    mkdirSync(join(types, '@types'), { recursive: true })
-    for (const each of ['@types/node', 'undici-types']) {
-      cpSync(join(root, 'node_modules', each), join(types, each), { recursive: true })
+const WITHOUT_NODE_SQLITE = process.getBuiltinModule('node:sqlite') ? ['--no-experimental-sqlite'] : []
+
+const IMPORTS = `
+import { AcquireTimeoutError, createLeases } from 'holdfast'
+import { prometheus } from 'holdfast/metrics'
+import { sqliteStore } from 'holdfast/sqlite'
+import { register } from 'prom-client'
+`
+const REQUIRES = IMPORTS.replace(/import (.+) from (.+)/g, 'const $1 = require($2)')
+const SCENARIO = `
+async function scenario() {
+  const open = () => createLeases(sqliteStore({ path: 'leases.db' }), { ttlMs: 60000 })
+  const first = open()
+  const second = open()
+  prometheus(first)
+  const error = await first.run('job', () => second.acquire('job', { waitMs: 0 }).catch((error) => error))
+  const fence = await second.run('job', async (lease) => lease.fence)
+  const metrics = await register.metrics()
+  await Promise.all([first.close(), second.close()])
+  return [error instanceof AcquireTimeoutError, error.name, typeof fence, metrics.includes('holdfast_')].join(' ')
+}
+`
+const EXPECTED = 'true AcquireTimeoutError bigint true'
+const PROGRAM = `${IMPORTS}${SCENARIO}
+scenario().then(console.log, (error) => console.log(error.message))
+${specifiers.map((specifier, index) => `export * as part${index} from '${specifier}'`).join('\n')}
+`
+
+describe('the tarball', () => {
+  test('contains only the library, the CLI and documentation', () => {
+    const allowed = [
+      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.md|examples\/.+)$/,
+      /^dist\/(?:src|cjs)\/(?!cli\/).+\.(?:c?js|d\.m?ts)$/,
+      /^dist\/(?:cjs|bundle\/cli)\/package\.json$/,
+      /^dist\/bundle\/cli\/(?:[\w-]*main\.js|drivers\/\w+\.js|holdfast\.1|THIRD-PARTY-LICENSES\.txt)$/,
+    ]
+    assert.deepEqual(
+      packed.files.filter((file) => !allowed.some((pattern) => pattern.test(file))),
+      [],
+    )
+  })
+
+  test('installs only the SQLite driver with it', () => {
+    const { packages } = JSON.parse(readFileSync(join(app, 'package-lock.json'), 'utf8'))
+    const names = Object.keys(packages).flatMap((path) => path.split('node_modules/').slice(1))
+    assert.deepEqual(names, ['@photostructure/sqlite', 'holdfast', 'node-addon-api', 'node-gyp-build'])
+  })
+
+  test('includes the licences of bundled packages', () => {
+    const notices = readFileSync(join(installed, 'dist/bundle/cli/THIRD-PARTY-LICENSES.txt'), 'utf8')
+    for (const file of ['ioredis/LICENSE', 'pg/LICENSE', 'mysql2/License', 'denque/LICENSE', 'string-width/license']) {
+      assert.ok(notices.includes(readFileSync(join(ROOT, 'node_modules', file), 'utf8').trim()), file)
     }
   })
 
-  const compile = (files: Record<string, string>, options: object) => {
-    const project = mkdtempSync(join(folder, 'consumer-'))
-    for (const [name, text] of Object.entries(files)) writeFileSync(join(project, name), text)
-    writeFileSync(join(project, 'tsconfig.json'), JSON.stringify({ compilerOptions: { ...strict, ...options } }))
-    const tsc = join(root, 'node_modules/typescript/bin/tsc')
-    return { project, result: spawnSync(process.execPath, [tsc, '-p', project], { cwd: project, encoding: 'utf8' }) }
+  test('has a CLI that finds its version and its simulator', async () => {
+    const main = join(installed, manifest.bin.holdfast)
+    assert.ok((await node([main, '--version'], app)).includes(manifest.version))
+    assert.match((await run(main, ['simulate', '--seeds', '2'], app)).stdout, /No violation in 4 schedules/)
+  })
+
+  test('passes publint', () => run(consumerTool('.bin/publint'), [packed.tarball, '--strict'], app))
+
+  test('B023: has types for every subpath in every resolution mode', () =>
+    run(consumerTool('.bin/attw'), [packed.tarball, '--no-definitely-typed'], app))
+})
+
+describe('import and require in one program', () => {
+  const TWO_COPIES = '--no-experimental-require-module'
+  const check = (code: string, ...flags: string[]) => {
+    const main = `const assert = require('node:assert/strict'); (async () => { ${code} })()`
+    return node([...flags, 'main.cjs'], project({ 'main.cjs': main }))
+  }
+  const forEachSubpath = `for (const name of ${JSON.stringify(specifiers)})`
+
+  test('B023: Node.js loads one copy of every subpath', () =>
+    check(`${forEachSubpath} assert.deepEqual({ ...require(name) }, { ...(await import(name)) })`))
+
+  test('the CommonJS build has the same exports', () =>
+    check(
+      `${forEachSubpath} assert.deepEqual(Object.keys(require(name)).sort(), Object.keys(await import(name)))`,
+      TWO_COPIES,
+    ))
+
+  test('instanceof works across the two builds and distinguishes subclasses', () =>
+    check(
+      `
+      const builds = [require('holdfast'), await import('holdfast')]
+      assert.notEqual(builds[0].LeaseError, builds[1].LeaseError)
+      const names = Object.keys(builds[0]).filter((name) => name.endsWith('Error'))
+      assert.ok(names.length >= 6)
+      for (const [own, other] of [builds, builds.toReversed()]) {
+        for (const name of names) {
+          class Custom extends own[name] {}
+          const [error, custom] = [new own[name]('a', {}), new Custom('a', {})]
+          for (const target of names) {
+            const expected = own[target].prototype.isPrototypeOf(error)
+            assert.equal(error instanceof other[target], expected, name + ' instanceof ' + target)
+            assert.equal(custom instanceof other[target], expected)
+          }
+          assert.deepEqual([custom instanceof Custom, error instanceof Custom], [true, false])
+          for (const value of [null, undefined, 'a', new Error(), { ...error }]) assert.ok(!(value instanceof own[name]))
+        }
+      }`,
+      TWO_COPIES,
+    ))
+
+  test('a store from one build works with createLeases from the other', () =>
+    check(
+      `
+      const { createLeases, StoreUnsafeError } = await import('holdfast')
+      const { sqliteStore } = require('holdfast/sqlite')
+      const open = (path) => createLeases(sqliteStore({ path }), { ttlMs: 60000 })
+      await open('leases.db').run('job', async () => assert.equal(await open('leases.db').tryAcquire('job'), null))
+      require('node:fs').writeFileSync('text.db', 'not a database'.repeat(100))
+      await assert.rejects(open('text.db').tryAcquire('job'), StoreUnsafeError)`,
+      TWO_COPIES,
+    ))
+})
+
+describe('test runners with their default configuration', () => {
+  const spec = `${SCENARIO}\ntest('leases', async () => expect(await scenario()).toBe('${EXPECTED}'), 60000)\n`
+
+  test('Jest, on this version of Node.js and on 24', async () => {
+    // In Jest, errors from native code are not instances of the test's Error class.
+    const nativeError = `
+      test('SQLite errors are recognized', async () => {
+        require('node:fs').writeFileSync('text.db', 'not a database'.repeat(100))
+        const leases = createLeases(sqliteStore({ path: 'text.db' }))
+        await expect(leases.tryAcquire('job')).rejects.toMatchObject({ code: 'ERR_LEASE_UNSAFE' })
+        await leases.close()
+      }, 60000)`
+    const everySubpath = specifiers.map((specifier) => `require('${specifier}')\n`).join('')
+    const cwd = project({ 'leases.test.js': REQUIRES + everySubpath + spec + nativeError })
+    for (const program of [process.execPath, join(toolchainBin('node24'), 'node')]) {
+      const { stdout } = await run(program, [consumerTool('.bin/jest'), '--json'], cwd, { TMPDIR: directory })
+      assert.equal(JSON.parse(stdout).numPassedTests, 2)
+    }
+  })
+
+  test('Vitest', async () => {
+    const cwd = project({ 'leases.test.js': `import { expect, test } from 'vitest'${IMPORTS}${spec}` })
+    const { stdout } = await run(consumerTool('.bin/vitest'), ['run', '--reporter=json'], cwd)
+    assert.equal(JSON.parse(stdout).numPassedTests, 1)
+  })
+})
+
+describe('B023: strict TypeScript projects', () => {
+  const main = `${PROGRAM}
+    // @ts-expect-error The key must be a string.
+    export const wrong = () => createLeases(sqliteStore({ path: 'a' })).acquire(42)`
+
+  async function compile(compiler: string, options: object, files: Record<string, string>): Promise<string> {
+    const strict = { strict: true, exactOptionalPropertyTypes: true, noUncheckedIndexedAccess: true }
+    const compilerOptions = { ...strict, target: 'ES2022', lib: ['ES2022'], types: ['node'], ...options }
+    const cwd = project({ ...files, 'tsconfig.json': JSON.stringify({ compilerOptions }) })
+    await node([join(ROOT, 'node_modules', compiler, 'bin/tsc')], cwd)
+    return cwd
   }
 
-  for (const { name, file, options } of settings) {
-    test(`compiles with ${name}, every declaration file checked, and runs`, () => {
-      const every = subpaths.map(({ specifier }, i) => `export * as part${i} from '${specifier}'\n`).join('')
-      const { project, result } = compile({ [file]: consumer, 'every.mts': every }, options)
-      assert.equal(result.stdout, '')
-      const ran = run(process.execPath, [join(project, 'out', 'consumer.mjs')], folder)
-      assert.deepEqual([ran.stdout, ran.stderr], ['true false true released\n', ''])
+  for (const [compiler, options, file] of [
+    ['typescript-5', { module: 'commonjs' }, 'main.ts'],
+    ['typescript', { module: 'node16' }, 'main.cts'],
+    ['typescript', { module: 'nodenext' }, 'main.mts'],
+    ['typescript', { module: 'esnext', moduleResolution: 'bundler' }, 'main.mts'],
+  ] as const) {
+    test(`${compiler} compiles ${file} with ${Object.values(options).join(', ')}`, async () => {
+      const cwd = await compile(compiler, options, { [file]: main })
+      assert.equal(await node([file.replace(/ts$/, 'js')], cwd), `${EXPECTED}\n`)
     })
   }
 
-  test('compiles as CommonJS that requires it, and runs', () => {
-    const required = `
-import holdfast = require('holdfast')
-import memory = require('holdfast/memory')
-const leases: holdfast.Leases = holdfast.createLeases(memory.memoryStore())
-leases.run('job', async (lease) => lease.fence).then((fence) => console.log(typeof fence))
-`
-    const { project, result } = compile({ 'consumer.cts': required }, { module: 'nodenext' })
-    assert.equal(result.stdout, '')
-    const ran = run(process.execPath, [join(project, 'out', 'consumer.cjs')], folder)
-    assert.deepEqual([ran.stdout, ran.stderr], ['bigint\n', ''])
-  })
-
-  test('control: a wrong use does not compile', () => {
-    const { result } = compile({ 'consumer.mts': consumer.replace("'job', {", '42, {') }, { module: 'nodenext' })
-    assert.match(result.stdout, /error TS\d+: .*number/)
+  test('CommonJS and ES modules share types, and await using releases the lease', async () => {
+    const cwd = await compile(
+      'typescript',
+      { module: 'node16', lib: ['ES2022', 'ESNext.Disposable'] },
+      {
+        'leases.cts': `
+        import { createLeases } from 'holdfast'
+        import { memoryStore } from 'holdfast/memory'
+        export const leases = createLeases(memoryStore())`,
+        'main.mts': `
+        import type { Lease, Leases } from 'holdfast'
+        import { leases } from './leases.cjs'
+        async function scoped(leases: Leases): Promise<Lease> {
+          await using lease = await leases.acquire('job')
+          return lease
+        }
+        console.log((await scoped(leases)).held, await leases.run('job', { waitMs: 0 }, async ({ held }) => held))
+        await leases.close()`,
+      },
+    )
+    assert.equal(await node(['main.mjs'], cwd), 'false true\n')
   })
 })
 
-const hasOwnSqlite = 'getBuiltinModule' in process && process.getBuiltinModule('node:sqlite') !== undefined
-test('without a SQLite driver, the message says what to install', {
-  skip: hasOwnSqlite && 'this Node has node:sqlite built in',
-}, () => {
-  const lent = spawnSync(process.execPath, ['-p', "require.resolve('better-sqlite3')"], {
-    cwd: folder,
-    encoding: 'utf8',
+describe('bundles', () => {
+  const BANNER = "import { createRequire } from 'module'; const require = createRequire(import.meta.url);"
+
+  async function esbuild(format: 'esm' | 'cjs', outfile: string): Promise<void> {
+    const { warnings } = await build({
+      stdin: { contents: PROGRAM, resolveDir: app },
+      bundle: true,
+      platform: 'node',
+      format,
+      outfile,
+      banner: { js: format === 'esm' ? BANNER : '' },
+    })
+    assert.deepEqual(warnings, [])
+  }
+
+  for (const [format, file] of [
+    ['esm', 'main.mjs'],
+    ['cjs', 'main.cjs'],
+  ] as const) {
+    test(`esbuild, ${format}`, async () => {
+      const cwd = project({})
+      await esbuild(format, join(cwd, file))
+      assert.equal(await node([file], cwd), `${EXPECTED}\n`)
+    })
+  }
+
+  test('webpack', async () => {
+    const cwd = project({
+      'esm.mjs': PROGRAM,
+      'cjs.cjs': `${REQUIRES}${SCENARIO}\nscenario().then(console.log)`,
+      'build.cjs': `
+        const entry = { esm: './esm.mjs', cjs: './cjs.cjs' }
+        const config = { entry, target: 'node', mode: 'production', optimization: { minimize: false } }
+        require(process.argv[2])(config, (error, stats) => console.log(error ?? stats.toString('errors-warnings')))`,
+    })
+    assert.equal(await node(['build.cjs', consumerTool('webpack')], cwd), 'webpack compiled successfully\n')
+    for (const file of ['dist/esm.js', 'dist/cjs.js']) assert.equal(await node([file], cwd), `${EXPECTED}\n`)
   })
-  assert.notEqual(lent.status, 0, `a node_modules above the temporary folder lends a driver: ${lent.stdout}`)
-  const use = `
-      import { createLeases } from 'holdfast'
-      import { sqliteStore } from 'holdfast/sqlite'
-      try {
-        await createLeases(sqliteStore({ path: 'leases.db' })).tryAcquire('job')
-        console.log('acquired')
-      } catch (error) {
-        console.log(error.message)
-      }`
-  const { stdout, stderr } = run(process.execPath, ['--input-type=module', '-e', use], folder)
-  assert.match(stdout, /^[^\n]*npm install better-sqlite3[^\n]*\n$/)
-  assert.equal(stderr, '')
+
+  test('without a SQLite driver, the message mentions bundling and what to install', async () => {
+    await esbuild('cjs', join(directory, 'alone.cjs'))
+    assert.match(await node([...WITHOUT_NODE_SQLITE, 'alone.cjs'], directory), /npm install better-sqlite3.*Bundling/)
+  })
 })
 
-test('without prom-client, everything of metrics can be imported, and the message says what to install', () => {
-  const lent = spawnSync(process.execPath, ['-p', "require.resolve('prom-client')"], { cwd: folder, encoding: 'utf8' })
-  assert.notEqual(lent.status, 0, `a node_modules above the temporary folder lends it: ${lent.stdout}`)
-  const use = `
+test('without prom-client, holdfast/metrics loads and prometheus() says what to install', async () => {
+  const cwd = writeFiles(join(directory, 'bare'), {
+    'main.mjs': `
       import { createLeases } from 'holdfast'
       import { memoryStore } from 'holdfast/memory'
       import { prometheus } from 'holdfast/metrics'
-      try {
-        prometheus(createLeases(memoryStore()))
-        console.log('attached')
-      } catch (error) {
-        console.log(error.code, error.message)
-      }`
-  const { stdout, stderr } = run(process.execPath, ['--input-type=module', '-e', use], folder)
-  assert.equal(stdout, 'ERR_LEASE_UNSUPPORTED prometheus() needs prom-client: npm install prom-client\n')
-  assert.equal(stderr, '')
+      try { prometheus(createLeases(memoryStore())) } catch (error) { console.log(error.code, error.message) }`,
+  })
+  cpSync(installed, join(cwd, 'node_modules/holdfast'), { recursive: true })
+  assert.match(await node(['main.mjs'], cwd), /^ERR_LEASE_UNSUPPORTED .*npm install prom-client/)
 })

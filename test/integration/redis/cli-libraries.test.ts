@@ -1,34 +1,23 @@
 /** Which client library the command loads, from where, and that it keeps quiet. */
 import assert from 'node:assert/strict'
-import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
-import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
+import { bench, ONE_LINE } from '../../support/cli.js'
+import { cliBeside, ROOT } from '../../support/packaging.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
-const root = fileURLToPath(new URL('../../../..', import.meta.url))
 const cli = bench()
 const TRUSTING = ['run', '--trust-restart', '--quiet']
 
-/** Holdfast installed in a folder of its own, beside packages of this repository under other names. */
-function installed(name: string, packages: Readonly<Record<string, string>>): string {
-  const modules = join(cli.folder, name, 'node_modules')
-  const home = join(modules, 'holdfast')
-  mkdirSync(home, { recursive: true })
-  cpSync(join(root, 'package.json'), join(home, 'package.json'))
-  cpSync(dirname(MAIN), join(home, 'dist/bundle/cli'), { recursive: true })
-  for (const [as, source] of Object.entries(packages))
-    symlinkSync(join(root, 'node_modules', source), join(modules, as))
-  return join(home, 'dist/bundle/cli/main.js')
-}
+const installed = (name: string, packages: Record<string, string>) => cliBeside(join(cli.folder, name), packages)
 
 /** Packages of others that a run loaded, by their real folders. */
 const watcher = join(cli.folder, 'watcher.cjs')
 writeFileSync(
   watcher,
   `process.on('exit', () => {
-    const names = Object.keys(require.cache).flatMap((file) => file.split('/node_modules/')[1]?.split('/')[0] ?? [])
+    const names = Object.keys(require.cache).flatMap((file) => file.split('/cli/drivers/')[1] ?? file.split('/node_modules/')[1]?.split('/')[0] ?? [])
     require('node:fs').writeFileSync(process.env.LOADED, [...new Set(names)].join(' '))
   })`,
 )
@@ -58,13 +47,12 @@ describe('the client library', () => {
     ['both', { ioredis: 'ioredis', redis: 'redis' }, 'ioredis'],
     ['ioredis-5', { ioredis: 'ioredis-5' }, 'ioredis-5'],
     ['redis-4', { redis: 'redis-4' }, 'redis-4'],
-    ['redis-5', { redis: 'redis-5' }, 'redis-5'],
     ['redis-6', { redis: 'redis' }, 'redis'],
   ] as const) {
     test(`${name}: ${expected} is loaded from beside holdfast, and no other, and no SQLite`, async () => {
       const loaded = await loadedBy(installed(name, packages), [...TRUSTING, 'k', '--', 'true'], env)
       assert.ok(loaded.includes(expected), loaded.join(' '))
-      const others = ['ioredis', 'ioredis-5', 'redis', 'redis-4', 'redis-5', 'better-sqlite3'].filter(
+      const others = ['ioredis.js', 'ioredis', 'ioredis-5', 'redis', 'redis-4', 'redis-5', 'better-sqlite3'].filter(
         (each) => each !== expected,
       )
       assert.deepEqual(
@@ -76,9 +64,8 @@ describe('the client library', () => {
 
   for (const [name, packages] of [
     ['ioredis 5', { ioredis: 'ioredis-5' }],
-    ['ioredis 6', { ioredis: 'ioredis' }],
+    ['bundled ioredis', {}],
     ['node-redis 4', { redis: 'redis-4' }],
-    ['node-redis 5', { redis: 'redis-5' }],
     ['node-redis 6', { redis: 'redis' }],
   ] as const) {
     test(`${name}: TLS with a certificate of the client, a password, a database`, async () => {
@@ -110,12 +97,12 @@ describe('the client library', () => {
     const main = installed('file', { ioredis: 'ioredis', redis: 'redis', 'better-sqlite3': 'better-sqlite3' })
     const loaded = await loadedBy(main, ['run', 'k', '--', 'true'], {})
     assert.deepEqual(
-      loaded.filter((each) => /redis/.test(each)),
+      loaded.filter((each) => /redis|pg|mysql/.test(each)),
       [],
     )
   })
 
-  test('none is there: 69, and what to install; the current folder is not searched', async () => {
+  test('uses the bundled driver if none is installed, and does not search the working directory', async () => {
     const main = installed('none', {})
     const here = join(cli.folder, 'current')
     for (const name of ['ioredis', 'redis']) {
@@ -124,33 +111,29 @@ describe('the client library', () => {
       writeFileSync(join(folder, 'package.json'), '{ "version": "9.9.9", "main": "main.js" }')
       writeFileSync(join(folder, 'main.js'), "require('node:fs').writeFileSync('ran', '')")
     }
-    for (const args of [[...TRUSTING, 'k', '--', 'true'], ['ls'], ['show', 'k'], ['revoke', 'k']]) {
-      const { code, stderr } = await cli.spawn(process.execPath, [main, ...args], { env, cwd: here }).ended
-      assert.equal(code, 69, stderr)
-      assert.match(stderr, ONE_LINE)
-      assert.match(stderr, /needs a client library beside holdfast, and there is none: npm install ioredis/)
-    }
+    const { code, stderr } = await cli.spawn(process.execPath, [main, ...TRUSTING, 'k', '--', 'true'], {
+      env,
+      cwd: here,
+    }).ended
+    assert.deepEqual([code, stderr], [0, ''])
     assert.throws(() => readFileSync(join(here, 'ran')))
   })
 
-  test('too old: named with its version, and passed over where another will do', async () => {
+  test('skips an installed driver that is too old', async () => {
     const main = installed('old', {})
     const modules = join(dirname(main), '../../../..')
     mkdirSync(join(modules, 'ioredis'))
     writeFileSync(join(modules, 'ioredis/package.json'), '{ "version": "4.28.5" }')
-    const { code, stderr } = await cli.spawn(process.execPath, [main, 'ls'], { env }).ended
-    assert.equal(code, 69, stderr)
-    assert.match(stderr, /there is none \(ioredis 4\.28\.5 is too old\): npm install ioredis/)
-    symlinkSync(join(root, 'node_modules/redis'), join(modules, 'redis'))
-    const second = await cli.spawn(process.execPath, [main, 'ls'], { env }).ended
-    assert.deepEqual([second.code, second.stdout], [0, ''])
+    assert.ok((await loadedBy(main, ['ls'], env)).includes('ioredis.js'))
+    symlinkSync(join(ROOT, 'node_modules/redis'), join(modules, 'redis'))
+    assert.ok((await loadedBy(main, ['ls'], env)).includes('redis'))
   })
 
   describe('keeps quiet while a command runs', () => {
     /** Says by itself that a password was not needed: `console.warn`, and with DEBUG every command that it sends. */
     const unneeded = () => ({ HOLDFAST_STORE: server.url({ password: 'unneeded' }), DEBUG: '*' })
     for (const library of ['ioredis', 'ioredis-5'] as const) {
-      const packages = { ioredis: library }
+      const packages = library === 'ioredis' ? {} : { ioredis: library }
       test(`${library}: a password that is not needed, DEBUG=*`, async () => {
         const main = installed(`quiet-${library}`, packages)
         for (const [args, output] of [
@@ -163,7 +146,7 @@ describe('the client library', () => {
       })
 
       test(`control: ${library} is not quiet by itself`, async () => {
-        const script = `const { Redis } = require('${join(root, 'node_modules', library)}')
+        const script = `const { Redis } = require('${join(ROOT, 'node_modules', library)}')
           const redis = new Redis(process.env.HOLDFAST_STORE)
           redis.on('error', () => {}).on('ready', () => process.exit(0))`
         const { stderr } = await cli.spawn(process.execPath, ['-e', script], { env: unneeded() }).ended

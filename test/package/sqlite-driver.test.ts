@@ -1,0 +1,89 @@
+/** The SQLite driver that is installed with holdfast. This process loads no other copy of SQLite. */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { DatabaseSync } from '@photostructure/sqlite'
+import { conformance } from '../../src/conformance/index.js'
+import { sqliteStore } from '../../src/stores/sqlite.js'
+import { linkPackage, ROOT, writeFiles } from '../support/packaging.js'
+import { toolchainBin } from '../support/toolchains.js'
+
+const directory = mkdtempSync(join(tmpdir(), 'holdfast-driver-'))
+const database = new DatabaseSync(join(directory, 'conformance.db'), { timeout: 10_000 })
+database.exec('PRAGMA journal_mode = WAL')
+after(() => {
+  database.close()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+await conformance({
+  name: '@photostructure/sqlite',
+  test,
+  open: async () => sqliteStore({ database }),
+  truth: async ({ namespace, name }) => {
+    const row = database
+      .prepare(
+        'SELECT owner, CAST(fence AS TEXT) AS fence, expires FROM holdfast_leases WHERE namespace = ? AND name = ?',
+      )
+      .get(namespace, name)
+    return row?.expires > Number(process.hrtime.bigint()) / 1e6 ? { owner: row.owner, fence: BigInt(row.fence) } : null
+  },
+  wait: sleep,
+})
+
+const ROUNDS = 30
+const WORKER = `
+  const { appendFileSync } = require('node:fs')
+  const store = require('./cjs/stores/sqlite.js').sqliteStore({ path: 'shared.db' })
+  const leases = require('./cjs/index.js').createLeases(store, { ttlMs: 60000 })
+  leases.run('k', async () => {}).then(() => process.send(Object.keys(require.cache).filter((file) => file.endsWith('.node'))))
+  process.once('message', async () => {
+    for (let round = 0; round < ${ROUNDS}; round++) {
+      await leases.run('k', async ({ fence }) => {
+        appendFileSync('log', fence + '\\n')
+        await new Promise((resolve) => setTimeout(resolve, 2))
+        appendFileSync('log', fence + '\\n')
+      })
+    }
+    await leases.acquire('k')
+    process.kill(process.pid, 'SIGKILL')
+  })`
+
+test('each installation picks its driver, and the three drivers share a file and survive killed holders', async (t) => {
+  const flags = process.getBuiltinModule('node:sqlite') ? ['--no-experimental-sqlite'] : []
+  const both = ['@photostructure/sqlite', 'better-sqlite3']
+  const workers = await Promise.all(
+    [
+      { node: process.execPath, flags, packages: ['@photostructure/sqlite'], addon: /^[^,]*photostructure[^,]*$/ },
+      { node: process.execPath, flags, packages: both, addon: /^[^,]*better_sqlite3\.node$/ },
+      { node: join(toolchainBin('node24'), 'node'), flags: [], packages: both, addon: /^$/ },
+    ].map(async ({ node, flags, packages, addon }, index) => {
+      const home = writeFiles(join(directory, `worker-${index}`), { 'main.cjs': WORKER })
+      cpSync(join(ROOT, 'dist/cjs'), join(home, 'cjs'), { recursive: true })
+      for (const name of packages) linkPackage(home, name)
+      const child = spawn(node, [...flags, join(home, 'main.cjs')], { cwd: directory, stdio: ['ignore', 2, 2, 'ipc'] })
+      t.after(() => child.kill('SIGKILL'))
+      const exited = once(child, 'exit')
+      assert.match(String(await Promise.race([once(child, 'message').then(([addons]) => addons), exited])), addon)
+      return { child, exited }
+    }),
+  )
+  for (const { child } of workers) child.send('start')
+  for (const { exited } of workers) assert.deepEqual(await exited, [null, 'SIGKILL'])
+
+  const log = readFileSync(join(directory, 'log'), 'utf8').trim().split('\n').map(BigInt)
+  const fences = [...new Set(log)].sort((a, b) => Number(a - b))
+  assert.equal(fences.length, workers.length * ROUNDS)
+  assert.deepEqual(
+    log,
+    fences.flatMap((fence) => [fence, fence]),
+  )
+  const shared = new DatabaseSync(join(directory, 'shared.db'))
+  assert.equal(shared.prepare('PRAGMA integrity_check').get().integrity_check, 'ok')
+  shared.close()
+})
