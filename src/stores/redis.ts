@@ -23,6 +23,7 @@ import { clientOf, type RedisClient, type RedisClientLike } from './redis/client
 import { ClusterStore } from './redis/cluster-store.js'
 import type { Connection } from './redis/connection.js'
 import { Connections, type Servers, Tries } from './redis/connections.js'
+import { createDatabaseCheck } from './redis/database.js'
 import { type Ears, Hints } from './redis/hints.js'
 import { type Asked, patienceOf } from './redis/item.js'
 import { KeySpace, labelField, ownerField } from './redis/keys.js'
@@ -49,7 +50,8 @@ export { redisTraits } from './redis/traits.js'
  * @throws TypeError for what is no client of ioredis or node-redis, RangeError for an option out of bounds.
  */
 export function redisStore(client: RedisClientLike, options: RedisOptions = {}): Store {
-  const [source, settings] = [clientOf(client), checked(options)]
+  const settings = checked(options)
+  const source = clientOf(client, settings.database)
   if ('seeds' in source) return new ClusterStore(source, settings, (...parts) => new RedisStore(...parts))
   const keys = new KeySpace(settings.prefix)
   const connections = new Connections(source, settings, keys.counter)
@@ -62,13 +64,14 @@ const PATIENT = { patienceMs: PATIENCE_MS } as const
 const RELEASED = { kind: 'released' } as const
 const ABSENT = { kind: 'absent' } as const
 
-type Client = Pick<RedisClient, 'place' | 'findings'>
+type Client = Omit<RedisClient, 'connect'>
 type Work<T> = (connection: Connection, signal: Cancellation) => Promise<T>
 
 class RedisStore implements Store {
   readonly name = 'redis'
   readonly location: string
   readonly traits: StoreTraits
+  readonly onWarning: NonNullable<Store['onWarning']>
   readonly #client: Client
   readonly #settings: Settings
   readonly #keys: KeySpace
@@ -76,22 +79,26 @@ class RedisStore implements Store {
   readonly #steps: Steps
   readonly #hints: Ears
   readonly #places: Places
+  readonly #checkDatabase: (() => void) | undefined
 
   constructor(client: Client, settings: Settings, keys: KeySpace, connections: Servers, hints: Ears) {
     this.location = client.place
     this.traits = traitsOf(settings)
+    this.onWarning = settings.warnings.subscribe
     this.#client = client
     this.#settings = settings
     this.#keys = keys
     this.#connections = connections
     this.#steps = new Steps(keys, settings.waitReplicas)
     this.#hints = hints
+    this.#checkDatabase = createDatabaseCheck(client, settings)
     this.#places = new Places(hints, keys, settings.environment, (lease, number) =>
       this.#ask(UNCANCELLED, 'overdue', lease, number, PATIENT, (answer) => answer),
     )
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    this.#checkDatabase?.()
     const answer = this.#on(call, (connection, signal) => this.#acquire(connection, claim, signal, 0))
     if (this.#settings.waitReplicas === 0) return answer
     return answer.catch((error) => {
@@ -145,7 +152,7 @@ class RedisStore implements Store {
   /** By SCAN, which never holds the server up and takes as long as it has keys of any kind. */
   async *list(namespace: string, prefix: string, call: CallOptions): AsyncGenerator<Holding> {
     const scan = (command: readonly string[]) =>
-      this.#on(call, (connection) => connection.request(command, PATIENCE_MS))
+      this.#on(call, (connection, signal) => unlessAborted(connection.request(command, PATIENCE_MS), signal))
     const found = await keysLike(this.#keys.pattern(namespace, prefix), scan)
     const names = new Set(found.map((key) => this.#keys.nameIn(namespace, key)))
     yield* held(namespace, names, (key) => this.look(key, call))

@@ -2,6 +2,7 @@
  * The one small port to client libraries. Of the client that is given only `duplicate()` is used: connections of our own leave
  * its prefix, its queues, its resends and its type mappings behind, and do not queue behind the application's commands.
  */
+
 import type { Clock } from '../../environment.js'
 import type { Finding } from '../../store.js'
 import {
@@ -11,6 +12,7 @@ import {
   isNodeRedisCluster,
   nodeRedisCluster,
 } from './cluster-clients.js'
+import type { ReadSelectedDatabase } from './database.js'
 import { ioredis, isIoredis } from './ioredis.js'
 import { isNodeRedis, nodeRedis } from './node-redis.js'
 import { sentinelClient } from './sentinel.js'
@@ -45,6 +47,9 @@ export interface WireEvents {
 export interface RedisClient {
   /** For people, without secrets: `redis at host:port`. */
   readonly place: string
+  /** The database of the store's connections. Default 0. */
+  readonly database?: number
+  readonly readSelectedDatabase?: ReadSelectedDatabase | undefined
   /** `ready` rejects when it cannot be connected, or may not log in. */
   connect(events: WireEvents, clock: Clock): Opened
   /** What weakens the promise, whatever the server says of itself. */
@@ -69,11 +74,11 @@ const SENTINEL =
   'redisStore(redisSentinel(createClient, options)), with the options that createSentinel was given'
 
 /** @throws TypeError for everything else: a wrong client must not look like a store that is down (B016). */
-export function clientOf(given: unknown): RedisClient | ClusterSource {
+export function clientOf(given: unknown, database?: number): RedisClient | ClusterSource {
   const refuse = (what: string) => new TypeError(`redisStore: expected ${EXPECTED}, but got ${what}`)
   if (typeof given !== 'object' || given === null) throw refuse(given === null ? 'null' : typeof given)
   const members = given as Record<string, unknown>
-  if (given instanceof SentinelDescription) return sentinelClient(given.source)
+  if (given instanceof SentinelDescription) return sentinelClient(given.source(database))
   if (typeof members.then === 'function') throw refuse('a promise; await it first')
   if (isIoredisCluster(members)) return ioredisCluster(members)
   if (isNodeRedisCluster(members)) return nodeRedisCluster(members)
@@ -88,8 +93,8 @@ export function clientOf(given: unknown): RedisClient | ClusterSource {
     if ('dropBufferSupport' in members.options) throw refuse('a client of ioredis 4 or older')
     if (members.options.role === 'slave')
       throw refuse(`a client for replicas (role: 'slave'), and only a master may grant`)
-    return members.options.sentinels ? sentinelClient(ioredisSentinel(members)) : ioredis(members)
+    return members.options.sentinels ? sentinelClient(ioredisSentinel(members, database)) : ioredis(members, database)
   }
-  if (isNodeRedis(members)) return nodeRedis(members)
+  if (isNodeRedis(members)) return nodeRedis(members, database)
   throw refuse('an object that is neither (node-redis 3 and older cannot be used)')
 }

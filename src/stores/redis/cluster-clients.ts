@@ -53,13 +53,14 @@ const seedIn = (given: Partial<Address> & Login & { readonly tls?: unknown }): S
   tls: Boolean(given.tls),
 })
 
-/** The members of a `Cluster` of ioredis that are used (5 and 6). */
+/** The members of a `Cluster` of ioredis that are used (5 and 6, and iovalkey). */
 export interface IoredisCluster {
   readonly isCluster: true
   readonly options: { readonly redisOptions?: Login & { readonly tls?: unknown }; readonly natMap?: AddressMap }
   /** Not in its types; as they were given. */
   readonly startupNodes: readonly (string | number | (Partial<Address> & Login))[]
-  readonly connectionPool: { createRedisFromOptions(node: object, readOnly: boolean): Ioredis }
+  readonly connectionPool: { reset(nodes: readonly Address[]): void }
+  nodes(): Ioredis[]
   duplicate(nodes: readonly object[], options: object): IoredisCluster
 }
 
@@ -76,7 +77,12 @@ export function ioredisCluster(given: IoredisCluster): ClusterSource {
   const login = redisOptions.password ? {} : (seeds.find((seed) => seed.login.password)?.login ?? {})
   const tls = redisOptions.tls === undefined && seeds.some((seed) => seed.tls) ? { tls: {} } : {}
   // Never connected: it is there for its options, and because a cluster has no other way to name the class of its nodes.
-  const model = given.duplicate([], { lazyConnect: true }).connectionPool.createRedisFromOptions({}, false)
+  const twin = given.duplicate([], { lazyConnect: true, redisOptions: { ...redisOptions, lazyConnect: true } })
+  twin.connectionPool.reset([{ host: 'localhost', port: 0 }])
+  const [model] = twin.nodes()
+  if (!model) throw new TypeError('redisStore: this version of the Cluster client is not supported')
+  // Read for each connection, because the application may have rotated its credentials.
+  const currentLogin = (): Login => seedIn(given.options.redisOptions ?? {}).login
   return {
     seeds,
     translate: (address) => throughMap(natMap, address),
@@ -84,7 +90,7 @@ export function ioredisCluster(given: IoredisCluster): ClusterSource {
       const own = { ...login, ...tls, host: address.host, port: address.port, path: undefined, db: 0 }
       return ioredis({
         options: { host: address.host, port: address.port },
-        duplicate: (overrides: object) => model.duplicate({ ...overrides, ...own }),
+        duplicate: (overrides: object) => model.duplicate({ ...overrides, ...own, ...currentLogin() }),
       } as unknown as Ioredis)
     },
   }

@@ -2,6 +2,7 @@ import { type Address, nameOf } from '../../address.js'
 import { unlessAborted } from '../../cancelled.js'
 import type { Clock, Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import { formatMs } from '../../message-style.js'
 import type { Cancellation } from '../../store.js'
 import { asking } from './asking.js'
 import type { RedisClient } from './client.js'
@@ -191,8 +192,12 @@ export class ClusterNodes {
 
   async #ask(node: ClusterNode): Promise<ClusterMap> {
     const within = new AbortController()
-    const timer = this.clock.timer(TOLD_WITHIN_MS, () =>
-      within.abort(new Error(`no answer within ${TOLD_WITHIN_MS} ms`)),
+    // The first request to a node includes connecting to it.
+    const timeoutMs = node.connections.usable ? TOLD_WITHIN_MS : this.#settings.connectTimeoutMs
+    const timer = this.clock.timer(
+      timeoutMs,
+      () => within.abort(new Error(`no answer within ${formatMs(timeoutMs)}`)),
+      { afterIo: true },
     )
     try {
       const connection = await node.connections.use(within.signal)

@@ -53,15 +53,18 @@ export class ClusterStore implements Store {
   readonly name = 'redis'
   readonly location: string
   readonly traits: StoreTraits
+  readonly onWarning: NonNullable<Store['onWarning']>
   readonly #prefix: string
   readonly #nodes: ClusterNodes
   readonly #keys: readonly KeySpace[]
   readonly #buckets: readonly BucketStore[]
 
   constructor(source: ClusterSource, settings: Settings, make: MakeStore) {
+    if (settings.database) throw new RangeError(`database must be 0 on a Redis Cluster, but got ${settings.database}`)
     const nodes = new ClusterNodes(source, settings)
     this.location = nodes.place
     this.traits = traitsOf(settings)
+    this.onWarning = settings.warnings.subscribe
     this.#prefix = settings.prefix
     this.#nodes = nodes
     this.#keys = TAGS.map((tag) => new KeySpace(settings.prefix, tag))

@@ -1,4 +1,4 @@
-import type { Clock } from '../../environment.js'
+import type { Clock, Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
 import type { Asker, RedisClient, Wire } from './client.js'
 import { endText, isDemoted, isLoggedOut, storeError, withoutSecrets } from './replies.js'
@@ -9,6 +9,8 @@ import type { ServerLife } from './server-life.js'
 const HASTE_MS = 50
 /** How long a replaced connection is kept for answers that may still count. */
 const LATE_MS = 30_000
+/** How often a connection with pending requests is checked for a stall. */
+const STALL_CHECK_MS = 2_500
 
 /** A server whose settings forbid it to grant is looked at anew this long after it was last. */
 const LOOK_AGAIN_MS = 1_000
@@ -34,6 +36,7 @@ export class Connection {
   readonly #madeAt: number
   #ended: StoreError | null = null
   #tellOpener: (error: StoreError) => void = () => {}
+  #stallCheck: Timer | undefined
   #retired = false
   #heard = false
   #life: ServerLife | undefined
@@ -63,19 +66,12 @@ export class Connection {
   }
 
   /** Resolves when it may be used. @throws StoreError `none`: nothing was asked yet. */
-  async ready(withinMs: number): Promise<void> {
-    const timer = this.#clock.timer(withinMs, () =>
-      this.end(new Error(`not connected and logged in within ${withinMs} ms`)),
-    )
-    try {
-      await new Promise<unknown>((resolve, reject) => {
-        this.#tellOpener = reject
-        if (this.#ended) reject(this.#ended)
-        this.#ready.then(resolve, () => {})
-      })
-    } finally {
-      timer.cancel()
-    }
+  async ready(): Promise<void> {
+    await new Promise<unknown>((resolve, reject) => {
+      this.#tellOpener = reject
+      if (this.#ended) reject(this.#ended)
+      this.#ready.then(resolve, () => {})
+    })
     if (this.#ended) throw this.#ended
     // A lease that is merely held does not keep a process running; a question that was asked does.
     this.#wire.hold(false)
@@ -175,6 +171,7 @@ export class Connection {
     const lost = new StoreError(`${this.place}: the connection ended before the answer: ${why}`, 'unknown', cause)
     for (const { asker } of this.#pending) asker.failed(lost)
     this.#pending.clear()
+    this.#stallCheck?.cancel()
     this.#wire.destroy()
     this.#tellOpener(this.#ended)
     this.#onEnd()
@@ -188,7 +185,21 @@ export class Connection {
     const sent = new Sent(this, asker, this.#clock.now(), patienceMs)
     if (this.#pending.size === 0) this.#wire.hold(true)
     this.#pending.add(sent)
+    this.#stallCheck ??= this.#scheduleStallCheck()
     return sent
+  }
+
+  /**
+   * Background and abandoned requests may never get a reply, so a stalled connection must not keep the process alive.
+   * A caller that is still waiting is kept alive by its call timeout.
+   */
+  #scheduleStallCheck(): Timer {
+    const [oldest] = this.#pending
+    return this.#clock.timer(STALL_CHECK_MS, () => {
+      this.#stallCheck = undefined
+      if (oldest && this.#pending.has(oldest) && this.#isStalled()) this.#wire.hold(false)
+      else if (!this.idle) this.#stallCheck = this.#scheduleStallCheck()
+    })
   }
 
   #listen(ask: () => Promise<unknown>, patienceMs: number): Promise<unknown> {

@@ -1,17 +1,17 @@
 import { cancelled, unlessAborted } from '../../cancelled.js'
 import { StoreError } from '../../errors.js'
+import { formatMs } from '../../message-style.js'
 import type { Cancellation } from '../../store.js'
 import type { RedisClient } from './client.js'
 import { Connection, OtherLifeError } from './connection.js'
+import { allowEvictionName } from './findings.js'
 import type { Counter } from './keys.js'
 import type { Settings } from './options.js'
 import { withoutSecrets } from './replies.js'
 import { inspectServer, type ServerLife, Sightings } from './server-life.js'
 
-/** For the whole of connecting, logging in and looking at the server. */
-const OPEN_WITHIN_MS = 2_000
-/** By then another try is made beside it: what was lost on the way of this one is repeated late, or never. */
-const OPEN_PATIENCE_MS = 400
+/** While connecting stalls, this many attempts start within one connect timeout, in case packets were lost. */
+const ATTEMPTS_PER_TIMEOUT = 5
 /** After a failure, calls share its error for this long instead of trying again each by itself. */
 const FAILED_FOR_MS = 25
 /** Replaced connections that are kept for late answers. */
@@ -72,7 +72,7 @@ export class Connections implements Servers {
     if (usable) return usable
     const now = this.#settings.environment.clock.now()
     if (this.#failed && now < this.#failed.until) throw this.#failed.error
-    const isFresh = this.#opening && now < this.#opening.since + OPEN_PATIENCE_MS
+    const isFresh = this.#opening && now < this.#opening.since + this.#settings.connectTimeoutMs / ATTEMPTS_PER_TIMEOUT
     const { connection } = this.#opening && isFresh ? this.#opening : this.#openAnother(now)
     return unlessAborted(connection, signal)
   }
@@ -116,9 +116,17 @@ export class Connections implements Servers {
 
   /** Looks at the server as it is now. */
   async look(connection: Connection): Promise<ServerLife> {
-    const ask = (...args: string[]) => connection.request(args, OPEN_WITHIN_MS)
+    const ask = (...args: string[]) => connection.request(args, this.#settings.connectTimeoutMs)
     const life = await inspectServer(ask, this.#client.place, this.#counter, this.#settings, this.#sightings)
     connection.life = life
+    if (life.hidesEvictionPolicy && !this.#settings.allowEviction) {
+      this.#settings.warnings.warn(
+        'HOLDFAST_REDIS_EVICTION_UNKNOWN',
+        `${this.#client.place} does not report its eviction policy. Any policy other than noeviction can delete a ` +
+          "lease while it is held. Check maxmemory-policy in the server's or provider's settings, then set " +
+          `${allowEvictionName()} to turn off this warning.`,
+      )
+    }
     return life
   }
 
@@ -127,19 +135,21 @@ export class Connections implements Servers {
     const connection: Connection = new Connection(this.#client, clock, () => this.#open.delete(connection))
     connection.look = () => this.look(connection)
     this.#open.add(connection)
-    const giveUpAt = clock.now() + OPEN_WITHIN_MS
+    const { connectTimeoutMs } = this.#settings
+    let failure = `not connected and logged in within ${formatMs(connectTimeoutMs)}`
+    const timer = clock.timer(connectTimeoutMs, () => connection.end(new Error(failure)), { afterIo: true })
     try {
-      await connection.ready(OPEN_WITHIN_MS)
-      const timer = clock.timer(giveUpAt - clock.now(), () =>
-        connection.end(new Error(`no answer within ${OPEN_WITHIN_MS} ms of connecting`)),
-      )
-      await this.look(connection).finally(() => timer.cancel())
+      await connection.ready()
+      failure = `no answer within ${formatMs(connectTimeoutMs)} of connecting`
+      await this.look(connection)
     } catch (error) {
       connection.end(error)
       // Nothing that matters was asked.
       throw new StoreError(error instanceof Error ? error.message : String(error), 'none', {
         cause: withoutSecrets(error),
       })
+    } finally {
+      timer.cancel()
     }
     // A later try was faster.
     if (this.#current?.usable) {

@@ -1,6 +1,8 @@
 /** What follows from what a server says of itself, for people. */
+
 import type { Environment } from '../../environment.js'
 import { StoreUnsafeError } from '../../errors.js'
+import { forAudience, formatMs, optionName } from '../../message-style.js'
 import type { Finding } from '../../store.js'
 import type { Settings } from './options.js'
 
@@ -23,6 +25,8 @@ export interface Facts {
   /** An earlier life left word that nothing since is forgotten, and the counter of fences: its leases are there again. */
   readonly survived: boolean
 }
+
+export const allowEvictionName = (): string => forAudience({ library: 'allowEviction', cli: 'allow-eviction=yes' })
 
 export function persistenceOf({ info, config }: Facts): string {
   if (info.get('aof_enabled') !== '1') return 'it keeps no log of its writes (appendonly no)'
@@ -51,7 +55,7 @@ export function refusalOf({ info, place, inCluster }: Facts, { allowEviction }: 
   if (policy !== undefined && policy !== 'noeviction' && !allowEviction) {
     return new StoreUnsafeError(
       `${place} may evict leases before their time (INFO: maxmemory_policy:${policy}); set maxmemory-policy noeviction, ` +
-        'use a server of its own for leases, or take the risk with allowEviction',
+        `use a server of its own for leases, or take the risk with ${allowEvictionName()}`,
     )
   }
   return null
@@ -72,24 +76,24 @@ export function findingsOf(
   if (!durable)
     add(
       'info',
-      `${config === null ? 'CONFIG GET is forbidden, so it counts as volatile' : persistenceOf(facts)}: after each restart it grants nothing for ${settings.maxTtlMs + UPTIME_STEP_MS} ms`,
+      `${config === null ? 'CONFIG GET is forbidden, so it counts as volatile' : persistenceOf(facts)}: after each restart it grants nothing for ${formatMs(settings.maxTtlMs + UPTIME_STEP_MS)}`,
     )
   if (settings.trustRestart)
     add('warning', 'trustRestart is set: after a restart that lost leases, a holder from before may still be at work')
-  else if (readyAt > clock.now()) add('warning', `not ready for another ${Math.ceil(readyAt - clock.now())} ms`)
+  else if (readyAt > clock.now()) add('warning', `not ready for another ${formatMs(Math.ceil(readyAt - clock.now()))}`)
   if (settings.allowEviction && info.get('maxmemory_policy') !== 'noeviction')
     add(
       'warning',
-      `allowEviction is set, and its policy is ${info.get('maxmemory_policy')}: a lease may be evicted while it is held`,
+      `${allowEvictionName()} is set, and its policy is ${info.get('maxmemory_policy')}: a lease may be evicted while it is held`,
     )
   if (!info.has('maxmemory_policy')) add('warning', 'its eviction policy cannot be seen')
   if (Math.abs(apartMs) > CLOCKS_APART_MS)
-    add('warning', `its clock and ours are ${Math.round(Math.abs(apartMs))} ms apart; keep both with NTP`)
+    add('warning', `its clock and ours are ${formatMs(Math.abs(apartMs))} apart; keep both with NTP`)
   const replicas = Number(info.get('connected_slaves') ?? 0)
   if (replicas < settings.waitReplicas)
     add(
       'warning',
-      `it has ${replicas} connected replicas, fewer than waitReplicas ${settings.waitReplicas}: nothing is granted`,
+      `it has ${replicas} connected replicas, fewer than ${optionName('waitReplicas')} ${settings.waitReplicas}: nothing is granted`,
     )
   if (replicas > 0) add('warning', 'it has replicas: a failover to one may lose leases (use the fence)')
   return findings

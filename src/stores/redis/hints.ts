@@ -1,14 +1,17 @@
+import { backoff } from '../../backoff.js'
 import { cancellationOf, cancelled, unlessAborted } from '../../cancelled.js'
 import type { Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import { formatMs } from '../../message-style.js'
 import type { CallOptions, Watch } from '../../store.js'
 import type { RedisClient } from './client.js'
 import { Connection } from './connection.js'
 import type { Settings } from './options.js'
 
-const OPEN_WITHIN_MS = 2_000
 const PATIENCE_MS = 2_000
-const REOPEN_MS = { base: 50, cap: 2_000 }
+const REOPEN_MS = { baseMs: 50, capMs: 2_000 }
+/** Only a connection that lasts this long resets the backoff: a proxy may accept connections and then drop them. */
+const STABLE_MS = 1_000
 /** Channels that stay subscribed after their last listener has left: who waits again soon finds them open. */
 const MAX_IDLE = 64
 
@@ -66,6 +69,7 @@ export class Hints {
   #opening: Promise<Connection> | null = null
   #reopen: Timer | undefined
   #failures = 0
+  #stableAt = Number.POSITIVE_INFINITY
   #closed = false
 
   constructor(client: RedisClient, settings: Settings) {
@@ -137,8 +141,10 @@ export class Hints {
   async #subscribe(connection: Connection, channel: string): Promise<unknown> {
     await this.#leaving.get(channel)
     // Nothing else may ever be asked here that would notice the silence.
-    const timer = this.#settings.environment.clock.timer(PATIENCE_MS, () =>
-      connection.end(new Error(`no answer within ${PATIENCE_MS} ms`)),
+    const timer = this.#settings.environment.clock.timer(
+      PATIENCE_MS,
+      () => connection.end(new Error(`no answer within ${formatMs(PATIENCE_MS)}`)),
+      { afterIo: true },
     )
     return connection.subscribe(channel, PATIENCE_MS).finally(() => timer.cancel())
   }
@@ -162,8 +168,14 @@ export class Hints {
       (channel, text) => this.tell(channel, text),
     )
     this.#connection = connection
-    await connection.ready(OPEN_WITHIN_MS)
-    this.#failures = 0
+    const { connectTimeoutMs, environment } = this.#settings
+    const timer = environment.clock.timer(
+      connectTimeoutMs,
+      () => connection.end(new Error(`not connected and logged in within ${formatMs(connectTimeoutMs)}`)),
+      { afterIo: true },
+    )
+    await connection.ready().finally(() => timer.cancel())
+    this.#stableAt = environment.clock.now() + STABLE_MS
     return connection
   }
 
@@ -182,9 +194,11 @@ export class Hints {
     this.#armed.clear()
     this.#standing.clear()
     this.#idle.clear()
-    if (this.#closed || this.#listeners.size === 0) return
     const { clock, random } = this.#settings.environment
-    const ms = Math.min(REOPEN_MS.base * 2 ** Math.min(this.#failures++, 10), REOPEN_MS.cap) * (0.5 + random.next() / 2)
+    if (clock.now() >= this.#stableAt) this.#failures = 0
+    this.#stableAt = Number.POSITIVE_INFINITY
+    if (this.#closed || this.#listeners.size === 0) return
+    const ms = backoff(this.#failures++, random.next(), REOPEN_MS)
     this.#reopen?.cancel()
     this.#reopen = clock.timer(ms, () => void this.#resume())
   }

@@ -1,7 +1,9 @@
 import { nameOf } from '../../address.js'
 import type { Opened, RedisClient, Wire, WireEvents } from './client.js'
+import type { ReadSelectedDatabase } from './database.js'
 import { isSharded } from './keys.js'
 import { Resp, type Stream } from './resp.js'
+import { serverNameOption } from './server-name.js'
 
 /** The members of an ioredis client that are used (5 and 6, and iovalkey). */
 export interface Ioredis {
@@ -10,10 +12,13 @@ export interface Ioredis {
     readonly port?: number
     readonly path?: string | null
     readonly db?: number
+    tls?: { readonly host?: string; readonly servername?: string }
     readonly role?: unknown
     readonly sentinels?: readonly { readonly host?: string; readonly port?: number }[] | null
   }
   readonly status: string
+  /** Connection state; absent until the client first connects. */
+  readonly condition?: { readonly select?: number | string; readonly subscriber?: unknown } | null
   readonly stream?: Stream & {
     ref?(): void
     unref?(): void
@@ -27,7 +32,7 @@ export interface Ioredis {
   call(command: string, ...args: string[]): Promise<unknown>
   subscribe(channel: string): Promise<unknown>
   unsubscribe(channel: string): Promise<unknown>
-  ssubscribe(channel: string): Promise<unknown>
+  ssubscribe?(channel: string): Promise<unknown>
   sunsubscribe(channel: string): Promise<unknown>
   disconnect(): void
   on(event: string, listener: (...args: never[]) => void): unknown
@@ -55,6 +60,10 @@ export const OURS = {
   commandTimeout: undefined,
   socketTimeout: undefined,
   scripts: undefined,
+  // The store has its own connect timeout.
+  connectTimeout: 0,
+  // If the socket is already closed, the driver never clears this timer, and it keeps the process alive.
+  disconnectTimeout: 0,
 }
 
 export const isIoredis = (given: object): given is Ioredis =>
@@ -64,16 +73,29 @@ export const isIoredis = (given: object): given is Ioredis =>
   typeof given.status === 'string' &&
   'options' in given
 
-export function ioredis(given: Ioredis): RedisClient {
-  const { path, host = 'localhost', port = 6379, db = 0 } = given.options
+export function selectedDatabaseReader(given: Ioredis): ReadSelectedDatabase {
+  return (report) => {
+    const selected = given.condition?.select
+    if (selected !== undefined) report(Number(selected))
+  }
+}
+
+export function ioredis(given: Ioredis, database?: number): RedisClient {
+  const { path, host = 'localhost', port = 6379 } = given.options
+  const db = database ?? Number(given.options.db ?? 0)
+  const overrides = database === undefined ? OURS : { ...OURS, db }
   return {
     place: `redis at ${path || nameOf({ host, port })}${db ? `, database ${db}` : ''}`,
-    connect: (events) => openIoredis(given.duplicate(OURS), events),
+    database: db,
+    readSelectedDatabase: selectedDatabaseReader(given),
+    connect: (events) => openIoredis(given.duplicate(overrides), events),
   }
 }
 
 /** Connects a client of our own, made with `OURS`. */
 export function openIoredis(redis: Ioredis, events: WireEvents): Opened {
+  const { tls, host } = redis.options
+  if (tls) redis.options.tls = { ...serverNameOption(tls.host ?? host), ...tls }
   // What went wrong is told by an event; the promise only says that it is over.
   let failure: unknown
   redis.on('error', (error: unknown) => {
@@ -83,6 +105,17 @@ export function openIoredis(redis: Ioredis, events: WireEvents): Opened {
   redis.on('end', () => events.ended(failure ?? new Error('the connection was closed')))
   for (const event of ['message', 'smessage'])
     redis.on(event, (channel: string, text: string) => events.message(channel, text))
+  let supportsSharded = true
+  const subscribeSharded = async (channel: string): Promise<void> => {
+    if (supportsSharded && redis.ssubscribe) {
+      await redis.ssubscribe(channel)
+      if (redis.condition?.subscriber !== false) return
+      // Early ioredis 5 releases can send the command, but do not recognize the messages. Waiters poll instead.
+      supportsSharded = false
+      await redis.sunsubscribe(channel)
+    }
+    throw new Error('this version of ioredis does not support sharded Pub/Sub')
+  }
   let short: Resp | undefined
   const wire: Wire = {
     send(args, asker) {
@@ -99,7 +132,7 @@ export function openIoredis(redis: Ioredis, events: WireEvents): Opened {
       stream.removeAllListeners('data')
       short = new Resp(stream, events.ended)
     },
-    subscribe: (channel) => (isSharded(channel) ? redis.ssubscribe(channel) : redis.subscribe(channel)),
+    subscribe: (channel) => (isSharded(channel) ? subscribeSharded(channel) : redis.subscribe(channel)),
     unsubscribe: (channel) => (isSharded(channel) ? redis.sunsubscribe(channel) : redis.unsubscribe(channel)),
     hold: (keepsRunning) => (keepsRunning ? redis.stream?.ref?.() : redis.stream?.unref?.()),
     destroy() {

@@ -1,15 +1,23 @@
 import { nameOf } from '../../address.js'
 import type { Opened, RedisClient, Wire, WireEvents } from './client.js'
+import type { ReadSelectedDatabase } from './database.js'
 import { isSharded } from './keys.js'
+import { CONNECT_TIMEOUT_MS } from './options.js'
+import { codeOf } from './replies.js'
+import { serverNameOption } from './server-name.js'
 
 /** The members of a node-redis client that are used (4, 5 and 6). */
 export interface NodeRedis {
   readonly options?: {
     readonly socket?: { readonly host?: string; readonly port?: number; readonly path?: string }
     readonly database?: number
+    readonly legacyMode?: boolean
   }
   readonly isOpen: boolean
   readonly isReady: boolean
+  readonly isPubSubActive?: boolean
+  /** The promise API of version 4 in legacy mode. Throws in any other mode. */
+  readonly v4?: Pick<NodeRedis, 'sendCommand'>
   duplicate(overrides: object): NodeRedis
   connect(): Promise<unknown>
   sendCommand(args: readonly string[]): Promise<unknown>
@@ -49,23 +57,57 @@ export const isNodeRedis = (given: object): given is NodeRedis =>
   'connect' in given &&
   'options' in given
 
-export function nodeRedis(given: NodeRedis): RedisClient {
-  const { socket = {}, database = 0 } = given.options ?? {}
+export function nodeRedis(given: NodeRedis, pinned?: number): RedisClient {
+  const { socket = {} } = given.options ?? {}
+  const database = pinned ?? Number(given.options?.database ?? 0)
+  // A database in the URL would take precedence. The driver has already copied the URL's parts into the options.
+  const overrides = pinned === undefined ? {} : { url: undefined, database }
   const { path, host = 'localhost', port = 6379 } = socket
   return {
     place: `redis at ${path ?? nameOf({ host, port })}${database ? `, database ${database}` : ''}`,
-    connect: (events) => openNodeRedis(given.duplicate(ours(socket)), events),
+    database,
+    readSelectedDatabase: selectedDatabaseReader(given),
+    connect: (events) => openNodeRedis(given, { ...overrides, socket }, events),
   }
 }
 
-/** For a client of our own, on a socket like that one. */
-export const ours = (socket: object): object => ({
-  ...OURS,
-  socket: { ...socket, reconnectStrategy: false, connectTimeout: 5_000, socketTimeout: undefined },
-})
+const DATABASE_CHECK_INTERVAL_MS = 60_000
 
-/** Connects a client of our own, made with `ours`. */
-export function openNodeRedis(redis: NodeRedis, events: WireEvents): Opened {
+/** node-redis keeps the selected database private, so this queries the server on the application's connection. */
+function selectedDatabaseReader(given: NodeRedis): ReadSelectedDatabase {
+  let nextCheckAt = Number.NEGATIVE_INFINITY
+  return async (report, now) => {
+    if (now < nextCheckAt || !given.isReady || given.isPubSubActive) return
+    nextCheckAt = Number.POSITIVE_INFINITY
+    try {
+      const client = (given.options?.legacyMode && given.v4) || given
+      const selected = / db=(\d+)/.exec(String(await client.sendCommand(['CLIENT', 'INFO'])))?.[1]
+      if (selected !== undefined) report(Number(selected))
+    } catch (error) {
+      // Do not repeat a command that the server forbids or does not implement.
+      if (codeOf(error) === 'NOPERM' || codeOf(error) === 'ERR') return
+    }
+    nextCheckAt = now + DATABASE_CHECK_INTERVAL_MS
+  }
+}
+
+/** Connects a duplicate of `template`, with `options` and the store's own overrides. */
+export function openNodeRedis(
+  template: NodeRedis,
+  options: { readonly socket: { readonly host?: string; readonly tls?: boolean } },
+  events: WireEvents,
+): Opened {
+  const connecting = new AbortController()
+  const socket = {
+    ...(options.socket.tls && serverNameOption(options.socket.host)),
+    ...options.socket,
+    reconnectStrategy: false,
+    // The store has its own connect timeout.
+    connectTimeout: CONNECT_TIMEOUT_MS.max,
+    socketTimeout: undefined,
+    signal: connecting.signal,
+  }
+  const redis = template.duplicate({ ...options, ...OURS, socket })
   // Without this listener an error would end the process (B103).
   redis.on('error', (error: unknown) => events.ended(error))
   redis.on('end', () => events.ended(new Error('the connection was closed')))
@@ -98,6 +140,7 @@ export function openNodeRedis(redis: NodeRedis, events: WireEvents): Opened {
       if (hasSocket) return kill()
       // It forgets a socket that is still connecting, which would stay open then and keep the process running. And it
       // leaves rejections to nobody where it is ended before it has begun to log in.
+      connecting.abort()
       redis.unref()
       redis.on('connect', () => queueMicrotask(kill))
     },

@@ -1,6 +1,8 @@
 /** What `redisStore` is given, checked on entry. */
+
 import * as check from '../../checks.js'
 import { type Environment, systemEnvironment } from '../../environment.js'
+import { StoreWarnings } from '../../warnings.js'
 
 export interface RedisOptions {
   /**
@@ -25,6 +27,16 @@ export interface RedisOptions {
    * failover loses a lease, and cannot exclude it: see `docs/stores/redis.md`. Default 0.
    */
   readonly waitReplicas?: number
+  /**
+   * The database that stores the leases, whatever the client has selected. It must be the same in every process, and
+   * 0 on a Cluster. Default: the database that the client was created with; a later `select()` is not followed.
+   */
+  readonly database?: number
+  /**
+   * Time limit in ms for opening a connection, including TLS, fetching credentials and logging in. Each call is still
+   * limited by `callTimeoutMs`. Default 2,000; from 100 to 60,000.
+   */
+  readonly connectTimeoutMs?: number
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment
 }
@@ -35,11 +47,25 @@ export interface Settings {
   readonly trustRestart: boolean
   readonly allowEviction: boolean
   readonly waitReplicas: number
+  readonly database: number | undefined
+  readonly connectTimeoutMs: number
   readonly environment: Environment
+  readonly warnings: StoreWarnings
 }
 
-const NAMES = ['prefix', 'maxTtlMs', 'trustRestart', 'allowEviction', 'waitReplicas', 'environment']
+const NAMES = [
+  'prefix',
+  'maxTtlMs',
+  'trustRestart',
+  'allowEviction',
+  'waitReplicas',
+  'database',
+  'connectTimeoutMs',
+  'environment',
+]
 const MAX_REPLICAS = 10
+const MAX_DATABASE = 2 ** 31 - 1
+export const CONNECT_TIMEOUT_MS = { default: 2_000, min: 100, max: 60_000 }
 export const MAX_TTL_MS = { default: 30_000, min: 1_000, max: 86_400_000 }
 
 /** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
@@ -52,13 +78,27 @@ export function checked(options: RedisOptions): Settings {
     trustRestart = false,
     allowEviction = false,
     waitReplicas = 0,
+    database,
+    connectTimeoutMs = CONNECT_TIMEOUT_MS.default,
   } = options
   checkPrefix(prefix)
   check.duration('maxTtlMs', maxTtlMs, MAX_TTL_MS.max, MAX_TTL_MS.min)
   check.boolean('trustRestart', trustRestart)
   check.boolean('allowEviction', allowEviction)
   check.whole('waitReplicas', waitReplicas, [0, MAX_REPLICAS])
-  return { prefix, maxTtlMs, trustRestart, allowEviction, waitReplicas, environment }
+  if (database !== undefined) check.whole('database', database, [0, MAX_DATABASE])
+  check.duration('connectTimeoutMs', connectTimeoutMs, CONNECT_TIMEOUT_MS.max, CONNECT_TIMEOUT_MS.min)
+  return {
+    prefix,
+    maxTtlMs,
+    trustRestart,
+    allowEviction,
+    waitReplicas,
+    database,
+    connectTimeoutMs,
+    environment,
+    warnings: new StoreWarnings(),
+  }
 }
 
 function checkPrefix(prefix: unknown): void {

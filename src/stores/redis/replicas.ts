@@ -1,5 +1,7 @@
 /** `waitReplicas`: a yes counts once so many replicas have it. */
+
 import { StoreError } from '../../errors.js'
+import { formatMs, optionName } from '../../message-style.js'
 import type { ClaimRef, Store } from '../../store.js'
 import type { Asker } from './client.js'
 import type { Connection } from './connection.js'
@@ -56,7 +58,7 @@ export class Replicated implements Asker {
       count >= this.#replicas
         ? null
         : new TooFewReplicasError(
-            `${this.#connection.place}: ${count} of ${this.#replicas} replicas (waitReplicas) had it within ${waitMs} ms`,
+            `${this.#connection.place}: ${count} of ${this.#replicas} replicas (${optionName('waitReplicas')}) had it within ${formatMs(waitMs)}`,
             'unknown',
           )
     this.#asking.answered(this.#reply, doubt)
@@ -67,7 +69,7 @@ export class Replicated implements Asker {
     const why = error instanceof Error ? error.message : String(error)
     this.#asking.answered(
       this.#reply,
-      new TooFewReplicasError(`${why} (WAIT, for waitReplicas)`, 'unknown', { cause: error }),
+      new TooFewReplicasError(`${why} (WAIT, for ${optionName('waitReplicas')})`, 'unknown', { cause: error }),
     )
   }
 }

@@ -1,8 +1,10 @@
 /** How each library's settings for Sentinel are read, and how a plain connection like them is made. */
+
 import { type Address, type AddressMap, throughMap } from '../../address.js'
 import type { Opened, RedisClientLike, WireEvents } from './client.js'
-import { type Ioredis, OURS, openIoredis } from './ioredis.js'
-import { type NodeRedis, openNodeRedis, ours } from './node-redis.js'
+import type { ReadSelectedDatabase } from './database.js'
+import { type Ioredis, OURS, openIoredis, selectedDatabaseReader } from './ioredis.js'
+import { type NodeRedis, openNodeRedis } from './node-redis.js'
 
 /** What is the same for both libraries. */
 export interface SentinelSource {
@@ -10,6 +12,7 @@ export interface SentinelSource {
   /** The name by which the sentinels know the master. */
   readonly master: string
   readonly database: number
+  readonly readSelectedDatabase?: ReadSelectedDatabase
   /** One connection, by a client for one server; never by the library's own client for Sentinel, which resends. */
   open(to: Address, what: 'sentinel' | 'server', events: WireEvents): Opened
   /** Where what the sentinels name is reached from here. */
@@ -31,15 +34,17 @@ interface IoredisOptions {
   readonly natMap?: AddressMap
 }
 
-export function ioredisSentinel(given: Ioredis): SentinelSource {
+export function ioredisSentinel(given: Ioredis, database?: number): SentinelSource {
   const options = given.options as IoredisOptions
-  const { sentinels, name = '', db = 0, tls, sentinelTLS, enableTLSForSentinelMode, natMap } = options
-  const plain = { ...OURS, sentinels: null, path: null }
+  const { sentinels, name = '', tls, sentinelTLS, enableTLSForSentinelMode, natMap } = options
+  const db = database ?? Number(options.db ?? 0)
+  const plain = { ...OURS, db, sentinels: null, path: null }
   const login = { username: options.sentinelUsername || null, password: options.sentinelPassword || null }
   return {
     sentinels: (sentinels ?? []).map(({ host = 'localhost', port = SENTINEL_PORT }) => ({ host, port })),
     master: name,
     database: db,
+    readSelectedDatabase: selectedDatabaseReader(given),
     open(to, what, events) {
       const how =
         what === 'sentinel'
@@ -67,14 +72,14 @@ export interface RedisSentinelOptions {
 
 /** Known by its class: what it holds are settings, with passwords, which nothing may print. */
 export class SentinelDescription implements RedisClientLike {
-  readonly #source: SentinelSource
+  readonly #source: (database?: number) => SentinelSource
 
-  constructor(source: SentinelSource) {
+  constructor(source: (database?: number) => SentinelSource) {
     this.#source = source
   }
 
-  get source(): SentinelSource {
-    return this.#source
+  source(database?: number): SentinelSource {
+    return this.#source(database)
   }
 
   duplicate(): SentinelDescription {
@@ -105,18 +110,19 @@ export function redisSentinel(createClient: CreateClient, options: RedisSentinel
   const { RESP } = options
   // Every call of createClient makes a class of its own, which takes some 50 ms of CPU.
   let template: NodeRedis | undefined
-  return new SentinelDescription({
-    sentinels: sentinelRootNodes.map(({ host, port }) => ({ host, port })),
+  const sentinels = sentinelRootNodes.map(({ host, port }) => ({ host, port }))
+  return new SentinelDescription((database = nodes.database ?? 0) => ({
+    sentinels,
     master: name,
-    database: nodes.database ?? 0,
+    database,
     open(to, what, events) {
-      const those = what === 'sentinel' ? asked : nodes
+      const those = what === 'sentinel' ? asked : { ...nodes, database }
       template ??= createClient({}) as NodeRedis
-      const plain = { ...(RESP !== undefined && { RESP }), ...those, ...ours({ ...those.socket, ...to }) }
-      return openNodeRedis(template.duplicate(plain), events)
+      const plain = { ...(RESP !== undefined && { RESP }), ...those, socket: { ...those.socket, ...to } }
+      return openNodeRedis(template, plain, events)
     },
     mapped: (address) => throughMap(nodeAddressMap, address),
-  })
+  }))
 
   function settings(what: string, given: unknown = {}): { readonly socket?: object; readonly database?: number } {
     if (typeof given !== 'object' || given === null) throw refuse(`${what} must be an object`)

@@ -27,6 +27,8 @@ export function sentinelClient(source: SentinelSource): RedisClient {
   const place = sentinelsPlace(source)
   return {
     place,
+    database: source.database,
+    readSelectedDatabase: source.readSelectedDatabase,
     connect: (events, clock) => group.connect(events, clock),
     findings: () => [
       { level: 'warning', message: `${place}: ${FAILOVER}` },

@@ -2,6 +2,7 @@
 
 import { type Address, nameOf } from '../../address.js'
 import type { Clock, Timer } from '../../environment.js'
+import { formatMs } from '../../message-style.js'
 import type { Finding } from '../../store.js'
 import type { Wire } from './client.js'
 import { endText } from './replies.js'
@@ -12,6 +13,8 @@ import type { SentinelSource } from './sentinel-clients.js'
 const WITHIN_MS = 500
 /** While nobody answers there is nothing to be gained by giving up: it may be this process, or the machine, that was late. */
 const ALL_SILENT_MS = 1_500
+/** Limits a request that is still pending after the other sentinels have decided the result. */
+const REQUEST_TIMEOUT_MS = 5_000
 
 /** One connection to one sentinel, for several questions. */
 class Line {
@@ -34,16 +37,31 @@ class Line {
     ready.catch((error) => this.end(error))
   }
 
-  async master(name: string): Promise<Answer | null> {
+  master(name: string, clock: Clock): Promise<Answer | null> {
+    const timer = clock.timer(
+      REQUEST_TIMEOUT_MS,
+      () => this.end(new Error(`no answer within ${formatMs(REQUEST_TIMEOUT_MS)}`)),
+      { afterIo: true },
+    )
+    return this.#queryMaster(name).finally(() => {
+      timer.cancel()
+      this.unref()
+    })
+  }
+
+  /** Lets the process exit while this connection is open. */
+  unref(): void {
+    if (!this.ended) this.#wire.hold(false)
+  }
+
+  async #queryMaster(name: string): Promise<Answer | null> {
     await Promise.race([this.#ready, this.#over])
     this.#wire.hold(true)
     const asked = ['GET-MASTER-ADDR-BY-NAME', 'MASTER'].map((what) => this.#ask(['SENTINEL', what, name]))
     // Where it knows no such master, the first says null and the second refuses.
     asked[1]?.catch(() => {})
     const address = await Promise.race([asked[0], this.#over])
-    const answer = address === null ? null : answerIn(address, await Promise.race([asked[1], this.#over]))
-    if (!this.ended) this.#wire.hold(false)
-    return answer
+    return address === null ? null : answerIn(address, await Promise.race([asked[1], this.#over]))
   }
 
   #ask(args: readonly string[]): Promise<unknown> {
@@ -96,6 +114,7 @@ export class Sentinels {
       let timer: Timer | undefined
       const settle = () => {
         timer?.cancel()
+        for (const line of this.#lines) line?.unref()
         try {
           resolve(judge(sentinels, said, master))
         } catch (error) {
@@ -103,7 +122,7 @@ export class Sentinels {
         }
       }
       sentinels.forEach((sentinel, i) => {
-        void this.#askOne(sentinel, i).then((what) => {
+        void this.#askOne(sentinel, i, clock).then((what) => {
           if (said[i] !== 'waiting') return
           said[i] = what
           if (isSettled(said)) settle()
@@ -112,23 +131,27 @@ export class Sentinels {
       const giveUp = (ms: number) => {
         said.forEach((each, i) => {
           if (each !== 'waiting') return
-          said[i] = new Error(`no answer within ${ms} ms`)
+          said[i] = new Error(`no answer within ${formatMs(ms)}`)
           this.#lines[i]?.end(said[i])
         })
         settle()
       }
-      timer = clock.timer(WITHIN_MS, () => {
-        if (said.some((each) => each !== 'waiting')) return giveUp(WITHIN_MS)
-        timer = clock.timer(ALL_SILENT_MS - WITHIN_MS, () => giveUp(ALL_SILENT_MS))
-      })
+      timer = clock.timer(
+        WITHIN_MS,
+        () => {
+          if (said.some((each) => each !== 'waiting')) return giveUp(WITHIN_MS)
+          timer = clock.timer(ALL_SILENT_MS - WITHIN_MS, () => giveUp(ALL_SILENT_MS), { afterIo: true })
+        },
+        { afterIo: true },
+      )
     })
   }
 
-  async #askOne(sentinel: Address, i: number): Promise<Said> {
+  async #askOne(sentinel: Address, i: number, clock: Clock): Promise<Said> {
     try {
       const line = this.#lines[i]?.ended === false ? this.#lines[i] : new Line(this.#source, sentinel)
       this.#lines[i] = line
-      const answer = await line.master(this.#source.master)
+      const answer = await line.master(this.#source.master, clock)
       if (answer === null) return new UnknownMasterError(`knows no master ${JSON.stringify(this.#source.master)}`)
       this.#known = Math.max(this.#known, answer.others + 1)
       return answer

@@ -1,5 +1,7 @@
 /** What is asked of a server on every new connection, before anything else, and what follows from the answers. */
+
 import { StoreError, type StoreUnsafeError } from '../../errors.js'
+import { optionMs, optionName } from '../../message-style.js'
 import type { Finding } from '../../store.js'
 import { CLOCKS_APART_MS, type Facts, findingsOf, persistenceOf, refusalOf, UPTIME_STEP_MS } from './findings.js'
 import type { Counter } from './keys.js'
@@ -12,6 +14,7 @@ export interface ServerLife {
   readonly version: string
   /** Of a cluster. */
   readonly isNode: boolean
+  readonly hidesEvictionPolicy: boolean
   /** Why it must not grant at all. */
   readonly refusal: StoreUnsafeError | null
   /** From when it may grant, by our clock, and why not before. */
@@ -101,6 +104,7 @@ export async function inspectServer(
     runId,
     version: info.get('redis_version') ?? 'unknown',
     isNode: info.get('cluster_enabled') === '1',
+    hidesEvictionPolicy: !info.has('maxmemory_policy'),
     refusal: refusalOf(facts, settings),
     readyAt,
     why,
@@ -151,9 +155,9 @@ function readiness(facts: Facts, durable: boolean, { maxTtlMs, trustRestart }: S
   const age =
     doubt === null ? `it started ${Math.round(uptimeMs / 1000)} s ago` : `when it started is not sure (${doubt})`
   const why =
-    `${age}, and ${memory}; it grants once every lease from before must have ended (maxTtlMs ${maxTtlMs}). No wait ` +
+    `${age}, and ${memory}; it grants once every lease from before must have ended (${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). No wait ` +
     (facts.inCluster ? '' : 'with appendonly yes and appendfsync always, before the restart too, or, ') +
-    'for development only, with trustRestart (--trust-restart)'
+    `for development only, with ${optionName('trustRestart')}`
   return { readyAt, why }
 }
 

@@ -103,10 +103,7 @@ describe('a server that was restarted without its data', { concurrency: true }, 
         assert.ok(told.at - startedAt < 1000, `told after ${told.at - startedAt} ms`)
         assert.ok(told.at < belief.lastHeldAt, 'told while the first one still believed')
         assert.match(told.why ?? '', /^it started [01] s ago, and it keeps no log of its writes \(appendonly no\); /)
-        assert.match(
-          told.why ?? '',
-          /maxTtlMs 3000.*appendonly yes and appendfsync always.*trustRestart \(--trust-restart\)$/,
-        )
+        assert.match(told.why ?? '', /maxTtlMs 3000.*appendonly yes and appendfsync always.*trustRestart$/)
         const { retryAfterMs = 0 } = told
         assert.ok(retryAfterMs > TTL_MS - 1000 && retryAfterMs <= WAIT_MS, `to wait for ${retryAfterMs} ms`)
         assert.ok(more.length > 0 && more.length <= retryAfterMs / 100, `asked ${more.length} times meanwhile`)

@@ -94,6 +94,11 @@ export const CLIENTS: readonly ClientLibrary[] = [
   nodeRedis('node-redis 6', 'redis'),
 ]
 
+export const IOREDIS = CLIENTS[1] as ClientLibrary
+export const NODE_REDIS = CLIENTS[4] as ClientLibrary
+/** One version of each driver, for tests in which the version is irrelevant. */
+export const NEWEST_CLIENTS: readonly ClientLibrary[] = [IOREDIS, NODE_REDIS]
+
 /** Clients of any of these libraries, by its name. */
 export class Opened<Options> {
   readonly #libraries: readonly Opener<Options>[]

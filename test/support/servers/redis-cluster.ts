@@ -12,6 +12,8 @@ export interface RedisClusterOptions {
   readonly password?: string
   /** A replica for each. Default `true`. */
   readonly replicas?: boolean
+  /** Default: short enough for a quick failover. Raise it if a stalled node must not count as failed. */
+  readonly nodeTimeoutMs?: number
 }
 
 interface Told {
@@ -163,10 +165,12 @@ export interface Migration {
 
 /** Resolves when it is up. The caller ends it. */
 export async function redisCluster(options: RedisClusterOptions = {}): Promise<RedisCluster> {
-  const { password, replicas = true } = options
+  const { password, replicas = true, nodeTimeoutMs = NODE_TIMEOUT_MS } = options
   const servers: RedisServer[] = []
   try {
-    const launched = Array.from({ length: replicas ? 2 * MASTERS : MASTERS }, () => clusterNode(password))
+    const launched = Array.from({ length: replicas ? 2 * MASTERS : MASTERS }, () =>
+      clusterNode(password, nodeTimeoutMs),
+    )
     for (const each of await Promise.allSettled(launched)) {
       if (each.status === 'rejected') throw each.reason
       servers.push(each.value.server)
@@ -182,10 +186,10 @@ export async function redisCluster(options: RedisClusterOptions = {}): Promise<R
   }
 }
 
-async function clusterNode(password: string | undefined) {
+async function clusterNode(password: string | undefined, nodeTimeoutMs: number) {
   const bus = await freePort()
   const args = [
-    ...['--cluster-enabled', 'yes', '--cluster-port', `${bus}`, '--cluster-node-timeout', `${NODE_TIMEOUT_MS}`],
+    ...['--cluster-enabled', 'yes', '--cluster-port', `${bus}`, '--cluster-node-timeout', `${nodeTimeoutMs}`],
     ...['--cluster-require-full-coverage', 'no', '--cluster-replica-validity-factor', '0'],
     ...['--cluster-allow-replica-migration', 'no', '--repl-diskless-sync-delay', '0', '--loglevel', 'warning'],
     ...(password === undefined ? [] : ['--masterauth', password]),

@@ -15,6 +15,8 @@ export interface SentinelSetOptions {
   readonly password?: string
   /** Of the sentinels. */
   readonly sentinelPassword?: string
+  /** Default: short enough for a quick failover. Raise it if a stalled master must not be replaced. */
+  readonly downAfterMs?: number
 }
 
 const fieldsOf = (reply: Reply): Map<string, string> =>
@@ -192,7 +194,11 @@ const followerArgs = (server: RedisServer, masterPort: number): string[] => [
 ]
 
 /** Resolves when it has settled. The caller ends it. */
-export async function sentinelSet({ password, sentinelPassword }: SentinelSetOptions = {}): Promise<SentinelSet> {
+export async function sentinelSet({
+  password,
+  sentinelPassword,
+  downAfterMs = DOWN_AFTER_MS,
+}: SentinelSetOptions = {}): Promise<SentinelSet> {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-sentinel-'))
   const how = password === undefined ? {} : { password }
   const both = [
@@ -213,7 +219,7 @@ export async function sentinelSet({ password, sentinelPassword }: SentinelSetOpt
       const lines = [
         ...[`port ${port}`, 'bind 127.0.0.1', `dir ${folder}`],
         `sentinel monitor ${MASTER} 127.0.0.1 ${master.port} 2`,
-        `sentinel down-after-milliseconds ${MASTER} ${DOWN_AFTER_MS}`,
+        `sentinel down-after-milliseconds ${MASTER} ${downAfterMs}`,
         ...[`sentinel failover-timeout ${MASTER} 2000`, `sentinel parallel-syncs ${MASTER} 2`],
         ...(password === undefined ? [] : [`sentinel auth-pass ${MASTER} ${password}`]),
         ...(sentinelPassword === undefined

@@ -1,0 +1,286 @@
+/** Application and hosting setups: selected databases, drivers, proxies, credentials, and process lifetime. */
+import assert from 'node:assert/strict'
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { after, describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createLeases } from '../../../src/index.js'
+import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
+import { plainClaim } from '../../support/claims.js'
+import { redisStage } from '../../support/redis-stage.js'
+import { type RedisServer, redisServer } from '../../support/servers/redis.js'
+import {
+  CLIENTS,
+  type ClientLibrary,
+  type ClientOptions,
+  IOREDIS,
+  NEWEST_CLIENTS,
+  NODE_REDIS,
+  type TestClient,
+} from '../../support/servers/redis-clients.js'
+import { redisCluster } from '../../support/servers/redis-cluster.js'
+import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
+import { MASTER, sentinelSet } from '../../support/servers/redis-sentinel.js'
+import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
+import { until } from '../../support/until.js'
+
+const [server, cluster, set] = await Promise.all([
+  redisServer(),
+  redisCluster({ replicas: false, nodeTimeoutMs: 15_000 }),
+  sentinelSet({ downAfterMs: 30_000 }),
+])
+after(() => Promise.all([server.end(), cluster.end(), set.end()]))
+const call = () => ({ signal: new AbortController().signal })
+
+interface Client extends TestClient {
+  readonly options: { password: string; redisOptions: { password: string } }
+  select(database: number): Promise<unknown>
+  ping(): Promise<unknown>
+}
+
+async function openClient(t: TestContext, library: ClientLibrary, options: Partial<ClientOptions> = {}) {
+  const client = await library.open({ port: server.port, ...options })
+  t.after(() => library.close(client))
+  return client as Client
+}
+
+function openLeases(t: TestContext, client: TestClient, options: RedisOptions = {}) {
+  const warnings: string[] = []
+  const store = redisStore(client, { trustRestart: true, ...options })
+  const leases = createLeases(store, {
+    ttlMs: 30_000,
+    callTimeoutMs: 15_000,
+    onWarning: ({ code, message }) => void warnings.push(`${code} ${message}`),
+  })
+  t.after(() => leases.close())
+  return { leases, store, warnings }
+}
+
+async function isStoredIn(target: RedisServer, database: number, key: string): Promise<boolean> {
+  const script = 'redis.call("SELECT", ARGV[1]) return redis.call("EXISTS", KEYS[1])'
+  return (await target.send('EVAL', script, 1, `holdfast:lease:default:${key}`, database)) === 1
+}
+
+/** Listens on a free port, and hands each connection to `relay` together with a connection to the shared server. */
+async function startProxy(t: TestContext, relay: (client: Socket, upstream: Socket) => void): Promise<number> {
+  const proxy = createServer((client) => {
+    const upstream = connect(server.port, '127.0.0.1').on('error', () => {})
+    client.on('error', () => {}).on('close', () => upstream.destroy())
+    relay(client, upstream)
+  }).listen(0, '127.0.0.1')
+  t.after(() => void proxy.close())
+  await once(proxy, 'listening')
+  return (proxy.address() as AddressInfo).port
+}
+
+const MISMATCH = /^HOLDFAST_REDIS_DATABASE_MISMATCH .*selected database 8, .* in database 0, .*"database" option.*$/
+
+describe('databases', () => {
+  for (const library of CLIENTS) {
+    test(`${library.name}: select() causes one warning and does not move the leases`, async (t) => {
+      const client = await openClient(t, library)
+      const { leases, warnings } = openLeases(t, client)
+      await client.select(8)
+      for (const key of ['a', 'b']) await leases.run(key, async () => assert.ok(await isStoredIn(server, 0, key)))
+      await client.ping()
+      assert.match(warnings.join('\n'), MISMATCH)
+    })
+
+    test(`${library.name}: the database option overrides select() and the URL`, async (t) => {
+      await server.send('ACL', 'SETUSER', 'app', 'on', '>secret', '~*', '&*', '+@all')
+      const login = { username: 'app', password: 'secret', database: 8 }
+      const configured = await openClient(
+        t,
+        library,
+        library.name.startsWith('ioredis') ? login : { also: { url: server.url(login) } },
+      )
+      const selecting = await openClient(t, library)
+      await selecting.select(3)
+      const [plain, eight, zero] = [
+        openLeases(t, configured),
+        openLeases(t, selecting, { database: 8 }),
+        openLeases(t, configured, { database: 0 }),
+      ]
+      await plain.leases.run('k', async () => {
+        assert.equal(await eight.leases.tryAcquire('k'), null)
+        await zero.leases.run('k', { waitMs: 0 }, async () => assert.ok(await isStoredIn(server, 0, 'k')))
+      })
+      assert.match(`${await server.send('CLIENT', 'LIST')}`, / db=0 .*cmd=eval.* user=app/)
+      assert.equal(eight.store.location, plain.store.location)
+      assert.deepEqual([...plain.warnings, ...eight.warnings, ...zero.warnings], [])
+    })
+  }
+
+  test('node-redis 4 in legacy mode: select() causes a warning', async (t) => {
+    const client = await openClient(t, CLIENTS[2] as ClientLibrary, { also: { legacyMode: true } })
+    const { v4 } = client as unknown as { v4: Client }
+    await v4.select(8)
+    const { leases, warnings } = openLeases(t, client)
+    await leases.run('k', () => v4.ping())
+    assert.match(warnings.join('\n'), MISMATCH)
+  })
+
+  test('node-redis: leases work if CLIENT INFO is forbidden', async (t) => {
+    await server.send('ACL', 'SETUSER', 'limited', 'on', '>secret', '~*', '&*', '+@all', '-client|info')
+    const client = await openClient(t, NODE_REDIS, { username: 'limited', password: 'secret' })
+    assert.equal(await openLeases(t, client).leases.run('k', () => client.ping()), 'PONG')
+  })
+
+  for (const library of SENTINEL_CLIENTS) {
+    test(`${library.name}: Sentinel`, async (t) => {
+      const client = library.open({ sentinels: set.addresses }) as Client
+      t.after(() => library.close(client))
+      const pinned = openLeases(t, client, { database: 5 })
+      await pinned.leases.run('k', async () => assert.ok(await isStoredIn(await set.master(), 5, 'k')))
+      // With node-redis the store is given options, so there is no client that could select a database.
+      if (!library.name.startsWith('ioredis')) return
+      await client.select(8)
+      const { leases, warnings } = openLeases(t, client)
+      await leases.run('k', async () => assert.ok(await isStoredIn(await set.master(), 0, 'k')))
+      assert.match(warnings.join('\n'), MISMATCH)
+    })
+  }
+
+  test('invalid options are rejected', async (t) => {
+    const client = await openClient(t, IOREDIS)
+    for (const database of [-1, 1.5, Number.NaN])
+      assert.throws(() => redisStore(client, { database }), /RangeError.*database must be/)
+    assert.throws(() => redisStore(client, { database: '8' as never }), /TypeError.*database must be/)
+    assert.throws(() => redisStore(client, { connectTimeoutMs: 0 }), /RangeError.*connectTimeoutMs must be/)
+    for (const library of CLUSTER_CLIENTS) {
+      const clustered = library.open({ ports: cluster.ports })
+      assert.throws(() => redisStore(clustered, { database: 8 }), /RangeError.*database must be 0 on a Redis Cluster/)
+      assert.equal(openLeases(t, clustered, { database: 0 }).store.name, 'redis')
+    }
+  })
+})
+
+for (const library of CLUSTER_CLIENTS) {
+  test(`${library.name}: a lease passes from its holder to a waiter`, async (t) => {
+    const client = library.open({ ports: cluster.ports })
+    const [one, two] = [openLeases(t, client), openLeases(t, client)]
+    const first = await one.leases.acquire('k')
+    const waiting = two.leases.acquire('k')
+    await until('the waiter is queued', async () => (await one.leases.inspect('k'))?.waiters?.length === 1)
+    const watching = Promise.resolve(two.store.watch?.(plainClaim('watcher'), () => {}, call()))
+    if (library.name.includes('5.0')) await assert.rejects(watching, /does not support sharded Pub\/Sub/)
+    else await watching
+    await first.release()
+    const next = await waiting
+    assert.ok(next.fence > first.fence)
+    assert.equal(await next.release(), 'released')
+  })
+}
+
+test('a hidden eviction policy causes one warning, unless allowEviction is set', async (t) => {
+  const port = await startProxy(t, (client, upstream) => {
+    client.pipe(upstream).on('data', (data) => client.write(`${data}`.replace('maxmemory_policy', 'x'.repeat(16))))
+  })
+  const client = await openClient(t, IOREDIS, { port })
+  const [plain, allowed] = [openLeases(t, client), openLeases(t, client, { allowEviction: true })]
+  for (const { leases, store } of [plain, allowed]) await leases.run('k', () => store.probe(call()))
+  assert.match(plain.warnings.join('\n'), /^HOLDFAST_REDIS_EVICTION_UNKNOWN .*noeviction.*$/)
+  assert.deepEqual(allowed.warnings, [])
+})
+
+test('new connections use a rotated password', async (t) => {
+  const servers = [server, ...cluster.servers]
+  const setPassword = (password: string) =>
+    Promise.all(
+      servers.map((each) => each.send('ACL', 'SETUSER', 'rotated', 'reset', 'on', `>${password}`, '~*', '&*', '+@all')),
+    )
+  await setPassword('old')
+  const login = { username: 'rotated', password: 'old' }
+  const singles = await Promise.all(CLIENTS.slice(0, 3).map((library) => openClient(t, library, login)))
+  const clustered = CLUSTER_CLIENTS[1]?.open({ ports: cluster.ports, ...login }) as Client
+  const all = [...singles, clustered].map((client) => openLeases(t, client).leases)
+  await setPassword('new')
+  for (const client of singles) client.options.password = 'new'
+  clustered.options.redisOptions.password = 'new'
+  for (const leases of all) assert.equal(await leases.run('k', async () => 'ran'), 'ran')
+})
+
+test('connections that are being opened survive a blocked event loop', async (t) => {
+  const clients = [
+    ...(await Promise.all(NEWEST_CLIENTS.map((library) => openClient(t, library)))),
+    SENTINEL_CLIENTS[1]?.open({ sentinels: set.addresses }) as Client,
+    CLUSTER_CLIENTS[1]?.open({ ports: cluster.ports.slice(0, 1) }) as Client,
+  ]
+  const calls = clients.flatMap((client) => {
+    const { store } = openLeases(t, client)
+    return [store.probe(call()), store.watch?.(plainClaim('owner'), () => {}, call())]
+  })
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000)
+  assert.deepEqual(
+    (await Promise.allSettled(calls)).filter(({ status }) => status === 'rejected'),
+    [],
+  )
+})
+
+describe('slow and failed connections', { concurrency: true }, () => {
+  test('connectTimeoutMs allows for a slow credentials provider', async (t) => {
+    const credentials = () => sleep(2_500, { username: 'default', password: 'any' })
+    const also = { credentialsProvider: { type: 'async-credentials-provider', credentials } }
+    const client = await openClient(t, NODE_REDIS, { connect: false, also })
+    const { leases } = openLeases(t, client, { connectTimeoutMs: 20_000 })
+    assert.equal(await leases.run('slow', async () => 'ran'), 'ran')
+  })
+
+  for (const library of CLIENTS) {
+    test(`${library.name}: a stalled TLS handshake is closed at the connect timeout`, async (t) => {
+      let closed = false
+      const port = await startProxy(t, (socket) => {
+        socket.resume().on('close', () => {
+          closed = true
+        })
+      })
+      const client = await openClient(t, library, {
+        port,
+        tls: { ca: '' },
+        connect: false,
+        also: { lazyConnect: true },
+      })
+      await assert.rejects(openLeases(t, client, { connectTimeoutMs: 500 }).store.probe(call()), /within 500 ms/)
+      await until('the socket is closed', async () => closed)
+    })
+  }
+
+  test('resubscribing backs off if every connection is dropped after login', async (t) => {
+    const subscribedAt: number[] = []
+    const port = await startProxy(t, (client, upstream) => {
+      client.pipe(upstream).on('data', (data) => {
+        if (!data.includes('subscribe')) return void client.write(data)
+        subscribedAt.push(performance.now())
+        client.end(data)
+      })
+    })
+    const { store } = openLeases(t, await openClient(t, IOREDIS, { port }))
+    await store.watch?.(plainClaim('owner'), () => {}, call())
+    await until('the delay has grown', async () => subscribedAt.some((at, i) => at - (subscribedAt[i - 1] ?? at) > 800))
+    assert.ok(subscribedAt.length < 20, `${subscribedAt.length} subscriptions`)
+  })
+
+  async function assertExits(scenario: 'probe' | 'watch', options: object, injectFault: () => unknown): Promise<void> {
+    const script = new URL('../../support/children/redis-idle.js', import.meta.url)
+    const child = fork(script, [scenario, JSON.stringify(options)], { execArgv: [], timeout: 25_000 })
+    child.once('message', async () => {
+      await injectFault()
+      child.send('continue')
+    })
+    assert.deepEqual(await once(child, 'exit'), [0, null])
+  }
+
+  test('an idle process exits although the server never replies to an abandoned request', async (t) => {
+    const { server } = await redisStage(t)
+    await assertExits('probe', { port: server.port }, () => server.pause())
+  })
+
+  test('an idle process exits while it is resubscribing to a dead server', async (t) => {
+    const { server } = await redisStage(t)
+    await assertExits('watch', { port: server.port }, () => server.kill())
+  })
+
+  test('an idle process exits although one sentinel is unresponsive', () =>
+    assertExits('probe', { sentinels: set.addresses, name: MASTER }, () => set.sentinels[0]?.pause()))
+})
