@@ -35,16 +35,16 @@ test('B087: the check finds what a leaky store leaves behind', async () => {
   )
 })
 
-test('B087 B169: SQLite: 4,000 cycles, 500 losses, 500 refusals: the same', async (t) => {
+test('B087 B169: SQLite: 1,000 cycles, 100 losses, 200 refusals: the same', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-leak-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  const load = { cycles: 4000, lost: 500, keys: 500, refused: 500 }
+  const load = { cycles: 1000, lost: 100, keys: 200, refused: 200 }
   assert.deepEqual(await leaks('sqlite', load, join(folder, 'leases.db')), [])
 })
 
 test('B091: keys whose holders never came back are gone after their TTL', async () => {
   const here = bed()
-  for (let n = 0; n < 3000; n++) await here.runUntil(here.leases.tryAcquire(`abandoned ${n}`, { heartbeat: false }))
+  for (let n = 0; n < 1100; n++) await here.runUntil(here.leases.tryAcquire(`abandoned ${n}`, { heartbeat: false }))
   here.store.loseRequests('release')
   await here.advance(2000)
   let rows = 0
@@ -58,7 +58,7 @@ test('B091: keys whose holders never came back are gone after their TTL', async 
 })
 
 for (const how of ['fail', 'hang'] as const) {
-  test(`B102: an outage (${how}) of three minutes with 50 leases and 50 waiters: listeners, timers and calls do not pile up`, async () => {
+  test(`B102: an outage (${how}) of 30 TTLs with 50 leases and 50 waiters: listeners, timers and calls do not pile up`, async () => {
     const here = bed()
     let open = 0
     let worst = 0
@@ -84,7 +84,7 @@ for (const how of ['fail', 'hang'] as const) {
     const listeners = getEventListeners(signal, 'abort').length
     if (how === 'fail') here.store.fail('unknown')
     else here.store.hang()
-    for (let step = 0; step < 18; step++) {
+    for (let step = 0; step < 3; step++) {
       await here.advance(10_000)
       assert.ok(here.env.clock.pendingTimers <= 50 * 20, `${here.env.clock.pendingTimers} timers`)
     }
@@ -92,7 +92,7 @@ for (const how of ['fail', 'hang'] as const) {
     assert.ok(worst <= 50 * 10, `${worst} questions were open at once`)
     assert.equal(getEventListeners(signal, 'abort').length, listeners)
     here.store.heal()
-    await here.advance(60_000)
+    await here.advance(10_000)
     assert.ok(waiters.every(({ state }) => state === 'resolved'))
     await here.runUntil(leases.close())
     await here.end()

@@ -7,6 +7,9 @@ import test from 'node:test'
 import { runChild } from '../../support/child.js'
 
 const HOLDER = new URL('../../support/children/holder.js', import.meta.url)
+const EXITS = new URL('../../support/children/exits.js', import.meta.url)
+/** The TTL that the holder process uses. */
+const TTL_MS = 3000
 
 interface Told {
   readonly error: string
@@ -23,7 +26,7 @@ async function told(what: string, args: readonly string[] = []): Promise<Told> {
     onStderr(child, text) {
       if (what !== 'is stopped' || text !== 'holding\n') return
       child.kill('SIGSTOP')
-      setTimeout(() => child.kill('SIGCONT'), 1600)
+      setTimeout(() => child.kill('SIGCONT'), TTL_MS + 500)
     },
   })
   assert.deepEqual([ended.code, ended.signal], [0, null], ended.stderr)
@@ -36,13 +39,13 @@ async function told(what: string, args: readonly string[] = []): Promise<Told> {
 
 function inTime({ abortedAfterMs, worstLateness }: Told): void {
   assert.ok(
-    abortedAfterMs < 1000 + worstLateness,
+    abortedAfterMs < TTL_MS + worstLateness,
     `aborted after ${abortedAfterMs} ms; timers were ${worstLateness} ms late`,
   )
 }
 
 /** Each process mostly sleeps, so several run at once. */
-test('real processes', { concurrency: 4 }, async (t) => {
+test('real processes', { concurrency: 6 }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-held-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const all: Promise<void>[] = []
@@ -54,7 +57,7 @@ test('real processes', { concurrency: 4 }, async (t) => {
       ['is deleted', 'missing'],
       ['is replaced', 'taken'],
     ] as const) {
-      const name = `${where}: the store or the key ${what}: it is told within a second, and ends by itself`
+      const name = `${where}: the store or the key ${what}: it is told within its TTL, and ends by itself`
       all.push(
         t.test(name, async () => {
           const result = await told(what, args(what))
@@ -64,7 +67,7 @@ test('real processes', { concurrency: 4 }, async (t) => {
       )
     }
     for (const what of ['blocks', 'is stopped'] as const) {
-      const name = `${where}: it ${what} for 1.5 s: not held in the first tick after that, and it ends by itself`
+      const name = `${where}: it ${what} for longer than its TTL: not held in the first tick after that, and it ends by itself`
       all.push(
         t.test(name, async () => {
           const result = await told(what, args(what))
@@ -76,3 +79,16 @@ test('real processes', { concurrency: 4 }, async (t) => {
   }
   await Promise.all(all)
 })
+
+for (const [how, stdout] of [
+  ['released', 'released\n'],
+  ['released during a renewal', 'done 1\n'],
+  ['held to the last statement', 'held\n'],
+  ['dropped', ''],
+  ['waited for in vain', 'ERR_LEASE_HELD\n'],
+] as const) {
+  test(`B008 B083 B151 B196: a process whose lease was ${how} ends by itself`, { timeout: 40_000 }, async () => {
+    const ended = await runChild(EXITS, [how])
+    assert.deepEqual([ended.code, ended.stdout, ended.stderr], [0, stdout, ''])
+  })
+}

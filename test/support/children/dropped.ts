@@ -8,14 +8,13 @@ process.on('unhandledRejection', (error) => unhandled.push((error as { code?: st
 process.on('exit', () => console.log(JSON.stringify(unhandled)))
 
 const store = faultyStore(memoryStore())
-const leases = createLeases(store, { ttlMs: 300 })
-const lease = await leases.acquire('k')
+const leases = createLeases(store, { ttlMs: process.argv[2] === 'loss' ? 300 : 60_000 })
+await leases.acquire('k')
 const cancel = new AbortController()
 const reason = new Error('cancelled')
 // A caller who drops a promise gets its rejection, and no other one.
 if (process.argv[2] === 'acquire') {
   void leases.acquire('k', { waitMs: 50 })
-  setTimeout(() => void lease.release(), 400)
 }
 // Everything else here is handled by its caller, so nothing must be left.
 if (process.argv[2] === 'loss') {

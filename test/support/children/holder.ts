@@ -1,5 +1,5 @@
 /**
- * A process that holds one lease, TTL 1 s, while something happens to it (the first argument), and ends by itself.
+ * A process that holds one lease, TTL 3 s, while something happens to it (the first argument), and ends by itself.
  * With a second argument the store is that SQLite file, else memory. Prints one line of JSON: how it was told.
  */
 import { performance } from 'node:perf_hooks'
@@ -7,6 +7,7 @@ import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, LeaseLostError, type Store, sleep, systemEnvironment } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 
+const TTL_MS = 3000
 const [what = '', path] = process.argv.slice(2)
 const open = async (): Promise<Store> => {
   if (path === undefined) return memoryStore()
@@ -28,14 +29,12 @@ store.renew = async (held, call) => {
 /** How late this machine runs timers, and what `held` was in the first tick after a long pause. */
 let heldAfterPause: boolean | null = null
 let worstLateness = 0
-function watch(lease: { readonly held: boolean }): NodeJS.Timeout {
-  let last = performance.now()
-  return setInterval(() => {
-    const gap = performance.now() - last
-    if (gap > 1000) heldAfterPause ??= lease.held
-    else worstLateness = Math.max(worstLateness, gap - 5)
-    last = performance.now()
-  }, 5)
+let lastTick = 0
+function tick(lease: { readonly held: boolean }): void {
+  const now = performance.now()
+  if (now - lastTick > TTL_MS) heldAfterPause ??= lease.held
+  worstLateness = Math.max(worstLateness, now - lastTick - 5)
+  lastTick = now
 }
 
 async function happens(lease: { readonly held: boolean }): Promise<void> {
@@ -45,8 +44,7 @@ async function happens(lease: { readonly held: boolean }): Promise<void> {
     case 'fails':
       return faulty.fail('none')
     case 'blocks': {
-      const until = performance.now() + 1500
-      while (performance.now() < until);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, TTL_MS + 100)
       heldAfterPause = lease.held
       return
     }
@@ -56,15 +54,18 @@ async function happens(lease: { readonly held: boolean }): Promise<void> {
       return
     case 'is deleted':
     case 'is replaced': {
+      // A renewal between the two steps would report the key as missing.
+      faulty.hang('renew')
       const call = { signal: new AbortController().signal }
       await inner.revoke?.({ namespace: 'default', name: 'k' }, { force: true }, call)
       if (what === 'is replaced') await others.tryAcquire('k')
+      faulty.heal()
     }
   }
 }
 
-const leases = createLeases(store, { ttlMs: 1000 })
-const others = createLeases(inner, { ttlMs: 1000 })
+const leases = createLeases(store, { ttlMs: TTL_MS, renewEveryMs: 300, callTimeoutMs: 2000 })
+const others = createLeases(inner, { ttlMs: TTL_MS, renewEveryMs: 300, callTimeoutMs: 2000 })
 const sentAt = performance.now()
 const run = leases.run('k', async (lease) => {
   lastSent = Math.max(lastSent, sentAt)
@@ -76,9 +77,11 @@ const run = leases.run('k', async (lease) => {
     })
   })
   await sleep(systemEnvironment().clock, 400, { keepAlive: true })
-  const watching = watch(lease)
+  lastTick = performance.now()
+  const watching = setInterval(tick, 5, lease)
   await happens(lease)
   await aborted
+  tick(lease)
   clearInterval(watching)
   return { abortedAfterMs, worstLateness, heldAfterPause, held: lease.held }
 })

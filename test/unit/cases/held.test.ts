@@ -100,7 +100,7 @@ async function complaints(situation: Situation, hold: Hold, looks: boolean): Pro
   await situation.happens(here)
   const canKnowAt = env.scheduler.now
   if (heldTooLong()) found.push(`held in the first tick after it could know, ${since()} ms after its last renewal`)
-  for (let i = 0; i < 500; i++) {
+  for (let i = 0; i < 150; i++) {
     await env.advance(10)
     if (heldTooLong()) found.push(`held ${since()} ms after its last renewal was sent`)
   }

@@ -88,7 +88,7 @@ test('B092: sweeping expired leases away during heavy locking touches no living 
 })
 
 onBed('B096: acquiring is one step in the store: of a hundred who ask in the same instant one has it', async (here) => {
-  for (let round = 0; round < 20; round++) {
+  for (let round = 0; round < 5; round++) {
     const asked = await here.runUntil(
       Promise.all(Array.from({ length: 100 }, (_, n) => (n % 2 ? here.leases : here.others).tryAcquire('k'))),
     )

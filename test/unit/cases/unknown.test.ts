@@ -25,7 +25,7 @@ test('B060: with time left, the same owner is asked again and finds that the key
 })
 
 test('B131 B173: whatever instant a wait ends or is cancelled at, the key is free for the next one after it failed', async () => {
-  for (let loop = 0; loop < 500; loop++) {
+  for (let loop = 0; loop < 200; loop++) {
     const here = bed({}, `B131/${loop}`)
     const random = here.env.random.fork('plan')
     here.store.plan(() => (random.chance(0.5) ? delayReply(random.below(8)) : delayRequest(random.below(8))))

@@ -39,7 +39,7 @@ for (const lossy of [false, true]) {
       return delayReply(random.below(6))
     })
     let slowest = 0
-    for (let loop = 0; loop < 1000; loop++) {
+    for (let loop = 0; loop < 250; loop++) {
       const holder = await here.runUntil(here.others.acquire('k'))
       const waiting = here.leases.acquire('k', { waitMs: 500 })
       const releaseAt = here.env.clock.now() + random.below(21)

@@ -196,3 +196,10 @@ onBed('the keys that are held are those of leases that would say so', async (her
   await here.runUntil(first.release())
   assert.deepEqual(here.leases.heldKeys(), [])
 })
+
+onBed('attempt events declare fence, ttlMs and queued', async (here) => {
+  const lease = await here.runUntil(here.leases.acquire('k'))
+  await here.runUntil(here.leases.tryAcquire('k'))
+  const [granted, held] = here.events.filter((event) => event.type === 'attempt')
+  assert.deepEqual([granted?.fence, granted?.ttlMs, held?.queued], [lease.fence, 1000, false])
+})

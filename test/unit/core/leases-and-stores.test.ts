@@ -159,3 +159,18 @@ test('a manual renewal in flight when release is called is not reported as a los
   assert.equal(lease.signal.aborted, false)
   await here.end()
 })
+
+test('a refused attempt does not examine the other held leases', async (t) => {
+  const here = bed()
+  const clockReads = async () => {
+    const { mock } = t.mock.method(here.env.clock, 'now')
+    assert.equal(await here.runUntil(here.leases.tryAcquire('k')), null)
+    mock.restore()
+    return mock.callCount()
+  }
+  await here.runUntil(here.leases.acquire('k'))
+  const withOne = await clockReads()
+  await here.runUntil(Promise.all(Array.from({ length: 100 }, (_, n) => here.leases.acquire(`k${n}`))))
+  assert.equal(await clockReads(), withOne)
+  await here.end()
+})

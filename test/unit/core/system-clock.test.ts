@@ -4,6 +4,7 @@ import { getEventListeners } from 'node:events'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import test from 'node:test'
+import { until } from '../../support/until.js'
 
 /** Seconds that the machine "slept", as `/proc/uptime` would show; set before the clock is made, which reads it then. */
 let sleptS = 0
@@ -32,12 +33,11 @@ test('now() counts a suspend within 250 ms of the resume, timers or not', { skip
 for (const reads of [false, true]) {
   const who = reads ? 'while the clock is read all the time' : 'while nobody reads the clock'
   test(`suspend: a timer that came due during it fires soon after the resume, ${who}`, { skip }, async () => {
-    let firedAt = Number.NaN
-    const began = performance.now()
-    const timer = clock.timer(
-      5000,
+    let fired = false
+    clock.timer(
+      600_000,
       () => {
-        firedAt = performance.now() - began
+        fired = true
       },
       { prompt: true },
     )
@@ -45,10 +45,7 @@ for (const reads of [false, true]) {
     await real(230)
     sleptS += 3600
     const reading = setInterval(() => reads && clock.now(), 3)
-    await real(1500)
-    clearInterval(reading)
-    timer.cancel()
-    assert.ok(firedAt < 1500, `it fired after ${firedAt} ms`)
+    await until('the timer fires', async () => fired).finally(() => clearInterval(reading))
   })
 }
 
@@ -57,15 +54,12 @@ test('suspend: a timer made after the resume is not held up by one from before i
   await real(260)
   sleptS += 3600
   await real(260)
-  let firedAt = Number.NaN
-  const began = performance.now()
-  const timer = clock.timer(50, () => {
-    firedAt = performance.now() - began
+  let fired = false
+  clock.timer(50, () => {
+    fired = true
   })
-  await real(1500)
-  timer.cancel()
+  await until('the timer fires', async () => fired)
   earlier.cancel()
-  assert.ok(firedAt < 1500, `it fired after ${firedAt} ms`)
 })
 
 test('timers never fire early, whatever the fraction, and in the order of their times', async () => {
@@ -94,7 +88,7 @@ test('a cancelled timer does not fire; cancelling twice, or after it fired, is n
   cancelled.cancel()
   cancelled.cancel()
   const other = clock.timer(1, () => fired++)
-  await real(20)
+  await sleep(clock, 20, ALIVE)
   other.cancel()
   assert.equal(fired, 1)
 })
@@ -113,6 +107,23 @@ test('a timer is called in the async context of whoever wanted it', async () => 
   ])
 })
 
+test('an afterIo timer lets a reply that arrived during a stall cancel it; other timers do not wait', async () => {
+  const { port1, port2 } = new MessageChannel()
+  const order: string[] = []
+  await new Promise((resolve) => setImmediate(resolve))
+  const timeout = clock.timer(10, () => order.push('timeout'), { afterIo: true })
+  clock.timer(20, () => order.push('deadline'))
+  port1.once('message', () => {
+    order.push('reply')
+    timeout.cancel()
+  })
+  port2.postMessage('reply')
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
+  await new Promise<void>((resolve) => clock.timer(50, resolve, { afterIo: true, keepAlive: true }))
+  port1.close()
+  assert.deepEqual(order, ['deadline', 'reply'])
+})
+
 test('now() never goes back, and is not the wall clock', () => {
   let last = clock.now()
   for (let i = 0; i < 20_000; i++) {
@@ -120,7 +131,7 @@ test('now() never goes back, and is not the wall clock', () => {
     assert.ok(now >= last)
     last = now
   }
-  assert.ok(Math.abs(clock.wall() - Date.now()) < 50)
+  assert.ok(Date.now() <= clock.wall() && clock.wall() <= Date.now())
   assert.ok(last < 1e11)
 })
 

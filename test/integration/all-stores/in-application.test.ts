@@ -1,0 +1,171 @@
+/** How each store behaves inside an application: request contexts, event loop stalls and failovers. */
+import assert from 'node:assert/strict'
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, before, describe, type TestContext, test } from 'node:test'
+import { Redis } from 'ioredis'
+import { createConnection } from 'mysql2'
+import { createLeases, type Leases, type LeasesOptions, type Store, StoreUnsafeError } from '../../../src/index.js'
+import { etcdStore } from '../../../src/stores/etcd.js'
+import { mysqlStore } from '../../../src/stores/mysql.js'
+import { postgresStore } from '../../../src/stores/postgres.js'
+import { redisStore } from '../../../src/stores/redis.js'
+import { sqliteStore } from '../../../src/stores/sqlite.js'
+import { zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { settling } from '../../support/bed.js'
+import { exposeGc } from '../../support/expose-gc.js'
+import { etcdCluster } from '../../support/servers/etcd.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
+import { until } from '../../support/until.js'
+
+interface Backend {
+  open(): Store
+  end(): unknown
+  /** Makes the server read-only and disconnects its clients. Returns a function that promotes it again. */
+  demote?(): Promise<() => Promise<unknown>>
+}
+
+const FRESH = { trustRestart: true }
+const BACKENDS: Record<string, () => Promise<Backend>> = {
+  async sqlite() {
+    const directory = mkdtempSync(join(tmpdir(), 'holdfast-context-'))
+    return {
+      open: () => sqliteStore({ path: join(directory, 'leases.db') }),
+      end: () => rmSync(directory, { recursive: true }),
+    }
+  },
+  async redis() {
+    const server = await redisServer()
+    return {
+      open: () => redisStore(new Redis(server.url(), { lazyConnect: true }), FRESH),
+      end: () => server.end(),
+      async demote() {
+        const primary = await redisServer()
+        await server.send('REPLICAOF', '127.0.0.1', primary.port)
+        await server.send('CLIENT', 'KILL', 'TYPE', 'normal')
+        return () => server.send('REPLICAOF', 'NO', 'ONE').finally(() => primary.end())
+      },
+    }
+  },
+  async postgres() {
+    const server = await postgresServer()
+    return {
+      open: () => postgresStore(() => server.client(), FRESH),
+      end: () => server.end(),
+      async demote() {
+        const [directory] = await server.sql('SHOW data_directory')
+        await server.stopNow()
+        writeFileSync(`${directory}/standby.signal`, '')
+        await server.start()
+        return () => server.promote()
+      },
+    }
+  },
+  async mysql() {
+    const server = await mariadbServer()
+    await server.sql("CREATE USER app@'127.0.0.1'", "GRANT ALL ON test.* TO app@'127.0.0.1'")
+    return {
+      open: () => mysqlStore(() => createConnection(`mysql://app@127.0.0.1:${server.port}/test`), FRESH),
+      end: () => server.end(),
+      async demote() {
+        await server.sql('SET GLOBAL read_only = ON', 'KILL USER app')
+        return () => server.sql('SET GLOBAL read_only = OFF')
+      },
+    }
+  },
+  async etcd() {
+    const server = await etcdCluster()
+    return { open: () => etcdStore({ endpoints: [`http://127.0.0.1:${server.port}`] }), end: () => server.end() }
+  },
+  async zookeeper() {
+    const server = await zookeeperServer()
+    return { open: () => zookeeperStore({ servers: `127.0.0.1:${server.port}` }), end: () => server.end() }
+  },
+}
+
+const gc = exposeGc()
+const backends = new Map<string, Backend>()
+const request = new AsyncLocalStorage<{ readonly id: string }>()
+
+function open(t: TestContext, name: string, options: LeasesOptions = {}): Leases {
+  const backend = backends.get(name) ?? assert.fail(name)
+  const leases = createLeases(backend.open(), { callTimeoutMs: 5000, ...options })
+  t.after(() => leases.close())
+  return leases
+}
+
+/** Acquires, waits and releases in one request, so that the store opens all its connections and timers there. */
+async function serveFirstRequest(leases: Leases): Promise<WeakRef<object>> {
+  const context = { id: 'first' }
+  await request.run(context, async () => {
+    const lease = await leases.acquire('first')
+    await assert.rejects(leases.acquire('first', { waitMs: 100 }), { code: 'ERR_LEASE_HELD' })
+    await leases.inspect('first')
+    await lease.release()
+  })
+  return new WeakRef(context)
+}
+
+before(() => Promise.all(Object.entries(BACKENDS).map(async ([name, start]) => backends.set(name, await start()))))
+after(() => Promise.all([...backends.values()].map((backend) => backend.end())))
+
+describe('async context', { concurrency: true }, () => {
+  for (const name of Object.keys(BACKENDS)) {
+    test(`${name}: the first request's context is neither retained nor seen by a later request`, async (t) => {
+      const leases = open(t, name)
+      const first = await serveFirstRequest(leases)
+      const seen = new Set<string | undefined>()
+      const record = () => void seen.add(request.getStore()?.id)
+      leases.observe(record)
+      const lease = await request.run({ id: 'second' }, () => leases.acquire('second'))
+      const { signal } = lease
+      signal.addEventListener('abort', record)
+      await until("the first request's context is collected", async () => {
+        gc()
+        return first.deref() === undefined
+      })
+      const operator = open(t, name)
+      await request.run({ id: 'operator' }, () => operator.revoke('second', { force: true }))
+      await until('the lease is lost', async () => signal.aborted)
+      await lease.release()
+      assert.deepEqual([...seen], ['second'])
+    })
+  }
+})
+
+test('an event loop stall longer than the call timeout does not fail a concurrent tryAcquire', async (t) => {
+  const names = Object.keys(BACKENDS)
+  const clients = names.map((name) => open(t, name, { callTimeoutMs: 4000 }))
+  await Promise.all(clients.map((leases) => leases.run('warm-up', () => {})))
+  const results = clients.map((leases) => leases.tryAcquire('stalled').then((lease) => lease?.release(), String))
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4200)
+  assert.deepEqual(
+    await Promise.all(results),
+    names.map(() => 'released'),
+  )
+})
+
+describe('failover', { concurrency: true }, () => {
+  for (const name of ['redis', 'postgres', 'mysql']) {
+    test(`${name}: a wait continues while the server is a replica, and succeeds after its promotion`, async (t) => {
+      const leases = open(t, name)
+      await leases.run('failover', () => {})
+      const promote = await backends.get(name)?.demote?.()
+      let refusals = 0
+      leases.observe((event) => {
+        if (event.type === 'attempt' && event.error instanceof StoreUnsafeError) refusals++
+      })
+      const run = leases.run('failover', () => 'done')
+      const waiter = settling(run)
+      await until('three attempts are refused', async () => refusals >= 3 || waiter.state !== 'pending')
+      const { state } = waiter
+      await promote?.()
+      assert.deepEqual([state, await run], ['pending', 'done'])
+    })
+  }
+})
