@@ -202,7 +202,8 @@ export class ActiveLease implements LeaseCore, KeeperEvents {
     this.#owner.retired = true
     this.#settled?.resolve()
     // Within two call time-outs in all: a renewal in flight first, then the release, then once more if time is left.
-    if (this.#keeper.renewing) await this.#keeper.renewing
+    const renewal = this.#keeper.waitForRenewal()
+    if (renewal) await renewal
     const answer = await this.#sendRelease(now, wasHeld)
     if (answer.kind === 'unknown') this.#unconfirmed = answer
     const outcome = wasHeld ? resultOf(answer) : 'lost'

@@ -1,6 +1,7 @@
 import { call, isGrant, nonsense, SilenceError } from './attempt.js'
 import type { Clock, Timer, TimerOptions } from './environment.js'
 import { HintLimiter } from './hint-limiter.js'
+import { MAX_MS } from './options.js'
 import { CallScope } from './scope.js'
 import type { HeldRef, Life, LossReason, RenewOutcome, Store } from './store.js'
 import { deadlineOf, type Validity } from './validity.js'
@@ -98,9 +99,16 @@ export class Keeper {
     return this.#beat.deadline
   }
 
-  /** The renewal in flight, if any; settles within the call time-out. */
-  get renewing(): Promise<void> | null {
-    return this.#renewing
+  /** The renewal in flight, if any; settles within the call timeout, and keeps the process running until then. */
+  waitForRenewal(): Promise<void> | null {
+    if (!this.#renewing) return null
+    const keepAlive = this.#keepAlive()
+    return this.#renewing.then(() => keepAlive.cancel())
+  }
+
+  /** A heartbeat does not keep the process running, but a caller that awaits a renewal must get its result. */
+  #keepAlive(): Timer {
+    return this.#clock.timer(MAX_MS, () => {}, { keepAlive: true })
   }
 
   /** Ends the lease if its deadline has passed; cheap, and right even when no timer could run. */
@@ -143,8 +151,11 @@ export class Keeper {
 
   /** A renewal after the one in flight, if any. Resolves with the store's error where it gave no verdict, else null. */
   async renew(): Promise<unknown> {
+    const keepAlive = this.#keepAlive()
     while (this.#renewing) await this.#renewing
-    return this.#stopped ? null : this.#start()
+    const error = this.#stopped ? null : await this.#start()
+    keepAlive.cancel()
+    return error
   }
 
   #start(): Promise<unknown> {

@@ -134,7 +134,10 @@ export class Acquisition {
 
   #judge(result: Attempt): { grant: Grant } | Answer {
     if (result.kind === 'unavailable') {
-      if (result.suspect) this.#letGo()
+      // A quorum that reports an unsafe condition has sent releases for this owner, which could free a later grant.
+      const isUnsafe = result.error instanceof StoreUnsafeError
+      if (isUnsafe && this.#queued) this.#owner.suspect = true
+      if (result.suspect || isUnsafe) this.#letGo()
       return { kind: 'unavailable', error: result.error }
     }
     this.#acquirer.reached = true

@@ -60,6 +60,8 @@ test('a wait continues through an unsafe condition, with backoff and one warning
   const waiter = settling(leases.acquire('k'))
   await here.advance(2000)
   assert.ok(mock.callCount() <= 10)
+  const owners = new Set(mock.calls.map((call) => call.arguments[0]?.owner))
+  assert.equal(owners.size, mock.callCount(), 'the store may have released a refused owner token')
   await assert.rejects(here.runUntil(leases.tryAcquire('k')), error)
   await assert.rejects(here.runUntil(leases.acquire('k', { waitMs: 100 })), error)
   mock.restore()
@@ -165,3 +167,18 @@ onBed(
   },
   { lockDelayMs: 500 },
 )
+
+for (const method of ['renew', 'release'] as const) {
+  onBed(`${method}() keeps the process running while it waits for an unanswered heartbeat`, async (here) => {
+    const lease = await here.runUntil(here.leases.acquire('k'))
+    here.store.hang()
+    await here.advance(340)
+    assert.equal(here.env.clock.keptAliveBy, 0)
+    const call = settling<unknown>(lease[method]())
+    while (call.state === 'pending') {
+      assert.ok(here.env.clock.keptAliveBy > 0)
+      await here.advance(20)
+    }
+    assert.equal(here.env.clock.keptAliveBy, 0)
+  })
+}
