@@ -6,14 +6,16 @@ import { hostsText, loginText, queryText } from './url-text.js'
 /** Settings of everybody who uses the server, which must reach nested and other processes: that is why they stand in the URL. */
 export interface MysqlParameters {
   readonly maxTtlMs?: number
+  readonly maxConnections?: number
+  readonly connectTimeoutMs?: number
   readonly fencing?: 'none'
 }
 
 /** How to reach it. */
 export interface MysqlWay {
   readonly socket?: string
-  /** `verify`: the server's certificate is checked · `encrypt`: it is not. */
-  readonly ssl?: 'verify' | 'encrypt'
+  /** `verify` checks the certificate chain and the host name, `verify-ca` only the chain, `encrypt` neither. */
+  readonly ssl?: 'verify' | 'verify-ca' | 'encrypt'
   /** The authority that signed it: a PEM file. */
   readonly sslCa?: string
 }
@@ -33,14 +35,21 @@ const OURS: Readonly<Record<string, (url: string, text: string) => MysqlParamete
     if (text === 'none') return { fencing: text }
     throw invalidUrl(url, `fencing must be none or left out, but got ${JSON.stringify(text)}`)
   },
+  'max-connections': (url, text) => {
+    if (/^[1-9]\d*$/.test(text)) return { maxConnections: Number(text) }
+    throw invalidUrl(url, `max-connections must be a positive whole number, but got ${JSON.stringify(text)}`)
+  },
+  'connect-timeout': (_, text) => ({
+    connectTimeoutMs: parseDuration('connect-timeout in the URL of the store', text),
+  }),
 }
 const WAYS: Readonly<Record<string, (url: string, text: string) => MysqlWay>> = {
   socket: (_, text) => ({ socket: text }),
   ssl: (url, text) => {
-    if (text === 'verify' || text === 'encrypt') return { ssl: text }
-    throw invalidUrl(url, `ssl must be verify or encrypt, but got ${JSON.stringify(text)}`)
+    if (text === 'verify' || text === 'verify-ca' || text === 'encrypt') return { ssl: text }
+    throw invalidUrl(url, `ssl must be verify, verify-ca or encrypt, but got ${JSON.stringify(text)}`)
   },
-  'ssl-ca': (_, text) => ({ ssl: 'verify', sslCa: text }),
+  'ssl-ca': (_, text) => ({ sslCa: text }),
 }
 
 /** @throws CliError (exit 64) that names what is known. */
@@ -55,6 +64,7 @@ export function readMysql(url: string): MysqlDescription {
     if (ours) parameters = { ...parameters, ...(ours(url, text) as MysqlParameters) }
     else if (other) way = { ...way, ...(other(url, text) as MysqlWay) }
     else throw unknownParameter(url, name, [...Object.keys(OURS), ...Object.keys(WAYS)])
+    if (name === 'ssl-ca' && way.ssl !== 'verify') way = { ...way, ssl: 'verify-ca' }
   }
   if (endpoints.length === 0 && way.socket === undefined)
     throw invalidUrl(
@@ -74,13 +84,15 @@ export function mysqlUrl(
   { endpoints, credentials, database, parameters, way }: MysqlDescription,
   login?: string,
 ): string {
-  const { maxTtlMs, fencing } = parameters
+  const { maxTtlMs, fencing, maxConnections, connectTimeoutMs } = parameters
   const { socket, ssl, sslCa } = way
   const query = queryText({
     'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
     fencing,
+    'max-connections': maxConnections?.toString(),
+    'connect-timeout': connectTimeoutMs === undefined ? undefined : writtenDuration(connectTimeoutMs),
     socket,
-    ssl: sslCa === undefined ? ssl : undefined,
+    ssl: sslCa === undefined || ssl === 'verify' ? ssl : undefined,
     'ssl-ca': sslCa,
   })
   // Without a password there is nothing to hide.

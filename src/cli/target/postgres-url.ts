@@ -5,6 +5,7 @@ import { type Credentials, type Endpoint, invalidUrl, unknownParameter, urlParts
 /** Settings of everybody who uses the database, which must reach nested and other processes: that is why they stand in the URL. */
 export interface PostgresParameters {
   readonly maxTtlMs?: number
+  readonly connectTimeoutMs?: number
   readonly pooler?: 'session'
   readonly fencing?: 'none'
 }
@@ -30,6 +31,9 @@ const OURS: Readonly<Record<string, (url: string, text: string) => PostgresParam
     if (text === 'none') return { fencing: text }
     throw invalidUrl(url, `fencing must be none or left out, but got ${JSON.stringify(text)}`)
   },
+  'connect-timeout': (_, text) => ({
+    connectTimeoutMs: parseDuration('connect-timeout in the URL of the store', text),
+  }),
 }
 /** What the library pg takes from a URL. */
 const THEIRS = [
@@ -74,8 +78,13 @@ export function readPostgres(url: string): PostgresDescription {
 
 /** One that says the same. `login` takes the place of user and password. */
 export function postgresUrl({ url, parameters, credentials }: PostgresDescription, login?: string): string {
-  const { maxTtlMs, pooler, fencing } = parameters
-  const written = { 'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs), pooler, fencing }
+  const { maxTtlMs, pooler, fencing, connectTimeoutMs } = parameters
+  const written = {
+    'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
+    pooler,
+    fencing,
+    'connect-timeout': connectTimeoutMs === undefined ? undefined : writtenDuration(connectTimeoutMs),
+  }
   const ours = Object.entries(written).flatMap(([name, value]) => (value === undefined ? [] : [`${name}=${value}`]))
   // Without a password there is nothing to hide.
   const isSecret = login !== undefined && credentials !== null && credentials.password !== ''

@@ -9,6 +9,8 @@ const OPTION_NAMES = new Map([
   ['namespace', '--namespace'],
   ['label', '--label'],
   ['trustRestart', '--trust-restart'],
+  ['connectTimeoutMs', 'connect-timeout'],
+  ['maxConnections', 'max-connections'],
   ['maxTtlMs', 'max-ttl'],
   ['allowEviction', 'allow-eviction'],
   ['waitReplicas', 'wait-replicas'],

@@ -24,6 +24,7 @@ const UNKNOWN_VARIABLE = 1193
 export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): Backend => ({
   name: 'mysql',
   product: 'MySQL',
+  connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isAnswer: (error) => numberOf(error) !== null,
   textOf,

@@ -1,5 +1,6 @@
 /** The port to `mysql2`, the client library: connections of our own, one at a time, made by the function that we are given. */
 import { StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../permanent.js'
 import type { Wire, WireEvents } from '../session/backend.js'
 
 /** A connection of `mysql2` (3 or newer), or of `mysql2/promise`. */
@@ -86,7 +87,7 @@ export async function open(connect: MysqlConnect, events: WireEvents): Promise<W
 const used = new WeakSet<object>()
 
 function fresh(given: unknown): Connection {
-  const refuse = (what: string) => new StoreUnsafeError(`${EXPECTED}, but it ${what}`)
+  const refuse = (what: string) => markPermanent(new StoreUnsafeError(`${EXPECTED}, but it ${what}`))
   const made = given as (Connection & { readonly connection?: Connection }) | undefined
   if (typeof made !== 'object' || made === null || typeof made.query !== 'function') throw refuse('made no connection')
   if ('getConnection' in made) throw refuse('made a pool: its connections are shared, and so would be the locks')

@@ -18,7 +18,8 @@ export function numberOf(error: unknown): number | null {
 const PASSWORD =
   "this user's password has expired: give it a new one (ALTER USER … IDENTIFIED BY …), or one that does not expire (PASSWORD EXPIRE NEVER)"
 const LOCKED = 'this user is locked: ALTER USER … ACCOUNT UNLOCK'
-const EACH = 'each process takes a connection, and one more for each key that it waits for, or got by waiting'
+const EACH =
+  'each process takes a connection, and one more for each key that it waits for, or got by waiting, up to its connection limit'
 
 const MEANINGS: Readonly<Record<number, string>> = {
   1040: `it has too many clients: raise max_connections (${EACH})`,

@@ -1,5 +1,7 @@
 /** The one table of the store: a few rows that outlive every lease. Made by the first acquisition, never by who only looks. */
+
 import { type StoreError, StoreUnsafeError } from '../../errors.js'
+import { forAudience } from '../../message-style.js'
 import type { Statement } from '../session/backend.js'
 import { damageText, explained, grantTo, type Run } from './damage.js'
 import { numberOf } from './errors.js'
@@ -32,9 +34,12 @@ export async function needFences(run: Run, place: string): Promise<void> {
     if (await isThere()) return
   } catch (cause) {
     if (!lacksFences(cause)) throw await explained(run, place, cause)
-    throw new StoreUnsafeError(`${place}: ${await lackText(run, cause)} (or do without fences: fencing: 'none')`, {
-      cause,
-    })
+    throw new StoreUnsafeError(
+      `${place}: ${await lackText(run, cause)} (or do without fences: ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
+      {
+        cause,
+      },
+    )
   }
   throw new StoreUnsafeError(
     `${place}: ${(await damageText(run)) ?? `rows of ${TABLE} are missing, and cannot be made`}`,

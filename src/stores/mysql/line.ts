@@ -1,40 +1,43 @@
+import { backoff } from '../../backoff.js'
 import { type Clock, sleep, type Timer } from '../../environment.js'
 import type { Claim, ClaimRef } from '../../store.js'
 import type { Line, Waiter } from '../session/line.js'
 import type { Lock } from '../session/lock.js'
 import type { Session } from '../session/session.js'
-import { get, holderOf, letGo } from './questions.js'
+import { get, letGo } from './questions.js'
 import { type Queue, Spot } from './queue.js'
+import type { WaitConnections } from './wait-connections.js'
 
 /** The longest that the server is asked to wait, in s. It knows no "for ever" that all versions share. */
 const WAIT_S = 1_000_000
 /** How long an answer that may be under way is waited for. */
-const GRACE_MS = 20
+const GRACE_MS = 500
 const DONE = Promise.resolve()
 /** How often the server is told that a connection waits no more, before that is closed. */
 const GIVE_UP = { attempts: 5, everyMs: 20 }
-/** How often the server is asked for those who wait without a place. */
-const LOOK_EVERY_MS = 50
+/** The polling interval grows with the number of keys, and after failures. */
+const POLL = { baseMs: 50, capMs: 1_000, msPerKey: 0.25 }
 
 /**
- * The server keeps a line for each lock, in which connections stand that wait for it in a statement. So each key that this process waits for takes a
- * connection of its own, for as long as it waits, and the lease stays on that connection.
+ * The server queues connections that block in `GET_LOCK`, so each awaited key takes a connection, and the lease stays
+ * on it. If no connection is available, the key is polled on the shared connection until one is.
  */
 export class BlockingLine implements Line {
   readonly #clock: Clock
   readonly #main: (preferred: Session | null) => Promise<Session>
-  readonly #open: () => Promise<Session>
+  readonly #connections: WaitConnections
   readonly #places = new Map<string, Spot>()
   readonly #queues = new Map<string, Queue>()
-  /** Connections that were made for waiting; those that carry nothing wait for the next key. */
-  readonly #waiters = new Set<Session>()
+  /** Queues without a connection, oldest first. */
+  readonly #polled = new Set<Queue>()
   readonly #listeners = new Set<Waiter>()
-  #looking: Timer | undefined
+  #pollTimer: Timer | undefined
+  #pollFailures = 0
 
-  constructor(clock: Clock, main: (preferred: Session | null) => Promise<Session>, open: () => Promise<Session>) {
+  constructor(clock: Clock, main: (preferred: Session | null) => Promise<Session>, connections: WaitConnections) {
     this.#clock = clock
     this.#main = main
-    this.#open = open
+    this.#connections = connections
   }
 
   placeOf({ owner }: ClaimRef): Spot | undefined {
@@ -61,12 +64,8 @@ export class BlockingLine implements Line {
     this.#arm(spot)
     if (!known) {
       this.#queues.set(lock.id, queue)
-      try {
-        await this.#wait(queue, claim.ttlMs)
-      } catch (error) {
-        this.#dissolve(queue)
-        throw error
-      }
+      this.#wait(queue)
+      await queue.asked
     }
     return spot
   }
@@ -81,7 +80,7 @@ export class BlockingLine implements Line {
     if (!session) return
     queue.session = null
     queue.hasLock = false
-    if (queue.spots.size > 0) this.#wait(queue, place.stayMs).catch(() => this.#dissolve(queue))
+    if (queue.spots.size > 0) this.#wait(queue)
     const given = hasLock ? Promise.resolve() : this.#giveUp(session, answer)
     // Also where the server said that the wait was ended: by then it may have had the lock, and keeps it.
     given
@@ -93,85 +92,107 @@ export class BlockingLine implements Line {
   }
 
   /** The lease stays where it was waited for, and those behind it wait elsewhere. */
-  served(place: Spot): void {
+  served(place: Spot, session: Session): void {
     const queue = this.#queues.get(place.lock.id)
-    if (!this.#remove(place) || !queue) return
-    queue.session?.carry(-1)
+    // Acquired by polling. The queue may have been given a connection meanwhile.
+    if (queue?.session !== session) return this.leave(place)
+    if (!this.#remove(place)) return
+    session.carry(-1)
     queue.session = null
     queue.hasLock = false
-    if (queue.spots.size > 0) this.#wait(queue, place.stayMs).catch(() => this.#dissolve(queue))
+    if (queue.spots.size > 0) this.#wait(queue)
   }
 
   leaveAll(session: Session): void {
-    this.#waiters.delete(session)
     for (const queue of [...this.#queues.values()]) if (queue.session === session) this.#dissolve(queue)
   }
 
   listen(waiter: Waiter): () => void {
     this.#listeners.add(waiter)
-    this.#looking ??= this.#clock.timer(LOOK_EVERY_MS, () => void this.#lookForListeners())
+    this.#schedulePoll()
     return () => this.#listeners.delete(waiter)
   }
 
   /** A connection that waits says nothing. Whether it still stands in line, another one has to ask. */
-  async look(): Promise<void> {
-    await Promise.allSettled([...this.#queues.values()].map(({ asked }) => asked))
-    // Whoever was next may have asked, and got no answer.
-    for (const queue of this.#queues.values()) this.#call(queue)
-    const waiting = [...this.#queues.values()].filter(({ session, hasLock }) => session && !hasLock)
-    if (waiting.length === 0) return
-    const answers = waiting.map(({ answer }) => answer)
-    await Promise.race([
-      ...answers.map((answer) => answer.catch(() => '')),
-      sleep(this.#clock, GRACE_MS, { keepAlive: true }),
-    ])
+  async look(place: Spot): Promise<void> {
+    const queue = this.#queues.get(place.lock.id)
+    const [first] = queue?.spots ?? []
+    if (!queue || first !== place) return
+    await queue.asked
+    const { session, answer } = queue
+    if (!session) return this.#pollQueue(queue, await this.#main(null))
+    // The waiter's previous attempt to take its turn may have failed.
+    if (queue.hasLock) return this.#call(queue)
     const main = await this.#main(null)
-    const asked = new Set(waiting.flatMap(({ session, hasLock }) => (session && !hasLock ? [session] : [])))
-    if (asked.size === 0) return
-    const ids = [...asked].map(({ life }) => life.pid)
-    const text = `SELECT id FROM information_schema.processlist WHERE id IN (${ids.join(', ')})`
-    const alive = (await main.run({ text })).split('\n')
-    for (const session of asked)
-      if (!alive.includes(String(session.life.pid)))
-        session.end(new Error('the server does not know the connection any more'))
+    if (queue.session !== session || queue.hasLock) return
+    const { pid } = session.life
+    const isDue = `IFNULL(IS_USED_LOCK('${queue.lock.id}'), ${pid}) = ${pid}`
+    const state = await main.run({ text: `SELECT ${isDue} AS a FROM information_schema.processlist WHERE id = ${pid}` })
+    if (state === '') session.end(new Error('the server does not know the connection any more'))
+    // The lock is free or already ours, so the grant is on its way.
+    else if (state === '1') await this.#awaitBriefly(answer)
+  }
+
+  #awaitBriefly(reply: Promise<unknown>): Promise<void> {
+    return new Promise((resolve) => {
+      const done = (): void => {
+        timer.cancel()
+        resolve()
+      }
+      const timer = this.#clock.timer(GRACE_MS, done, { keepAlive: true, afterIo: true })
+      reply.then(done, done)
+    })
   }
 
   close(): void {
-    this.#looking?.cancel()
+    this.#pollTimer?.cancel()
+    this.#polled.clear()
+    for (const { spots } of this.#queues.values()) spots.clear()
     for (const { timer } of this.#places.values()) timer?.cancel()
     this.#places.clear()
     this.#queues.clear()
     this.#listeners.clear()
   }
 
-  #wait(queue: Queue, ttlMs: number): Promise<void> {
-    queue.asked = this.#ask(queue, ttlMs)
-    return queue.asked
+  /** Waits on a connection if one is available. Otherwise polls, and returns `false`. */
+  #wait(queue: Queue): boolean {
+    const reserved = this.#connections.reserve()
+    if (!reserved) {
+      this.#startPolling(queue)
+      return false
+    }
+    this.#polled.delete(queue)
+    queue.asked = reserved.then(
+      (session) => this.#block(queue, session),
+      () => {
+        this.#connections.backOff()
+        this.#startPolling(queue)
+      },
+    )
+    return true
   }
 
-  async #ask(queue: Queue, ttlMs: number): Promise<void> {
-    const idle = [...this.#waiters].find((each) => each.isUsable && each.carriesNothing)
-    // Taken before anybody else looks for one.
-    idle?.carry(1)
-    const session = idle ?? (await this.#open())
-    if (!idle) {
-      this.#waiters.add(session)
-      session.carry(1)
-    }
-    if (queue.spots.size === 0) return session.carry(-1)
-    session.reach(ttlMs)
+  async #block(queue: Queue, session: Session): Promise<void> {
+    const [first] = queue.spots
+    if (!first) return session.carry(-1)
+    first.isNext = false
+    session.reach(first.ttlMs)
+    const { configured } = session
     queue.session = session
     queue.answer = session.run(get(queue.lock.id, WAIT_S), Number.POSITIVE_INFINITY)
     queue.answer.then(
       (text) => {
         if (queue.session !== session) return
         queue.hasLock = text === '1'
-        if (queue.hasLock) this.#call(queue)
         // Somebody has ended the wait, and it may have the lock all the same.
-        else session.end(new Error('its wait was ended'))
+        if (!queue.hasLock) return session.end(new Error('its wait was ended'))
+        this.#connections.resetBackoff()
+        this.#call(queue)
       },
-      () => queue.session === session && this.#dissolve(queue),
+      (error) => queue.session === session && session.end(error),
     )
+    // The driver sends GET_LOCK only after the settings, and until then a later waiter could overtake this one.
+    await this.#awaitBriefly(configured)
   }
 
   /** It has the lock: for the first of them. */
@@ -199,8 +220,8 @@ export class BlockingLine implements Line {
 
   /** They have no place any more, and have to ask anew. */
   #dissolve(queue: Queue): void {
+    this.#connections.backOff()
     const spots = [...queue.spots]
-    if (!queue.session?.hasEnded) queue.session?.carry(-1)
     queue.session = null
     for (const spot of spots) this.#remove(spot)
     for (const { hint } of spots) hint()
@@ -212,7 +233,10 @@ export class BlockingLine implements Line {
     this.#places.delete(spot.owner)
     const queue = this.#queues.get(spot.lock.id)
     queue?.spots.delete(spot)
-    if (queue?.spots.size === 0) this.#queues.delete(spot.lock.id)
+    if (queue?.spots.size === 0) {
+      this.#queues.delete(spot.lock.id)
+      this.#polled.delete(queue)
+    }
     return true
   }
 
@@ -223,15 +247,46 @@ export class BlockingLine implements Line {
     })
   }
 
-  async #lookForListeners(): Promise<void> {
-    const listeners = [...this.#listeners]
+  #startPolling(queue: Queue): void {
+    if (queue.spots.size > 0) this.#polled.add(queue)
+    this.#schedulePoll()
+  }
+
+  #schedulePoll(): void {
+    const keys = this.#polled.size + this.#listeners.size
+    if (keys === 0 || this.#pollTimer) return
+    const ms = Math.max(backoff(this.#pollFailures, 1, POLL), Math.min(keys * POLL.msPerKey, POLL.capMs))
+    this.#pollTimer = this.#clock.timer(ms, () => void this.#poll())
+  }
+
+  async #poll(): Promise<void> {
     try {
+      if (this.#polled.size + this.#listeners.size === 0) return
       const main = await this.#main(null)
-      for (const waiter of listeners) if ((await main.run(holderOf(waiter.lock.id))) === '') waiter.hint()
+      for (const queue of this.#polled) if (!this.#wait(queue)) break
+      await Promise.all([
+        ...[...this.#polled].map((queue) => this.#pollQueue(queue, main)),
+        ...[...this.#listeners].map(async (waiter) => {
+          if ((await isFree(main, waiter.lock)) && this.#listeners.has(waiter)) waiter.hint()
+        }),
+      ])
+      this.#pollFailures = 0
     } catch {
-      // Whoever waits asks by itself, too.
+      // The waiters' own attempts report the error.
+      this.#pollFailures++
+    } finally {
+      this.#pollTimer = undefined
+      this.#schedulePoll()
     }
-    this.#looking = undefined
-    if (this.#listeners.size > 0) this.#looking = this.#clock.timer(LOOK_EVERY_MS, () => void this.#lookForListeners())
+  }
+
+  async #pollQueue(queue: Queue, main: Session): Promise<void> {
+    if (!(await isFree(main, queue.lock)) || queue.session) return
+    const [first] = queue.spots
+    if (!first) return
+    first.isNext = true
+    first.hint()
   }
 }
+
+const isFree = async (session: Session, { id }: Lock): Promise<boolean> => (await session.ask('poll', [id])) === 'y'

@@ -13,6 +13,13 @@ export function lockOf({ namespace, name }: Key): Lock {
   return { id: `hf:${hash.slice(0, 60)}`, line: '' }
 }
 
+/**
+ * The name, as an SQL expression, of a lock that each connection takes before it reads the server's uptime. Some
+ * restarts preserve connections (Aurora's zero-downtime restart) but none preserves locks, so the uptime is valid for
+ * as long as the connection holds this one.
+ */
+export const SESSION_LOCK = "CONCAT('hf-session:', CONNECTION_ID())"
+
 /** Where fences are kept, in the connection's database. */
 export const TABLE = 'holdfast_lease_fences'
 /** For how many numbers there is a row: keys that share one wait for each other while their fences are written. */

@@ -5,12 +5,17 @@ import { Batches } from '../session/batches.js'
 import type { Session } from '../session/session.js'
 import { explained, LOCKED } from './damage.js'
 import { type Asked, atLeast, needFences, raised, raisedTogether, rowsOf } from './fences.js'
-import { bucketOf, TABLE } from './lock.js'
+import { bucketOf, SESSION_LOCK, TABLE } from './lock.js'
 
 /** The driver compiles how to read each row whose columns it has not seen: they all go by one name. */
 const one = (value: string): Statement => ({ text: `SELECT ${value} AS a` })
 
-export const get = (id: string, seconds: number) => one(`GET_LOCK('${id}', ${seconds})`)
+/** Returned instead of the result of `GET_LOCK` by a connection that has lost its session lock. */
+const RESTARTED = '2'
+const take = (id: string, seconds = 0): string =>
+  `IF(IS_USED_LOCK(${SESSION_LOCK}) = CONNECTION_ID(), GET_LOCK('${id}', ${seconds}), ${RESTARTED})`
+
+export const get = (id: string, seconds: number): Statement => ({ ...one(take(id, seconds)), isBackground: true })
 export const letGo = (id: string) => one(`RELEASE_LOCK('${id}')`)
 /** The connection that has it, or nothing. */
 export const holderOf = (id: string) => one(`IS_USED_LOCK('${id}')`)
@@ -21,7 +26,6 @@ async function each(session: Session, ids: readonly string[], question: (id: str
   return (await session.run(one(`CONCAT_WS(',', ${answers.join(', ')})`))).split(',')
 }
 
-const take = (id: string) => `GET_LOCK('${id}', 0)`
 const free = (id: string) => `RELEASE_LOCK('${id}')`
 const isOurs = (id: string) => `IS_USED_LOCK('${id}') = CONNECTION_ID()`
 
@@ -62,17 +66,27 @@ const yes = (answer: string | undefined): string => (answer === '1' ? 'y' : 'n')
 const MAX_TRIES = 4
 
 /** `g fence`, or `h` and who has it. */
-async function acquire(session: Session, asked: Asked, isFenced: boolean): Promise<(string | Promise<string>)[]> {
+async function acquire(
+  session: Session,
+  asked: Asked,
+  isFenced: boolean,
+  tries = 1,
+): Promise<(string | Promise<string>)[]> {
   const untaken = asked.flatMap(([id = '', , turn]) => (turn === 'true' ? [] : [id]))
   try {
     const taken = untaken.length > 0 ? await each(session, untaken, take) : []
+    if (taken.includes(RESTARTED)) {
+      const why = 'the connection has lost its locks, so the server may have restarted'
+      session.end(new Error(why))
+      throw new StoreError(`${session.place}: ${why}`, 'none')
+    }
     const answers = new Map(untaken.map((id, index) => [id, taken[index]]))
     const got = asked.filter(([id = '']) => (answers.get(id) ?? '1') === '1')
     const fences = await fencesFor(session, got, isFenced)
     return asked.map((one) => {
       const [id = ''] = one
       const fence = fences.get(id)
-      return fence === undefined ? refusal(session, one, answers.get(id), isFenced) : `g ${fence}`
+      return fence === undefined ? refusal(session, one, answers.get(id), isFenced, tries) : `g ${fence}`
     })
   } catch (error) {
     // An error after a lock was taken leaves it taken.
@@ -86,6 +100,7 @@ async function refusal(
   one: Asked[number],
   answer: string | undefined,
   isFenced: boolean,
+  tries: number,
 ): Promise<string> {
   const [id = '', , turn] = one
   // NULL is no answer: the statement was killed, or ran out of time or memory. The lock may stay all the same.
@@ -96,7 +111,8 @@ async function refusal(
   const { state, label } = await whoHas(session, id)
   if (state === 'stuck') throw new LockedError(session.place, LOCKED)
   // Let go of meanwhile: nobody is to be named.
-  if (state === 'gone' && turn !== 'true') return (await acquire(session, [one], isFenced))[0] ?? 'h '
+  if (state === 'gone' && turn !== 'true' && tries < MAX_TRIES)
+    return (await acquire(session, [one], isFenced, tries + 1))[0] ?? 'h '
   return `h ${state === 'has' ? label : ''}`
 }
 
@@ -146,12 +162,13 @@ async function carriedOut(session: Session, asked: Asked, question: (id: string)
   return (await each(session, ids, question)).map(yes)
 }
 
-type Name = 'acquire' | 'release' | 'check' | 'raise'
+type Name = 'acquire' | 'release' | 'check' | 'poll' | 'raise'
 
 export const questionsOf = (session: Session, isFenced: boolean): Questions =>
   new Batches<Name>(async (name, asked) => {
     if (name === 'acquire') return acquire(session, asked, isFenced)
     if (name === 'release') return carriedOut(session, asked, free)
+    if (name === 'poll') return carriedOut(session, asked, (id) => `IS_FREE_LOCK('${id}')`)
     if (name === 'check') return carriedOut(session, asked, isOurs)
     return asked.map(([id = '', floor = '0']) => atFences(session, atLeast(bucketOf(id), floor)))
   })

@@ -9,6 +9,7 @@ import type { Session } from '../session/session.js'
 export class Spot implements Place {
   readonly owner: string
   readonly lock: Lock
+  readonly ttlMs: number
   readonly stayMs: number
   readonly #queue: Queue
   readonly #main: Session
@@ -22,12 +23,17 @@ export class Spot implements Place {
     this.lock = queue.lock
     this.#queue = queue
     this.#main = main
+    this.ttlMs = ttlMs
     this.stayMs = stayMsOf(ttlMs)
     this.until = now + this.stayMs
   }
 
   get session(): Session {
-    return this.isNext && this.#queue.session ? this.#queue.session : this.#main
+    return this.isNext && this.#queue.hasLock && this.#queue.session ? this.#queue.session : this.#main
+  }
+
+  get isPolling(): boolean {
+    return !this.#queue.hasLock
   }
 }
 

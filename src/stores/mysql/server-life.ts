@@ -1,9 +1,12 @@
 /** What is asked of a server on every new connection, before anything else, and what follows from the answers. */
+
 import { StoreUnsafeError } from '../../errors.js'
+import { optionName } from '../../message-style.js'
 import type { Finding } from '../../store.js'
 import { readinessFinding, readinessOf, type ServerLife, type Statement } from '../session/backend.js'
 import type { SessionSettings } from '../session/options.js'
 import { numberOf } from './errors.js'
+import { SESSION_LOCK } from './lock.js'
 
 type Run = (statement: Statement) => Promise<string>
 type Facts = ReadonlyMap<string, string>
@@ -22,6 +25,8 @@ const VARIABLES = [
   'tx_read_only',
   'transaction_read_only',
   'wsrep_on',
+  'group_replication_group_name',
+  'group_replication_single_primary_mode',
   'innodb_flush_log_at_trx_commit',
 ]
 
@@ -37,14 +42,21 @@ export async function inspectServer(
       text: `SHOW GLOBAL VARIABLES WHERE Variable_name IN (${VARIABLES.map((name) => `'${name}'`).join(', ')})`,
     }),
   )
-  const upS = Number(tableIn(await run({ text: "SHOW GLOBAL STATUS LIKE 'Uptime'" })).get('uptime'))
-  const answeredAt = settings.environment.clock.now()
+  const replica = await replicaOf(run)
   const now = await run({ text: 'SELECT CONNECTION_ID(), FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' })
   const [pid = 0, serverTimeMs = 0] = now.split('\t').map(Number)
-  const replica = await replicaOf(run)
-  const refusal = proxyBefore(pid, named, place) ?? refusalOf(facts, replica, place, settings)
+  let refusal = proxyBefore(pid, named, place) ?? refusalOf(facts, replica, place, settings)
+  if (!refusal) await run({ text: `SELECT GET_LOCK(${SESSION_LOCK}, 0) AS a` })
+  const uptime = tableIn(await run({ text: "SHOW GLOBAL STATUS LIKE 'Uptime'" })).get('uptime') ?? ''
+  const answeredAt = settings.environment.clock.now()
+  const upS = /^\d+$/.test(uptime) ? Number(uptime) : null
+  if (upS === null && !settings.trustRestart)
+    refusal ??= new StoreUnsafeError(
+      `${place} does not report its Uptime (SHOW GLOBAL STATUS), so a restart cannot be detected. ` +
+        `Connect to the server directly, or accept the risk of two holders after a restart with ${optionName('trustRestart')}`,
+    )
   const id = idOf(facts)
-  const readiness = readinessOf(upS * 1_000, 'it was started', answeredAt, settings)
+  const readiness = readinessOf((upS ?? 0) * 1_000, 'it was started', answeredAt, settings)
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${place}: ${message}` })
   if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
@@ -61,10 +73,14 @@ export async function inspectServer(
     )
   const young = readinessFinding(readiness.readyAt, settings.environment.clock.now(), settings)
   if (young) add(...young)
+  add(
+    'info',
+    `all databases on this server share the same keys; give each application its own ${optionName('namespace')}`,
+  )
   return {
     pid,
     id,
-    incarnation: `${id} ${startOf(id, serverTimeMs - upS * 1_000)}`,
+    incarnation: `${id} ${upS === null ? 'unknown' : startOf(id, serverTimeMs - upS * 1_000)}`,
     version: facts.get('version') ?? 'unknown',
     serverTimeMs,
     isDurable,
@@ -134,6 +150,12 @@ function refusalOf(
   if (isOn(facts.get('wsrep_on')))
     return refuse(
       "is a node of a Galera cluster (wsrep_on), whose nodes know nothing of each other's locks; use a server of its own, or three as a quorum",
+    )
+  // Unlike the membership tables in performance_schema, these variables need no privileges.
+  if (facts.get('group_replication_group_name') && !isOn(facts.get('group_replication_single_primary_mode')))
+    return refuse(
+      'is configured for multi-primary Group Replication (group_replication_single_primary_mode is OFF), and members ' +
+        'do not share named locks; use the primary of a single-primary group, or a standalone server',
     )
   const readOnly = ['read_only', 'super_read_only', 'innodb_read_only'].find((name) => isOn(facts.get(name)))
   if (readOnly)

@@ -14,6 +14,7 @@ const SHORTEST_REACH_MS = 1_000
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
   name: 'postgres',
   product: 'PostgreSQL',
+  connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isAnswer: (error) => sqlStateOf(error) !== null,
   textOf,

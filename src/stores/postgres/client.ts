@@ -1,5 +1,6 @@
 /** The port to `pg`, the client library: connections of our own, one at a time, made by the function that we are given. */
 import { StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../permanent.js'
 import type { Wire, WireEvents } from '../session/backend.js'
 
 /** A client of `pg` (8 or newer) that is not connected yet. */
@@ -90,7 +91,7 @@ export async function open(connect: Connect, events: WireEvents): Promise<Wire> 
 
 function fresh(given: unknown): Client {
   const client = given as Client | undefined
-  const refuse = (what: string) => new StoreUnsafeError(`${EXPECTED}, but it ${what}`)
+  const refuse = (what: string) => markPermanent(new StoreUnsafeError(`${EXPECTED}, but it ${what}`))
   if (typeof client !== 'object' || client === null || typeof client.query !== 'function')
     throw refuse('made no client')
   if ('totalCount' in client) throw refuse('made a Pool: its connections are shared, and so would be the locks')

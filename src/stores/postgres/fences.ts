@@ -1,5 +1,7 @@
 /** The one table of the store: a few rows that outlive every lease. Made by the first acquisition, never by who only looks. */
+
 import { type StoreError, StoreUnsafeError } from '../../errors.js'
+import { forAudience } from '../../message-style.js'
 import type { Statement } from '../session/backend.js'
 import { sqlStateOf } from './errors.js'
 
@@ -25,7 +27,7 @@ export async function needFences(run: Run, place: string): Promise<void> {
   if (rights === 'true') return
   const lacks = (lines: readonly string[], what: string, cause?: unknown) =>
     new StoreUnsafeError(
-      `${place}: ${what}; somebody who may has to run: ${lines.map((line) => `${line};`).join(' ')} (or do without fences: fencing: 'none')`,
+      `${place}: ${what}; somebody who may has to run: ${lines.map((line) => `${line};`).join(' ')} (or do without fences: ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
       { cause },
     )
   if (rights !== 'missing') throw lacks(GRANT, 'its user may not use the table of fences')

@@ -1,3 +1,4 @@
+import { backoff } from '../../backoff.js'
 import type { Clock, Timer } from '../../environment.js'
 import { stayMsOf } from '../../stay.js'
 import type { Cancellation, Claim, ClaimRef } from '../../store.js'
@@ -57,6 +58,7 @@ export class TicketLine implements Line {
   readonly #lines = new Map<string, Set<Ticket>>()
   readonly #listeners = new Set<Waiter>()
   #timer: Timer | undefined
+  #failures = 0
   #lookAt = Number.POSITIVE_INFINITY
   #looking: Promise<void> | null = null
 
@@ -173,6 +175,8 @@ export class TicketLine implements Line {
       [...locks.values()].map(async ({ id, line }) => [id, await session.ask('look', [id, line])] as const),
     )
     for (const [id, answer] of answers) this.#seen(id, answer)
+    const free = new Set(answers.filter(([, answer]) => answer.startsWith('-')).map(([id]) => id))
+    for (const { lock, hint } of [...this.#listeners]) if (free.has(lock.id)) hint()
   }
 
   #seen(id: string, answer: string): void {
@@ -188,7 +192,6 @@ export class TicketLine implements Line {
       if (place.freeAt !== null && now - place.freeAt >= place.rank * TURN_MS) place.turn()
       else place.isNext = false
     }
-    if (isFree) for (const { lock, hint } of [...this.#listeners]) if (lock.id === id) hint()
   }
 
   /** In so long at the latest. */
@@ -200,11 +203,15 @@ export class TicketLine implements Line {
     this.#timer = this.#clock.timer(ms, () => {
       this.#lookAt = Number.POSITIVE_INFINITY
       void this.look()
-        .catch(() => {})
-        .then(() => {
+        .then(
+          () => 0,
+          () => this.#failures + 1,
+        )
+        .then((failures) => {
+          this.#failures = failures
           if (this.#places.size + this.#listeners.size === 0) return
           const isNext = this.#listeners.size > 0 || [...this.#places.values()].some(({ rank }) => rank <= 1)
-          this.#lookIn(isNext ? LOOK_MS.next : LOOK_MS.others)
+          this.#lookIn(isNext ? backoff(failures, 1, { baseMs: LOOK_MS.next, capMs: LOOK_MS.others }) : LOOK_MS.others)
         })
     })
   }

@@ -97,11 +97,13 @@ export class PostgresOperator implements Operator {
   /** What others ask about the leases of this process. An empty answer: it has none such. */
   async #answer({ what, about }: Question): Promise<readonly unknown[]> {
     const now = this.#clock.now()
-    const holds = [...this.#holds.all()].filter(({ fence, letGo }) => fence !== null && letGo === null)
+    const isHeld = ({ fence, letGo }: Hold): boolean => fence !== null && letGo === null
     if (what === 'list')
-      return holds.filter(({ key }) => hashOf(key.namespace) === about).map((hold) => told(hold, now))
-    const hold = holds.find(({ lock }) => lock.id === about)
-    if (!hold) return []
+      return [...this.#holds.all()]
+        .filter((hold) => isHeld(hold) && hashOf(hold.key.namespace) === about)
+        .map((hold) => told(hold, now))
+    const hold = this.#holds.at({ id: about })
+    if (!hold || !isHeld(hold)) return []
     if (what === 'show') return [told(hold, now)]
     if (what === 'revoke') {
       hold.isRevoked = true

@@ -48,7 +48,7 @@ export class Peers {
         this.#waiting.delete(number)
         resolve(result)
       }
-      const timer = this.#clock.timer(ANSWER_WITHIN_MS, () => done(null), { keepAlive: true })
+      const timer = this.#clock.timer(ANSWER_WITHIN_MS, () => done(null), { keepAlive: true, afterIo: true })
       this.#waiting.set(number, (told) => {
         answers.push(...told.answers)
         if (told.isLast) done(answers)

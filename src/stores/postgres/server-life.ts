@@ -1,5 +1,7 @@
 /** What is asked of a server on every new connection, before anything else, and what follows from the answers. */
+
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { forAudience } from '../../message-style.js'
 import type { Finding } from '../../store.js'
 import { readinessFinding, readinessOf, type ServerLife, type Statement } from '../session/backend.js'
 import { sqlStateOf } from './errors.js'
@@ -123,7 +125,8 @@ function refusalOf(
   if (pid !== undefined && pid !== facts.pid && pooler === undefined)
     return new StoreUnsafeError(
       `${place}: a pooler stands between (it named process ${pid}, and process ${facts.pid} answers), and may give the locks of one client to another; ` +
-        "connect to the server itself, or, where the pooler's mode is session, say so: pooler: 'session' (?pooler=session)",
+        "connect to the server itself, or, where the pooler's mode is session, say so: " +
+        forAudience({ library: "pooler: 'session'", cli: '?pooler=session' }),
     )
   return null
 }

@@ -13,8 +13,15 @@ const LOCKS = `locks as materialized (
   select classid, objid, objsubid, pid from pg_locks
   where locktype = 'advisory' and granted and database = (select oid from pg_database where datname = current_database())
 )`
-const isLease = (id: string) =>
-  `objsubid = 1 and classid = ((${id} >> 32) & 4294967295)::oid and objid = (${id} & 4294967295)::oid`
+/** The queue entries among `locks`. */
+const ENTRIES = 'entries as materialized (select classid, objid, pid from locks where objsubid = 2)'
+const LOCK_ID = '((classid::bigint << 32) | objid::bigint)'
+/**
+ * The process that holds the lock `id`, as text, or null. The subquery is uncorrelated, so `locks` is scanned at most
+ * once per statement rather than once per request. `is true` makes the planner hash the requested IDs.
+ */
+const HOLDER = `((select jsonb_object_agg(${LOCK_ID}::text, pid) from locks
+  where objsubid = 1 and (${LOCK_ID} in (select unnest($1::bigint[]))) is true) ->> id::text)`
 
 /** For how many numbers there is a row: keys that share one wait for each other while their fences are written. */
 const BUCKETS = 64
@@ -52,13 +59,11 @@ const LINE = ['line', 'int'] as const
 function acquire(timeline: number, isFenced: boolean): Step {
   const columns = [ID, ['floor', 'bigint'], ['turn', 'boolean']] as const
   const offset = BigInt(timeline) << TIMELINE_BITS
-  const asked = `asked as materialized (
+  const asked = `${LOCKS}, asked as materialized (
   select i, id, floor, case when turn or pg_try_advisory_xact_lock(id | 1) then pg_try_advisory_lock(id) else false end as got
   from ${rows(columns)}
 )`
-  const holder = `'h ' || coalesce((
-  select application_name from pg_locks join pg_stat_activity using (pid)
-  where locktype = 'advisory' and granted and database = datid and ${isLease('id')} limit 1), '')`
+  const holder = `'h ' || coalesce((select application_name from pg_stat_activity where pid = ${HOLDER}::int), '')`
   const undo = 'select count(pg_advisory_unlock(id)) from unnest($1::bigint[]) as t (id)'
   if (!isFenced) {
     const text = `with ${asked} select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i) from asked`
@@ -85,15 +90,14 @@ export const UNWRITTEN = "set_config('synchronous_commit', 'off', true)"
 const RELEASE: Step = {
   name: 'release',
   columns: [ID, LINE, ['here', 'boolean']],
-  text: `with freed as materialized (
+  text: `with ${LOCKS}, ${ENTRIES}, freed as materialized (
   select i, id, line, pg_advisory_unlock(id) as was, here or not pg_try_advisory_xact_lock(id | 1) as awaited
   from ${rows([ID, LINE, ['here', 'boolean']])}
 )
 select string_agg(case when was then 'y' else 'n' end || case when awaited then coalesce((
   select case when ${UNWRITTEN} = 'off' and pg_notify('holdfast_' || pid, 'turn ' || id || ' ' || objid) is not null then ' told' end
   from (
-    select pid, objid from pg_locks where locktype = 'advisory' and objsubid = 2 and granted and classid = line::oid
-    and database = (select oid from pg_database where datname = current_database())
+    select pid, objid from entries where classid = line::oid
     order by (objid::bigint - ${NOW} + 1073741824) & 2147483647, pid limit 1
   ) first), '') else '' end, E'\\n' order by i)
 from freed`,
@@ -114,9 +118,9 @@ select string_agg(case when id in (select held from mine) then 'y' else 'n' end,
 const JOIN: Step = {
   name: 'join',
   columns: [ID, LINE],
-  text: `select string_agg(case when pg_try_advisory_lock_shared(line, ticket) and pg_advisory_lock_shared(id | 1) is not null
-  then ticket || case when exists(select from pg_locks where locktype = 'advisory' and granted and ${isLease('id')}
-    and database = (select oid from pg_database where datname = current_database())) then '' else ' free' end end, E'\\n' order by i)
+  text: `with ${LOCKS}
+select string_agg(case when pg_try_advisory_lock_shared(line, ticket) and pg_advisory_lock_shared(id | 1) is not null
+  then ticket || case when ${HOLDER} is not null then '' else ' free' end end, E'\\n' order by i)
 from (select i, id, line, ${NOW}::int as ticket from ${rows([ID, LINE])}) asked`,
 }
 
@@ -131,9 +135,9 @@ from ${rows([ID, LINE, ['ticket', 'int']])}`,
 const LOOK: Step = {
   name: 'look',
   columns: [ID, LINE],
-  text: `with ${LOCKS}
-select string_agg(coalesce((select pid::text from locks where ${isLease('id')} limit 1), '-')
-  || coalesce((select string_agg(' ' || objid || ':' || pid, '') from locks where objsubid = 2 and classid = line::oid), ''), E'\\n' order by i)
+  text: `with ${LOCKS}, ${ENTRIES}
+select string_agg(coalesce(${HOLDER}, '-')
+  || coalesce((select string_agg(' ' || objid || ':' || pid, '') from entries where classid = line::oid), ''), E'\\n' order by i)
 from ${rows([ID, LINE])}`,
 }
 

@@ -1,5 +1,5 @@
-import type { Clock } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import { formatMs, optionMs, optionName } from '../../message-style.js'
 import type { Finding } from '../../store.js'
 import type { Session } from './session.js'
 
@@ -28,6 +28,8 @@ export interface Statement {
   readonly values?: readonly string[]
   /** Prepared by this name, once for each connection, where the server has that. */
   readonly name?: string
+  /** No caller awaits the reply, so the statement does not keep the process running. */
+  readonly isBackground?: boolean
 }
 
 export interface WireEvents {
@@ -75,6 +77,7 @@ export interface Backend {
   readonly name: string
   /** For people: `PostgreSQL`. */
   readonly product: string
+  readonly connectTimeoutMs: number
   open(events: WireEvents): Promise<Wire>
   /** Connects, looks at the server, and calls `session.begin`. */
   begin(session: Session, wire: Wire): Promise<void>
@@ -92,14 +95,6 @@ export interface Backend {
   introduce?(label: string): Statement
 }
 
-/** Rejects when it has not settled within `ms`; the work goes on. */
-export function within<T>(clock: Clock, ms: number, work: Promise<T>, late: () => Error): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const timer = clock.timer(ms, () => reject(late()), { keepAlive: true })
-    work.then(resolve, reject).finally(() => timer.cancel())
-  })
-}
-
 /** Clocks and times are told in whole ms, or s, and each of two hosts has its own rate. */
 const MARGIN = { rate: 1.02, ms: 1_000 }
 
@@ -111,11 +106,13 @@ export function readinessOf(
   { trustRestart, maxTtlMs }: { readonly trustRestart: boolean; readonly maxTtlMs: number },
 ): Pick<ServerLife, 'readyAt' | 'why'> {
   const neededMs = trustRestart ? 0 : maxTtlMs * MARGIN.rate + MARGIN.ms
+  // A server of unknown age counts as just started.
+  const knownAgeMs = Number.isFinite(ageMs) ? Math.max(ageMs, 0) : 0
   return {
-    readyAt: now + neededMs - Math.max(ageMs, 0),
+    readyAt: now + neededMs - knownAgeMs,
     why:
-      `${what} ${Math.max(0, Math.round(ageMs / 1_000))} s ago, and knows no lock from before; it grants once every lease from before must have ended ` +
-      `(maxTtlMs ${maxTtlMs}). No wait, for development only, with trustRestart (--trust-restart)`,
+      `${what} ${Math.round(knownAgeMs / 1_000)} s ago, and knows no lock from before; it grants once every lease from before must have ended ` +
+      `(${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). No wait, for development only, with ${optionName('trustRestart')}`,
   }
 }
 
@@ -128,7 +125,7 @@ export function readinessFinding(
   if (trustRestart)
     return [
       'warning',
-      'trustRestart is set: after a restart, a holder from before that was cut off may still be at work',
+      `${optionName('trustRestart')} is set: after a restart, a holder from before that was cut off may still be at work`,
     ]
-  return readyAt > now ? ['warning', `not ready for another ${Math.ceil(readyAt - now)} ms`] : null
+  return readyAt > now ? ['warning', `not ready for another ${formatMs(Math.ceil(readyAt - now))}`] : null
 }

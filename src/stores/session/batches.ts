@@ -21,13 +21,12 @@ interface Item {
   readonly reject: (error: unknown) => void
   /** Nobody listens to it any more. */
   readonly sent: () => void
-  isGone: boolean
 }
 
 /** What is asked while the same kind of question is under way goes out together. */
 export class Batches<Name extends string> implements Questions {
   readonly #askAll: AskAll<Name>
-  readonly #waiting = new Map<Name, Item[]>()
+  readonly #waiting = new Map<Name, Set<Item>>()
   readonly #busy = new Set<Name>()
 
   constructor(askAll: AskAll<Name>) {
@@ -43,9 +42,11 @@ export class Batches<Name extends string> implements Questions {
   /** One question, which travels with others of its kind. `none` when it is cancelled before it was sent; then its fate. */
   ask(name: Name, values: readonly string[], signal?: Cancellation): Promise<string> {
     if (signal?.aborted) return Promise.reject(cancelled(signal))
+    const waiting = this.#waiting.get(name) ?? new Set<Item>()
+    this.#waiting.set(name, waiting)
     return new Promise((resolve, reject) => {
       const abort = () => {
-        item.isGone = true
+        waiting.delete(item)
         reject(cancelled(signal as Cancellation))
       }
       const item: Item = {
@@ -53,22 +54,22 @@ export class Batches<Name extends string> implements Questions {
         resolve,
         reject,
         sent: () => signal?.removeEventListener('abort', abort),
-        isGone: false,
       }
       signal?.addEventListener('abort', abort)
-      const waiting = this.#waiting.get(name)
-      if (waiting) waiting.push(item)
-      else this.#waiting.set(name, [item])
+      waiting.add(item)
       this.#send(name)
     })
   }
 
   #send(name: Name): void {
     if (this.#busy.has(name)) return
-    const waiting = this.#waiting.get(name) ?? []
-    const items = waiting.splice(0, MAX_ITEMS).filter(({ isGone }) => !isGone)
-    if (waiting.length === 0) this.#waiting.delete(name)
-    if (items.length === 0) return
+    const waiting = this.#waiting.get(name)
+    if (!waiting?.size) return
+    const items: Item[] = []
+    for (const item of waiting) {
+      waiting.delete(item)
+      if (items.push(item) === MAX_ITEMS) break
+    }
     this.#busy.add(name)
     for (const item of items) item.sent()
     void this.#carryOut(name, items).then(() => {

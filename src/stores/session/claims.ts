@@ -112,7 +112,7 @@ export class Claims {
 
   async #turn(place: Place, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
     place.until = this.#clock.now() + place.stayMs
-    if (!place.isNext) await unlessAborted(this.#line.look(), signal)
+    if (!place.isNext) await unlessAborted(this.#line.look(place), signal)
     // Where it was ours before, the word that it is free comes ahead of the answer to its release. And who asked without a place is about to hear a no.
     const hold = this.#holds.at(place.lock)
     if (hold?.fence === null) await unlessAborted(hold.fate, signal, unanswered)
@@ -121,8 +121,8 @@ export class Claims {
       // Where it is its turn: another one than before, where waiting takes a connection of its own.
       const { session } = place
       place.isNext = false
-      const outcome = await this.#keys.take(claim, place.lock, session, true, signal)
-      if (outcome.kind === 'granted') this.#line.served(place)
+      const outcome = await this.#keys.take(claim, place.lock, session, !place.isPolling, signal)
+      if (outcome.kind === 'granted') this.#line.served(place, session)
       if (outcome.kind !== 'held') return outcome
     }
     return { kind: 'held', queued: this.#line.placeOf(claim) === place, retryAfterMs: Math.ceil(place.stayMs / 3) }

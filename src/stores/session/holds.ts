@@ -57,6 +57,8 @@ export class Holds {
   readonly #clock: Clock
   readonly #expired: (hold: Hold) => void
   readonly #byLock = new Map<string, Hold>()
+  /** `live` holds the granted leases that have not been seen to expire. */
+  readonly #bySession = new WeakMap<Session, { readonly all: Set<Hold>; readonly live: Set<Hold> }>()
   /** How leases have ended that their holders have not asked about yet. */
   readonly #lost = new Map<string, LossReason>()
 
@@ -65,7 +67,7 @@ export class Holds {
     this.#expired = expired
   }
 
-  at(lock: Lock): Hold | undefined {
+  at(lock: Pick<Lock, 'id'>): Hold | undefined {
     return this.#byLock.get(lock.id)
   }
 
@@ -80,18 +82,34 @@ export class Holds {
 
   add(hold: Hold): void {
     this.#byLock.set(hold.lock.id, hold)
+    if (!this.#bySession.has(hold.session)) this.#bySession.set(hold.session, { all: new Set(), live: new Set() })
+    this.#bySession.get(hold.session)?.all.add(hold)
     hold.session.carry(1)
     this.#arm(hold)
+  }
+
+  grant(hold: Hold, fence: bigint): void {
+    hold.fence = fence
+    hold.since = this.#clock.now()
+    this.#markLive(hold)
+  }
+
+  #markLive(hold: Hold): void {
+    if (this.at(hold.lock) === hold) this.#bySession.get(hold.session)?.live.add(hold)
   }
 
   /** Believed until then. Never shorter than before. */
   prolong(hold: Hold, until: number): void {
     if (until > hold.until) hold.until = until
+    this.#markLive(hold)
   }
 
   remove(hold: Hold): void {
     if (this.#byLock.get(hold.lock.id) !== hold) return
     this.#byLock.delete(hold.lock.id)
+    const index = this.#bySession.get(hold.session)
+    index?.all.delete(hold)
+    index?.live.delete(hold)
     hold.timer?.cancel()
     hold.session.carry(-1)
   }
@@ -110,14 +128,17 @@ export class Holds {
   }
 
   loseAll(session: Session): void {
-    for (const hold of [...this.#byLock.values()]) if (hold.session === session) this.lose(hold, 'session')
+    for (const hold of [...(this.#bySession.get(session)?.all ?? [])]) this.lose(hold, 'session')
   }
 
   /** Some of its leases may still be good. */
   needs(session: Session): boolean {
     const now = this.#clock.now()
-    for (const hold of this.#byLock.values())
-      if (hold.session === session && hold.fence !== null && now < hold.until) return true
+    const live = this.#bySession.get(session)?.live
+    for (const hold of live ?? []) {
+      if (now < hold.until) return true
+      live?.delete(hold)
+    }
     return false
   }
 

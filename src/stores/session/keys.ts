@@ -37,10 +37,8 @@ export class Keys {
     session.introduce(claim.label)
     const fate = session.ask('acquire', [lock.id, String(claim.fenceFloor), String(isTurn)], signal).then(
       (answer) => {
-        if (answer.startsWith('g ')) {
-          hold.fence = BigInt(answer.slice(2))
-          hold.since = this.#clock.now()
-        } else this.#holds.remove(hold)
+        if (answer.startsWith('g ')) this.#holds.grant(hold, BigInt(answer.slice(2)))
+        else this.#holds.remove(hold)
         return answer
       },
       (error) => {
@@ -93,7 +91,10 @@ export class Keys {
   async expire(hold: Hold): Promise<void> {
     const { session, lock } = hold
     // It may answer no more, and nobody else ask.
-    const timer = this.#clock.timer(EXPIRED_MS, () => this.#holds.at(lock) === hold && this.endSilent(session))
+    const check = (): void => {
+      if (this.#holds.at(lock) === hold && !this.endSilent(session)) timer = this.#clock.timer(EXPIRED_MS, check)
+    }
+    let timer = this.#clock.timer(EXPIRED_MS, check)
     await this.letGo(hold).catch(() => {})
     timer.cancel()
   }

@@ -18,6 +18,8 @@ export interface Place extends Waiter {
   until: number
   /** It may take the key. */
   isNext: boolean
+  /** The server has not reserved the key for this waiter, which competes for it like a new caller. */
+  readonly isPolling?: boolean
 }
 
 /** Who of this process waits, and where in the server's line. */
@@ -27,14 +29,14 @@ export interface Line {
   isAwaited(lock: Lock): boolean
   join(claim: Claim, lock: Lock, session: Session, signal: Cancellation): Promise<Place>
   leave(place: Place): void
-  /** It has the key. */
-  served(place: Place): void
+  /** The waiter has acquired the key on `session`. */
+  served(place: Place, session: Session): void
   /** With their session their places are gone. */
   leaveAll(session: Session): void
   /** Hears when the key is free, without a place. */
   listen(waiter: Waiter): () => void
   /** Who is next, by what the server says now. */
-  look(): Promise<void>
+  look(place: Place): Promise<void>
   /** What the server, or another process, has said; false: it was not about the line. */
   heard?(text: string): boolean
   close(): void

@@ -21,6 +21,11 @@ export interface SessionStoreOptions {
    * quorum names its members before that.
    */
   readonly location?: string
+  /**
+   * The time allowed for opening a connection, in ms: the `connect` function, the login and the server checks.
+   * Default 3,000; from 1 to 600,000.
+   */
+  readonly connectTimeoutMs?: number
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment
 }
@@ -28,12 +33,14 @@ export interface SessionStoreOptions {
 export interface SessionSettings {
   readonly maxTtlMs: number
   readonly trustRestart: boolean
+  readonly connectTimeoutMs: number
   readonly isFenced: boolean
   readonly location: string | undefined
   readonly environment: Environment
 }
 
-const NAMES = ['maxTtlMs', 'trustRestart', 'fencing', 'location', 'environment']
+const NAMES = ['maxTtlMs', 'trustRestart', 'fencing', 'location', 'connectTimeoutMs', 'environment']
+const CONNECT_TIMEOUT_MS = { default: 3_000, max: 600_000 }
 const MAX_TTL_MS = { default: 30_000, min: 1_000, max: 86_400_000 }
 
 /** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
@@ -50,8 +57,9 @@ export function checkedSettings(
     throw new TypeError(`fencing must be 'none' or left out, but got ${check.show(fencing)}`)
   if (location !== undefined && (typeof location !== 'string' || location === ''))
     throw new TypeError(`location must be a text that is not empty, but got ${check.show(location)}`)
-  const { environment = systemEnvironment() } = options
-  return { maxTtlMs, trustRestart, isFenced: fencing === undefined, location, environment }
+  const { environment = systemEnvironment(), connectTimeoutMs = CONNECT_TIMEOUT_MS.default } = options
+  check.length('connectTimeoutMs', connectTimeoutMs, CONNECT_TIMEOUT_MS.max)
+  return { maxTtlMs, trustRestart, isFenced: fencing === undefined, location, connectTimeoutMs, environment }
 }
 
 export const DEFAULTS = { maxTtlMs: MAX_TTL_MS.default, isFenced: true }

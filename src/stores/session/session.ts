@@ -7,11 +7,15 @@ import type { Backend, Questions, ServerLife, Statement, Wire } from './backend.
 const PATIENCE_MS = 1_000
 /** A connection of which nobody has wanted anything for so long is closed. */
 const KEPT_FOR_MS = 30_000
+/** An additional connection is closed after it has been idle for this long. */
+const EXTRA_IDLE_MS = 1_000
+/** An unresponsive connection keeps the process running for this long. The core's own timers cover longer calls. */
+const UNREF_AFTER_MS = 2_000
 /** The server ends a session that was silent for this much longer than its longest lease lasts. */
 const SILENCE = { rate: 1.02, ms: 1_000 }
 
 interface Asked {
-  readonly stallsAt: number
+  readonly patienceMs: number
   readonly reject: (error: StoreError) => void
 }
 
@@ -33,9 +37,16 @@ export class Session {
   #isPrepared = false
   #ended: StoreError | null = null
   #reachMs = 0
+  #configured: Promise<unknown> = Promise.resolve()
   #label: string | undefined
   #usedAt: number
   #rest: Timer | undefined
+  #stallTimer: Timer | undefined
+  #idleTimer: Timer | undefined
+  #isSilent = false
+  #closesWhenIdle = false
+  /** The number of pending statements that keep the process running. */
+  #foreground = 0
   /** Leases and places in line that it carries. */
   #carried = 0
 
@@ -94,8 +105,7 @@ export class Session {
   }
 
   get isSilent(): boolean {
-    for (const { stallsAt } of this.#asked) return this.#clock.now() >= stallsAt
-    return false
+    return this.#isSilent
   }
 
   /** What must not end with the connection. */
@@ -103,6 +113,18 @@ export class Session {
     this.#carried += change
     this.#usedAt = this.#clock.now()
     if (this.#carried === 0 && this.isSilent) this.end(new Error('it does not answer, and carries nothing any more'))
+    if (this.#closesWhenIdle) this.closeWhenIdle()
+  }
+
+  /** Marks an additional connection, which is closed shortly after its last lease or queue entry is gone. */
+  closeWhenIdle(): void {
+    this.#closesWhenIdle = true
+    this.#idleTimer?.cancel()
+    if (this.#carried > 0 || this.#ended) return
+    this.#idleTimer = this.#clock.timer(EXTRA_IDLE_MS, () => {
+      if (this.#foreground > 0 && !this.#isSilent) this.closeWhenIdle()
+      else this.end(new Error('the connection was idle'))
+    })
   }
 
   get carriesNothing(): boolean {
@@ -114,12 +136,17 @@ export class Session {
    * keeps no key for long.
    */
   reach(ttlMs: number): void {
-    if (ttlMs <= this.#reachMs) return
+    if (ttlMs <= this.#reachMs || this.#ended) return
     this.#reachMs = ttlMs
     const silentMs = Math.ceil(ttlMs * SILENCE.rate) + SILENCE.ms
     // Where it cannot be set, its leases could end before their time.
-    this.run(this.#backend.silence(silentMs)).catch((error) => this.end(error))
+    this.#configured = this.run(this.#backend.silence(silentMs)).catch((error) => this.end(error))
     this.#restLater()
+  }
+
+  /** Resolves when the latest `reach` has taken effect, or the session has ended. */
+  get configured(): Promise<unknown> {
+    return this.#configured
   }
 
   /** What others see as the holder, where its user has given it no name: the label of its latest lease. */
@@ -142,13 +169,18 @@ export class Session {
   run(statement: Statement, patienceMs = PATIENCE_MS): Promise<string> {
     if (this.#ended) return Promise.reject(this.#ended)
     return new Promise((resolve, reject) => {
-      this.#usedAt = this.#clock.now()
-      const asked = { stallsAt: this.#usedAt + patienceMs, reject }
-      if (this.#asked.size === 0) this.#wire.hold(true)
+      const asked = { patienceMs, reject }
+      if (!statement.isBackground) {
+        this.#usedAt = this.#clock.now()
+        if (this.#foreground++ === 0 && !this.#isSilent) this.#wire.hold(true)
+      }
       this.#asked.add(asked)
+      if (this.#asked.size === 1) this.#timeNextReply()
       const settled = () => {
         if (!this.#asked.delete(asked)) return false
-        if (this.#asked.size === 0) this.#wire.hold(false)
+        if (!statement.isBackground) this.#foreground--
+        this.#wire.hold(this.#foreground > 0)
+        this.#timeNextReply()
         return true
       }
       this.#wire.query(statement).then(
@@ -162,6 +194,22 @@ export class Session {
     })
   }
 
+  /** Statements run in order, so only the oldest is timed: a long backlog does not make the server unresponsive. */
+  #timeNextReply(): void {
+    this.#isSilent = false
+    this.#stallTimer?.cancel()
+    const [oldest] = this.#asked
+    if (!oldest || oldest.patienceMs === Number.POSITIVE_INFINITY) return
+    this.#stallTimer = this.#clock.timer(
+      oldest.patienceMs,
+      () => {
+        this.#isSilent = true
+        this.#stallTimer = this.#clock.timer(UNREF_AFTER_MS, () => this.#wire.hold(false))
+      },
+      { afterIo: true },
+    )
+  }
+
   /** At once; where nothing is under way the server is told. */
   end(error: unknown): void {
     if (this.#ended) return
@@ -172,7 +220,8 @@ export class Session {
     })
     const asked = [...this.#asked]
     this.#asked.clear()
-    this.#rest?.cancel()
+    this.#isSilent = false
+    for (const timer of [this.#rest, this.#stallTimer, this.#idleTimer]) timer?.cancel()
     if (asked.length === 0 && this.#life) this.#wire.close()
     else this.#wire.destroy()
     for (const { reject } of asked) reject(lost)
@@ -195,9 +244,7 @@ export class Session {
       if (this.#asked.size > 0) return this.#restLater()
       if (this.#carried === 0 && this.#clock.now() - this.#usedAt > KEPT_FOR_MS)
         return this.end(new Error('nobody needed it'))
-      const usedAt = this.#usedAt
-      this.run({ text: 'select 1' }).catch(() => {})
-      this.#usedAt = usedAt
+      this.run({ text: 'select 1', isBackground: true }).catch(() => {})
       this.#restLater()
     })
   }

@@ -1,12 +1,11 @@
 import { cancelled, unlessAborted } from '../../cancelled.js'
 import type { Clock } from '../../environment.js'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { formatMs, optionName } from '../../message-style.js'
 import type { Cancellation } from '../../store.js'
-import { type Backend, type Wire, within } from './backend.js'
+import type { Backend, Wire } from './backend.js'
 import { Session } from './session.js'
 
-/** For connecting, logging in and looking at the server. */
-const OPEN_WITHIN_MS = 3_000
 /** After a failure, calls share its error for this long instead of trying again each by itself. */
 const FAILED_FOR_MS = 25
 
@@ -24,6 +23,8 @@ export class Sessions {
   readonly #clock: Clock
   readonly #events: SessionEvents
   readonly #all = new Set<Session>()
+  /** Each function abandons a connection attempt in progress. */
+  readonly #attempts = new Set<(error: Error) => void>()
   #current: Session | null = null
   #opening: Promise<Session> | null = null
   #failed: { readonly error: unknown; readonly until: number } | null = null
@@ -74,6 +75,7 @@ export class Sessions {
 
   close(): void {
     this.#isClosed = true
+    for (const abandon of this.#attempts) abandon(new Error('the store was closed'))
     for (const session of this.#all) session.end(new Error('the store was closed'))
   }
 
@@ -82,14 +84,25 @@ export class Sessions {
     this.#current = session
     // It answers nobody, and nobody would miss it.
     if (before?.carriesNothing) before.end(new Error('it did not answer'))
+    else before?.closeWhenIdle()
     if (this.#isClosed) session.end(new Error('the store was closed'))
   }
 
   /** One more, for whoever needs one alone. It ends with the store. */
   async open(): Promise<Session> {
-    const [clock, backend] = [this.#clock, this.#backend]
-    const giveUpAt = clock.now() + OPEN_WITHIN_MS
-    const late = () => new Error(`not connected and looked at within ${OPEN_WITHIN_MS} ms: is it ${backend.product}?`)
+    this.refuseWhenClosed()
+    const backend = this.#backend
+    const { connectTimeoutMs, product } = backend
+    let abandon: (error: Error) => void = () => {}
+    const abandoned = new Promise<never>((_, reject) => {
+      abandon = reject
+    })
+    const timedOut = `not connected within ${formatMs(connectTimeoutMs)}: check that it is a ${product} server, or raise ${optionName('connectTimeoutMs')}`
+    const timer = this.#clock.timer(connectTimeoutMs, () => abandon(new Error(timedOut)), {
+      keepAlive: true,
+      afterIo: true,
+    })
+    this.#attempts.add(abandon)
     let session: Session | undefined
     try {
       const opening = backend.open({
@@ -97,13 +110,13 @@ export class Sessions {
         notified: (text) => session && this.#events.notified(text, session),
       })
       // Who is too late is not wanted any more.
-      const wire = await within(clock, OPEN_WITHIN_MS, opening, late).catch((error) => {
+      const wire = await Promise.race([opening, abandoned]).catch((error) => {
         opening.then((unwanted) => unwanted.destroy()).catch(() => {})
         throw error
       })
       this.#place = wire.place
       session = this.#sessionOf(wire)
-      await within(clock, giveUpAt - clock.now(), backend.begin(session, wire), late)
+      await Promise.race([backend.begin(session, wire), abandoned])
       return session
     } catch (error) {
       session?.end(error)
@@ -112,6 +125,9 @@ export class Sessions {
         error instanceof StoreError ? error.message : `${this.#place ?? backend.name}: ${backend.textOf(error)}`
       // Nothing that matters was asked.
       throw new StoreError(text, 'none', { cause: error })
+    } finally {
+      timer.cancel()
+      this.#attempts.delete(abandon)
     }
   }
 

@@ -1,0 +1,45 @@
+/** Members of a replication group do not share named locks, so only a single-primary group is safe. */
+import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
+import { after, type TestContext, test } from 'node:test'
+import { MysqlBed } from '../../support/mysql-bed.js'
+import { mysqlServer } from '../../support/servers/mariadb.js'
+import { until } from '../../support/until.js'
+
+const server = await mysqlServer('mysql8', [
+  'plugin-load-add=group_replication.so',
+  'gtid-mode=ON',
+  'enforce-gtid-consistency=ON',
+  'report-host=127.0.0.1',
+  'group-replication-start-on-boot=OFF',
+  // The default stack would open another port, on every interface.
+  'group-replication-communication-stack=MYSQL',
+])
+after(() => server.end())
+const bed = new MysqlBed(server)
+await server.sql("CREATE USER ordinary@'%'", "GRANT ALL ON test.* TO ordinary@'%'")
+const USERS = ['root', 'ordinary']
+const run = (t: TestContext, user: string) => bed.leases(t, {}, {}, { user }).run('k', async () => 'ran')
+
+test('a server that has the plugin but no group is accepted', async (t) => {
+  await server.sql('SET GLOBAL group_replication_single_primary_mode = OFF')
+  for (const user of USERS) assert.equal(await run(t, user), 'ran')
+})
+
+test('the primary of a single-primary group is accepted', async (t) => {
+  await server.sql(
+    'SET GLOBAL group_replication_single_primary_mode = ON',
+    `SET GLOBAL group_replication_group_name = '${randomUUID()}'`,
+    `SET GLOBAL group_replication_local_address = '127.0.0.1:${server.port}'`,
+    'SET GLOBAL group_replication_bootstrap_group = ON',
+    "START GROUP_REPLICATION USER = 'app'",
+  )
+  await until('it is writable', async () => (await server.sql('SELECT @@read_only'))[0] === '0')
+  for (const user of USERS) assert.equal(await run(t, user), 'ran')
+})
+
+test('a member of a multi-primary group is refused, whatever the privileges of the user', async (t) => {
+  await server.sql('SELECT group_replication_switch_to_multi_primary_mode()')
+  for (const user of USERS)
+    await assert.rejects(run(t, user), { code: 'ERR_LEASE_UNSAFE', message: /multi-primary Group Replication/ })
+})
