@@ -36,7 +36,7 @@ async function measure(database: Database, kills: number, cuts: number): Promise
     if (!((gaps.at(-1) ?? Number.NaN) <= BOUND_MS[kind])) throw new Error(`${kind}: later than ${BOUND_MS[kind]} ms`)
   }
   for (let number = 0; number < cuts; number++) {
-    const { by, stoppedMs, nextMs } = await cutOff(database, TTL_MS)
+    const { by, stoppedMs, nextMs } = await cutOff(database, TTL_MS, true)
     const bound = freedWithinMs(TTL_MS, database.kind)
     console.log(
       `cut off by ${by}, TTL ${TTL_MS} ms: its holder stopped after ${stoppedMs.toFixed(0)} ms, the next one holds after ${nextMs.toFixed(0)} ms (bound ${bound})`,

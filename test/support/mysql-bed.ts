@@ -6,6 +6,7 @@ import { createLeases, type Leases, type LeasesOptions, type Store } from '../..
 import { lockOf } from '../../src/stores/mysql/lock.js'
 import { type MysqlOptions, mysqlStore } from '../../src/stores/mysql.js'
 import { FRESH } from './mysql-harness.js'
+import { patient } from './patient.js'
 import { type MariadbServer, mariadbServer } from './servers/mariadb.js'
 
 type Ending = Pick<TestContext, 'after'>
@@ -24,7 +25,7 @@ export class MysqlBed {
   }
 
   leases(t: Ending, options: LeasesOptions = {}, of: MysqlOptions = {}, config: ConnectionOptions = {}): Leases {
-    const leases = createLeases(this.store({ after() {} }, of, config), { ttlMs: 10_000, ...options })
+    const leases = createLeases(this.store({ after() {} }, of, config), patient(options, 30_000))
     t.after(() => leases.close().catch(() => {}))
     return leases
   }
@@ -39,6 +40,13 @@ export class MysqlBed {
   async holderOf(name: string): Promise<number | null> {
     const [id = 'null'] = await this.server.sql(`SELECT IS_USED_LOCK('${lockOf({ namespace: 'default', name }).id}')`)
     return id === 'null' ? null : Number(id)
+  }
+
+  /** Returns the keys among `names` that are locked. */
+  async locked(names: readonly string[]): Promise<string[]> {
+    const checks = names.map((name) => `IS_FREE_LOCK('${lockOf({ namespace: 'default', name }).id}')`)
+    const [flags = ''] = await this.server.sql(`SELECT CONCAT(${checks}) AS flags`)
+    return names.filter((_, index) => flags[index] !== '1')
   }
 
   /** Connections that wait for a lock. */

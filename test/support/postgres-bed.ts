@@ -4,6 +4,7 @@ import type pg from 'pg'
 import { type TcpProxy, tcpProxy } from '../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../src/index.js'
 import { type PostgresOptions, postgresStore } from '../../src/stores/postgres.js'
+import { patient } from './patient.js'
 import { FRESH } from './postgres-harness.js'
 import { type PostgresServer, postgresServer } from './servers/postgres.js'
 
@@ -27,7 +28,7 @@ export class PostgresBed {
   }
 
   leases(t: Ending, options: LeasesOptions = {}, of: PostgresOptions = {}, config: pg.ClientConfig = {}): Leases {
-    const leases = createLeases(this.#store(of, config), { ttlMs: 10_000, ...options })
+    const leases = createLeases(this.#store(of, config), patient(options, 30_000))
     t.after(() => leases.close().catch(() => {}))
     return leases
   }

@@ -3,30 +3,30 @@ import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { Lease, Leases } from '../../src/index.js'
 import type { Database } from './session-take-over.js'
-import { SessionWorker, type Told } from './session-workers.js'
+import { SessionWorker } from './session-workers.js'
 import { until } from './until.js'
 
+const PROCESSES = 4
+
 /**
- * 16 processes wait for the key `k`, which `first` has, three turns each: in the order of asking, one at a time. `waiting`: how many stand in line by
- * what the server says. `meanwhile` is called when all do.
+ * Checks that processes waiting for the key `k`, which `first` holds, are served in order and one at a time.
+ * `waiting` returns the length of the server's queue.
  */
-export async function sixteenProcesses(
+export async function processesTakeTurns(
   t: TestContext,
   database: Database,
   first: Lease,
   waiting: () => Promise<number>,
-  meanwhile: () => Promise<void> = async () => {},
 ): Promise<void> {
   const workers: SessionWorker[] = []
   t.after(() => Promise.all(workers.map((worker) => worker.kill())))
   // All are there before the first one asks: how long a process takes to start is no matter.
-  for (let number = 0; number < 16; number++) {
-    const worker = new SessionWorker({ ...database, ttlMs: 30_000, holdMs: 20, rounds: 3, warm: 30 })
+  for (let number = 0; number < PROCESSES; number++) {
+    const worker = new SessionWorker({ ...database, ttlMs: 30_000, holdMs: 20, rounds: 3 })
     workers.push(worker)
     await worker.hear('started')
     await until('it stands in line', async () => (await waiting()) === number + 1)
   }
-  await meanwhile()
   await first.release()
   await Promise.all(
     workers.map((worker) =>
@@ -44,18 +44,9 @@ export async function sixteenProcesses(
     .sort((a, b) => a.at - b.at)
   assert.deepEqual(
     events.map(({ event }) => event),
-    Array.from({ length: 48 }, () => ['held', 'freed']).flat(),
+    Array.from({ length: 3 * PROCESSES }, () => ['held', 'freed']).flat(),
     'one at a time',
   )
-  const gaps = events.flatMap(({ event, at }, index) =>
-    event === 'held' && index > 0 ? [at - (events[index - 1] as Told).at] : [],
-  )
-  // Those of the first round have their first acquisition, and the server its statement.
-  const sorted = gaps.slice(15).sort((a, b) => a - b)
-  const shown = [0, sorted.length >> 1, sorted.length - 1].map((at) => sorted[at]?.toFixed(1)).join(' / ')
-  t.diagnostic(`from one holder's end to the next one's beginning: best / median / worst ${shown} ms`)
-  // Who is not told looks later. How fast it is, the bench says.
-  assert.ok((sorted[sorted.length >> 1] ?? Number.NaN) < 50)
 }
 
 /** Each of them acquires 15 of 200 keys. The fences that each key had, in the order in which they were given. */

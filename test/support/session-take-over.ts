@@ -13,7 +13,7 @@ import { SessionWorker } from './session-workers.js'
 const CLI = fileURLToPath(new URL('../../bundle/cli/main.js', import.meta.url))
 const { host } = systemEnvironment()
 
-/** One server, which listens on all addresses. */
+/** How workers reach a server. */
 export interface Database {
   readonly kind: Job['kind']
   readonly config: DatabaseConfig
@@ -24,17 +24,17 @@ export interface Database {
 /** `library`: an application · `run`: the command line. */
 export type HolderKind = 'library' | 'run'
 
-/** In ms. 250 is what it takes where nothing else runs; who waited for a time-out instead would need many seconds. */
-export const PROMPT_MS = 2_000
+/** Longer than a worker is waited for, so a takeover cannot be the result of expiry. */
+const LONG = { ttlMs: 120_000, options: { trustRestart: true, maxTtlMs: 120_000 } }
 
 /** Milliseconds from each kill to the next holder. */
 export async function takeOvers(database: Database, holderKind: HolderKind, kills: number): Promise<number[]> {
   const gaps: number[] = []
   for (let number = 0; number < kills; number++) {
     const { kind, config, url } = database
-    const holder = holderKind === 'run' ? await startRun(url) : new SessionWorker({ kind, config })
+    const holder = holderKind === 'run' ? await startRun(url) : new SessionWorker({ kind, config, ...LONG })
     if (holder instanceof SessionWorker) await holder.hear('held')
-    const waiter = new SessionWorker({ kind, config })
+    const waiter = new SessionWorker({ kind, config, ...LONG })
     await waiter.hear('started')
     // At a different moment of its looks each time.
     await sleep(300 + (number * 100) / kills)
@@ -47,7 +47,19 @@ export async function takeOvers(database: Database, holderKind: HolderKind, kill
 }
 
 async function startRun(url: string): Promise<{ kill(): Promise<unknown> }> {
-  const args = ['run', '--trust-restart', '--store', url, 'k', '--', 'sh', '-c', 'echo up; exec sleep 600']
+  const args = [
+    'run',
+    '--trust-restart',
+    '--ttl',
+    '120s',
+    '--store',
+    `${url}?max-ttl=120s`,
+    'k',
+    '--',
+    'sh',
+    '-c',
+    'echo up; exec sleep 600',
+  ]
   const child = spawn(process.execPath, [CLI, ...args], { stdio: ['ignore', 'pipe', 'ignore'] })
   await firstWord(child)
   const gone = once(child, 'exit')
@@ -67,16 +79,19 @@ export interface CutOff {
   readonly nextMs: number
 }
 
-/** The holder's host vanishes without a word. Both instants are on the clock of this host. */
-export async function cutOff({ kind, config: near }: Database, ttlMs: number): Promise<CutOff> {
-  const far = farHost()
+/**
+ * Cuts the holder off silently. Both instants are on the clock of this host. With `useNamespace`, the server must
+ * listen on all addresses.
+ */
+export async function cutOff({ kind, config: near }: Database, ttlMs: number, useNamespace = false): Promise<CutOff> {
+  const far = useNamespace ? farHost() : null
   const proxy = far ? null : await tcpProxy({ port: near.port })
   const config = far ? { ...near, host: far.address } : { ...near, port: proxy?.port ?? 0 }
-  const holder = new SessionWorker({ kind, config, ttlMs }, far?.through)
+  const holder = new SessionWorker({ kind, config, ttlMs, callTimeoutMs: ttlMs / 2 }, far?.through)
   let waiter: SessionWorker | undefined
   try {
     await holder.hear('held')
-    waiter = new SessionWorker({ kind, config: near, ttlMs })
+    waiter = new SessionWorker({ kind, config: near, ttlMs, callTimeoutMs: ttlMs / 2 })
     await waiter.hear('started')
     await sleep(200 + Math.random() * 1_000)
     const cutAt = host.now()

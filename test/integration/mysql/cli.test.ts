@@ -3,14 +3,16 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { after, describe, test } from 'node:test'
+import { createConnection } from 'mysql2/promise'
 import { bench, ONE_LINE } from '../../support/cli.js'
 import { killedWith } from '../../support/cli-walk.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
+import { until } from '../../support/until.js'
 
 const cli = bench()
 const server = await mariadbServer()
-after(() => server?.end())
-const store = server?.database.url ?? ''
+after(() => server.end())
+const store = server.database.url
 const env = { HOLDFAST_STORE: store }
 const FRESH = '--trust-restart'
 
@@ -47,7 +49,8 @@ describe('mysql://', () => {
     assert.match(free.stderr, /nobody holds "job"/)
     const doctor = await cli.run(['doctor'], { env })
     assert.equal(doctor.code, 0)
-    assert.match(doctor.stdout, /^mysql at 127\.0\.0\.1:\d+, database test, version 10\./)
+    assert.match(doctor.stdout, /^mysql at 127\.0\.0\.1:\d+, database test, version \d+\./)
+    assert.match(doctor.stdout, /all databases on this server share the same keys.*--namespace/)
   })
 
   test('holdfast is killed with -9: its command is dead before the next one starts', () =>
@@ -72,12 +75,16 @@ describe('mysql://', () => {
     assert.doesNotMatch(stderr, /secret/)
   })
 
-  test('a locked table of fences is said to be that, while run waits', async () => {
-    const running = () => cli.start(['run', FRESH, '--ttl', '4s', 'nobodyhas', '--', 'true'], { env })
+  test('a locked table of fences is said to be that, while run waits', async (t) => {
+    const running = () => cli.start(['run', FRESH, '--ttl', '20s', 'nobodyhas', '--', 'true'], { env })
     assert.equal(await running().exited, 0)
-    const locker = server?.sql('LOCK TABLES holdfast_lease_fences READ', 'SELECT SLEEP(4)')
-    const { code, stderr } = await running().ended
-    await locker
+    const locker = await createConnection(server.config)
+    t.after(() => locker.destroy())
+    await locker.query('LOCK TABLES holdfast_lease_fences READ')
+    const waiter = running()
+    await until('it reports the locked table', async () => /has locked the table/.test(waiter.stderr()))
+    await locker.end()
+    const { code, stderr } = await waiter.ended
     assert.equal(code, 0)
     assert.match(stderr, /is not ready to grant "nobodyhas": somebody has locked the table of fences/)
     assert.doesNotMatch(stderr, /held by|revoke|does not answer/)
@@ -85,7 +92,9 @@ describe('mysql://', () => {
 
   test('a young server is waited for; a wrong password and a URL without a database are told in one line, without the password', async () => {
     const told = (stderr: string) => stderr.replace(/^holdfast: --trust-restart.*\n/, '')
-    const young = await cli.run(['run', '-n', 'young', '--', 'true'], { env })
+    const young = await cli.run(['run', '-n', 'young', '--', 'true'], {
+      env: { HOLDFAST_STORE: `${store}?max-ttl=1h` },
+    })
     assert.equal(young.code, 75, young.stderr)
     assert.match(young.stderr, /is not ready/)
     for (const [url, code] of [

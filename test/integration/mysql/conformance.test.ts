@@ -1,4 +1,4 @@
-/** The whole suite on a real server. Skipped visibly where there is none. */
+/** The whole suite on a real server. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { mysqlHarness } from '../../support/mysql-harness.js'
@@ -7,7 +7,7 @@ import { mariadbServer } from '../../support/servers/mariadb.js'
 const server = await mariadbServer(['max-connections=500'])
 after(() => server.end())
 const checks: [string, () => Promise<void>][] = []
-await conformance({ ...mysqlHarness('MariaDB', server), ttlMs: 2_000, test: (name, run) => checks.push([name, run]) })
-describe('conformance', { concurrency: 8 }, () => {
+await conformance({ ...mysqlHarness('MariaDB', server), ttlMs: 3_000, test: (name, run) => checks.push([name, run]) })
+describe('conformance', { concurrency: 12 }, () => {
   for (const [name, run] of checks) it(name, run)
 })

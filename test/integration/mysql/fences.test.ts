@@ -1,7 +1,6 @@
 /** The table of fences on MySQL: damaged, locked, or out of reach for its user. Each time it is said what to do, and no fence falls. */
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { createConnection } from 'mysql2/promise'
 import { type LeasesOptions, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { mysqlBed } from '../../support/mysql-bed.js'
@@ -128,7 +127,7 @@ describe('a table of fences that somebody has locked', () => {
   ])
     test(`${how}: that is said, nobody is named as the holder, and who waits gets the key afterwards`, async (t) => {
       await fenceOf(t)
-      const options: LeasesOptions = { ttlMs: 4_000 }
+      const options: LeasesOptions = { ttlMs: 30_000 }
       const [holder, one, other] = [bed.leases(t, options), bed.leases(t, options), bed.leases(t, options)]
       const held = await holder.acquire('held')
       const locker = await createConnection(bed.server.config)
@@ -146,16 +145,17 @@ describe('a table of fences that somebody has locked', () => {
       })
       // On the same connection as a lease that goes on.
       await assert.rejects(
-        holder.tryAcquire('another', { ttlMs: 10_000 }),
+        holder.tryAcquire('another'),
         (error) => error instanceof StoreUnavailableError && /somebody has locked the table/.test(error.message),
       )
-      await sleep(2_500)
+      await until('a waiter is told why', async () => told.some((each) => /has locked the table/.test(each)))
+      await held.renew()
       assert.equal(held.held, true)
       assert.equal(await holder.inspect('nobodyhas'), null)
       isLocked = false
       await locker.end()
       for (const wait of waits) void wait.then((lease) => lease.release())
-      await Promise.all(waits)
+      await Promise.all([...waits, held.release()])
       await until('both have had it', async () => (await bed.holderOf('nobodyhas')) === null)
       // Where only rows are locked, the server does not tell a wait from a write that takes its time.
       const isTrue = /^somebody has locked the table of fences|^held$/

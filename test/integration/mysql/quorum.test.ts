@@ -1,4 +1,4 @@
-/** The whole suite on quorums with MariaDB among their members: three of them, and two Redis servers with one. */
+/** The conformance suite on a quorum of two MariaDB servers and one Redis server. */
 import { after, describe, it } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
@@ -12,30 +12,22 @@ import { FRESH } from '../../support/mysql-harness.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
-const databases = await Promise.all([1, 2, 3].map(() => mariadbServer(['max-connections=500'])))
-const caches = await Promise.all([1, 2].map(() => redisServer()))
-after(() => Promise.all([...databases, ...caches].map((server) => server.end())))
+const databases = await Promise.all([1, 2].map(() => mariadbServer(['max-connections=500'])))
+const cache = await redisServer()
+after(() => Promise.all([...databases, cache].map((server) => server.end())))
 const mysql = (server: MariadbServer) => mysqlStore(() => createConnection(server.config), FRESH)
 const redis = (server: RedisServer): Store => {
   const client = new Redis(server.url(), { lazyConnect: true })
   return redisStore(client, FRESH)
 }
-const [database] = databases as [MariadbServer]
 const checks: [string, () => Promise<void>][] = []
-for (const [name, members] of [
-  ['three MariaDB servers', () => databases.map(mysql)],
-  ['two Redis servers and one MariaDB', () => [...caches.map(redis), mysql(database)]],
-] as const) {
-  // Leases that are so short would look like a silent member on a busy machine.
-  const open = async () => quorumStore(members(), { memberTimeoutMs: 1_500 })
-  await conformance({
-    name,
-    open,
-    wait: (ms) => sleep(ms),
-    ttlMs: 2_000,
-    test: (check, run) => checks.push([check, run]),
-  })
-}
-describe('conformance', { concurrency: 4 }, () => {
+await conformance({
+  name: 'two MariaDB servers and one Redis server',
+  open: async () => quorumStore([...databases.map(mysql), redis(cache)], { memberTimeoutMs: 1_500 }),
+  wait: (ms) => sleep(ms),
+  ttlMs: 3_000,
+  test: (check, run) => checks.push([check, run]),
+})
+describe('conformance', { concurrency: 8 }, () => {
   for (const [name, run] of checks) it(name, run)
 })

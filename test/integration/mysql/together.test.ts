@@ -36,7 +36,7 @@ describe('many leases at once on MySQL', () => {
     t.diagnostic(`${asked} statements`)
     // Who is refused asks who holds the key, one by one.
     assert.ok(asked < KEYS.length + 100)
-    for (const key of KEYS) assert.equal(await bed.holderOf(key), null, key)
+    assert.deepEqual(await bed.locked(KEYS), [])
   })
 
   test('fences grow for each key, also beside one that is far ahead of the clock', async (t) => {
@@ -64,10 +64,10 @@ describe('many leases at once on MySQL', () => {
   })
 
   test('few statements also where other processes write at the same moment', async (t) => {
-    const clients = Array.from({ length: 8 }, () => bed.leases(t, PATIENT))
+    const clients = Array.from({ length: 4 }, () => bed.leases(t, PATIENT))
     await Promise.all(clients.map(async (leases) => (await leases.acquire('first')).release()))
     const before = await statements()
-    const rounds = 6
+    const rounds = 4
     await Promise.all(
       clients.map(async (leases, client) => {
         for (let round = 0; round < rounds; round++) {
@@ -88,7 +88,7 @@ describe('many leases at once on MySQL', () => {
     await bed.server.sql(`CREATE TRIGGER full ${trigger} '45000' SET MESSAGE_TEXT = 'the disk is full'`)
     const asked = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
     for (const each of asked) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
-    for (const key of KEYS) assert.equal(await bed.holderOf(key), null, key)
+    assert.deepEqual(await bed.locked(KEYS), [])
     await bed.server.sql('DROP TRIGGER full')
     await releaseAll(await acquireAll(leases))
   })

@@ -1,7 +1,6 @@
 /** The command on a real PostgreSQL server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { alive, bench, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli.js'
 import { everyCommand, killedWith, livingOf } from '../../support/cli-walk.js'
 import { companion, companions } from '../../support/run-losses.js'
@@ -12,8 +11,8 @@ import { redisServer } from '../../support/servers/redis.js'
 
 const cli = bench()
 const server = await postgresServer()
-after(() => server?.end())
-const store = server?.url() ?? ''
+after(() => server.end())
+const store = server.url()
 const env = { HOLDFAST_STORE: store }
 const FRESH = '--trust-restart'
 
@@ -68,7 +67,7 @@ describe('postgres://', () => {
   test('its session is ended: the command is dead, 76', async () => {
     const holder = cli.start(['run', FRESH, 'ended', '--', 'sh', '-c', FAMILY], { env })
     await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
-    await server?.sql(
+    await server.sql(
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`,
     )
     assert.equal(await holder.exited, 76)
@@ -77,24 +76,18 @@ describe('postgres://', () => {
   })
 
   test('a server that was just started grants nothing at first, and says for how long', async () => {
-    const young = await postgresServer()
-    try {
-      const { code, stderr } = await cli.run(['run', '-n', 'k', '--', 'true'], { env: { HOLDFAST_STORE: young.url() } })
-      assert.equal(code, 75)
-      assert.match(stderr, /it was started, .*, \d+ s ago, and knows no lock from before.*max-ttl 30s.*--trust-restart/)
-      const short = { HOLDFAST_STORE: `${young.url()}?max-ttl=1s` }
-      await sleep(500)
-      assert.equal((await cli.run(['run', '--ttl', '1s', 'k', '--', 'true'], { env: short })).code, 0)
-    } finally {
-      await young.end()
-    }
+    const { code, stderr } = await cli.run(['run', '--store', `${store}?max-ttl=1h`, '-n', 'young', '--', 'true'])
+    assert.equal(code, 75)
+    assert.match(stderr, /it was started, .*, \d+ s ago, and knows no lock from before.*max-ttl 1h.*--trust-restart/)
+    const short = ['--store', `${store}?max-ttl=6s`, '--ttl', '6s']
+    assert.equal((await cli.run(['run', ...short, 'young', '--', 'true'])).code, 0)
   })
 })
 
-describe('what is refused on PostgreSQL, without the password', () => {
-  const refuses = async (url: string, code: number, message: RegExp) => {
+describe('what is refused on PostgreSQL, without the password', { concurrency: 2 }, () => {
+  const refuses = async (url: string, code: number, message: RegExp, allCommands = false) => {
     const ways = [['run', '-n', 'k', '--', 'touch', 'ran'], ['ls'], ['show', 'k'], ['revoke', 'k'], ['doctor']]
-    for (const args of ways) {
+    for (const args of allCommands ? ways : ways.slice(0, 1)) {
       const result = await cli.run(args, { env: { HOLDFAST_STORE: url } })
       const about = `${args.join(' ')}\n${result.stdout}\n${result.stderr}`
       assert.equal(result.code, code, about)
@@ -113,13 +106,14 @@ describe('what is refused on PostgreSQL, without the password', () => {
       `postgres://u:geheim@127.0.0.1:${port}/db`,
       69,
       new RegExp(`postgres at 127\\.0\\.0\\.1:${port}, database db.*ECONNREFUSED`),
+      true,
     )
   })
 
   test('no such database, a wrong password: 69', async () => {
-    await refuses(`postgres://postgres:geheim@127.0.0.1:${server?.port}/nowhere`, 69, /there is no such database/)
+    await refuses(`postgres://postgres:geheim@127.0.0.1:${server.port}/nowhere`, 69, /there is no such database/)
     await refuses(
-      `postgres://nobody:geheim@127.0.0.1:${server?.port}/postgres`,
+      `postgres://nobody:geheim@127.0.0.1:${server.port}/postgres`,
       69,
       /may not log in|role "nobody" does not exist/,
     )
@@ -128,7 +122,11 @@ describe('what is refused on PostgreSQL, without the password', () => {
   test('what answers is no PostgreSQL: 69', async () => {
     const redis = await redisServer()
     try {
-      await refuses(`postgres://u:geheim@127.0.0.1:${redis.port}/db`, 69, /postgres at .*(?:no answer|not connected)/)
+      await refuses(
+        `postgres://u:geheim@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
+        69,
+        /postgres at .*(?:no answer|not connected)/,
+      )
     } finally {
       await redis.end()
     }
@@ -144,13 +142,13 @@ describe('what is refused on PostgreSQL, without the password', () => {
   })
 
   test('a standby: 78', async () => {
-    if (!server) return
     const standby = await postgresStandby(server)
     try {
       await refuses(
         `postgres://postgres:geheim@127.0.0.1:${standby.port}/postgres`,
         78,
         /is a standby .*give the primary's address/,
+        true,
       )
     } finally {
       await standby.end()

@@ -1,13 +1,13 @@
-/** The whole suite on a real server, directly and through a pooler in session mode. Skipped visibly where there is none. */
+/** The whole suite on a real server, directly and through a pooler in session mode. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { postgresHarness } from '../../support/postgres-harness.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 
-const server = await postgresServer()
+const server = await postgresServer(['max_connections=300'])
 after(() => server.end())
-const pooler = await pgbouncer(server, 'session', 60)
+const pooler = await pgbouncer(server, 'session', 120)
 after(() => pooler.end())
 const checks: [string, () => Promise<void>][] = []
 for (const harness of [
@@ -17,7 +17,7 @@ for (const harness of [
   await conformance({ ...harness, ttlMs: 3_000, test: (name, run) => checks.push([name, run]) })
 // A holder that does not answer is listed by the numbers of its locks, in every namespace, and other checks make such ones.
 const lists = (name: string) => name.includes(': list: ')
-describe('conformance', { concurrency: 8 }, () => {
+describe('conformance', { concurrency: 12 }, () => {
   for (const [name, run] of checks) if (!lists(name)) it(name, run)
 })
 describe('conformance of lists', () => {

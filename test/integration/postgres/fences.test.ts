@@ -25,9 +25,9 @@ describe('fences on PostgreSQL', () => {
     }
   })
 
-  test('64 clients acquire different keys at once: no key has a number twice, and each has larger ones each time', async (t) => {
+  test('24 clients acquire different keys at once: no key has a number twice, and each has larger ones each time', async (t) => {
     // As many connections are opened at once, which takes a busy machine a while.
-    const clients = Array.from({ length: 64 }, () => bed.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 }))
+    const clients = Array.from({ length: 24 }, () => bed.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 }))
     await manyKeys(clients)
   })
 

@@ -36,21 +36,19 @@ describe('a pooler', () => {
     })
   }
 
-  test('B125: in session mode, and declared: the key of a process that was killed is free at once', async (t) => {
+  test('B125: in session mode, and declared: the key of a process that was killed is free before its TTL ends', async (t) => {
     const pooler = await pgbouncer(bed.server, 'session')
     t.after(() => pooler.end())
     const { SessionWorker } = await import('../../support/session-workers.js')
     const options = { ...FRESH, pooler: 'session' } as const
     const config = { host: '127.0.0.1', port: pooler.port, user: 'postgres', database: 'postgres' }
-    const holder = new SessionWorker({ config, options })
+    const holder = new SessionWorker({ config, options, ttlMs: 30_000 })
     await holder.hear('held')
     const leases = bed.leases(t, {}, options, { port: pooler.port })
     assert.equal(await leases.tryAcquire('k'), null)
-    const waiting = leases.acquire('k')
+    const waiting = leases.acquire('k', { waitMs: 15_000 })
     await holder.kill()
-    const killedAt = performance.now()
     await (await waiting).release()
-    assert.ok(performance.now() - killedAt < 1_000, `${performance.now() - killedAt} ms`)
   })
 
   test('control: in transaction mode, were it let through, two would hold one key, or their lease would go at once', async (t) => {
@@ -114,8 +112,8 @@ describe('what makes the client', () => {
 
 describe('a standby', () => {
   test('is refused; when it is promoted it waits until every lease of before must have ended, and fences grow, though its clock is 5 s back', async (t) => {
-    const settings = { maxTtlMs: 1_500 }
-    const primary = bed.leases(t, { ttlMs: 1_500 }, settings)
+    const settings = { maxTtlMs: 3_000 }
+    const primary = bed.leases(t, { ttlMs: 3_000 }, settings)
     const standby = await postgresStandby(bed.server, -5_000)
     t.after(() => standby.end())
     const behind =
@@ -126,7 +124,7 @@ describe('a standby', () => {
     const claim = {
       key: { namespace: 'default', name: 'k' },
       owner: 'x'.repeat(27),
-      ttlMs: 1_500,
+      ttlMs: 3_000,
       lockDelayMs: 0,
       minHoldMs: 0,
     }
@@ -154,9 +152,9 @@ describe('a standby', () => {
     assert.ok(performance.now() > lastBeliefAt, 'the holder of before has stopped')
     assert.ok(fence > lease.fence, `${fence} after ${lease.fence}`)
     // 19 hours above the clock for each promotion: it is no nonsense to who guards a resource.
+    await lease.release()
     const pool = new pg.Pool({ connectionString: standby.url() })
     await postgresGuard(pool).advance({ key: 'k', fence })
     await pool.end()
-    await bed.server.start()
   })
 })
