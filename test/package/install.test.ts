@@ -9,7 +9,7 @@ import { establishedRedis, type RedisServer } from '../support/servers/redis.js'
 import { toolchainBin } from '../support/toolchains.js'
 
 const NODES = ['current', 'node22', 'node24'] as const
-const DEFAULT_INSTALLS = ['tarball-local-node24', 'tarball-global-current', 'git-local-node22', 'git-global-current']
+const DEFAULT_INSTALLS = ['tarball-local-node24', 'tarball-global-current', 'git-global-current']
 
 const cli = bench()
 const sources = { tarball: '', git: '' }

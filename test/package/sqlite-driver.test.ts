@@ -24,7 +24,7 @@ after(() => {
 await conformance({
   name: '@photostructure/sqlite',
   test,
-  open: async () => sqliteStore({ database }),
+  open: async () => sqliteStore(database),
   truth: async ({ namespace, name }) => {
     const row = database
       .prepare(

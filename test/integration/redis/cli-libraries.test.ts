@@ -124,9 +124,9 @@ describe('the client library', () => {
     const modules = join(dirname(main), '../../../..')
     mkdirSync(join(modules, 'ioredis'))
     writeFileSync(join(modules, 'ioredis/package.json'), '{ "version": "4.28.5" }')
-    assert.ok((await loadedBy(main, ['ls'], env)).includes('ioredis.js'))
+    assert.ok((await loadedBy(main, ['ls', '--json'], env)).includes('ioredis.js'))
     symlinkSync(join(ROOT, 'node_modules/redis'), join(modules, 'redis'))
-    assert.ok((await loadedBy(main, ['ls'], env)).includes('redis'))
+    assert.ok((await loadedBy(main, ['ls', '--json'], env)).includes('redis'))
   })
 
   describe('keeps quiet while a command runs', () => {
