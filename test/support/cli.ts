@@ -3,15 +3,19 @@ import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, afterEach, beforeEach } from 'node:test'
+import { after, afterEach, beforeEach, type TestOptions, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import Database from 'better-sqlite3'
+import { controllingTerminal } from '../../src/cli/process/terminal.js'
 
 export const MAIN = fileURLToPath(new URL('../../bundle/cli/main.js', import.meta.url))
 
 /** A test that waits for what never comes would hold up all others. */
 const SEEN_MS = 60_000
+
+/** holdfast forwards signals differently on a terminal, so it must not inherit the one that runs the tests. */
+const detached = controllingTerminal() !== null
 
 export interface Result {
   readonly code: number | null
@@ -60,10 +64,18 @@ export class Bench {
     return this.start(args, options).ended
   }
 
+  /** Like `run`, but subject to file permissions even if the tests run as root. */
+  runUnprivileged(args: readonly string[]): Promise<Result> {
+    if (process.getuid?.() !== 0) return this.run(args)
+    const drop = '-dac_override,-dac_read_search'
+    return this.spawn('setpriv', [`--inh-caps=${drop}`, `--bounding-set=${drop}`, process.execPath, MAIN, ...args])
+      .ended
+  }
+
   spawn(file: string, args: readonly string[], options: Options = {}, more: SpawnOptions = {}): Running {
     const began = performance.now()
     const { env, cwd = this.folder } = options
-    const child = spawn(file, args, { cwd, env: this.env(env), stdio: ['pipe', 'pipe', 'pipe'], ...more })
+    const child = spawn(file, args, { cwd, env: this.env(env), detached, stdio: ['pipe', 'pipe', 'pipe'], ...more })
     this.mind(child.pid ?? 0)
     let stdout = ''
     let stderr = ''
@@ -172,6 +184,15 @@ export function bench(): Bench {
   return made
 }
 
+/** Defines a test with its own directory and lease file, so that it can run concurrently with others. */
+export function isolatedTest(name: string, body: (cli: Bench) => Promise<void>, options: TestOptions = {}): void {
+  void test(name, options, async (t) => {
+    const cli = new Bench()
+    t.after(() => cli.end())
+    await body(cli)
+  })
+}
+
 export function alive(pid: number): boolean {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
@@ -195,11 +216,11 @@ export const pidsIn = (text: string): number[] => [...text.matchAll(/^pid (\d+)$
 /** Enough for a few processes to start on a busy machine. */
 export const START_MS = 20_000
 
-export async function eventually(what: string, check: () => boolean, withinMs = START_MS): Promise<void> {
+export async function eventually(what: string, check: () => boolean, withinMs = START_MS, everyMs = 10): Promise<void> {
   const until = performance.now() + withinMs
   while (!check()) {
     if (performance.now() > until) throw new Error(`not within ${withinMs} ms: ${what}`)
-    await delay(10)
+    await delay(everyMs)
   }
 }
 
@@ -207,9 +228,9 @@ export async function eventually(what: string, check: () => boolean, withinMs = 
 export const lastTick = (file: string): number =>
   existsSync(file) ? Number(readFileSync(file, 'utf8').trim().split('\n').at(-1)) : Number.NaN
 
-/** Shell text that writes the time to a file, every 10 ms or so, until it is killed; it ignores TERM. */
+/** Shell text that writes the time to a file, every 30 ms or so, until it is killed; it ignores TERM. */
 export const ticker = (file: string): string =>
-  `trap '' TERM; echo pid $$; while :; do echo $(($(date +%s%N) / 1000000)) >> ${file}; sleep 0.01; done`
+  `trap '' TERM; echo pid $$; while :; do echo $(($(date +%s%N) / 1000000)) >> ${file}; sleep 0.03; done`
 
 /** Shell text: a command with a child, a grandchild in a session of its own, and one whose parent has ended as well. */
 export const FAMILY = [

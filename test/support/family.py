@@ -1,6 +1,6 @@
 """A command with a child, a grandchild, a grandchild in a session of its own, and one in such a session whose parent
 has ended. Each ignores TERM, writes its pid to FOLDER/NAME.pid, and the time, in nanoseconds since 1970, to FOLDER/NAME
-every two milliseconds."""
+every ten milliseconds."""
 import os
 import signal
 import sys
@@ -16,7 +16,7 @@ def tick(name):
     ticks = os.open(os.path.join(folder, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     while True:
         os.write(ticks, b"%d\n" % time.time_ns())
-        time.sleep(0.002)
+        time.sleep(0.01)
 
 
 if os.fork() == 0:

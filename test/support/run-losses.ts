@@ -1,8 +1,9 @@
 /** Every way in which `holdfast run` can lose its lease, or its life: is all of its command dead before the next one starts? */
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import Database from 'better-sqlite3'
 import { alive, type Bench, eventually, killed, type Running } from './cli.js'
 
 const source = (name: string) => fileURLToPath(new URL(`../../../test/support/${name}`, import.meta.url))
@@ -15,9 +16,9 @@ export const LOSSES = {
   revoke: 'holdfast revoke',
   stop: 'SIGSTOP of holdfast',
   kill: 'kill -9 of holdfast',
-  watchdog: 'kill -9 of its watchdog, and half a second later of holdfast',
+  watchdog: 'kill -9 of its watchdog, and once it is replaced, of holdfast',
   both: 'kill -9 of both at once',
-  sentinel: 'kill -9 of the sentinel, and half a second later of holdfast and the watchdog at once',
+  sentinel: 'kill -9 of the sentinel, and once it is replaced, of holdfast and the watchdog at once',
   /** The control: nobody is left who could end the command. Not caught, and the round must say so. */
   all: 'kill -9 of holdfast, watchdog and sentinel at once',
 } as const
@@ -68,7 +69,7 @@ export async function round(bench: Bench, loss: Loss, ttl: string, delayMs: numb
   const faultAt = Date.now()
   await inflict(bench, loss, first, key, fault)
   // Stopped within its write, a fraction of a millisecond, it keeps everybody else from writing until it goes on.
-  if (loss === 'stop') void pause(STUCK_MS).then(() => first.process.kill('SIGCONT'))
+  if (loss === 'stop') setTimeout(() => first.process.kill('SIGCONT'), STUCK_MS).unref()
   const { stdout } = await next.ended
   const startedAt = Number(/started (\d+)/.exec(stdout)?.[1]) / 1e6
   const survivors = [...stdout.matchAll(/^alive (\w+)$/gm)].map(([, name]) => name ?? '')
@@ -108,14 +109,17 @@ async function inflict(bench: Bench, loss: Loss, { process: first }: Running, ke
     case 'both':
       return end(pid, watchdog)
     case 'all':
-      return end(sentinel, pid, watchdog)
+      // Stopped first, so that none of them reacts to the death of another.
+      for (const each of [pid, sentinel, watchdog]) if (each > 0) process.kill(each, 'SIGSTOP')
+      return end(sentinel, watchdog, pid)
     case 'watchdog':
-      end(watchdog)
-      await pause(500)
+      await killCompanion(pid, 'watchdog')
+      await companion(pid, 'watchdog')
       return end(pid)
     case 'sentinel':
       end(sentinel)
-      await pause(500)
+      // A new sentinel also gets a new watchdog.
+      await eventually('both are replaced', () => !alive(watchdog) && companions(pid).sentinel > 0)
       return end(pid, companions(pid).watchdog)
   }
 }
@@ -129,6 +133,18 @@ export async function companion(holdfast: number, name: 'watchdog' | 'sentinel',
   }
   await eventually(`the ${name} is there`, isThere, withinMs)
   return pid
+}
+
+/** Waits for the early renewal that records the command and its watchdog in the lease file. */
+export async function registered(bench: Bench, holdfast: number): Promise<void> {
+  const watchdog = new RegExp(`\\b${await companion(holdfast, 'watchdog')}\\b`)
+  const database = new Database(bench.db)
+  try {
+    const rows = database.prepare('SELECT * FROM holdfast_leases')
+    await eventually('the processes are recorded', () => watchdog.test(JSON.stringify(rows.all())))
+  } finally {
+    database.close()
+  }
 }
 
 /** Resolves when it is dead, and so cannot be taken for the one that replaces it. */
@@ -146,15 +162,13 @@ export async function killCompanion(holdfast: number, name: 'watchdog' | 'sentin
 /** The processes that holdfast has beside its command; 0 where there is none. */
 export function companions(holdfast: number): { watchdog: number; sentinel: number } {
   const found = { watchdog: 0, sentinel: 0 }
-  for (const entry of readdirSync('/proc')) {
-    const [parent, line] = [parentOf(entry), textOf(`/proc/${entry}/cmdline`)]
-    if (parent !== holdfast || !line.includes('watchdog-main')) continue
+  for (const entry of textOf(`/proc/${holdfast}/task/${holdfast}/children`).match(/\d+/g) ?? []) {
+    const line = textOf(`/proc/${entry}/cmdline`)
+    if (!line.includes('watchdog-main')) continue
     found[line.startsWith('/bin/sh') ? 'sentinel' : 'watchdog'] = Number(entry)
   }
   return found
 }
-
-const parentOf = (pid: string): number => Number(/^PPid:\s*(\d+)/m.exec(textOf(`/proc/${pid}/status`))?.[1])
 
 function textOf(path: string): string {
   try {

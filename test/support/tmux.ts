@@ -14,7 +14,7 @@ export function needsCommands(...commands: string[]): { skip?: string } {
   return missing.length === 0 || process.env.CI ? {} : { skip: `needs ${missing.join(', ')}` }
 }
 
-export const WITHIN_MS = 10_000
+export const WITHIN_MS = 20_000
 
 export interface Size {
   readonly columns: number
@@ -77,7 +77,7 @@ export class Screen {
   /** Waits until the screen matches, and gives it. */
   async sees(pattern: RegExp): Promise<string> {
     try {
-      await eventually('', () => pattern.test(this.screen()), WITHIN_MS)
+      await eventually('', () => pattern.test(this.screen()), WITHIN_MS, 75)
     } catch {
       throw new Error(`the terminal did not show ${pattern}:\n${this.screen()}`)
     }

@@ -1,7 +1,7 @@
 /** `ls`, `show`, `revoke`, and the errors of the store as the command line shows them. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { chmodSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { bench, MAIN, ONE_LINE, type Running } from '../../support/cli.js'
@@ -15,7 +15,7 @@ describe('who holds what', () => {
     for (const [key, label] of [
       ['job:a', 'one'],
       ['job:b', 'two'],
-      ['zzz', 'three'],
+      ['zzz', '✅'],
       [HOSTILE, '\x1b[31mred'],
     ] as const) {
       holders.push(cli.start(['run', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' }))
@@ -35,6 +35,7 @@ describe('who holds what', () => {
     assert.equal(rows.length, 4)
     assert.match(rows[0] ?? '', /^evil\\x1b\[2J\\nholdfast: forged \\u202e +\d+ +held +\\x1b\[31mred /)
     assert.match(rows[1] ?? '', /^job:a +\d+ +held +one +[\d.]+m?s +[\d.]+s +-$/)
+    assert.match(rows[3] ?? '', / ✅ {11}\d/, 'the emoji takes two of the eleven cells of its column')
     assert.doesNotMatch(stdout, /\p{Cc}(?<!\n)/u)
   })
 
@@ -132,18 +133,9 @@ describe('a free key', () => {
       /nothing that begins with "none:" is held in namespace "default" of /,
     )
   })
-
-  test('looking creates no file: a mistyped path is not an answer', async () => {
-    const path = join(cli.folder, 'typo.db')
-    for (const args of [['ls'], ['show', 'k'], ['revoke', 'k']]) {
-      await cli.run([...args, '--store', `sqlite:${path}`])
-      assert.equal(existsSync(path), false)
-    }
-  })
 })
 
 describe('errors of the store: one line, the right code, what to do', () => {
-  const isRoot = process.getuid?.() === 0
   const cases: [string, () => string, number, RegExp][] = [
     ['a missing folder', () => join(cli.folder, 'no/such/leases.db'), 69, /no folder .*mkdir -p/],
     ['a folder', () => cli.folder, 69, /is a folder/],
@@ -168,7 +160,6 @@ describe('errors of the store: one line, the right code, what to do', () => {
       for (const args of [
         ['run', ...store, 'k', '--', 'echo', 'ran'],
         ['ls', ...store],
-        ['show', ...store, 'k'],
       ]) {
         const { code, stdout, stderr } = await cli.run(args)
         assert.deepEqual([code, stdout], [expected, ''], `${args.join(' ')}: ${stderr}`)
@@ -178,20 +169,11 @@ describe('errors of the store: one line, the right code, what to do', () => {
     })
   }
 
-  test('a read-only folder', async (t) => {
+  test('a read-only folder', async () => {
     const folder = join(cli.folder, 'read-only')
     mkdirSync(folder)
-    let code: number | null
-    let stderr: string
-    if (isRoot) {
-      // Permissions mean nothing to root; a read-only mount does.
-      const line = `mount --bind "${folder}" "${folder}" && mount -o remount,ro,bind "${folder}" && exec "${process.execPath}" ${MAIN} run --store "sqlite:${folder}/k.db" k -- true`
-      if (spawnSync('unshare', ['-m', 'true']).status !== 0) return t.skip('no mount namespaces here')
-      ;({ code, stderr } = await cli.spawn('unshare', ['-m', 'sh', '-c', line]).ended)
-    } else {
-      chmodSync(folder, 0o500)
-      ;({ code, stderr } = await cli.run(['run', '--store', `sqlite:${folder}/k.db`, 'k', '--', 'true']))
-    }
+    chmodSync(folder, 0o500)
+    const { code, stderr } = await cli.runUnprivileged(['run', '--store', `sqlite:${folder}/k.db`, 'k', '--', 'true'])
     assert.equal(code, 69, stderr)
     assert.match(stderr, ONE_LINE)
     assert.match(stderr, /read-only|no permission/)

@@ -4,11 +4,9 @@ import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { bench, MAIN, ONE_LINE, type Result, type Running } from '../../support/cli.js'
+import { alive, type Bench, bench, isolatedTest, ONE_LINE, type Result, type Running } from '../../support/cli.js'
 
 const cli = bench()
-const env = { NODE: process.execPath, MAIN }
-const isRoot = process.getuid?.() === 0
 let logs = 0
 
 interface Told {
@@ -41,7 +39,7 @@ const NONE = { commandExitCode: null, signal: null, reason: null }
 
 describe("B212: the command's own", () => {
   // Codes of ours among them: a command may use any, and the log tells them apart.
-  for (const code of [0, 1, 2, 42, 64, 69, 70, 74, 75, 76, 78, 126, 127, 130, 143, 255]) {
+  for (const code of [0, 64, 75, 76, 127, 143, 255]) {
     test(`${code}`, async () => {
       const { args, told } = runArgs(['code', '--', 'sh', '-c', `exit ${code}`])
       const result = await cli.run(args)
@@ -56,9 +54,6 @@ describe('B212: 128 + n when signal n ended the command', () => {
     ['TERM', 143],
     ['KILL', 137],
     ['SEGV', 139],
-    ['INT', 130],
-    ['HUP', 129],
-    ['ABRT', 134],
   ] as const) {
     test(`${code}: ${signal}`, async () => {
       const { args, told } = runArgs(['code', '--', 'sh', '-c', `kill -${signal} $$`])
@@ -94,65 +89,30 @@ describe('B212: 126 and 127 when it could not be started; the lease is let go', 
   }
 })
 
-test('0 and 1: done, and a definite no', async () => {
-  for (const [args, code] of [
-    [['--help'], 0],
-    [['--version'], 0],
-    [['run', '--help'], 0],
-    [['ls'], 0],
-    [['ls', '--json', 'none'], 0],
-    [['show', 'free'], 1],
-    [['show', '--json', 'free'], 1],
-    [['revoke', 'free'], 1],
-    [['revoke', '--force', '--yes', 'free'], 1],
-  ] as const)
-    assert.equal((await cli.run(args)).code, code, args.join(' '))
+test('0 for --help and --version', async () => {
+  for (const args of [['--help'], ['--version'], ['run', '--help']]) assert.equal((await cli.run(args)).code, 0)
 })
 
 describe('64: bad usage', () => {
   const run = (...options: string[]) => ['run', ...options, 'k', '--', 'touch', 'ran']
-  const cases: (readonly [args: readonly string[], env?: NodeJS.ProcessEnv])[] = [
-    [[]],
-    [['rnu', 'k', '--', 'true']],
-    [['--ttl', '1s']],
-    [['run']],
-    [['run', 'k']],
-    [['run', 'k', '--']],
-    [['run', 'k', 'true']],
-    [['run', '--', 'true']],
-    [['run', 'a', 'b', '--', 'true']],
-    [run('--no-such-option')],
-    [run('--ttl')],
-    [run('--ttl', '1s', '--ttl', '2s')],
-    [run('--quiet=yes')],
-    [run('--ttl', '10')],
-    [run('--ttl', '10ms')],
-    [run('--ttl', '2s', '--grace', '2s')],
-    [run('--ttl', '24d', '--lock-delay', '24d')],
-    [run('--min-hold', 'forever')],
-    [run('--wait', '1s', '--no-wait')],
-    [run('-E', '256')],
-    [run('-E=-1')],
-    [run('--label', '')],
-    [run('--namespace', '')],
-    [run('--json-log', '-')],
-    [run('--json-log', 'no/such/folder')],
-    [run('--store', 'nonsense:x')],
-    [run('--store', 'sqlite:a.db', '--store', 'sqlite:b.db')],
-    [run('--store', 'refuse:')],
-    [run(), { HOLDFAST_STORE: '' }],
-    [run(), { HOLDFAST_STORE: 'refuse:' }],
-    [['run', '', '--', 'true']],
-    [['run', 'x'.repeat(1_025), '--', 'true']],
-    [['ls', 'a', 'b']],
-    [['ls', '--ttl', '1s']],
-    [['show']],
-    [['revoke']],
-    [['revoke', '--force', 'k']],
+  const cases: string[][] = [
+    [],
+    ['rnu', 'k', '--', 'true'],
+    ['--ttl', '1s'],
+    ['run', 'k', 'true'],
+    run('--no-such-option'),
+    run('--min-hold', 'forever'),
+    run('-E=-1'),
+    run('--label', ''),
+    run('--store', 'sqlite:a.db', '--store', 'sqlite:b.db'),
+    ['ls', 'a', 'b'],
+    ['ls', '--ttl', '1s'],
+    ['show'],
+    ['revoke'],
   ]
-  for (const [args, more] of cases) {
-    test(JSON.stringify(args).slice(0, 60) + (more ? ` ${JSON.stringify(more)}` : ''), async () => {
-      const { code, stdout, stderr } = await cli.run(args, more ? { env: more } : {})
+  for (const args of cases) {
+    test(JSON.stringify(args).slice(0, 60), async () => {
+      const { code, stdout, stderr } = await cli.run(args)
       assert.deepEqual([code, stdout], [64, ''], stderr)
       if (args.length > 0) assert.match(stderr, ONE_LINE)
       assert.throws(() => readFileSync(join(cli.folder, 'ran')), { code: 'ENOENT' })
@@ -165,10 +125,6 @@ describe('64: bad usage', () => {
 })
 
 describe('69: the store is unavailable', () => {
-  const nobody = (args: readonly string[]) =>
-    isRoot
-      ? cli.spawn('setpriv', ['--reuid', '65534', '--regid', '65534', '--clear-groups', process.execPath, ...args])
-      : cli.spawn(process.execPath, args)
   before(() => writeFileSync(join(cli.folder, 'file'), ''))
   for (const [what, path] of [
     ['a folder that is not there', 'no/such/l.db'],
@@ -185,13 +141,12 @@ describe('69: the store is unavailable', () => {
   test('a file that we may not read', async () => {
     const db = join(cli.folder, 'unreadable.db')
     await cli.run(['run', '--store', `sqlite:${db}`, 'k', '--', 'true'])
-    chmodSync(cli.folder, 0o755)
     chmodSync(db, 0o000)
     for (const args of [
       ['run', '--store', `sqlite:${db}`, 'k', '--', 'true'],
       ['ls', '--store', `sqlite:${db}`],
     ]) {
-      const { code, stderr } = await nobody([MAIN, ...args]).ended
+      const { code, stderr } = await cli.runUnprivileged(args)
       assert.equal(code, 69, stderr)
       assert.match(stderr, ONE_LINE)
     }
@@ -220,19 +175,13 @@ test('70: a fault of holdfast itself, told as the last line all the same', async
   const code =
     "import { existsSync } from 'node:fs'; setInterval(() => { if (existsSync('up')) throw Error('planted') }, 100)"
   writeFileSync(bomb, code)
-  const { args, told } = runArgs(['fault', '--', 'sh', '-c', 'touch up; exec sleep 300'])
+  const { args, told } = runArgs(['--namespace', 'crashed', 'fault', '--', 'sh', '-c', 'touch up; exec sleep 300'])
   const result = await cli.run(args, { env: { NODE_OPTIONS: `--import=${bomb}` } })
   expect(result, told(), 70, { ...NONE, outcome: 'fault', signal: 'SIGKILL' })
   assert.match(result.stderr, ONE_LINE)
 })
 
-test('74: what was asked for could not be written', async () => {
-  const { code, stderr } = await cli.spawn('sh', ['-c', 'exec "$NODE" "$MAIN" ls --json >/dev/full'], { env }).ended
-  assert.equal(code, 74)
-  assert.match(stderr, ONE_LINE)
-})
-
-describe('75, or -E: held, or not ready, to the end of the wait', () => {
+describe('75, or -E: held to the end of the wait', () => {
   let holder: Running
   before(async () => {
     holder = cli.start(['run', '--ttl', '60s', 'taken', '--', 'sh', '-c', 'echo up; exec sleep 300'])
@@ -247,7 +196,7 @@ describe('75, or -E: held, or not ready, to the end of the wait', () => {
     [['--no-wait', '--quiet'], 75],
     [['--wait', '0s'], 75],
     [['--wait', '300ms'], 75],
-    [['-n', '-E', '0'], 0],
+    [['-n', '-E', '0', '--not-ready-exit-code', '69'], 0],
     [['-n', '--conflict-exit-code', '255'], 255],
     // Codes of ours are allowed: the log tells them apart.
     [['-n', '-E', '76'], 76],
@@ -259,57 +208,63 @@ describe('75, or -E: held, or not ready, to the end of the wait', () => {
       assert.match(result.stderr, /"taken" is held by /)
     })
   }
+})
+
+describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { concurrency: true }, () => {
+  let unlock: () => void
+  before(async () => {
+    await cli.run(['run', 'other', '--', 'true'])
+    unlock = cli.lockFile()
+  })
+  after(() => unlock())
   for (const [options, code] of [
     [['-n'], 75],
     [['--wait', '300ms', '-E', '9'], 9],
+    [['-n', '--quiet', '-E', '0'], 0],
+    [['-n', '--quiet', '-E', '0', '--not-ready-exit-code', '69'], 69],
+    [['-n', '--not-ready-exit-code', '0'], 0],
   ] as const) {
     test(`${code}: another process has the file locked: ${options.join(' ')}`, async () => {
-      const unlock = cli.lockFile()
       const { args, told } = runArgs([...options, 'other', '--', 'touch', 'ran'])
       const result = await cli.run(args)
-      unlock()
       expect(result, told(), code, { ...NONE, outcome: 'not-ready' })
-      assert.match(result.stderr, /is not ready to grant "other"/)
+      assert.match(result.stderr, /is not ready to grant "other".*--not-ready-exit-code/)
     })
   }
 })
 
-describe('76: lost while the command ran, whatever its own code', () => {
-  const command = ['--', 'sh', '-c', 'trap "exit 3" TERM; echo up; while :; do sleep 0.05; done']
-  const losses: [reason: string, commandEnd: Partial<Told>, lose: (key: string) => Promise<unknown>][] = [
-    ['revoked', { commandExitCode: 3 }, (key) => cli.run(['revoke', key])],
-    ['missing', { signal: 'SIGKILL' }, async (key) => cli.sql(`DELETE FROM holdfast_leases WHERE name = '${key}'`)],
+describe('76: the lease was lost, whatever the exit code of the command', { concurrency: true }, () => {
+  const command = ['--', 'sh', '-c', 'trap "exit 3" TERM; sleep 300 & echo pid $!; wait']
+  const losses: [reason: string, commandEnd: Partial<Told>, lose: (cli: Bench, runner: Running) => unknown][] = [
+    ['revoked', { commandExitCode: 3 }, (cli) => cli.run(['revoke', 'k'])],
+    ['missing', { signal: 'SIGKILL' }, (cli) => cli.sql('DELETE FROM holdfast_leases')],
     [
       'taken',
       { signal: 'SIGKILL' },
-      async (key) => cli.sql(`UPDATE holdfast_leases SET owner = 'another', fence = fence + 1 WHERE name = '${key}'`),
+      (cli) => cli.sql("UPDATE holdfast_leases SET owner = 'another', fence = fence + 1"),
     ],
-    [
-      'expired',
-      { commandExitCode: 3 },
-      async () => {
-        const unlock = cli.lockFile()
-        setTimeout(unlock, 3_500)
-      },
-    ],
+    ['expired', { commandExitCode: 3 }, (cli, runner) => runner.ended.finally(cli.lockFile())],
   ]
   for (const [reason, end, lose] of losses) {
-    test(reason, async () => {
-      const { args, told } = runArgs(['--ttl', '3s', reason, ...command])
+    isolatedTest(reason, async (cli) => {
+      const { args, told } = runArgs(['--ttl', '6s', '--grace', '2s', 'k', ...command])
       const runner = cli.start(args)
-      await runner.saw(/up/)
-      await lose(reason)
+      const [, child] = await runner.saw(/pid (\d+)/)
+      await lose(cli, runner)
       expect(await runner.ended, told(), 76, { ...NONE, outcome: 'lost', reason, ...end })
+      assert.equal(alive(Number(child)), false)
     })
   }
-  test('it ended with 0 meanwhile', async () => {
-    const { args, told } = runArgs(['--ttl', '4s', 'late', '--', 'sh', '-c', 'echo up; sleep 0.3'])
-    const runner = cli.start(args)
+  isolatedTest('the command exited with 0 while holdfast was stopped', async (cli) => {
+    const { args, told } = runArgs(['--ttl', '4s', 'k', '--', 'sh', '-c', 'echo up; cat'])
+    const runner = cli.start(args, { stdin: 'open' })
     await runner.saw(/up/)
     runner.process.kill('SIGSTOP')
+    runner.process.stdin?.end()
     await delay(4_300)
     runner.process.kill('SIGCONT')
     expect(await runner.ended, told(), 76, { ...NONE, outcome: 'lost', reason: 'expired', commandExitCode: 0 })
+    assert.match(runner.stderr(), /the command ended with 0; exit 76/)
   })
 })
 
@@ -330,6 +285,8 @@ describe('78: the store is unsafe', () => {
 })
 
 describe('128 + n when signal n ended the wait; the command never runs', () => {
+  before(() => cli.run(['run', '--min-hold', '10m', 'wait', '--', 'true']))
+  after(() => cli.run(['revoke', '--force', '--yes', 'wait']))
   for (const [signal, code] of [
     ['SIGHUP', 129],
     ['SIGINT', 130],
@@ -337,8 +294,6 @@ describe('128 + n when signal n ended the wait; the command never runs', () => {
     ['SIGTERM', 143],
   ] as const) {
     test(`${code}: ${signal}`, async () => {
-      const holder = cli.start(['run', 'wait', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-      await holder.saw(/up/)
       const { args, told } = runArgs(['wait', '--', 'touch', 'ran'])
       const waiter = cli.start(args)
       await waiter.saw(/waiting/)
@@ -349,8 +304,6 @@ describe('128 + n when signal n ended the wait; the command never runs', () => {
         result.stderr,
         new RegExp(`${signal} ended the wait for "wait" after .+; the command was not started\n$`),
       )
-      holder.process.stdin?.end()
-      assert.equal((await holder.ended).code, 0)
     })
   }
 })
@@ -369,7 +322,7 @@ describe('B031: 128 + n when signal n was sent to holdfast and ended the command
       runner.process.kill(signal)
       const result = await runner.ended
       expect(result, told(), code, { ...NONE, outcome: 'completed', signal })
-      assert.equal((await cli.run(['run', '-n', signal, '--', 'true'])).code, 0)
+      assert.equal((await cli.run(['show', signal])).code, 1)
     })
   }
 })

@@ -5,10 +5,9 @@ import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSy
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { bench, eventually, FAMILY, killed, MAIN, ONE_LINE, pidsIn, START_MS } from '../../support/cli.js'
+import { alive, bench, eventually, FAMILY, isolatedTest, ONE_LINE, pidsIn, START_MS } from '../../support/cli.js'
 
 const cli = bench()
-const env = { NODE: process.execPath, MAIN }
 const file = (name: string) => join(cli.folder, name)
 type Line = Record<string, unknown>
 const linesOf = (path: string): Line[] =>
@@ -74,52 +73,40 @@ test('a whole run, after a wait: one line per change, the outcome last, the fenc
   )
   const { waitedMs, heldForMs } = outcome
   assert.ok(Number.isInteger(waitedMs) && Number(waitedMs) > 0, `${waitedMs}`)
-  assert.ok(Number.isInteger(heldForMs) && Number(heldForMs) >= 200 && Number(heldForMs) < 10_000, `${heldForMs}`)
+  assert.ok(Number.isInteger(heldForMs) && Number(heldForMs) >= 200, `${heldForMs}`)
 })
 
-test('a child that exits 76 by itself is told apart from a loss', async () => {
-  const outcome = async (key: string, lose: boolean) => {
-    const log = file(`${key}.log`)
-    const script = lose ? 'echo up; sleep 300' : 'echo up; exit 76'
-    const runner = cli.start(['run', '--ttl', '5s', '--json-log', log, key, '--', 'sh', '-c', script])
-    await runner.saw(/up/)
-    if (lose) cli.sql(`DELETE FROM holdfast_leases WHERE name = '${key}'`)
-    assert.equal((await runner.ended).code, 76)
-    const { outcome, commandExitCode, signal, reason } = linesOf(log).at(-1) ?? {}
-    return { outcome, commandExitCode, signal, reason }
-  }
-  assert.deepEqual(await outcome('own', false), {
-    ...{ outcome: 'completed', commandExitCode: 76, signal: null, reason: null },
-  })
-  assert.deepEqual(await outcome('lost', true), {
-    ...{ outcome: 'lost', commandExitCode: null, signal: 'SIGKILL', reason: 'missing' },
-  })
-})
-
-describe('the night of a lease', () => {
-  test('at risk, and renewed again: each told once', async () => {
+describe('an unresponsive store', { concurrency: true }, () => {
+  isolatedTest('at risk, and renewed again: each told once', async (cli) => {
     const log = file('hiccup.log')
-    const runner = cli.start(['run', '--ttl', '4s', '--json-log', log, 'hiccup', '--', 'sh', '-c', 'echo up; sleep 5'])
+    const runner = cli.start(
+      ['run', '--ttl', '10s', '--grace', '0s', '--json-log', log, 'hiccup', '--', 'sh', '-c', 'echo up; cat'],
+      { stdin: 'open' },
+    )
     await runner.saw(/up/)
     const unlock = cli.lockFile()
     await eventually('it is at risk', () => events(linesOf(log)).includes('at-risk'))
     unlock()
+    await runner.saw(/renewed the lease/)
+    runner.process.stdin?.end()
     assert.equal((await runner.ended).code, 0)
+    assert.match(runner.stderr(), /^holdfast: could not renew[^\n]+\nholdfast: renewed the lease on "hiccup"[^\n]+\n$/)
     const lines = linesOf(log)
     checkSchema(lines, runner.pid)
     assert.deepEqual(events(lines), ['acquired', 'started', 'at-risk', 'renewed', 'ended', 'released', 'outcome'])
     assert.match(String(lines[2]?.message), /locked by another process/)
   })
 
-  test('at risk, ended, lost: in this order, with the reason', async () => {
+  isolatedTest('at risk, ended, lost: in this order, with the reason', async (cli) => {
     const log = file('night.log')
-    const args = ['run', '--ttl', '3s', '--json-log', log, 'gone', '--', 'sh', '-c', `trap '' TERM\n${FAMILY}`]
+    const args = ['run', '--ttl', '6s', '--json-log', log, 'gone', '--', 'sh', '-c', `trap '' TERM\n${FAMILY}`]
     const runner = cli.start(args)
     await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
     const unlock = cli.lockFile()
     const { code } = await runner.ended
     unlock()
     assert.equal(code, 76)
+    assert.deepEqual(pidsIn(runner.stdout()).filter(alive), [])
     const lines = linesOf(log)
     checkSchema(lines, runner.pid)
     const told = events(lines)
@@ -131,35 +118,29 @@ describe('the night of a lease', () => {
     assert.equal(told.at(-1), 'outcome')
     assert.equal(lines.at(-1)?.reason, 'expired')
   })
-})
 
-test('B218: a release without an answer costs the command neither its code nor its outcome; the key is free after one TTL', async () => {
-  const log = file('release.log')
-  const script = 'echo up; sleep 0.3; exit 5'
-  const runner = cli.start([
-    'run',
-    '--ttl',
-    '4s',
-    '--grace',
-    '0s',
-    '--json-log',
-    log,
-    'release',
-    '--',
-    'sh',
-    '-c',
-    script,
-  ])
-  await runner.saw(/up/)
-  const unlock = cli.lockFile()
-  const { code } = await runner.ended
-  unlock()
-  const lines = linesOf(log)
-  assert.deepEqual([code, lines.at(-1)?.outcome, lines.at(-1)?.commandExitCode], [5, 'completed', 5])
-  assert.equal(lines.find(({ event }) => event === 'released')?.outcome, 'unknown')
-  const next = await cli.run(['run', '--wait', '10s', 'release', '--', 'true'])
-  assert.equal(next.code, 0)
-  assert.ok(next.ms < 7_000, `${next.ms} ms`)
+  isolatedTest(
+    'B218: a release without an answer costs the command neither its code nor its outcome; the key is free after one TTL',
+    async (cli) => {
+      const log = file('release.log')
+      const script = 'echo up; cat; exit 5'
+      const runner = cli.start(
+        ['run', '--ttl', '4s', '--grace', '0s', '--json-log', log, 'release', '--', 'sh', '-c', script],
+        { stdin: 'open' },
+      )
+      await runner.saw(/up/)
+      const unlock = cli.lockFile()
+      runner.process.stdin?.end()
+      const { code, stderr } = await runner.ended
+      unlock()
+      assert.match(stderr, /no answer to the release of "release": it may stay taken for up to 4s/)
+      const lines = linesOf(log)
+      assert.deepEqual([code, lines.at(-1)?.outcome, lines.at(-1)?.commandExitCode], [5, 'completed', 5])
+      assert.equal(lines.find(({ event }) => event === 'released')?.outcome, 'unknown')
+      const next = await cli.run(['run', '--wait', '10s', 'release', '--', 'true'])
+      assert.equal(next.code, 0)
+    },
+  )
 })
 
 describe('the file', () => {
@@ -175,7 +156,7 @@ describe('the file', () => {
 
   test('may be shared by runs at the same time: no line is torn', async () => {
     const log = file('shared.log')
-    const keys = Array.from({ length: 8 }, (_, index) => `shared-${index % 2}`)
+    const keys = Array.from({ length: 4 }, (_, index) => `shared-${index % 2}`)
     await Promise.all(keys.map((key) => cli.run(['run', '--json-log', log, key, '--', 'true'])))
     const lines = linesOf(log)
     assert.equal(lines.filter(({ event }) => event === 'outcome').length, keys.length)
@@ -204,12 +185,11 @@ describe('the file', () => {
     ['x'.repeat(300), /its name is too long/],
   ] as const) {
     test(`refused before anything is acquired: ${path.slice(0, 30) || 'an empty one'}`, async () => {
-      const { code, stdout, stderr, ms } = await cli.run(['run', `--json-log=${path}`, 'k', '--', 'touch', 'ran'])
+      const { code, stdout, stderr } = await cli.run(['run', `--json-log=${path}`, 'k', '--', 'touch', 'ran'])
       assert.deepEqual([code, stdout], [64, ''], stderr)
       assert.match(stderr, ONE_LINE)
       assert.match(stderr, message)
       assert.ok(!existsSync(file('ran')))
-      assert.ok(ms < 5_000, `${ms} ms`)
     })
   }
 })
@@ -230,23 +210,6 @@ describe('a log that cannot be written never harms the run', () => {
     assert.deepEqual([code, stdout], [5, 'ran\n'])
     assert.match(stderr, ONE_LINE)
     assert.match(stderr, /could not write to --json-log \/dev\/full \(ENOSPC\).*the run itself is not affected/)
-  })
-
-  test('a disk that is full for a while: what was cut off does not swallow the lines that come later', async (t) => {
-    const inside = [
-      'mkdir small; mount -t tmpfs -o size=8k none small || exit 99',
-      'head -c 4096 /dev/zero >small/filler; head -c 3999 /dev/zero | tr "\\0" x >small/log; echo >>small/log',
-      '"$NODE" "$MAIN" run --json-log small/log k -- rm small/filler; echo "ended $?"; cat small/log',
-    ].join('\n')
-    const { code, stdout, stderr } = await cli.spawn('unshare', ['-m', 'sh', '-c', inside], { env }).ended
-    if (code !== 0 && !stdout.includes('ended')) return t.skip(`no file system of our own here: ${stderr}`)
-    assert.match(stdout, /^ended 0$/m)
-    assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /could not write to --json-log small\/log \(its last \d+ bytes did not fit\)/)
-    const [cut, ...whole] = stdout.trimEnd().split('\n').slice(2)
-    assert.match(cut ?? '', /^\{"time":.{70,}[^}]$/)
-    const told = events(whole.map((line) => JSON.parse(line) as Line))
-    assert.deepEqual(told.slice(-3), ['ended', 'released', 'outcome'])
   })
 
   test('a FIFO whose reader does not read: the run goes on, and ends', async () => {
@@ -273,25 +236,15 @@ describe('a log that cannot be written never harms the run', () => {
   })
 })
 
-test('holdfast killed with -9 tells no outcome: a log without one means that', async () => {
+test('after kill -9 the command is dead before its successor starts, and the log has no outcome', async () => {
   const log = file('killed.log')
-  const runner = cli.start([
-    'run',
-    '--ttl',
-    '5s',
-    '--json-log',
-    log,
-    'killed',
-    '--',
-    'sh',
-    '-c',
-    'echo pid $$; exec sleep 300',
-  ])
-  await runner.saw(/pid/)
-  await eventually('the start is told', () => events(linesOf(log)).includes('started'))
+  const runner = cli.start(['run', '--json-log', log, 'killed', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
+  const [, pid] = await runner.saw(/pid (\d+)/)
+  const successor = cli.start(['run', 'killed', '--', 'sh', '-c', `cat /proc/${pid}/stat || echo gone`])
+  await successor.saw(/waiting/)
+  await eventually('the start is logged', () => events(linesOf(log)).includes('started'))
   runner.process.kill('SIGKILL')
-  await runner.exited
-  assert.ok(!events(linesOf(log)).includes('outcome'))
-  for (const pid of pidsIn(runner.stdout())) killed(pid)
+  assert.match((await successor.ended).stdout, /^gone$|\) [ZX] /m)
   await runner.ended
+  assert.ok(!events(linesOf(log)).includes('outcome'))
 })

@@ -1,14 +1,11 @@
 /** Where the store could not be looked at, nobody is told that a key is free. */
 import assert from 'node:assert/strict'
-import { chmodSync, chownSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
+import { bench, ONE_LINE } from '../../support/cli.js'
 
 const cli = bench()
-const isRoot = process.getuid?.() === 0
-/** Any user but root, of no group. */
-const NOBODY = ['--reuid', '65534', '--regid', '65534', '--clear-groups']
 
 const asked = (store: string) => [
   ['ls', '--store', store],
@@ -20,13 +17,10 @@ const asked = (store: string) => [
   ['revoke', '--force', '--yes', '--store', store, 'k'],
 ]
 
-/** As somebody to whom permissions mean something. */
-const run = (args: readonly string[]) =>
-  isRoot ? cli.spawn('setpriv', [...NOBODY, process.execPath, MAIN, ...args]).ended : cli.run(args)
-
-async function noVerdict(store: string, message: RegExp): Promise<void> {
-  for (const args of asked(store)) {
-    const { code, stdout, stderr } = await run(args)
+/** Runs only `show` by default: all commands open the file the same way. */
+async function noVerdict(store: string, message: RegExp, commands = asked(store).slice(2, 3)): Promise<void> {
+  for (const args of commands) {
+    const { code, stdout, stderr } = await cli.runUnprivileged(args)
     assert.deepEqual([code, stdout], [69, ''], `${args.join(' ')}: ${stderr}`)
     assert.match(stderr, ONE_LINE)
     assert.match(stderr, message)
@@ -38,16 +32,21 @@ describe('no verdict: 69, whatever is asked', () => {
   test('a folder that may not be entered, with a held key in it', async () => {
     const folder = join(cli.folder, 'private')
     mkdirSync(folder)
-    chmodSync(cli.folder, 0o755)
-    const holder = cli.start(['run', '--store', `sqlite:${folder}/l.db`, 'k', '--', 'sh', '-c', 'echo up; cat'], {
-      stdin: 'open',
-    })
+    const holder = cli.start(
+      ['run', '--ttl', '10m', '--store', `sqlite:${folder}/l.db`, 'k', '--', 'sh', '-c', 'echo up; cat'],
+      {
+        stdin: 'open',
+      },
+    )
     await holder.saw(/up/)
-    chmodSync(folder, isRoot ? 0o700 : 0o000)
-    await noVerdict(`sqlite:${folder}/l.db`, /no permission/)
+    // A running holder would notice the change too, and give up its lease.
+    holder.process.kill('SIGSTOP')
+    chmodSync(folder, 0o000)
+    await noVerdict(`sqlite:${folder}/l.db`, /no permission/, asked(`sqlite:${folder}/l.db`))
     await noVerdict(`sqlite:${folder}/none.db`, /no permission/)
     await noVerdict(`sqlite:${folder}/none/l.db`, /no permission/)
     chmodSync(folder, 0o700)
+    holder.process.kill('SIGCONT')
     holder.process.stdin?.end()
     assert.equal((await holder.ended).code, 0)
   })
@@ -82,9 +81,8 @@ describe('no verdict: 69, whatever is asked', () => {
 test('a file that is not there, in a folder that can be read, holds nothing; and none is made', async () => {
   const folder = join(cli.folder, 'empty')
   mkdirSync(folder)
-  if (isRoot) chownSync(folder, 65_534, 65_534)
   const store = `sqlite:${folder}/l.db`
-  const answers = await Promise.all(asked(store).map(run))
+  const answers = await Promise.all(asked(store).map((args) => cli.run(args)))
   assert.deepEqual(
     answers.map(({ code, stdout }) => [code, stdout]),
     [

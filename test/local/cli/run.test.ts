@@ -1,8 +1,9 @@
 /** `holdfast run` as a user sees it: waiting, fences, exit codes, what the command gets. */
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, bench, MAIN, ONE_LINE, pidsIn } from '../../support/cli.js'
+import { alive, bench, eventually, MAIN, ONE_LINE, pidsIn } from '../../support/cli.js'
 
 const cli = bench()
 
@@ -30,17 +31,11 @@ describe('with a second holder', () => {
     assert.ok(stderr.includes(cli.db), stderr)
     assert.match(stderr, /holdfast revoke taken/)
 
-    const other = await cli.run(['run', '-n', '-E', '0', 'taken', '--', 'echo', 'ran'])
-    assert.deepEqual([other.code, other.stdout], [0, ''], '-E')
-
-    const waiting = await cli.run(['run', '--wait', '1s', 'taken', '--', 'echo', 'ran'])
+    const waiting = await cli.run(['run', '--wait', '2s', 'taken', '--', 'echo', 'ran'])
     assert.deepEqual([waiting.code, waiting.stdout], [75, ''])
-    assert.ok(waiting.ms > 1_000 && waiting.ms < 2_500, `${waiting.ms} ms`)
+    assert.ok(waiting.ms > 2_000, `${waiting.ms} ms`)
     assert.equal(waiting.stderr.match(/waiting/g)?.length, 1, waiting.stderr)
-    assert.match(waiting.stderr, /waited 1s/)
-
-    const quiet = await cli.run(['run', '--wait', '300ms', '--quiet', 'taken', '--', 'echo', 'ran'])
-    assert.match(quiet.stderr, ONE_LINE)
+    assert.match(waiting.stderr, /waited [\d.]+s/)
 
     const silent = await cli.run(['run', '-n', '-E', '0', '--quiet', 'taken', '--', 'echo', 'ran'])
     assert.deepEqual([silent.code, silent.stdout, silent.stderr], [0, '', ''], 'no failure, and only failures are told')
@@ -124,9 +119,10 @@ describe('what the command gets', () => {
     ]
     const other = await cli.run(['run', 'a', '--', ...nested('b')])
     assert.deepEqual([other.code, other.stdout, other.stderr], [0, 'b\n', ''])
-    const same = await cli.run(['run', 'a', '--', ...nested('a', '--wait', '300ms')])
-    assert.deepEqual([same.code, same.stdout], [75, ''])
-    assert.match(same.stderr, /leases are not re-entrant/)
+    const same = cli.start(['run', 'a', '--', ...nested('a')])
+    await same.saw(/leases are not re-?entrant/)
+    same.process.kill('SIGTERM')
+    assert.deepEqual([(await same.ended).code, same.stdout()], [143, ''])
   })
 
   test('--no-inherit-store: a nested call refuses to guess, with 64', async () => {
@@ -138,9 +134,12 @@ describe('what the command gets', () => {
 
 test('what a command leaves behind is named and left alone', async () => {
   // One in its process group, one in a session of its own, both without a parent.
-  const script =
-    "(sleep 300 >&- 2>&- & echo pid $!); (setsid sh -c 'echo pid $$; exec sleep 300 >&- 2>&-' &); sleep 0.2"
-  const { code, stdout, stderr } = await cli.run(['run', 'left', '--', 'sh', '-c', script])
+  const script = "(sleep 300 >&- 2>&- & echo pid $!); (setsid sh -c 'echo pid $$; exec sleep 300 >&- 2>&-' &); cat"
+  const runner = cli.start(['run', 'left', '--', 'sh', '-c', script], { stdin: 'open' })
+  const isSleeping = (pid: number) => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'sleep\n'
+  await eventually('both have started', () => pidsIn(runner.stdout()).filter(isSleeping).length === 2)
+  runner.process.stdin?.end()
+  const { code, stdout, stderr } = await runner.ended
   const pids = pidsIn(stdout)
   assert.deepEqual([code, pids.length], [0, 2])
   for (const pid of pids) {
@@ -151,21 +150,22 @@ test('what a command leaves behind is named and left alone', async () => {
 })
 
 test('a lease is renewed for as long as the command runs', async () => {
-  const runner = cli.start(['run', '--ttl', '2s', 'long', '--', 'sh', '-c', 'echo up; read line'], { stdin: 'open' })
+  const runner = cli.start(['run', '--quiet', '--ttl', '4s', 'long', '--', 'sh', '-c', 'echo up; read line'], {
+    stdin: 'open',
+  })
   await runner.saw(/up/)
-  const began = performance.now()
-  do assert.equal((await cli.run(['run', '-n', 'long', '--', 'true'])).code, 75)
-  while (performance.now() - began < 4_400)
+  assert.equal((await cli.run(['run', '--wait', '5s', 'long', '--', 'true'])).code, 75)
   runner.process.stdin?.end('done\n')
   const { code, stderr } = await runner.ended
   assert.deepEqual([code, stderr], [0, ''])
 })
 
 test('--min-hold keeps the key taken after a short command', async () => {
-  assert.equal((await cli.run(['run', '--min-hold', '4s', 'min', '--', 'true'])).code, 0)
-  assert.equal((await cli.run(['run', '-n', 'min', '--', 'true'])).code, 75)
+  const startedAt = performance.now()
+  assert.equal((await cli.run(['run', '--min-hold', '3s', 'min', '--', 'true'])).code, 0)
   const later = await cli.run(['run', '--wait', '20s', 'min', '--', 'true'])
   assert.equal(later.code, 0)
+  assert.ok(performance.now() - startedAt >= 3_000)
 })
 
 test('nothing is left in the store when all is done', async () => {

@@ -1,10 +1,10 @@
-/** Signals reach the command once; on a terminal, the terminal's own are not sent a second time. */
+/** Signals reach the command once. */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, bench, eventually, MAIN, pidsIn, START_MS } from '../../support/cli.js'
+import { bench, eventually, pidsIn, START_MS } from '../../support/cli.js'
 
 const cli = bench()
 
@@ -71,7 +71,7 @@ describe('TSTP and CONT without a terminal', () => {
   })
 
   test('a command that minds TSTP is told, and then stopped', async () => {
-    const script = "trap 'echo told' TSTP; echo pid $$; while :; do sleep 0.01; done"
+    const script = "trap 'echo told' TSTP; echo pid $$; while :; do sleep 300 & wait; done"
     const runner = cli.start(['run', 'told', '--', 'sh', '-c', script])
     await runner.saw(/pid/)
     const command = pidsIn(runner.stdout())[0] ?? Number.NaN
@@ -96,57 +96,5 @@ describe('TSTP and CONT without a terminal', () => {
     assert.equal((await holder.ended).code, 0)
     waiter.process.kill('SIGCONT')
     assert.equal((await waiter.ended).stdout, 'ran\n')
-  })
-})
-
-describe('on a terminal', () => {
-  /** `script` gives a terminal of its own; what is written to its stdin is typed. */
-  const terminal = (line: string) =>
-    cli.spawn('script', ['-qec', line, '/dev/null'], { stdin: 'open', env: { NODE: process.execPath, MAIN, COUNTER } })
-
-  test('B210: Ctrl-C reaches the command once, and TERM to holdfast is forwarded', async () => {
-    const runner = terminal('exec "$NODE" "$MAIN" run tty -- "$NODE" "$COUNTER" command')
-    await runner.saw(/pid \d+/)
-    runner.process.stdin?.write('\x03')
-    await runner.saw(/got INT/)
-    await delay(200)
-    assert.equal(
-      count(runner.stdout(), 'command got INT') + count(runner.stdout(), '^Ccommand got INT'),
-      1,
-      runner.stdout(),
-    )
-    const holdfast = /held by [^:]+:(\d+)/.exec((await cli.run(['run', '-n', 'tty', '--', 'true'])).stderr)?.[1]
-    process.kill(Number(holdfast), 'SIGTERM')
-    await runner.saw(/got TERM/)
-    await delay(200)
-    assert.equal(count(runner.stdout(), 'command got TERM'), 1)
-    process.kill(Number(/pid (\d+)/.exec(runner.stdout())?.[1]), 'SIGKILL')
-    assert.equal((await runner.ended).code, 137)
-  })
-
-  test('the command keeps the terminal', async () => {
-    const runner = terminal(
-      'exec "$NODE" "$MAIN" run tty -- sh -c "test -t 0 && test -t 1 && : </dev/tty && read -r word && echo got $word it"'.replace(
-        '$word',
-        '\\$word',
-      ),
-    )
-    await delay(400)
-    runner.process.stdin?.write('typed\n')
-    const { code, stdout } = await runner.ended
-    assert.equal(code, 0, stdout)
-    assert.match(stdout, /got typed it/)
-  })
-
-  test('a lost lease ends the whole tree there too', async () => {
-    const script = "setsid sh -c 'echo pid $$; exec sleep 300' & sleep 300 & echo pid $!; echo pid $$; wait"
-    writeFileSync(join(cli.folder, 'tree.sh'), script)
-    const runner = terminal('exec "$NODE" "$MAIN" run --ttl 1s tty-lost -- sh tree.sh')
-    const pids = () => [...runner.stdout().matchAll(/pid (\d+)/g)].map(([, pid]) => Number(pid))
-    await eventually('three are there', () => pids().length === 3, START_MS)
-    for (const pid of pids()) cli.mind(pid)
-    cli.sql("DELETE FROM holdfast_leases WHERE name = 'tty-lost'")
-    assert.equal((await runner.ended).code, 76)
-    assert.deepEqual(pids().filter(alive), [])
   })
 })

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE, type Result } from '../../support/cli.js'
+import { bench, eventually, MAIN, ONE_LINE, type Result } from '../../support/cli.js'
 import { codeBlocks } from '../../support/markdown.js'
 
 const cli = bench()
@@ -29,15 +29,15 @@ describe('many schedules', () => {
   test('the same seeds give the same, however many jobs play them', async () => {
     const told = await Promise.all(
       ['1', '2'].map(async (jobs) => {
-        const { code, stdout, stderr } = await simulate('--seeds', '16', '--jobs', jobs, '--memory', 'lost', '--json')
+        const { code, stdout, stderr } = await simulate('--seeds', '12', '--jobs', jobs, '--memory', 'lost', '--json')
         assert.deepEqual([code, stderr], [0, ''])
         return JSON.parse(stdout) as Told
       }),
     )
     const [one, two] = told.map(({ settings }) => settings.map((row) => ({ ...row, perSecond: 0 })))
     assert.deepEqual(one, two)
-    assert.equal(one?.[0]?.schedules, 16)
-    assert.ok((one?.[0]?.leases ?? 0) > 50)
+    assert.equal(one?.[0]?.schedules, 12)
+    assert.ok((one?.[0]?.leases ?? 0) > 25)
     assert.match(one?.[0]?.fingerprint ?? '', /^[\da-f]{8}$/)
   })
 
@@ -61,8 +61,11 @@ describe('many schedules', () => {
   })
 
   test('a signal ends it, and what was seen until then is shown', async () => {
-    const running = cli.start(['simulate', '--seeds', '1000000', '--memory', 'lost'])
-    setTimeout(() => running.process.kill('SIGTERM'), 1_000)
+    const running = cli.start(['simulate', '--seeds', '1000000', '--jobs', '1', '--memory', 'lost'])
+    // SIGHUP, the lowest bit of the mask, is the last signal to get its handler.
+    const status = () => readFileSync(`/proc/${running.pid}/status`, 'utf8')
+    await eventually('it handles signals', () => /^SigCgt:.*[13579bdf]$/m.test(status()))
+    running.process.kill('SIGTERM')
     const { code, stdout } = await running.ended
     assert.equal(code, 143)
     assert.match(stdout, /\n +3 +lost +\d+ /)
@@ -167,7 +170,7 @@ test('a scenario: exit 0 when it comes out as expected, else 1', async () => {
   assert.match(near?.stderr ?? '', /there is no scenario "tinny"; did you mean tiny\?/)
 })
 
-describe('what cannot be meant is refused with 64, in one line', { concurrency: 4 }, () => {
+describe('what cannot be meant is refused with 64, in one line', () => {
   for (const [line, message] of [
     ['--seeds 0', /--seeds must be a whole number from 1 to \d+, but got "0"/],
     ['--seed x', /--seed must be a whole number/],

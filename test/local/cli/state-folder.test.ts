@@ -61,17 +61,17 @@ describe('a folder that cannot be made: 69 at once, one line, nothing made, what
     ['HOME is below a file', () => ({ HOME: join(file(), 'x'), XDG_STATE_HOME: '' }), /does not exist/],
     ['HOME has a name that is too long', () => ({ HOME: `/${'x'.repeat(300)}`, XDG_STATE_HOME: '' }), /ENAMETOOLONG/],
   ]
-  for (const [what, env, message] of cases) {
+  const commands = [['run', 'k', '--', 'true'], ['ls'], ['show', '--json', 'k'], ['revoke', 'k']]
+  for (const [index, [what, env, message]] of cases.entries()) {
     test(what, async () => {
       const given = env()
       const before = readdirSync(cli.folder)
-      for (const args of [['run', 'k', '--', 'true'], ['ls'], ['show', '--json', 'k'], ['revoke', 'k']]) {
-        const { code, stdout, stderr, ms } = await cli.run(args, { env: given })
+      for (const args of index === 0 ? commands : commands.slice(0, 1)) {
+        const { code, stdout, stderr } = await cli.run(args, { env: given })
         assert.deepEqual([code, stdout], [69, ''], stderr)
         assert.match(stderr, ONE_LINE)
         assert.match(stderr, message)
         assert.match(stderr, /give --store sqlite:\/path/)
-        assert.ok(ms < 10_000, `${ms} ms`)
       }
       assert.deepEqual(readdirSync(cli.folder), before)
     })

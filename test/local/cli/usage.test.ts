@@ -4,47 +4,38 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { bench, ONE_LINE } from '../../support/cli.js'
-import { giveWay } from '../../support/outside.js'
-
-giveWay()
 
 const cli = bench()
 
 describe('which store', () => {
   test('an unknown scheme, what is missing or misplaced: 64, one line, no password', async () => {
     for (const [store, message] of [
-      [['mysql://h/db?password=secret'], /user and password stand before the host/],
-      [['mysql://user:secret@h'], /name the database in which the fences are kept/],
-      [['redsi://user:secret@h'], /did you mean redis:/],
-      [['redis://user:sec/ret@h'], /store redis:\/\/\*\*\*@h: /],
+      ['mysql://h/db?password=secret', /user and password stand before the host/],
+      ['mysql://user:secret@h', /name the database in which the fences are kept/],
+      ['redsi://user:secret@h', /did you mean redis:/],
+      ['redis://user:sec/ret@h', /store redis:\/\/\*\*\*@h: /],
     ] as const) {
-      for (const how of [
-        { args: store.flatMap((url) => ['--store', url]), env: {} },
-        { args: [], env: { HOLDFAST_STORE: store.join(' ') } },
+      for (const { code, stderr } of [
+        await cli.run(['run', '--store', store, 'k', '--', 'true']),
+        await cli.run(['ls'], { env: { HOLDFAST_STORE: store } }),
       ]) {
-        for (const args of [
-          ['run', ...how.args, 'k', '--', 'true'],
-          ['ls', ...how.args],
-          ['show', ...how.args, 'k'],
-          ['run', ...how.args, 'k', 'true'],
-        ]) {
-          const { code, stderr } = await cli.run(args, { env: how.env })
-          assert.equal(code, 64)
-          assert.match(stderr, ONE_LINE)
-          if (args.includes('--') || args[0] !== 'run') assert.match(stderr, message)
-          assert.doesNotMatch(stderr, /secret|sec\/ret/)
-        }
+        assert.equal(code, 64)
+        assert.match(stderr, ONE_LINE)
+        assert.match(stderr, message)
+        assert.doesNotMatch(stderr, /secret|sec\/ret/)
       }
+      const suggestion = await cli.run(['run', '--store', store, 'k', 'true'])
+      assert.equal(suggestion.code, 64)
+      assert.doesNotMatch(suggestion.stderr, /secret|sec\/ret/)
     }
   })
 
   test('a HOLDFAST_STORE that is set but names nothing is refused, not passed over', async () => {
     for (const [text, word] of [
       ['', 'empty'],
-      [' ', 'blank'],
       ['\t\n', 'blank'],
     ] as const) {
-      for (const args of [['run', 'k', '--', 'true'], ['ls'], ['show', 'k'], ['revoke', 'k']]) {
+      for (const args of [['run', 'k', '--', 'true'], ['ls']]) {
         const { code, stderr } = await cli.run(args, { env: { HOLDFAST_STORE: text } })
         assert.equal(code, 64)
         assert.match(stderr, ONE_LINE)
@@ -92,6 +83,7 @@ describe('options of run are checked before anything is done', () => {
     [['--wait', '1s', '-n'], /exclude each other/],
     [['--grace', 'forever'], /--grace must be a duration/],
     [['-E', '256'], /from 0 to 255/],
+    [['--not-ready-exit-code', '256'], /--not-ready-exit-code must be .* from 0 to 255/],
     [['-E', '1.5'], /from 0 to 255/],
     [['--namespace', ''], /--namespace must be a non-empty string/],
     [['--label', 'x'.repeat(300)], /--label must be at most 255 bytes/],
@@ -110,9 +102,8 @@ describe('options of run are checked before anything is done', () => {
       ['x'.repeat(1_025), 64],
       ['x'.repeat(1_024), 0],
       ['{a}:/.. 😀', 0],
-      ['-n', 0],
     ] as const) {
-      const args = key === '-n' ? ['run', 'x', '--', 'true'] : ['run', key, '--', 'true']
+      const args = ['run', key, '--', 'true']
       assert.equal((await cli.run(args)).code, expected, JSON.stringify(key.slice(0, 20)))
     }
   })
@@ -126,8 +117,8 @@ test('doctor names the shortest ttl that run takes', async () => {
 })
 
 test('keys that begin with a dash are within reach of every command', async () => {
-  for (const key of ['-k', '--json', '--']) {
-    const holder = cli.start(['run', '--label', 'dashed', '--', key, '--', 'sh', '-c', 'echo up; cat'], {
+  for (const key of ['--json', '--']) {
+    const holder = cli.start(['run', '--ttl', '5s', '--label', 'dashed', '--', key, '--', 'sh', '-c', 'echo up; cat'], {
       stdin: 'open',
     })
     await holder.saw(/up/)

@@ -1,14 +1,11 @@
 /** The completion scripts in the shells that they are for, with a key pressed where that is how one asks. */
 import assert from 'node:assert/strict'
-import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { COMMANDS } from '../../../src/cli/commands.js'
 import { bench, MAIN, type Running } from '../../support/cli.js'
-import { giveWay } from '../../support/outside.js'
 import { needsCommands, Screen } from '../../support/tmux.js'
-
-giveWay()
 
 const cli = bench()
 const script = (shell: string): string => join(cli.folder, `completion.${shell}`)
@@ -116,13 +113,13 @@ describe('fish', needsCommands('fish'), () => {
 })
 
 describe('every script', () => {
-  test('offers the beginnings of URLs', async () => {
+  test('offers the beginnings of URLs', () => {
     for (const shell of ['bash', 'zsh', 'fish'])
-      assert.match((await cli.run(['completion', shell])).stdout, / sqlite: redis:\/\/ rediss:\/\//, shell)
+      assert.match(readFileSync(script(shell), 'utf8'), / sqlite: redis:\/\/ rediss:\/\//, shell)
   })
-  test('names every command and option of the table', async () => {
+  test('names every command and option of the table', () => {
     for (const shell of ['bash', 'zsh', 'fish']) {
-      const { stdout } = await cli.run(['completion', shell])
+      const stdout = readFileSync(script(shell), 'utf8')
       for (const { name, options } of COMMANDS) {
         assert.ok(stdout.includes(name), `${shell}: ${name}`)
         for (const option of options) assert.ok(stdout.includes(option.name), `${shell}: ${name} --${option.name}`)

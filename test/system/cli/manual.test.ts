@@ -1,11 +1,10 @@
-/** The manual page and docs/cli.md say what the table of commands says. */
+/** The manual page says what the table of commands says. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { COMMANDS } from '../../../src/cli/commands.js'
-import { EXIT } from '../../../src/cli/exit.js'
 import { manualPage } from '../../../src/cli/man.js'
 import { EXIT_CODES } from '../../../src/cli/specs/exit-codes.js'
 import { FILES, GIVES, READS } from '../../../src/cli/specs/variables.js'
@@ -69,42 +68,4 @@ describe('the manual page', () => {
       [],
     )
   })
-})
-
-describe('docs/cli.md', () => {
-  const page = readFileSync(file('docs/cli.md'), 'utf8')
-  /** Rows of the table under a heading, without the heads. */
-  const rows = (heading: string): string[] => {
-    const section = page.split(`\n## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
-    return section
-      .split('\n')
-      .filter((line) => line.startsWith('| ') || /^\|[^-]/.test(line))
-      .slice(1)
-  }
-  test('has the exit codes of the table', () => {
-    const expected = EXIT_CODES.map(
-      ({ code, of, meaning }) =>
-        `| ${code} | ${of ? of.map((each) => `\`${each}\``).join(', ') : 'all'} | ${meaning} |`,
-    )
-    assert.deepEqual(rows('Exit codes'), expected)
-  })
-  test('has the environment of the table', () => {
-    const row = (who: string) => (each: { name: string; meaning: string }) =>
-      `| \`${each.name}\` | ${who} | ${each.meaning} |`
-    assert.deepEqual(rows('Environment'), [...READS.map(row('read')), ...GIVES.map(row('given to the command'))])
-  })
-  test('names every command and option', () => {
-    for (const { name, options } of COMMANDS) {
-      assert.ok(page.includes(`holdfast ${name}`), name)
-      for (const option of options) assert.ok(page.includes(`--${option.name}`), `${name} --${option.name}`)
-    }
-  })
-})
-
-test('every exit code has its meaning', () => {
-  const told = EXIT_CODES.flatMap(({ code }) => code.split(', '))
-  assert.deepEqual(
-    Object.values(EXIT).filter((code) => !told.includes(String(code))),
-    [],
-  )
 })

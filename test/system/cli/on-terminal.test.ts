@@ -10,7 +10,9 @@ const cli = bench()
 const HOLDFAST = `'${process.execPath}' '${MAIN}'`
 const LONG = `job:invoices:${'x'.repeat(80)}:tenant-42`
 const hold = async (key: string, label: string): Promise<Running> => {
-  const holder = cli.start(['run', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
+  const holder = cli.start(['run', '--ttl', '6s', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], {
+    stdin: 'open',
+  })
   await holder.saw(/up/)
   return holder
 }

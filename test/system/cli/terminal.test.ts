@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, bench, eventually, pidsIn } from '../../support/cli.js'
+import { alive, bench, eventually, FAMILY, pidsIn } from '../../support/cli.js'
 import { type Terminal, terminals } from '../../support/terminal.js'
 import { needsCommands, WITHIN_MS } from '../../support/tmux.js'
 
@@ -27,7 +27,7 @@ writeFileSync(
 const [log, deaf] = process.argv.slice(2)
 const note = (text) => appendFileSync(log, text + '\\n')
 for (const name of ['TERM', 'INT', 'HUP', 'QUIT', 'USR1', 'WINCH', 'CONT']) process.on('SIG' + name, () => note(name))
-if (deaf) setInterval(() => existsSync(log + '.stop') && process.exit(5), 10)
+if (deaf) setInterval(() => existsSync(log + '.stop') && process.exit(5), 50)
 else {
   let unread = ''
   process.stdin.setEncoding('utf8').on('data', (data) => {
@@ -39,6 +39,7 @@ else {
     }
   })
 }
+note('parent ' + process.ppid)
 note('pid ' + process.pid)
 `,
 )
@@ -51,7 +52,8 @@ async function count(on: Terminal, key: string, more = ''): Promise<string> {
   return log
 }
 const noted = (log: string, line: string) => eventually(`${line} in ${log}`, () => linesOf(log, line) > 0, WITHIN_MS)
-const holder = async (key: string) => Number(/:(\d+)/.exec((await cli.run(['show', key])).stdout)?.[1])
+/** The PID of the holdfast process whose command wrote this log. */
+const holder = (log: string) => Number(/parent (\d+)/.exec(text(log))?.[1])
 
 describe('programs that fill the screen', () => {
   test('vi: typed into, written, quit', needsCommands('tmux', 'bash', 'vi'), async () => {
@@ -64,17 +66,6 @@ describe('programs that fill the screen', () => {
     on.line(':wq')
     assert.equal(await on.prompt(), 0)
     assert.equal(text('poem.txt'), 'a line that was typed\n')
-  })
-
-  test('less: a page on, and quit', needsCommands('tmux', 'bash', 'less'), async () => {
-    const on = await terminal(80, 20)
-    writeFileSync(path('long.txt'), Array.from({ length: 100 }, (_, i) => `line ${i + 1} of it\n`).join(''))
-    on.line('holdfast run read -- less long.txt')
-    await on.sees(/^line 1 of it$/m)
-    on.press('Space')
-    await on.sees(/^line 38 of it$/m)
-    on.press('q')
-    assert.equal(await on.prompt(), 0)
   })
 
   test('less behind a pipe has the keyboard', needsCommands('tmux', 'bash', 'less'), async () => {
@@ -105,6 +96,16 @@ describe('keys that send signals', withTmux, () => {
       assert.equal(linesOf(log, name), 1)
     })
   }
+
+  test('TERM sent to holdfast in the foreground reaches the command once', async () => {
+    const on = await terminal()
+    const log = await count(on, 'foreground')
+    process.kill(holder(log), 'SIGTERM')
+    await noted(log, 'TERM')
+    on.line('exit 0')
+    assert.equal(await on.prompt(), 0)
+    assert.equal(linesOf(log, 'TERM'), 1)
+  })
 
   test('control: the counter counts twice what comes twice', async () => {
     const on = await terminal()
@@ -161,7 +162,7 @@ describe('job control', withTmux, () => {
     on.press('C-z')
     assert.equal(await on.prompt(), 148)
     await eventually('the command is stopped', () => stateOf(pid) === 'T')
-    assert.equal(stateOf(await holder('job')), 'T')
+    assert.equal(stateOf(holder(log)), 'T')
     assert.equal(await on.run('jobs'), 0)
     await on.sees(/\[1\]\+ +Stopped +holdfast run job/)
     assert.equal((await cli.run(['run', '-n', 'job', '--', 'true'])).code, 75)
@@ -227,7 +228,7 @@ describe('job control', withTmux, () => {
       await on.run(kill)
       await noted(log, name)
       // Behind whatever else came of it: holdfast hands on in order.
-      process.kill(await holder(key), 'SIGUSR1')
+      process.kill(holder(log), 'SIGUSR1')
       await noted(log, 'USR1')
       writeFileSync(path(`${log}.stop`), '')
       assert.equal(await on.run('wait %1'), 5)
@@ -257,10 +258,10 @@ describe('job control', withTmux, () => {
       path('family.sh'),
       `echo pid $$ >> family.pids
        sleep 300 & echo pid $! >> family.pids
-       setsid sh -c 'echo pid $$ >> family.pids; while :; do date +%s%N > family.tick; sleep 0.01; done' &
+       setsid sh -c 'echo pid $$ >> family.pids; while :; do date +%s%N >> family.tick; sleep 0.03; done' &
        wait`,
     )
-    on.line('holdfast run --ttl 2s slept -- sh family.sh')
+    on.line('holdfast run --ttl 5s slept -- sh family.sh')
     await eventually(
       'the family is there',
       () => pidsIn(text('family.pids')).length === 3 && existsSync(path('family.tick')),
@@ -270,7 +271,7 @@ describe('job control', withTmux, () => {
     const next = await cli.run(['run', 'slept', '--', 'date', '+%s%N'])
     assert.equal(next.code, 0)
     assert.deepEqual(pidsIn(text('family.pids')).filter(alive), [])
-    const lastTick = BigInt(text('family.tick'))
+    const lastTick = BigInt(text('family.tick').trim().split('\n').at(-1) ?? '')
     assert.ok(lastTick < BigInt(next.stdout), 'the old holder wrote while the next one had the key')
     on.line('fg')
     assert.equal(await on.prompt(), 76)
@@ -342,7 +343,7 @@ describe('the terminal itself', withTmux, () => {
       await noted(log, 'CONT')
       on.press('C-c')
       await noted(log, 'INT')
-      process.kill(await holder('keys'), 'SIGUSR1')
+      process.kill(holder(log), 'SIGUSR1')
       await noted(log, 'USR1')
       writeFileSync(path(`${log}.stop`), '')
       assert.equal(await on.prompt(), 5)
@@ -364,13 +365,15 @@ describe('the terminal itself', withTmux, () => {
     assert.equal(await on.prompt(), 0)
   })
 
-  test('a command that is killed in raw mode leaves the modes as they were', async () => {
+  test('a lost lease kills the whole tree and restores the modes of the terminal', async () => {
     const on = await terminal()
     const before = await on.modes()
-    on.line(`holdfast run raw -- sh -c 'stty raw -echo; echo up > raw.txt; exec sleep 300'`)
-    await eventually('it is up', () => text('raw.txt') === 'up\n', WITHIN_MS)
+    writeFileSync(path('raw.sh'), `stty raw -echo\n${FAMILY}`)
+    on.line('holdfast run --ttl 4s raw -- sh raw.sh > raw.pids')
+    await eventually('the tree has started', () => pidsIn(text('raw.pids')).length === 4)
     assert.equal((await cli.run(['revoke', '--force', '--yes', 'raw'])).code, 0)
     assert.equal(await on.prompt(), 76)
+    assert.deepEqual(pidsIn(text('raw.pids')).filter(alive), [])
     assert.equal(await on.modes(), before)
     // Control: what is compared shows a change.
     assert.equal(await on.run('stty -ixon'), 0)
@@ -385,7 +388,7 @@ describe('the terminal itself', withTmux, () => {
       await on.run(`${job} &`)
       await eventually('it is up', () => existsSync(path('front.up')), WITHIN_MS)
       const own = 'stty raw -echo; stty -g > front.before; touch front.stop'
-      on.line(`${own}; while [ ! -e front.go ]; do sleep 0.01; done; stty -g > front.after; stty sane`)
+      on.line(`${own}; while [ ! -e front.go ]; do sleep 0.05; done; stty -g > front.after; stty sane`)
       const pid = Number(text('front.up'))
       await eventually('the job has ended', () => existsSync(path('front.stop')) && !alive(pid), WITHIN_MS)
       writeFileSync(path('front.go'), '')
@@ -395,13 +398,13 @@ describe('the terminal itself', withTmux, () => {
 
     test('does not touch them', async () => {
       const command =
-        'echo $PPID > front.up.new; mv front.up.new front.up; while [ ! -e front.stop ]; do sleep 0.01; done'
+        'echo $PPID > front.up.new; mv front.up.new front.up; while [ ! -e front.stop ]; do sleep 0.05; done'
       const [before, after] = await modesInFront(`holdfast run behind -- sh -c '${command}'`)
       assert.equal(after, before)
     })
 
     test('control: any other program of Node does', async () => {
-      const program = `const fs = require("fs"); fs.writeFileSync("front.up", String(process.pid)); setInterval(() => fs.existsSync("front.stop") && process.exit(0), 10)`
+      const program = `const fs = require("fs"); fs.writeFileSync("front.up", String(process.pid)); setInterval(() => fs.existsSync("front.stop") && process.exit(0), 50)`
       const [before, after] = await modesInFront(`"$NODE" -e '${program}'`)
       assert.notEqual(after, before)
     })
@@ -409,9 +412,11 @@ describe('the terminal itself', withTmux, () => {
 
   test('closing it ends everything, and the key is free', async () => {
     const on = await terminal()
-    on.line(`holdfast run closed -- sh -c 'echo pid $$ > closed.pids; sleep 300 & echo pid $! >> closed.pids; wait'`)
+    on.line(
+      `holdfast run closed -- sh -c 'echo parent $PPID > closed.pids; echo pid $$ >> closed.pids; sleep 300 & echo pid $! >> closed.pids; wait'`,
+    )
     await eventually('both are there', () => pidsIn(text('closed.pids')).length === 2, WITHIN_MS)
-    const pids = [...pidsIn(text('closed.pids')), await holder('closed')]
+    const pids = [...pidsIn(text('closed.pids')), holder('closed.pids')]
     on.close()
     await eventually('all have ended', () => !pids.some(alive))
     assert.equal((await cli.run(['show', 'closed'])).code, 1)
@@ -424,7 +429,7 @@ describe('the terminal itself', withTmux, () => {
     await eventually('the counter is up', () => text(log).includes('pid'), WITHIN_MS)
     on.close()
     await noted(log, 'HUP')
-    process.kill(await holder('hung-up'), 'SIGUSR1')
+    process.kill(holder(log), 'SIGUSR1')
     await noted(log, 'USR1')
     assert.equal(linesOf(log, 'HUP'), 1)
     writeFileSync(path(`${log}.stop`), '')

@@ -1,12 +1,11 @@
 /** `ls --watch` and `show --watch` where a program reads them. */
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
-import { renameSync, writeFileSync } from 'node:fs'
+import { readdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, bench, eventually, MAIN, type Running, START_MS } from '../../support/cli.js'
+import { bench, eventually, MAIN, type Running, START_MS } from '../../support/cli.js'
 
 const cli = bench()
 const hold = async (key: string, label = key): Promise<Running> => {
@@ -19,12 +18,6 @@ const letGo = async (holder: Running): Promise<void> => {
   await holder.ended
 }
 const FAST = ['--watch', '--interval', '100ms']
-/** How many bytes wait in a named pipe for a reader. */
-const BYTES_IN = `import array, fcntl, os, sys, termios
-count = array.array('i', [0])
-fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY | os.O_NONBLOCK), termios.FIONREAD, count)
-print(count[0])`
-const bytesIn = (pipe: string): number => Number(execFileSync('python3', ['-c', BYTES_IN, pipe], { encoding: 'utf8' }))
 const lines = (running: Running): string[] => running.stdout().split('\n').slice(0, -1)
 /** What a shell calls its end: where a line is under way, the signal itself ends it. */
 async function codeOf(watch: Running): Promise<number | null> {
@@ -83,7 +76,7 @@ test('without --json: a moment and a table for each change, and nothing that ste
 describe('a reader that goes', () => {
   test('is noticed with the next change, and is no error', async () => {
     const line = `{ "${process.execPath}" ${MAIN} ls --json ${FAST.join(' ')}; echo "code $?" >&2; } | head -1`
-    const watch = cli.spawn('bash', ['-c', line])
+    const watch = cli.spawn('sh', ['-c', line])
     await watch.saw(/^\[\]\n/)
     const k = await hold('k')
     // It stays until it was seen; its end is a second change, should the reader still have been there at the first.
@@ -94,18 +87,20 @@ describe('a reader that goes', () => {
   })
 
   test('a reader that stalls does not keep a signal from ending it', async () => {
-    const holders = await Promise.all(['p', 'q'].map((key) => hold(key, 'x'.repeat(200))))
+    const holder = await hold('p')
     const script = `exec "${process.execPath}" ${MAIN} ls --watch --interval 100ms 1>&9`
-    const line = `mkfifo f; exec 9<>f; head -c 65000 /dev/zero >&9; ${script}`
-    const watch = cli.spawn('bash', ['-c', line])
-    // Its table does not fit into what is left.
-    await eventually('the pipe is as good as full', () => bytesIn(join(cli.folder, 'f')) === 65_000)
-    await delay(1_300)
-    assert.deepEqual([alive(watch.pid), bytesIn(join(cli.folder, 'f'))], [true, 65_000])
+    const fill = 'dd if=/dev/zero of=f bs=4096 oflag=nonblock'
+    const watch = cli.spawn('sh', ['-c', `mkfifo f; exec 9<>f; ${fill}; ${script} 9>&-`])
+    await watch.saw(/records out/)
+    // holdfast reopens stdout for its first write, which then stalls on the full pipe.
+    const { ino } = statSync(join(cli.folder, 'f'))
+    const fds = `/proc/${watch.pid}/fd`
+    const isPipe = (fd: string) => statSync(join(fds, fd), { throwIfNoEntry: false })?.ino === ino
+    await eventually('it writes', () => readdirSync(fds).some((fd) => Number(fd) > 10 && isPipe(fd)))
     watch.process.kill('SIGTERM')
     await watch.exited
     assert.equal(watch.process.signalCode, 'SIGTERM', 'which a shell calls 143')
-    await Promise.all(holders.map(letGo))
+    await letGo(holder)
   })
 })
 

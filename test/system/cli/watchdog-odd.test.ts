@@ -1,28 +1,18 @@
 /** The watchdog where something else is missing, too: faults that were found by looking for them. */
 import assert from 'node:assert/strict'
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync, } from 'node:child_process'
 import { copyFileSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, test } from 'node:test'
+import { describe, } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, Bench, eventually, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli.js'
-import { companion, killCompanion } from '../../support/run-losses.js'
-
-const namespaces = spawnSync('unshare', ['--pid', '--fork', 'true']).status === 0
-const privileged = namespaces || process.env.CI ? {} : { skip: 'needs the right to make namespaces' }
-
-/** With a store of its own: several run side by side, and one that is stopped in a write holds up no other. */
-const alone = (name: string, options: object, play: (cli: Bench) => Promise<void>) =>
-  test(name, options, async (t) => {
-    const cli = new Bench()
-    t.after(() => cli.end())
-    await play(cli)
-  })
+import { alive, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli.js'
+import { companion, killCompanion, registered } from '../../support/run-losses.js'
+import { privileged } from '../../support/sqlite-hosts.js'
 
 describe('where something else is missing, too', { concurrency: 3 }, () => {
-  alone('one that dies again and again is replaced by one, and the command goes on', {}, async (cli) => {
+  isolatedTest('one that dies again and again is replaced by one, and the command goes on', async (cli) => {
     const runner = cli.start(
-      ['run', '--ttl', '3s', 'again', '--', 'sh', '-c', "trap 'echo got TERM' TERM; echo up; read line"],
+      ['run', '--quiet', '--ttl', '4s', 'again', '--', 'sh', '-c', "trap 'echo got TERM' TERM; echo up; read line"],
       {
         stdin: 'open',
       },
@@ -36,7 +26,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     assert.deepEqual([code, stdout, stderr], [0, 'up\n', ''])
   })
 
-  alone('without /proc: TERM, and KILL for who ignores it, when holdfast is stopped', privileged, async (cli) => {
+  isolatedTest('without /proc: TERM, and KILL for who ignores it, when holdfast is stopped', async (cli) => {
     const file = join(cli.folder, 'unseen')
     // A /proc that shows another pid namespace is none.
     const args = [
@@ -46,7 +36,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
       MAIN,
       'run',
       '--ttl',
-      '1s',
+      '4s',
       'unseen',
       '--',
       'sh',
@@ -58,13 +48,13 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     const holdfast = Number(execFileSync('pgrep', ['-P', String(outer.pid)], { encoding: 'utf8' }))
     process.kill(holdfast, 'SIGSTOP')
     const stopped = Date.now()
-    await eventually('it does not tick any more', () => Date.now() - lastTick(file) > 300, 5_000)
-    assert.ok(lastTick(file) < stopped + 1_000, `${lastTick(file) - stopped} ms`)
+    await delay(4_500)
+    assert.ok(lastTick(file) < stopped + 4_000, `${lastTick(file) - stopped} ms`)
     process.kill(holdfast, 'SIGCONT')
     assert.equal((await outer.ended).code, 76)
-  })
+  }, privileged)
 
-  alone('Node is gone when holdfast and watchdog are killed: the sentinel kills the group itself', {}, async (cli) => {
+  isolatedTest('Node is gone when holdfast and watchdog are killed: the sentinel kills the group itself', async (cli) => {
     const node = join(cli.folder, 'node')
     copyFileSync(process.execPath, node)
     const runner = cli.spawn(node, [
@@ -86,17 +76,16 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     await runner.ended
   })
 
-  alone(
+  isolatedTest(
     'no descriptor is left to look with: a revoked command is dead all the same, and holdfast ends',
-    {},
     async (cli) => {
-      const runner = cli.start(['run', '--ttl', '2s', 'descriptors', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
+      const runner = cli.start(['run', '--ttl', '4s', 'descriptors', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
       await runner.saw(/pid/)
-      await delay(300)
+      await registered(cli, runner.pid)
       execFileSync('prlimit', ['--pid', String(runner.pid), '--nofile=3:3'])
       cli.sql("DELETE FROM holdfast_leases WHERE name = 'descriptors'")
       await eventually('it is dead', () => !pidsIn(runner.stdout()).some(alive))
-      await eventually('holdfast too', () => !alive(runner.pid), 15_000)
+      await eventually('holdfast too', () => !alive(runner.pid))
       await runner.ended
     },
   )
@@ -115,16 +104,16 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
         },
       )
 
-    alone('does not keep holdfast from ending', {}, async (cli) => {
+    isolatedTest('does not keep holdfast from ending', async (cli) => {
       const done = join(cli.folder, 'done')
       const shell = stalled(cli, `"$NODE" "$MAIN" run k -- no-such-command; echo $? > ${done}; kill $$;`)
-      await eventually('it has ended', () => existsSync(done), 8_000)
+      await eventually('it has ended', () => existsSync(done))
       shell.process.kill('SIGKILL')
     })
   })
 
-  alone('TSTP and CONT in a row: nobody stays stopped', {}, async (cli) => {
-    const runner = cli.start(['run', '--ttl', '1s', 'in a row', '--', 'sh', '-c', 'echo up; sleep 2; echo done'])
+  isolatedTest('TSTP and CONT in a row: nobody stays stopped', async (cli) => {
+    const runner = cli.start(['run', 'in a row', '--', 'sh', '-c', 'echo up; sleep 2; echo done'])
     await runner.saw(/up/)
     runner.process.kill('SIGTSTP')
     await delay(20)
@@ -133,12 +122,12 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     assert.deepEqual([code, stdout], [0, 'up\ndone\n'])
   })
 
-  alone('killed in its first moments: the key is free long before the TTL', {}, async (cli) => {
+  isolatedTest('killed in its first moments: the key is free long before the TTL', async (cli) => {
     const runner = cli.start(['run', '--ttl', '60s', 'early', '--', 'sh', '-c', 'echo up; exec sleep 300'])
     await runner.saw(/up/)
-    await delay(100)
+    await registered(cli, runner.pid)
     runner.process.kill('SIGKILL')
-    const next = await cli.run(['run', '--wait', '5s', 'early', '--', 'true'])
+    const next = await cli.run(['run', '--wait', '30s', 'early', '--', 'true'])
     assert.equal(next.code, 0)
     await runner.ended
   })

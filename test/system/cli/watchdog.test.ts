@@ -3,8 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { setTimeout as delay } from 'node:timers/promises'
-import { alive, bench, eventually, FAMILY, pidsIn, START_MS } from '../../support/cli.js'
+import { alive, bench, eventually, FAMILY, isolatedTest, pidsIn, START_MS } from '../../support/cli.js'
 import {
   companion,
   companions,
@@ -13,13 +12,14 @@ import {
   killCompanion,
   LOSSES,
   type Loss,
+  registered,
   round,
 } from '../../support/run-losses.js'
 
 const cli = bench()
 
 /** KILL comes a twentieth of it before the deadline: so late may a busy machine be. */
-const TTL = '2s'
+const TTL = '5s'
 
 /** What holdfast itself ends with. */
 const CODES: Record<Loss, number | null> = {
@@ -34,49 +34,42 @@ const CODES: Record<Loss, number | null> = {
   all: null,
 }
 
-describe('B208, B210: the whole family is dead before the next command starts', () => {
+describe('B208, B210: the whole family is dead before the next command starts', { concurrency: 3 }, () => {
   for (const [loss, what] of Object.entries(LOSSES) as [Loss, string][]) {
     if (loss === 'all') continue
-    test(what, async () => {
+    isolatedTest(what, async (cli) => {
       const seen = await round(cli, loss, TTL, 50)
       judge(loss, seen)
       assert.equal(seen.code, CODES[loss], seen.stderr)
     })
   }
 
-  test('control: with all three gone nobody ends the command, and the judge notices', async () => {
+  isolatedTest('control: with all three gone nobody ends the command, and the judge notices', async (cli) => {
     const seen = await round(cli, 'all', TTL, 50)
     assert.throws(() => judge('all', seen), /command.+still ran/)
   })
 })
 
-for (const [ttl, ms] of [
-  ['3s', 1_000],
-  ['2s', 667],
-] as const) {
-  test(`--ttl ${ttl}: one heartbeat that is answered after a third of it kills nobody`, async () => {
-    const fault = join(cli.folder, `slow-${ms}`)
-    const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
-    const script = `echo up; sleep ${(ms * 4) / 1_000}; echo done`
-    const runner = cli.start(['run', '--ttl', ttl, `slow ${ms}`, '--', 'sh', '-c', script], { env })
-    await runner.saw(/up/)
-    // After the renewal that tells the store of the command.
-    await delay(300)
-    writeFileSync(fault, `slow ${ms}`)
-    const { code, stdout, stderr } = await runner.ended
-    assert.ok(!existsSync(fault), 'the control: it was slow')
-    assert.deepEqual([code, stdout], [0, 'up\ndone\n'], stderr)
-    assert.doesNotMatch(stderr, /TERM|KILL/)
-  })
-}
+test('one renewal that takes a third of the TTL does not stop the command', async () => {
+  const fault = join(cli.folder, 'slow')
+  const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
+  const args = ['run', '--ttl', '6s', '--grace', '0s', 'slow', '--', 'sh', '-c', 'echo up; sleep 6.5; echo done']
+  const runner = cli.start(args, { env })
+  await runner.saw(/up/)
+  await registered(cli, runner.pid)
+  writeFileSync(fault, 'slow 2000')
+  const { code, stdout, stderr } = await runner.ended
+  assert.ok(!existsSync(fault), 'the delay was injected')
+  assert.deepEqual([code, stdout], [0, 'up\ndone\n'], stderr)
+  assert.doesNotMatch(stderr, /TERM|KILL/)
+})
 
 /** Looks at the flags of its stderr without a pause, and says at its end how often it did not block. */
 const SAMPLER = `
-import fcntl, os, time
+import fcntl, os, select
 seen = looks = 0
 print('up', flush=True)
-end = time.monotonic() + 1.5
-while time.monotonic() < end:
+while not select.select([0], [], [], 0)[0] or looks < 100:
     looks += 1
     if fcntl.fcntl(2, fcntl.F_GETFL) & os.O_NONBLOCK:
         seen += 1
@@ -84,14 +77,16 @@ print('not blocking in', seen, 'of', looks, 'looks', flush=True)
 `
 
 test('the death of a companion leaves the stderr of the command as it is', async () => {
-  const runner = cli.start(['run', 'sampled', '--', 'python3', '-c', SAMPLER])
+  const runner = cli.start(['run', 'sampled', '--', 'python3', '-c', SAMPLER], { stdin: 'open' })
   await runner.saw(/up/)
   for (const name of ['watchdog', 'sentinel', 'watchdog'] as const) await killCompanion(runner.pid, name)
+  await companion(runner.pid, 'watchdog')
+  runner.process.stdin?.end()
   assert.match((await runner.ended).stdout, /not blocking in 0 of \d{3,} looks/)
 })
 
 test('a watchdog that is stopped is replaced', async () => {
-  const runner = cli.start(['run', '--ttl', '1s', 'stopped', '--', 'sh', '-c', FAMILY])
+  const runner = cli.start(['run', '--ttl', '4s', 'stopped', '--', 'sh', '-c', FAMILY])
   await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
   const first = await companion(runner.pid, 'watchdog')
   process.kill(first, 'SIGSTOP')

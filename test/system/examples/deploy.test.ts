@@ -31,7 +31,7 @@ function site(name: string, migrate: string, script = exampleText('deploy.sh')) 
 const MIGRATE = `
 [ ! -e applied ] || { echo "nothing to do for $1" >> log; exit 0; }
 echo "begin $1" >> log
-while [ ! -e go ]; do sleep 0.02; done
+while [ ! -e go ]; do sleep 0.1; done
 : > applied
 echo "end $1" >> log`
 

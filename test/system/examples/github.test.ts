@@ -34,7 +34,7 @@ function checkout(name: string, migrate: string) {
   return { folder, store: `sqlite:${join(folder, 'leases.db')}` }
 }
 
-describe('the step of GitHub Actions', withYaml, () => {
+describe('the step of GitHub Actions', { ...withYaml, concurrency: 2 }, () => {
   const workflow = parseYaml(exampleText('github-actions.yml')) as Workflow
   const { steps, ...job } = workflow.jobs.deploy
   const step = steps.find(({ name }) => name?.startsWith('Migrate'))
@@ -83,7 +83,7 @@ describe('the step of GitHub Actions', withYaml, () => {
   })
 
   for (const [what, secret] of [
-    ['for a store that this version does not have', 'redis://redis.example.com'],
+    ['for a store that this version does not have', 'unknown:store'],
     ['that is missing, which GitHub makes an empty text,', ''],
   ] as const) {
     test(`a secret ${what} fails the step, and nothing is migrated`, async () => {

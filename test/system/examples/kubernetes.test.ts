@@ -40,7 +40,7 @@ interface CronJob {
 const options = { ...privileged, ...withYaml }
 const cli = bench()
 
-describe('the CronJob', options, () => {
+describe('the CronJob', { ...options, concurrency: 2 }, () => {
   const cronJob = parseYaml(exampleText('kubernetes-cronjob.yaml')) as CronJob
   const { spec } = cronJob.spec.jobTemplate.spec.template
   const { command, args, env } = spec.containers[0]
@@ -72,24 +72,27 @@ describe('the CronJob', options, () => {
     host.command('send-invoices', job)
     return { host, secrets: { 'holdfast/store': host.store } }
   }
-  /** holdfast, as this host numbers it; it is process 1 of the container. */
+  /** The host's PID for process 1 of the container. */
   const inContainer = (unshare: number) => Number(readFileSync(`/proc/${unshare}/task/${unshare}/children`, 'utf8'))
 
   test('runs, with the store from the secret, and the pod as its label', async () => {
-    const { host, secrets } = hostWith('runs', 'cat /proc/$PPID/stat | cut -d" " -f1; holdfast ls --json')
+    const { host, secrets } = hostWith('runs', 'cat /proc/1/comm; holdfast ls --json')
     const { code, stdout, stderr } = await start(host, secrets).ended
     assert.deepEqual([code, stderr], [0, ''])
-    const [parent, ...shown] = stdout.split('\n')
-    assert.equal(parent, '1', 'holdfast is process 1')
+    const [init, ...shown] = stdout.split('\n')
+    assert.equal(init, 'tini')
     const [holding] = JSON.parse(shown.join('\n')) as [{ key: string; label: string }]
     assert.deepEqual([holding.key, holding.label], ['invoices', 'invoices-29-x7k'])
   })
 
+  test('orphaned processes are reaped', async () => {
+    const job = `orphan=$(sh -c 'sleep 0.1 & echo $!'); timeout 20 sh -c "while [ -e /proc/$orphan ]; do sleep 0.1; done"`
+    const { host, secrets } = hostWith('orphans', job)
+    assert.equal((await start(host, secrets).ended).code, 0)
+  })
+
   test('a pod that is deleted: the job gets TERM, and the lease is released', async () => {
-    const { host, secrets } = hostWith(
-      'deleted',
-      `trap 'echo told; exit 5' TERM; echo up; while :; do sleep 0.02; done`,
-    )
+    const { host, secrets } = hostWith('deleted', `trap 'echo told; exit 5' TERM; echo up; while :; do sleep 0.1; done`)
     const running = start(host, secrets)
     await running.saw(/^up$/m)
     process.kill(inContainer(running.pid), 'SIGTERM')
@@ -121,8 +124,8 @@ describe('the CronJob', options, () => {
   })
 
   test('a secret for a store that this version does not have is refused, not ignored', async () => {
-    const { host } = hostWith('redis', 'echo ran')
-    const { code, stdout } = await start(host, { 'holdfast/store': 'redis://redis.example.com' }).ended
+    const { host } = hostWith('unknown', 'echo ran')
+    const { code, stdout } = await start(host, { 'holdfast/store': 'unknown:store' }).ended
     assert.deepEqual([code, stdout], [64, ''])
   })
 })

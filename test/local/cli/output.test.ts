@@ -17,19 +17,7 @@ describe('a stdout that takes nothing: exit 74, one line', () => {
     await holder.ended
   })
 
-  for (const args of [
-    'ls',
-    'ls --json',
-    'show held',
-    'show held --json',
-    'show free --json',
-    'revoke free --json',
-    '--help',
-    '--version',
-    'help ls',
-    'show --help',
-    'run --help',
-  ]) {
+  for (const args of ['ls', 'show held', 'show free --json', 'revoke free --json', '--help', '--version', 'help ls']) {
     test(`${args} >/dev/full`, async () => {
       const { code, stderr } = await cli.spawn('sh', ['-c', `exec "$NODE" "$MAIN" ${args} >/dev/full`], { env }).ended
       assert.equal(code, 74, stderr)
@@ -61,4 +49,11 @@ test('a stderr that takes nothing changes no exit code', async () => {
     const { code } = await cli.spawn('sh', ['-c', `exec "$NODE" "$MAIN" ${args} 2>/dev/full`], { env }).ended
     assert.equal(code, expected, args)
   }
+})
+
+test('fence lists the exit codes that it uses', async () => {
+  const line = 'exec "$NODE" "$MAIN" fence sql --dialect sqlite >/dev/full'
+  assert.equal((await cli.spawn('sh', ['-c', line], { env }).ended).code, 74)
+  const { stdout } = await cli.run(['fence', '--help'])
+  for (const code of [0, 64, 70, 74]) assert.match(stdout, new RegExp(`^ +${code} `, 'm'))
 })

@@ -1,0 +1,120 @@
+/** The status line that `run` updates on a terminal while it waits. */
+import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { bench, eventually, MAIN, type Running } from '../../support/cli.js'
+
+const cli = bench()
+const env = { NODE: process.execPath, MAIN }
+const hold = async (key: string, ...options: string[]): Promise<Running> => {
+  const holder = cli.start(['run', ...options, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
+  await holder.saw(/up/)
+  return holder
+}
+const letGo = async (holder: Running) => {
+  holder.process.stdin?.end()
+  assert.equal((await holder.ended).code, 0)
+}
+describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => {
+  /** `script` gives a terminal of its own; what it shows comes to its stdout. */
+  const terminal = (line: string, more: NodeJS.ProcessEnv = {}) =>
+    cli.spawn('script', ['-qec', line, '/dev/null'], { stdin: 'open', env: { ...env, TERM: 'xterm', ...more } })
+  const ERASE = '\r\x1b[K'
+  const waits = (key: string, options = '') => `"$NODE" "$MAIN" run ${options} ${key} -- echo "the command"`
+  const updates = (text: string) =>
+    text
+      .split(ERASE)
+      .slice(1)
+      .map((each) => each.split('\n')[0] ?? '')
+      .filter((each) => each.startsWith('holdfast: waiting'))
+  const LABEL = 'a-rather-long-name-of-a-host.example.org:4711'
+  let holder: Running
+  before(async () => {
+    holder = await hold('tty', '--label', LABEL)
+  })
+  after(() => letGo(holder))
+
+  test('shows the wait, the holder, how long it has had the key; gone before the command starts', async () => {
+    const mine = await hold('turn', '--label', 'web-1:4711')
+    const runner = terminal(`stty cols 120; ${waits('turn', '--wait 5m')}`)
+    await runner.saw(/waiting \d+s of 5m for "turn": held for/)
+    await letGo(mine)
+    const { code, stdout } = await runner.ended
+    assert.equal(code, 0)
+    const shown = updates(stdout)
+    assert.match(shown.at(-1) ?? '', /^holdfast: waiting \d+s of 5m for "turn": held for \d+s by web-1:4711$/)
+    const lines = stdout.split(/\r?\n/)
+    assert.match(lines[0] ?? '', /^holdfast: "turn" is held by web-1:4711 .*; ask for it back: holdfast revoke turn$/)
+    assert.ok((lines[1] ?? '').includes(`${ERASE}holdfast: got "turn" after`), lines[1])
+    assert.equal(lines[2], 'the command')
+  })
+
+  test('never wider than the terminal, also after its size has changed', async () => {
+    const widths = (text: string) => updates(text).map((each) => each.length)
+    const runner = terminal(`stty cols 50; ${waits('tty')} & read line; stty cols 30; wait`)
+    await runner.saw(/…/)
+    runner.process.stdin?.write('\n')
+    await eventually('it was updated', () => updates(runner.stdout()).some((each) => each.length < 30))
+    const shown = updates(runner.stdout())
+    assert.ok(Math.max(...widths(runner.stdout())) < 50, JSON.stringify(shown))
+    assert.ok(shown[0]?.endsWith('…') && shown[0].length > 40, JSON.stringify(shown))
+    runner.process.kill('SIGKILL')
+  })
+
+  test('a terminal that is stopped (Ctrl-S) holds up neither the command nor its lease', async () => {
+    const mine = await hold('stopped')
+    const done = join(cli.folder, 'done')
+    const runner = terminal(`"$NODE" "$MAIN" run --ttl 4s stopped -- sh -c 'sleep 5; touch ${done}'`)
+    await runner.saw(/waiting \d+s/)
+    runner.process.stdin?.write('\x13')
+    await letGo(mine)
+    await eventually('the command has run to its end', () => existsSync(done))
+    runner.process.stdin?.write('\x11')
+    assert.equal((await runner.ended).code, 0)
+  })
+
+  test('cleared when a signal ends the wait', async () => {
+    const runner = terminal(waits('tty'))
+    await runner.saw(/waiting \d+s/)
+    runner.process.stdin?.write('\x03')
+    const { code, stdout } = await runner.ended
+    assert.equal(code, 130)
+    assert.match(
+      stdout.slice(stdout.lastIndexOf(ERASE) + ERASE.length),
+      /^(\^C)?holdfast: SIGINT ended the wait for "tty" after [^\n]+; the command was not started\r\n$/,
+    )
+  })
+
+  describe('nothing of it', { concurrency: 3 }, () => {
+    for (const [what, line, more] of [
+      ['--quiet', waits('tty', '--quiet --wait 2500ms'), {}],
+      ['TERM=dumb', waits('tty', '--wait 2500ms'), { TERM: 'dumb' }],
+      ['no TERM', waits('tty', '--wait 2500ms'), { TERM: '' }],
+      ['CI', waits('tty', '--wait 2500ms'), { CI: 'true' }],
+      ['-n', waits('tty', '-n'), {}],
+      ['stderr is a file', `${waits('tty', '--wait 2500ms')} 2>messages; cat messages; (exit 75)`, {}],
+    ] as const) {
+      test(`with ${what}`, async () => {
+        const { code, stdout } = await terminal(line, more).ended
+        assert.equal(code, 75, stdout)
+        assert.match(stdout, /is held by/)
+        assert.ok(!stdout.includes('\x1b'), stdout)
+      })
+    }
+  })
+
+  test('control: without any of these it is there', async () => {
+    const { code, stdout } = await terminal(waits('tty', '--wait 2500ms')).ended
+    assert.equal(code, 75, stdout)
+    assert.ok(updates(stdout).length > 0, stdout)
+  })
+
+  test('a job in the background does not write into what is typed', async () => {
+    const line = `set -m; ${waits('tty', '--wait 2500ms')} & wait; echo over`
+    const { stdout } = await terminal(`sh -c '${line}'`).ended
+    assert.match(stdout, /over/)
+    assert.match(stdout, /is held by/)
+    assert.ok(!stdout.includes('\x1b'), stdout)
+  })
+})

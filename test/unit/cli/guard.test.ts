@@ -1,0 +1,47 @@
+/** When `run` signals its command, in virtual time. The command ignores TERM. */
+import assert from 'node:assert/strict'
+import type { Tree } from '../../../src/cli/process/tree.js'
+import { Guard } from '../../../src/cli/run/guard.js'
+import { planOf } from '../../../src/cli/run/plan.js'
+import { type Bed, onBed } from '../../support/bed.js'
+
+/** With the fixture's TTL of 1 s, the deadline is 988 ms after a renewal and the margin is 50 ms. */
+const PLAN = planOf(1_000, 200)
+
+async function guarded({ env: { clock }, leases, runUntil }: Bed, heartbeat: boolean) {
+  const startedAt = clock.now()
+  const lease = await runUntil(leases.acquire('k', { heartbeat }))
+  const times: { lost?: number; term?: number; kill?: number } = {}
+  const record = (name: keyof typeof times) => () => {
+    times[name] ??= Math.round(clock.now() - startedAt)
+  }
+  lease.signal.addEventListener('abort', record('lost'))
+  const tree: Pick<Tree, 'terminate' | 'kill' | 'look'> = {
+    terminate: record('term'),
+    kill: record('kill'),
+    look: () => ({ seen: [], isGone: times.kill !== undefined }),
+  }
+  const events = { deadlineMoved() {}, terminating() {}, killing() {} }
+  return { times, guard: new Guard(lease, clock, PLAN, tree as Tree, events, { waitsForCommand: false }) }
+}
+
+onBed('without renewals, KILL precedes the deadline by the margin and TERM precedes KILL by the grace', async (bed) => {
+  const { times, guard } = await guarded(bed, false)
+  await bed.runUntil(guard.allDead)
+  assert.deepEqual(times, { term: 738, kill: 938 })
+})
+
+for (const [name, force] of [
+  ['a revocation sends TERM at once and KILL after the grace', false],
+  ['a forced revocation sends KILL at once', true],
+] as const) {
+  onBed(name, async (bed) => {
+    const { times, guard } = await guarded(bed, true)
+    await bed.advance(5_000)
+    assert.equal(guard.isWatching, true)
+    await bed.runUntil(bed.others.revoke('k', { force }))
+    await bed.runUntil(guard.allDead)
+    const { lost = Number.NaN } = times
+    assert.deepEqual(times, force ? { lost, kill: lost } : { lost, term: lost, kill: lost + 200 })
+  })
+}
