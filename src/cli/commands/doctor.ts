@@ -4,7 +4,6 @@ import { has, type Parsed } from '../args.js'
 import { EXIT } from '../exit.js'
 import { type Target, targetOf } from '../target/connect.js'
 import { formatDuration } from '../text/duration.js'
-import { inOurWords } from '../text/our-words.js'
 import { print, printable } from '../text/output.js'
 import { promiseOf } from '../text/promise.js'
 import { clockTime } from '../text/wall-time.js'
@@ -68,7 +67,7 @@ function asText({ target, probe: { traits, version }, trial, found }: Report): s
   const about = version === undefined ? target.place : `${target.place}, version ${version}`
   const promise = promised(target, traits).map((line) => `  ${line}`)
   const sorted = [...found].sort((a, b) => ORDER.indexOf(a.level) - ORDER.indexOf(b.level))
-  const lines = sorted.map(({ level, message }) => `  ${level}: ${inOurWords(message)}`)
+  const lines = sorted.map(({ level, message }) => `  ${level}: ${message}`)
   return [about, '', `${opening(trial)}:`, ...promise, '', verdict(trial, lines.length > 0), ...lines]
     .map((line) => `${printable(line)}\n`)
     .join('')

@@ -22,7 +22,6 @@ import { Report } from '../run/report.js'
 import { askBack, longerTtl, openStore, suggest, type Target, targetOf } from '../target/connect.js'
 import { formatDuration, parseDuration, parseDurationOrForever } from '../text/duration.js'
 import { holdingLine } from '../text/holding-line.js'
-import { inOurWords } from '../text/our-words.js'
 import { leaveStderrAlone, say } from '../text/output.js'
 import { checkInitProcess, checkNestedNamespace, printWarning } from '../warnings.js'
 import { closedSoon, keyOf } from './common.js'
@@ -196,7 +195,7 @@ function notReadyError(error: Error, { waitMs, conflictExitCode, notReadyExitCod
       ? `as for a held key; use --not-ready-exit-code ${EXIT.unavailable} to distinguish the two`
       : 'set by --not-ready-exit-code'
   const advice = `try again, or ${waitAdvice(waitMs)}. The command did not run (exit ${exitCode}, ${flag})`
-  return new CliError(`${inOurWords(error.message)}; ${advice}`, { exitCode, cause: error })
+  return new CliError(`${error.message}; ${advice}`, { exitCode, cause: error })
 }
 
 async function conflict(error: AcquireTimeoutError, leases: Leases, { key, target, waitMs }: Request): Promise<string> {

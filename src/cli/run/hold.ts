@@ -1,7 +1,10 @@
+import { SilenceError } from '../../attempt.js'
 import { type Environment, sleep, systemEnvironment, turn } from '../../environment.js'
 import { LeaseLostError } from '../../errors.js'
 import type { Lease, ReleaseResult } from '../../lease.js'
+import { textOf } from '../../messages.js'
 import type { StoreTraits } from '../../store.js'
+import { LockedError } from '../../stores/sqlite/patience.js'
 import { EXIT } from '../exit.js'
 import type { Cgroup } from '../process/cgroup.js'
 import { type Ended, start } from '../process/child.js'
@@ -10,7 +13,6 @@ import { nameOf, type ProcessInfo } from '../process/processes.js'
 import type { Signals } from '../process/signals.js'
 import { QUIET_LOOKS, type Tree } from '../process/tree.js'
 import { formatDuration } from '../text/duration.js'
-import { inOurWords } from '../text/our-words.js'
 import { say } from '../text/output.js'
 import { WatchdogLink } from '../watchdog-link.js'
 import { Guard } from './guard.js'
@@ -188,24 +190,24 @@ function lost(
   const name = JSON.stringify(lease.key)
   const what =
     reason instanceof LeaseLostError
-      ? inOurWords(reason.message)
+      ? reason.message
       : outcome === 'lost'
         ? `the lease on ${name} was gone before the command ended`
         : `the lease on ${name} could not be renewed in time${because(progress)}`
   const how = ended?.kind === 'ended' ? `; the command ${ended.how}` : ''
   report.lost(reason instanceof LeaseLostError ? reason.reason : outcome === 'lost' ? 'missing' : 'expired', what)
-  say(`${what}${how}; exit ${EXIT.lost}: ${advice(reason, progress.trouble)}`)
+  say(`${what}${how}; exit ${EXIT.lost}: ${advice(reason, progress.renewalError)}`)
   sayNotEnded(left)
   return EXIT.lost
 }
 
-/** What a store says that is only slow. */
-const SLOW = /no answer|locked by another/
+const isTimeout = (error: unknown): boolean => error instanceof SilenceError || error instanceof LockedError
 
-function advice(reason: unknown, trouble: string | null): string {
+function advice(reason: unknown, renewalError: unknown): string {
   const why = reason instanceof LeaseLostError ? reason.reason : 'expired'
   if (why === 'revoked') return 'somebody asked for it back; run it again when they are done'
-  if (why === 'expired' && trouble !== null && !SLOW.test(trouble)) return 'look at the store, then run it again'
+  if (why === 'expired' && renewalError !== null && !isTimeout(renewalError))
+    return 'look at the store, then run it again'
   if (why === 'expired')
     return 'look at the store and at this host (paused, overloaded?), then run it again, perhaps with a longer --ttl'
   if (why === 'missing')
@@ -214,4 +216,5 @@ function advice(reason: unknown, trouble: string | null): string {
   return 'its work may be incomplete; run it again'
 }
 
-const because = (progress: Progress): string => (progress.trouble === null ? '' : ` (${progress.trouble})`)
+const because = (progress: Progress): string =>
+  progress.renewalError === null ? '' : ` (${textOf(progress.renewalError)})`

@@ -7,7 +7,6 @@ import { askBack, isFile, type Target } from '../target/connect.js'
 import { formatDuration } from '../text/duration.js'
 import { holdingLine } from '../text/holding-line.js'
 import { isLive } from '../text/live-terminal.js'
-import { inOurWords } from '../text/our-words.js'
 import { flushed, say } from '../text/output.js'
 import { WaitLine } from './wait-line.js'
 import { type AttemptEvent, type Obstacle, obstacleOf, Reminders, WaitState } from './wait-state.js'
@@ -52,7 +51,7 @@ export class Progress {
   }
 
   /** Why the last renewal failed, as long as none has succeeded since. */
-  trouble: string | null = null
+  renewalError: unknown = null
 
   /** Called when the deadline has moved. */
   onRenewed: () => void = () => {}
@@ -93,11 +92,11 @@ export class Progress {
     const { place } = this.#target
     if (was?.kind === 'unavailable') say(`${place} answers again`)
     if (is.kind === 'unavailable')
-      return say(`${place} does not answer (${inOurWords(is.error)}); still trying to get ${this.#name}`)
+      return say(`${place} does not answer (${is.error}); still trying to get ${this.#name}`)
     if (is.kind === 'not-ready') {
       this.#isWaiting = true
       return say(
-        `${place} is not ready to grant ${this.#name}${forAnother(is.retryAfterMs)}: ${inOurWords(is.why)}; waiting${this.#upTo}`,
+        `${place} is not ready to grant ${this.#name}${forAnother(is.retryAfterMs)}: ${is.why}; waiting${this.#upTo}`,
       )
     }
     // On a terminal the line that is updated in place shows who comes next.
@@ -133,16 +132,16 @@ export class Progress {
   }
 
   #risk(error: unknown, remainingMs: number): void {
-    this.trouble = inOurWords(textOf(error))
+    this.renewalError = error
     if (this.#atRisk || this.#options.quiet) return
     this.#atRisk = true
     say(
-      `could not renew the lease on ${this.#name} (${this.trouble}); trying again, it ends in ${formatDuration(remainingMs)}`,
+      `could not renew the lease on ${this.#name} (${textOf(error)}); trying again, it ends in ${formatDuration(remainingMs)}`,
     )
   }
 
   #renewed(): void {
-    this.trouble = null
+    this.renewalError = null
     this.onRenewed()
     if (!this.#atRisk) return
     this.#atRisk = false

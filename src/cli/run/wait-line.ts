@@ -3,7 +3,6 @@ import type { Holding } from '../../store.js'
 import { controllingTerminal } from '../process/terminal.js'
 import { formatDuration } from '../text/duration.js'
 import { fitted, terminalWidth } from '../text/live-terminal.js'
-import { inOurWords } from '../text/our-words.js'
 import { printable, showStatus } from '../text/output.js'
 import type { Obstacle } from './wait-state.js'
 
@@ -79,7 +78,7 @@ export class WaitLine {
     if (obstacle.kind === 'not-ready') {
       const left = this.#readyAt - now
       // The reason stands above, and tells of the moment when it was given.
-      return `${waiting}: ${left < 1_000 ? inOurWords(obstacle.why) : `the store is not ready, ${seconds(left)} to go`}`
+      return `${waiting}: ${left < 1_000 ? obstacle.why : `the store is not ready, ${seconds(left)} to go`}`
     }
     const by = obstacle.holder === undefined ? '' : ` by ${obstacle.holder}`
     const span = this.#heldSince === null ? '' : ` for ${seconds(now - this.#heldSince)}`

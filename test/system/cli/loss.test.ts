@@ -122,7 +122,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
       assert.match(stderr, /could not renew the lease on "cut" \(.+\); trying again, it ends in/)
       assert.match(
         stderr,
-        /(could not be renewed in time|its deadline passed without a renewal).+locked by another process.+; the command was ended by SIGKILL; exit 76: look at the store/,
+        /(could not be renewed in time|its deadline passed without a renewal).+locked by another process.+; the command was ended by SIGKILL; exit 76: .+longer --ttl/,
       )
       assert.ok(died < lockedAt + 8_000, `died ${died - lockedAt} ms after the last possible renewal`)
       const started = Number((await next.ended).stdout)

@@ -1,9 +1,9 @@
 /** The watchdog where something else is missing, too: faults that were found by looking for them. */
 import assert from 'node:assert/strict'
-import { execFileSync, } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { copyFileSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { describe, } from 'node:test'
+import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { alive, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli.js'
 import { companion, killCompanion, registered } from '../../support/run-losses.js'
@@ -26,55 +26,62 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     assert.deepEqual([code, stdout, stderr], [0, 'up\n', ''])
   })
 
-  isolatedTest('without /proc: TERM, and KILL for who ignores it, when holdfast is stopped', async (cli) => {
-    const file = join(cli.folder, 'unseen')
-    // A /proc that shows another pid namespace is none.
-    const args = [
-      '--pid',
-      '--fork',
-      process.execPath,
-      MAIN,
-      'run',
-      '--ttl',
-      '4s',
-      'unseen',
-      '--',
-      'sh',
-      '-c',
-      ticker(file),
-    ]
-    const outer = cli.spawn('unshare', args)
-    await eventually('it ticks', () => lastTick(file) > 0, START_MS)
-    const holdfast = Number(execFileSync('pgrep', ['-P', String(outer.pid)], { encoding: 'utf8' }))
-    process.kill(holdfast, 'SIGSTOP')
-    const stopped = Date.now()
-    await delay(4_500)
-    assert.ok(lastTick(file) < stopped + 4_000, `${lastTick(file) - stopped} ms`)
-    process.kill(holdfast, 'SIGCONT')
-    assert.equal((await outer.ended).code, 76)
-  }, privileged)
+  isolatedTest(
+    'without /proc: TERM, and KILL for who ignores it, when holdfast is stopped',
+    async (cli) => {
+      const file = join(cli.folder, 'unseen')
+      // A /proc that shows another pid namespace is none.
+      const args = [
+        '--pid',
+        '--fork',
+        process.execPath,
+        MAIN,
+        'run',
+        '--ttl',
+        '4s',
+        'unseen',
+        '--',
+        'sh',
+        '-c',
+        ticker(file),
+      ]
+      const outer = cli.spawn('unshare', args)
+      await eventually('it ticks', () => lastTick(file) > 0, START_MS)
+      const holdfast = Number(execFileSync('pgrep', ['-P', String(outer.pid)], { encoding: 'utf8' }))
+      process.kill(holdfast, 'SIGSTOP')
+      const stopped = Date.now()
+      await delay(4_500)
+      assert.ok(lastTick(file) < stopped + 4_000, `${lastTick(file) - stopped} ms`)
+      process.kill(holdfast, 'SIGCONT')
+      assert.equal((await outer.ended).code, 76)
+    },
+    privileged,
+  )
 
-  isolatedTest('Node is gone when holdfast and watchdog are killed: the sentinel kills the group itself', async (cli) => {
-    const node = join(cli.folder, 'node')
-    copyFileSync(process.execPath, node)
-    const runner = cli.spawn(node, [
-      MAIN,
-      'run',
-      '--ttl',
-      '30s',
-      'upgraded',
-      '--',
-      'sh',
-      '-c',
-      'echo pid $$; sleep 300 & echo pid $!; wait',
-    ])
-    await eventually('both are there', () => pidsIn(runner.stdout()).length === 2, START_MS)
-    const watchdog = await companion(runner.pid, 'watchdog')
-    rmSync(node)
-    for (const pid of [runner.pid, watchdog]) process.kill(pid, 'SIGKILL')
-    await eventually('both are dead', () => !pidsIn(runner.stdout()).some(alive))
-    await runner.ended
-  })
+  isolatedTest(
+    'Node is gone when holdfast and watchdog are killed: the sentinel kills the group itself',
+    async (cli) => {
+      const node = join(cli.folder, 'node')
+      copyFileSync(process.execPath, node)
+      const runner = cli.spawn(node, [
+        MAIN,
+        'run',
+        '--ttl',
+        '30s',
+        'upgraded',
+        '--',
+        'sh',
+        '-c',
+        'echo pid $$; sleep 300 & echo pid $!; wait',
+      ])
+      await eventually('both are there', () => pidsIn(runner.stdout()).length === 2, START_MS)
+      const watchdog = await companion(runner.pid, 'watchdog')
+      rmSync(node)
+      for (const pid of [runner.pid, watchdog]) process.kill(pid, 'SIGKILL')
+      await eventually('both are dead', () => !pidsIn(runner.stdout()).some(alive))
+      await runner.ended
+    },
+  )
 
   isolatedTest(
     'no descriptor is left to look with: a revoked command is dead all the same, and holdfast ends',
