@@ -80,7 +80,8 @@ describe('B212: 126 and 127 when it could not be started; the lease is let go', 
   ] as const) {
     test(`${code}: ${JSON.stringify(command)}`, async () => {
       const { args, told } = runArgs(['none', '--', command])
-      const result = await cli.run(args)
+      // An unreadable directory in the user's PATH would turn "not found" into "permission denied".
+      const result = await cli.run(args, { env: { PATH: cli.folder } })
       expect(result, told(), code, { ...NONE, outcome: 'not-started' })
       assert.match(result.stderr, ONE_LINE)
       assert.match(result.stderr, message)

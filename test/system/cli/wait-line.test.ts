@@ -52,7 +52,7 @@ describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => 
 
   test('never wider than the terminal, also after its size has changed', async () => {
     const widths = (text: string) => updates(text).map((each) => each.length)
-    const runner = terminal(`stty cols 50; ${waits('tty')} & read line; stty cols 30; wait`)
+    const runner = terminal(`stty -echo cols 50; ${waits('tty')} & read line; stty cols 30; wait`)
     await runner.saw(/…/)
     runner.process.stdin?.write('\n')
     await eventually('it was updated', () => updates(runner.stdout()).some((each) => each.length < 30))

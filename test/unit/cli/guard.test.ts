@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import type { Tree } from '../../../src/cli/process/tree.js'
 import { Guard } from '../../../src/cli/run/guard.js'
 import { planOf } from '../../../src/cli/run/plan.js'
+import { turn } from '../../../src/environment.js'
 import { type Bed, onBed } from '../../support/bed.js'
 
 /** With the fixture's TTL of 1 s, the deadline is 988 ms after a renewal and the margin is 50 ms. */
@@ -25,14 +26,22 @@ async function guarded({ env: { clock }, leases, runUntil }: Bed, heartbeat: boo
   return { times, guard: new Guard(lease, clock, PLAN, tree as Tree, events, { waitsForCommand: false }) }
 }
 
+/** The guard yields to the real event loop before it sends TERM, so time must not jump ahead. */
+async function stepOneTtl(bed: Bed): Promise<void> {
+  for (let ms = 0; ms < 1_000; ms++) {
+    await turn()
+    await bed.advance(1)
+  }
+}
+
 onBed('without renewals, KILL precedes the deadline by the margin and TERM precedes KILL by the grace', async (bed) => {
-  const { times, guard } = await guarded(bed, false)
-  await bed.runUntil(guard.allDead)
-  assert.deepEqual(times, { term: 738, kill: 938 })
+  const { times } = await guarded(bed, false)
+  await stepOneTtl(bed)
+  assert.deepEqual(times, { term: 738, kill: 938, lost: 988 })
 })
 
 for (const [name, force] of [
-  ['a revocation sends TERM at once and KILL after the grace', false],
+  ['a revocation sends TERM in the next step and KILL after the grace', false],
   ['a forced revocation sends KILL at once', true],
 ] as const) {
   onBed(name, async (bed) => {
@@ -40,8 +49,8 @@ for (const [name, force] of [
     await bed.advance(5_000)
     assert.equal(guard.isWatching, true)
     await bed.runUntil(bed.others.revoke('k', { force }))
-    await bed.runUntil(guard.allDead)
+    await stepOneTtl(bed)
     const { lost = Number.NaN } = times
-    assert.deepEqual(times, force ? { lost, kill: lost } : { lost, term: lost, kill: lost + 200 })
+    assert.deepEqual(times, force ? { lost, kill: lost } : { lost, term: lost + 1, kill: lost + 200 })
   })
 }
