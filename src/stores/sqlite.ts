@@ -97,7 +97,7 @@ class SqliteStore implements Store {
   renew: Store['renew'] = (held, { signal }) => {
     const durability = this.#file.wouldRaise(held.fenceFloor) ? 'full' : 'normal'
     return this.#file.write(
-      { signal, patienceMs: patienceOf(held.ttlMs) },
+      { signal, patienceMs: patienceOf(held.ttlMs), isRenewal: true },
       durability,
       (transaction) => transactions.renew(transaction, this.#observer, held),
       { absent: missing, replaced: missing },

@@ -4,9 +4,7 @@
  */
 import Database from 'better-sqlite3'
 import { createLeases, type Store, systemEnvironment } from '../../src/index.js'
-import { redisStore } from '../../src/stores/redis.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
-import { CLIENTS } from './servers/redis-clients.js'
 
 export interface WorkerOrder {
   /** The path of a lease file, or the URL of a Redis server. */
@@ -32,6 +30,8 @@ const leave = referee.prepare('UPDATE holds SET exited = ? WHERE fence = CAST(? 
 
 async function openStore(): Promise<Store> {
   if (!order.store.startsWith('redis:')) return sqliteStore({ path: order.store })
+  const { redisStore } = await import('../../src/stores/redis.js')
+  const { CLIENTS } = await import('./servers/redis-clients.js')
   const library = CLIENTS[order.slot % CLIENTS.length]
   if (!library) throw new Error('no client library')
   const client = await library.open({

@@ -12,8 +12,6 @@ import { fileURLToPath } from 'node:url'
 import Database from 'better-sqlite3'
 import { systemEnvironment } from '../../src/index.js'
 import type { WorkerOrder } from './contention-worker.js'
-import { naivePoller } from './naive-poller.js'
-import { redisServer } from './servers/redis.js'
 
 const WORKER = fileURLToPath(new URL('./contention-worker.js', import.meta.url))
 const { host } = systemEnvironment()
@@ -27,6 +25,8 @@ export interface Contention {
   readonly waiters: number
   readonly seconds: number
   readonly killsPerSecond?: number
+  /** Default 2,000. */
+  readonly ttlMs?: number
 }
 
 export interface Verdict {
@@ -52,19 +52,16 @@ interface Hold {
 }
 
 export async function contend(contention: Contention): Promise<Verdict> {
-  const { processes, waiters, seconds, killsPerSecond = 0 } = contention
+  const { processes, waiters, seconds, killsPerSecond = 0, ttlMs = 2_000 } = contention
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-contention-'))
   const { store, end } = await openStore(contention, folder)
   const referee = openReferee(folder)
   const killedAt = new Map<number, number>()
   let falseLosses = 0
   const start = (slot: number) =>
-    startWorker(
-      { store, referee: refereeIn(folder), slot, waiters, ttlMs: 2000, holdMs: 2, sits: false },
-      (message) => {
-        if (typeof message === 'object' && message !== null && 'falseLoss' in message) falseLosses++
-      },
-    )
+    startWorker({ store, referee: refereeIn(folder), slot, waiters, ttlMs, holdMs: 2, sits: false }, (message) => {
+      if (typeof message === 'object' && message !== null && 'falseLoss' in message) falseLosses++
+    })
   const workers = Array.from({ length: processes }, (_, slot) => start(slot))
   try {
     await Promise.all(workers.map((worker) => once(worker, 'message')))
@@ -80,9 +77,9 @@ export async function contend(contention: Contention): Promise<Verdict> {
       await once(victim, 'exit')
       workers[slot] = start(slot)
     }
-    // On a busy machine few were served by now; who starves is served neither in five times as long.
+    // On a busy machine, some waiters may not have been served yet.
     const served = referee.prepare('SELECT count(DISTINCT waiter) FROM holds').pluck()
-    const latest = until + 4 * seconds * 1000
+    const latest = until + Math.max(4 * seconds, 30) * 1000
     while (killsPerSecond === 0 && served.get() !== processes * waiters && host.now() < latest) await sleep(100)
     await Promise.all(workers.map(stopWorker))
     const holds = referee
@@ -124,6 +121,7 @@ export interface Quiet {
 
 /** One waiter holds and all others wait, beside the control: as many processes that look every `everyMs`. */
 export async function waitQuietly(contention: Contention, everyMs: number): Promise<Quiet> {
+  const { naivePoller } = await import('./naive-poller.js')
   const { processes, waiters, seconds } = contention
   const folder = mkdtempSync(join(tmpdir(), 'holdfast-quiet-'))
   const { store, end } = await openStore(contention, folder)
@@ -154,6 +152,7 @@ const refereeIn = (folder: string) => join(folder, 'referee.db')
 
 async function openStore({ store = 'sqlite' }: Contention, folder: string) {
   if (store === 'sqlite') return { store: join(folder, 'leases.db'), end: async () => {} }
+  const { redisServer } = await import('./servers/redis.js')
   const server = await redisServer()
   return { store: server.url(), end: () => server.end() }
 }

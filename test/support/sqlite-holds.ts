@@ -6,7 +6,7 @@ export const call = (): CallOptions => ({ signal: new AbortController().signal }
 
 /** A claim that lasts through a test, whoever dies. */
 export const lasting = (over: Parameters<typeof claim>[0] = {}) =>
-  claim({ life: 'outlives-process', ttlMs: 10_000, ...over })
+  claim({ life: 'outlives-process', ttlMs: 60_000, ...over })
 
 export async function hold(store: Store, over = lasting()): Promise<HeldRef> {
   const outcome = await store.acquire(over, call())

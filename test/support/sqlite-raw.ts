@@ -13,23 +13,34 @@ export interface RawDatabase {
   close(): unknown
 }
 
-const Database = createRequire(import.meta.url)('better-sqlite3') as new (path: string, options?: object) => RawDatabase
+type Constructor = new (path: string) => RawDatabase
+
+/**
+ * The SQLite library that the store picks. Two copies of SQLite in one process do not see each other's file locks, and
+ * closing a file in one drops the locks of the other.
+ */
+const Database: Constructor =
+  (process.getBuiltinModule('node:sqlite') as { DatabaseSync: Constructor } | undefined)?.DatabaseSync ??
+  createRequire(import.meta.url)('better-sqlite3')
+
+/** `timeout`: how long SQLite waits for locks, in ms. */
+export function openRaw(path: string, { timeout = 5_000 }: { timeout?: number } = {}): RawDatabase {
+  const database = new Database(path)
+  database.exec(`PRAGMA busy_timeout = ${timeout}`)
+  return database
+}
 
 /** Opens, works, closes. `timeout`: how long SQLite itself waits for locks, in ms. */
-export function withRaw<T>(
-  path: string,
-  work: (database: RawDatabase) => T,
-  options: { timeout?: number; readonly?: boolean } = {},
-): T {
-  const database = new Database(path, { timeout: 5_000, ...options })
+export function withRaw<T>(path: string, work: (database: RawDatabase) => T, options: { timeout?: number } = {}): T {
+  const database = openRaw(path, options)
   try {
-    return work(database)
+    // node:sqlite returns rows without a prototype, which strict assertions tell apart from plain objects.
+    const result = work(database)
+    return result === database ? result : structuredClone(result)
   } finally {
     database.close()
   }
 }
-
-export const openRaw = (path: string, options: { timeout?: number } = {}): RawDatabase => new Database(path, options)
 
 /** What is there now by the clock of this host; `null` when nothing is, or when it is over. */
 export function rawLease(path: string, { namespace, name }: Key): { owner: string | null; fence: bigint } | null {

@@ -33,9 +33,9 @@ export async function takeOversAfterKill(
     for (let i = 0; i < count; i++) {
       const holder = await actor(holderOptions)
       const held = claim({ ttlMs })
+      const end = hostNow() + ttlMs
       const outcome = await holder.acquire(held)
       assert.equal(outcome.kind, 'granted')
-      const end = hostNow() + ttlMs
       const next = claim({ ttlMs })
       const obtained = waiter.obtain(next)
       await sleep(30 + Math.random() * 60)
@@ -66,10 +66,10 @@ export async function crowd(
       database.close()
     }
     const actors = await Promise.all(Array.from({ length: processes }, () => actor()))
-    const stop = reader ? holdSnapshots(path, mode) : async () => {}
+    const stop = reader ? holdSnapshots(path) : async () => {}
     try {
       const began = hostNow()
-      const holds = await Promise.all(actors.map((one) => one.cycles(claim({ ttlMs: 10_000 }), cycles)))
+      const holds = await Promise.all(actors.map((one) => one.cycles(claim({ ttlMs: 60_000 }), cycles)))
       const tookMs = hostNow() - began
       assert.equal(holds.flat().length, processes * cycles)
       assertInOrder(holds.flat())
@@ -81,7 +81,7 @@ export async function crowd(
 }
 
 /** A reader that stays in its transaction: for good in WAL mode; in DELETE mode, where writers must wait, by turns. */
-function holdSnapshots(path: string, mode: 'wal' | 'delete'): () => Promise<void> {
+function holdSnapshots(path: string): () => Promise<void> {
   let stopped = false
   const done = (async () => {
     await sleep(200)
@@ -89,6 +89,8 @@ function holdSnapshots(path: string, mode: 'wal' | 'delete'): () => Promise<void
     while (!stopped) {
       database.exec('BEGIN')
       database.prepare('SELECT count(*) FROM sqlite_schema').get()
+      // On a slow machine the file may not be in WAL mode yet, and a permanent reader would prevent the switch.
+      const { journal_mode: mode } = database.prepare('PRAGMA journal_mode').get() as { journal_mode: string }
       do await sleep(100)
       while (mode === 'wal' && !stopped)
       database.exec('COMMIT')

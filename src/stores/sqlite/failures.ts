@@ -1,5 +1,6 @@
 /** What a driver's error means here: one line for people, and what may have happened. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../permanent.js'
 import { obstacle } from './paths.js'
 
 /** Primary result codes of SQLite, by number, as far as they are told apart. */
@@ -18,7 +19,8 @@ const NAMES: Record<number, string> = {
 
 /** `BUSY` for `better-sqlite3`'s `SQLITE_BUSY_SNAPSHOT` and for `node:sqlite`'s number 517; `null` for what is not SQLite's. */
 export function sqliteCode(error: unknown): string | null {
-  if (!(error instanceof Error)) return null
+  // Not instanceof: under Jest, the errors of native modules come from another realm.
+  if (typeof error !== 'object' || error === null) return null
   const { code, errcode } = error as { code?: unknown; errcode?: unknown }
   if (typeof errcode === 'number') return NAMES[errcode & 0xff] ?? String(errcode)
   if (typeof code === 'string' && code.startsWith('SQLITE_')) return code.split('_')[1] ?? code
@@ -42,14 +44,15 @@ export function failure(error: unknown, path: string, committing: boolean): unkn
   const detail = (error as Error).message
   switch (code) {
     case 'NOTADB':
-      return new StoreUnsafeError(
-        `${path} is not a SQLite database; choose another path, or move that file away`,
-        options,
+      return markPermanent(
+        new StoreUnsafeError(`${path} is not a SQLite database; choose another path, or move that file away`, options),
       )
     case 'CORRUPT':
-      return new StoreUnsafeError(
-        `${path} is damaged (${detail}); stop what uses it, move it and its -wal and -shm away, and it is created anew`,
-        options,
+      return markPermanent(
+        new StoreUnsafeError(
+          `${path} is damaged (${detail}); stop what uses it, move it and its -wal and -shm away, and it is created anew`,
+          options,
+        ),
       )
     case 'FULL':
       return new StoreError(`no space left to write ${path}; nothing was changed`, 'none', options)

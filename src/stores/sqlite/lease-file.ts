@@ -30,6 +30,13 @@ const BURST = { most: 128, read: 1, write: 8 }
 export interface FileCall extends CallOptions {
   /** Default: 4 s. */
   readonly patienceMs?: number
+  readonly isRenewal?: boolean
+}
+
+/** How long the file has been found locked. */
+interface LockWait {
+  readonly start: number
+  tries: number
 }
 
 /** What a call answers where its work cannot be done in the file that was open. */
@@ -52,6 +59,11 @@ export class LeaseFile {
   #counter = 0n
   /** Until the next try at a busy file: one for all calls, so that a thousand of them try no more often than one. */
   #pause: Promise<void> | undefined
+  /**
+   * The wait of the oldest blocked renewal, by retry budget. Later ones count from its start, so that all give up
+   * together: a waiting call keeps the process alive, and overlapping heartbeats would do so until the leases expire.
+   */
+  readonly #renewalWaits = new Map<number, LockWait>()
   #failures = 0
   #burst = 0
 
@@ -113,7 +125,7 @@ export class LeaseFile {
   }
 
   async #attempts<T>(
-    { signal, patienceMs = PATIENCE.mostMs }: FileCall,
+    { signal, patienceMs = PATIENCE.mostMs, isRenewal = false }: FileCall,
     absent: (() => T) | undefined,
     writes: boolean,
     attempt: (session: Session) => { value: T } | 'again',
@@ -121,6 +133,7 @@ export class LeaseFile {
     const { clock } = this.#environment
     const driver = await this.#loadedDriver()
     const start = clock.now()
+    const wait: LockWait = { start, tries: 0, ...(isRenewal && this.#renewalWaits.get(patienceMs)) }
     for (let tries = 0; ; tries++) {
       while (this.#burst >= BURST.most) await turn()
       if (this.#closed) throw new StoreError(`the store of ${this.path} is closed`, 'none')
@@ -131,9 +144,10 @@ export class LeaseFile {
         this.#failures = 0
         return done.value
       }
-      const waitedMs = clock.now() - start
-      if (waitedMs >= patienceMs && tries + 1 >= PATIENCE.leastTries)
-        throw new LockedError(this.path, waitedMs, tries + 1)
+      const waitedMs = clock.now() - wait.start
+      if (++wait.tries >= PATIENCE.leastTries && waitedMs >= patienceMs)
+        throw new LockedError(this.path, waitedMs, wait.tries)
+      if (isRenewal && !this.#renewalWaits.has(patienceMs)) this.#renewalWaits.set(patienceMs, wait)
       this.#pause ??= this.#rest()
       await this.#pause
     }
@@ -145,6 +159,7 @@ export class LeaseFile {
     const ms = Math.min(PAUSE.leastMs + growth, PAUSE.mostMs)
     await sleep(clock, ms * (0.5 + random.next()), { keepAlive: true })
     this.#pause = undefined
+    this.#renewalWaits.clear()
   }
 
   /** A thousand calls at once must not keep every timer of the process waiting. */

@@ -1,5 +1,6 @@
 /** The tables: a wire contract between releases. A change of meaning takes a new number. */
 import { StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../permanent.js'
 import type { Connection } from './driver.js'
 
 export const SCHEMA = 1
@@ -44,16 +45,18 @@ export function contentsOf(connection: Connection, path: string): Contents {
     ours.length === Object.keys(TABLES).length &&
     ours.every(({ name }) => hasColumns(connection, name))
   if (!sound) {
-    throw new StoreUnsafeError(
-      `${path} has tables named holdfast_… that are not those of this store; choose another file`,
+    throw markPermanent(
+      new StoreUnsafeError(`${path} has tables named holdfast_… that are not those of this store; choose another file`),
     )
   }
   return 'ready'
 }
 
 export const newerSchema = (path: string, found: number): StoreUnsafeError =>
-  new StoreUnsafeError(
-    `${path} has schema ${found}, written by a newer release of holdfast; this one knows ${SCHEMA}: update it`,
+  markPermanent(
+    new StoreUnsafeError(
+      `${path} has schema ${found}, written by a newer release of holdfast; this one knows ${SCHEMA}: update it`,
+    ),
   )
 
 function readSchema(connection: Connection): unknown {
@@ -64,7 +67,7 @@ function readSchema(connection: Connection): unknown {
     return row?.schema
   } catch (error) {
     // Tables of our name with other columns.
-    if (error instanceof Error && /no such column/.test(error.message)) return undefined
+    if (/no such column/.test(String(error))) return undefined
     throw error
   }
 }

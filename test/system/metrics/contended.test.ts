@@ -16,7 +16,9 @@ describe(`${PROCESSES} processes that contend on one SQLite file, and lose lease
 
   before(async () => {
     const runs = Array.from({ length: PROCESSES }, (_, index) =>
-      runChild(new URL('./worker.js', import.meta.url), [join(folder, 'leases.db'), `w${index}`]),
+      runChild(new URL('./worker.js', import.meta.url), [join(folder, 'leases.db'), `w${index}`], {
+        flags: ['--disable-warning=ExperimentalWarning'],
+      }),
     )
     all = (await Promise.all(runs)).map(({ code, stdout, stderr }) => {
       assert.deepEqual([code, stderr], [0, ''])

@@ -8,10 +8,7 @@ import { after, test } from 'node:test'
 import { RUN_METRICS } from '../../../src/cli/metrics/run-metrics.js'
 import { METRICS, type Metric } from '../../../src/metrics/table.js'
 import { codeBlocks } from '../../support/markdown.js'
-import { giveWay } from '../../support/outside.js'
 import { withPromtool } from '../../support/promtool.js'
-
-giveWay()
 
 const page = readFileSync(new URL('../../../../docs/metrics.md', import.meta.url), 'utf8')
 const rules = codeBlocks('docs/metrics.md', page).find(({ language }) => language === 'yaml')?.code ?? ''
@@ -37,26 +34,18 @@ test('every metric, and every value of its label, is on the page; and no other',
 function alertsAfter(series: Record<string, string>): string[] {
   const alerts = [...rules.matchAll(/alert: (\w+)/g)].map(([, name = '']) => name)
   writeFileSync(join(folder, 'rules.yaml'), rules)
-  return alerts.filter((name) => {
-    const lines = [
-      'rule_files: [rules.yaml]',
-      'tests:',
-      '  - interval: 1m',
-      '    input_series:',
-      ...Object.entries(series).flatMap(([each, values]) => [
-        `      - series: '${each}'`,
-        `        values: '${values}'`,
-      ]),
-      `    alert_rule_test: [{ eval_time: 2h, alertname: ${name}, exp_alerts: [] }]`,
-    ]
-    writeFileSync(join(folder, 'test.yaml'), lines.join('\n'))
-    const { status, stderr, stdout } = spawnSync('promtool', ['test', 'rules', 'test.yaml'], {
-      cwd: folder,
-      encoding: 'utf8',
-    })
-    if (status !== 0) assert.match(stdout + stderr, /got:/, 'it failed for another reason than an alert')
-    return status !== 0
+  const input_series = Object.entries(series).map(([name, values]) => ({ series: name, values }))
+  // Expect no alerts: promtool then reports each one that fires. JSON is valid YAML.
+  const alert_rule_test = alerts.map((alertname) => ({ eval_time: '2h', alertname, exp_alerts: [] }))
+  const tests = [{ interval: '1m', input_series, alert_rule_test }]
+  writeFileSync(join(folder, 'test.yaml'), JSON.stringify({ rule_files: ['rules.yaml'], tests }))
+  const { status, stderr, stdout } = spawnSync('promtool', ['test', 'rules', 'test.yaml'], {
+    cwd: folder,
+    encoding: 'utf8',
   })
+  const firing = alerts.filter((name) => (stdout + stderr).includes(`alertname="${name}"`))
+  assert.equal(status === 0, firing.length === 0, stdout + stderr)
+  return firing
 }
 
 test('promtool takes the alerts', withPromtool, () => {

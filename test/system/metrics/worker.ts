@@ -28,7 +28,7 @@ const ROUNDS = 6
 // Leases alone keep no process running.
 const alive = setInterval(() => {}, 1000)
 const [path = '', name = ''] = process.argv.slice(2)
-const leases = createLeases(sqliteStore({ path }), { ttlMs: 3000, callTimeoutMs: 900, label: name })
+const leases = createLeases(sqliteStore({ path }), { ttlMs: 30_000, callTimeoutMs: 1_900, label: name })
 const register = new Registry()
 prometheus(leases, register)
 
@@ -86,7 +86,7 @@ async function lose(): Promise<void> {
   const own = (what: string) => `${name}-${what}`
   await Promise.all([
     leases.acquire(own('max'), { maxHoldMs: 40 }).then((lease) => use(lease, untilLost)),
-    leases.acquire(own('expired'), { ttlMs: 1500, heartbeat: false }).then((lease) => use(lease, untilLost)),
+    leases.acquire(own('expired'), { ttlMs: 4_000, heartbeat: false }).then((lease) => use(lease, untilLost)),
     leases.acquire(own('revoked')).then((lease) =>
       use(lease, async () => {
         await leases.revoke(lease.key)
@@ -110,6 +110,7 @@ const [first, second] = [await leases.acquire(`${name}-a`), await leases.acquire
 const letGo = new AbortController()
 const kept = [first, second].map((lease) => use(lease, () => once(letGo.signal, 'abort')))
 await Promise.all([...Array.from({ length: LOOPS }, (_, loop) => contend(loop)), lose()])
+await first.renew()
 const during = await register.metrics()
 const heldDuring = [first, second].filter((lease) => lease.held).length
 const closing = leases.close()

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { chmodSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs' // biome-ignore format: a list
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,8 +13,8 @@ import type { HeldRef, Store } from '../../../src/store.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { stage } from '../../support/sqlite-actors.js'
 import { call, hold, lasting } from '../../support/sqlite-holds.js'
-import { privileged } from '../../support/sqlite-hosts.js'
 import { withRaw } from '../../support/sqlite-raw.js'
+import { until } from '../../support/until.js'
 
 const heldOnce = (): HeldRef => ({ ...lasting(), fence: 7n })
 
@@ -53,7 +53,8 @@ test('no file: every answer is that nothing is held, and only an acquisition mak
     assert.match((await store.probe(call())).findings[0]?.message ?? '', /no lease file at .* yet/)
     let hints = 0
     const watch = await store.watch?.(heldOnce(), () => hints++, call())
-    await sleep(300)
+    await until('a hint arrives', async () => hints > 0)
+    await sleep(250)
     assert.deepEqual(readdirSync(folder), [])
     assert.equal(hints, 1, 'told that the key is free')
     watch?.close()
@@ -86,7 +87,8 @@ test('one call finds the file gone: the watches of the same store are told, alth
     const watch = await store.watch?.(other, () => hints++, call())
     for (const file of readdirSync(folder)) rmSync(join(folder, file))
     assert.equal((await store.renew(held, call())).kind, 'lost')
-    await sleep(500)
+    await until('a hint arrives', async () => hints > 0)
+    await sleep(250)
     assert.equal(hints, 1)
     watch?.close()
     await store.close()
@@ -138,21 +140,6 @@ test('where it cannot be told whether there is a file, there is no verdict', asy
       readdirSync(folder).filter((name) => !/^d+$/.test(name)),
       before,
     )
-  })
-})
-
-test('no permission to look is no verdict', privileged, async () => {
-  await stage(async (folder, actor) => {
-    const inner = join(folder, 'inner')
-    mkdirSync(inner)
-    chmodSync(folder, 0o755)
-    chmodSync(inner, 0o700)
-    const nobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups']
-    const stranger = await actor({ through: nobody, path: join(inner, 'l.db') })
-    const refusal = { effect: 'none', message: /no permission/ }
-    await assert.rejects(stranger.renew(heldOnce()), refusal)
-    await assert.rejects(stranger.release(heldOnce()), refusal)
-    await assert.rejects(stranger.inspect(heldOnce().key), refusal)
   })
 })
 

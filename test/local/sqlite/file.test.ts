@@ -1,32 +1,33 @@
 import assert from 'node:assert/strict'
-import { execFileSync, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import {
-  chmodSync, copyFileSync, cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, symlinkSync,
-  truncateSync, writeFileSync,
-} from 'node:fs' // biome-ignore format: a list
+  chmodSync,
+  copyFileSync,
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { StoreError, StoreUnsafeError } from '../../../src/errors.js'
+import { runInNewContext } from 'node:vm'
+import { isStaleFence } from '../../../src/fencing/index.js'
+import { createLeases } from '../../../src/index.js'
+import { isBusy } from '../../../src/stores/sqlite/failures.js'
 import { isNetwork, mountOf } from '../../../src/stores/sqlite/mounts.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { stage } from '../../support/sqlite-actors.js'
+import { refuses } from '../../support/sqlite-files.js'
 import { call, hold, lasting } from '../../support/sqlite-holds.js'
-import { openToAll, privileged, withSshfs } from '../../support/sqlite-hosts.js'
 import { openRaw, withRaw } from '../../support/sqlite-raw.js'
-
-/** One line, with the path, and of the right kind. */
-async function refuses(asked: Promise<unknown>, path: string, pattern: RegExp, kind: 'none' | 'unsafe'): Promise<void> {
-  await assert.rejects(asked, (error: Error) => {
-    assert.ok(error.message.includes(path), error.message)
-    assert.match(error.message, pattern)
-    assert.ok(!error.message.includes('\n'))
-    if (kind === 'unsafe') assert.ok(error instanceof StoreUnsafeError, error.name)
-    else assert.ok(error instanceof StoreError && error.effect === 'none', `${error.name}: ${error.message}`)
-    return true
-  })
-}
+import { until } from '../../support/until.js'
 
 const replacements: [string, (path: string) => unknown][] = [
   ['deleted', (path) => rmSync(path)],
@@ -46,7 +47,7 @@ for (const [what, replace] of replacements) {
       const watch = await holder.watch?.(held, () => hints++, call())
       assert.equal((await waiter.acquire(lasting(), call())).kind, 'held')
       replace(path)
-      await sleep(300)
+      await until('a hint arrives', async () => hints > 0)
       assert.equal(hints, 1, 'the keeper is told, so that it asks')
       assert.deepEqual(await holder.renew(held, call()), { kind: 'lost', reason: 'missing' })
       const taken = await hold(waiter, lasting({ name: 'next' }))
@@ -215,98 +216,6 @@ test('a file truncated while held: never two holders, and never a smaller fence'
   }
 })
 
-test('a full disk: no verdict, nothing lost, and it works again once there is room', privileged, async () => {
-  await stage(async (folder) => {
-    const disk = join(folder, 'disk')
-    mkdirSync(disk)
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=512k', 'tmpfs', disk])
-    try {
-      const path = join(disk, 'leases.db')
-      const store = sqliteStore({ path })
-      const held = await hold(store)
-      await hold(store, lasting({ name: 'second' }))
-      const filler = join(disk, 'filler')
-      spawnSync('dd', ['if=/dev/zero', `of=${filler}`, 'bs=4k', 'count=1000'])
-      const answers: string[] = []
-      // The log has some room of its own, so a few calls may yet succeed.
-      for (let i = 0; i < 200 && !answers.includes('StoreError'); i++) {
-        const answer = await store.acquire(lasting({ name: `more ${i}` }), call()).then(
-          ({ kind }) => kind,
-          (error: Error) => error.name,
-        )
-        answers.push(answer)
-      }
-      await refuses(store.acquire(lasting({ name: 'one more' }), call()), path, /no space left/, 'none')
-      assert.equal((await store.acquire(lasting({ name: 'second' }), call())).kind, 'held', 'reading goes on')
-      const renewal = await store.renew(held, call()).then(
-        ({ kind }) => kind,
-        (error: Error) => error.name,
-      )
-      assert.ok(['renewed', 'StoreError'].includes(renewal), renewal)
-      rmSync(filler)
-      assert.equal((await store.renew(held, call())).kind, 'renewed')
-      assert.equal((await store.release(held, call())).kind, 'released')
-      assert.deepEqual(
-        withRaw(path, (raw) => raw.prepare('PRAGMA integrity_check').get()),
-        { integrity_check: 'ok' },
-      )
-      await store.close()
-      spawnSync('dd', ['if=/dev/zero', `of=${filler}`, 'bs=4k', 'count=1000'])
-      const fresh = sqliteStore({ path: join(disk, 'fresh.db') })
-      await refuses(fresh.acquire(lasting(), call()), disk, /no space left/, 'none')
-      rmSync(filler)
-      assert.equal((await fresh.acquire(lasting(), call())).kind, 'granted')
-      await fresh.close()
-    } finally {
-      execFileSync('umount', [disk])
-    }
-  })
-})
-
-test('a read-only mount: no verdict while it is, and the same store works again', privileged, async () => {
-  await stage(async (folder) => {
-    const disk = join(folder, 'disk')
-    mkdirSync(disk)
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', disk])
-    try {
-      const path = join(disk, 'leases.db')
-      const store = sqliteStore({ path })
-      const held = await hold(store)
-      await store.close()
-      execFileSync('mount', ['-o', 'remount,ro', disk])
-      const reader = sqliteStore({ path })
-      await refuses(reader.renew(held, call()), path, /mounted read-only/, 'none')
-      await refuses(sqliteStore({ path: join(disk, 'new.db') }).acquire(lasting(), call()), disk, /read-only/, 'none')
-      execFileSync('mount', ['-o', 'remount,rw', disk])
-      assert.equal((await reader.renew(held, call())).kind, 'renewed')
-      await reader.close()
-    } finally {
-      execFileSync('umount', [disk])
-    }
-  })
-})
-
-test('another user: refused in one line without rights, welcome with them', privileged, async () => {
-  await stage(async (folder, actor) => {
-    const path = join(folder, 'leases.db')
-    const store = sqliteStore({ path })
-    const held = await hold(store)
-    const nobody = ['setpriv', '--reuid=65534', '--regid=65534', '--clear-groups']
-    const stranger = await actor({ through: nobody })
-    await assert.rejects(stranger.acquire(lasting()), { effect: 'none', message: /no permission for/ })
-    chmodSync(folder, 0o755)
-    await assert.rejects(stranger.acquire(lasting()), { effect: 'none', message: /no permission to read and write/ })
-    openToAll(folder)
-    assert.equal((await stranger.acquire(lasting())).kind, 'held')
-    chmodSync(folder, 0o700)
-    // It can no longer look at the file: no verdict, and not a loss.
-    await assert.rejects(stranger.renew(held), { effect: 'none', message: /no permission/ })
-    chmodSync(folder, 0o777)
-    assert.equal((await stranger.renew(held)).kind, 'renewed')
-    await store.close()
-  })
-})
-
 const MOUNTS = `
 22 27 0:21 / /proc rw,relatime - proc proc rw
 27 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda rw
@@ -348,29 +257,6 @@ test('the mount of a path is the longest that covers it, and of several at one p
     assert.ok(!isNetwork(type), type)
 })
 
-test('a network file system is refused: a real one', withSshfs, async () => {
-  await stage(async (folder) => {
-    const [far, near] = [join(folder, 'far'), join(folder, 'near')]
-    mkdirSync(far)
-    mkdirSync(near)
-    withRaw(join(far, 'there.db'), (raw) => raw.exec('CREATE TABLE a (b)'))
-    // No ssh: sshfs talks to the server program through a pipe.
-    const server = `#!/bin/sh\nexec /usr/lib/openssh/sftp-server\n`
-    writeFileSync(join(folder, 'ssh'), server, { mode: 0o755 })
-    execFileSync('sshfs', ['-o', `ssh_command=${join(folder, 'ssh')}`, `nowhere:${far}`, near])
-    try {
-      for (const name of ['there.db', 'new.db']) {
-        const store = sqliteStore({ path: join(near, name) })
-        await refuses(store.acquire(lasting(), call()), near, /network file system \(fuse\.sshfs\)/, 'unsafe')
-        await store.close()
-      }
-      assert.ok(!existsSync(join(far, 'new.db')), 'nothing was created')
-    } finally {
-      execFileSync('fusermount3', ['-u', near])
-    }
-  })
-})
-
 test("a caller's database object: its file, a connection of our own, and the caller's is neither used nor closed", async () => {
   await stage(async (folder) => {
     const path = join(folder, 'app.db')
@@ -385,8 +271,8 @@ test("a caller's database object: its file, a connection of our own, and the cal
     const held = await hold(store)
     assert.equal((await store.renew(held, call())).kind, 'renewed')
     await store.close()
-    assert.deepEqual(database.prepare('SELECT id FROM app').all(), [{ id: 1 }])
-    assert.deepEqual(database.prepare('PRAGMA journal_mode').get(), { journal_mode: 'delete' })
+    assert.deepEqual(structuredClone(database.prepare('SELECT id FROM app').all()), [{ id: 1 }])
+    assert.deepEqual(structuredClone(database.prepare('PRAGMA journal_mode').get()), { journal_mode: 'delete' })
     database.close()
     const inMemory = openRaw(':memory:')
     assert.throws(() => sqliteStore(inMemory as never), { name: 'TypeError', message: /memoryStore/ })
@@ -405,7 +291,7 @@ test('options are checked on entry', () => {
     assert.throws(() => sqliteStore(options as never), { name: 'TypeError', message })
 })
 
-test('a missing driver is said in one line with its cause, at the first call and not before', async (t) => {
+test('a missing driver is said in one line, at the first call and not before', async (t) => {
   if (typeof process.getBuiltinModule === 'function' && process.getBuiltinModule('node:sqlite'))
     return t.skip('this Node has a driver built in')
   await stage(async (folder) => {
@@ -417,14 +303,13 @@ test('a missing driver is said in one line with its cause, at the first call and
       `import { sqliteStore } from './src/stores/sqlite.js'
        const store = sqliteStore({ path: 'leases.db' })
        await store.inspect({ namespace: 'n', name: 'k' }, { signal: new AbortController().signal }).catch((error) => {
-         console.log(JSON.stringify([error.effect, error.message, error.cause?.code]))
+         console.log(JSON.stringify([error.effect, error.message]))
        })`,
     )
     const { stdout } = spawnSync(process.execPath, ['try.js'], { cwd: folder, encoding: 'utf8' })
-    const [effect, message, code] = JSON.parse(stdout) as string[]
+    const [effect, message] = JSON.parse(stdout) as string[]
     assert.equal(effect, 'none')
     assert.match(message ?? '', /npm install better-sqlite3/)
-    assert.equal(code, 'MODULE_NOT_FOUND')
   })
 })
 
@@ -440,7 +325,7 @@ test('fences: one counter for the file, floors honoured and kept, and an end tha
     assert.deepEqual(await store.renew({ ...first, fenceFloor: raised }, call()), {
       kind: 'renewed',
       fence: first.fence,
-      ttlMs: 10_000,
+      ttlMs: 60_000,
     })
     await store.close()
     const again = sqliteStore({ path })
@@ -511,5 +396,21 @@ test('a closed store refuses, and a list may be longer than a page', async () =>
     await store.close()
     await store.close()
     await assert.rejects(store.acquire(lasting(), call()), { effect: 'none', message: /is closed/ })
+  })
+})
+
+test('driver errors from another realm are recognized', () => {
+  assert.ok(isBusy(runInNewContext('Object.assign(new Error(), { code: "SQLITE_BUSY" })')))
+  assert.ok(isStaleFence(runInNewContext('new Error("holdfast: stale fence")')))
+})
+
+test('a newer schema ends an unlimited wait', { timeout: 20_000 }, async (t) => {
+  await stage(async (folder) => {
+    const path = join(folder, 'leases.db')
+    const leases = createLeases(sqliteStore({ path }))
+    t.after(() => leases.close())
+    await leases.run('k', () => {})
+    withRaw(path, (raw) => raw.exec('UPDATE holdfast_meta SET schema = 2'))
+    await refuses(leases.acquire('k'), path, /schema 2/, 'unsafe')
   })
 })

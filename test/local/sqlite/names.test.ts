@@ -2,54 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, linkSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs' // biome-ignore format: a list
+import { linkSync, readdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { StoreUnsafeError } from '../../../src/errors.js'
-import type { HeldRef, Store } from '../../../src/store.js'
+import Database from 'better-sqlite3'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { type Actor, stage } from '../../support/sqlite-actors.js'
+import { stage } from '../../support/sqlite-actors.js'
+import { refusesAll, twoFolders } from '../../support/sqlite-files.js'
 import { call, hold, lasting } from '../../support/sqlite-holds.js'
-import { privileged } from '../../support/sqlite-hosts.js'
 import { openRaw } from '../../support/sqlite-raw.js'
-
-const refusesAll = async (store: Store, held: HeldRef, message: RegExp): Promise<void> => {
-  const isRefusal = (error: unknown) => error instanceof StoreUnsafeError && message.test(error.message)
-  await assert.rejects(store.acquire(lasting(), call()), isRefusal)
-  await assert.rejects(store.renew(held, call()), isRefusal)
-  await assert.rejects(store.release(held, call()), isRefusal)
-  await assert.rejects(store.inspect(held.key, call()), isRefusal)
-  await assert.rejects(store.probe(call()), isRefusal)
-}
-
-/** Two folders, and the lease file in the first of them, held. */
-async function twoFolders(
-  play: (facts: {
-    a: string
-    b: string
-    holder: Store
-    held: HeldRef
-    open(path: string): Store
-    actor(options: { path: string }): Promise<Actor>
-  }) => Promise<void>,
-): Promise<void> {
-  await stage(async (folder, actor) => {
-    for (const name of ['a', 'b']) mkdirSync(join(folder, name))
-    const stores: Store[] = []
-    const open = (path: string) => {
-      const store = sqliteStore({ path })
-      stores.push(store)
-      return store
-    }
-    const [a, b] = [join(folder, 'a', 'l.db'), join(folder, 'b', 'l.db')]
-    const holder = open(a)
-    try {
-      await play({ a, b, holder, held: await hold(holder), open, actor })
-    } finally {
-      await Promise.all(stores.map((store) => store.close()))
-    }
-  })
-}
 
 test('a hard link made while held: refused by either name to everybody, until one of them is gone', async () => {
   await twoFolders(async ({ a, b, holder, held, open }) => {
@@ -132,64 +93,9 @@ test('a folder moved and linked from its old name is no loss: the log went with 
   })
 })
 
-test(
-  'a single file mounted at another name is refused there; the folder mounted elsewhere is not',
-  privileged,
-  async () => {
-    await twoFolders(async ({ a, b, holder, held, open, actor }) => {
-      const other = open(b)
-      const heldThere = await hold(other)
-      execFileSync('mount', ['--bind', a, b])
-      try {
-        await refusesAll(open(b), held, /mount of its own.*mount the whole folder/)
-        // Mounted over what another holder has open: a loss for that one, and no way on.
-        assert.deepEqual(await other.renew(heldThere, call()), { kind: 'lost', reason: 'missing' })
-        await refusesAll(other, held, /mount of its own/)
-        assert.equal((await holder.renew(held, call())).kind, 'renewed')
-      } finally {
-        execFileSync('umount', [b])
-      }
-      execFileSync('mount', ['--bind', join(a, '..'), join(b, '..')])
-      // SQLite closes no descriptor while another connection of its process has the same file open.
-      const elsewhere = await actor({ path: b })
-      try {
-        assert.equal((await elsewhere.acquire(lasting())).kind, 'held')
-      } finally {
-        await elsewhere.kill()
-        execFileSync('umount', [join(b, '..')])
-      }
-    })
-  },
-)
-
-test(
-  'a file mounted over itself, or over its log, while held: newcomers are refused, and never two hold',
-  privileged,
-  async () => {
-    await twoFolders(async ({ a, b, holder, held, open }) => {
-      execFileSync('mount', ['--bind', a, a])
-      try {
-        await refusesAll(open(a), held, /mount of its own/)
-        assert.equal((await holder.renew(held, call())).kind, 'renewed')
-      } finally {
-        execFileSync('umount', [a])
-      }
-      writeFileSync(b, '')
-      execFileSync('mount', ['--bind', b, `${a}-wal`])
-      try {
-        await refusesAll(open(a), held, /-wal is a mount of its own/)
-        assert.deepEqual(await holder.renew(held, call()), { kind: 'lost', reason: 'missing' })
-      } finally {
-        execFileSync('umount', [`${a}-wal`])
-      }
-      assert.ok(existsSync(a) && statSync(b).size === 0)
-    })
-  },
-)
-
 test('a database whose path is no valid UTF-8 is refused: by its name as text we would make another file', async () => {
   await stage(async (folder) => {
-    const database = openRaw(join(folder, '\ud800.db'))
+    const database = new Database(join(folder, '\ud800.db'))
     database.exec('CREATE TABLE app (id INTEGER)')
     const before = readdirSync(folder)
     assert.throws(() => sqliteStore(database as never), { name: 'TypeError', message: /valid UTF-8/ })
