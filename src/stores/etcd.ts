@@ -20,6 +20,8 @@ export type { EtcdOptions } from './etcd/options.js'
 
 /** How soon what watches a key for somebody without a place in line is set up again. */
 const WATCH_AGAIN_MS = 500
+/** How long a caller that is waiting for a watch to be established keeps the process alive. */
+const WATCH_SETUP_MS = 30_000
 
 /**
  * Leases at an etcd cluster (3.4 or later). Nothing is connected before the first call, and nothing has to be installed beside this package.
@@ -121,12 +123,15 @@ class EtcdStore implements Store {
       stop()
     }
     listen()
+    const keepAlive = clock.timer(WATCH_SETUP_MS, () => {}, { keepAlive: true })
     try {
       await unlessAborted(promise, signal)
       return { close }
     } catch (error) {
       close()
       throw error
+    } finally {
+      keepAlive.cancel()
     }
   }
 }

@@ -1,6 +1,7 @@
 import { cancelled } from '../../cancelled.js'
 import { StoreError } from '../../errors.js'
 import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
+import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../conflict-retry.js'
 import { bid, type Refusal, refusalIn } from './bid.js'
 import type { Claimed } from './claimed.js'
 import type { Claims } from './claims.js'
@@ -13,7 +14,7 @@ import { type Entry, type Outcome, outcomeIn } from './requests.js'
 /** A place in line is kept alive this many times before it would end. */
 const ASKS_PER_TTL = 3
 
-/** Asks until there is an answer: what has changed while the question was on its way is asked again at once. */
+/** Retries if the key changed while the request was in flight. */
 export async function acquire(claims: Claims, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
   if (signal.aborted) throw cancelled(signal)
   const attempt = new Attempt(claims, claim, claims.space.lease(claim.key), claims.begin(claim), signal)
@@ -26,11 +27,15 @@ export async function acquire(claims: Claims, claim: Claim, signal: Cancellation
 
 async function settle(claims: Claims, claim: Claim, attempt: Attempt, signal: Cancellation): Promise<AcquireOutcome> {
   const keptMs = claim.minHoldMs > claim.ttlMs + claim.lockDelayMs ? claim.minHoldMs : 0
-  for (;;) {
+  for (let attempts = 1; ; attempts++) {
     const keeper = keptMs > 0 ? await claims.carriers.fresh(secondsFor(keptMs), signal) : null
     const answer = await attempt.make(keeper)
     if (keeper && answer?.kind !== 'granted') claims.carriers.end(keeper.id)
     if (answer) return answer
+    if (attempts > IMMEDIATE_RETRIES) {
+      await pauseAfterConflict(claims.clock, attempts)
+      attempt.throwIfReleased()
+    }
     if (signal.aborted) throw cancelled(signal)
   }
 }
@@ -78,8 +83,7 @@ class Attempt {
     const refreshed = carriers.refresh(carrier, this.#signal)
     refreshed.catch(() => {})
     const outcome = await this.#write(bid(this.#keys, from))
-    if (!outcome && this.#claims.of(this.#claim) !== this.#claimed)
-      throw new StoreError('it was released before this question came to anything', 'none')
+    if (!outcome) this.throwIfReleased()
     this.hasWritten ||= outcome?.succeeded === true
     const { ms, carrier: alive } = outcome ? await refreshed : { ms: 0, carrier }
     if (!outcome || ms <= 0) return this.#startAnew(carrier)
@@ -94,6 +98,11 @@ class Attempt {
     fences.saw(outcome.revision)
     fences.learn(this.#keys, refusal.ahead)
     return this.#refused(refusal, alive, ms)
+  }
+
+  throwIfReleased(): void {
+    if (this.#claims.of(this.#claim) !== this.#claimed)
+      throw new StoreError('the claim was released before this request completed', 'none')
   }
 
   /** The one that it has, or one that nobody uses. */

@@ -24,13 +24,14 @@ export class Claims {
   readonly #claimed = new Map<string, Claimed>()
   #sweepAt = SWEEP_FROM
 
-  constructor(client: Client, { clock, random }: Environment, space: KeySpace) {
+  constructor(client: Client, environment: Environment, space: KeySpace) {
+    const { clock, random } = environment
     this.client = client
     this.clock = clock
     this.space = space
     this.carriers = new Carriers(client, clock)
-    this.fences = new Fences(client)
-    this.watches = new Watches(client)
+    this.fences = new Fences(client, clock)
+    this.watches = new Watches(client, environment)
     this.names = new Names(random)
   }
 

@@ -1,19 +1,26 @@
 import { type Address, nameOf } from '../../address.js'
 import { cancelled, UNCANCELLED, unlessAborted } from '../../cancelled.js'
-import type { Environment } from '../../environment.js'
+import type { Environment, Timer } from '../../environment.js'
 import { StoreError, type StoreUnsafeError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
+import { Authenticator } from './authenticator.js'
 import { Connection } from './connection.js'
 import { dial, meet } from './dial.js'
-import { isLeaderless, isLoggedOut, refusal } from './errors.js'
+import { isLeaderless, isLoggedOut, isStopping, refusal } from './errors.js'
 import type { Stream } from './grpc.js'
 import type { Servers } from './options.js'
 import type { Received } from './protobuf.js'
+
+/** How long a request that has no caller may delay the exit of the process. */
+const BACKGROUND_MS = 1_000
+/** Longer than any request can take. */
+const KEEP_ALIVE_MS = 3_600_000
 
 /** Asks whichever member of the cluster answers. What one of them certainly did not do is asked of the next. */
 export class Client {
   readonly #servers: Servers
   readonly #environment: Environment
+  readonly #authenticator: Authenticator | null
   #current: Connection | null = null
   #opening: Promise<Connection> | null = null
   readonly #connections = new Set<Connection>()
@@ -27,6 +34,7 @@ export class Client {
   constructor(servers: Servers, environment: Environment) {
     this.#servers = servers
     this.#environment = environment
+    this.#authenticator = servers.auth && new Authenticator(servers.auth, environment)
     this.#first = Math.floor(environment.random.next() * servers.addresses.length)
   }
 
@@ -42,25 +50,25 @@ export class Client {
     signal: Cancellation = UNCANCELLED,
     late?: (answer: Received) => void,
   ): Promise<Received> {
-    for (let left = this.#servers.addresses.length; ; left--) {
-      const connection = await this.#connected(signal)
-      try {
-        return await connection.ask(method, message, signal, late)
-      } catch (error) {
-        if (left > 0 && isLoggedOut(error)) await this.#loginAgain(connection, signal)
-        else if (left > 1 && isLeaderless(error)) this.#leave(connection)
-        else throw refusal(connection.place, error)
-      }
+    const keepAlive = this.#keepAlive(KEEP_ALIVE_MS)
+    try {
+      return await this.#send(method, message, signal, late)
+    } finally {
+      keepAlive.cancel()
     }
+  }
+
+  /** Sends a cleanup request and ignores the result. */
+  sendInBackground(method: string, message: Buffer): void {
+    const keepAlive = this.#keepAlive(BACKGROUND_MS)
+    const done = () => keepAlive.cancel()
+    this.#send(method, message, UNCANCELLED).then(done, done)
   }
 
   /** `onEnd` is called once. */
   async stream(method: string, onMessage: (message: Received) => void, onEnd: () => void): Promise<Stream> {
     const connection = await this.#connected(UNCANCELLED)
-    return connection.stream(method, onMessage, (error) => {
-      if (isLoggedOut(error)) connection.forgetToken()
-      onEnd()
-    })
+    return connection.stream(method, onMessage, onEnd)
   }
 
   refuseWhenClosed(): void {
@@ -72,15 +80,32 @@ export class Client {
     for (const connection of this.#connections) connection.end()
   }
 
-  async #loginAgain(connection: Connection, signal: Cancellation): Promise<void> {
-    connection.forgetToken()
-    await connection.login(signal).catch((error) => {
-      throw refusal(connection.place, error)
-    })
+  #keepAlive(ms: number): Timer {
+    return this.#environment.clock.timer(ms, () => {}, { keepAlive: true })
+  }
+
+  async #send(
+    method: string,
+    message: Buffer,
+    signal: Cancellation,
+    late?: (answer: Received) => void,
+  ): Promise<Received> {
+    for (let left = this.#servers.addresses.length; ; left--) {
+      const connection = await this.#connected(signal)
+      try {
+        return await connection.ask(method, message, signal, late)
+      } catch (error) {
+        // A retired connection does not log in again.
+        const canResend = isLeaderless(error) ? left > 1 : left > 0 && isLoggedOut(error) && !connection.isUsable
+        if (canResend || isStopping(error)) this.#leave(connection)
+        if (!canResend) throw refusal(connection.place, error)
+      }
+    }
   }
 
   #leave(connection: Connection): void {
-    if (this.#current === connection) this.#current = null
+    if (this.#current !== connection) return
+    this.#current = null
     connection.retire()
     this.#first++
   }
@@ -104,8 +129,8 @@ export class Client {
   async #open(): Promise<Connection> {
     const { addresses } = this.#servers
     const { clock } = this.#environment
-    const connect = (address: Address, isAside = false) => {
-      const connection = new Connection(address, this.#servers, clock, isAside)
+    const connect = (address: Address) => {
+      const connection = new Connection(address, this.#servers.tls, this.#authenticator, clock)
       this.#connections.add(connection)
       void connection.ended.then(() => this.#connections.delete(connection))
       return connection
@@ -114,11 +139,11 @@ export class Client {
     const dialing = { addresses: inOrder, clock, connect, isOver: () => this.#closed }
     if (!this.#haveMet && addresses.length > 1) {
       this.#haveMet = true
-      const aside = (address: Address) => connect(address, true)
-      await meet({ ...dialing, connect: aside }, (error) => {
+      await meet(dialing, (error) => {
         this.#refusal = error
       })
     }
+    this.refuseWhenClosed()
     this.#current = await dial(dialing)
     return this.#current
   }

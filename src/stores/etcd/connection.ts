@@ -1,13 +1,15 @@
 import { type Address, nameOf } from '../../address.js'
-import { cancelled, UNCANCELLED } from '../../cancelled.js'
+import { cancelled, UNCANCELLED, unlessAborted } from '../../cancelled.js'
 import { deferred } from '../../deferred.js'
 import type { Clock, Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import { formatMs } from '../../message-style.js'
 import type { Cancellation } from '../../store.js'
-import { UNHEARD, UNHEARD_TLS } from './errors.js'
+import type { Authenticator } from './authenticator.js'
+import { isDenied, isLoggedOut, UNHEARD, UNHEARD_TLS } from './errors.js'
 import { Channel, GrpcError, type Headers, type Stream } from './grpc.js'
 import type { Servers } from './options.js'
-import { bytes, message, type Received } from './protobuf.js'
+import type { Received } from './protobuf.js'
 
 /** Who gives up sooner says nothing about the connection: a caller may cancel at any time. */
 const HASTE_MS = 50
@@ -15,6 +17,12 @@ const HASTE_MS = 50
 const CONNECT_MS = 5_000
 /** How long a connection that was left is kept for answers that may still count. */
 const LATE_MS = 30_000
+/** How often a connection with pending requests is checked for input. A blocked event loop counts as one check. */
+const CHECK_MS = 500
+/** After this long without input, new requests use another connection. A login is slow by design and gets longer. */
+const STALLED_MS = { request: 2_000, login: 7_000 }
+/** A fresh token can be rejected too, if it expires or the users change before the request arrives. */
+const MAX_LOGINS_PER_REQUEST = 2
 
 /** One connection to one member, logged in. It is never mended. */
 export class Connection {
@@ -23,25 +31,29 @@ export class Connection {
   readonly ended: Promise<void>
   /** The number of the cluster that it belongs to, once it is ready. */
   cluster: bigint | null = null
-  readonly #auth: Servers['auth']
+  readonly #authenticator: Authenticator | null
   readonly #clock: Clock
   readonly #channel: Channel
   readonly #connected = deferred()
   #failure: Error | null = null
   #token: string | null = null
+  /** The login in progress, which all requests share. */
+  #login: Promise<void> | null = null
+  /** Counts completed logins. Two JWTs issued in the same second are equal, so tokens cannot be compared instead. */
+  #generation = 0
+  #isMonitored = false
   #pending = 0
   #stalled = false
   #retired = false
   #timer: Timer | undefined
 
-  /** `isAside`: no process stays for it. */
-  constructor(address: Address, { tls, auth }: Servers, clock: Clock, isAside = false) {
+  constructor(address: Address, tls: Servers['tls'], authenticator: Authenticator | null, clock: Clock) {
     this.place = `etcd at ${nameOf(address)}`
-    this.#auth = auth
+    this.#authenticator = authenticator
     this.#clock = clock
     const ended = deferred()
     this.ended = ended.promise
-    this.#channel = new Channel(address, tls, isAside, {
+    this.#channel = new Channel(address, tls, {
       connected: this.#connected.resolve,
       ended: (error) => {
         this.#timer?.cancel()
@@ -54,54 +66,84 @@ export class Connection {
       },
     })
     const giveUp = () => {
-      this.#failure = new Error(`it has not answered within ${CONNECT_MS} ms`)
+      this.#failure = new Error(`it has not answered within ${formatMs(CONNECT_MS)}`)
       this.end()
     }
-    this.#timer = clock.timer(CONNECT_MS, giveUp)
+    this.#timer = clock.timer(CONNECT_MS, giveUp, { afterIo: true })
   }
 
   get isUsable(): boolean {
-    return !this.#failure && !this.#stalled && !this.#retired
+    return !this.#failure && !this.#stalled && !this.#retired && this.#channel.acceptsRequests
   }
 
-  async ready(): Promise<void> {
+  /** Resolves when the HTTP/2 handshake is complete. */
+  async handshake(): Promise<void> {
     await this.#connected.promise
     this.#timer?.cancel()
     if (this.#failure) throw this.#failure
-    await this.login(UNCANCELLED)
-    const status = await this.ask('Maintenance/Status', NOTHING, UNCANCELLED)
-    this.cluster = status.message(1).int(1)
   }
 
-  forgetToken(): void {
-    this.#token = null
+  /** Logs in and reads the cluster ID. */
+  async ready(): Promise<void> {
+    await this.handshake()
+    this.#startLogin()
+    const response = await this.ask('Maintenance/Status', NOTHING, UNCANCELLED).catch((error) => {
+      if (!isDenied(error)) throw error
+      return this.ask(HEADER_ONLY, NOTHING, UNCANCELLED)
+    })
+    this.cluster = response.message(1).int(1)
   }
 
-  async login(signal: Cancellation): Promise<void> {
-    if (!this.#auth || this.#token !== null) return
-    const { username, password } = this.#auth
-    try {
-      const answer = await this.ask('Auth/Authenticate', message(bytes(1, username), bytes(2, password)), signal)
-      this.#token = answer.text(2)
-    } catch (error) {
-      // A server without users takes everybody.
-      if (!(error instanceof GrpcError) || !/not enabled/.test(error.message)) throw error
-    }
+  #startLogin(): void {
+    if (!this.#authenticator || this.#login) return
+    this.#login = this.#authenticator
+      .login((request) => this.#send('Auth/Authenticate', ANONYMOUS, request, UNCANCELLED))
+      .then((token) => {
+        this.#token = token
+        this.#generation++
+      })
+      .finally(() => {
+        this.#login = null
+      })
   }
 
   /**
    * Rejects with a GrpcError where the server refused it, and with a StoreError otherwise. `late`: what was given up is not cancelled, and its answer
    * told here.
    */
-  ask(method: string, request: Buffer, signal: Cancellation, late?: (answer: Received) => void): Promise<Received> {
+  async ask(
+    method: string,
+    request: Buffer,
+    signal: Cancellation,
+    late?: (answer: Received) => void,
+  ): Promise<Received> {
+    for (let logins = 0; ; logins++) {
+      if (this.#login) await unlessAborted(this.#login, signal)
+      const generation = this.#generation
+      try {
+        return await this.#send(method, this.#headers(), request, signal, late)
+      } catch (error) {
+        if (!isLoggedOut(error) || !this.#authenticator || this.#retired || logins === MAX_LOGINS_PER_REQUEST)
+          throw error
+        if (generation === this.#generation) this.#startLogin()
+      }
+    }
+  }
+
+  #send(
+    method: string,
+    headers: Headers,
+    request: Buffer,
+    signal: Cancellation,
+    late?: (answer: Received) => void,
+  ): Promise<Received> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(cancelled(signal))
       if (this.#failure) return reject(new StoreError(`${this.place}: ${this.#failure.message}`, 'none'))
       const sentAt = this.#clock.now()
       const heard = this.#channel.heard
       let isGivenUp = false
-      this.#pending++
-      const sent = this.#channel.ask(pathOf(method), this.#headers(), request, (answer, error) => {
+      const sent = this.#channel.ask(pathOf(method), headers, request, (answer, error) => {
         signal.removeEventListener('abort', giveUp)
         this.#pending--
         this.#endIfIdle()
@@ -112,6 +154,8 @@ export class Connection {
           new StoreError(`${this.place}: the connection ended before the answer: ${why}`, 'unknown', { cause: error }),
         )
       })
+      this.#pending++
+      if (!this.#isMonitored) this.#monitor(0)
       const giveUp = () => {
         isGivenUp = true
         // Whoever asks next had better ask another member.
@@ -123,12 +167,27 @@ export class Connection {
     })
   }
 
-  stream(method: string, onMessage: (message: Received) => void, onEnd: (error: Error | null) => void): Stream {
+  /** Detects an unresponsive member. Renewals and logins are not cancelled on a timeout, so they would not reveal it. */
+  #monitor(silentMs: number): void {
+    this.#isMonitored = this.#pending > 0 && !this.#failure
+    if (!this.#isMonitored) return
+    if (silentMs >= STALLED_MS[this.#login ? 'login' : 'request']) this.#stalled = true
+    if (silentMs >= LATE_MS) {
+      this.#failure = new Error(`timed out after ${formatMs(LATE_MS)} without a response`)
+      return this.end()
+    }
+    const { heard } = this.#channel
+    this.#clock.timer(CHECK_MS, () => this.#monitor(heard === this.#channel.heard ? silentMs + CHECK_MS : 0))
+  }
+
+  async stream(method: string, onMessage: (message: Received) => void, onEnd: () => void): Promise<Stream> {
+    await this.#login
     return this.#channel.stream(pathOf(method), this.#headers(), onMessage, onEnd)
   }
 
   /** Nothing more is asked of it; it goes once all it was asked is answered, so that late grants still count. */
   retire(): void {
+    if (this.#retired) return
     this.#retired = true
     this.#timer = this.#clock.timer(LATE_MS, () => this.end())
     this.#endIfIdle()
@@ -143,11 +202,18 @@ export class Connection {
     if (this.#retired && this.#pending === 0) this.end()
   }
 
-  /** `hasleader`: a member that has lost the others says so at once, instead of keeping what it cannot do. */
   #headers(): Headers {
-    return this.#token === null ? { hasleader: 'true' } : { hasleader: 'true', token: this.#token }
+    return this.#token === null ? ANONYMOUS : { ...ANONYMOUS, token: this.#token }
   }
 }
 
+/**
+ * Returns a response header without needing a permission: an empty request looks up lease 0, which never exists.
+ * Replaces `Maintenance/Status` on the releases that restrict it to root (etcd-io/etcd#21663).
+ */
+export const HEADER_ONLY = 'Lease/LeaseTimeToLive'
+
+/** With `hasleader`, a member that has no leader rejects the request instead of queueing it. */
+const ANONYMOUS: Headers = { hasleader: 'true' }
 const NOTHING = Buffer.alloc(0)
 const pathOf = (method: string) => `/etcdserverpb.${method}`

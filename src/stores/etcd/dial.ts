@@ -1,13 +1,15 @@
 import type { Address } from '../../address.js'
+import { backoff } from '../../backoff.js'
 import type { Clock, Timer } from '../../environment.js'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../permanent.js'
 import type { Connection } from './connection.js'
 import { refusal } from './errors.js'
 
 /** The next member is tried beside one that has not answered for so long. */
 const STAGGER_MS = 150
 /** One that did not answer at all may answer a new connection. */
-const AGAIN_MS = 500
+const REDIAL = { baseMs: 500, capMs: 1_000 }
 
 export interface Dialing {
   /** In the order in which they are tried. */
@@ -24,6 +26,14 @@ export function dial({ addresses, clock, connect, isOver }: Dialing): Promise<Co
     /** By the number of the address. */
     const failures = new Map<number, StoreError>()
     const trying = new Set<Connection>()
+    /** By address index. A second login would only slow down a member that is still busy with the first. */
+    const loggingIn = new Map<number, Connection>()
+    const prepare = async (connection: Connection, at: number): Promise<void> => {
+      await connection.handshake()
+      if (loggingIn.get(at)?.isUsable) return void trying.delete(connection)
+      loggingIn.set(at, connection)
+      await connection.ready()
+    }
     let timer: Timer | undefined
     const settle = () => {
       timer?.cancel()
@@ -33,12 +43,12 @@ export function dial({ addresses, clock, connect, isOver }: Dialing): Promise<Co
     const begin = (turn: number) => {
       timer?.cancel()
       const at = turn % addresses.length
-      const waitMs = turn + 1 < addresses.length ? STAGGER_MS : AGAIN_MS
-      timer = clock.timer(waitMs, () => begin(turn + 1), { keepAlive: true })
-      if (failures.has(at)) return
+      const waitMs = turn + 1 < addresses.length ? STAGGER_MS : backoff(turn + 1 - addresses.length, 1, REDIAL)
+      timer = clock.timer(waitMs, () => begin(turn + 1))
+      if (failures.has(at) || loggingIn.get(at)?.isUsable) return
       const connection = connect(addresses[at] as Address)
       trying.add(connection)
-      connection.ready().then(
+      prepare(connection, at).then(
         () => {
           if (!trying.delete(connection)) return connection.end()
           settle()
@@ -78,7 +88,11 @@ export function meet({ addresses, clock, connect }: Dialing, refuse: (error: Sto
       first ??= connection
       if (connection.cluster === first.cluster) return
       const both = `${first.place} and ${connection.place}`
-      refuse(new StoreUnsafeError(`${both} are of different clusters, and each would grant: name members of one`))
+      refuse(
+        markPermanent(
+          new StoreUnsafeError(`${both} are of different clusters, and each would grant: name members of one`),
+        ),
+      )
     } catch {
       // Who cannot be asked grants nothing now.
     } finally {
@@ -86,7 +100,7 @@ export function meet({ addresses, clock, connect }: Dialing, refuse: (error: Sto
     }
   })
   return new Promise((resolve) => {
-    const timer = clock.timer(STAGGER_MS, resolve, { keepAlive: true })
+    const timer = clock.timer(STAGGER_MS, resolve)
     void Promise.all(asked).then(() => {
       timer.cancel()
       resolve()

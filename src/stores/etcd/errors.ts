@@ -3,7 +3,7 @@ import { StoreError } from '../../errors.js'
 import { GrpcError } from './grpc.js'
 
 /** Words of gRPC for what went wrong: https://grpc.github.io/grpc/core/md_doc_statuscodes.html */
-const [INVALID, DENIED, EXHAUSTED, PRECONDITION, UNAVAILABLE, UNAUTHENTICATED] = [3, 7, 8, 9, 14, 16]
+const [UNKNOWN, INVALID, DENIED, EXHAUSTED, PRECONDITION, UNAVAILABLE, UNAUTHENTICATED] = [2, 3, 7, 8, 9, 14, 16]
 /** The server looked at the request and refused it: nothing was done. */
 const REFUSALS = [INVALID, 5, 6, DENIED, EXHAUSTED, PRECONDITION, 11, 12, UNAUTHENTICATED]
 
@@ -15,11 +15,25 @@ function says(error: unknown, status: number, text: RegExp): boolean {
 
 /** The token has run out, or the users were changed since. */
 export const isLoggedOut = (error: unknown): boolean =>
-  says(error, UNAUTHENTICATED, /./) || says(error, INVALID, /auth store is old|user name is empty/)
+  says(error, UNAUTHENTICATED, /./) ||
+  [INVALID, UNKNOWN].some((status) =>
+    says(error, status, /auth store is old|revision in header is old|user name is empty|invalid auth token/),
+  )
 
 /** This member can do nothing now, and did nothing; another may. */
-export const isLeaderless = (error: unknown): boolean =>
-  says(error, UNAVAILABLE, /no leader|server stopped|not started/)
+export const isLeaderless = (error: unknown): boolean => says(error, UNAVAILABLE, /no leader|not started/)
+
+/** The member is shutting down. It may already have proposed the request, which the others can still commit. */
+export const isStopping = (error: unknown): boolean => says(error, UNAVAILABLE, /server stopped/)
+
+/** Some releases report a failed check for the root role with the status UNKNOWN. */
+export const isDenied = (error: unknown): boolean =>
+  says(error, DENIED, /./) || says(error, UNKNOWN, /permission denied/)
+
+export const isWrongPassword = (error: unknown): boolean => says(error, INVALID, /authentication failed/)
+
+export const isAuthDisabled = (error: unknown): boolean =>
+  error instanceof GrpcError && /not enabled/.test(error.message)
 
 /** Asked for what was there at a revision that it has forgotten. */
 export const isCompacted = (error: unknown): boolean => says(error, 11, /has been compacted/)

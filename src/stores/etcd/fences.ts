@@ -1,5 +1,7 @@
+import type { Clock } from '../../environment.js'
 import { StoreError } from '../../errors.js'
 import type { Cancellation } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import type { Client } from './client.js'
 import type { LeaseKeys } from './keys.js'
 import {
@@ -36,11 +38,13 @@ const NOT_AHEAD: Ahead = { by: 0n, modified: 0n }
  */
 export class Fences {
   readonly #client: Client
+  readonly #clock: Clock
   readonly #known = new Map<string, Ahead>()
   /** The newest that was seen. */
   #revision = 0n
 
-  constructor(client: Client) {
+  constructor(client: Client, clock: Clock) {
+    this.#clock = clock
     this.#client = client
   }
 
@@ -74,7 +78,7 @@ export class Fences {
 
   /** Every later grant is above `floor`. */
   async raise(keys: LeaseKeys, floor: bigint, signal: Cancellation): Promise<void> {
-    for (;;) {
+    for (let attempts = 1; ; attempts++) {
       const plan = this.plan(keys, floor + 1n)
       if (plan.steps.length === 0) return
       const asked = transaction({ ...plan, otherwise: [read({ key: keys.ahead })] })
@@ -82,6 +86,7 @@ export class Fences {
       if (succeeded) return this.done(keys, plan, revision)
       this.saw(revision)
       this.learn(keys, readIn(steps[0]))
+      await pauseAfterConflict(this.#clock, attempts)
     }
   }
 }

@@ -1,6 +1,6 @@
 /** gRPC over one connection of Node's HTTP/2: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2'
-import { connect as netConnect } from 'node:net'
+import { connect as netConnect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as tlsConnect } from 'node:tls'
 import { type Address, nameOf } from '../../address.js'
 import { Received } from './protobuf.js'
@@ -32,10 +32,7 @@ const { HTTP2_HEADER_PATH, HTTP2_HEADER_METHOD, HTTP2_HEADER_STATUS, NGHTTP2_CAN
 
 export class Channel {
   readonly #session: ClientHttp2Session
-  /** Nobody waits for what it says. */
-  readonly #isAside: boolean
-  /** Questions that wait for their answers. */
-  #asked = 0
+  readonly #socket: Socket
   /** Made, and told so by the other end. */
   isConnected = false
   /** Counts what has come: it tells a connection that is silent from an answer that is late. */
@@ -44,7 +41,6 @@ export class Channel {
   constructor(
     address: Address,
     tls: ConnectionOptions | null,
-    isAside: boolean,
     events: { connected(): void; ended(error: Error): void },
   ) {
     const { host, port } = address
@@ -54,8 +50,9 @@ export class Channel {
     socket.setNoDelay(true)
     const session = connect(`${tls ? 'https' : 'http'}://${nameOf(address)}`, { createConnection: () => socket })
     this.#session = session
-    this.#isAside = isAside
-    this.#hold()
+    this.#socket = socket
+    // The client keeps the process alive while a caller waits; a connection never does.
+    session.unref()
     let failure: Error | undefined
     socket.on('error', (error) => (failure ??= error))
     session.on('error', (error) => (failure ??= error))
@@ -65,7 +62,6 @@ export class Channel {
     session.on('remoteSettings', () => {
       if (this.isConnected) return
       this.isConnected = true
-      this.#hold()
       events.connected()
     })
   }
@@ -117,8 +113,6 @@ export class Channel {
     done: (answer: Received | null, error: Error | null) => void,
   ): Stream {
     let answer: Received | null = null
-    this.#asked++
-    this.#hold()
     const stream = this.stream(
       path,
       headers,
@@ -126,8 +120,6 @@ export class Channel {
         answer = received
       },
       (error) => {
-        this.#asked--
-        this.#hold()
         done(answer, error ?? (answer ? null : new NoGrpcError('it answered nothing')))
       },
     )
@@ -138,13 +130,13 @@ export class Channel {
 
   end(): void {
     this.#session.destroy()
+    // The session only half-closes its socket, and would wait for a pending connect or write.
+    this.#socket.destroy()
   }
 
-  /** A process stays for an answer, and not for a connection, nor for news. */
-  #hold(): void {
-    if (this.#session.destroyed) return
-    if (!this.#isAside && (this.#asked > 0 || !this.isConnected)) this.#session.ref()
-    else this.#session.unref()
+  /** False after a GOAWAY, even while earlier streams are still open. */
+  get acceptsRequests(): boolean {
+    return !this.#session.closed && !this.#session.destroyed
   }
 }
 

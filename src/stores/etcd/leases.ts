@@ -83,7 +83,7 @@ export class Carriers {
 
   /** The same for what ends by itself if nobody hears this. */
   end(id: bigint): void {
-    this.#client.ask('Lease/LeaseRevoke', int(1, id)).catch(() => {})
+    this.#client.sendInBackground('Lease/LeaseRevoke', int(1, id))
   }
 
   /** The latest, of which it is the likeliest that it has not ended. */

@@ -1,6 +1,8 @@
 /** What people ask: who holds what, who waits, and to have it back. */
+
 import type { Clock } from '../../environment.js'
 import type { Cancellation, Holding, Key, RevokeOutcome } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import type { Client } from './client.js'
 import { type Facts, factsIn, fenceOf, isLease, written } from './entries.js'
 import type { KeySpace } from './keys.js'
@@ -56,7 +58,7 @@ export class Operator {
 
   async revoke(key: Key, force: boolean, signal: Cancellation): Promise<RevokeOutcome> {
     const { all, kept } = this.#space.lease(key)
-    for (;;) {
+    for (let attempts = 1; ; attempts++) {
       const first = firstOf(await this.#all(all, signal))
       if (!first) return { kind: 'absent' }
       const { entry, facts } = first
@@ -70,6 +72,7 @@ export class Operator {
       const asked = transaction({ when: [modifiedAt(entry.key, entry.modified)], steps: step })
       const { succeeded } = outcomeIn(await this.#client.ask('KV/Txn', asked, signal))
       if (succeeded) return { kind: force ? 'freed' : 'refusing' }
+      await pauseAfterConflict(this.#clock, attempts)
     }
   }
 

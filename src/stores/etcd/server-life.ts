@@ -1,7 +1,9 @@
 /** What is known of the cluster, and what weakens its promise. */
+
 import type { Cancellation, Finding, Probe } from '../../store.js'
 import type { Client } from './client.js'
-import { isCompacted } from './errors.js'
+import { HEADER_ONLY } from './connection.js'
+import { isCompacted, isDenied } from './errors.js'
 import type { KeySpace } from './keys.js'
 import { traits } from './options.js'
 import { look, revisionIn } from './requests.js'
@@ -26,7 +28,21 @@ const FAULTS: readonly Fault[] = [
     mended: { '3.4': 21, '3.5': 5 },
     message: 'a cluster of one member can forget what it has confirmed when it crashes (etcd-io/etcd#14370)',
   },
+  {
+    mended: { '3.4': 38, '3.5': 23, '3.6': 5 },
+    message: 'renewing a lease that was just revoked can report success (etcd-io/etcd#20590)',
+  },
+  {
+    mended: { '3.4': 42, '3.5': 28, '3.6': 9 },
+    message: 'a member can return stale reads after its process was paused (etcd-io/etcd#20418)',
+  },
 ]
+
+const STATUS_DENIED: Finding = {
+  level: 'info',
+  message:
+    'the version and alarms were not checked: this etcd release shows its status only to users with the root role',
+}
 
 /** Of so many revisions a cluster that looks after itself has forgotten the first ones. */
 const LONG_HISTORY = 10_000n
@@ -37,20 +53,25 @@ export async function probe(
   signal: Cancellation,
   longHistory = LONG_HISTORY,
 ): Promise<Probe> {
-  const status = await client.ask('Maintenance/Status', Buffer.alloc(0), signal)
-  const revision = revisionIn(status)
+  const status = await client.ask('Maintenance/Status', Buffer.alloc(0), signal).catch((error) => {
+    if (isDenied(error)) return null
+    throw error
+  })
+  const response = status ?? (await client.ask(HEADER_ONLY, Buffer.alloc(0), signal))
+  const revision = revisionIn(response)
   const isHoarding = revision > longHistory && (await knowsAll(client, space, signal))
-  const cluster = BigInt.asUintN(64, status.message(1).int(1)).toString(16)
-  const version = status.text(2)
-  const findings = [...faultsOf(version), ...alarmsIn(status.texts(8)), ...(isHoarding ? [hoards(revision)] : [])]
-  return { id: `etcd ${cluster}`, incarnation: cluster, version, traits, findings }
+  const cluster = BigInt.asUintN(64, response.message(1).int(1)).toString(16)
+  const findings = status ? [...faultsOf(status.text(2)), ...alarmsIn(status.texts(8))] : [STATUS_DENIED]
+  if (isHoarding) findings.push(hoards(revision))
+  return { id: `etcd ${cluster}`, incarnation: cluster, ...(status && { version: status.text(2) }), traits, findings }
 }
 
 const knowsAll = (client: Client, space: KeySpace, signal: Cancellation): Promise<boolean> =>
   client.ask('KV/Range', look({ ...space.leases('default', ''), limit: 1, at: 1n }), signal).then(
     () => true,
     (error) => {
-      if (isCompacted(error)) return false
+      // The user may be restricted to another namespace.
+      if (isCompacted(error) || isDenied(error)) return false
       throw error
     },
   )

@@ -1,3 +1,5 @@
+import { backoff } from '../../backoff.js'
+import { type Environment, sleep } from '../../environment.js'
 import type { Client } from './client.js'
 import type { Stream } from './grpc.js'
 import { bytes, int, message, type Received } from './protobuf.js'
@@ -15,88 +17,149 @@ export interface Watched {
   readonly armed?: () => void
 }
 
-/** All that this client waits to hear of, on one stream. */
+const REOPEN = { baseMs: 100, capMs: 2_000 }
+/** Proxies limit the streams of a connection. Beyond this number the oldest is ended, and its watchers start over. */
+const MAX_STREAMS = 8
+
+/**
+ * The watches of a client. etcd checks each new watch against the token that its stream was opened with. After that
+ * token expires, new watches need a new stream, while the established ones keep working on the old one.
+ */
 export class Watches {
   readonly #client: Client
-  #stream: Promise<Stream> | null = null
-  /** Asked for, in order: so are the answers. */
-  readonly #asked: Watched[] = []
-  readonly #watched = new Map<bigint, Watched>()
-  readonly #closed = new WeakSet<Watched>()
+  readonly #environment: Environment
+  #streams: WatchStream[] = []
+  /** Consecutive streams on which no watch was established. */
+  #failures = 0
 
-  constructor(client: Client) {
+  constructor(client: Client, environment: Environment) {
     this.#client = client
+    this.#environment = environment
   }
 
-  /** Until the returned function is called. */
+  /** Watches until the returned function is called. */
+  watch(watched: Watched): () => void {
+    const latest = this.#streams.at(-1)
+    return (latest?.state === 'open' ? latest : this.#open(latest)).watch(watched)
+  }
+
+  /** Stops all notifications. */
+  close(): void {
+    for (const stream of this.#streams) stream.mute()
+  }
+
+  #open(previous: WatchStream | undefined): WatchStream {
+    const { clock, random } = this.#environment
+    this.#failures = previous && !previous.hasWorked ? this.#failures + 1 : 0
+    const pause =
+      this.#failures > 0 ? sleep(clock, backoff(this.#failures - 1, random.next(), REOPEN)) : Promise.resolve()
+    const stream = new WatchStream(this.#client, pause)
+    this.#streams = [...this.#streams.filter(({ state }) => state !== 'ended'), stream]
+    if (this.#streams.length > MAX_STREAMS) this.#streams.shift()?.end()
+    return stream
+  }
+}
+
+class WatchStream {
+  /** A draining stream takes no new watches, and ends with its last one. */
+  state: 'open' | 'draining' | 'ended' = 'open'
+  hasWorked = false
+  readonly #stream: Promise<Stream>
+  /** Create requests, in the order in which the server responds to them. */
+  readonly #requested: Watched[] = []
+  /** The watches to notify, each with its ID once it is established. */
+  readonly #active = new Map<Watched, bigint | null>()
+  readonly #byId = new Map<bigint, Watched>()
+
+  constructor(client: Client, pause: Promise<void>) {
+    const end = () => this.end()
+    this.#stream = pause.then(() => client.stream('Watch/Watch', (response) => this.#receive(response), end))
+    this.#stream.catch(end)
+  }
+
   watch(watched: Watched): () => void {
     const { range, from, onlyGone } = watched
     const end = range.end === undefined ? [] : [bytes(2, range.end)]
-    const asked = message(bytes(1, range.key), ...end, int(3, from), ...(onlyGone ? [bytes(5, PUTS)] : []))
-    this.#asked.push(watched)
-    this.#send(bytes(1, asked))
+    const request = message(bytes(1, range.key), ...end, int(3, from), ...(onlyGone ? [bytes(5, PUTS)] : []))
+    this.#requested.push(watched)
+    this.#active.set(watched, null)
+    this.#send(bytes(1, request))
     return () => {
-      this.#closed.add(watched)
-      for (const [id, each] of this.#watched) if (each === watched) this.#cancel(id)
+      const id = this.#active.get(watched) ?? null
+      this.#active.delete(watched)
+      if (id !== null) this.#cancel(id)
+      this.#endIfDrained()
     }
   }
 
-  /** Nobody is told of anything any more. */
-  close(): void {
-    for (const watched of [...this.#watched.values(), ...this.#asked]) this.#closed.add(watched)
+  mute(): void {
+    for (const watched of this.#active.keys()) watched.armed?.()
+    this.#active.clear()
+  }
+
+  end(): void {
+    if (this.state === 'ended') return
+    this.state = 'ended'
+    this.#stream.then((stream) => stream.cancel(), ignore)
+    this.#byId.clear()
+    for (const watched of [...this.#active.keys()]) this.#finish(watched)
   }
 
   #send(request: Buffer): void {
-    this.#stream ??= this.#open()
-    this.#stream.then(
-      (stream) => stream.send(request),
-      () => this.#over(),
-    )
+    this.#stream.then((stream) => this.state === 'ended' || stream.send(request), ignore)
   }
 
-  #open(): Promise<Stream> {
-    const opened: Promise<Stream> = this.#client.stream(
-      'Watch/Watch',
-      (response) => this.#heard(response),
-      () => {
-        if (this.#stream === opened) this.#over()
-      },
-    )
-    return opened
-  }
-
-  #heard(response: Received): void {
-    const id = response.int(2)
-    if (response.flag(3)) {
-      const watched = this.#asked.shift()
-      if (!watched) return
-      this.#watched.set(id, watched)
-      watched.armed?.()
-      if (this.#closed.has(watched)) return this.#cancel(id)
-    }
-    const watched = this.#watched.get(id)
+  #receive(response: Received): void {
+    const [id, isCreated, isCancelled] = [response.int(2), response.flag(3), response.flag(4)]
+    if (this.state === 'ended') return
+    if (isCreated && isCancelled) return this.#drain()
+    if (isCreated) this.#establish(id)
+    const watched = this.#byId.get(id)
     if (!watched) return
-    // It is also over when what was asked for is compacted away: there may have been something.
-    const isOver = response.flag(4)
-    if (isOver) this.#watched.delete(id)
-    if ((isOver || response.messages(11).length > 0) && !this.#closed.has(watched)) watched.changed(isOver)
+    // The server cancels a watch whose start revision was compacted, so an event may have been missed.
+    if (isCancelled) {
+      this.#byId.delete(id)
+      this.#finish(watched)
+      this.#endIfDrained()
+    } else if (response.messages(11).length > 0 && this.#active.has(watched)) watched.changed(false)
+  }
+
+  #establish(id: bigint): void {
+    this.hasWorked = true
+    const watched = this.#requested.shift()
+    if (!watched || !this.#active.has(watched)) return this.#cancel(id)
+    this.#active.set(watched, id)
+    this.#byId.set(id, watched)
+    watched.armed?.()
+  }
+
+  /**
+   * Handles a rejected watch. The reason is not examined, because some releases report an expired token as "permission
+   * denied". Each affected caller sends a request, which logs in again if necessary, and then watches again.
+   */
+  #drain(): void {
+    this.state = 'draining'
+    for (const watched of this.#requested.splice(0)) this.#finish(watched)
+    this.#endIfDrained()
+  }
+
+  #finish(watched: Watched): void {
+    if (!this.#active.delete(watched)) return
+    watched.armed?.()
+    watched.changed(true)
   }
 
   #cancel(id: bigint): void {
-    if (this.#watched.delete(id)) this.#send(bytes(2, int(1, id)))
+    this.#byId.delete(id)
+    this.#send(bytes(2, int(1, id)))
   }
 
-  /** The connection has ended: whatever happens now goes unheard. */
-  #over(): void {
-    this.#stream = null
-    const all = [...this.#watched.values(), ...this.#asked.splice(0)]
-    this.#watched.clear()
-    for (const watched of all) {
-      watched.armed?.()
-      if (!this.#closed.has(watched)) watched.changed(true)
-    }
+  #endIfDrained(): void {
+    if (this.state === 'draining' && this.#active.size === 0) this.end()
   }
 }
+
+const ignore = (): void => {}
 
 /** A filter against new values. */
 const PUTS = Buffer.from([0])

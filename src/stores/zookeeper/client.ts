@@ -1,5 +1,6 @@
 import type { ConnectionOptions } from 'node:tls'
 import { type Address, nameOf } from '../../address.js'
+import { backoff } from '../../backoff.js'
 import { cancelled, unlessAborted } from '../../cancelled.js'
 import { type Clock, type Environment, sleep } from '../../environment.js'
 import type { Cancellation } from '../../store.js'
@@ -33,7 +34,11 @@ export interface Session extends Resumed {
 const NO_SESSION: Resumed = { sessionId: 0n, password: Buffer.alloc(16), lastZxid: 0n }
 /** For one server to answer, as a part of the time-out that all of them share. */
 const ANSWER = { part: 1 / 2, minMs: 500, maxMs: 3_000 }
-const RETRY_MS = { first: 25, last: 1_000 }
+const RETRY = { baseMs: 25, capMs: 1_000 }
+/** A connection that ends sooner counts as a failed attempt to reconnect. */
+const STABLE_MS = 1_000
+/** Reconnecting in the background stops this long after the session timeout. The next call connects again. */
+const RESUME_MS = 60_000
 /** A server takes a message of 1 MiB, unless told otherwise. */
 const WATCHES_BYTES = 128 * 1024
 const nothing = () => {}
@@ -52,6 +57,11 @@ export class Client {
   #reaching: Promise<void> | null = null
   #patienceMs = Number.POSITIVE_INFINITY
   #isClosed = false
+  /** The most recent connection, which may still be in its handshake. */
+  #latest: Connection | null = null
+  #connectedAt = 0
+  #isResuming = false
+  #outage: { readonly since: number; attempts: number } | null = null
 
   constructor(options: ClientOptions) {
     this.#options = options
@@ -111,11 +121,11 @@ export class Client {
     const connection = this.#connection
     if (connection?.isOpen) {
       const bye = connection.ask(closeSession)
-      const timer = this.#clock.timer(withinMs, () => connection.end('closed'), { keepAlive: true })
+      const timer = this.#clock.timer(withinMs, () => connection.end('closed'), { afterIo: true })
       await bye.catch(nothing)
       timer.cancel()
     }
-    this.#connection?.end('closed')
+    this.#latest?.end('closed')
     this.#watches.clear()
   }
 
@@ -168,6 +178,7 @@ export class Client {
       sent: () => this.#connection === connection && this.#session?.lifetime.sent(this.#clock.now()),
       ended: () => this.#ended(connection),
     })
+    this.#latest = connection
     const sentAt = this.#clock.now()
     const share = ((before?.timeoutMs ?? wantedMs) * ANSWER.part) / this.#servers.length
     const resumed = before ? { ...before, lastZxid: this.#lastZxid } : NO_SESSION
@@ -188,6 +199,7 @@ export class Client {
     }
     connection.patienceMs = this.#patienceMs
     this.#connection = connection
+    this.#connectedAt = this.#clock.now()
     await this.#introduce(connection)
     if (this.#isClosed) connection.end('closed')
     else if (before) this.#options.onResumed()
@@ -216,20 +228,23 @@ export class Client {
     this.#connection = null
     // Whatever has ended it, another server is more likely to answer.
     this.#next = (this.#next + 1) % this.#servers.length
-    if (!this.#isClosed) void this.#resume()
+    if (this.#clock.now() - this.#connectedAt >= STABLE_MS) this.#outage = null
+    if (!this.#isResuming) void this.#resume()
   }
 
   /** The session goes on at the server, and with it all that it carries: nobody needs to ask for that. */
   async #resume(): Promise<void> {
-    for (
-      let ms = RETRY_MS.first;
-      this.#session && !this.#isClosed && !this.isConnected;
-      ms = Math.min(ms * 2, RETRY_MS.last)
-    ) {
-      await this.#reach().catch(nothing)
-      if (this.isConnected) return
-      await sleep(this.#clock, ms * (0.5 + this.#options.environment.random.next()))
+    this.#isResuming = true
+    const { random } = this.#options.environment
+    while (this.#session && !this.#isClosed && !this.isConnected) {
+      this.#outage ??= { since: this.#clock.now(), attempts: 0 }
+      if (this.#clock.now() - this.#outage.since > this.#session.timeoutMs + RESUME_MS) break
+      // The pause does not keep the process alive, so a finished program exits here instead of reconnecting.
+      const attempts = this.#outage.attempts++
+      await sleep(this.#clock, attempts === 0 ? 0 : backoff(attempts, random.next(), RETRY))
+      if (!this.isConnected) await this.#reach().catch(nothing)
     }
+    this.#isResuming = false
   }
 
   #expire(): void {

@@ -1,7 +1,8 @@
-import { connect, type Socket } from 'node:net'
+import { connect, isIP, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import type { Address } from '../../address.js'
 import type { Clock, Timer } from '../../environment.js'
+import { formatMs } from '../../message-style.js'
 import { DisconnectedError, RefusedError } from './errors.js'
 import { Frames, frame } from './frames.js'
 import { int, MalformedError, Reader } from './jute.js'
@@ -40,6 +41,8 @@ const STUCK_AFTER = 1 / 3
 /** No busy server is left for less. */
 const MIN_PATIENCE_MS = 500
 const SILENT_AFTER = 1 / 2
+/** Time to read pending input before a reply is declared missing. */
+const READ_MS = 25
 /** How a connection ends that the server did not want. */
 const CLOSED = ['ECONNRESET', 'EPIPE']
 /** Why it may not have wanted it from the start. */
@@ -71,7 +74,7 @@ export class Connection {
     this.#clock = clock
     this.#events = events
     this.#heardAt = clock.now()
-    this.#socket = tls ? connectTls({ host, port, ...tls }) : connect({ host, port })
+    this.#socket = tls ? connectTls({ host, port, ...serverName(tls.host ?? host), ...tls }) : connect({ host, port })
     this.#socket.setNoDelay(true)
     this.#socket.on('data', (chunk) => this.#heard(chunk))
     const closed = (cause?: unknown) =>
@@ -92,8 +95,8 @@ export class Connection {
 
   /** Begins a session, or goes on with one. */
   async greet(resumed: Resumed, timeoutMs: number, withinMs: number): Promise<ConnectAnswer> {
-    const timer = this.#clock.timer(withinMs, () => this.end(`no answer within ${Math.round(withinMs)} ms`), {
-      keepAlive: true,
+    const timer = this.#clock.timer(withinMs, () => this.end(`no answer within ${formatMs(withinMs)}`), {
+      afterIo: true,
     })
     try {
       const answer = await new Promise<ConnectAnswer>((resolve, reject) => {
@@ -107,6 +110,8 @@ export class Connection {
       })
       if (this.#error) throw this.#error
       this.#timeoutMs = answer.timeoutMs
+      // From here on, only a pending request keeps the process alive.
+      this.#socket.unref()
       if (this.isOpen) this.#beat()
       return answer
     } finally {
@@ -115,7 +120,7 @@ export class Connection {
   }
 
   /** @throws RefusedError for the server's no, DisconnectedError where no answer came. */
-  ask<T>(question: Question<T>, xid = ++this.#xid): Promise<T> {
+  ask<T>(question: Question<T>, xid = this.#takeXid()): Promise<T> {
     return new Promise<unknown>((resolve, reject) => {
       if (this.#error) return reject(new DisconnectedError(this.#error.message, false))
       if (this.#pending.size === 0) this.#socket.ref()
@@ -138,6 +143,11 @@ export class Connection {
     if (wasOpen) this.#events.ended(error)
   }
 
+  #takeXid(): number {
+    this.#xid = nextXid(this.#xid)
+    return this.#xid
+  }
+
   #send(xid: number, operation: number, body: Buffer): void {
     // What is asked in one go leaves in one packet.
     if (!this.#isCorked) {
@@ -152,18 +162,30 @@ export class Connection {
     this.#events.sent()
   }
 
-  #beat(dueAt = this.#clock.now()): void {
-    const now = this.#clock.now()
+  #beat(): void {
     const everyMs = this.#timeoutMs * PING_EVERY
-    // Whoever was blocked himself has yet to read what has arrived.
-    if (now - dueAt < everyMs) {
-      const [oldest] = this.#pending.values()
-      if (now - this.#heardAt > this.#timeoutMs * SILENT_AFTER) return this.end('the server has fallen silent')
-      const patienceMs = Math.min(this.#timeoutMs * STUCK_AFTER, Math.max(this.patienceMs, MIN_PATIENCE_MS))
-      if (oldest && now - oldest.sentAt > patienceMs) return this.end('the server does not answer')
-    }
     this.#send(XID.ping, OPERATION.ping, Buffer.alloc(0))
-    this.#timer = this.#clock.timer(everyMs, () => this.#beat(now + everyMs))
+    const dueAt = this.#clock.now() + everyMs
+    this.#timer = this.#clock.timer(everyMs, () => {
+      const now = this.#clock.now()
+      // After a long block of the event loop the server has had no ping to reply to.
+      if (now - dueAt >= everyMs || !this.#overdue(now)) return this.#beat()
+      // After a shorter one the reply may be waiting in the socket.
+      const recheck = () => {
+        const reason = this.#overdue(now)
+        if (reason) this.end(reason)
+        else this.#beat()
+      }
+      this.#timer = this.#clock.timer(Math.min(READ_MS, everyMs), recheck, { afterIo: true })
+    })
+  }
+
+  /** Returns the reason to give up on the server, if a reply that was overdue at `time` is still missing. */
+  #overdue(time: number): string | null {
+    if (time - this.#heardAt > this.#timeoutMs * SILENT_AFTER) return 'the server has fallen silent'
+    const [oldest] = this.#pending.values()
+    const patienceMs = Math.min(this.#timeoutMs * STUCK_AFTER, Math.max(this.patienceMs, MIN_PATIENCE_MS))
+    return oldest && time - oldest.sentAt > patienceMs ? 'the server does not answer' : null
   }
 
   #heard(chunk: Buffer): void {
@@ -198,6 +220,12 @@ export class Connection {
     }
   }
 }
+
+/** Request IDs are signed 32-bit integers, and the negative ones are reserved. */
+export const nextXid = (xid: number): number => (xid % (2 ** 31 - 1)) + 1
+
+/** Node.js sends SNI only if `servername` is set. An IP address is not allowed there. */
+const serverName = (host: string): ConnectionOptions => (isIP(host) ? {} : { servername: host })
 
 const textOf = (error: unknown): string => {
   if (error instanceof AggregateError && error.message === '') return error.errors.map(textOf).join('; ')

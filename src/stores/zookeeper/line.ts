@@ -1,6 +1,8 @@
+import { backoff } from '../../backoff.js'
 import { UNCANCELLED } from '../../cancelled.js'
 import { type Clock, sleep } from '../../environment.js'
 import type { Claim, ClaimRef, LossReason } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import type { Client, Session } from './client.js'
 import { codeOf, mayBeDone } from './errors.js'
 import { dataOf, readData } from './label.js'
@@ -11,7 +13,7 @@ import { baseOf, type Tree } from './tree.js'
 /** The server tells of every change: this is for what nobody has thought of. */
 const LOOK_AGAIN_MS = 30_000
 /** A place that could not be let go of must not stand in the way for as long as the session lives. */
-const LET_GO_AGAIN_MS = 500
+const RELEASE_RETRY = { baseMs: 500, capMs: 8_000 }
 /** An operator's wish is heard that much later, at most. */
 const GUARDED_AFTER_MS = 50
 const nothing = (): void => {}
@@ -91,7 +93,7 @@ export class Line {
     place.isUnwanted = true
     place.letGo ??= this.#leave(place).catch((error) => {
       place.letGo = null
-      place.until = this.#clock.now() + LET_GO_AGAIN_MS
+      place.until = this.#clock.now() + backoff(place.failedReleases++, 1, RELEASE_RETRY)
       this.#arm(place)
       throw error
     })
@@ -164,7 +166,9 @@ export class Line {
   }
 
   async #look(place: Place): Promise<void> {
-    while (!(await this.#seen(place, await this.#tree.line(this.#tree.folder(place.key)))));
+    const folder = this.#tree.folder(place.key)
+    for (let attempts = 1; !(await this.#seen(place, await this.#tree.line(folder))); attempts++)
+      await pauseAfterConflict(this.#clock, attempts)
   }
 
   /** Watches only who is next before it. False where that one has gone in the meantime. */
@@ -234,6 +238,8 @@ export class Line {
     place.timer = this.#clock.timer(Math.max(0, place.until - this.#clock.now()), () => {
       if (this.#places.get(place.owner) !== place) return
       if (this.#clock.now() < place.until) return this.#arm(place)
+      // Reconnecting is left to the client; `resumed` then repeats the release.
+      if (place.failedReleases > 0 && !this.#client.isConnected) return
       void this.letGo(place).catch(nothing)
     })
   }

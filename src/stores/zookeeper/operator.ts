@@ -1,5 +1,6 @@
 import type { Clock } from '../../environment.js'
 import type { Holding, Key, RevokeOutcome } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import type { Client } from './client.js'
 import { codeOf } from './errors.js'
 import { dataOf, readData } from './label.js'
@@ -30,13 +31,14 @@ export class Operator {
 
   async inspect(key: Key): Promise<Holding | null> {
     const folder = this.#tree.folder(key)
-    for (;;) {
+    for (let attempts = 1; ; attempts++) {
       const names = await this.#tree.line(folder, true)
       if (names.length === 0) return null
       const nodes = await Promise.all(names.slice(0, SHOWN + 1).map((name) => this.#tree.node(`${folder}/${name}`)))
       const [first, ...others] = nodes
       // It has let go in the meantime, and another one is the first.
       if (first) return this.#holding(key, this.#line.at(`${folder}/${names[0]}`), first, others)
+      await pauseAfterConflict(this.#clock, attempts)
     }
   }
 
@@ -60,16 +62,17 @@ export class Operator {
 
   async revoke(key: Key, force: boolean): Promise<RevokeOutcome> {
     const folder = this.#tree.folder(key)
-    for (;;) {
+    for (let attempts = 1; ; attempts++) {
       const [first] = await this.#tree.line(folder, true)
       if (first === undefined) return { kind: 'absent' }
       const path = `${folder}/${first}`
       if (force) {
         if (await this.#tree.delete(path)) return { kind: 'freed' }
-        continue
+      } else {
+        const node = await this.#tree.node(path)
+        if (node && (await this.#mark(path, node))) return { kind: 'refusing' }
       }
-      const node = await this.#tree.node(path)
-      if (node && (await this.#mark(path, node))) return { kind: 'refusing' }
+      await pauseAfterConflict(this.#clock, attempts)
     }
   }
 

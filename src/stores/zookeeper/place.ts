@@ -33,6 +33,7 @@ export class Place {
   isRevoked = false
   /** The answer to the first release; what is asked later waits for the same. */
   letGo: Promise<boolean> | null = null
+  failedReleases = 0
   /** Of the one who has the key, where this one does not. */
   holder: string | undefined
   since = 0

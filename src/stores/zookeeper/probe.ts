@@ -1,3 +1,4 @@
+import { formatMs } from '../../message-style.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
 import type { Session } from './client.js'
 import type { Settings } from './options.js'
@@ -17,14 +18,17 @@ export async function probe(
   if (timeoutMs < sessionTimeoutMs)
     find(
       'warning',
-      `the servers allow a session time-out of ${timeoutMs} ms, and ${sessionTimeoutMs} was asked for: no lease can be longer; maxSessionTimeout there (20 ticks) is the bound`,
+      `the servers allow a session time-out of ${formatMs(timeoutMs)}, and ${formatMs(sessionTimeoutMs)} was asked for: no lease can be longer; maxSessionTimeout there (20 ticks) is the bound`,
     )
   if (timeoutMs > sessionTimeoutMs)
     find(
       'info',
-      `the servers keep a session for ${timeoutMs} ms, though ${sessionTimeoutMs} was asked for: so long does a key stay taken when its holder dies; minSessionTimeout there (2 ticks) is the bound`,
+      `the servers keep a session for ${formatMs(timeoutMs)}, though ${formatMs(sessionTimeoutMs)} was asked for: so long does a key stay taken when its holder dies; minSessionTimeout there (2 ticks) is the bound`,
     )
-  find('info', `who dies without a goodbye keeps its keys until the servers end its session, after ${timeoutMs} ms`)
+  find(
+    'info',
+    `who dies without a goodbye keeps its keys until the servers end its session, after ${formatMs(timeoutMs)}`,
+  )
   if (servers.length === 1)
     find('info', 'one server is named: with the others of its ensemble named too, leases outlive its end')
   if (credentials !== null && tls === null) find('warning', 'the password goes over the network as it is: use TLS')

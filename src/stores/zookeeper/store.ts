@@ -2,6 +2,8 @@ import { nameOf } from '../../address.js'
 import { answered, cancellationOf, cancelled } from '../../cancelled.js'
 import type { Clock } from '../../environment.js'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { formatMs, optionMs, optionName } from '../../message-style.js'
+import { markPermanent } from '../../permanent.js'
 import type {
   AcquireOutcome,
   CallOptions,
@@ -19,6 +21,7 @@ import type {
   StoreTraits,
   Watch,
 } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import { Client, type Session } from './client.js'
 import { DisconnectedError, storeError } from './errors.js'
 import { readData } from './label.js'
@@ -63,7 +66,7 @@ export class ZookeeperStore implements Store {
       onResumed: () => this.#line.resumed(),
     })
     const acl = credentials === null ? 'anyone' : 'creator'
-    this.#tree = new Tree(this.#client, root, acl, () => environment.random.id())
+    this.#tree = new Tree(this.#client, this.#clock, root, acl, () => environment.random.id())
     this.#line = new Line(this.#client, this.#tree, this.#clock)
     this.#operator = new Operator(this.#client, this.#tree, this.#line, this.#clock)
   }
@@ -197,10 +200,13 @@ export class ZookeeperStore implements Store {
   /** The label, perhaps an empty one, of who has it. */
   async #holderOf(key: Key): Promise<string | null> {
     const folder = this.#tree.folder(key)
-    const [first] = await this.#tree.line(folder, true)
-    if (first === undefined) return null
-    const node = await this.#tree.node(`${folder}/${first}`)
-    return node ? readData(node.data).label : this.#holderOf(key)
+    for (let attempts = 1; ; attempts++) {
+      const [first] = await this.#tree.line(folder, true)
+      if (first === undefined) return null
+      const node = await this.#tree.node(`${folder}/${first}`)
+      if (node) return readData(node.data).label
+      await pauseAfterConflict(this.#clock, attempts)
+    }
   }
 
   /** For who has no place in line: every change there may have freed the key. */
@@ -240,7 +246,9 @@ export class ZookeeperStore implements Store {
 
 function refuseTooLong(ttlMs: number, { timeoutMs }: Session, { sessionTimeoutMs }: Settings): void {
   if (ttlMs <= timeoutMs) return
-  throw new StoreUnsafeError(
-    `zookeeper: a ttlMs of ${ttlMs} is more than the session time-out of ${timeoutMs} ms that the servers allow (asked for: ${sessionTimeoutMs}); take a shorter one, or raise maxSessionTimeout there`,
+  throw markPermanent(
+    new StoreUnsafeError(
+      `zookeeper: a ${optionName('ttlMs')} of ${optionMs(ttlMs)} is more than the session time-out of ${formatMs(timeoutMs)} that the servers allow (asked for: ${formatMs(sessionTimeoutMs)}); take a shorter one, or raise maxSessionTimeout there`,
+    ),
   )
 }

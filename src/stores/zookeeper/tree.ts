@@ -1,4 +1,6 @@
+import type { Clock } from '../../environment.js'
 import type { Key } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import type { Client, Session } from './client.js'
 import { codeOf } from './errors.js'
 import {
@@ -30,14 +32,16 @@ export const baseOf = (path: string): string => path.slice(path.lastIndexOf('/')
 export class Tree {
   readonly root: string
   readonly #client: Client
+  readonly #clock: Clock
   readonly #acl: Acl
   readonly #id: () => string
   /** Each with what becomes of the first who asked for it: those who come in the same moment stand behind. */
   readonly #known = new Map<string, Promise<unknown>>()
 
   /** `id`: a name for the ensemble, for whoever comes first. */
-  constructor(client: Client, root: string, acl: Acl, id: () => string) {
+  constructor(client: Client, clock: Clock, root: string, acl: Acl, id: () => string) {
     this.#client = client
+    this.#clock = clock
     this.root = root
     this.#acl = acl
     this.#id = id
@@ -70,6 +74,7 @@ export class Tree {
       } catch (error) {
         if (codeOf(error) !== 'no-node' || tries === TRIES) throw error
         this.#known.delete(folder)
+        await pauseAfterConflict(this.#clock, tries)
         await this.#make(folder)
       }
     }
