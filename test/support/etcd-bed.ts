@@ -1,8 +1,10 @@
 /** One cluster for the tests of a file, and clients of it that end with each test. */
+
 import { after, type TestContext } from 'node:test'
 import { type TcpProxy, tcpProxy } from '../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions, type Store } from '../../src/index.js'
 import { type EtcdOptions, etcdStore } from '../../src/stores/etcd.js'
+import { patient } from './patient.js'
 import { type EtcdCluster, type EtcdClusterOptions, etcdCluster } from './servers/etcd.js'
 
 type Ending = Pick<TestContext, 'after'>
@@ -21,7 +23,7 @@ export class EtcdBed {
   }
 
   leases(t: Ending, options: LeasesOptions = {}, of: Partial<EtcdOptions> = {}): Leases {
-    const leases = createLeases(etcdStore({ ...this.cluster.options, ...of }), { ttlMs: 10_000, ...options })
+    const leases = createLeases(etcdStore({ ...this.cluster.options, ...of }), patient(options, 60_000))
     t.after(() => leases.close().catch(() => {}))
     return leases
   }

@@ -36,7 +36,7 @@ export async function underFailover(cluster: EtcdCluster, ttlMs: number, strike:
       last = lease.fence
       acquired++
       believing.add(lease)
-      await sleep(5)
+      await sleep(50)
       believing.delete(lease)
       await lease.release().catch(() => {})
     }
@@ -48,6 +48,7 @@ export async function underFailover(cluster: EtcdCluster, ttlMs: number, strike:
   const result = lost.size
   isOver = true
   await Promise.all(contending)
+  await Promise.all(held.map((lease) => lease.release()))
   await Promise.all(clients.map((leases) => leases.close().catch(() => {})))
   return { lost: result, doubled, backwards, acquired }
 }

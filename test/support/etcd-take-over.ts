@@ -1,4 +1,5 @@
 /** When the next one holds on etcd: after a kill -9 of the holder, after a release, and when the holder is cut off. */
+
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -6,6 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { tcpProxy } from '../../src/faults/index.js'
 import { createLeases } from '../../src/index.js'
 import { etcdStore } from '../../src/stores/etcd.js'
+import { patient } from './patient.js'
 import type { EtcdCluster } from './servers/etcd.js'
 
 const HOLDER = fileURLToPath(new URL('./etcd-holder.js', import.meta.url))
@@ -61,14 +63,18 @@ export async function partition(
   ttlMs: number,
 ): Promise<{ readonly stoppedMs: number; readonly freedMs: number }> {
   const proxy = await tcpProxy({ port: cluster.port })
-  const holder = createLeases(etcdStore({ ...cluster.options, endpoints: cluster.urlOf(proxy.port) }), { ttlMs })
-  const others = createLeases(etcdStore(cluster.options), { ttlMs })
+  const holder = createLeases(
+    etcdStore({ ...cluster.options, endpoints: cluster.urlOf(proxy.port) }),
+    patient({ ttlMs }),
+  )
+  const others = createLeases(etcdStore(cluster.options), patient({ ttlMs }))
   try {
     const lease = await holder.acquire('cut off')
     const next = others.acquire('cut off').then((held) => ({ held, at: now() }))
     await sleep(200 + Math.random() * (ttlMs / 3))
     const cutAt = now()
     proxy.hole()
+    lease.signal.throwIfAborted()
     await once(lease.signal, 'abort')
     const stoppedAt = now()
     const { held, at } = await next

@@ -28,7 +28,7 @@ const counter = async (server: ZookeeperServer, name: string): Promise<number> =
 const TOLD = 'zk_sum_node_deleted_watch_count'
 
 /** Until the server knows that a process is dead. */
-export const DEAD_AFTER_MS = 2_000
+const DEAD_AFTER_MS = 4_000
 
 /** Each is a client of its own. One in the midst gives up; one is a process of its own, and is killed with -9 where it stands. */
 export async function crowd(server: ZookeeperServer, count: number): Promise<Crowd> {
@@ -36,14 +36,17 @@ export async function crowd(server: ZookeeperServer, count: number): Promise<Cro
   const admin = await rawClient(server)
   const nodes = () => admin.children(folderOf('/holdfast', key))
   const open = () =>
-    createLeases(zookeeperStore({ servers: server.address, sessionTimeoutMs: 10_000 }), { ttlMs: 9_000 })
+    createLeases(zookeeperStore({ servers: server.address, sessionTimeoutMs: 10_000 }), {
+      ttlMs: 9_000,
+      callTimeoutMs: 4_000,
+    })
   const first = open()
   const held = await first.acquire(key.name)
   const [killed, weary] = [Math.floor(count / 3), count >> 1]
   const config = { host: '127.0.0.1', port: server.port, user: '', database: '' }
   const worker = () =>
     new SessionWorker({
-      ...{ kind: 'zookeeper', config, key: key.name, ttlMs: DEAD_AFTER_MS },
+      ...{ kind: 'zookeeper', config, key: key.name, ttlMs: DEAD_AFTER_MS, callTimeoutMs: DEAD_AFTER_MS / 2 },
       options: { sessionTimeoutMs: DEAD_AFTER_MS },
     })
   let victim: SessionWorker | undefined

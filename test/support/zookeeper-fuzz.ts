@@ -98,7 +98,7 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
       ...{ told, seen: () => {}, sent: () => {}, ended: () => {} },
     })
     try {
-      await connection.greet(FRESH, 4_000, 250)
+      await connection.greet(FRESH, 4_000, 1_000)
       const asked = Array.from({ length: A_CONNECTION }, (_, index) =>
         connection.ask(QUESTIONS[index % QUESTIONS.length] as Question<unknown>),
       )

@@ -1,4 +1,5 @@
 /** An ensemble that loses its leader, and then each member in turn, while leases are held and asked for. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../src/index.js'
 import { getData } from '../../src/stores/zookeeper/messages.js'
 import { folderOf } from '../../src/stores/zookeeper/names.js'
@@ -52,10 +53,14 @@ export async function outage(
     while (!isOver) {
       // Servers that cannot be reached are an error at once.
       const lease = await each.acquire('wanted', { waitMs: 60_000 }).catch(() => null)
-      if (!lease) continue
+      if (!lease) {
+        await sleep(50)
+        continue
+      }
       if (holders++ > 0 && !lease.signal.aborted) doubled++
       longestGapMs = Math.max(longestGapMs, performance.now() - freeAt)
       fences.push(lease.fence)
+      await sleep(50)
       holders--
       await lease.release().catch(() => {})
       freeAt = performance.now()

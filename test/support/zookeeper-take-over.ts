@@ -50,7 +50,7 @@ export async function silences(server: ZookeeperServer, sessionTimeoutMs: number
     const leases = createLeases(store, { ttlMs: sessionTimeoutMs, callTimeoutMs: Math.floor(sessionTimeoutMs / 3) })
     try {
       const key = { namespace: 'default', name: `silent ${number}` }
-      const lease = await steadily(() => leases.acquire(key.name))
+      const lease = await leases.acquire(key.name)
       const stopped = new Promise<number>((resolve) =>
         lease.signal.addEventListener('abort', () => resolve(host.now())),
       )
@@ -62,8 +62,7 @@ export async function silences(server: ZookeeperServer, sessionTimeoutMs: number
       })
       // At a different moment of its heartbeats each time.
       await sleep((sessionTimeoutMs * (1 + number / count)) / 2)
-      // A machine so busy that a lease ends by itself shows nothing.
-      if (lease.signal.aborted) return await one(_, number)
+      lease.signal.throwIfAborted()
       const cutAt = host.now()
       link.hole()
       const [stoppedAt, freedAt] = await Promise.all([stopped, freed])
@@ -77,15 +76,4 @@ export async function silences(server: ZookeeperServer, sessionTimeoutMs: number
   const all = await Promise.allSettled(Array.from({ length: count }, one))
   await admin.close()
   return all.map((each) => (each.status === 'fulfilled' ? each.value : assert.fail(each.reason)))
-}
-
-/** What comes before the measurement may take a busy machine several times. */
-async function steadily<T>(work: () => Promise<T>): Promise<T> {
-  for (let tries = 1; ; tries++) {
-    try {
-      return await work()
-    } catch (error) {
-      if (tries === 20) throw error
-    }
-  }
 }

@@ -7,8 +7,8 @@ import { etcdCluster } from '../../support/servers/etcd.js'
 
 const cli = bench()
 const cluster = await etcdCluster({ tls: true, auth: true })
-after(() => cluster?.end())
-const store = cluster?.cliUrl ?? ''
+after(() => cluster.end())
+const store = cluster.cliUrl
 const env = { HOLDFAST_STORE: store }
 
 describe('etcds://', () => {

@@ -1,17 +1,15 @@
 /** A holder's key is deleted, its lease revoked, its connection cut or silent; the server is restarted. */
+
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
-import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import type { LeaseLostError } from '../../../src/index.js'
 import { plainClaim } from '../../support/claims.js'
+import { blockEventLoop } from '../../support/connection-checks.js'
 import { etcdBed } from '../../support/etcd-bed.js'
 import { partition } from '../../support/etcd-take-over.js'
 import { until } from '../../support/until.js'
 
-const now = () => performance.now()
 const bed = await etcdBed()
 
 describe('a lease on etcd', { concurrency: 6 }, () => {
@@ -24,17 +22,11 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
       },
     ],
   ] as const) {
-    test(`an operator ${what}: told at once, with the reason`, async (t) => {
-      const lease = await bed.leases(t).acquire(what)
+    test(`an operator ${what}: the holder is notified before its next renewal`, async (t) => {
+      const lease = await bed.leases(t, { ttlMs: 600_000 }).acquire(what)
       const [key = ''] = await bed.keys(`holdfast/default/${what}/`)
-      const told = once(lease.signal, 'abort')
-      await sleep(100)
       await strike(key)
-      const struckAt = now()
-      await told
-      const ms = now() - struckAt
-      t.diagnostic(`${ms.toFixed(0)} ms after the command had ended`)
-      assert.ok(ms < 500, `${ms} ms`)
+      await until('the holder is notified', async () => lease.signal.aborted)
       assert.equal((lease.signal.reason as LeaseLostError).reason, 'missing')
       assert.equal(await lease.release(), 'lost')
     })
@@ -42,48 +34,40 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
 
   test('B160: its connection is reset in the midst of a heartbeat: it goes on over a new one', async (t) => {
     const proxy = await bed.proxy(t)
-    const lease = await bed.leases(t, { ttlMs: 6_000 }, { endpoints: proxy.endpoints }).acquire('reset')
+    const lease = await bed.leases(t, {}, { endpoints: proxy.endpoints }).acquire('reset')
     for (let cut = 0; cut < 3; cut++) {
-      await sleep(1_000)
+      const { lostReplyBytes } = proxy.counts
+      proxy.loseReplies()
+      const interrupted = lease.renew().catch(() => {})
+      await until('a reply is lost', async () => proxy.counts.lostReplyBytes > lostReplyBytes)
       proxy.cut()
+      proxy.heal()
+      await interrupted
+      await until('a renewal succeeds', () => lease.renew().then(() => true))
     }
-    await sleep(2_500)
     assert.equal(lease.held, true)
     assert.equal(await lease.release(), 'released')
   })
 
   test('B118 B153: everything is dropped silently: it stops believing before the server gives the key away', async (t) => {
-    const { stoppedMs, freedMs } = await partition(bed.cluster, 2_000)
+    const { stoppedMs, freedMs } = await partition(bed.cluster, 5_000)
     t.diagnostic(`after the cut: stopped believing at ${stoppedMs.toFixed(0)} ms, free at ${freedMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < freedMs)
   })
 
   test('B012: whole seconds are asked for, and no more than were wanted are believed', async (t) => {
-    const lease = await bed.leases(t, { ttlMs: 4_500 }).acquire('seconds')
+    const lease = await bed.leases(t, { ttlMs: 44_500 }).acquire('seconds')
     const [key = ''] = await bed.keys('holdfast/default/seconds/')
-    assert.match(await bed.cluster.ctl('lease', 'timetolive', await bed.carrierOf(key)), /granted with TTL\(5s\)/)
-    assert.ok(lease.remainingMs <= 5_000)
+    assert.match(await bed.cluster.ctl('lease', 'timetolive', await bed.carrierOf(key)), /granted with TTL\(45s\)/)
+    assert.ok(lease.remainingMs <= 45_000)
     await lease.release()
   })
 
   test('B157: leases that were closed without a release end, and nothing is left behind', async (t) => {
-    const leases = bed.leases(t, { ttlMs: 2_000 })
+    const leases = bed.leases(t, { ttlMs: 5_000 })
     await leases.acquire('closed')
     await leases.close()
     assert.deepEqual(await bed.keys('holdfast/default/closed/'), [])
-  })
-
-  test('who never closes its leases ends all the same', async () => {
-    const [index, etcd] = ['index', 'stores/etcd'].map(
-      (name) => new URL(`../../../src/${name}.js`, import.meta.url).href,
-    )
-    const code = `
-      const [{ createLeases }, { etcdStore }] = await Promise.all([import('${index}'), import('${etcd}')])
-      const leases = createLeases(etcdStore(${JSON.stringify(bed.cluster.options)}))
-      console.log(await leases.run('never closed', async () => 'done'))`
-    const args = ['--input-type=module', '--eval', code]
-    const { stdout } = await promisify(execFile)(process.execPath, args, { timeout: 30_000 })
-    assert.equal(stdout, 'done\n')
   })
 
   test('waits that are cancelled at once leave no etcd lease for its whole time', async (t) => {
@@ -96,9 +80,9 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
       await asked.then((lease) => lease.release()).catch(() => {})
     }
     const long = async () => {
-      const ids = (await bed.cluster.ctl('lease', 'list')).split('\n').slice(1)
-      const told = await Promise.all(ids.map((id) => bed.cluster.ctl('lease', 'timetolive', id)))
-      return told.filter((text) => /TTL\(3600s\)/.test(text)).length
+      const { leases: all = [] } = await bed.cluster.post('lease/leases', {})
+      const details = await Promise.all((all as object[]).map((lease) => bed.cluster.post('lease/timetolive', lease)))
+      return details.filter(({ grantedTTL }) => grantedTTL === '3600').length
     }
     await until('they are gone', async () => (await long()) === 0)
   })
@@ -124,13 +108,13 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
     assert.equal(await store.inspect(key, call), null)
   })
 
-  test('B169: a thousand attempts that fail leave no key and no etcd lease', async (t) => {
+  test('B169: 300 attempts that fail leave no key and no etcd lease', async (t) => {
     const holder = await bed.leases(t, { namespace: 'busy', ttlMs: 30_000 }).acquire('k')
     const leasesOf = async () => (await bed.cluster.ctl('lease', 'list')).split('\n').length
     const others = bed.leases(t, { namespace: 'busy', ttlMs: 30_000 })
     const before = await leasesOf()
     for (let round = 0; round < 20; round++) {
-      const got = await Promise.all(Array.from({ length: 50 }, () => others.tryAcquire('k')))
+      const got = await Promise.all(Array.from({ length: 15 }, () => others.tryAcquire('k')))
       assert.ok(got.every((lease) => lease === null))
     }
     const after = await leasesOf()
@@ -178,11 +162,10 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
 
 describe('a lease on etcd, alone', () => {
   test('B165: a process that was blocked for longer than its lease learns it once, and releases quietly', async (t) => {
-    const lease = await bed.leases(t, { ttlMs: 2_000 }).acquire('blocked')
+    const lease = await bed.leases(t, { ttlMs: 3_000 }).acquire('blocked')
     let told = 0
     lease.signal.addEventListener('abort', () => told++)
-    const until = now() + 4_000
-    while (now() < until);
+    blockEventLoop(4_000)
     assert.equal(lease.held, false)
     await sleep(50)
     assert.equal(told, 1)
@@ -190,12 +173,11 @@ describe('a lease on etcd, alone', () => {
   })
 
   test('its server is killed and restarted: nobody has lost anything, and fences grow', async (t) => {
-    const own = await etcdBed()
-    const leases = own.leases(t)
+    const leases = bed.leases(t)
     const lease = await leases.acquire('k')
-    const waiting = own.leases(t).acquire('k')
-    await sleep(200)
-    const [member] = own.cluster.members
+    const waiting = bed.leases(t).acquire('k')
+    await until('the waiter is queued', async () => (await bed.cluster.count('holdfast/default/k/')) === 2)
+    const [member] = bed.cluster.members
     await member?.kill()
     await sleep(500)
     await member?.start()

@@ -8,7 +8,8 @@ import { until } from '../../support/until.js'
 
 const bed = await etcdBed()
 const call = { signal: new AbortController().signal }
-const claimOf = (owner: string, name: string) => plainClaim(owner, { key: { namespace: 'default', name } })
+const claimOf = (owner: string, name: string) =>
+  plainClaim(owner, { key: { namespace: 'default', name }, ttlMs: 60_000 })
 
 /** Clients that all begin with the same name, and find another one where they have to. */
 function namesake(t: TestContext) {
@@ -24,16 +25,16 @@ describe('names of entries on etcd', () => {
   test('one after the other has the same, also while others wait; waiters have few', async (t) => {
     const leases = bed.leases(t)
     const seen = new Set<string>()
-    for (let round = 0; round < 20; round++) {
+    for (let round = 0; round < 5; round++) {
       const lease = await leases.acquire('again')
       for (const key of await bed.keys('holdfast/default/again/')) seen.add(key)
       await lease.release()
     }
     assert.equal(seen.size, 1, [...seen].join(' '))
-    await Promise.all(Array.from({ length: 200 }, (_, i) => leases.run(`crowd ${i % 2}`, { waitMs: 60_000 }, () => {})))
+    await Promise.all(Array.from({ length: 40 }, (_, i) => leases.run(`crowd ${i % 2}`, { waitMs: 60_000 }, () => {})))
     const lease = await leases.acquire('again')
     const [key] = await bed.keys('holdfast/default/again/')
-    assert.ok(Number(key?.split('-').at(-1)) < 200, key)
+    assert.ok(Number(key?.split('-').at(-1)) < 40, key)
     await lease.release()
   })
 

@@ -8,8 +8,8 @@ import { zookeeperServer } from '../../support/servers/zookeeper.js'
 
 const cli = bench()
 const server = await zookeeperServer()
-after(() => server?.end())
-const store = `zookeeper://app:secret@127.0.0.1:${server?.port}/jobs?max-ttl=4s`
+after(() => server.end())
+const store = `zookeeper://app:secret@127.0.0.1:${server.port}/jobs?max-ttl=4s`
 const env = { HOLDFAST_STORE: store }
 const TTL = ['--ttl', '4s']
 
@@ -25,7 +25,7 @@ describe('zookeeper://', () => {
 
   test('what is wrong is told in one line, without the password', async () => {
     const nobody = `127.0.0.1:${await freePort()}`
-    const at = `127.0.0.1:${server?.port}`
+    const at = `127.0.0.1:${server.port}`
     for (const [args, code, said] of [
       [['--store', store.replace(at, nobody)], 69, /ECONNREFUSED/],
       [['--store', store.replace(':secret', ':guessed')], 69, /are the user and the password right/],

@@ -1,4 +1,4 @@
-/** The whole suite on a real server. Skipped visibly where there is none. */
+/** The whole suite on a real server. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
@@ -8,7 +8,7 @@ const server = await zookeeperServer()
 after(() => server.end())
 const checks: [string, () => Promise<void>][] = []
 const harness = zookeeperHarness('ZooKeeper', server, { servers: server.address })
-await conformance({ ...harness, ttlMs: 2_000, test: (name, run) => checks.push([name, run]) })
-describe('conformance', { concurrency: 8 }, () => {
+await conformance({ ...harness, ttlMs: 3_000, slackMs: 1_000, test: (name, run) => checks.push([name, run]) })
+describe('conformance', { concurrency: 12 }, () => {
   for (const [name, run] of checks) it(name, run)
 })

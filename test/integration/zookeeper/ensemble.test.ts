@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, describe, it, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { conformance } from '../../../src/conformance/index.js'
 import { createLeases } from '../../../src/index.js'
 import { getChildren, getData } from '../../../src/stores/zookeeper/messages.js'
@@ -24,13 +23,13 @@ const [near, , far] = ensemble.members
 assert.ok(near && far)
 
 // The first handshakes take a cold server longer than a lease of the suite lasts.
-for (let i = 0; i < 10; i++)
+for (let i = 0; i < 3; i++)
   await Promise.all(ensemble.members.map(async (member) => (await rawClient(member, auth)).close()))
 
 const checks: [string, () => Promise<void>][] = []
 const harness = zookeeperHarness('three members', near, { ...given, sessionTimeoutMs: 10_000 })
-await conformance({ ...harness, ttlMs: 4_000, slackMs: 300, test: (name, run) => checks.push([name, run]) })
-describe('conformance', { concurrency: 8 }, () => {
+await conformance({ ...harness, ttlMs: 4_000, slackMs: 1_000, test: (name, run) => checks.push([name, run]) })
+describe('conformance', { concurrency: 16 }, () => {
   for (const [name, run] of checks) it(name, run)
 })
 
@@ -72,9 +71,10 @@ test('a member that has lost the others goes on answering: whoever trusts only i
   const timeout = { sessionTimeoutMs: 4_000 }
   const cutOff = createLeases(zookeeperStore({ ...given, ...timeout, servers: `${far.address}/some/where` }), {
     ttlMs: 4_000,
+    callTimeoutMs: 2_000,
   })
   const others = Array.from({ length: 6 }, () =>
-    createLeases(zookeeperStore({ ...given, ...timeout }), { ttlMs: 4_000 }),
+    createLeases(zookeeperStore({ ...given, sessionTimeoutMs: 15_000 }), { ttlMs: 15_000 }),
   )
   const admin = await rawClient(near, auth)
   const key = { namespace: 'default', name: 'cut off' }
@@ -92,12 +92,13 @@ test('a member that has lost the others goes on answering: whoever trusts only i
   const [stoppedAt, freedAt] = await Promise.all([stopped, freed])
   assert.ok(stoppedAt < freedAt, `believed for ${stoppedAt - freedAt} ms after the key was free`)
   // Those who know other members, too, have turned to them.
-  await sleep(2_000)
+  await until('their leases are renewed', () => Promise.all(kept.map((each) => each.renew())).then(() => true))
   assert.deepEqual(
     kept.map(({ signal }) => signal.reason?.message),
     kept.map(() => undefined),
   )
   for (const link of ensemble.links) link.heal()
+  await Promise.all(kept.map((each) => each.release()))
   await Promise.all([admin.close(), ...[cutOff, ...others].map((leases) => leases.close().catch(() => {}))])
   await until('it is back', async () => (await far.mode()) === 'follower', 60_000)
 })

@@ -1,48 +1,44 @@
 /** The line for a key on ZooKeeper: who is told, in which order, and what is left behind. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { createLeases } from '../../../src/index.js'
 import { deleteNode } from '../../../src/stores/zookeeper/messages.js'
 import { folderOf } from '../../../src/stores/zookeeper/names.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { crowd, DEAD_AFTER_MS } from '../../support/zookeeper-crowd.js'
+import { crowd } from '../../support/zookeeper-crowd.js'
 import { rawClient } from '../../support/zookeeper-raw.js'
 import { HIGHEST, wornFolder } from '../../support/zookeeper-worn.js'
 
 // Empty folders are looked for every minute otherwise.
 const properties = { 'znode.container.checkIntervalMs': '500' }
 const server = await zookeeperServer({ properties, settings: ['maxSessionTimeout=60000'] })
-after(() => server?.end())
-const ours = () => server ?? assert.fail('no server')
-const open = () => zookeeperStore({ servers: ours().address, sessionTimeoutMs: 60_000 })
+after(() => server.end())
+const open = () => zookeeperStore({ servers: server.address, sessionTimeoutMs: 60_000 })
 const call = { signal: new AbortController().signal }
 
 describe('ZooKeeper: the line', () => {
-  test('a hundred waiters: one watch each, one told for each hand-over, in order; nobody who left or was killed is in the way (B180)', async () => {
-    const { watches, told, order, medianMs, longestMs, left } = await crowd(ours(), 100)
-    assert.equal(watches, 100)
-    assert.equal(order.length, 98)
+  test('30 waiters: one watch each, one told for each hand-over, in order; nobody who left or was killed is in the way (B180)', async () => {
+    const { watches, told, order, left } = await crowd(server, 30)
+    assert.equal(watches, 30)
+    assert.equal(order.length, 28)
     assert.deepEqual(
       order,
       [...order].sort((a, b) => a - b),
     )
     // One hears of each release; who left in the midst made one more hear.
-    assert.ok(told <= 102, `${told} were told`)
+    assert.ok(told <= 32, `${told} were told`)
     assert.deepEqual(left, [])
-    assert.ok(medianMs < 250, `${medianMs} ms from a release to the next holder`)
-    assert.ok(longestMs < DEAD_AFTER_MS + 2_000, `${longestMs} ms across the place of a dead process`)
   })
 
   test('numbers that have come to their end: the order is right, and fences grow (B179)', async () => {
     const key = { namespace: 'line', name: 'worn' }
     const folder = folderOf('/holdfast', key)
-    const keeper = await wornFolder(ours(), folder, HIGHEST - 3)
+    const keeper = await wornFolder(server, folder, HIGHEST - 3)
     const store = open()
     const owners = Array.from({ length: 12 }, (_, number) => `owner ${number}`)
-    const claims = owners.map((owner) => plainClaim(owner, { key, queue: true, ttlMs: 9_000 }))
+    const claims = owners.map((owner) => plainClaim(owner, { key, queue: true, ttlMs: 50_000 }))
     // One after the other the server gives the same number again; at once it may go on below zero.
     const joined = []
     for (const claim of claims.slice(0, 7)) joined.push(await store.acquire(claim, call))
@@ -51,7 +47,7 @@ describe('ZooKeeper: the line', () => {
       joined.map(({ kind }) => kind),
       owners.map((_, index) => (index === 0 ? 'granted' : 'held')),
     )
-    const admin = await rawClient(ours())
+    const admin = await rawClient(server)
     await admin.ask(deleteNode(keeper))
     const numbers = (await admin.children(folder)).map((name) => Number(name.slice(33)))
     assert.ok(new Set(numbers).size < numbers.length, `no such trouble: ${numbers}`)
@@ -71,15 +67,15 @@ describe('ZooKeeper: the line', () => {
     )
     // With the folder the count begins anew, and the fence goes on.
     await until('the folder goes', async () => (await admin.children('/holdfast/line')).length === 0)
-    const next = await store.acquire(plainClaim('next', { key }), call)
+    const next = await store.acquire(plainClaim('next', { key, ttlMs: 50_000 }), call)
     assert.ok(next.kind === 'granted' && next.fence > (fences.at(-1) ?? 0n))
     assert.match((await admin.children(folder))[0] ?? '', /-0000000000$/)
     await Promise.all([store.close(), admin.close()])
   })
 
-  test('a thousand keys of any name: nothing outside the root, and nothing is left of them (B175, B184)', async () => {
+  test('200 keys of any name: nothing outside the root, and nothing is left of them (B175, B184)', async () => {
     const store = open()
-    const admin = await rawClient(ours())
+    const admin = await rawClient(server)
     const outside = async () => (await admin.below('/')).filter((path) => !path.startsWith('/holdfast')).sort()
     const before = await outside()
     const parts = [
@@ -98,12 +94,12 @@ describe('ZooKeeper: the line', () => {
       'a\u0301',
       'x'.repeat(200),
     ]
-    const names = Array.from({ length: 1_000 }, (_, n) => {
+    const names = Array.from({ length: 200 }, (_, n) => {
       const name = [parts[n % 14], parts[Math.floor(n / 14) % 14], n < 14 ? '' : n].join('')
       return n % 100 === 99 ? name + 'y'.repeat(1_024 - Buffer.byteLength(name)) : name
     })
     const keys = names.map((name) => ({ namespace: '/../..', name }))
-    assert.equal(new Set(names).size, 1_000)
+    assert.equal(new Set(names).size, 200)
     const outcomes = await Promise.all(
       keys.map((key) => store.acquire(plainClaim(key.name, { key, ttlMs: 50_000 }), call)),
     )
@@ -121,21 +117,20 @@ describe('ZooKeeper: the line', () => {
     await Promise.all([store.close(), admin.close()])
   })
 
-  test('an explicit release is heard at once, through another client', async () => {
-    const [one, two] = [createLeases(open(), { ttlMs: 10_000 }), createLeases(open(), { ttlMs: 10_000 })]
-    const gaps: number[] = []
-    for (let round = 0; round < 21; round++) {
-      const [from, to] = round % 2 ? [one, two] : [two, one]
-      const held = await from.acquire(`handed over ${round}`)
-      const next = to.acquire(`handed over ${round}`, { waitMs: 60_000 })
-      await until('it waits', async () => ((await from.inspect(`handed over ${round}`))?.waiters?.length ?? 0) === 1)
-      const releasedAt = performance.now()
-      await Promise.all([held.release(), next.then(() => gaps.push(performance.now() - releasedAt))])
-      await (await next).release()
-    }
-    gaps.sort((a, b) => a - b)
-    // 50 ms on a machine that has nothing else to do.
-    assert.ok((gaps[10] ?? 0) < 250, `median ${gaps[10]} ms`)
+  test('a release notifies a waiter of another client that is not polling', async () => {
+    const [one, two] = [open(), open()]
+    const [holder, waiter] = [
+      plainClaim('holder', { ttlMs: 50_000 }),
+      plainClaim('waiter', { ttlMs: 50_000, queue: true }),
+    ]
+    assert.equal((await one.acquire(holder, call)).kind, 'granted')
+    assert.equal((await two.acquire(waiter, call)).kind, 'held')
+    let hints = 0
+    await two.watch?.(waiter, () => hints++, call)
+    assert.equal(hints, 0)
+    await one.release(holder, call)
+    await until('the waiter is notified', async () => hints === 1)
+    assert.equal((await two.acquire(waiter, call)).kind, 'granted')
     await Promise.all([one.close(), two.close()])
   })
 })

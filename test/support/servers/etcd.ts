@@ -1,6 +1,8 @@
 /** Real etcd members of the test's own: their data in a temporary folder, their ports free on the loopback interface. */
+
 import { execFile } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { randomUUID } from 'node:crypto'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -24,6 +26,10 @@ export interface EtcdClusterOptions {
    * written outlives its death all the same.
    */
   readonly syncs?: boolean
+  /** Issues JWTs with this lifetime. Unlike simple tokens, they expire even while in use. */
+  readonly jwtTtlMs?: number
+  /** Default 4, the minimum. At etcd's own default of 10, a login takes about 100 ms of CPU time. */
+  readonly bcryptCost?: number
   /** More of each member's command line. */
   readonly args?: readonly string[]
 }
@@ -111,7 +117,11 @@ export class EtcdCluster {
     const user = this.#hasUsers ? [`--user=root:${PASSWORD}`] : []
     const endpoints = `--endpoints=${this.members.map(({ port }) => this.urlOf(port)).join(',')}`
     const env = { ...process.env, ETCDCTL_API: '3' }
-    const { stdout } = await promisify(execFile)('etcdctl', [endpoints, ...tls, ...user, ...args], { env })
+    const { stdout } = await promisify(execFile)(
+      'etcdctl',
+      [endpoints, '--dial-timeout=10s', ...tls, ...user, ...args],
+      { env },
+    )
     return stdout.trim()
   }
 
@@ -137,6 +147,17 @@ export class EtcdCluster {
     this.#hasUsers = true
   }
 
+  /** Drops the simple tokens of `app`, as their expiry does, by setting the same password again. */
+  async invalidateTokens(): Promise<void> {
+    const { token } = await this.post('auth/authenticate', { name: 'root', password: PASSWORD })
+    const { error } = await this.post(
+      'auth/user/changepw',
+      { name: 'app', password: PASSWORD },
+      { authorization: String(token) },
+    )
+    if (error) throw new Error(`could not change the password: ${error}`)
+  }
+
   /** Which of them the others follow. */
   async leader(): Promise<EtcdMember> {
     const status = JSON.parse(await this.ctl('endpoint', 'status', '-w', 'json')) as {
@@ -150,9 +171,13 @@ export class EtcdCluster {
   }
 
   /** One request to the JSON gateway of the first member. */
-  async post(path: string, body: object): Promise<Readonly<Record<string, unknown>>> {
+  async post(
+    path: string,
+    body: object,
+    headers: Record<string, string> = {},
+  ): Promise<Readonly<Record<string, unknown>>> {
     const url = `${this.urlOf(this.port)}/v3/${path}`
-    const answer = await fetch(url, { method: 'POST', body: JSON.stringify(body) })
+    const answer = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
     return JSON.parse((await answer.text()).split('\n')[0] ?? '')
   }
 
@@ -181,9 +206,11 @@ export class EtcdCluster {
 }
 
 export async function etcdCluster(options: EtcdClusterOptions = {}): Promise<EtcdCluster> {
-  const { members: count = 1, tls = false, auth = false, syncs = false, args = [] } = options
+  const { members: count = 1, tls = false, auth = false, syncs = false, jwtTtlMs, bcryptCost = 4, args = [] } = options
   const home = mkdtempSync(join(tmpdir(), 'holdfast-etcd-'))
   const certificates = tls ? makeCertificates(home) : undefined
+  const jwtKey = join(home, 'jwt.key')
+  if (jwtTtlMs) writeFileSync(jwtKey, randomUUID())
   const ports = await Promise.all(Array.from({ length: 2 * count }, freePort))
   const peers = ports.slice(count).map((port) => `http://127.0.0.1:${port}`)
   const scheme = tls ? 'https' : 'http'
@@ -199,8 +226,8 @@ export async function etcdCluster(options: EtcdClusterOptions = {}): Promise<Etc
       `--initial-advertise-peer-urls=${peer}`,
       `--initial-cluster=${peers.map((each, at) => `m${at}=${each}`).join(',')}`,
       '--log-level=warn',
-      // Each new connection logs in, and would take a tenth of a second of the processor.
-      '--bcrypt-cost=4',
+      `--bcrypt-cost=${bcryptCost}`,
+      ...(jwtTtlMs ? [`--auth-token=jwt,priv-key=${jwtKey},sign-method=HS256,ttl=${jwtTtlMs}ms`] : []),
       ...(syncs ? [] : ['--unsafe-no-fsync']),
       ...secure,
       ...args,

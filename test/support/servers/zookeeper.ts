@@ -64,6 +64,7 @@ export class ZookeeperServer {
     this.#configure()
     const properties = {
       'zookeeper.admin.enableServer': 'false',
+      'zookeeper.jmx.log4j.disable': 'true',
       'zookeeper.digest.enabled': 'false',
       'zookeeper.extendedTypesEnabled': 'true',
       'zookeeper.4lw.commands.whitelist': '*',
@@ -82,6 +83,9 @@ export class ZookeeperServer {
           '-XX:+UseSerialGC',
           '-XX:TieredStopAtLevel=1',
           '-Xshare:auto',
+          '-XX:-UsePerfData',
+          '-XX:+UnlockDiagnosticVMOptions',
+          '-XX:-BytecodeVerificationRemote',
           '-cp',
           CLASSPATH,
         ],
@@ -94,15 +98,15 @@ export class ZookeeperServer {
     const until = performance.now() + STARTED_WITHIN_MS
     while (!(await this.#answers())) {
       if (life.exited || performance.now() > until) throw new Error(`ZooKeeper did not answer: ${life.log()}`)
-      await sleep(50)
+      await sleep(100)
     }
   }
 
   /** A command of four letters: `srvr`, `cons`, `wchs`, `mntr`, `dump`. */
-  async tell(command: string): Promise<string> {
+  async tell(command: string, timeoutMs = 20_000): Promise<string> {
     const socket = connect(this.#plainPort, '127.0.0.1')
     // A server that is about to start may take a connection and forget it.
-    socket.setTimeout(2_000, () => socket.destroy(new Error('no answer to a command')))
+    socket.setTimeout(timeoutMs, () => socket.destroy(new Error('no answer to a command')))
     let answer = ''
     socket.end(command)
     for await (const chunk of socket.setEncoding('utf8')) answer += chunk
@@ -110,7 +114,7 @@ export class ZookeeperServer {
   }
 
   async mode(): Promise<string> {
-    return /Mode: (\w+)/.exec(await this.tell('srvr'))?.[1] ?? 'none'
+    return /Mode: (\w+)/.exec(await this.tell('srvr', 2_000))?.[1] ?? 'none'
   }
 
   get log(): string {

@@ -1,10 +1,14 @@
 /** What of the ZooKeeper store needs no server. */
+
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import type { Clock } from '../../../src/environment.js'
+import { nextXid } from '../../../src/stores/zookeeper/connection.js'
 import { Frames, frame } from '../../../src/stores/zookeeper/frames.js'
 import { int, MalformedError, Reader, text } from '../../../src/stores/zookeeper/jute.js'
 import { Lifetime } from '../../../src/stores/zookeeper/lifetime.js'
 import { decode, encode } from '../../../src/stores/zookeeper/names.js'
+import { Operator } from '../../../src/stores/zookeeper/operator.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 
 describe('ZooKeeper: frames', () => {
@@ -112,4 +116,34 @@ test('ZooKeeper: options are refused with what is wrong, and without a password'
     zookeeperStore({ servers: '[::1]:1, h/a/b/', auth: { user: 'u', password: 'secret' } }).location,
     'zookeeper at [::1]:1,h:2181/a/b',
   )
+})
+
+test('ZooKeeper: request IDs wrap around before they overflow', () => {
+  assert.throws(() => int(2 ** 31), RangeError)
+  assert.deepEqual([0, 1, 2 ** 31 - 2, 2 ** 31 - 1].map(nextXid), [1, 2, 2 ** 31 - 1, 1])
+})
+
+test('ZooKeeper: inspect and revoke back off and give up if the first node keeps disappearing', async () => {
+  const pauses: number[] = []
+  const clock: Clock = {
+    now: () => 0,
+    wall: () => 0,
+    timer(ms, callback) {
+      pauses.push(ms)
+      queueMicrotask(callback)
+      return { cancel() {} }
+    },
+  }
+  let reads = 0
+  const tree = {
+    folder: () => '/k',
+    line: async () => (++reads > 1_000 ? assert.fail('the retries have no bound') : ['gone']),
+    node: async () => null,
+    delete: async () => false,
+  }
+  const operator = new Operator(null as never, tree as never, null as never, clock)
+  const key = { namespace: 'default', name: 'k' }
+  await assert.rejects(operator.inspect(key), /each of 50 attempts/)
+  assert.deepEqual(pauses.slice(0, 6), [4, 8, 16, 32, 50, 50])
+  for (const force of [false, true]) await assert.rejects(operator.revoke(key, force), /each of 50 attempts/)
 })

@@ -1,0 +1,85 @@
+/** TLS, retries, timeouts and process exit. */
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { faultsOf } from '../../../src/stores/etcd/server-life.js'
+import { etcdStore } from '../../../src/stores/etcd.js'
+import { plainClaim } from '../../support/claims.js'
+import {
+  assertChecksHostName,
+  assertExitsAfter,
+  blockEventLoop,
+  NETWORK_FAULTS,
+} from '../../support/connection-checks.js'
+import { etcdBed } from '../../support/etcd-bed.js'
+import { grpcProxy } from '../../support/etcd-proxy.js'
+import { until } from '../../support/until.js'
+
+const bed = await etcdBed()
+const { port } = bed.cluster
+const call = () => ({ signal: AbortSignal.timeout(25_000) })
+const claimOf = (name: string) => plainClaim('o', { key: { namespace: 'default', name }, ttlMs: 60_000 })
+
+test('TLS sends SNI and rejects a certificate for another name', (t) =>
+  assertChecksHostName(t, (address, tls) => etcdStore({ endpoints: `https://${address}`, tls })))
+
+describe('etcd connections', { concurrency: true }, () => {
+  for (const [name, fault] of Object.entries(NETWORK_FAULTS))
+    test(`a finished program exits after ${name}`, (t) => assertExitsAfter(t, 'etcd', port, fault))
+
+  test('"server stopped" has an unknown effect, and a release removes what was written', async (t) => {
+    const { endpoints, rules } = await grpcProxy(t, port, {
+      Txn: { error: [14, 'etcdserver: server stopped'], execute: true },
+    })
+    const store = bed.store(t, { endpoints })
+    await assert.rejects(store.acquire(claimOf('stopped'), call()), { effect: 'unknown' })
+    assert.equal(await bed.cluster.count('holdfast/default/stopped/'), 1)
+    rules.Txn = {}
+    assert.equal((await store.release(claimOf('stopped'), call())).kind, 'released')
+    assert.equal(await bed.cluster.count('holdfast/default/stopped/'), 0)
+  })
+
+  test('an acquire that has to start over every time gives up', async (t) => {
+    const { endpoints, count } = await grpcProxy(t, port, {
+      Txn: { error: [5, 'etcdserver: requested lease not found'] },
+    })
+    await assert.rejects(bed.store(t, { endpoints }).acquire(claimOf('endless'), call()), /each of 50 attempts/)
+    assert.equal(count('Txn'), 50)
+  })
+
+  test('a watch stream that always fails is reopened with backoff', async (t) => {
+    const { endpoints, count } = await grpcProxy(t, port, { Watch: { error: [12, 'unimplemented'] } })
+    const store = bed.store(t, { endpoints })
+    const claim = { ...claimOf('no watch'), queue: true }
+    await store.acquire({ ...claim, owner: 'holder' }, call())
+    const start = performance.now()
+    await store.acquire(claim, call())
+    await store.watch?.(claim, () => void store.acquire(claim, call()).catch(() => {}), call())
+    await until('seven streams have been opened', async () => count('Watch') >= 7)
+    assert.ok(performance.now() - start >= 50 + 100 + 200 + 400 + 800 + 1_000)
+  })
+
+  test('renewals leave a connection that has stopped responding', async (t) => {
+    const proxy = await bed.proxy(t)
+    const lease = await bed
+      .leases(t, { ttlMs: 12_000, renewEveryMs: 1_000, callTimeoutMs: 3_000 }, { endpoints: proxy.endpoints })
+      .acquire('half-open')
+    proxy.halfOpen()
+    await until('a renewal succeeds', () => lease.renew().then(() => true))
+    assert.equal(await lease.release(), 'released')
+  })
+
+  test('known faults in renewals and reads are reported up to the release that fixes them', () => {
+    const counts = (...versions: string[]) => versions.map((version) => faultsOf(version).length)
+    assert.deepEqual(counts('3.4.37', '3.4.38', '3.4.42'), [2, 1, 0])
+    assert.deepEqual(counts('3.5.22', '3.5.23', '3.5.28'), [2, 1, 0])
+    assert.deepEqual(counts('3.6.4', '3.6.5', '3.6.9', '3.7.0'), [2, 1, 0, 0])
+  })
+})
+
+test('a blocked event loop does not time out a connection attempt', async (t) => {
+  await setImmediate()
+  const acquired = bed.store(t).acquire(claimOf('blocked'), call())
+  blockEventLoop(5_200)
+  assert.equal((await acquired).kind, 'granted')
+})

@@ -1,0 +1,60 @@
+/** A gRPC proxy in front of a real etcd member, for responses that the installed release cannot be made to give. */
+import { once } from 'node:events'
+import { connect, createServer, type Http2Session, type ServerHttp2Stream } from 'node:http2'
+import type { AddressInfo } from 'node:net'
+import type { TestContext } from 'node:test'
+
+export interface Rule {
+  readonly delayMs?: number
+  /** The gRPC status and message to respond with. */
+  readonly error?: readonly [number, string]
+  /** Lets the server execute the request before responding with `error`. */
+  readonly execute?: boolean
+}
+
+export interface GrpcProxy {
+  readonly endpoints: string
+  /** By method name, such as `Txn`. */
+  readonly rules: Record<string, Rule>
+  count(method: string): number
+}
+
+const HEADERS = { ':status': 200, 'content-type': 'application/grpc' }
+const ignore = (): void => {}
+
+export async function grpcProxy(t: TestContext, port: number, rules: Record<string, Rule> = {}): Promise<GrpcProxy> {
+  const upstream = connect(`http://127.0.0.1:${port}`).on('error', ignore)
+  const sessions: Http2Session[] = [upstream]
+  const calls: string[] = []
+  const server = createServer().on('session', (session) => sessions.push(session))
+  server.on('stream', (stream: ServerHttp2Stream, headers) => {
+    const method = headers[':path']?.split('/').at(-1) ?? ''
+    const { delayMs = 0, error, execute } = rules[method] ?? {}
+    calls.push(method)
+    let trailers: Record<string, unknown> = {}
+    stream.on('error', ignore).on('wantTrailers', () => {
+      const [status, message = ''] = error ?? [trailers['grpc-status'], trailers['grpc-message']]
+      stream.sendTrailers({ 'grpc-status': String(status), 'grpc-message': String(message) })
+      setImmediate(() => stream.resume().close())
+    })
+    setTimeout(() => {
+      if (stream.closed || stream.destroyed || upstream.destroyed) return
+      stream.respond(HEADERS, { waitForTrailers: true })
+      if (error && !execute) return void stream.end()
+      const request = upstream.request(headers).on('error', ignore)
+      for (const event of ['response', 'trailers']) request.on(event, (received) => (trailers = received))
+      request.on('data', (data) => error || stream.write(data)).on('close', () => stream.end())
+      stream.on('close', () => request.destroy()).pipe(request)
+    }, delayMs)
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => {
+    server.close()
+    for (const session of sessions) session.destroy()
+  })
+  return {
+    endpoints: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    rules,
+    count: (method) => calls.filter((called) => called === method).length,
+  }
+}
