@@ -32,21 +32,25 @@ export const acquireChecks: readonly Check[] = [
     name: 'acquire: a losing attempt changes nothing for the holder (B090, B188)',
     async run(bench) {
       const [store, other] = [await bench.open(), await bench.open()]
-      const [watched, control] = [await bench.hold(store, bench.key()), await bench.hold(store, bench.key())]
+      const [watched, control] = [
+        await bench.holdBriefly(store, bench.key()),
+        await bench.holdBriefly(store, bench.key()),
+      ]
       const steps = 4
       for (let step = 0; step < steps; step++) {
         // Whatever the loser would have liked: a long lease, a short one, a high fence.
         const longest = Math.min(bench.ttlMs * 10, bench.traits.ttlMaxMs)
         for (const ttlMs of [longest, bench.traits.ttlMinMs]) {
           const fenceFloor = bench.traits.fenceFloor ? watched.fence + 10n : 0n
-          const outcome = await other.acquire(
-            bench.claim(watched.key, { ttlMs, fenceFloor, label: 'loser' }),
-            bench.call,
-          )
-          assert.equal(outcome.kind, 'held', `the holder must have its key ${step}/${steps} of a TTL after the grant`)
+          await bench.whileTaken(watched.key, async () => {
+            const outcome = await other.acquire(
+              bench.claim(watched.key, { ttlMs, fenceFloor, label: 'loser' }),
+              bench.call,
+            )
+            assert.equal(outcome.kind, 'held', `the holder must have its key ${step}/${steps} of a TTL after the grant`)
+          })
         }
-        if (step === 1) assert.equal((await bench.renew(store, watched)).kind, 'renewed', 'the holder must go on')
-        if (step === 1) assert.equal((await bench.renew(store, control)).kind, 'renewed')
+        if (step === 1) for (const hold of [watched, control]) await bench.assertRenewed(store, hold)
         await bench.wait(bench.ttlMs / (2 * steps))
       }
       const holding = await store.inspect(watched.key, bench.call)
@@ -74,13 +78,11 @@ export const acquireChecks: readonly Check[] = [
     name: 'acquire: asking again with the same owner restores the TTL',
     async run(bench) {
       const store = await bench.open()
-      await bench.whileHeld(async () => {
-        const hold = await bench.hold(store, bench.key())
-        await bench.wait(hold.grantedTtlMs * 0.6)
-        await bench.hold(store, hold.key, { owner: hold.owner })
-        await bench.wait(hold.grantedTtlMs * 0.6)
-        await bench.assertTaken(hold.key, '0.6 of a TTL after it was asked for again')
-      })
+      const hold = await bench.holdBriefly(store, bench.key())
+      await bench.wait(hold.grantedTtlMs * 0.6)
+      await bench.holdBriefly(store, hold.key, { owner: hold.owner })
+      await bench.wait(hold.grantedTtlMs * 0.6)
+      await bench.assertTaken(hold.key, '0.6 of a TTL after it was asked for again')
     },
   },
   {

@@ -4,7 +4,18 @@ import { type Environment, systemEnvironment } from '../environment.js'
 import { StoreError } from '../errors.js'
 import type { AcquireOutcome, CallOptions, Claim, HeldRef, Key, Store, StoreTraits } from '../store.js'
 import type { Harness } from './harness.js'
-import { onceMore } from './once-more.js'
+
+const MIN_LONG_TTL_MS = 15_000
+/** The most that one poll counts towards a time limit, so that a stall of this process does not use the limit up. */
+const MAX_POLL_CHARGE_MS = 50
+
+/** An observation was made so late that a correct store could have produced it. */
+export class InconclusiveError extends Error {
+  constructor(lateByMs: number, cause: Error) {
+    const delay = `Inconclusive: the check ran ${Math.round(lateByMs)} ms too late to judge the store`
+    super(`${delay}. Raise the harness's ttlMs or reduce the load. Observed: ${cause.message}`, { cause })
+  }
+}
 
 /** A lease that was granted to a check. */
 export interface Hold extends HeldRef {
@@ -22,24 +33,33 @@ export class Bench {
   readonly #opened: Store[] = []
   readonly #namespace: string
   #keys = 0
-  /** Of the lease that was last granted or renewed: no store may end it sooner. */
-  #lastsUntil = Number.POSITIVE_INFINITY
+  /** The time until which the store must accept each key's owner, counted from when the request was sent. */
+  readonly #validUntil = new Map<Key, number>()
+  /** The time until which the store must refuse each key to other owners. */
+  readonly #takenUntil = new Map<Key, number>()
   #stranger: Store | undefined
 
-  constructor(harness: Harness, traits: StoreTraits) {
+  constructor(harness: Harness, traits: StoreTraits, ttlFactor = 1) {
     this.harness = harness
     this.traits = traits
     this.environment = harness.environment ?? systemEnvironment()
-    this.ttlMs = harness.ttlMs ?? Math.max(400, traits.ttlMinMs)
+    const ttlMs = harness.ttlMs ?? Math.max(400, traits.ttlMinMs)
+    // Checks keep a key for up to three TTLs, which must stay within the store's limit.
+    this.ttlMs = ttlMs * Math.max(1, Math.min(ttlFactor, Math.floor(traits.ttlMaxMs / (3 * ttlMs))))
     this.slackMs = harness.slackMs ?? 100
     // Many calls listen to it at once, of which Node would warn.
     setMaxListeners(0, this.call.signal)
     this.#namespace = `conformance-${this.environment.random.id()}`
   }
 
-  /** For leases that are not to end: no pause of a busy machine is as long. */
+  /** The default TTL of a claim: long enough that the lease outlasts the check. */
   get longTtlMs(): number {
-    return Math.min(this.ttlMs * 20, this.traits.ttlMaxMs)
+    return Math.min(Math.max(this.ttlMs * 20, MIN_LONG_TTL_MS), this.traits.ttlMaxMs)
+  }
+
+  /** How long to wait for an asynchronous effect. Too short for the expiry of a default claim to explain it. */
+  get asyncLimitMs(): number {
+    return Math.max(this.longTtlMs / 3, this.ttlMs + this.slackMs)
   }
 
   async open(): Promise<Store> {
@@ -60,16 +80,24 @@ export class Bench {
     return this.harness.wait(ms)
   }
 
-  /** For what must be seen while a lease lasts. On a busy machine it may be over first, which shows nothing: then once more. */
-  whileHeld(run: () => Promise<void>): Promise<void> {
-    const { clock } = this.environment
-    return onceMore(
-      () => {
-        this.#lastsUntil = Number.POSITIVE_INFINITY
-        return run()
-      },
-      () => clock.now() >= this.#lastsUntil,
-    )
+  /** Runs assertions that only hold until `deadline`. A failure before it is final; a later one is inconclusive. */
+  async before(deadline: number, assertions: () => Promise<void>): Promise<void> {
+    try {
+      await assertions()
+    } catch (error) {
+      const lateByMs = this.environment.clock.now() - deadline
+      throw lateByMs >= 0 && error instanceof Error ? new InconclusiveError(lateByMs, error) : error
+    }
+  }
+
+  /** Runs assertions that hold until the TTL of the key's lease ends. */
+  whileValid(key: Key, assertions: () => Promise<void>): Promise<void> {
+    return this.before(this.#validUntil.get(key) ?? Number.POSITIVE_INFINITY, assertions)
+  }
+
+  /** Runs assertions that hold until the key may be free, allowing for the lock delay, minimum hold and `keepMs`. */
+  whileTaken(key: Key, assertions: () => Promise<void>): Promise<void> {
+    return this.before(this.#takenUntil.get(key) ?? Number.POSITIVE_INFINITY, assertions)
   }
 
   /** A key that nobody has used; with a name, one of this check's own namespace. */
@@ -79,7 +107,7 @@ export class Bench {
 
   claim(key: Key, over: Partial<Claim> = {}): Claim {
     const owner = this.environment.random.id()
-    const defaults = { ttlMs: this.ttlMs, lockDelayMs: 0, minHoldMs: 0, fenceFloor: 0n, queue: false }
+    const defaults = { ttlMs: this.longTtlMs, lockDelayMs: 0, minHoldMs: 0, fenceFloor: 0n, queue: false }
     return { key, owner, ...defaults, label: 'conformance', life: { pids: [process.pid] }, ...over }
   }
 
@@ -87,9 +115,21 @@ export class Bench {
   async hold(store: Store, key: Key, over: Partial<Claim> = {}): Promise<Hold> {
     const claim = this.claim(key, over)
     const askedAt = this.environment.clock.now()
-    const hold = this.held(claim, await store.acquire(claim, this.call))
-    this.#lastsUntil = askedAt + hold.grantedTtlMs
+    const outcome = await store.acquire(claim, this.call).catch((error: unknown) => {
+      // A store may give up on a lease that would be nearly over when it is granted.
+      const lateByMs = this.environment.clock.now() - (askedAt + claim.ttlMs / 2)
+      const gaveUp = error instanceof StoreError && error.effect !== 'unknown' && lateByMs >= 0
+      throw gaveUp ? new InconclusiveError(lateByMs, error) : error
+    })
+    const hold = this.held(claim, outcome)
+    this.#validUntil.set(key, askedAt + hold.grantedTtlMs)
+    this.#takenUntil.set(key, askedAt + Math.max(hold.grantedTtlMs + claim.lockDelayMs, claim.minHoldMs))
     return hold
+  }
+
+  /** Acquires a lease with the harness's short TTL, for checks of expiry. */
+  holdBriefly(store: Store, key: Key, over: Partial<Claim> = {}): Promise<Hold> {
+    return this.hold(store, key, { ttlMs: this.ttlMs, ...over })
   }
 
   held(claim: Claim, outcome: AcquireOutcome): Hold {
@@ -102,11 +142,23 @@ export class Bench {
     const { key, owner, ttlMs, lockDelayMs, fence, fenceFloor } = { ...hold, ...over }
     const askedAt = this.environment.clock.now()
     const outcome = await store.renew({ key, owner, ttlMs, lockDelayMs, fence, fenceFloor }, this.call)
-    if (outcome.kind === 'renewed') this.#lastsUntil = Math.max(this.#lastsUntil, askedAt + outcome.ttlMs)
+    if (outcome.kind === 'renewed') {
+      const end = askedAt + outcome.ttlMs
+      this.#validUntil.set(key, Math.max(this.#validUntil.get(key) ?? end, end))
+      this.#takenUntil.set(key, Math.max(this.#takenUntil.get(key) ?? end, end + lockDelayMs))
+    }
     return outcome
   }
 
+  assertRenewed(store: Store, hold: HeldRef, over: Partial<HeldRef> = {}): Promise<void> {
+    return this.whileValid(hold.key, async () => {
+      const outcome = await this.renew(store, hold, over)
+      assert.equal(outcome.kind, 'renewed', `the holder must be renewed, but the answer is ${show(outcome)}`)
+    })
+  }
+
   async release(store: Store, { key, owner }: HeldRef, keepMs = 0) {
+    if (keepMs > 0) this.#takenUntil.set(key, this.environment.clock.now() + keepMs)
     return store.release({ key, owner }, { ...this.call, keepMs })
   }
 
@@ -127,9 +179,11 @@ export class Bench {
   }
 
   async assertTaken(key: Key, when: string): Promise<void> {
-    const truth = await this.harness.truth?.(key)
-    assert.notEqual(truth, null, `the backend itself has forgotten the key ${when}`)
-    assert.ok(!(await this.isFree(key)), `the key must be taken ${when}, but somebody else was granted it`)
+    await this.whileTaken(key, async () => {
+      const truth = await this.harness.truth?.(key)
+      assert.notEqual(truth, null, `the backend itself has forgotten the key ${when}`)
+      assert.ok(!(await this.isFree(key)), `the key must be taken ${when}, but somebody else was granted it`)
+    })
   }
 
   /** Waits until the lease is over, had it last been granted or renewed just now. */
@@ -151,11 +205,12 @@ export class Bench {
   /** Looks until `seen` answers yes, `withinMs` at most. */
   async eventually(seen: () => boolean | Promise<boolean>, withinMs: number): Promise<boolean> {
     const { clock } = this.environment
-    const until = clock.now() + withinMs
-    for (;;) {
+    for (let remainingMs = withinMs; ; ) {
+      const polledAt = clock.now()
       if (await seen()) return true
-      if (clock.now() >= until) return false
+      if (remainingMs <= 0) return false
       await this.wait(Math.min(10, withinMs))
+      remainingMs -= Math.min(clock.now() - polledAt, MAX_POLL_CHARGE_MS)
     }
   }
 }

@@ -25,7 +25,7 @@ export const contentionChecks: readonly Check[] = [
       const stores = await openSeveral(bench)
       const [first] = stores as [Store]
       for (let round = 0; round < 2; round++) {
-        const hold = await bench.hold(first, bench.key())
+        const hold = await bench.holdBriefly(first, bench.key())
         await bench.wait(hold.grantedTtlMs - 5)
         let grants = 0
         for (let ask = 0; ask < 10; ask++) {

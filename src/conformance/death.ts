@@ -9,9 +9,9 @@ export const deathChecks: readonly Check[] = [
     name: 'death: the key of a process killed with -9 is free when its TTL has passed, if not before (B082)',
     applies: (_store, harness) => kills(harness),
     async run(bench) {
-      const claim = bench.claim(bench.key(), { life: { pids: [] } })
+      const claim = bench.claim(bench.key(), { ttlMs: bench.ttlMs, life: { pids: [] } })
       await bench.harness.kill?.(claim)
-      const control = await bench.hold(await bench.open(), bench.key())
+      const control = await bench.holdBriefly(await bench.open(), bench.key())
       await bench.past(control)
       if (await bench.isFree(claim.key)) return
       // A lease of a living client shows whether leases end at all; where sessions carry them, only a death ends them.

@@ -14,19 +14,19 @@ export const expiryChecks: readonly Check[] = [
       const store = await bench.open()
       const { ttlMs, traits } = bench
       const half = Math.ceil(ttlMs / 2)
-      const plain = await bench.hold(store, bench.key())
-      const renewed = await bench.hold(store, bench.key())
-      assert.equal((await bench.renew(store, renewed)).kind, 'renewed')
+      const plain = await bench.holdBriefly(store, bench.key())
+      const renewed = await bench.holdBriefly(store, bench.key())
+      await bench.assertRenewed(store, renewed)
       const holds = [plain, renewed]
       if (traits.revoke === 'refuses-renewal') {
-        const revoked = await bench.hold(store, bench.key())
+        const revoked = await bench.holdBriefly(store, bench.key())
         await store.revoke?.(revoked.key, { force: false }, bench.call)
         holds.push(revoked)
       }
       if (traits.lockDelay) {
-        holds.push(await bench.hold(store, bench.key(), { lockDelayMs: half }))
-        holds.push(await bench.hold(store, bench.key(), { minHoldMs: ttlMs + half }))
-        const kept = await bench.hold(store, bench.key())
+        holds.push(await bench.holdBriefly(store, bench.key(), { lockDelayMs: half }))
+        holds.push(await bench.holdBriefly(store, bench.key(), { minHoldMs: ttlMs + half }))
+        const kept = await bench.holdBriefly(store, bench.key())
         await bench.release(store, kept, ttlMs + half)
         holds.push(kept)
       }
@@ -43,10 +43,10 @@ export const expiryChecks: readonly Check[] = [
     name: 'expiry: never before the TTL has passed',
     async run(bench) {
       const store = await bench.open()
-      await bench.whileHeld(async () => {
-        const hold = await bench.hold(store, bench.key())
-        await bench.wait(hold.grantedTtlMs * 0.6)
-        await bench.assertTaken(hold.key, '0.6 of a TTL after the grant')
+      const hold = await bench.holdBriefly(store, bench.key())
+      await bench.wait(hold.grantedTtlMs * 0.6)
+      await bench.assertTaken(hold.key, '0.6 of a TTL after the grant')
+      await bench.whileValid(hold.key, async () => {
         const holding = await store.inspect(hold.key, bench.call)
         assert.equal(holding?.state, 'held')
         assert.equal(holding?.fence, hold.fence)
@@ -59,10 +59,10 @@ export const expiryChecks: readonly Check[] = [
     async run(bench) {
       const store = await bench.open()
       const lockDelayMs = bench.ttlMs * 2
-      const granted = await bench.hold(store, bench.key(), { lockDelayMs })
-      const renewed = await bench.hold(store, bench.key(), { lockDelayMs })
+      const granted = await bench.holdBriefly(store, bench.key(), { lockDelayMs })
+      const renewed = await bench.holdBriefly(store, bench.key(), { lockDelayMs })
       await bench.wait(granted.grantedTtlMs / 2)
-      assert.equal((await bench.renew(store, renewed)).kind, 'renewed')
+      await bench.assertRenewed(store, renewed)
       await bench.wait(granted.grantedTtlMs + bench.slackMs)
       await bench.assertTaken(granted.key, 'for the TTL and the lock delay after the grant')
       await bench.wait(bench.ttlMs)
@@ -75,7 +75,7 @@ export const expiryChecks: readonly Check[] = [
     async run(bench) {
       const store = await bench.open()
       const minHoldMs = bench.ttlMs * 2.5
-      const hold = await bench.hold(store, bench.key(), { minHoldMs })
+      const hold = await bench.holdBriefly(store, bench.key(), { minHoldMs })
       await bench.renew(store, hold)
       await bench.wait(bench.ttlMs * 1.5)
       await bench.assertTaken(hold.key, 'for its minimal hold')
@@ -88,7 +88,7 @@ export const expiryChecks: readonly Check[] = [
       const store = await bench.open()
       const { key } = await bench.hold(store, bench.key())
       await store.close()
-      const freed = await bench.eventually(() => bench.isFree(key), bench.ttlMs + bench.slackMs)
+      const freed = await bench.eventually(() => bench.isFree(key), bench.asyncLimitMs)
       assert.ok(freed, 'the key must be free once the session is closed')
     },
   },

@@ -38,7 +38,7 @@ export const fencingChecks: readonly Check[] = [
       }
       for (const [way, end] of otherEnds(bench)) {
         const [store] = stores as [Store]
-        const hold = await bench.hold(store, key)
+        const hold = await bench.hold(store, key, way === 'expired' ? { ttlMs: bench.ttlMs } : {})
         grew(hold.fence, 'later')
         await end(store, hold)
         const isGone = (await store.inspect(key, bench.call)) === null

@@ -36,7 +36,10 @@ export interface Harness {
   lostReply?(): Promise<LossyLink>
   /** Checks that do not apply, by name (without the harness's), each with the reason. An unknown name is an error. */
   readonly skip?: readonly Skip[]
-  /** A TTL short enough to wait for and long enough to act within, in ms. Default 400, or the shortest there is. */
+  /**
+   * The TTL of leases whose expiry a check waits for, in ms. Default 400, or the store's minimum. If a stall outlasts
+   * such a lease, the check runs again with twice the TTL, at most four times.
+   */
   readonly ttlMs?: number
   /** How late the backend may free what has ended, in ms. Default 100. */
   readonly slackMs?: number

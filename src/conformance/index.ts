@@ -1,6 +1,7 @@
+import type { StoreTraits } from '../store.js'
 import { acquireChecks } from './acquire.js'
 import { ambiguityChecks } from './ambiguity.js'
-import { Bench } from './bench.js'
+import { Bench, InconclusiveError } from './bench.js'
 import { cancellationChecks } from './cancellation.js'
 import type { Check } from './check.js'
 import { contentionChecks } from './contention.js'
@@ -64,7 +65,7 @@ export async function conformance(harness: Harness): Promise<Registered> {
   const skipped: Skip[] = []
   for (const check of applicable) {
     const name = `${harness.name}: ${check.name}`
-    const run = () => runOn(new Bench(harness, traits), check)
+    const run = () => runCheck(check, harness, traits)
     const reason = reasons.get(check.name)
     if (reason === undefined) {
       tests.push(check.name)
@@ -81,11 +82,19 @@ export async function conformance(harness: Harness): Promise<Registered> {
 /** The names of all checks, for skips and for documents. */
 export const checkNames: readonly string[] = checks.map((check) => check.name)
 
-async function runOn(bench: Bench, check: Check): Promise<void> {
-  try {
-    await check.run(bench)
-  } finally {
-    await bench.close()
+const MAX_TTL_FACTOR = 16
+
+/** Runs a check. If it was inconclusive, runs it again with twice the TTL; every other failure is final. */
+async function runCheck(check: Check, harness: Harness, traits: StoreTraits): Promise<void> {
+  for (let ttlFactor = 1; ; ttlFactor *= 2) {
+    const bench = new Bench(harness, traits, ttlFactor)
+    try {
+      return await check.run(bench)
+    } catch (error) {
+      if (!(error instanceof InconclusiveError) || ttlFactor === MAX_TTL_FACTOR) throw error
+    } finally {
+      await bench.close()
+    }
   }
 }
 

@@ -61,7 +61,7 @@ export const orderChecks: readonly Check[] = [
 /** One holds, two are in line. */
 async function line(bench: Bench, ttlMs = bench.ttlMs) {
   const store = await bench.open()
-  const holder = bench.claim(bench.key(), { ttlMs })
+  const holder = bench.claim(bench.key())
   bench.held(holder, await store.acquire(holder, bench.call))
   const waiting = { ttlMs, queue: true }
   const [first, second] = [bench.claim(holder.key, waiting), bench.claim(holder.key, waiting)]

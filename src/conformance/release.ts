@@ -25,7 +25,7 @@ export const releaseChecks: readonly Check[] = [
       const never = bench.claim(bench.key())
       assert.equal((await store.release(never, bench.call)).kind, 'absent')
 
-      const expired = await bench.hold(store, bench.key())
+      const expired = await bench.holdBriefly(store, bench.key())
       await bench.past(expired)
       const isGone = (await store.inspect(expired.key, bench.call)) === null
       if (isGone) assert.equal((await bench.release(store, expired)).kind, 'absent')
@@ -55,7 +55,10 @@ export const releaseChecks: readonly Check[] = [
     applies: keeps,
     async run(bench) {
       const store = await bench.open()
-      const [plain, revoked] = [await bench.hold(store, bench.key()), await bench.hold(store, bench.key())]
+      const [plain, revoked] = [
+        await bench.holdBriefly(store, bench.key()),
+        await bench.holdBriefly(store, bench.key()),
+      ]
       if (bench.traits.revoke === 'refuses-renewal') await store.revoke?.(revoked.key, { force: false }, bench.call)
       for (const hold of [plain, revoked]) await release(bench, store, hold, bench.ttlMs * 2)
       // Longer than the lease had left, and not a moment less.
@@ -78,13 +81,15 @@ export const releaseChecks: readonly Check[] = [
       const holding = await store.inspect(claim.key, bench.call)
       if (holding === null) return
 
-      assert.equal(holding.state, 'kept')
-      const again = await store.acquire(claim, bench.call)
-      assert.equal(again.kind, 'held', 'the former owner asked again, and a kept key was given to it')
-      assert.equal((await bench.release(store, hold)).kind, 'absent', 'the former owner must have nothing to release')
-      const renewal = await bench.renew(store, hold)
-      const { state } = (await store.inspect(claim.key, bench.call)) ?? {}
-      assert.equal(state, 'kept', `a release or a renewal (${show(renewal)}) by the former owner changed a kept key`)
+      await bench.whileTaken(claim.key, async () => {
+        assert.equal(holding.state, 'kept')
+        const again = await store.acquire(claim, bench.call)
+        assert.equal(again.kind, 'held', 'the former owner asked again, and a kept key was given to it')
+        assert.equal((await bench.release(store, hold)).kind, 'absent', 'the former owner must have nothing to release')
+        const renewal = await bench.renew(store, hold)
+        const { state } = (await store.inspect(claim.key, bench.call)) ?? {}
+        assert.equal(state, 'kept', `a release or a renewal (${show(renewal)}) by the former owner changed a kept key`)
+      })
       await bench.wait(keepMs + bench.slackMs)
       // A second kept key, which nobody touched, shows when this one would have ended.
       if (await bench.isFree(control.key)) await bench.assertFree(claim.key, 'when it was kept long enough')
@@ -93,10 +98,12 @@ export const releaseChecks: readonly Check[] = [
 ]
 
 async function release(bench: Bench, store: Store, hold: Hold, keepMs: number): Promise<void> {
-  const outcome = await bench.release(store, hold, keepMs)
-  assert.equal(
-    outcome.kind,
-    'released',
-    `a release that keeps the key is a release, but the answer is ${show(outcome)}`,
-  )
+  await bench.whileValid(hold.key, async () => {
+    const outcome = await bench.release(store, hold, keepMs)
+    assert.equal(
+      outcome.kind,
+      'released',
+      `a release that keeps the key is a release, but the answer is ${show(outcome)}`,
+    )
+  })
 }

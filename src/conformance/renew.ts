@@ -8,17 +8,17 @@ export const renewChecks: readonly Check[] = [
     name: 'renew: the owner is renewed with the fence of its grant, and its TTL is restored',
     async run(bench) {
       const store = await bench.open()
-      await bench.whileHeld(async () => {
-        const hold = await bench.hold(store, bench.key())
-        for (let i = 0; i < 2; i++) {
-          await bench.wait(hold.grantedTtlMs * 0.6)
+      const hold = await bench.holdBriefly(store, bench.key())
+      for (let i = 0; i < 2; i++) {
+        await bench.wait(hold.grantedTtlMs * 0.6)
+        await bench.whileValid(hold.key, async () => {
           const outcome = await bench.renew(store, hold)
           assert.equal(outcome.kind, 'renewed', `the holder must be renewed, but the answer is ${show(outcome)}`)
           assert.equal(outcome.kind === 'renewed' && outcome.fence, hold.fence)
-        }
-        await bench.wait(hold.grantedTtlMs * 0.6)
-        await bench.assertTaken(hold.key, '0.6 of a TTL after a renewal')
-      })
+        })
+      }
+      await bench.wait(hold.grantedTtlMs * 0.6)
+      await bench.assertTaken(hold.key, '0.6 of a TTL after a renewal')
     },
   },
   {
@@ -26,12 +26,10 @@ export const renewChecks: readonly Check[] = [
     applies: (store, harness) => store.traits.ttlMinMs * 4 <= (harness.ttlMs ?? 400),
     async run(bench) {
       const store = await bench.open()
-      await bench.whileHeld(async () => {
-        const hold = await bench.hold(store, bench.key())
-        assert.equal((await bench.renew(store, hold, { ttlMs: Math.floor(bench.ttlMs / 4) })).kind, 'renewed')
-        await bench.wait(hold.grantedTtlMs * 0.6)
-        await bench.assertTaken(hold.key, 'for the whole of the longer TTL')
-      })
+      const hold = await bench.holdBriefly(store, bench.key())
+      await bench.assertRenewed(store, hold, { ttlMs: Math.floor(bench.ttlMs / 4) })
+      await bench.wait(hold.grantedTtlMs * 0.6)
+      await bench.assertTaken(hold.key, 'for the whole of the longer TTL')
     },
   },
   {
@@ -63,8 +61,9 @@ export const renewChecks: readonly Check[] = [
     name: 'renew: never re-creates or revives what is gone',
     async run(bench) {
       for (const [way, end] of waysToEnd(bench)) {
+        const ttlMs = way === 'expired' ? bench.ttlMs : bench.longTtlMs
         const store = await bench.open()
-        const hold = await bench.hold(store, bench.key())
+        const hold = await bench.hold(store, bench.key(), { ttlMs })
         await end(store, hold)
         if (await store.inspect(hold.key, bench.call)) continue
         await bench.renew(store, hold)
@@ -76,8 +75,12 @@ export const renewChecks: readonly Check[] = [
     name: 'renew: an owner whose lease is over is told so',
     async run(bench) {
       for (const [way, end] of waysToEnd(bench)) {
+        const ttlMs = way === 'expired' ? bench.ttlMs : bench.longTtlMs
         const [store, other] = [await bench.open(), await bench.open()]
-        const [left, taken] = [await bench.hold(store, bench.key()), await bench.hold(store, bench.key())]
+        const [left, taken] = [
+          await bench.hold(store, bench.key(), { ttlMs }),
+          await bench.hold(store, bench.key(), { ttlMs }),
+        ]
         await end(store, left, taken)
 
         const { kind } = await other.acquire(bench.claim(taken.key), bench.call)

@@ -57,7 +57,9 @@ export const revokeChecks: readonly Check[] = [
       const neighbour = await bench.hold(store, bench.key())
       const outcome = await revoke(bench, operator, hold.key, true)
       assert.equal(outcome?.kind, 'freed')
-      const freed = await bench.eventually(() => bench.isFree(hold.key), bench.slackMs)
+      // A server ends a session asynchronously.
+      const withinMs = bench.traits.expiry === 'session' ? bench.asyncLimitMs : bench.slackMs
+      const freed = await bench.eventually(() => bench.isFree(hold.key), withinMs)
       assert.ok(freed, 'the key must be free after it was taken away')
       if (!outcome?.alsoFreed)
         assert.equal((await bench.renew(store, neighbour)).kind, 'renewed', 'a neighbour went with it')

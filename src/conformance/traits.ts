@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
-import { StoreError } from '../errors.js'
 import type { Store, StoreTraits } from '../store.js'
-import type { Bench, Hold } from './bench.js'
+import { type Bench, type Hold, InconclusiveError } from './bench.js'
 import type { Check } from './check.js'
 import { onceMore } from './once-more.js'
 
@@ -73,11 +72,16 @@ export const traitsChecks: readonly Check[] = [
     name: 'traits: the time that a probe tells is the time now, however old the connection is',
     async run(bench) {
       const store = await bench.open()
+      const startedAt = bench.environment.clock.now()
       const before = (await store.probe(bench.call)).serverTimeMs
+      if (before === undefined) return
       await bench.wait(1_000)
       const after = (await store.probe(bench.call)).serverTimeMs
-      if (before === undefined || after === undefined) return
-      assert.ok(after - before >= 900, `${after - before} ms have passed by the backend, and 1,000 ms in truth`)
+      if (after === undefined) return
+      // A store that estimates the server's time can be off by half of a slow round trip.
+      await bench.before(startedAt + 1_200, async () => {
+        assert.ok(after - before >= 900, `${after - before} ms have passed by the backend, and 1,000 ms in truth`)
+      })
     },
   },
   {
@@ -101,13 +105,8 @@ export const traitsChecks: readonly Check[] = [
 
 /** On a busy machine the shortest lease is over before its answer comes, and a store may refuse to ask for it: then once more. */
 function holdInTime(bench: Bench, store: Store, ttlMs: number): Promise<Hold> {
-  const { clock } = bench.environment
-  let askedAt = 0
   return onceMore(
-    () => {
-      askedAt = clock.now()
-      return bench.hold(store, bench.key(), { ttlMs })
-    },
-    (error) => error instanceof StoreError && error.effect === 'none' && clock.now() - askedAt >= ttlMs / 2,
+    () => bench.hold(store, bench.key(), { ttlMs }),
+    (error) => error instanceof InconclusiveError,
   )
 }

@@ -3,8 +3,6 @@ import type { Store } from '../store.js'
 import type { Check } from './check.js'
 
 const notifies = (store: Store) => store.traits.wakeup === 'notify'
-/** Far below any poll, far above a notification. */
-const HEARD_WITHIN_MS = 1_000
 
 export const watchChecks: readonly Check[] = [
   {
@@ -16,7 +14,7 @@ export const watchChecks: readonly Check[] = [
       let hints = 0
       const watch = await waiting.watch?.(bench.claim(hold.key), () => hints++, bench.call)
       await bench.release(store, hold)
-      assert.ok(await bench.eventually(() => hints > 0, HEARD_WITHIN_MS), 'a release went unheard')
+      assert.ok(await bench.eventually(() => hints > 0, bench.asyncLimitMs), 'a release went unheard')
       watch?.close()
     },
   },
@@ -29,7 +27,7 @@ export const watchChecks: readonly Check[] = [
       let hints = 0
       const watch = await store.watch?.(hold, () => hints++, bench.call)
       await operator.revoke?.(hold.key, { force: false }, bench.call)
-      assert.ok(await bench.eventually(() => hints > 0, HEARD_WITHIN_MS), 'a revoke went unheard')
+      assert.ok(await bench.eventually(() => hints > 0, bench.asyncLimitMs), 'a revoke went unheard')
       watch?.close()
     },
   },
