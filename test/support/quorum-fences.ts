@@ -10,21 +10,23 @@ const READY_AFTER_MS = MAX_TTL_MS + 1_000
 const NOTICED_MS = 300
 
 /** Goes on until there were so many turns and so many restarts. Restarts are never trusted: a wrong grant would show. */
-export async function fencesOverRestarts(least: {
-  readonly turns: number
-  readonly restarts: number
-}): Promise<ContestReport & { readonly restarts: number }> {
+export async function fencesOverRestarts(
+  least: {
+    readonly turns: number
+    readonly restarts: number
+  },
+  load = { processes: 4, holdMs: 1 },
+): Promise<ContestReport & { readonly restarts: number }> {
   const servers = await forgetfulServers(3)
   let restarts = 0
   try {
     await sleep(READY_AFTER_MS)
     const report = await contest({
-      processes: 4,
+      ...load,
       ports: servers.map(({ port }) => port),
       keys: ['a', 'b', 'c', 'd'],
       ttlMs: MAX_TTL_MS,
       maxTtlMs: MAX_TTL_MS,
-      holdMs: 1,
       during: async (turns) => {
         while (restarts < least.restarts || turns() < least.turns) {
           const server = servers[restarts++ % servers.length]

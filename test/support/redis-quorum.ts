@@ -13,6 +13,7 @@ import { type QuorumOptions, quorumStore } from '../../src/stores/quorum.js'
 import { type RedisOptions, redisStore } from '../../src/stores/redis.js'
 import { establishedRedis, type RedisServer, redisServer } from './servers/redis.js'
 import { CLIENTS } from './servers/redis-clients.js'
+import { until } from './until.js'
 
 /** One is enough: what differs between them is tested on one server. */
 export const QUORUM_LIBRARY = 'ioredis 6'
@@ -39,9 +40,18 @@ export class RedisQuorum {
     return store
   }
 
-  /** TTL 10 s, so that a member has half a second for an answer: a busy machine does not look like a silent one. */
+  /** The default TTL of 30 s gives each member 1.5 s to reply, so that a stall does not look like an outage. */
   async leases(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
-    const leases = createLeases(await this.store(opening), { ttlMs: 10_000, ...options })
+    return this.#leasesOn(await this.store(opening), options)
+  }
+
+  /** Like `leases`, but resolves when every member has a vote. */
+  async connected(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await introduced(await this.store(opening)), options)
+  }
+
+  #leasesOn(store: Store, options: LeasesOptions): Leases {
+    const leases = createLeases(store, { ttlMs: 30_000, ...options })
     this.atEnd(() => leases.close().catch(() => {}))
     return leases
   }
@@ -110,4 +120,13 @@ export async function redisQuorum(
   const quorum = new RedisQuorum(await servers)
   t.after(() => quorum.end())
   return quorum
+}
+
+/** Waits until every member has a vote. A new quorum otherwise starts as soon as a majority has connected. */
+export async function introduced(store: Store): Promise<Store> {
+  await until('every member has a vote', async () => {
+    const { findings } = await store.probe({ signal: new AbortController().signal })
+    return !findings.some(({ message }) => message.includes('no vote'))
+  })
+  return store
 }

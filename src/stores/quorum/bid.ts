@@ -152,7 +152,7 @@ export class Bid {
     if (this.#until === undefined) {
       const ms = PATIENCE.ms + PATIENCE.trips * (now - this.#startedAt)
       this.#until = now + Math.min(ms, this.#board.patienceMs(this.#claim.ttlMs) / 2)
-      this.#patience = this.#board.environment.clock.timer(this.#until - now, () => {
+      this.#patience = this.#replyTimer(this.#until - now, () => {
         this.#chair.isSilent ||= this.#votes.of(this.#chair) === null
         this.#judge()
       })
@@ -233,7 +233,7 @@ export class Bid {
     const { members, environment } = this.#board
     this.#isOver = false
     this.#end?.cancel()
-    this.#end = environment.clock.timer(this.#board.patienceMs(this.#claim.ttlMs), () => {
+    this.#end = this.#replyTimer(this.#board.patienceMs(this.#claim.ttlMs), () => {
       // Where this process was held up, answers are waiting to be read: they come first.
       this.#end = environment.clock.timer(1, () => {
         if (!isSecond && this.#votes.asked - this.#votes.count(null) < members.need) return this.#limit(true)
@@ -242,6 +242,10 @@ export class Bid {
         this.#judge()
       })
     })
+  }
+
+  #replyTimer(ms: number, callback: () => void): Timer {
+    return this.#board.environment.clock.timer(ms, callback, { afterIo: true })
   }
 
   #now(): number {

@@ -1,5 +1,6 @@
 import type { Environment } from '../../environment.js'
 import { StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../permanent.js'
 import type { Key, Store } from '../../store.js'
 import { Member } from './member.js'
 import { hurried, poll } from './poll.js'
@@ -62,7 +63,7 @@ export class Members {
 
   /** Why nothing may be asked of this quorum: two of them are the same server. */
   get refusal(): StoreUnsafeError | null {
-    return this.#twins === null ? null : new StoreUnsafeError(this.#twins)
+    return this.#twins === null ? null : markPermanent(new StoreUnsafeError(this.#twins))
   }
 
   refuseTwins(): void {
@@ -79,11 +80,16 @@ export class Members {
   }
 
   /** Asks a member who it is, and what follows from that. */
-  async introduce(member: Member): Promise<void> {
+  async introduce(member: Member, isRepeat = false): Promise<void> {
+    const { clock } = this.#environment
+    const sentAt = clock.now()
     const before = member.server?.id
     const { id } = await member.probe()
     if (id !== before) this.#rank()
     this.#compareClocks()
+    // A slow round trip distorts the measured clock offset, which could cost a healthy member its vote until the next
+    // periodic probe. Measure once more; any exclusion stands until then.
+    if (!isRepeat && clock.now() - sentAt > MAX_APART_MS) this.introduce(member, true).catch(() => {})
   }
 
   /**

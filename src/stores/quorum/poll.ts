@@ -77,12 +77,13 @@ export function poll<T, R>(
       isOver = true
       timer?.cancel()
     }
+    const expire = () => {
+      for (const member of members) member.isSilent ||= answers.of(member) === undefined
+      look(true)
+    }
     const limit = (ms: number) => {
       timer?.cancel()
-      timer = clock.timer(ms, () => {
-        for (const member of members) member.isSilent ||= answers.of(member) === undefined
-        look(true)
-      })
+      timer = clock.timer(ms, expire, { afterIo: true })
     }
     const answered = (member: Member, answer: Answer<T>) => {
       // The verdict was given over what there was.

@@ -1,4 +1,5 @@
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { isPermanent, markPermanent } from '../../permanent.js'
 import type { AcquireOutcome } from '../../store.js'
 import type { Vote } from './ballot.js'
 import { type Member, mayStand } from './member.js'
@@ -84,8 +85,11 @@ export function noMajority(
       new Error(`${member.place}: ${textOf(member, answer)}`, answer instanceof Error ? { cause: answer } : {}),
   )
   const message = `${what} (${need} of ${answers.length} are needed): ${together(answers)}`
-  const unsafe = answers.filter(([, answer]) => answer instanceof StoreUnsafeError)
-  if (unsafe.length > answers.length - need) return new StoreUnsafeError(message)
+  const unsafe = answers.map(([, answer]) => answer).filter((answer) => answer instanceof StoreUnsafeError)
+  // A release may go to fewer members than a majority.
+  const spare = Math.max(answers.length - need, 0)
+  if (unsafe.filter(isPermanent).length > spare) return markPermanent(new StoreUnsafeError(message))
+  if (unsafe.length > spare) return new StoreUnsafeError(message)
   const stands = answers.some(([, answer]) => answer instanceof Error && mayStand(answer))
   return new StoreError(message, effect ?? (stands ? 'unknown' : 'none'), { errors })
 }

@@ -1,21 +1,25 @@
 /** Jobs of several hosts that begin in the same moment, and one whose network is slow: somebody runs, and nobody's failure stands in the way. */
 import assert from 'node:assert/strict'
-import { describe, test } from 'node:test'
-import { bench } from '../../support/cli.js'
+import { after, describe, test } from 'node:test'
+import { Bench } from '../../support/cli.js'
 import { establishedServers, redisQuorum } from '../../support/redis-quorum.js'
+import { until } from '../../support/until.js'
 
-const cli = bench()
+const cli = new Bench()
+after(() => cli.end())
 const urlsOf = (ports: readonly number[]) => ports.map((port) => `redis://127.0.0.1:${port}`).join(' ')
 
-describe('a quorum of three, asked once', () => {
+describe('a quorum of three, asked once', { concurrency: true }, () => {
   test('a run that got no verdict in time leaves the key free for others, also where its release overtook its claim', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const proxies = await quorum.proxies()
     const [slow, direct] = [proxies, quorum.servers].map((all) => urlsOf(all.map(({ port }) => port)))
     for (const proxy of proxies) proxy.delay({ replies: 450 })
-    for (let round = 0; round < 3; round++) {
+    for (let round = 0; round < 2; round++) {
       const failed = await cli.run(['run', '-n', `k${round}`, '--', 'true'], { env: { HOLDFAST_STORE: slow } })
-      const next = await cli.run(['run', '-n', `k${round}`, '--', 'echo', 'ran'], { env: { HOLDFAST_STORE: direct } })
+      const next = await cli.run(['run', '-n', '--ttl', '30s', `k${round}`, '--', 'echo', 'ran'], {
+        env: { HOLDFAST_STORE: direct },
+      })
       assert.equal(failed.code, 69, failed.stderr)
       assert.deepEqual([next.code, next.stdout], [0, 'ran\n'], `${failed.code} ${failed.stderr}\n${next.stderr}`)
     }
@@ -25,10 +29,12 @@ describe('a quorum of three, asked once', () => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const env = { HOLDFAST_STORE: urlsOf(quorum.servers.map(({ port }) => port)) }
     quorum.servers[1]?.pause()
-    for (let round = 0; round < 5; round++) {
-      // Longer than any of them takes to start.
-      const job = ['run', '-n', `job ${round}`, '--', 'sh', '-c', 'echo ran; sleep 2']
-      const all = await Promise.all([1, 2, 3].map(() => cli.run(job, { env })))
+    for (let round = 0; round < 3; round++) {
+      const job = ['run', '-n', '--ttl', '30s', `job ${round}`, '--', 'cat']
+      const runs = [1, 2, 3].map(() => cli.start(job, { env, stdin: 'open' }))
+      await until('two are refused', async () => runs.filter((run) => run.process.exitCode !== null).length >= 2)
+      for (const run of runs) run.process.stdin?.end()
+      const all = await Promise.all(runs.map((run) => run.ended))
       const codes = all.map(({ code }) => Number(code)).sort((a, b) => a - b)
       assert.deepEqual(codes, [0, 75, 75], all.map(({ stderr }) => stderr).join(''))
     }

@@ -115,7 +115,7 @@ describe('three Redis servers', () => {
 
   // The last one: from here on servers are missing.
   test('B215: one server dies under a held key: no loss, and others are refused; with two dead there is no verdict: 69', async () => {
-    const holder = cli.start(['run', '--ttl', '2s', 'k', '--', 'sh', '-c', 'echo up; cat'], { env, stdin: 'open' })
+    const holder = cli.start(['run', '--ttl', '8s', 'k', '--', 'sh', '-c', 'echo up; cat'], { env, stdin: 'open' })
     await holder.saw(/up/)
     // Who was late at first is taken in with a renewal.
     await until('all have it', async () =>
@@ -124,7 +124,8 @@ describe('three Redis servers', () => {
       ),
     )
     await servers[1]?.kill()
-    const ended = new Promise((resolve) => setTimeout(resolve, 2_500))
+    const expiry = async () => Number(await servers[0]?.send('PEXPIRETIME', 'holdfast:lease:default:k'))
+    const expiryAtFailure = await expiry()
     const [refused, show, empty] = await Promise.all([
       cli.run(['run', '-n', 'k', '--', 'true'], { env }),
       cli.run(['show', 'k'], { env }),
@@ -134,7 +135,7 @@ describe('three Redis servers', () => {
         .then(() => cli.run(['run', '--trust-restart', '--quiet', 'other', '--', 'true'], { env })),
     ])
     assert.deepEqual([refused.code, show.code, empty?.code], [75, 0, 0], refused.stderr + show.stderr + empty?.stderr)
-    await ended
+    await until('the lease is renewed', async () => (await expiry()) > expiryAtFailure)
     holder.process.stdin?.end()
     const { code, stderr } = await holder.ended
     assert.equal(code, 0, stderr)

@@ -1,17 +1,16 @@
 /** The whole suite on a quorum of three real Redis servers. */
 import { after } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
-import type { Claim, Key, Store } from '../../../src/store.js'
+import type { Claim, Key } from '../../../src/store.js'
 import { conformanceSharedBy, killedHolder } from '../../support/redis-harness.js'
-import { forgetfulServers, openQuorum, QUORUM_LIBRARY } from '../../support/redis-quorum.js'
+import { forgetfulServers, introduced, openQuorum, QUORUM_LIBRARY } from '../../support/redis-quorum.js'
 import { rawLease } from '../../support/redis-raw.js'
 
 /** Each with keys and fences of its own on the same servers. */
 const LANES = ['a', 'b', 'c', 'd']
 /** The leases of the suite are so short that a busy machine would look like a silent member. */
-const PATIENT = { memberTimeoutMs: 500 }
-/** Each client opens three connections before it can ask. */
-const TTL_MS = 1_600
+const PATIENT = { memberTimeoutMs: 3_000 }
+const TTL_MS = 600
 
 const servers = await forgetfulServers(3)
 after(() => Promise.all(servers.map((server) => server.end())))
@@ -38,26 +37,13 @@ function harness(prefix: string) {
     const proxied = proxies.map(({ port }) => port)
     const store = await openQuorum(proxied, options, PATIENT)
     // Connected: what is lost before that was never asked.
-    await store.probe({ signal: new AbortController().signal })
-    // A connection that was being opened while answers were lost is given up after 2 s. Until then the core repeats a release; so does this.
-    let isLosing = false
-    const release: Store['release'] = async (...args) => {
-      for (let tries = 1; ; tries++) {
-        try {
-          return await store.release(...args)
-        } catch (error) {
-          if (isLosing || tries === 20) throw error
-        }
-      }
-    }
+    await introduced(store)
     return {
-      store: { ...store, release },
+      store,
       lose: () => {
-        isLosing = true
         for (const proxy of proxies) proxy.loseReplies()
       },
       heal: () => {
-        isLosing = false
         for (const proxy of proxies) proxy.heal()
       },
     }
@@ -65,7 +51,7 @@ function harness(prefix: string) {
 
   return {
     name: `quorum of 3 on Redis, ${prefix}`,
-    open: () => openQuorum(ports, options, PATIENT),
+    open: () => openQuorum(ports, options, PATIENT).then(introduced),
     wait: (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms)),
     ttlMs: TTL_MS,
     truth,

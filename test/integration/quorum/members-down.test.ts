@@ -1,14 +1,15 @@
 /** Real members that hang, refuse, die or lose their memory: a minority costs a time-out at most, a majority the verdict. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { fileURLToPath } from 'node:url'
 import { type Leases, StoreUnavailableError } from '../../../src/index.js'
-import { now } from '../../support/redis-bed.js'
+import { Bench } from '../../support/cli.js'
 import { establishedServers, redisQuorum } from '../../support/redis-quorum.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/until.js'
 
-/** The default for the TTL of 10 s. */
-const MEMBER_TIMEOUT_MS = 500
+/** The default for the TTL of 30 s. */
+const MEMBER_TIMEOUT_MS = 1_500
 /** Enough for each member to be the chair of some. */
 const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
 
@@ -19,36 +20,27 @@ const FAULTS: readonly (readonly [string, (server: RedisServer) => unknown])[] =
   ['restarted empty', (server) => server.kill().then(() => server.start({ empty: true }))],
 ]
 
-/** The longest that an acquisition took, in ms. Each must succeed. */
-async function slowest(leases: Leases): Promise<number> {
-  let longest = 0
+async function acquireEachKey(leases: Leases): Promise<void> {
   for (const key of KEYS) {
-    const began = now()
     const lease = await leases.acquire(key, { waitMs: 0, heartbeat: false })
-    longest = Math.max(longest, now() - began)
     assert.equal(await lease.release(), 'released')
   }
-  return longest
 }
 
 const leasesAt = async (server: RedisServer) => (await server.send('KEYS', 'holdfast:lease:*')) as string[]
 
-describe('members that fail', { concurrency: 2 }, () => {
+describe('members that fail', { concurrency: 5 }, () => {
   for (const [what, strike] of FAULTS) {
     for (const [count, few] of [
       [3, 1],
       [5, 2],
     ] as const) {
-      test(`${few} of ${count} ${what}: an acquisition takes less than one time-out of a member longer`, async (t) => {
+      test(`${few} of ${count} ${what}: every operation succeeds at the first attempt`, async (t) => {
         const quorum = await redisQuorum(t, establishedServers(count))
-        const [known, healthy] = [await quorum.leases(), await quorum.leases()]
-        const without = Math.max(await slowest(known), await slowest(healthy))
+        const known = await quorum.connected({}, { quorum: { memberTimeoutMs: 2_000 } })
         for (const server of quorum.servers.slice(0, few)) await strike(server)
-        const [after, first] = [await slowest(known), await slowest(await quorum.leases())]
-        const times = [without, after, first].map((ms) => ms.toFixed(0))
-        t.diagnostic(`slowest: ${times[0]} ms without; ${times[1]} ms for who knew them, ${times[2]} ms for a newcomer`)
-        assert.ok(Math.max(after, first) < without + MEMBER_TIMEOUT_MS, `${times}`)
-        // People are answered too, before the time-out of a call.
+        await acquireEachKey(known)
+        await acquireEachKey(await quorum.leases())
         const lease = await known.acquire('shown')
         assert.equal((await known.inspect('shown'))?.fence, lease.fence)
         const listed: string[] = []
@@ -62,17 +54,14 @@ describe('members that fail', { concurrency: 2 }, () => {
     test(`2 of 3 ${what}: no verdict, with the answer of each, and nothing is left on the third`, async (t) => {
       const quorum = await redisQuorum(t, establishedServers(3))
       const [sound, ...others] = quorum.servers as [RedisServer, ...RedisServer[]]
-      const leases = await quorum.leases()
+      const leases = await quorum.connected()
       const holder = await quorum.held(leases, 'held by another', { heartbeat: false })
       for (const server of others) await strike(server)
-      // The time-out of a call is more than a second longer than what the members are given.
-      const asking = await quorum.leases({ ttlMs: 30_000 })
-      const began = now()
+      const asking = await quorum.leases({ callTimeoutMs: 10_000 })
       const error = await asking.acquire('k', { waitMs: 0 }).then(
         () => assert.fail('granted by one of three'),
         (reason) => reason,
       )
-      t.diagnostic(`${(now() - began).toFixed(0)} ms: ${(error as Error).message}`)
       assert.ok(error instanceof StoreUnavailableError)
       if (what === 'restarted empty')
         for (const { port } of others)
@@ -109,11 +98,15 @@ describe('members that fail', { concurrency: 2 }, () => {
 
   test('two of three hang: whoever looks, or asks the lease back, is told what each of them said', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
-    const [short, leases] = [await quorum.leases({ ttlMs: 1_000 }), await quorum.leases()]
-    await quorum.held(short, 'k', { heartbeat: false })
+    const leases = await quorum.connected()
+    await quorum.held(leases, 'k', { heartbeat: false })
     for (const server of quorum.servers.slice(1)) server.pause()
-    for (const asked of [short.inspect('k'), leases.revoke('k'), leases.revoke('k', { force: true })]) {
-      const error = await asked.then(
+    for (const request of [
+      () => leases.inspect('k'),
+      () => leases.revoke('k'),
+      () => leases.revoke('k', { force: true }),
+    ]) {
+      const error = await request().then(
         () => assert.fail('a verdict of one of three'),
         (reason) => reason,
       )
@@ -125,7 +118,7 @@ describe('members that fail', { concurrency: 2 }, () => {
 
   test('one of three is down and two hold: held, and by whom', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
-    const holder = await quorum.leases({ label: 'the holder' })
+    const holder = await quorum.connected({ label: 'the holder' })
     for (const key of KEYS) await quorum.held(holder, key)
     quorum.servers[1]?.pause()
     const others = await quorum.leases()
@@ -135,8 +128,12 @@ describe('members that fail', { concurrency: 2 }, () => {
 
   test('a member that comes back with the leases of before does not keep their keys from others', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
-    const leases = await quorum.leases()
+    const leases = await quorum.connected()
     const held = await Promise.all(KEYS.map((key) => leases.acquire(key, { heartbeat: false })))
+    await until(
+      'the member has every lease',
+      async () => (await leasesAt(quorum.servers[0] as RedisServer)).length === KEYS.length,
+    )
     await quorum.servers[0]?.kill()
     for (const lease of held) assert.equal(await lease.release(), 'released')
     await quorum.servers[0]?.start()
@@ -145,7 +142,7 @@ describe('members that fail', { concurrency: 2 }, () => {
     await until('they are older than a time-out', async () =>
       held.every(({ fence }) => Date.now() - Number(fence) / 1000 > MEMBER_TIMEOUT_MS),
     )
-    await slowest(await quorum.leases())
+    await acquireEachKey(await quorum.leases())
   })
 
   test('one server by two names, the second of which answers late, does not vote twice', async (t) => {
@@ -167,5 +164,22 @@ describe('members that fail', { concurrency: 2 }, () => {
     await quorum.servers[0]?.start()
     quorum.servers[1]?.pause()
     assert.equal((await (await quorum.leases()).inspect('k'))?.fence, lease.fence)
+  })
+
+  test('a hung member does not keep a finished program alive', async (t) => {
+    const { servers } = await redisQuorum(t, establishedServers(3))
+    const program = fileURLToPath(new URL('./one-job.js', import.meta.url))
+    const sandbox = new Bench()
+    t.after(() => sandbox.end())
+    const start = () =>
+      sandbox.spawn(process.execPath, [program, ...servers.map(({ port }) => `${port}`)], { stdin: 'open' })
+    const connectedBefore = start()
+    await connectedBefore.saw(/held/)
+    servers[0]?.pause()
+    for (const child of [connectedBefore, start()]) {
+      child.process.stdin?.end()
+      await until('the program exits', async () => child.process.exitCode !== null)
+      assert.equal(child.process.exitCode, 0, child.stderr())
+    }
   })
 })

@@ -35,6 +35,7 @@ function certify(name: string, storeText: string): { status: number | null; fail
     lib: ['ES2023', 'ESNext.Disposable'],
     types: ['node'],
     strict: true,
+    skipLibCheck: true,
     exactOptionalPropertyTypes: true,
     noUncheckedIndexedAccess: true,
     outDir: 'out',
@@ -46,7 +47,7 @@ function certify(name: string, storeText: string): { status: number | null; fail
 
   // Not as a child of this test runner, whose protocol it would speak.
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
-  const args = ['--test', '--test-reporter=tap', join(project, 'out/map-store.test.mjs')]
+  const args = ['--test-reporter=tap', join(project, 'out/map-store.test.mjs')]
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: project, env, encoding: 'utf8' })
   const failed = [...stdout.matchAll(/^not ok \d+ - (map: .*)$/gm)].map(([, test = '']) => test)
   return { status, failed, output: stdout + stderr }

@@ -1,47 +1,51 @@
 /** Votes that are split among those who come at once, while a member says nothing: nobody has a majority, and one of them must have the key. */
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { answered } from '../../../src/cancelled.js'
 import { delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import { virtualTest } from './virtual-test.js'
 
 /** Enough for each member to be the chair of some, the silent one too. */
 const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
 
-test('each of two has one of three members first, and the third is silent: one of them is granted the key', async () => {
-  const servers = [memoryServer(), memoryServer(), memoryServer()]
-  const clients = [0, 1].map((mine) => {
-    const members = servers.map((server, index) =>
-      faultyStore(server.connect(), {
-        plan: (operation) => {
-          if (index === 2) return hang
-          return operation === 'acquire' && index !== mine ? delayRequest(100) : pass
-        },
-      }),
-    )
-    return createLeases(quorumStore(members, { allowLocalMembers: true }))
-  })
-  const ask = (key: string) =>
-    Promise.all(clients.map((leases) => leases.acquire(key, { waitMs: 0 }).catch((error: Error) => error)))
-  const outcomes = await Promise.all(KEYS.map(ask))
-  const leases = outcomes.flat().filter((outcome): outcome is Lease => !(outcome instanceof Error))
-  assert.deepEqual(leases.map(({ key }) => key).sort(), KEYS, `${outcomes}`)
-  for (const outcome of outcomes.flat())
-    if (outcome instanceof Error) assert.equal((outcome as { code?: string }).code, 'ERR_LEASE_HELD')
-  await Promise.all(leases.map((lease) => lease.release()))
-})
+virtualTest(
+  'each of two has one of three members first, and the third is silent: one of them is granted the key',
+  async (environment) => {
+    const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
+    const clients = [0, 1].map((mine) => {
+      const members = servers.map((server, index) =>
+        faultyStore(server.connect(), {
+          clock: environment.clock,
+          plan: (operation) => {
+            if (index === 2) return hang
+            return operation === 'acquire' && index !== mine ? delayRequest(100) : pass
+          },
+        }),
+      )
+      return createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
+    })
+    const ask = (key: string) =>
+      Promise.all(clients.map((leases) => leases.acquire(key, { waitMs: 0 }).catch((error: Error) => error)))
+    const outcomes = await Promise.all(KEYS.map(ask))
+    const leases = outcomes.flat().filter((outcome): outcome is Lease => !(outcome instanceof Error))
+    assert.deepEqual(leases.map(({ key }) => key).sort(), KEYS, `${outcomes}`)
+    for (const outcome of outcomes.flat())
+      if (outcome instanceof Error) assert.equal((outcome as { code?: string }).code, 'ERR_LEASE_HELD')
+    await Promise.all(leases.map((lease) => lease.release()))
+  },
+)
 
-test('a member whose answer was not waited for is not silent: it goes on to decide', async () => {
-  const servers = [memoryServer(), memoryServer(), memoryServer()]
+virtualTest('a member whose answer was not waited for is not silent: it goes on to decide', async (environment) => {
+  const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
   /** The three with these delays of claims and releases, in ms; who gives a claim up hears of it at once, as from a real client. */
   const client = (...delays: number[]) => {
     let givenUp = 0
     const members = servers.map((server, index): Store => {
       const plan = () => delayRequest(delays[index] ?? 0)
-      const slow = faultyStore(server.connect(), { plan })
+      const slow = faultyStore(server.connect(), { clock: environment.clock, plan })
       const acquire: Store['acquire'] = (claim, call) => {
         const answer = answered(slow.acquire(claim, call), call.signal)
         answer.catch(() => givenUp++)
@@ -49,7 +53,7 @@ test('a member whose answer was not waited for is not silent: it goes on to deci
       }
       return { ...slow, acquire }
     })
-    const leases = createLeases(quorumStore(members, { allowLocalMembers: true }))
+    const leases = createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
     return { leases, delays, givenUp: () => givenUp }
   }
   const [first, second] = [client(0, 0, 30), client(20, 20, 40)]
