@@ -33,6 +33,7 @@ export class Bench {
   readonly #opened: Store[] = []
   readonly #namespace: string
   #keys = 0
+  #connectedCount = 0
   /** The time until which the store must accept each key's owner, counted from when the request was sent. */
   readonly #validUntil = new Map<Key, number>()
   /** The time until which the store must refuse each key to other owners. */
@@ -44,8 +45,9 @@ export class Bench {
     this.traits = traits
     this.environment = harness.environment ?? systemEnvironment()
     const ttlMs = harness.ttlMs ?? Math.max(400, traits.ttlMinMs)
-    // Checks keep a key for up to three TTLs, which must stay within the store's limit.
-    this.ttlMs = ttlMs * Math.max(1, Math.min(ttlFactor, Math.floor(traits.ttlMaxMs / (3 * ttlMs))))
+    // Checks keep a key for up to two TTLs, or three with a lock delay, which must stay within the store's limit.
+    const maxFactor = Math.floor(traits.ttlMaxMs / ((traits.lockDelay ? 3 : 2) * ttlMs))
+    this.ttlMs = ttlMs * Math.max(1, Math.min(ttlFactor, maxFactor))
     this.slackMs = harness.slackMs ?? 100
     // Many calls listen to it at once, of which Node would warn.
     setMaxListeners(0, this.call.signal)
@@ -128,7 +130,11 @@ export class Bench {
   }
 
   /** Acquires a lease with the harness's short TTL, for checks of expiry. */
-  holdBriefly(store: Store, key: Key, over: Partial<Claim> = {}): Promise<Hold> {
+  async holdBriefly(store: Store, key: Key, over: Partial<Claim> = {}): Promise<Hold> {
+    // Clients connect and log in on first use, which must not use up the lease.
+    this.#stranger ??= await this.open()
+    for (const client of this.#opened.slice(this.#connectedCount)) await client.inspect(key, this.call)
+    this.#connectedCount = this.#opened.length
     return this.hold(store, key, { ttlMs: this.ttlMs, ...over })
   }
 
@@ -192,13 +198,13 @@ export class Bench {
   }
 
   /** Lets time pass until the promise settles. */
-  async during<T>(work: Promise<T>, stepMs = 10): Promise<T> {
+  async during<T>(work: Promise<T>): Promise<T> {
     let settled = false
     const end = () => {
       settled = true
     }
     work.then(end, end)
-    while (!settled) await this.wait(stepMs)
+    for (let stepMs = 10; !settled; stepMs = Math.min(stepMs + 2, 500)) await this.wait(stepMs)
     return work
   }
 

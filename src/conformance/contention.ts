@@ -67,9 +67,9 @@ async function granted(bench: Bench, stores: readonly Store[], key: Key): Promis
 
 /** The public interface over each client, with a TTL that no pause of a busy machine reaches. */
 async function serve(bench: Bench, stores: readonly Store[], waiters: number): Promise<void> {
-  const { environment, traits } = bench
+  const { environment } = bench
   const { namespace, name } = bench.key()
-  const ttlMs = Math.min(Math.max(bench.ttlMs, 5_000), traits.ttlMaxMs)
+  const ttlMs = bench.longTtlMs
   const leases = stores.map((store) => createLeases(store, { namespace, ttlMs, environment }))
   let inside = 0
   let served = 0
@@ -81,7 +81,7 @@ async function serve(bench: Bench, stores: readonly Store[], waiters: number): P
     served++
   }
   const all = Array.from({ length: waiters }, (_, i) =>
-    (leases[i % leases.length] as Leases).run(name, { waitMs: 60_000 }, work),
+    (leases[i % leases.length] as Leases).run(name, { waitMs: Math.max(60_000, 12 * ttlMs) }, work),
   )
   const results = await bench.during(Promise.allSettled(all))
   await bench.during(Promise.all(leases.map((each) => each.close())))

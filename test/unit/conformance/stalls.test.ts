@@ -47,7 +47,7 @@ async function failuresWithDelays(delayMs: (call: number) => number, filter: Reg
 test('a correct store passes whichever call stalls for several TTLs', async () => {
   // The other checks advance the virtual clock during calls, and only one caller may advance it at a time.
   const sequential = /^stalled: (?!contention|ambiguity|cancellation)/
-  for (let stalled = 1; stalled <= 14; stalled++) {
+  for (let stalled = 1; stalled <= 18; stalled++) {
     assert.deepEqual(await failuresWithDelays((call) => (call === stalled ? 2_000 : 0), sequential), [])
   }
 })
