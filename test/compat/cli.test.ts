@@ -1,0 +1,186 @@
+/** Runs the same command lines on both versions, and compares what scripts can depend on. Wording is not compared. */
+import assert from 'node:assert/strict'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { Bench, type Options, type Running } from '../support/cli.js'
+import { freePort } from '../support/servers/launched.js'
+import { redisServer } from '../support/servers/redis.js'
+import { until } from '../support/until.js'
+import { assertPreserved, fieldFacts, metricFacts } from './snapshot.js'
+import { BOTH_ORDERS, current, type Version } from './versions.js'
+
+/** Runs one version in a temporary home directory, and records facts about each command. */
+class Recorder extends Bench {
+  readonly facts: string[] = []
+  readonly version: Version
+
+  constructor(version: Version) {
+    super()
+    this.version = version
+  }
+
+  override start(args: readonly string[], options?: Options): Running {
+    return this.spawn(process.execPath, [this.version.cli, ...args], options)
+  }
+
+  read(file: string): string {
+    return readFileSync(join(this.folder, file), 'utf8')
+  }
+
+  async expect(exitCode: number, line: string, options?: Options): Promise<string> {
+    const { code, stdout, stderr } = await this.run(line.split(' '), options)
+    assert.equal(code, exitCode, `${this.version.name}: holdfast ${line} exited with ${code}\n${stderr}`)
+    if (line.split(' ').includes('--json')) this.facts.push(...fieldFacts(line, JSON.parse(stdout)))
+    return stdout
+  }
+
+  /** Holds the key `k` until its stdin ends. The command ignores SIGTERM. */
+  async hold(...flags: string[]): Promise<Running> {
+    const holder = this.start(['run', ...flags, 'k', '--', 'sh', '-c', 'trap "" TERM; echo up; cat'], { stdin: 'open' })
+    await holder.saw(/^up$/m)
+    return holder
+  }
+
+  logged(event: string): Promise<void> {
+    return until(`"${event}" is logged`, async () => this.read('log').includes(`"event":"${event}"`))
+  }
+
+  recordLog(): void {
+    const lines = this.read('log')
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line))
+    // Whether the watchdog acts first depends on scheduling.
+    for (const line of lines.filter(({ event }) => event !== 'watchdog-acting')) {
+      this.facts.push(...fieldFacts(`log ${line.event}`, line))
+    }
+  }
+}
+
+function compare(name: string, example: RegExp, script: (cli: Recorder) => Promise<void>): void {
+  test(name, (t) =>
+    assertPreserved(example, async (version) => {
+      const cli = new Recorder(version)
+      t.after(() => cli.end())
+      await script(cli)
+      return cli.facts
+    }),
+  )
+}
+
+compare('commands and flags', /^run -E is --conflict-exit-code$/m, async (cli) => {
+  await cli.expect(0, '--version')
+  for (const command of ['run', 'ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help']) {
+    // The help and the parser are generated from the same table.
+    const help = await cli.expect(0, `${command} --help`)
+    for (const [, short, long, value] of help.matchAll(/^ {2,6}(?:(-\w), )?(--[\w-]+)([ =]\S)?/gm)) {
+      cli.facts.push(`${command} ${long}${value ? ' VALUE' : ''}`)
+      if (short) cli.facts.push(`${command} ${short} is ${long}`)
+    }
+  }
+})
+
+compare('exit codes and JSON log of failures', /outcome: "unsafe"/, async (cli) => {
+  writeFileSync(join(cli.folder, 'text'), 'Neither a program nor a database.\n'.repeat(100))
+  await cli.expect(1, 'run --json-log log k -- false')
+  await cli.expect(64, 'run --json-log log --ttl never k -- true')
+  await cli.expect(69, 'run --json-log log --store sqlite:missing/leases.db k -- true')
+  await cli.expect(78, 'run --json-log log --store sqlite:text k -- true')
+  await cli.expect(126, 'run --json-log log k -- ./text')
+  await cli.expect(127, 'run --json-log log k -- ./missing')
+  const full = cli.spawn('sh', ['-c', '"$@" ls --json >/dev/full', 'sh', process.execPath, cli.version.cli])
+  assert.equal(await full.exited, 74)
+  cli.recordLog()
+})
+
+compare('exit codes and JSON around a held key', /log lost.reason: "revoked"/, async (cli) => {
+  const holder = await cli.hold('--json-log', 'log', '--grace', '100ms')
+  await cli.expect(75, 'run --json-log log -n k -- true')
+  await cli.expect(9, 'run --wait 1ms -E 9 k -- true')
+  const waiter = cli.start('run --json-log log --wait forever k -- true'.split(' '))
+  await cli.logged('waiting')
+  waiter.process.kill('SIGTERM')
+  const { code, signal } = await waiter.ended
+  cli.facts.push(`interrupted: ${code} ${signal}`, await cli.expect(0, 'ls --keys'))
+  for (const line of ['ls --json', 'show --json k', 'doctor --json', 'revoke --json k']) await cli.expect(0, line)
+  assert.equal((await holder.ended).code, 76)
+  for (const line of ['show --json free', 'revoke --force --yes --json free']) await cli.expect(1, line)
+  cli.recordLog()
+})
+
+compare('exit codes and JSON on a server that has just started', /because: "not-ready"/, async (cli) => {
+  const server = await redisServer()
+  try {
+    const env = { HOLDFAST_STORE: `${server.url()}?max-ttl=5m&prefix=p&allow-eviction=no&wait-replicas=0` }
+    await cli.expect(0, 'doctor --json', { env })
+    await cli.expect(75, 'run --json-log log --wait 1s k -- true', { env })
+    await cli.expect(0, 'run -n -E 0 k -- false', { env })
+    cli.recordLog()
+  } finally {
+    await server.end()
+  }
+})
+
+compare('environment variables and default paths', /^HOLDFAST_KEY=k$/m, async (cli) => {
+  for (const flag of ['--quiet', '--no-inherit-store']) {
+    const output = await cli.expect(0, `run ${flag} k -- env`, { env: { XDG_STATE_HOME: undefined } })
+    const stable = output.replaceAll(cli.folder, '~').replace(/(?<=FENCE=)\d+$|(?<=TREE=).+/gm, '')
+    cli.facts.push(...(stable.match(/^HOLDFAST_.*/gm) ?? []))
+  }
+  assert.ok(existsSync(join(cli.folder, '.local/state/holdfast/leases.db')))
+  const { code, stderr } = await cli.run(['ls'], { env: { HOLDFAST_STORE: 'refuse:', HOLDFAST_DEBUG: '1' } })
+  assert.equal(code, 64)
+  assert.match(stderr, / at .*:\d+:\d+/)
+})
+
+compare('metrics file', /holdfast_last_run_heartbeat_latency_seconds\{/, async (cli) => {
+  await cli.expect(0, 'run --metrics-file run.prom k -- sleep 0.5')
+  cli.facts.push(...metricFacts(cli.read('run.prom')))
+})
+
+compare('JSON of simulate and fence', /settings\[\].fingerprint: string/, async (cli) => {
+  await cli.expect(0, 'simulate --json --seeds 2 --first 3 --jobs 1 --members 3,5 --break pause')
+  await cli.expect(0, 'simulate --json --seed 7 --memory kept')
+  await cli.expect(0, 'simulate --json --scenario list')
+  await cli.expect(0, 'simulate --json --scenario pause-after-check')
+  await cli.expect(0, 'fence sql --json --dialect postgres --schema s --table t --column c --undo')
+})
+
+const REDIS_PARAMETERS = 'max-ttl prefix allow-eviction wait-replicas ca cert key'
+const RELEASED_URL_PARAMETERS = {
+  'redis rediss redis+cluster rediss+cluster': REDIS_PARAMETERS,
+  'redis+sentinel rediss+sentinel': `${REDIS_PARAMETERS} sentinel-user sentinel-password-file`,
+  'postgres postgresql':
+    'max-ttl pooler fencing host port ssl sslmode sslrootcert sslcert sslkey sslnegotiation application_name ' +
+    'options client_encoding',
+  'mysql mariadb': 'max-ttl fencing socket ssl ssl-ca',
+  'etcd etcds': 'prefix ca cert key',
+  zookeeper: 'max-ttl tls ca',
+}
+
+test('store URL schemes and parameters', async (t) => {
+  const cli = new Recorder(current)
+  t.after(() => cli.end())
+  const port = await freePort()
+  for (const [schemes, parameters] of Object.entries(RELEASED_URL_PARAMETERS)) {
+    for (const scheme of schemes.split(' ')) {
+      const path = /sentinel|postgres|mysql/.test(schemes) ? '/name' : ''
+      // The error for an unknown parameter lists the valid ones. Nothing connects.
+      const { stderr } = await cli.run(['ls', '--store', `${scheme}://127.0.0.1:${port}${path}?unheard-of=1`])
+      for (const name of parameters.split(' ')) assert.ok(stderr.split(/[^\w-]+/).includes(name), `${name}: ${stderr}`)
+    }
+  }
+})
+
+for (const [first, second] of BOTH_ORDERS) {
+  test(`on the default store, ${second.name} takes over only when the ${first.name} process dies`, async (t) => {
+    const [holding, waiting] = [new Recorder(first), new Recorder(second)]
+    for (const cli of [holding, waiting]) t.after(() => cli.end())
+    const env = { XDG_STATE_HOME: holding.folder }
+    const holder = await holding.hold('--ttl', '10m')
+    await waiting.expect(75, 'run -n k -- true', { env })
+    holder.process.kill('SIGKILL')
+    await waiting.expect(0, 'run --wait 30s k -- true', { env })
+  })
+}

@@ -1,0 +1,88 @@
+/** What must hold when one version of a fencing guard opens a resource that the other version wrote. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type * as Fencing from '../../src/fencing/index.js'
+import { BOTH_ORDERS, current, released } from './versions.js'
+
+interface Resource {
+  write(lease: Fencing.Fenced, value: string): unknown
+  read(): unknown
+}
+
+/** `open` is called once for each version with the same `name`, which is a valid SQL identifier. */
+export function guardChecks(
+  kind: string,
+  open: (fencing: typeof Fencing, name: string) => Promise<Resource> | Resource,
+): void {
+  for (const [writer, successor] of BOTH_ORDERS) {
+    test(`${kind}: written by ${writer.name}, continued by ${successor.name}`, async () => {
+      const name = `${kind}_${writer.name}`.toLowerCase()
+      // As large as the fences of a store that derives them from its clock.
+      const lease = (step: bigint) => ({ key: `${name}/{\u00e9}`, fence: 2n ** 51n + step, scope: 'scope' })
+      const [firstApi, secondApi] = [await writer.load('./fencing'), await successor.load('./fencing')]
+      const first = await open(firstApi, name)
+      await first.write(lease(1n), 'first')
+      const second = await open(secondApi, name)
+      await assert.rejects(async () => second.write(lease(0n), 'stale'), secondApi.isStaleFence)
+      assert.equal(await second.read(), 'first')
+      await second.write(lease(1n), 'same holder')
+      await second.write(lease(2n), 'second')
+      await assert.rejects(async () => first.write(lease(1n), 'stale'), firstApi.isStaleFence)
+      assert.equal(await first.read(), 'second')
+    })
+  }
+}
+
+interface Database {
+  readonly dialect: Fencing.SqlDialect
+  /** Runs statements on one connection, and returns the first column of the last result. */
+  sql(...statements: readonly string[]): Promise<string[]>
+  readonly run: Fencing.Run
+  /** Runs a statement under the dialect's own guard. */
+  guarded(fencing: typeof Fencing, lease: Fencing.Fenced, statement: string): unknown
+}
+
+export function sqlGuardChecks({ dialect, sql, run, guarded }: Database): void {
+  const openTable = async (table: string, columns = '') => {
+    await sql(`CREATE TABLE IF NOT EXISTS ${table} (id INTEGER PRIMARY KEY, value TEXT${columns})`)
+    const isNew = (await sql(`SELECT id FROM ${table}`)).length === 0
+    if (isNew) await sql(`INSERT INTO ${table} (id) VALUES (1)`)
+    return { isNew, read: async () => (await sql(`SELECT value FROM ${table}`))[0] }
+  }
+
+  guardChecks(`${dialect}Guard`, async (fencing, table) => ({
+    ...(await openTable(table)),
+    write: (lease, value) => guarded(fencing, lease, `UPDATE ${table} SET value = '${value}'`),
+  }))
+
+  guardChecks('checkFence', async ({ checkFence, fenceMigration }, table) => {
+    await sql(...fenceMigration({ dialect }).up)
+    return {
+      ...(await openTable(table)),
+      write: (lease, value) =>
+        checkFence(lease, { dialect, run }).then(() => sql(`UPDATE ${table} SET value = '${value}'`)),
+    }
+  })
+
+  guardChecks('rowGuard', async ({ rowGuard }, table) => ({
+    ...(await openTable(table, ', lock_version BIGINT NOT NULL DEFAULT 0')),
+    write: (lease, value) => rowGuard({ dialect, run, table }).update(lease, { id: 1 }, { value }),
+  }))
+
+  guardChecks('triggers', async ({ fenceMigration }, table) => {
+    const { isNew, read } = await openTable(table)
+    // SQLite cannot add the column a second time.
+    if (isNew || dialect !== 'sqlite') await sql(...fenceMigration({ dialect, table }).up)
+    return { read, write: ({ fence }, value) => sql(`UPDATE ${table} SET value = '${value}', lock_version = ${fence}`) }
+  })
+
+  test('the current version undoes a migration of the released one', async () => {
+    const options = { dialect, table: 'undone' }
+    const { read } = await openTable('undone')
+    await sql(...(await released.load('./fencing')).fenceMigration(options).up)
+    await sql(...(await current.load('./fencing')).fenceMigration(options).down)
+    await sql("UPDATE undone SET value = 'unguarded'")
+    assert.equal(await read(), 'unguarded')
+    await assert.rejects(sql('SELECT lock_version FROM undone'), /lock_version/)
+  })
+}

@@ -1,0 +1,70 @@
+/** Guarded resources behind HTTP. All object stores share one format, so S3 stands for GCS and Azure too. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { after, test } from 'node:test'
+import Database from 'better-sqlite3'
+import { s3Client, s3Server } from '../support/servers/s3.js'
+import { guardChecks } from './guard-checks.js'
+import { assertPreserved } from './snapshot.js'
+import { BOTH_ORDERS } from './versions.js'
+
+const s3 = await s3Server()
+const client = s3Client(s3.url)
+after(async () => {
+  client.destroy()
+  await s3.end()
+})
+
+const lease = { key: 'a "key"/\u00e9', fence: 5n, scope: 'scope' }
+
+guardChecks('objectGuard', ({ objectGuard, s3Objects }, name) => {
+  const guard = objectGuard(s3Objects(client, 'bucket'), name)
+  return {
+    write: (holder, value) => guard.write(holder, value),
+    read: async () => Buffer.from((await guard.read()) ?? []).toString(),
+  }
+})
+
+for (const [first, second] of BOTH_ORDERS) {
+  test(`objectGuard by owner: claimed through ${first.name}, continued by ${second.name}`, async () => {
+    const open = async (version: typeof first) => {
+      const { objectGuard, s3Objects } = await version.load('./fencing')
+      return objectGuard(s3Objects(client, 'bucket'), `owned-${first.name}`, { by: 'owner' })
+    }
+    const [before, next] = [await open(first), await open(second)]
+    const leases = (await second.load('.')).createLeases((await second.load('./memory')).memoryStore())
+    const former = await leases.acquire('a')
+    const successor = await leases.acquire('b')
+    await before.advance(former)
+    await next.write(former, 'accepted')
+    await next.advance(successor)
+    await assert.rejects(before.write(former, 'stale'), { code: /^ERR_LEASE_/ })
+    assert.equal(Buffer.from((await before.read()) ?? []).toString(), 'accepted')
+    await Promise.all([former.release(), successor.release()])
+  })
+
+  test(`httpGuard of ${first.name} serves fencedFetch of ${second.name}`, async (t) => {
+    const [{ httpGuard, sqliteGuard }, { fencedFetch }] = [
+      await first.load('./fencing'),
+      await second.load('./fencing'),
+    ]
+    const guard = httpGuard(sqliteGuard(new Database(':memory:')))
+    const server = createServer(async (request, response) => {
+      if (await guard.node(request, response)) response.end(guard.fencedOf(request)?.key)
+    }).listen(0, '127.0.0.1')
+    t.after(() => server.close().closeAllConnections())
+    await once(server, 'listening')
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const put = (fence: bigint) => fencedFetch({ ...lease, fence })(url, { method: 'PUT' })
+    assert.equal(await (await put(5n)).text(), lease.key)
+    await assert.rejects(put(4n), { code: 'ERR_LEASE_STALE_FENCE', presented: 4n, current: 5n })
+  })
+}
+
+test('fencing tokens and idempotency keys are identical', () =>
+  assertPreserved(/5/, async (version) => {
+    const { fencingToken, idempotencyKey } = await version.load('./fencing')
+    return [fencingToken(lease), idempotencyKey(lease, 'step')]
+  }))

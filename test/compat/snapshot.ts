@@ -1,0 +1,31 @@
+/** A snapshot is a list of facts about one version. The current version may add facts, but must not lose any. */
+import assert from 'node:assert/strict'
+import { current, released, type Version } from './versions.js'
+
+/** Takes the snapshot of both versions. `example` must match a fact, which shows that the snapshot works. */
+export async function assertPreserved(
+  example: RegExp,
+  snapshot: (version: Version) => Promise<string[]>,
+): Promise<void> {
+  const [before, after] = await Promise.all([snapshot(released), snapshot(current)])
+  assert.match(before.join('\n'), example)
+  const missing = [...new Set(before)].filter((fact) => !after.includes(fact))
+  assert.deepEqual({ missing }, { missing: [] })
+}
+
+/** Fields whose values programs compare with constants. */
+const ENUMERATED = /\.(because|break|code|event|exitCode|level|memory|name|outcome|reason|state|trial|traits\.\w+)$/
+
+/** Lists the path and type of every field, and the value of enumerated ones. */
+export function fieldFacts(path: string, value: unknown): string[] {
+  if (Array.isArray(value)) return [`${path}: array`, ...value.flatMap((item) => fieldFacts(`${path}[]`, item))]
+  if (value === null) return [`${path}: null`]
+  if (typeof value !== 'object') return [`${path}: ${ENUMERATED.test(path) ? JSON.stringify(value) : typeof value}`]
+  return Object.entries(value).flatMap(([name, field]) => fieldFacts(`${path}.${name}`, field))
+}
+
+/** Lists the type of every metric and the labels of every series in the Prometheus text format. */
+export function metricFacts(text: string): string[] {
+  const lines = text.split('\n').filter((line) => /^(# TYPE|\w)/.test(line))
+  return lines.map((line) => (line.startsWith('#') ? line : line.replace(/ \S+$/, '')))
+}

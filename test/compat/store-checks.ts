@@ -1,0 +1,141 @@
+/** What must hold while the released and the current version use one store, as during a rolling upgrade. */
+import assert from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
+import { type TestContext, test } from 'node:test'
+import type { Leases, Store } from '../../src/index.js'
+import { plainClaim } from '../support/claims.js'
+import { until } from '../support/until.js'
+import { BOTH_ORDERS, type Version } from './versions.js'
+
+export type OpenStore = (version: Version) => Promise<Store>
+
+/** These exercise each store's escaping and hashing, and several Redis Cluster buckets and quorum members. */
+const KEYS = ['k', 'K', 'a/b:c', '{tag}%2F', '..', 'na\u00efve \u{1f512}', `'"\\\n\u0000`, 'x'.repeat(1_000)]
+
+export async function openPair(t: TestContext, open: OpenStore, [first, second]: readonly [Version, Version]) {
+  const namespace = `compat:/{%} ${randomUUID()}`
+  const client = async (version: Version) => {
+    const { createLeases } = await version.load('.')
+    const store = await open(version)
+    const leases = createLeases(store, {
+      namespace,
+      label: version.name,
+      ttlMs: Math.min(30_000, store.traits.ttlMaxMs),
+    })
+    t.after(() => leases.close().finally(() => store.close()))
+    await store.probe({ signal: t.signal })
+    return { leases, traits: store.traits }
+  }
+  const [a, b] = [await client(first), await client(second)]
+  return {
+    first: a.leases,
+    second: b.leases,
+    traits: a.traits,
+    connect: async (version: Version) => (await client(version)).leases,
+  }
+}
+
+export async function assertExclusion(first: Leases, second: Leases): Promise<void> {
+  for (const key of KEYS) {
+    const fence = await first.run(key, async (lease) => {
+      const intruder = await second.tryAcquire(key)
+      await intruder?.release()
+      assert.equal(intruder, null, `both versions hold ${JSON.stringify(key)}`)
+      await lease.renew()
+      return lease.fence
+    })
+    await second.run(key, (lease) => assert.ok(lease.fence > fence, `fence ${lease.fence} follows ${fence}`))
+  }
+}
+
+export interface StoreCheckOptions {
+  /** Counts the queued waiters, for a store whose `inspect` does not list them. */
+  readonly countWaiters?: () => Promise<number>
+}
+
+export function storeChecks(open: OpenStore, { countWaiters }: StoreCheckOptions = {}): void {
+  for (const order of BOTH_ORDERS) {
+    const check = (name: string, run: (pair: Awaited<ReturnType<typeof openPair>>) => Promise<void>) =>
+      test(`${order[0].name} holds, ${order[1].name} ${name}`, async (t) => run(await openPair(t, open, order)))
+
+    check('is excluded, then gets a greater fence', ({ first, second }) => assertExclusion(first, second))
+
+    check('waits in the same queue', async ({ first, second, traits, connect }) => {
+      const holder = await first.acquire('k')
+      const queueLength = countWaiters ?? (async () => (await first.inspect('k'))?.waiters?.length)
+      const hasQueue = traits.scope === 'network'
+      const served: number[] = []
+      const waiting: Promise<void>[] = []
+      let previous = holder
+      // On MySQL, the waiters of one client share a queue entry.
+      const waiters = [second, await connect(order[0]), await connect(order[1])]
+      for (const [index, leases] of waiters.entries()) {
+        waiting.push(
+          leases.run('k', { waitMs: 25_000 }, async (lease) => {
+            assert.equal(previous.held, false)
+            assert.ok(lease.fence > previous.fence)
+            previous = lease
+            served.push(index)
+            await lease.renew()
+          }),
+        )
+        if (hasQueue) await until(`waiter ${index} is queued`, async () => (await queueLength()) === index + 1)
+      }
+      await holder.release()
+      await Promise.all(waiting)
+      assert.deepEqual(traits.order === 'fifo' ? served : served.toSorted(), [0, 1, 2])
+    })
+
+    check('inspects and lists the lease', ({ first, second, traits }) =>
+      first.run('a/b:c', async ({ key, fence }) => {
+        const holding = await second.inspect(key)
+        assert.equal(holding?.state, 'held')
+        // MySQL shows other clients neither the name, the fence nor the label.
+        if (!traits.listsNames) return
+        assert.deepEqual([holding.fence, holding.label], [fence, order[0].name])
+        const listed: string[] = []
+        for await (const each of second.list('a/')) listed.push(each.key)
+        assert.deepEqual(listed, [key])
+      }),
+    )
+
+    check('revokes the lease', async ({ first, second, traits }) => {
+      for (const force of traits.revoke === 'force-only' ? [true] : [false, true]) {
+        const lease = await first.acquire('k')
+        assert.notEqual((await second.revoke('k', { force })).kind, 'absent')
+        await until('the holder sees the loss', () =>
+          lease.renew().then(
+            () => false,
+            () => lease.signal.aborted,
+          ),
+        )
+        if (!force) assert.equal(lease.signal.reason.reason, 'revoked')
+        await lease.release()
+        await second.run('k', ({ fence }) => assert.ok(fence > lease.fence))
+      }
+    })
+
+    test(`${order[1].name} respects the fence floor and the tombstone left by ${order[0].name}`, async (t) => {
+      const [first, second] = [await open(order[0]), await open(order[1])]
+      t.after(() => Promise.all([first.close(), second.close()]))
+      const call = { signal: new AbortController().signal }
+      const key = { namespace: randomUUID(), name: 'k' }
+      const ttlMs = Math.min(30_000, first.traits.ttlMaxMs)
+      const cycle = async (store: Store, fenceFloor: bigint, keepMs: number) => {
+        const claim = plainClaim(randomUUID(), { key, ttlMs, fenceFloor })
+        const outcome = await store.acquire(claim, call)
+        assert.ok(outcome.kind === 'granted')
+        await store.release(claim, { ...call, keepMs })
+        return outcome.fence
+      }
+      // Fences that follow a clock would grow even if the versions kept separate counters; a raised one would not.
+      const base = await cycle(first, 0n, 0)
+      const raised = first.traits.fenceFloor ? await cycle(first, base + 10_000_000n, 0) : base
+      assert.ok((await cycle(second, 0n, 0)) > raised)
+      if (!first.traits.lockDelay) return
+      await cycle(first, 0n, 20_000)
+      assert.equal((await second.inspect(key, call))?.state, 'kept')
+      assert.equal((await second.acquire(plainClaim(randomUUID(), { key, ttlMs }), call)).kind, 'held')
+    })
+  }
+}
