@@ -1,0 +1,12 @@
+import assert from 'node:assert/strict'
+import { after, test } from 'node:test'
+import { postgresHarness } from '../support/postgres-harness.js'
+import { postgresServer } from '../support/servers/postgres.js'
+import { cliSmokeTest, conformanceChecks } from './checks.js'
+
+const server = await postgresServer([], { toolchain: 'postgres18' })
+after(() => server.end())
+
+await conformanceChecks(postgresHarness('postgres18', server))
+cliSmokeTest('postgres18', server.url())
+test('server version', async () => assert.match(String(await server.sql('SHOW server_version')), /^18\./))
