@@ -2,19 +2,22 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DatabaseSync } from '@photostructure/sqlite'
 import { conformance } from '../../src/conformance/index.js'
+import { isBusy } from '../../src/stores/sqlite/failures.js'
+import { loadPrebuiltDriver } from '../../src/stores/sqlite/prebuilt-driver.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
 import { linkPackage, ROOT, writeFiles } from '../support/packaging.js'
 import { toolchainBin } from '../support/toolchains.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-driver-'))
-const database = new DatabaseSync(join(directory, 'conformance.db'), { timeout: 10_000 })
+const Connection = loadPrebuiltDriver() ?? assert.fail('the optional dependency is not installed')
+const open = (name: string) => new Connection(join(directory, name), { timeout: 0, fileMustExist: false })
+const database = open('conformance.db')
 database.exec('PRAGMA journal_mode = WAL')
 after(() => {
   database.close()
@@ -36,21 +39,45 @@ await conformance({
   wait: sleep,
 })
 
+test('close() closes the file at once, even with a live statement and an open transaction', () => {
+  const connection = open('closed.db')
+  for (const sql of ['PRAGMA journal_mode = WAL', 'CREATE TABLE t (a)', 'BEGIN IMMEDIATE']) connection.exec(sql)
+  const statement = connection.prepare('SELECT count(*) FROM t')
+  statement.get()
+  assert.ok(existsSync(join(directory, 'closed.db-shm')))
+  connection.close()
+  assert.ok(!existsSync(join(directory, 'closed.db-shm')))
+  assert.throws(() => statement.get())
+})
+
+test('a locked file is reported as busy when opening it and by every way of running a statement', () => {
+  const [holder, other] = [open('locked.db'), open('locked.db')]
+  holder.exec('CREATE TABLE t (a)')
+  const statement = other.prepare('SELECT * FROM t')
+  holder.exec('BEGIN EXCLUSIVE')
+  assert.throws(() => open('locked.db'), isBusy)
+  assert.throws(() => other.exec('BEGIN IMMEDIATE'), isBusy)
+  assert.throws(() => other.prepare('BEGIN IMMEDIATE').run(), isBusy)
+  for (const method of ['get', 'all', 'run'] as const) assert.throws(() => statement[method](), isBusy, method)
+  holder.close()
+  other.close()
+})
+
 const ROUNDS = 30
 const WORKER = `
   const { appendFileSync } = require('node:fs')
   const store = require('./cjs/stores/sqlite.js').sqliteStore({ path: 'shared.db' })
   const leases = require('./cjs/index.js').createLeases(store, { ttlMs: 60000 })
-  leases.run('k', async () => {}).then(() => process.send(Object.keys(require.cache).filter((file) => file.endsWith('.node'))))
+  leases.run('k\\0ey', async () => {}).then(() => process.send(Object.keys(require.cache).filter((file) => file.endsWith('.node'))))
   process.once('message', async () => {
     for (let round = 0; round < ${ROUNDS}; round++) {
-      await leases.run('k', async ({ fence }) => {
+      await leases.run('k\\0ey', async ({ fence }) => {
         appendFileSync('log', fence + '\\n')
         await new Promise((resolve) => setTimeout(resolve, 2))
         appendFileSync('log', fence + '\\n')
       })
     }
-    await leases.acquire('k')
+    await leases.acquire('k\\0ey')
     process.kill(process.pid, 'SIGKILL')
   })`
 
@@ -83,7 +110,7 @@ test('each installation picks its driver, and the three drivers share a file and
     log,
     fences.flatMap((fence) => [fence, fence]),
   )
-  const shared = new DatabaseSync(join(directory, 'shared.db'))
+  const shared = open('shared.db')
   assert.equal(shared.prepare('PRAGMA integrity_check').get().integrity_check, 'ok')
   shared.close()
 })

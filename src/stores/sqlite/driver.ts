@@ -4,6 +4,7 @@
  */
 import { StoreError } from '../../errors.js'
 import { loadOptionalModule } from '../../optional-module.js'
+import { loadPrebuiltDriver } from './prebuilt-driver.js'
 
 export type Value = string | number | null
 export type Row = Record<string, unknown>
@@ -20,7 +21,7 @@ export interface Connection {
   close(): unknown
 }
 
-type ConnectionClass = new (path: string, options: { timeout: number; fileMustExist: boolean }) => Connection
+export type ConnectionClass = new (path: string, options: { timeout: number; fileMustExist: boolean }) => Connection
 
 /**
  * Opens a connection that never waits for a lock by itself: waiting would block the event loop. Creates no file where
@@ -75,10 +76,7 @@ export async function loadDriver(): Promise<Driver> {
  * the same file in one process would release each other's locks.
  */
 function loadInstalled(): ConnectionClass | undefined {
-  return (
-    (loadOptionalModule('better-sqlite3') as ConnectionClass | undefined) ??
-    (loadOptionalModule('@photostructure/sqlite') as { DatabaseSync: ConnectionClass } | undefined)?.DatabaseSync
-  )
+  return (loadOptionalModule('better-sqlite3') as ConnectionClass | undefined) ?? loadPrebuiltDriver()
 }
 
 /** The built-in module announces that it is experimental; that is our business, not a line for our user's stderr. */
