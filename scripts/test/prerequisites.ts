@@ -36,6 +36,7 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   mandoc: ['mandoc'],
   // Examples and metrics.
   cron: ['cron'],
+  tini: ['tini'],
   systemd: ['systemd-analyze'],
   'python3-yaml': ['/usr/lib/python3/dist-packages/yaml'],
   prometheus: ['promtool'],
@@ -81,8 +82,16 @@ function condaSteps(): InstallStep[] {
     }))
 }
 
+/** Jest, Vitest, webpack and the package linters. They are not devDependencies, to keep installation from git light. */
+function consumerSteps(): InstallStep[] {
+  if (existsSync('tools/consumers/node_modules')) return []
+  return [
+    { command: ['npm', 'ci', '--ignore-scripts', '--no-audit', '--prefix', 'tools/consumers'], obstacle: undefined },
+  ]
+}
+
 export function pendingSteps(): InstallStep[] {
-  return [...debianSteps(), ...condaSteps()]
+  return [...debianSteps(), ...condaSteps(), ...consumerSteps()]
 }
 
 export function describeSteps(steps: readonly InstallStep[]): string {

@@ -28,7 +28,11 @@ export function outside<T>(module: URL, name: string, ...args: readonly unknown[
     import(module).then((all) => all[name](...args)).then((value) => parentPort.postMessage(value))`
   giveWay()
   return new Promise((resolve, reject) => {
-    const worker = new Worker(code, { eval: true, workerData: { module: module.href, name, args } })
+    const worker = new Worker(code, {
+      eval: true,
+      resourceLimits: { maxYoungGenerationSizeMb: 192 },
+      workerData: { module: module.href, name, args },
+    })
     worker.once('message', resolve)
     worker.once('error', reject)
     worker.once('exit', () => reject(new Error(`${name} ended without a result`)))
