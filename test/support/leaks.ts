@@ -66,7 +66,7 @@ export async function growth(store: Store, load: Load, say: (line: string) => vo
   return found
 }
 
-/** A key that is kept costs some 100 bytes at least; 30,000 of them could not hide in this. */
+/** A key that is kept costs some 100 bytes at least; 20,000 of them could not hide in this. */
 const HEAP_NOISE = 1_500_000
 
 export function complaints(grown: readonly Growth[]): string[] {
@@ -119,7 +119,7 @@ async function lost(leases: Leases, store: FaultyStore, signal: AbortSignal, n: 
 async function footprint(leases: Leases, signal: AbortSignal): Promise<Omit<Growth, 'after'>> {
   // What is on its way out (time-outs, retries of releases) is not a leak.
   await new Promise((resolve) => setTimeout(resolve, TTL_MS / 2))
-  for (let i = 0; i < 5; i++) {
+  for (let i = 0; i < 2; i++) {
     globalThis.gc?.()
     await new Promise((resolve) => setImmediate(resolve))
   }

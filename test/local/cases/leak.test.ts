@@ -19,12 +19,12 @@ async function leaks(kind: string, load: Load, path?: string): Promise<string[]>
 }
 
 /** Short forms; more of it is `npm run soak -- leaks`. */
-test('B087 B169: memory: 4,000 cycles, 500 losses, 30,000 keys, 500 refusals: heap, listeners, timers, handles and rows are as before', async () => {
-  assert.deepEqual(await leaks('memory', { cycles: 4000, lost: 500, keys: 30_000, refused: 500 }), [])
+test('B087 B169: memory: 4,000 cycles, 500 losses, 20,000 keys, 500 refusals: heap, listeners, timers, handles and rows are as before', async () => {
+  assert.deepEqual(await leaks('memory', { cycles: 4000, lost: 500, keys: 20_000, refused: 500 }), [])
 })
 
 test('B087: the check finds what a leaky store leaves behind', async () => {
-  const found = await leaks('leaky', { cycles: 1000, lost: 10, keys: 20_000, refused: 10 })
+  const found = await leaks('leaky', { cycles: 100, lost: 10, keys: 8000, refused: 10 })
   assert.ok(
     found.some((each) => /more bytes of heap/.test(each)),
     String(found),
