@@ -2,9 +2,10 @@
  * One process of the contention scenario: several waiters on one key, each hold written down in a second SQLite file
  * with its fence and with both ends on the clock that all processes of the host share.
  */
-import Database from 'better-sqlite3'
+
 import { createLeases, type Store, systemEnvironment } from '../../src/index.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
+import { openRaw } from './sqlite-raw.js'
 
 export interface WorkerOrder {
   /** The path of a lease file, or the URL of a Redis server. */
@@ -22,9 +23,9 @@ const order = JSON.parse(process.argv[2] ?? '{}') as WorkerOrder
 const { clock, host } = systemEnvironment()
 const pause = (ms: number) => new Promise<void>((resolve) => clock.timer(ms, resolve, { keepAlive: true }))
 
-const referee = new Database(order.referee, { timeout: 5000 })
-referee.pragma('journal_mode = WAL')
-referee.pragma('synchronous = OFF')
+const referee = openRaw(order.referee, { timeout: 5000 })
+referee.exec('PRAGMA journal_mode = WAL')
+referee.exec('PRAGMA synchronous = OFF')
 const enter = referee.prepare('INSERT INTO holds (fence, pid, waiter, entered) VALUES (CAST(? AS INTEGER), ?, ?, ?)')
 const leave = referee.prepare('UPDATE holds SET exited = ? WHERE fence = CAST(? AS INTEGER)')
 

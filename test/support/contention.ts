@@ -9,9 +9,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import Database from 'better-sqlite3'
 import { systemEnvironment } from '../../src/index.js'
 import type { WorkerOrder } from './contention-worker.js'
+import { openRaw } from './sqlite-raw.js'
 
 const WORKER = fileURLToPath(new URL('./contention-worker.js', import.meta.url))
 const { host } = systemEnvironment()
@@ -78,9 +78,9 @@ export async function contend(contention: Contention): Promise<Verdict> {
       workers[slot] = start(slot)
     }
     // On a busy machine, some waiters may not have been served yet.
-    const served = referee.prepare('SELECT count(DISTINCT waiter) FROM holds').pluck()
+    const served = referee.prepare('SELECT DISTINCT waiter FROM holds')
     const latest = until + Math.max(4 * seconds, 30) * 1000
-    while (killsPerSecond === 0 && served.get() !== processes * waiters && host.now() < latest) await sleep(100)
+    while (killsPerSecond === 0 && served.all().length !== processes * waiters && host.now() < latest) await sleep(100)
     await Promise.all(workers.map(stopWorker))
     const holds = referee
       .prepare('SELECT fence, pid, waiter, entered, exited FROM holds ORDER BY entered')
@@ -158,8 +158,8 @@ async function openStore({ store = 'sqlite' }: Contention, folder: string) {
 }
 
 function openReferee(folder: string) {
-  const referee = new Database(refereeIn(folder))
-  referee.pragma('journal_mode = WAL')
+  const referee = openRaw(refereeIn(folder))
+  referee.exec('PRAGMA journal_mode = WAL')
   referee.exec('CREATE TABLE holds (fence INTEGER PRIMARY KEY, pid INTEGER, waiter INTEGER, entered REAL, exited REAL)')
   return referee
 }

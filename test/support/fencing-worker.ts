@@ -1,10 +1,11 @@
-/** A holder that does not care whether it still holds: only the resource can stop it. `fencing-worker.js KIND PLACES WORKER`. */
+/** A holder that does not care whether it still holds: only the resource can stop it. `fencing-worker.js PLACES WORKER`. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { isStaleFence } from '../../src/fencing/index.js'
 import { createLeases, type Lease } from '../../src/index.js'
 import { redisStore } from '../../src/stores/redis.js'
 import { type Kind, openResource, type Places, type Resource } from './fenced-resources.js'
+import { patient } from './patient.js'
 
 export interface Told {
   readonly event: 'ready' | 'read' | 'wrote' | 'refused' | 'failed' | 'rested'
@@ -16,13 +17,14 @@ export interface Order {
   readonly order: 'take' | 'write' | 'work' | 'rest'
   /** Of the lease, and of what is read and written. */
   readonly name: string
+  readonly kind: Kind
   readonly advances: boolean
   readonly guarded: boolean
 }
 
-const [kind, places, me] = process.argv.slice(2) as [Kind, string, string]
+const [places, me] = process.argv.slice(2) as [string, string]
 const where = JSON.parse(places) as Places
-const leases = createLeases(redisStore(new Redis(where.redis)), { ttlMs: 1_000 })
+const leases = createLeases(redisStore(new Redis(where.redis)), patient({ ttlMs: 1_000 }))
 const resources = new Map<string, Promise<Resource>>()
 const tell = (told: Told) => process.send?.(told)
 let lease: Lease
@@ -30,7 +32,7 @@ let seen = ''
 let count = 0
 let works = false
 
-function resourceOf({ name }: Order): Promise<Resource> {
+function resourceOf({ kind, name }: Order): Promise<Resource> {
   const known = resources.get(name) ?? openResource(kind, where, name)
   resources.set(name, known)
   return known

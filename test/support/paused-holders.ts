@@ -70,7 +70,7 @@ export class Stage {
   }
 
   async holders(kind: Kind): Promise<Holders> {
-    const [a, b] = [new Worker(kind, this.places, 'a'), new Worker(kind, this.places, 'b')]
+    const [a, b] = [new Worker(this.places, 'a'), new Worker(this.places, 'b')]
     await Promise.all([a.next(), b.next()])
     return new Holders(this, kind, a, b)
   }
@@ -89,6 +89,11 @@ export class Holders {
     this.#b = b
   }
 
+  /** The same two processes, working on another kind of resource. */
+  using(kind: Kind): Holders {
+    return new Holders(this.#stage, kind, this.#a, this.#b)
+  }
+
   async end(): Promise<void> {
     await Promise.all([this.#a.end(), this.#b.end()])
   }
@@ -100,7 +105,7 @@ export class Holders {
   async story(what: string, way: Way, first: 'a' | 'b', free = true): Promise<readonly string[]> {
     const [a, b] = [this.#a, this.#b]
     const { played, value } = await this.#on(what, async (name) => {
-      const take: Order = { order: 'take', name, ...way }
+      const take: Order = { order: 'take', kind: this.#kind, name, ...way }
       const write: Order = { ...take, order: 'write' }
       assert.equal((await a.ask(take)).event, 'read')
       a.stop()
@@ -120,7 +125,7 @@ export class Holders {
     const random = new SeededRandom(this.#kind)
     const workers = [this.#a, this.#b] as const
     const { played, value } = await this.#on('rounds', async (name) => {
-      const work: Order = { order: 'work', name, advances: true, guarded: true }
+      const work: Order = { order: 'work', kind: this.#kind, name, advances: true, guarded: true }
       const told: Told[] = []
       const working = workers.map(async (worker) => {
         for (let last = await worker.ask(work); last.event !== 'rested'; last = await worker.next()) told.push(last)
@@ -171,8 +176,8 @@ class Worker {
   readonly #told: Told[] = []
   #wake = () => {}
 
-  constructor(kind: Kind, places: Places, me: string) {
-    this.#child = fork(WORKER, [kind, JSON.stringify(places), me])
+  constructor(places: Places, me: string) {
+    this.#child = fork(WORKER, [JSON.stringify(places), me])
     this.#child.on('message', (told: Told) => {
       this.#told.push(told)
       this.#wake()

@@ -10,20 +10,25 @@ import { type Holders, Stage } from '../../support/paused-holders.js'
 
 const ROUNDS = 10
 
-describe('a holder that was paused', { concurrency: 3 }, () => {
+describe('a holder that was paused', { concurrency: 2 }, () => {
   let stage: Stage
   before(async () => {
     stage = await Stage.open()
   })
-  after(() => stage.end())
+  /** Pairs of processes that the next kind can reuse. */
+  const idle: Holders[] = []
+  after(async () => {
+    await Promise.all(idle.map((holders) => holders.end()))
+    await stage.end()
+  })
 
   for (const kind of KINDS) {
     describe(kind, { concurrency: 1 }, () => {
       let holders: Holders
       before(async () => {
-        holders = await stage.holders(kind)
+        holders = idle.pop()?.using(kind) ?? (await stage.holders(kind))
       })
-      after(() => holders.end())
+      after(() => idle.push(holders))
 
       test('its late write is refused, and nothing of it is there; control: without the guard it destroys the other one', async () => {
         const guarded = await holders.story('guarded', { advances: true, guarded: true }, 'b', false)

@@ -277,7 +277,7 @@ test("a caller's database object: its file, a connection of our own, and the cal
     const inMemory = openRaw(':memory:')
     assert.throws(() => sqliteStore(inMemory as never), { name: 'TypeError', message: /memoryStore/ })
     inMemory.close()
-    assert.throws(() => sqliteStore(inMemory as never), { name: 'TypeError' })
+    assert.throws(() => sqliteStore(inMemory as never), /not open/)
   })
 })
 

@@ -5,7 +5,6 @@ import { execFileSync } from 'node:child_process'
 import { linkSync, readdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import Database from 'better-sqlite3'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { stage } from '../../support/sqlite-actors.js'
 import { refusesAll, twoFolders } from '../../support/sqlite-files.js'
@@ -95,15 +94,15 @@ test('a folder moved and linked from its old name is no loss: the log went with 
 
 test('a database whose path is no valid UTF-8 is refused: by its name as text we would make another file', async () => {
   await stage(async (folder) => {
-    const database = new Database(join(folder, '\ud800.db'))
+    // A JavaScript string cannot spell the name, so reach the file through a link.
+    const link = join(folder, 'link.db')
+    execFileSync('sh', ['-c', 'touch "$(printf "\\377.db")" && ln -s "$(printf "\\377.db")" link.db'], { cwd: folder })
+    const database = openRaw(link)
     database.exec('CREATE TABLE app (id INTEGER)')
     const before = readdirSync(folder)
     assert.throws(() => sqliteStore(database as never), { name: 'TypeError', message: /valid UTF-8/ })
     database.close()
     assert.deepEqual(readdirSync(folder), before)
-    // A link can lead there, too.
-    const link = join(folder, 'link.db')
-    execFileSync('sh', ['-c', 'touch "$(printf "\\377.db")" && ln -s "$(printf "\\377.db")" link.db'], { cwd: folder })
     const store = sqliteStore({ path: link })
     const names = readdirSync(folder, { encoding: 'buffer' }).map((name) => name.toString('latin1'))
     await assert.rejects(store.acquire(lasting(), call()), { effect: 'none' })
