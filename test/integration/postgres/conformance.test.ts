@@ -14,7 +14,7 @@ for (const harness of [
   postgresHarness('PostgreSQL', server),
   postgresHarness('behind PgBouncer', server, { pooler: 'session' }, pooler.port),
 ])
-  await conformance({ ...harness, ttlMs: 3_000, test: (name, run) => checks.push([name, run]) })
+  await conformance({ ...harness, ttlMs: 1_000, test: (name, run) => checks.push([name, run]) })
 // A holder that does not answer is listed by the numbers of its locks, in every namespace, and other checks make such ones.
 const lists = (name: string) => name.includes(': list: ')
 describe('conformance', { concurrency: 12 }, () => {
