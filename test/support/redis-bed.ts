@@ -1,10 +1,12 @@
 /** One client library behind a proxy of its own, before a real server: what the tests of a bad connection need. */
+
 import { type TcpProxy, tcpProxy } from '../../src/faults/index.js'
 import { createLeases, type LeaseEvent, type Leases, type LeasesOptions, systemEnvironment } from '../../src/index.js'
 import type { Store } from '../../src/store.js'
 import { type RedisOptions, redisStore } from '../../src/stores/redis.js'
 import type { RedisServer } from './servers/redis.js'
 import type { ClientLibrary } from './servers/redis-clients.js'
+import { until } from './until.js'
 
 const { clock } = systemEnvironment()
 /** The clock by which leases are held, and by which beliefs are judged. */
@@ -33,7 +35,7 @@ export async function redisBed(
   const client = await open({ port: proxy.port })
   const events: LeaseEvent[] = []
   const leases = createLeases(wrap(redisStore(client, { trustRestart: true, ...store })), {
-    ttlMs: 1000,
+    ttlMs: 30_000,
     observe: (event) => void events.push(event),
     ...options,
   })
@@ -59,26 +61,17 @@ export async function ownerAt(server: RedisServer, key: string): Promise<string 
   return owner
 }
 
-/**
- * How long it took to settle, in ms, and how. `lateMs`: by how much it exceeded the limit, or the moment at which a plain
- * timer of the same length fired: what a loaded machine does to every timer is not held against this one.
- */
-export async function timing<T>(
-  work: Promise<T>,
-  limitMs: number,
-): Promise<{ ms: number; lateMs: number; value?: T; error?: unknown }> {
-  const began = now()
-  let plainMs = limitMs
-  const plain = setTimeout(() => {
-    plainMs = now() - began
-  }, limitMs)
-  const taken = () => {
-    const ms = now() - began
-    clearTimeout(plain)
-    return { ms, lateMs: ms - plainMs }
-  }
-  return work.then(
-    (value) => ({ ...taken(), value }),
-    (error) => ({ ...taken(), error }),
+/** For tests of expiry and heartbeats: short, but a stall of one second neither fails a call nor loses a lease. */
+export const SHORT_TTL = { ttlMs: 3_000, callTimeoutMs: 1_500 } as const
+
+/** Resolves when at least `count` waiters (up to 100) are queued for a held key. */
+export const untilQueued = (leases: Leases, key: string, count = 1): Promise<void> =>
+  until(`${count} queued for ${key}`, async () => ((await leases.inspect(key))?.waiters?.length ?? 0) >= count)
+
+/** Resolves after the next successful renewal of `key`. */
+export function untilRenewed(events: readonly LeaseEvent[], key: string): Promise<void> {
+  const seen = events.length
+  return until(`${key} is renewed`, async () =>
+    events.slice(seen).some((event) => event.type === 'renewed' && event.key === key),
   )
 }

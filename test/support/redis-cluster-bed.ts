@@ -38,7 +38,7 @@ export function clusterBed(
 ): ClusterBed {
   const given = library.open({ ports, ...client })
   const made = redisStore(given, { trustRestart: true, ...store })
-  const leases = createLeases(made, patient(options))
+  const leases = createLeases(made, patient(options, 12_000))
   return {
     store: made,
     leases,

@@ -11,7 +11,7 @@ export const SECRET = 'topsecret'
 export interface Asking extends RedisOptions {
   /** How long the acquisition may last, in ms. Default 0. */
   readonly waitMs?: number
-  /** A sixth of it is how long an answer may take. Default 6 s: a busy machine shall not silence a server that answers. */
+  /** A sixth of it is how long an answer may take. Default 30 s: a busy machine shall not silence a server that answers. */
   readonly ttlMs?: number
 }
 
@@ -32,7 +32,7 @@ export async function refusal(
 
 export async function refusalOf(
   client: TestClient,
-  { waitMs = 0, ttlMs = 6_000, ...store }: Asking = {},
+  { waitMs = 0, ttlMs = 30_000, ...store }: Asking = {},
 ): Promise<LeaseError> {
   const told: unknown[] = []
   const leases = createLeases(redisStore(client, { trustRestart: true, ...store }), {

@@ -21,14 +21,14 @@ const TTL_MS = 2_000
 /** What ends the links that checks have opened. */
 const links: (() => Promise<void>)[] = []
 
-/** Runs the whole suite for each, all of them at once and two checks of each: they mostly wait for leases to end. */
+/** Runs the whole suite for each, all of them at once and six checks of each: they mostly wait for leases to end. */
 export async function conformanceOf(harnesses: readonly Omit<Harness, 'test'>[]) {
-  await sideBySide(2, harnesses, () => true)
+  await sideBySide(6, harnesses, () => true)
 }
 
 /** The whole suite once, dealt out to harnesses of one backend that do not see each other. */
-export async function conformanceSharedBy(harnesses: readonly Omit<Harness, 'test'>[]) {
-  await sideBySide(1, harnesses, (lane, number) => number % harnesses.length === lane)
+export async function conformanceSharedBy(harnesses: readonly Omit<Harness, 'test'>[], atOnce = 1) {
+  await sideBySide(atOnce, harnesses, (lane, number) => number % harnesses.length === lane)
 }
 
 async function sideBySide(

@@ -118,9 +118,13 @@ async function stop(worker: ChildProcess): Promise<void> {
 }
 
 async function leftOn(server: RedisServer, ttlMs: number): Promise<string[]> {
-  await sleep(ttlMs + 500)
-  const keys = (await server.send('KEYS', '*')) as string[]
-  return keys.filter((key) => !/^holdfast:(?:fence|born)$/.test(key))
+  const expiredAt = host.now() + ttlMs + 500
+  for (; ; await sleep(50)) {
+    const isLast = host.now() > expiredAt
+    const keys = (await server.send('KEYS', '*')) as string[]
+    const left = keys.filter((key) => !/^holdfast:(?:fence|born)$/.test(key))
+    if (left.length === 0 || isLast) return left
+  }
 }
 
 /** A process that was granted the key and struck within this time may not have told of it. */

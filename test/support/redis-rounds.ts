@@ -11,7 +11,7 @@ import type { Store } from '../../src/store.js'
 import { type Belief, judge, type Verdict } from './beliefs.js'
 import { now, ownerAt, type RedisBed, redisBed } from './redis-bed.js'
 import { type RedisServer, redisServer } from './servers/redis.js'
-import { CLIENTS } from './servers/redis-clients.js'
+import { CLIENTS, type ClientLibrary } from './servers/redis-clients.js'
 
 export const TTL_MS = 200
 /** Longer than by default, so that a loaded machine does not answer too late all the time. */
@@ -20,13 +20,15 @@ const LOCK_DELAY_MS = 40
 const ROUND_MS = 700
 const CONTENDERS = 3
 /** For the last question of a round: a ghost's time, and what a loaded machine needs to connect and ask. */
-const HEALED_WITHIN_MS = TTL_MS + LOCK_DELAY_MS + 3000
+const HEALED_WITHIN_MS = TTL_MS + LOCK_DELAY_MS + 15_000
 
 export interface RoundsOptions {
   readonly seed: string
   readonly rounds: number
   /** Rounds side by side, on keys of their own. Most of a round is waiting. */
   readonly lanes: number
+  /** Default: every version of both drivers. */
+  readonly libraries?: readonly ClientLibrary[]
   /** Nothing but long silences: for the control. */
   readonly onlySilence?: boolean
   /** A store to use in place of each contender's: for the control. */
@@ -68,6 +70,7 @@ export async function runRounds({
   seed,
   rounds,
   lanes,
+  libraries = CLIENTS,
   onlySilence = false,
   wrap,
   enough,
@@ -79,7 +82,7 @@ export async function runRounds({
   const lane = async (_: unknown, index: number) => {
     const beds = await Promise.all(
       Array.from({ length: CONTENDERS }, (_, i) =>
-        redisBed(server, inTurn(CLIENTS, index * CONTENDERS + i), {
+        redisBed(server, inTurn(libraries, index * CONTENDERS + i), {
           ttlMs: TTL_MS,
           callTimeoutMs: CALL_MS,
           lockDelayMs: i === 0 ? LOCK_DELAY_MS : 0,

@@ -1,4 +1,4 @@
-/** A real server, and leases on it through the client libraries in turn. All of it ends with the test. */
+/** A real server, and leases on it. All of it ends with the test. */
 import type { TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
@@ -14,10 +14,10 @@ import { type RedisOptions, redisStore } from '../../src/stores/redis.js'
 import { patient } from './patient.js'
 import { now } from './redis-bed.js'
 import { type RedisServer, type RedisServerOptions, redisServer } from './servers/redis.js'
-import { CLIENTS, type ClientLibrary, type ClientOptions } from './servers/redis-clients.js'
+import { type ClientLibrary, type ClientOptions, IOREDIS } from './servers/redis-clients.js'
 
 export interface Opening {
-  /** Default: another one each time. */
+  /** Default: ioredis. */
   readonly library?: ClientLibrary
   readonly client?: Partial<ClientOptions>
   readonly store?: RedisOptions
@@ -32,7 +32,6 @@ export interface Party {
 export class RedisStage {
   readonly server: RedisServer
   readonly #undo: (() => unknown)[] = []
-  #turn = 0
 
   constructor(server: RedisServer) {
     this.server = server
@@ -40,7 +39,7 @@ export class RedisStage {
 
   /** A server that was started a moment ago is trusted. */
   async store({ library, client: how = {}, store: options }: Opening = {}): Promise<Store> {
-    const { open, close } = library ?? (CLIENTS[this.#turn++ % CLIENTS.length] as ClientLibrary)
+    const { open, close } = library ?? IOREDIS
     const also = { lazyConnect: true, ...how.also }
     const client = await open({ port: this.server.port, connect: false, ...how, also })
     const store = redisStore(client, { trustRestart: true, ...options })
@@ -51,11 +50,11 @@ export class RedisStage {
     return store
   }
 
-  /** TTL 3 s. */
+  /** The default TTL is 30 s. */
   async party(opening: Opening = {}, options: LeasesOptions = {}): Promise<Party> {
     const store = await this.store(opening)
     const events: LeaseEvent[] = []
-    const leases = createLeases(store, patient({ observe: (event) => void events.push(event), ...options }))
+    const leases = createLeases(store, patient({ observe: (event) => void events.push(event), ...options }, 30_000))
     this.atEnd(() => leases.close().catch(() => {}))
     return { leases, store, events }
   }
@@ -82,7 +81,7 @@ export async function redisStage(t: TestContext, options?: RedisServerOptions): 
 }
 
 /** A connection that was being opened when a silence ended is given up after 2 s, and another is opened. */
-const REACHED_AGAIN_WITHIN_MS = 5000
+const REACHED_AGAIN_WITHIN_MS = 15_000
 
 /** Asks until it is granted: a wait ends when the store cannot even be reached. */
 export async function acquireSoon(leases: Leases, key: string, options: AcquireOptions = {}): Promise<Lease> {

@@ -53,6 +53,7 @@ async function takeOver(kind: HolderKind, server: Server, ttlMs: number, waitMs:
     await sleep(150 + waitMs)
     const killedAt = host.now()
     holder.kill('SIGKILL')
+    await once(holder, 'exit')
     const askedAt = host.now()
     const leftMs = Number(await wire.send('PTTL', LEASE))
     const { at } = await held

@@ -1,27 +1,23 @@
 /** A Redis server that forgets: by eviction, by a fail-over to a replica that lags, by a restart without data. */
+
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease, LeaseEvent } from '../../../src/index.js'
-import { now, ownerAt } from '../../support/redis-bed.js'
+import { now, ownerAt, SHORT_TTL, untilRenewed } from '../../support/redis-bed.js'
 import { acquireSoon, type RedisStage, redisStage } from '../../support/redis-stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
+import { until } from '../../support/until.js'
 
 const KEY = 'holdfast:lease:default:k'
-/** Two heartbeats of a TTL of 3 s, and a busy machine. */
-const TOLD_WITHIN_MS = 2500
-/** For the same reason; the default for this TTL is 500. */
-const PATIENT = { callTimeoutMs: 1500 }
+/** Frequent heartbeats and a long TTL, so that a heartbeat detects the loss well before the deadline. */
+const FREQUENT_HEARTBEATS = { renewEveryMs: 300 }
 
 /** Why it was lost, as its signal says. */
 async function lossOf(lease: Lease): Promise<string> {
-  if (!lease.signal.aborted) {
-    const began = now()
-    await Promise.race([once(lease.signal, 'abort'), sleep(TOLD_WITHIN_MS)])
-    assert.ok(lease.signal.aborted, `not told within ${now() - began} ms`)
-  }
+  await until('the lease is lost', async () => lease.signal.aborted)
   return (lease.signal.reason as { reason: string }).reason
 }
 
@@ -35,13 +31,13 @@ const renewalsAfter = (events: readonly LeaseEvent[], lease: Lease) =>
     .filter((e) => e.type === 'renewed' && e.fence === lease.fence)
 
 // Each has servers of its own, and waits most of the time.
-describe('a server that forgets', { concurrency: 4 }, () => {
+describe('a server that forgets', { concurrency: true }, () => {
   for (const policy of ['allkeys-random', 'volatile-ttl']) {
     test(`B062: a held lease is evicted (${policy}): its holder is told at the next heartbeat, and it is never made anew`, async (t) => {
       const stage = await redisStage(t, { args: ['--maxmemory-policy', policy] })
-      const refused = await stage.leases({}, PATIENT)
+      const refused = await stage.leases({}, FREQUENT_HEARTBEATS)
       await assert.rejects(refused.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /maxmemory_policy/ })
-      const { leases, events } = await stage.party({ store: { allowEviction: true } }, PATIENT)
+      const { leases, events } = await stage.party({ store: { allowEviction: true } }, FREQUENT_HEARTBEATS)
       const lease = await leases.acquire('k')
       await fill(stage.server)
       await stage.server.send('SET', 'data', 'x').catch(() => {})
@@ -63,7 +59,7 @@ describe('a server that forgets', { concurrency: 4 }, () => {
 
   test('B062: the memory is full: an error of the store that says so, not contention; what is held goes on', async (t) => {
     const stage = await redisStage(t, { args: ['--maxmemory-policy', 'noeviction'] })
-    const { leases, events } = await stage.party({}, { ...PATIENT, ttlMs: 7_000 })
+    const { leases, events } = await stage.party({}, FREQUENT_HEARTBEATS)
     const lease = await leases.acquire('k')
     await fill(stage.server)
     const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /its memory is full \(maxmemory\)/ }
@@ -71,7 +67,7 @@ describe('a server that forgets', { concurrency: 4 }, () => {
     await assert.rejects(leases.acquire('other', { waitMs: 300 }), refused)
     assert.equal(await leases.tryAcquire('k'), null, 'and what is contention is still told as such')
     await lease.renew()
-    await sleep(2_500)
+    await untilRenewed(events, 'k')
     assert.ok(lease.held)
     assert.ok(events.every(({ type }) => type !== 'at-risk'))
     assert.equal(await lease.release(), 'released')
@@ -116,7 +112,7 @@ describe('a server that forgets', { concurrency: 4 }, () => {
     }
   }
 
-  test('B109: fail-over to a replica that never saw the lease: its holder is told at the first heartbeat there; the next fence is larger', async (t) => {
+  test('B109: fail-over to a replica that never saw the lease: its holder is told at the first renewal there; the next fence is larger', async (t) => {
     const stage = await redisStage(t, { args: ['--repl-diskless-sync-delay', '0'] })
     const replica = await redisServer({ args: ['--replicaof', '127.0.0.1', `${stage.server.port}`] })
     stage.atEnd(() => replica.end())
@@ -126,10 +122,7 @@ describe('a server that forgets', { concurrency: 4 }, () => {
     // It has seen a lease, and a counter: this one is not the first.
     await (await leases.acquire('before')).release()
     const synced = async () => Number(await replica.send('EXISTS', 'holdfast:fence')) === 1
-    for (let n = 0; !(await synced()); n++) {
-      assert.ok(n < 200, 'the replica is in step')
-      await sleep(20)
-    }
+    await until('the replica is in step', synced)
     const asReplica = await stage.leases({ client: { port: replica.port } })
     await assert.rejects(asReplica.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /is a replica of/ })
 
@@ -140,6 +133,7 @@ describe('a server that forgets', { concurrency: 4 }, () => {
     address.moveTo(replica.port)
     const next = await acquireSoon(others, 'k')
     assert.ok(next.fence > lease.fence, `${next.fence} after ${lease.fence}`)
+    await assert.rejects(lease.renew(), { code: 'ERR_LEASE_LOST' })
     assert.equal(await lossOf(lease), 'taken')
     await sleep(1500)
     assert.equal(await ownerAt(replica, 'k'), next.owner)
@@ -152,7 +146,10 @@ describe('a server that forgets', { concurrency: 4 }, () => {
   test('B133: the server restarts without its data: who held before is told before or as soon as another may start, and does not go on', async (t) => {
     const stage = await redisStage(t)
     const opening = { store: { trustRestart: false, maxTtlMs: 3000 } }
-    const [ours, others] = [await stage.party(opening), await stage.party(opening)]
+    const [ours, others] = [
+      await stage.party(opening, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
+      await stage.party(opening, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
+    ]
     const lease = await ours.leases.acquire('k', { waitMs: 10_000 })
     await stage.server.kill()
     await stage.server.start({ empty: true })
@@ -172,15 +169,15 @@ describe('a server that forgets', { concurrency: 4 }, () => {
 
   test('B162: the server stands still under 200 leases: for less than the TTL none is lost; beyond it all are told, and none is revived', async (t) => {
     const stage = await redisStage(t)
-    const { leases, events } = await stage.party()
+    const { leases, events } = await stage.party({}, { ttlMs: 4_500 })
     const held = await Promise.all(Array.from({ length: 200 }, (_, n) => leases.acquire(`k ${n}`)))
     stage.server.pause()
-    await sleep(1000)
+    await sleep(1600)
     stage.server.resume()
-    await sleep(1500)
+    await untilRenewed(events, 'k 199')
     assert.equal(held.filter((lease) => lease.held).length, 200)
     stage.server.pause()
-    await sleep(3500)
+    await sleep(4_600)
     assert.equal(held.filter((lease) => lease.held).length, 0)
     stage.server.resume()
     await sleep(1500)

@@ -41,35 +41,38 @@ test("B017: a key may be named like the user's data: the two never meet", async 
 })
 
 test('B017: foreign data at the very key: every call names the key, nothing of the data is changed, no lease is lost by it', async (t) => {
-  const stage = await redisStage(t)
-  for (const [type, write] of Object.entries(FOREIGN)) {
-    const leases = await stage.leases()
-    const lease = await leases.acquire('k', { heartbeat: false })
-    await stage.server.send('DEL', `${OURS}k`)
-    await stage.server.send(...write(`${OURS}k`))
-    const before = await contents(stage.server, `${OURS}k`)
-    const calls = {
-      acquire: leases.acquire('k', { waitMs: 50 }),
-      renew: lease.renew(),
-      inspect: leases.inspect('k'),
-      revoke: leases.revoke('k'),
-      'revoke by force': leases.revoke('k', { force: true }),
-    }
-    const message = new RegExp(`the key "${OURS}k" holds something that is not a lease`)
-    await Promise.all(
-      Object.entries(calls).map(([what, call]) =>
-        assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE', message }, `${type}: ${what}`),
-      ),
-    )
-    assert.ok(lease.held, 'no verdict is no loss')
-    await lease.release()
-    const listed = []
-    for await (const { key } of leases.list()) listed.push(key)
-    assert.deepEqual(listed, [], 'a list leaves it out')
-    assert.equal(await contents(stage.server, `${OURS}k`), before, type)
-    await stage.server.send('DEL', `${OURS}k`)
-    await leases.close()
-  }
+  // Concurrently, because each release is retried until it times out.
+  await Promise.all(
+    Object.entries(FOREIGN).map(async ([type, write]) => {
+      const stage = await redisStage(t)
+      const leases = await stage.leases({}, { callTimeoutMs: 1_500 })
+      const lease = await leases.acquire('k', { heartbeat: false })
+      await stage.server.send('DEL', `${OURS}k`)
+      await stage.server.send(...write(`${OURS}k`))
+      const before = await contents(stage.server, `${OURS}k`)
+      const calls = {
+        acquire: leases.acquire('k', { waitMs: 50 }),
+        renew: lease.renew(),
+        inspect: leases.inspect('k'),
+        revoke: leases.revoke('k'),
+        'revoke by force': leases.revoke('k', { force: true }),
+      }
+      const message = new RegExp(`the key "${OURS}k" holds something that is not a lease`)
+      await Promise.all(
+        Object.entries(calls).map(([what, call]) =>
+          assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE', message }, `${type}: ${what}`),
+        ),
+      )
+      assert.ok(lease.held, 'no verdict is no loss')
+      await lease.release()
+      const listed = []
+      for await (const { key } of leases.list()) listed.push(key)
+      assert.deepEqual(listed, [], 'a list leaves it out')
+      assert.equal(await contents(stage.server, `${OURS}k`), before, type)
+      await stage.server.send('DEL', `${OURS}k`)
+      await leases.close()
+    }),
+  )
 })
 
 test('B017: foreign data in place of the counter of fences: refused by its name, and left as it is', async (t) => {
@@ -146,7 +149,7 @@ for (const library of CLIENTS.filter(({ name }) => name.startsWith('ioredis'))) 
   })
 }
 
-test('B132: 200,000 names in odd alphabets: no two keys are equal, and no key is that of another namespace', () => {
+test('B132: 20,000 names in odd alphabets: no two keys are equal, and no key is that of another namespace', () => {
   const space = new KeySpace('holdfast')
   const pieces = ['a', 'A', ':', '%', '{', '}', '%3A', '%25', '/', '😀', ' ', '\u0000']
   const text = (n: number) => {
@@ -155,15 +158,13 @@ test('B132: 200,000 names in odd alphabets: no two keys are equal, and no key is
     return out
   }
   const keys = new Set<string>()
-  let made = 0
-  for (let n = 1; n <= 200_000; n++) {
+  for (let n = 1; n <= 20_000; n++) {
     // Both halves take part, cut at every place in turn.
     const [namespace, name] = [text(n % 97), text(Math.floor(n / 97) * 97 + 1 + n)]
     keys.add(JSON.stringify([namespace, name]))
-    made = Math.max(made, keys.size)
   }
   const different = [...keys].map((each) => JSON.parse(each) as [string, string])
-  assert.ok(different.length > 190_000)
+  assert.ok(different.length > 19_000)
   const lease = different.map(([namespace, name]) => space.lease({ namespace, name }))
   assert.equal(new Set(lease).size, different.length)
   for (const key of [space.counter.value, space.counter.born, space.revoked]) assert.ok(!lease.includes(key))

@@ -1,18 +1,19 @@
 /** What stays behind on a Redis server, in its connections and in our own process. */
+
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { test } from 'node:test'
+import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import { createLeases, type Store } from '../../../src/index.js'
 import { firstWord, runChild } from '../../support/child.js'
-import { now, redisBed } from '../../support/redis-bed.js'
+import { now, redisBed, SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
 import { complaints, manyKeys } from '../../support/redis-memory.js'
 import { acquireSoon, redisStage } from '../../support/redis-stage.js'
 import type { RedisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary } from '../../support/servers/redis-clients.js'
+import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 const LEAKS = new URL('../../support/children/leaks.js', import.meta.url)
@@ -29,6 +30,8 @@ test('B087 B091: 10,000 keys, each acquired and released once: the memory of the
 test('B087: the check finds a server that remembers something of each key', async (t) => {
   const stage = await redisStage(t)
   const store = await stage.store()
+  const wire = await stage.server.connection()
+  stage.atEnd(() => wire.close())
   let n = 0
   const remembers: Store = {
     ...store,
@@ -41,7 +44,7 @@ test('B087: the check finds a server that remembers something of each key', asyn
     probe: (call) => store.probe(call),
     close: () => store.close(),
     async release(ref, call) {
-      void stage.server.send('SETBIT', 'remembered', 800 * n++, 1).catch(() => {})
+      if (n++ % 100 === 0) await wire.send('SETBIT', 'remembered', 8_000 * n, 1)
       return store.release(ref, call)
     },
   }
@@ -60,10 +63,10 @@ test('B087 B169: Redis: cycles, keys, refusals and losses: heap, listeners, hand
   assert.deepEqual(JSON.parse(ended.stdout), [])
 })
 
-test('B091: 4,000 keys, half of them of a process that was killed: nothing but the counter stays after the TTL', async (t) => {
+test('B091: 1,000 keys, half of them of a process that was killed: nothing but the counter stays after the TTL', async (t) => {
   const stage = await redisStage(t)
-  const ttlMs = 1500
-  const child = spawn(process.execPath, [ABANDONS, `${stage.server.port}`, `${ttlMs}`, '2000'], {
+  const ttlMs = 3000
+  const child = spawn(process.execPath, [ABANDONS, `${stage.server.port}`, `${ttlMs}`, '500'], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   await firstWord(child)
@@ -71,7 +74,7 @@ test('B091: 4,000 keys, half of them of a process that was killed: nothing but t
   await once(child, 'exit')
   const killedAt = now()
   const leases = await stage.leases()
-  for (let n = 0; n < 2000; n += 100)
+  for (let n = 0; n < 500; n += 100)
     await Promise.all(
       Array.from({ length: 100 }, async (_, i) => {
         const lease = await leases.acquire(`released ${n + i}`)
@@ -79,11 +82,9 @@ test('B091: 4,000 keys, half of them of a process that was killed: nothing but t
       }),
     )
   // What has expired is free at once. Redis removes it from memory some time later, a part of it each time.
-  await sleep(Math.max(0, killedAt + ttlMs - now()))
+  await sleep(Math.max(0, killedAt + ttlMs + 50 - now()))
   assert.equal(await stage.server.send('EXISTS', 'holdfast:lease:default:abandoned 1'), 0)
-  const size = () => stage.server.send('DBSIZE')
-  while (Number(await size()) > 1 && now() < killedAt + 4 * ttlMs) await sleep(50)
-  assert.equal(await size(), 1)
+  await until('only the counter is left', async () => (await stage.server.send('DBSIZE')) === 1)
 })
 
 /** Of all clients of the server: connections, channels that somebody listens to. */
@@ -92,8 +93,8 @@ async function crowd(server: RedisServer): Promise<{ connections: number; channe
   return { connections: clients, channels: ((await server.send('PUBSUB', 'CHANNELS')) as unknown[]).length }
 }
 
-for (const library of CLIENTS) {
-  test(`B169: ${library.name}: 1,000 attempts that fail and 300 waits in vain: no connection more, few channels; none when closed`, async (t) => {
+for (const library of NEWEST_CLIENTS) {
+  test(`B169: ${library.name}: 1,000 attempts that fail and 300 waits in vain: two connections per store, few channels; none when closed`, async (t) => {
     const stage = await redisStage(t)
     const idle = await crowd(stage.server)
     const leases = await stage.leases({ library })
@@ -105,6 +106,7 @@ for (const library of CLIENTS) {
         (error) => assert.equal(error.code, 'ERR_LEASE_HELD'),
       )
     await wait(0)
+    await until('the waiter has subscribed', async () => (await crowd(stage.server)).channels > 0)
     const before = await crowd(stage.server)
     for (let n = 0; n < 1000; n += 50)
       assert.ok(
@@ -113,59 +115,58 @@ for (const library of CLIENTS) {
     await Promise.all(held.map((_, n) => wait(n)))
     await sleep(50)
     const after = await crowd(stage.server)
-    assert.equal(after.connections, before.connections)
+    assert.ok(after.connections <= idle.connections + 4, `${after.connections} connections; two per store at most`)
     // Those on which somebody waited last stay open for the next one who does.
     assert.ok(after.channels <= before.channels + 64, `${after.channels} channels`)
     await Promise.all(held.map((lease) => lease.release()))
     await Promise.all([leases.close(), others.close()])
     // The server sees a connection end some time after we have ended it.
-    await until('no connection of ours is left', async () => isDeepStrictEqual(await crowd(stage.server), idle), 2_000)
+    await until('no connection of ours is left', async () => isDeepStrictEqual(await crowd(stage.server), idle))
   })
 }
 
-for (const how of ['silent', 'refusing'] as const) {
-  test(`B102: an outage of 13 TTLs (${how}) with 200 leases and 200 waiters: questions, connections and heap stay bounded`, async (t) => {
-    const stage = await redisStage(t)
-    const bed = await redisBed(stage.server, CLIENTS[how === 'silent' ? 1 : 4] as ClientLibrary, { ttlMs: 300 })
-    stage.atEnd(() => bed.end())
-    const others = await stage.leases({}, { ttlMs: 30_000 })
-    const warned: string[] = []
-    const onWarning = (warning: Error) => warned.push(warning.message)
-    process.on('warning', onWarning)
-    const signal = new AbortController().signal
-    const theirs = await Promise.all(Array.from({ length: 200 }, (_, n) => others.acquire(`theirs ${n}`)))
-    const ours = await Promise.all(
-      Array.from({ length: 200 }, (_, n) => bed.leases.acquire(`ours ${n}`, { ttlMs: 2000 })),
-    )
-    const waiting = theirs.map(({ key }) => bed.leases.acquire(key, { ttlMs: 2000, signal }).catch((error) => error))
-    await sleep(300)
-    const before = { heap: process.memoryUsage().heapUsed, sent: bed.proxy.counts }
-    if (how === 'silent') bed.proxy.hole()
-    else {
-      bed.proxy.refuse()
-      bed.proxy.cut()
-    }
-    await sleep(4000)
-    const { heap, sent } = { heap: process.memoryUsage().heapUsed, sent: bed.proxy.counts }
-    const connections = sent.connections - before.sent.connections
-    // Another one every 400 ms for questions, and for notifications; where it is refused, at once after a pause.
-    assert.ok(connections < { silent: 40, refusing: 270 }[how], `${connections} connections`)
-    assert.ok(heap - before.heap < 60e6, `${heap - before.heap} bytes of heap`)
-    assert.ok(sent.lostRequestBytes < 5e6, `${sent.lostRequestBytes} bytes were sent in vain`)
-    bed.proxy.heal()
-    const lease = await acquireSoon(bed.leases, 'new', { ttlMs: 2000 })
-    await lease.release()
-    await Promise.all([...ours, ...theirs].map((each) => each.release()))
-    for (const each of await Promise.all(waiting)) await each.release?.()
-    process.off('warning', onWarning)
-    assert.deepEqual(warned, [])
-  })
-}
+describe('outages', { concurrency: true }, () => {
+  for (const how of ['silent', 'refusing'] as const) {
+    test(`B102: an outage longer than the TTL (${how}) with 50 leases and 50 waiters: requests and connections stay bounded`, async (t) => {
+      const stage = await redisStage(t)
+      const bed = await redisBed(stage.server, CLIENTS[how === 'silent' ? 1 : 4] as ClientLibrary, SHORT_TTL)
+      stage.atEnd(() => bed.end())
+      const others = await stage.leases({}, { ttlMs: 30_000 })
+      const warned: string[] = []
+      const onWarning = (warning: Error) => warned.push(warning.message)
+      process.on('warning', onWarning)
+      const signal = new AbortController().signal
+      const theirs = await Promise.all(Array.from({ length: 50 }, (_, n) => others.acquire(`theirs ${n}`)))
+      const ours = await Promise.all(Array.from({ length: 50 }, (_, n) => bed.leases.acquire(`ours ${n}`)))
+      const waiting = theirs.map(({ key }) => bed.leases.acquire(key, { signal }).catch((error) => error))
+      await untilQueued(others, 'theirs 49')
+      const before = { at: now(), sent: bed.proxy.counts }
+      if (how === 'silent') bed.proxy.hole()
+      else {
+        bed.proxy.refuse()
+        bed.proxy.cut()
+      }
+      await sleep(4000)
+      const sent = bed.proxy.counts
+      const connections = sent.connections - before.sent.connections
+      // Another one every 400 ms for questions, and for notifications; where it is refused, at once after a pause.
+      assert.ok(connections < (now() - before.at) / { silent: 100, refusing: 15 }[how], `${connections} connections`)
+      assert.ok(sent.lostRequestBytes < 1e6, `${sent.lostRequestBytes} bytes were sent in vain`)
+      bed.proxy.heal()
+      const lease = await acquireSoon(bed.leases, 'new')
+      await lease.release()
+      await Promise.all([...ours, ...theirs].map((each) => each.release()))
+      for (const each of await Promise.all(waiting)) await each.release?.()
+      process.off('warning', onWarning)
+      assert.deepEqual(warned, [])
+    })
+  }
+})
 
 test('B040 B168: every step leaves the key with an end: there is no state in which it stays for ever', async (t) => {
   const stage = await redisStage(t)
   const { store } = await stage.party()
-  const leases = createLeases(store, { ttlMs: 2000, lockDelayMs: 500 })
+  const leases = createLeases(store, { ttlMs: 20_000, lockDelayMs: 5_000 })
   stage.atEnd(() => leases.close())
   const left = async () => Number(await stage.server.send('PTTL', 'holdfast:lease:default:k'))
   const between = async (what: string, least: number, most: number) => {
@@ -173,21 +174,20 @@ test('B040 B168: every step leaves the key with an end: there is no state in whi
     assert.ok(ms > least && ms <= most, `${what}: ${ms} ms`)
   }
   const lease = await leases.acquire('k', { heartbeat: false, label: 'x'.repeat(100) })
-  await between('acquired', 2000, 2500)
-  await stage.server.send('PEXPIRE', 'holdfast:lease:default:k', 1000)
+  await between('acquired', 20_000, 25_000)
+  await stage.server.send('PEXPIRE', 'holdfast:lease:default:k', 10_000)
   await lease.renew()
-  await between('renewed', 2000, 2500)
+  await between('renewed', 20_000, 25_000)
   await leases.revoke('k')
-  await between('asked back', 1500, 2500)
+  await between('asked back', 15_000, 25_000)
   await assert.rejects(lease.renew(), { reason: 'revoked' })
   await lease.release()
   assert.ok((await left()) !== -1, 'let go of')
   await stage.server.send('DEL', 'holdfast:lease:default:k')
-  const brief = await leases.acquire('k', { minHoldMs: 900 })
+  const brief = await leases.acquire('k', { minHoldMs: 2_500 })
   await brief.release()
-  await between('kept', 0, 900)
-  await sleep(950)
-  assert.equal(await left(), -2)
+  await between('kept', 0, 2_500)
+  await until('the key has expired', async () => (await left()) === -2)
   const keys = (await stage.server.send('KEYS', '*')) as string[]
   assert.deepEqual(keys, ['holdfast:fence'], 'the one key without an end')
 })

@@ -1,6 +1,6 @@
 /** The command on a Redis Cluster. */
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { bench } from '../../support/cli.js'
@@ -9,13 +9,13 @@ import { until } from '../../support/until.js'
 
 const cli = bench()
 /** A command that runs until it was seen. */
-const WHEN_SEEN = 'until [ -e seen ]; do sleep 0.1; done; echo "fence $HOLDFAST_FENCE"'
+const WHEN_SEEN = 'touch "up-$HOLDFAST_KEY"; until [ -e seen ]; do sleep 0.1; done; echo "fence $HOLDFAST_FENCE"'
 const PASSWORD = 'geheim@1/2'
 
 describe('redis+cluster://', () => {
   let cluster: RedisCluster
   before(async () => {
-    cluster = await redisCluster({ replicas: false, password: PASSWORD })
+    cluster = await redisCluster({ replicas: false, nodeTimeoutMs: 15_000, password: PASSWORD })
   })
   after(() => cluster.end())
 
@@ -23,21 +23,19 @@ describe('redis+cluster://', () => {
     `${scheme}://${login}${cluster.ports
       .slice(0, 2)
       .map((port) => `127.0.0.1:${port}`)
-      .join(',')}?max-ttl=3s`
+      .join(',')}?max-ttl=30s`
   const run = (store: string, key: string, ...command: string[]) =>
-    cli.run(['run', '--ttl', '3s', '--wait', '20s', key, '--', ...command], { env: { HOLDFAST_STORE: store } })
+    cli.run(['run', '--ttl', '30s', '--trust-restart', '--wait', '20s', key, '--', ...command], {
+      env: { HOLDFAST_STORE: store },
+    })
 
   test('run, and meanwhile ls and show, wherever the keys lie', async () => {
-    // A question may take a sixth of the TTL, and these connect to every node.
-    const env = { HOLDFAST_STORE: url().replace('3s', '30s') }
-    const names = ['a', 'b', 'c', 'd', 'e']
+    const env = { HOLDFAST_STORE: url() }
+    const names = ['a', 'b', 'c']
     const runs = Promise.all(names.map((name) => run(url(), name, 'sh', '-c', WHEN_SEEN)))
-    let listed = { code: 0, stdout: '', stderr: '' } as Awaited<ReturnType<typeof cli.run>>
-    // A young server grants nothing for a while.
-    await until('all of them are listed', async () => {
-      listed = await cli.run(['ls'], { env })
-      return listed.code !== 0 || names.every((name) => listed.stdout.includes(`${name} `))
-    })
+    await until('every command runs', async () => names.every((name) => existsSync(join(cli.folder, `up-${name}`))))
+    const listed = await cli.run(['ls'], { env })
+    for (const name of names) assert.match(listed.stdout, new RegExp(`^${name} `, 'm'))
     assert.equal(listed.code, 0, listed.stderr)
     const shown = await cli.run(['show', 'a'], { env })
     assert.equal(shown.code, 0, shown.stderr)

@@ -21,9 +21,15 @@ const asking = (url: string) => {
   ]
 }
 
-async function refuses(url: string, code: number, message: RegExp, outcome: string): Promise<void> {
+async function refuses(
+  url: string,
+  code: number,
+  message: RegExp,
+  outcome: string,
+  everyCommand = false,
+): Promise<void> {
   rmSync(LOG, { force: true })
-  const what = asking(url)
+  const what = asking(url).slice(0, everyCommand ? undefined : 1)
   const results = await Promise.all(what.map(({ args, env }) => cli.run(args, { env })))
   results.forEach((result, index) => {
     const about = `${what[index]?.args.join(' ')}\n${result.stdout}\n${result.stderr}`
@@ -43,7 +49,7 @@ describe('no verdict: 69', () => {
   test('a server that is down', async () => {
     const port = await freePort()
     const message = new RegExp(`^holdfast: redis at 127.0.0.1:${port} .*ECONNREFUSED`)
-    await refuses(`redis://:geheim@127.0.0.1:${port}`, 69, message, 'unavailable')
+    await refuses(`redis://:geheim@127.0.0.1:${port}`, 69, message, 'unavailable', true)
   })
 
   test('a host of which nobody knows an address', () =>
@@ -93,7 +99,8 @@ describe('no verdict: 69', () => {
     })
     after(() => server.end())
 
-    test('a wrong one', () => refuses(server.url({ password: 'geheim' }), 69, /redis at .*WRONGPASS/, 'unavailable'))
+    test('a wrong one', () =>
+      refuses(server.url({ password: 'geheim' }), 69, /redis at .*WRONGPASS/, 'unavailable', true))
     test('an unknown user', () =>
       refuses(server.url({ username: 'geheim', password: 'right' }), 69, /redis at .*WRONGPASS/, 'unavailable'))
     test('none', () => refuses(`redis://127.0.0.1:${server.port}`, 69, /redis at .*NOAUTH/, 'unavailable'))

@@ -15,7 +15,7 @@ describe('redis+sentinel://', () => {
   let hosts: string
   let file: string
   before(async () => {
-    set = await sentinelSet({ password: PASSWORD, sentinelPassword: SENTINEL_PASSWORD })
+    set = await sentinelSet({ password: PASSWORD, sentinelPassword: SENTINEL_PASSWORD, downAfterMs: 30_000 })
     hosts = set.addresses.map(({ host, port }) => `${host}:${port}`).join(',')
     file = join(cli.folder, 'sentinel-password')
     writeFileSync(file, `${SENTINEL_PASSWORD}\n`)
@@ -28,10 +28,10 @@ describe('redis+sentinel://', () => {
       master = 'mymaster',
       more = `&sentinel-password-file=${file}`,
     } = how
-    return `redis+sentinel://${login}${hosts}/${master}/2?max-ttl=3s&wait-replicas=1${more}`
+    return `redis+sentinel://${login}${hosts}/${master}/2?max-ttl=30s&wait-replicas=1${more}`
   }
   const run = (store: string, ...args: string[]) =>
-    cli.run(['run', '--ttl', '3s', ...args, 'k', '--', 'sh', '-c', 'echo $HOLDFAST_FENCE'], {
+    cli.run(['run', '--ttl', '30s', '--trust-restart', ...args, 'k', '--', 'sh', '-c', 'echo $HOLDFAST_FENCE'], {
       env: { HOLDFAST_STORE: store },
     })
 

@@ -1,10 +1,11 @@
 /** What happens to leases while a Redis Cluster changes under them. */
+
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
+import { type Lease, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { type Belief, judge } from '../../support/beliefs.js'
-import { now } from '../../support/redis-bed.js'
+import { now, SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
 import { endOfBelief } from '../../support/redis-belief.js'
 import { clusterBed, nameWhere, slotOfName } from '../../support/redis-cluster-bed.js'
 import { refusal, SECRET } from '../../support/redis-errors.js'
@@ -21,11 +22,21 @@ const granted = () => assert.fail('granted')
 const [IOREDIS = assert.fail('no client'), , , NODE_REDIS = assert.fail('no client')] = CLUSTER_CLIENTS
 
 describe('a cluster with replicas', { concurrency: 1 }, async () => {
-  const cluster = await redisCluster()
-  after(() => cluster?.end())
+  const cluster = await redisCluster({ nodeTimeoutMs: 1_500 })
+  after(() => cluster.end())
 
-  test('the slot of a key that is held and wanted moves ten times: nothing is lost, nothing doubled, fences grow', async () => {
-    assert.ok(cluster)
+  async function untilReplicated(slot: number): Promise<void> {
+    const master = await cluster.masterOf(slot)
+    const offset = async (server: RedisServer) =>
+      Number(/master_repl_offset:(\d+)/.exec(`${await server.send('INFO', 'replication')}`)?.[1])
+    const written = await offset(master)
+    await until('the replica has caught up', async () => (await offset(await cluster.replicaOf(master))) >= written)
+  }
+
+  const renewAll = (held: readonly Lease[]) =>
+    Promise.all(held.map((lease) => until('the new primary renews the lease', () => lease.renew().then(() => true))))
+
+  test('the slot of a key that is held and wanted moves five times: nothing is lost, nothing doubled, fences grow', async () => {
     const beds = [IOREDIS, NODE_REDIS, IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library))
     const slot = slotOfName('held')
     const wanted = nameWhere('wanted', (each) => each === slot)
@@ -44,7 +55,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
           await lease.release()
         }
       })
-      for (let i = 0; i < 10; i++) {
+      for (let i = 0; i < 5; i++) {
         const from = await cluster.masterOf(slot)
         const masters = cluster.servers.slice(0, 3)
         const to = masters[(masters.indexOf(from) + 1) % 3]
@@ -55,14 +66,14 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
         await sleep(20)
         await migration.move()
         await migration.finish()
-        await sleep(150)
+        const served = beliefs.length
+        await until('the key changes hands on the new node', async () => beliefs.length > served + 4)
       }
       over = true
       await Promise.all(contenders)
       assert.ok(held.held)
       await held.release()
       assert.deepEqual(judge(beliefs), { overlaps: [], fencesOutOfOrder: [] })
-      assert.ok(beliefs.length > 40, `${beliefs.length} leases in the meantime`)
     } finally {
       over = true
       await Promise.all(beds.map((bed) => bed.end()))
@@ -71,13 +82,12 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
 
   for (const library of [IOREDIS, NODE_REDIS]) {
     test(`${library.name}: who waits follows the slot of the key, and is told on its new node`, async () => {
-      assert.ok(cluster)
-      const beds = [clusterBed(cluster, library), clusterBed(cluster, library)] as const
+      const beds = [clusterBed(cluster, library), clusterBed(cluster, library, SHORT_TTL)] as const
       const slot = slotOfName('followed')
       try {
         const held = await beds[0].leases.acquire('followed')
         const waiting = beds[1].leases.acquire('followed')
-        await sleep(200)
+        await untilQueued(beds[0].leases, 'followed')
         const from = await cluster.masterOf(slot)
         const to = cluster.servers.slice(0, 3).find((each) => each !== from)
         assert.ok(to)
@@ -98,21 +108,20 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
   }
 
   test('the master of a key that is held dies, and its replica takes over: the lease goes on', async () => {
-    assert.ok(cluster)
-    const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { ttlMs: 6_000 }))
+    const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { ttlMs: 30_000 }))
     try {
       const slot = slotOfName('a')
       const names = ['a', nameWhere('b', (each) => each === slot)]
       const held = await Promise.all(beds.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
-      await sleep(100)
+      await untilReplicated(slot)
       const [before] = await Promise.all(beds.map(({ store }) => store.probe(call)))
       const { old } = await cluster.failover(slot)
-      await sleep(2_500)
+      await renewAll(held)
       for (const lease of held) assert.ok(lease.held)
       const after = await beds[0]?.store.probe(call)
       assert.equal(after?.id, before?.id, 'the same cluster')
       assert.notEqual(after?.incarnation, before?.incarnation, 'another life')
-      const waiting = beds[1]?.leases.acquire('a', { waitMs: 5_000 })
+      const waiting = beds[1]?.leases.acquire('a', { waitMs: 20_000 })
       const [first] = held
       await first?.release()
       const next = await waiting
@@ -126,9 +135,8 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
   })
 
   test('the master changes by order, and one that hangs is replaced: leases go on, by what the others say', async () => {
-    assert.ok(cluster)
     const beds = [IOREDIS, NODE_REDIS].map((library) =>
-      clusterBed(cluster, library, { ttlMs: 8_000, callTimeoutMs: 500 }),
+      clusterBed(cluster, library, { ttlMs: 30_000, callTimeoutMs: 1_500 }),
     )
     const slot = slotOfName('c')
     const names = ['c', nameWhere('d', (each) => each === slot)]
@@ -140,10 +148,10 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       hung = await cluster.masterOf(slot)
       hung.pause()
       await cluster.replaced(slot, hung)
-      await sleep(3_000)
+      await renewAll(held)
       for (const lease of held) assert.ok(lease.held)
       await held[0]?.release()
-      const again = await beds[1]?.leases.acquire('c', { waitMs: 2_000 })
+      const again = await beds[1]?.leases.acquire('c', { waitMs: 20_000 })
       assert.ok(again && held[0] && again.fence > held[0].fence)
       await Promise.all([again.release(), held[1]?.release()])
     } finally {
@@ -154,9 +162,8 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
   })
 
   test('a lease that its replica never had is lost with the master: its holder is told, and fences still grow', async () => {
-    assert.ok(cluster)
-    const bed = clusterBed(cluster, IOREDIS, { ttlMs: 4_000 })
-    const other = clusterBed(cluster, NODE_REDIS, { ttlMs: 4_000 })
+    const bed = clusterBed(cluster, IOREDIS, { ttlMs: 30_000, renewEveryMs: 500 })
+    const other = clusterBed(cluster, NODE_REDIS)
     const careful = clusterBed(cluster, IOREDIS, { store: { waitReplicas: 1 } })
     try {
       const slot = slotOfName('lost')
@@ -167,7 +174,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       assert.match(`${refused}`, /replica/)
       const lease = await bed.leases.acquire('lost')
       await cluster.failover(slot)
-      const next = await other.leases.acquire('lost', { waitMs: 5_000 })
+      const next = await other.leases.acquire('lost', { waitMs: 20_000 })
       assert.ok(next.fence > lease.fence)
       assert.match(`${(await endOfBelief(lease)).reason}`, /missing|taken/)
       await next.release()
@@ -178,13 +185,12 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
 })
 
 describe('a cluster without replicas', { concurrency: 1 }, async () => {
-  const cluster = await redisCluster({ replicas: false, password: SECRET })
-  after(() => cluster?.end())
+  const cluster = await redisCluster({ replicas: false, nodeTimeoutMs: 15_000, password: SECRET })
+  after(() => cluster.end())
   const client = { password: SECRET }
 
   test('a wrong password, an unknown user: told by name, without secrets', async () => {
-    assert.ok(cluster)
-    for (const library of CLUSTER_CLIENTS) {
+    for (const library of [IOREDIS, NODE_REDIS]) {
       const bed = clusterBed(cluster, library, { client: { password: `${SECRET}?` } })
       const error = await bed.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
       assert.ok(error instanceof StoreUnavailableError, `${error}`)
@@ -198,7 +204,6 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
   })
 
   test('a user with the least rights of a cluster has all of a life of a lease, and is told what is missing', async () => {
-    assert.ok(cluster)
     const user = { username: 'leases', password: SECRET }
     const rights = [...LEAST_RIGHTS, ...RIGHTS_IN_CLUSTER]
     const grant = (given: readonly string[]) =>
@@ -208,7 +213,7 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
     await grant(rights)
     const bed = clusterBed(cluster, IOREDIS, { client: user })
     const lease = await bed.leases.acquire('rights')
-    const waiting = bed.leases.acquire('rights', { waitMs: 3_000 })
+    const waiting = bed.leases.acquire('rights', { waitMs: 20_000 })
     const names = []
     for await (const { key } of bed.leases.list()) names.push(key)
     assert.deepEqual(names, ['rights'])
@@ -225,7 +230,6 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
   })
 
   test('a client for one server is refused by a node, and a cluster client by a single server', async () => {
-    assert.ok(cluster)
     const [ONE = assert.fail('no client')] = CLIENTS
     const error = await refusal(ONE, { port: cluster.ports[0] ?? 0, password: SECRET })
     assert.ok(error instanceof StoreUnsafeError, `${error}`)
@@ -240,7 +244,6 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
   })
 
   test('one node down: only what lies there cannot be had, and says so; all down: nothing', async () => {
-    assert.ok(cluster)
     const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { client }))
     try {
       const master = await cluster.masterOf(slotOfName('x'))

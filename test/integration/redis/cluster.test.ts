@@ -1,11 +1,11 @@
-/** The whole suite on a Redis Cluster, through the newest of each client library. Skipped visibly where there is no server. */
+/** The whole suite on a Redis Cluster, divided between the drivers. */
 import { after } from 'node:test'
 import { clusterHarness } from '../../support/redis-cluster-bed.js'
-import { conformanceOf } from '../../support/redis-harness.js'
+import { conformanceSharedBy } from '../../support/redis-harness.js'
 import { redisCluster } from '../../support/servers/redis-cluster.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
 
-const cluster = await redisCluster({ replicas: false })
+const cluster = await redisCluster({ replicas: false, nodeTimeoutMs: 15_000 })
 after(() => cluster.end())
 const newest = CLUSTER_CLIENTS.filter(({ name }) => name.includes('6'))
-await conformanceOf(await Promise.all(newest.map((library) => clusterHarness(cluster, library))))
+await conformanceSharedBy(await Promise.all(newest.map((library) => clusterHarness(cluster, library))), 4)

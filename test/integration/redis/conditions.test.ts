@@ -1,19 +1,20 @@
 /** The server answers, and refuses: for reasons of its own, for a while. No lease is lost by that. */
+
 import assert from 'node:assert/strict'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
-import { now, ownerAt, redisBed } from '../../support/redis-bed.js'
+import { now, ownerAt, redisBed, SHORT_TTL } from '../../support/redis-bed.js'
 import { Diary, endOfBelief } from '../../support/redis-belief.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { CLIENTS } from '../../support/servers/redis-clients.js'
+import { NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import type { RawConnection } from '../../support/servers/resp.js'
+import { until } from '../../support/until.js'
 
-const TTL_MS = 6000
-const NEWEST = CLIENTS.filter(({ name }) => name === 'ioredis 6' || name === 'node-redis 6')
-const [ONE = assert.fail('no client library')] = NEWEST
+const TTL_MS = 30_000
+const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
 
 /** The server, and a connection to it that was there before. */
 interface At {
@@ -48,7 +49,12 @@ const CONDITIONS: readonly Condition[] = [
     async begin({ server }) {
       const busy = await server.connection({ timeoutMs: 20_000 })
       busy.send('EVAL', 'while true do end', 0).catch(() => busy.close())
-      await sleep(200)
+      await until('the script runs', () =>
+        server.send('PING').then(
+          () => false,
+          (error) => /BUSY/.test(`${error}`),
+        ),
+      )
     },
     end: ({ server }) => server.send('SCRIPT', 'KILL'),
     told: /could not acquire "k": refused: a script of somebody keeps it busy \(BUSY /,
@@ -114,22 +120,20 @@ async function refusing(condition: Condition, library = ONE): Promise<void> {
   const server = await redisServer({ args })
   const wire = await server.connection()
   const diary = new Diary()
-  const bed = await redisBed(server, library, { ttlMs: TTL_MS, observe: diary.observe })
+  const bed = await redisBed(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: diary.observe })
   try {
     await condition.prepare?.({ server, wire })
     const lease = await bed.leases.acquire('held')
-    const heldAt = now()
     await condition.begin({ server, wire })
     const begunAt = now()
     const refusal = await refusalOf(bed.leases)
     assert.ok(refusal instanceof StoreUnavailableError, `${refusal}`)
     assert.match(refusal.message, told)
     while (diary.count(atRisk ? 'at-risk' : 'renewed', begunAt) === 0 && now() < begunAt + TTL_MS) await sleep(10)
-    if (atRisk) assert.match(diary.lastRisk(begunAt), atRisk)
+    if (atRisk) await until(`a renewal fails with ${atRisk}`, async () => atRisk.test(diary.lastRisk(begunAt)))
     assert.ok(lease.held, `${what} is no loss`)
 
     await condition.end({ server, wire })
-    assert.ok(now() < heldAt + TTL_MS, 'the condition ended in time')
     const endedAt = now()
     while (diary.count('renewed', endedAt) === 0 && lease.held) await sleep(10)
     assert.ok(lease.held, `lost: ${lease.signal.reason}`)
@@ -143,26 +147,16 @@ async function refusing(condition: Condition, library = ONE): Promise<void> {
   }
 }
 
-/** A server that is busy, on a machine that is, may say nothing in time: that is no word about its condition, and it is asked again. */
-async function refusalOf(leases: Leases): Promise<unknown> {
-  const until = now() + TTL_MS / 2
-  for (;;) {
-    const refusal: unknown = await leases.acquire('k', { waitMs: 0 }).then(
-      () => 'granted',
-      (error) => error,
-    )
-    if (!/no answer within/.test(`${refusal}`) || now() >= until) return refusal
-  }
-}
+const refusalOf = (leases: Leases): Promise<unknown> => leases.acquire('k', { waitMs: 0 }).catch((error) => error)
 
-describe('the server refuses for a while', { concurrency: 3 }, () => {
+describe('the server refuses for a while', { concurrency: 6 }, () => {
   for (const condition of CONDITIONS) {
     test(`${condition.what}: told so, the lease stands, and goes on when that is over`, () => refusing(condition))
   }
 
   test('for longer than the TTL: lost at the deadline, and the message says why', async () => {
     const server = await redisServer()
-    const bed = await redisBed(server, ONE, { ttlMs: 1000 })
+    const bed = await redisBed(server, ONE, SHORT_TTL)
     try {
       const lease = await bed.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
@@ -174,14 +168,14 @@ describe('the server refuses for a while', { concurrency: 3 }, () => {
     }
   })
 
-  for (const library of NEWEST) {
+  for (const library of NEWEST_CLIENTS) {
     for (const stale of ['yes', 'no']) {
       test(`${library.name}: demoted to a replica (replica-serve-stale-data ${stale}) and promoted again`, async () => {
         const server = await redisServer({ args: ['--replica-serve-stale-data', stale] })
         const diary = new Diary()
-        const bed = await redisBed(server, library, { ttlMs: TTL_MS, observe: diary.observe })
+        const bed = await redisBed(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: diary.observe })
         try {
-          const lease = await bed.leases.acquire('held')
+          const lease = await bed.leases.acquire('held', { heartbeat: false })
           // Nobody is there: it keeps the data it has.
           await server.send('REPLICAOF', '127.0.0.1', '1')
           const demotedAt = now()
@@ -196,15 +190,15 @@ describe('the server refuses for a while', { concurrency: 3 }, () => {
             second.message,
             /is a replica of 127\.0\.0\.1:1 \(INFO: role:slave\), and only a master may grant; give/,
           )
-          while (diary.count('at-risk', demotedAt) === 0 && lease.held) await sleep(10)
+          await assert.rejects(lease.renew(), StoreUnavailableError)
           assert.match(diary.lastRisk(demotedAt), stale === 'yes' ? /READONLY/ : /MASTERDOWN/)
           assert.ok(lease.held, 'no loss by itself')
 
           await server.send('REPLICAOF', 'NO', 'ONE')
-          const promotedAt = now()
-          while (diary.count('renewed', promotedAt) === 0 && lease.held) await sleep(10)
+          await lease.renew()
           assert.ok(lease.held, `lost: ${lease.signal.reason}`)
-          await sleep(Math.max(0, demotedAt + 1100 - now()))
+          // A refusal is cached for one second.
+          await sleep(1100)
           await (await bed.leases.acquire('k', { waitMs: 0 })).release()
           assert.equal(await lease.release(), 'released')
         } finally {

@@ -1,9 +1,25 @@
-/** The whole suite through each client library. Skipped visibly where there is no server. */
-import { after } from 'node:test'
-import { conformanceOf, redisHarness } from '../../support/redis-harness.js'
-import { redisServer } from '../../support/servers/redis.js'
-import { CLIENTS } from '../../support/servers/redis-clients.js'
+/** The conformance suite through each driver, over TLS and with minimal permissions. Older versions share one plain run. */
 
-const server = await redisServer()
+import { after } from 'node:test'
+import { conformanceOf, conformanceSharedBy, redisHarness } from '../../support/redis-harness.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { CLIENTS, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'
+
+const server = await redisServer({ tls: true })
 after(() => server.end())
-await conformanceOf(await Promise.all(CLIENTS.map((library) => redisHarness(library.name, server, library))))
+await server.send('ACL', 'SETUSER', 'leases', 'on', '>secret', ...LEAST_RIGHTS)
+const access = {
+  port: server.tlsPort ?? 0,
+  host: 'localhost',
+  tls: { ca: server.ca ?? '' },
+  username: 'leases',
+  password: 'secret',
+}
+const newest = await Promise.all(NEWEST_CLIENTS.map((library) => redisHarness(library.name, server, library, access)))
+const older = await Promise.all(
+  CLIENTS.filter((library) => !NEWEST_CLIENTS.includes(library)).map((library) =>
+    redisHarness(library.name, server, library),
+  ),
+)
+await Promise.all([conformanceOf(newest), conformanceSharedBy(older, 4)])

@@ -1,4 +1,5 @@
 /** What the Redis store must not believe: settings of today for yesterday's life, an error of somebody in between, an old look. */
+
 import assert from 'node:assert/strict'
 import { readdirSync, statSync, truncateSync } from 'node:fs'
 import { createServer, connect as tcp } from 'node:net'
@@ -10,7 +11,7 @@ import type { Claim, HeldRef, Store } from '../../../src/store.js'
 import type { RedisOptions } from '../../../src/stores/redis/options.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary } from '../../support/servers/redis-clients.js'
+import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 
 const ALWAYS = ['--appendonly', 'yes', '--appendfsync', 'always']
 const EVERYSEC = ['--appendonly', 'yes', '--appendfsync', 'everysec']
@@ -21,7 +22,7 @@ let owners = 0
 const claim = (name: string, also: Partial<Claim> = {}): Claim => ({
   key: { namespace: 'n', name },
   owner: `secret-owner-${owners++}`,
-  ttlMs: 2_000,
+  ttlMs: 20_000,
   lockDelayMs: 0,
   minHoldMs: 0,
   fenceFloor: 0n,
@@ -55,10 +56,10 @@ async function withServer(args: readonly string[], work: (server: RedisServer) =
   }
 }
 
-const acquired = (server: RedisServer, name: string, options: RedisOptions, ttlMs = 2_000) =>
+const acquired = (server: RedisServer, name: string, options: RedisOptions, ttlMs = 20_000) =>
   onStore(server.port, options, (store) => store.acquire(claim(name, { ttlMs }), call()))
 
-describe('doubts about Redis', () => {
+describe('doubts about Redis', { concurrency: 4 }, () => {
   test('what is durable now says nothing of a life before that was not', () =>
     withServer(ALWAYS, async (server) => {
       assert.equal((await acquired(server, 'a', { trustRestart: true })).kind, 'granted')
@@ -132,7 +133,7 @@ describe('doubts about Redis', () => {
       }),
     ))
 
-  for (const each of CLIENTS) {
+  for (const each of NEWEST_CLIENTS) {
     test(`${each.name}: a probe looks anew`, () =>
       withServer([], (server) => {
         const probing = async (store: Store) => {

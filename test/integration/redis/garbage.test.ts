@@ -1,15 +1,16 @@
 /** Somebody else's data where the store keeps its own: named, and left as it is. */
+
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { StoreUnavailableError } from '../../../src/index.js'
-import { now, ownerAt, type RedisBed, redisBed } from '../../support/redis-bed.js'
-import { Diary, endOfBelief } from '../../support/redis-belief.js'
+import { now, ownerAt, type RedisBed, redisBed, untilRenewed } from '../../support/redis-bed.js'
+import { endOfBelief } from '../../support/redis-belief.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
+import { until } from '../../support/until.js'
 
 const [ONE = assert.fail('no client library')] = CLIENTS
-const TTL_MS = 1500
+const TTL_MS = 4_500
 const COUNTER = ['holdfast:fence', 'holdfast:born']
 const leaseKey = (name: string) => `holdfast:lease:default:${name}`
 
@@ -50,10 +51,9 @@ const isRefused = (work: Promise<unknown>, what: string, key: string, kind: stri
     return true
   })
 
-describe('foreign data', { concurrency: 4 }, async () => {
+describe('foreign data', { concurrency: true }, async () => {
   const server = await redisServer()
-  const diary = new Diary()
-  const bed: RedisBed = await redisBed(server, ONE, { ttlMs: TTL_MS, observe: diary.observe })
+  const bed: RedisBed = await redisBed(server, ONE, { ttlMs: TTL_MS, callTimeoutMs: 2_000, renewEveryMs: 500 })
   const { leases } = bed
   after(async () => {
     await bed.end()
@@ -73,7 +73,7 @@ describe('foreign data', { concurrency: 4 }, async () => {
 
   for (const [what, put] of Object.entries(GARBAGE)) {
     test(`B017: ${what} where a lease would be`, async () => {
-      const name = `at-${what.replaceAll(' ', '-')}`
+      const name = `at-${what.replaceAll(' ', '-')}-key`
       const key = leaseKey(name)
       await server.send(...put(key))
       const before = await stateOf(server, key)
@@ -99,7 +99,9 @@ describe('foreign data', { concurrency: 4 }, async () => {
         await putOver(server, each, put)
       }
       const before = await stateOf(server, key)
-      await sleep(TTL_MS / 3 + 150)
+      await until('a renewal has failed', async () =>
+        bed.events.some((event) => event.type === 'at-risk' && event.key === mended.key),
+      )
       assert.ok(mended.held && lasting.held, 'no loss by itself')
       await server.send('SET', leaseKey(`${name}-mended`), original, 'PX', TTL_MS)
       const mendedAt = now()
@@ -108,7 +110,7 @@ describe('foreign data', { concurrency: 4 }, async () => {
       assert.match(String(lasting.signal.reason), /the last renewal failed: .* holds something that is not a lease/)
       assert.ok(belief.lastHeldAt > mendedAt)
       assert.ok(mended.held)
-      await sleep(TTL_MS / 3)
+      await untilRenewed(bed.events, mended.key)
       assert.ok(mended.held, 'it goes on')
       assert.equal(await mended.release(), 'released')
       // The clean-up after a loss lets go of nothing that is not its own.
@@ -124,10 +126,7 @@ describe('foreign data where the counter of fences would be', async () => {
     // A time to live is not kept there: the counter must have none.
     if (what === 'a text with a TTL') continue
     test(what, async () => {
-      const [bed, fresh] = [
-        await redisBed(server, ONE, { ttlMs: 6_000 }),
-        await redisBed(server, ONE, { ttlMs: 6_000 }),
-      ]
+      const [bed, fresh] = [await redisBed(server, ONE), await redisBed(server, ONE)]
       try {
         const held = await bed.leases.acquire('held')
         for (const key of COUNTER) await putOver(server, key, put)

@@ -31,7 +31,7 @@ describe('hints on Redis', () => {
         let hints = 0
         await store.watch?.(waiterFor('k0'), () => hints++, { signal: never() })
         assert.equal(await server.send('PUBLISH', 'holdfast:lease:n:k0', ''), 1)
-        await sleep(100)
+        await until('the hint arrives', async () => hints >= 1)
         assert.equal(hints, 1)
       } finally {
         await store.close()
@@ -47,7 +47,7 @@ describe('hints on Redis', () => {
         const both = ['one', 'two'].map((name) => store.watch?.(waiterFor(name), () => hints++, { signal: never() }))
         await Promise.all(both)
         for (const name of ['one', 'two']) assert.equal(await server.send('PUBLISH', `holdfast:lease:n:${name}`, ''), 1)
-        await sleep(100)
+        await until('both hints arrive', async () => hints >= 2)
         assert.equal(hints, 2)
       } finally {
         await store.close()

@@ -1,15 +1,16 @@
 /** A server that hangs carries out a claim when it goes on: by then nobody wants it, and who asked may be gone. */
+
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ownerAt, redisBed } from '../../support/redis-bed.js'
 import { redisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 /** For as long the claim may be granted late, and would the key stay taken then. */
-const TTL_MS = 8_000
+const TTL_MS = 20_000
 /** Long enough for the connection to be given up, so that what is asked next goes elsewhere. */
-const CALL_MS = TTL_MS / 8 + 200
+const CALL_MS = 2_200
 
 async function claimedWhileHung(library: ClientLibrary): Promise<void> {
   const server = await redisServer()
@@ -33,6 +34,6 @@ async function claimedWhileHung(library: ClientLibrary): Promise<void> {
 }
 
 describe('a claim that nobody waits for any more is granted late', { concurrency: true }, () => {
-  for (const library of CLIENTS)
+  for (const library of NEWEST_CLIENTS)
     test(`${library.name}: it is let go at once, although its client is closed`, () => claimedWhileHung(library))
 })

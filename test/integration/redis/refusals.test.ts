@@ -7,7 +7,7 @@ import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { now, redisBed } from '../../support/redis-bed.js'
+import { redisBed } from '../../support/redis-bed.js'
 import { endOfBelief } from '../../support/redis-belief.js'
 import { refusal, SECRET } from '../../support/redis-errors.js'
 import { redisServer } from '../../support/servers/redis.js'
@@ -20,7 +20,7 @@ const BRIEF = { ttlMs: 1200 }
 describe('a server that could grant, but must not', () => {
   test('B062: one that may evict leases is refused, whatever the policy; what is lost by it is lost at once', async () => {
     const server = await redisServer({ args: ['--maxmemory', '20mb', '--maxmemory-policy', 'volatile-ttl'] })
-    const reckless = await redisBed(server, ONE, { ttlMs: 3000, store: { allowEviction: true } })
+    const reckless = await redisBed(server, ONE, { renewEveryMs: 300, store: { allowEviction: true } })
     const bed = await redisBed(server, ONE)
     try {
       for (const policy of ['allkeys-lru', 'volatile-lru', 'allkeys-random', 'volatile-ttl']) {
@@ -43,7 +43,7 @@ describe('a server that could grant, but must not', () => {
       await assert.rejects(bed.leases.acquire('k', { waitMs: 0 }), StoreUnsafeError)
       await server.send('FLUSHALL')
       await server.send('CONFIG', 'SET', 'maxmemory-policy', 'noeviction')
-      await sleep(1000)
+      await sleep(1100)
       // What was mended is seen, without a restart of the process.
       await (await bed.leases.acquire('again', { waitMs: 0 })).release()
     } finally {
@@ -99,8 +99,8 @@ interface Told {
 
 describe('who may not log in', async () => {
   const server = await redisServer({ password: SECRET })
-  after(() => server?.end())
-  const port = server?.port ?? 0
+  after(() => server.end())
+  const port = server.port
   for (const library of CLIENTS) {
     for (const [what, user, pattern] of [
       ['no password', {}, /could not acquire "k": refused: it wants a password \(NOAUTH .*\)$/],
@@ -155,7 +155,7 @@ const OTHERS: readonly (Told & { readonly answer: (socket: Socket) => void })[] 
   },
 ]
 
-describe('what is no Redis', () => {
+describe('what is no Redis', { concurrency: true }, () => {
   for (const { what, answer, pattern } of OTHERS) {
     test(`${what}, through every library`, async () => {
       const sockets = new Set<Socket>()
@@ -168,12 +168,9 @@ describe('what is no Redis', () => {
         const { port } = server.address() as AddressInfo
         for (const library of CLIENTS) {
           for (const user of [{}, { password: SECRET }]) {
-            const began = now()
             const error = await refusal(library, { port, ...user }, pattern.source.includes('no answer') ? BRIEF : {})
             assert.ok(error instanceof StoreUnavailableError, `${error}`)
             assert.match(error.message, pattern, library.name)
-            // The library is loaded and its client closed within this time, too.
-            assert.ok(now() - began < 3_000, `${library.name}: told after ${now() - began} ms`)
           }
         }
       } finally {

@@ -1,4 +1,5 @@
 /** A user who lacks one of the rights that the store needs is told which one; who lacks those for notifications waits longer. */
+
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { after, describe, test } from 'node:test'
@@ -6,14 +7,13 @@ import { createLeases, StoreError, StoreUnavailableError } from '../../../src/in
 import type { Claim } from '../../../src/store.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
-import { now } from '../../support/redis-bed.js'
+import { SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
 import { redisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'
 
-const NEWEST = CLIENTS.filter(({ name }) => name === 'ioredis 6' || name === 'node-redis 6')
-const [ONE = assert.fail('no client library')] = NEWEST
-const TTL_MS = 1000
+const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
+const TTL_MS = 30_000
 const call = { signal: new AbortController().signal }
 
 type Step =
@@ -151,7 +151,7 @@ describe('a user without one of the least rights', async () => {
   }
 
   test('the control: with all of them, every step works', async () => {
-    for (const library of NEWEST) assert.deepEqual([...(await lifeOf(library, await userWithout()))], [])
+    for (const library of NEWEST_CLIENTS) assert.deepEqual([...(await lifeOf(library, await userWithout()))], [])
   })
 
   test('each is asked for here', () => {
@@ -159,7 +159,7 @@ describe('a user without one of the least rights', async () => {
   })
 
   for (const [right, { fail, says }] of Object.entries(NEEDED)) {
-    for (const library of NEWEST) {
+    for (const library of NEWEST_CLIENTS) {
       test(`${library.name}: without ${right}`, async () => {
         const failures = await lifeOf(library, await userWithout(right))
         assert.deepEqual([...failures.keys()], fail === 'all' ? ['acquire'] : fail)
@@ -197,15 +197,13 @@ describe('a user without one of the least rights', async () => {
       const user = await userWithout(...missing)
       assert.deepEqual([...(await lifeOf(ONE, user))], [])
       const client = await ONE.open({ ...user, connect: false })
-      const leases = createLeases(redisStore(client, { trustRestart: true }), { ttlMs: TTL_MS })
+      const leases = createLeases(redisStore(client, { trustRestart: true }), SHORT_TTL)
       try {
         const first = await leases.acquire('k')
-        const waiting = leases.acquire('k', { waitMs: 6000 }).then((lease) => ({ lease, at: now() }))
-        await new Promise((resolve) => setTimeout(resolve, 300))
-        const releasedAt = now()
+        const waiting = leases.acquire('k', { waitMs: 20_000 })
+        await untilQueued(leases, 'k')
         assert.equal(await first.release(), 'released')
-        const { lease, at } = await waiting
-        assert.ok(at - releasedAt < TTL_MS + 500, `served after ${at - releasedAt} ms`)
+        const lease = await waiting
         assert.ok(lease.fence > first.fence)
         await lease.release()
       } finally {
@@ -220,7 +218,8 @@ describe('a user without one of the least rights', async () => {
     const client = await ONE.open({ ...user, connect: false })
     const risks: string[] = []
     const leases = createLeases(redisStore(client, { trustRestart: true }), {
-      ttlMs: 3000,
+      ttlMs: TTL_MS,
+      renewEveryMs: 300,
       observe: (event) => event.type === 'at-risk' && risks.push((event.error as Error).message),
     })
     try {

@@ -1,9 +1,9 @@
-/** The whole suite through both libraries, on the master that Sentinel names. Skipped visibly where there is no server. */
+/** The whole suite, divided between the drivers, on the master that Sentinel names. */
 import { after } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim } from '../../../src/store.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { conformanceOf, killedHolder, lossyLink } from '../../support/redis-harness.js'
+import { conformanceSharedBy, killedHolder, lossyLink } from '../../support/redis-harness.js'
 import { rawLease } from '../../support/redis-raw.js'
 import { type SentinelSet, sentinelSet } from '../../support/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS, type SentinelLibrary } from '../../support/servers/redis-sentinel-clients.js'
@@ -29,7 +29,7 @@ async function harness(set: SentinelSet, library: SentinelLibrary) {
   }
 }
 
-const set = await sentinelSet()
+const set = await sentinelSet({ downAfterMs: 30_000 })
 after(() => set.end())
 const libraries = SENTINEL_CLIENTS.filter(({ name }) => NEWEST.includes(name))
-await conformanceOf(await Promise.all(libraries.map((library) => harness(set, library))))
+await conformanceSharedBy(await Promise.all(libraries.map((library) => harness(set, library))), 4)

@@ -261,7 +261,11 @@ describe('slow and failed connections', { concurrency: true }, () => {
     assert.ok(subscribedAt.length < 20, `${subscribedAt.length} subscriptions`)
   })
 
-  async function assertExits(scenario: 'probe' | 'watch', options: object, injectFault: () => unknown): Promise<void> {
+  async function assertExits(
+    scenario: 'probe' | 'watch' | 'renew',
+    options: object,
+    injectFault: () => unknown,
+  ): Promise<void> {
     const script = new URL('../../support/children/redis-idle.js', import.meta.url)
     const child = fork(script, [scenario, JSON.stringify(options)], { execArgv: [], timeout: 25_000 })
     child.once('message', async () => {
@@ -274,6 +278,11 @@ describe('slow and failed connections', { concurrency: true }, () => {
   test('an idle process exits although the server never replies to an abandoned request', async (t) => {
     const { server } = await redisStage(t)
     await assertExits('probe', { port: server.port }, () => server.pause())
+  })
+
+  test('a process stays alive for an awaited renewal on a stalled connection, and exits afterwards', async (t) => {
+    const { server } = await redisStage(t)
+    await assertExits('renew', { port: server.port }, () => server.pause())
   })
 
   test('an idle process exits while it is resubscribing to a dead server', async (t) => {
