@@ -14,6 +14,7 @@ export const now = (): number => clock.now()
 
 export interface RedisBed {
   readonly proxy: TcpProxy
+  readonly store: Store
   readonly leases: Leases
   readonly events: LeaseEvent[]
   end(): Promise<void>
@@ -34,13 +35,15 @@ export async function redisBed(
   const proxy = await tcpProxy({ port: server.port })
   const client = await open({ port: proxy.port })
   const events: LeaseEvent[] = []
-  const leases = createLeases(wrap(redisStore(client, { trustRestart: true, ...store })), {
+  const wrapped = wrap(redisStore(client, { trustRestart: true, ...store }))
+  const leases = createLeases(wrapped, {
     ttlMs: 30_000,
     observe: (event) => void events.push(event),
     ...options,
   })
   return {
     proxy,
+    store: wrapped,
     leases,
     events,
     async end() {

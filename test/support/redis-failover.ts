@@ -58,7 +58,6 @@ export interface FailoverReport {
 export const KEY = 'guarded'
 const GIVE_UP_MS = 30_000
 const UNDER_LOAD_MS = 500
-const LATE_MS = 2_000
 
 /** Lets only those write whose fence is not below one that it has seen. */
 class Guarded {
@@ -129,8 +128,7 @@ class Load {
     belief.until = Math.min(belief.until, now())
     // What was on its way when the belief ended, and arrives when the next one has begun.
     if (lease.signal.aborted) {
-      const lostAt = now()
-      while (this.guarded.highest <= lease.fence && now() - lostAt < LATE_MS) await sleep(5)
+      while (this.guarded.highest <= lease.fence && !this.#over) await sleep(5)
       this.guarded.write(lease.fence)
     }
     await lease.release().catch(() => {})

@@ -21,9 +21,9 @@ const TTL_MS = 2_000
 /** What ends the links that checks have opened. */
 const links: (() => Promise<void>)[] = []
 
-/** Runs the whole suite for each, all of them at once and six checks of each: they mostly wait for leases to end. */
+/** Runs the whole suite for each, all of them at once and four checks of each: they mostly wait for leases to end. */
 export async function conformanceOf(harnesses: readonly Omit<Harness, 'test'>[]) {
-  await sideBySide(6, harnesses, () => true)
+  await sideBySide(4, harnesses, () => true)
 }
 
 /** The whole suite once, dealt out to harnesses of one backend that do not see each other. */
@@ -65,7 +65,8 @@ export async function redisHarness(
   after(() => library.close(given))
   return {
     name,
-    open: async () => redisStore(given, { trustRestart: true }),
+    ttlMs: 3_000,
+    open: async () => redisStore(given, { trustRestart: true, connectTimeoutMs: 10_000 }),
     wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     truth: (key) => rawLease(server, key),
     kill: (claim) => killedHolder(library.name, { port: server.port, connect: false }, claim),
@@ -87,7 +88,7 @@ export async function lossyLink(
     close()
     await Promise.all(proxies.map((proxy) => proxy.close()))
   })
-  const store = redisStore(client, { trustRestart: true })
+  const store = redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000 })
   // Connected: what is lost before that was never asked.
   await store.probe({ signal: new AbortController().signal })
   return {

@@ -5,11 +5,11 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { TcpProxy } from '../../src/faults/index.js'
-import type { Lease, LeaseLostError } from '../../src/index.js'
+import { createLeases, type Lease, type LeaseLostError, type Leases } from '../../src/index.js'
 import { SeededRandom } from '../../src/simulation/index.js'
 import type { Store } from '../../src/store.js'
 import { type Belief, judge, type Verdict } from './beliefs.js'
-import { now, ownerAt, type RedisBed, redisBed } from './redis-bed.js'
+import { now, ownerAt, type RedisBed, redisBed, SHORT_TTL } from './redis-bed.js'
 import { type RedisServer, redisServer } from './servers/redis.js'
 import { CLIENTS, type ClientLibrary } from './servers/redis-clients.js'
 
@@ -131,7 +131,9 @@ async function runRound(
     // What lost something is dead, which is found out in its own time; the next round shall begin with all connections.
     proxy.cut()
   }
-  await looksWell(key, server, inTurn(beds, random.below(beds.length)), tally)
+  // The same store must recover, but need not respond within the contenders' very short timeouts.
+  const leases = createLeases(inTurn(beds, random.below(beds.length)).store, SHORT_TTL)
+  await looksWell(key, server, leases, tally).finally(() => leases.close())
   tally.rounds++
 }
 
@@ -208,9 +210,9 @@ async function plague(
 }
 
 /** Somebody can have the key soon; once a ghost's time is over, the server knows of no owner but the holder. */
-async function looksWell(key: string, server: RedisServer, bed: RedisBed, tally: Tally): Promise<void> {
+async function looksWell(key: string, server: RedisServer, leases: Leases, tally: Tally): Promise<void> {
   const healedAt = now()
-  const lease = await acquireWithin(bed, key, healedAt + HEALED_WITHIN_MS)
+  const lease = await acquireWithin(leases, key, healedAt + HEALED_WITHIN_MS)
   if (!lease) {
     tally.stuck.push(`${key}: ${await ownerAt(server, key)} at the server`)
     return
@@ -233,10 +235,10 @@ function codeOf(error: unknown): string {
   return code
 }
 
-async function acquireWithin(bed: RedisBed, key: string, until: number): Promise<Lease | null> {
+async function acquireWithin(leases: Leases, key: string, until: number): Promise<Lease | null> {
   for (;;) {
     try {
-      return await bed.leases.acquire(key, { waitMs: Math.max(0, Math.ceil(until - now())) })
+      return await leases.acquire(key, { waitMs: Math.max(0, Math.ceil(until - now())) })
     } catch (error) {
       codeOf(error)
       if (now() >= until) return null

@@ -42,7 +42,7 @@ export class RedisStage {
     const { open, close } = library ?? IOREDIS
     const also = { lazyConnect: true, ...how.also }
     const client = await open({ port: this.server.port, connect: false, ...how, also })
-    const store = redisStore(client, { trustRestart: true, ...options })
+    const store = redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000, ...options })
     this.atEnd(async () => {
       await store.close()
       close(client)

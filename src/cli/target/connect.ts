@@ -150,12 +150,13 @@ async function openZookeeper(description: ZookeeperDescription, { trustRestart }
 async function openRedis(description: AnyRedis, { trustRestart = false }: OpenOptions): Promise<Store> {
   const { redisClient } = await import('./redis-client.js')
   const { redisStore } = await import('../../stores/redis.js')
-  const { maxTtlMs, prefix, allowEviction, waitReplicas } = description.parameters
+  const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs } = description.parameters
   const given = {
     ...(maxTtlMs !== undefined && { maxTtlMs }),
     ...(prefix !== undefined && { prefix }),
     ...(allowEviction !== undefined && { allowEviction }),
     ...(waitReplicas !== undefined && { waitReplicas }),
+    ...(connectTimeoutMs !== undefined && { connectTimeoutMs }),
     trustRestart,
   }
   const client = redisClient(description)

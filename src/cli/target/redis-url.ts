@@ -7,6 +7,7 @@ import { hostsText, loginText, queryText } from './url-text.js'
 /** Settings of the whole fleet, which must reach nested and other processes: that is why they stand in the URL. */
 export interface RedisParameters extends TlsFiles {
   readonly maxTtlMs?: number
+  readonly connectTimeoutMs?: number
   readonly prefix?: string
   readonly allowEviction?: boolean
   readonly waitReplicas?: number
@@ -59,6 +60,9 @@ const PARAMETERS: Record<string, Reader> = {
       throw invalidUrl(url, `wait-replicas must be a whole number from 0 to 10, but got ${JSON.stringify(text)}`)
     return { waitReplicas: Number(text) }
   },
+  'connect-timeout': (_, text) => ({
+    connectTimeoutMs: parseDuration('connect-timeout in the URL of the store', text),
+  }),
   'sentinel-user': (url, sentinelUser) => {
     if (sentinelUser === '') throw invalidUrl(url, 'sentinel-user must not be empty')
     return { sentinelUser }
@@ -151,12 +155,13 @@ function parametersIn(
 /** The same for whoever reads `HOLDFAST_STORE`, in whatever folder; `login` stands in for user and password. */
 export function redisUrl(description: AnyRedis, login?: string): string {
   const { endpoints, credentials, tls, database, parameters } = description
-  const { maxTtlMs, prefix, allowEviction, waitReplicas, ca, cert, key } = parameters
+  const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs, ca, cert, key } = parameters
   const query = queryText({
     'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
     prefix,
     'allow-eviction': allowEviction === undefined ? undefined : allowEviction ? 'yes' : 'no',
     'wait-replicas': waitReplicas === undefined ? undefined : String(waitReplicas),
+    'connect-timeout': connectTimeoutMs === undefined ? undefined : writtenDuration(connectTimeoutMs),
     'sentinel-user': parameters.sentinelUser,
     'sentinel-password-file': parameters.sentinelPasswordFile,
     ca,

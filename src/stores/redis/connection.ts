@@ -33,7 +33,7 @@ export class Connection {
   readonly #onEnd: () => void
   /** In the order of sending, which is the order of replies. */
   readonly #pending = new Set<Sent>()
-  readonly #madeAt: number
+  #inspectedAt = 0
   #ended: StoreError | null = null
   #tellOpener: (error: StoreError) => void = () => {}
   #stallCheck: Timer | undefined
@@ -57,7 +57,6 @@ export class Connection {
   ) {
     this.place = client.place
     this.#clock = clock
-    this.#madeAt = clock.now()
     this.#onEnd = onEnd
     const { wire, ready } = client.connect({ ended: (error) => this.end(error), message: onMessage }, clock)
     this.#wire = wire
@@ -79,6 +78,7 @@ export class Connection {
 
   set life(life: ServerLife) {
     this.#life = life
+    this.#inspectedAt = this.#clock.now()
     this.#wire.shorten?.()
     this.aheadUs = life.aheadUs
   }
@@ -133,7 +133,7 @@ export class Connection {
 
   /** Where the server was looked at a while ago: somebody may have mended its settings. Retires it then. */
   outdated(): OtherLifeError | null {
-    if (this.#clock.now() - this.#madeAt < LOOK_AGAIN_MS) return null
+    if (this.#clock.now() - this.#inspectedAt < LOOK_AGAIN_MS) return null
     this.retire()
     return this.#elsewhere('the server is looked at anew')
   }

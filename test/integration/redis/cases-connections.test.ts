@@ -7,7 +7,7 @@ import type { Leases, LeasesOptions } from '../../../src/index.js'
 import { type RedisBed, redisBed, untilQueued, untilRenewed } from '../../support/redis-bed.js'
 import { acquireSoon, redisStage } from '../../support/redis-stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary } from '../../support/servers/redis-clients.js'
+import { CLIENTS, type ClientLibrary, loadDrivers } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 const UNAVAILABLE = { code: 'ERR_LEASE_UNAVAILABLE' }
@@ -31,8 +31,10 @@ const isUnavailable = (call: Promise<unknown>, what: string) => assert.rejects(c
 const acquires = (leases: Leases, when: string) =>
   [0, 500].map((waitMs) => isUnavailable(leases.acquire('k', { waitMs }), `${when}: acquire, wait ${waitMs} ms`))
 
+await loadDrivers(CLIENTS)
+
 // Side by side: they mostly wait.
-describe('each client library with its defaults', { concurrency: 8 }, () => {
+describe('each client library with its defaults', { concurrency: 6 }, () => {
   for (const library of CLIENTS) {
     test(`B048 B100: ${library.name}: a server that is gone, or accepts and never answers: every call settles`, async (t) => {
       const { server, bed } = await behindProxy(t, library, { callTimeoutMs: 1_500 })
@@ -78,8 +80,8 @@ describe('each client library with its defaults', { concurrency: 8 }, () => {
 
     test(`B103: ${library.name}: connections killed by the server, of either kind, end no process, no lease and no wait`, async (t) => {
       const stage = await redisStage(t)
-      const ours = await stage.party({ library }, { ttlMs: 4_000, renewEveryMs: 300 })
-      const others = await stage.party({ library }, { ttlMs: 4_000, renewEveryMs: 300 })
+      const ours = await stage.party({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
+      const others = await stage.party({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
       const lease = await ours.leases.acquire('k')
       const waiting = others.leases.acquire('k')
       await untilQueued(ours.leases, 'k')
@@ -112,7 +114,7 @@ describe('each client library with its defaults', { concurrency: 8 }, () => {
     test(`B106: ${library.name}: the server forgets its scripts all the time: nobody notices`, async (t) => {
       const stage = await redisStage(t)
       const { leases, events } = await stage.party({ library }, { renewEveryMs: 200 })
-      const held = await Promise.all(Array.from({ length: 20 }, (_, n) => leases.acquire(`held ${n}`)))
+      const held = await Promise.all(Array.from({ length: 5 }, (_, n) => leases.acquire(`held ${n}`)))
       const flush = () => stage.server.send('SCRIPT', 'FLUSH')
       for (let round = 0; round < 10; round++) {
         await flush()

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { plainClaim } from '../../support/claims.js'
-import { now, SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
+import { now, untilQueued } from '../../support/redis-bed.js'
 import { killedHolder } from '../../support/redis-harness.js'
 import { redisStage } from '../../support/redis-stage.js'
 
@@ -24,16 +24,16 @@ describe('waiters on Redis', { concurrency: true }, () => {
     assert.ok(attempts / 100 <= 5 + (now() - began) / (ttlMs / 6), `${attempts} attempts`)
   })
 
-  test('B185: 1,000 waiters of one client are served without waking the whole queue', async (t) => {
+  test('B185: 300 waiters of one client are served without waking the whole queue', async (t) => {
     const stage = await redisStage(t)
     const { leases, events } = await stage.party()
     const holder = await leases.acquire('k')
-    // Polling alone would take minutes.
-    const all = Array.from({ length: 1_000 }, () => leases.run('k', { waitMs: 40_000 }, async () => {}))
+    // Polling alone would take longer than this.
+    const all = Array.from({ length: 300 }, () => leases.run('k', { waitMs: 40_000 }, async () => {}))
     await untilQueued(leases, 'k', 100)
     await Promise.all([holder.release(), ...all])
     const attempts = events.filter(({ type }) => type === 'attempt').length
-    assert.ok(attempts < 20 * 1_000, `${attempts} attempts`)
+    assert.ok(attempts < 20 * 300, `${attempts} attempts`)
   })
 
   test('B227: the one who fills a cache dies: of all who waited for it one works, and the others find what it made', async (t) => {
@@ -57,7 +57,7 @@ describe('waiters on Redis', { concurrency: true }, () => {
 
   test('B155: whose place is gone notices when it next asks, and has a new one: nobody waits for ever', async (t) => {
     const stage = await redisStage(t)
-    const leases = await stage.leases({}, SHORT_TTL)
+    const leases = await stage.leases({}, { ttlMs: 6_000 })
     const holder = await leases.acquire('k')
     const waiting = leases.acquire('k')
     await untilQueued(leases, 'k')

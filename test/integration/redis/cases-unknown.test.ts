@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Leases, LeasesOptions } from '../../../src/index.js'
 import { ownerAt, type RedisBed, redisBed } from '../../support/redis-bed.js'
 import { acquireSoon, type RedisStage, redisStage } from '../../support/redis-stage.js'
-import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { CLIENTS, type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 const KEY = 'holdfast:lease:default:k'
@@ -30,6 +30,8 @@ async function scene(t: TestContext, options: LeasesOptions = {}, library = CLIE
   await first.release()
   return { stage, bed, others }
 }
+
+await loadDrivers()
 
 // Each has servers of its own, and waits most of the time.
 describe('answers that are lost or late', { concurrency: true }, () => {

@@ -169,6 +169,12 @@ describe('bad usage: 64, before anything is asked', () => {
       /--min-hold must be at most 30s on redis, but got 1m; .*\?max-ttl=/,
     ],
     ['max-ttl out of bounds', [], `${NOWHERE}?max-ttl=10ms`, /max-ttl must be between 1s and 1d, but got 10ms/],
+    [
+      'connect-timeout out of bounds',
+      [],
+      `${NOWHERE}?connect-timeout=1ms`,
+      /connect-timeout must be between 100ms and 1m/,
+    ],
     ['a prefix with braces', [], `${NOWHERE}?prefix=%7Ba%7D`, /prefix must be .* without braces/],
     ['an unknown parameter', [], `${NOWHERE}?tls=yes`, /no parameter "tls" \(known: max-ttl, prefix, /],
     ['--trust-restart on a file', ['--trust-restart'], 'sqlite:leases.db', /--trust-restart is for servers:/],

@@ -1,10 +1,14 @@
-/** The command on the master that Sentinel names. */
+/** The CLI and the library on a password-protected Sentinel deployment. */
+
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { createLeases } from '../../../src/index.js'
+import { redisStore } from '../../../src/stores/redis.js'
 import { bench } from '../../support/cli.js'
 import { type SentinelSet, sentinelSet } from '../../support/servers/redis-sentinel.js'
+import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 
 const cli = bench()
 const PASSWORD = 'geheim@1/2'
@@ -68,4 +72,50 @@ describe('redis+sentinel://', () => {
       assert.doesNotMatch(stderr.replace('geheim-not', ''), /geheim/)
     }
   })
+
+  const login = { password: PASSWORD, sentinelPassword: SENTINEL_PASSWORD }
+  const nobody = [1, 2].map((port) => ({ host: '127.0.0.1', port }))
+
+  for (const library of SENTINEL_CLIENTS.filter(({ name }) => name.endsWith('6'))) {
+    const attempt = async (options: Parameters<typeof library.open>[0]) => {
+      const client = library.open(options)
+      const leases = createLeases(redisStore(client, { trustRestart: true }), { ttlMs: 30_000 })
+      try {
+        const lease = await leases.tryAcquire('k')
+        return `granted, ${await lease?.release()}`
+      } catch (error) {
+        assert.ok(error instanceof Error)
+        assert.ok(!`${error.message}${error.stack}${error.cause}`.includes('geheim'), 'it shows a password')
+        return error.message
+      } finally {
+        await leases.close()
+        library.close(client)
+      }
+    }
+
+    test(`${library.name}: errors name their cause and no password`, async () => {
+      const right = { ...login, sentinels: set.addresses }
+      assert.equal(await attempt(right), 'granted, released')
+      assert.equal(await attempt({ ...right, database: 3 }), 'granted, released')
+      assert.match(await attempt({ ...right, master: 'other' }), /its sentinels know no master named "other"/)
+      assert.match(
+        await attempt({ ...right, sentinels: nobody }),
+        /^redis sentinel at 127\.0\.0\.1:1,127\.0\.0\.1:2, master "mymaster" .*none of its sentinels names the master \(127\.0\.0\.1:1: .*ECONNREFUSED.*; 127\.0\.0\.1:2: /,
+      )
+      assert.match(
+        await attempt({ ...right, sentinelPassword: 'wrong' }),
+        /none of its sentinels .*the user name or the password is wrong \(WRONGPASS/,
+      )
+      const { sentinelPassword: _, ...without } = right
+      assert.match(await attempt(without), /none of its sentinels .*it wants a password \(NOAUTH/)
+      assert.match(
+        await attempt({ ...right, password: 'wrong' }),
+        /refused: the user name or the password is wrong \(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
+      )
+      assert.match(
+        await attempt({ ...right, map: () => ({ host: '127.0.0.1', port: 1 }) }),
+        /ECONNREFUSED.*at the master 127\.0\.0\.1:1$/,
+      )
+    })
+  }
 })

@@ -19,7 +19,7 @@ import { until } from '../../support/until.js'
 const call = { signal: new AbortController().signal }
 const granted = () => assert.fail('granted')
 
-const [IOREDIS = assert.fail('no client'), , , NODE_REDIS = assert.fail('no client')] = CLUSTER_CLIENTS
+const [, IOREDIS = assert.fail('no client'), , NODE_REDIS = assert.fail('no client')] = CLUSTER_CLIENTS
 
 describe('a cluster with replicas', { concurrency: 1 }, async () => {
   const cluster = await redisCluster({ nodeTimeoutMs: 1_500 })

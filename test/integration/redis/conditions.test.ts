@@ -9,7 +9,7 @@ import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../s
 import { now, ownerAt, redisBed, SHORT_TTL } from '../../support/redis-bed.js'
 import { Diary, endOfBelief } from '../../support/redis-belief.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import type { RawConnection } from '../../support/servers/resp.js'
 import { until } from '../../support/until.js'
 
@@ -148,6 +148,8 @@ async function refusing(condition: Condition, library = ONE): Promise<void> {
 }
 
 const refusalOf = (leases: Leases): Promise<unknown> => leases.acquire('k', { waitMs: 0 }).catch((error) => error)
+
+await loadDrivers()
 
 describe('the server refuses for a while', { concurrency: 6 }, () => {
   for (const condition of CONDITIONS) {

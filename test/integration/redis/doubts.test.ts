@@ -11,7 +11,7 @@ import type { Claim, HeldRef, Store } from '../../../src/store.js'
 import type { RedisOptions } from '../../../src/stores/redis/options.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { CLIENTS, type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 
 const ALWAYS = ['--appendonly', 'yes', '--appendfsync', 'always']
 const EVERYSEC = ['--appendonly', 'yes', '--appendfsync', 'everysec']
@@ -58,6 +58,8 @@ async function withServer(args: readonly string[], work: (server: RedisServer) =
 
 const acquired = (server: RedisServer, name: string, options: RedisOptions, ttlMs = 20_000) =>
   onStore(server.port, options, (store) => store.acquire(claim(name, { ttlMs }), call()))
+
+await loadDrivers()
 
 describe('doubts about Redis', { concurrency: 4 }, () => {
   test('what is durable now says nothing of a life before that was not', () =>

@@ -9,13 +9,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { now, ownerAt, type RedisBed, redisBed, untilQueued } from '../../support/redis-bed.js'
 import { endOfBelief } from '../../support/redis-belief.js'
 import { type RedisServer, type RedisServerOptions, redisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
-const TTL_MS = 4000
+const TTL_MS = 7000
 /** Several of these at once are a busy machine, on which a first connection takes long. */
-const CALL_MS = 2000
-const [ONE = assert.fail('no client library')] = CLIENTS
+const CALL_MS = 3500
+const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
 const CAREFUL = { maxTtlMs: TTL_MS, trustRestart: false }
 
 /** Kills the server and starts it without its data, behind the back of all; who is idle is sure not to have noticed. */
@@ -77,6 +77,8 @@ function playing(
 
 /** Once the first life of the server has been watched for long enough. */
 const held = (bed: RedisBed, key: string) => bed.leases.acquire(key, { heartbeat: false, waitMs: 4 * TTL_MS })
+
+await loadDrivers()
 
 describe('a restart without data that a proxy hides', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {

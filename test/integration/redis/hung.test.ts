@@ -7,7 +7,7 @@ import type { Lease } from '../../../src/index.js'
 import { now, ownerAt, type RedisBed, redisBed, SHORT_TTL, untilQueued, untilRenewed } from '../../support/redis-bed.js'
 import { acquireSoon } from '../../support/redis-stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 interface Silence {
@@ -125,6 +125,8 @@ async function briefSilence(library: ClientLibrary): Promise<void> {
     await server.end()
   }
 }
+
+await loadDrivers()
 
 describe('the server is unresponsive while a lease is held', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {

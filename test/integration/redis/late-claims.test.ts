@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ownerAt, redisBed } from '../../support/redis-bed.js'
 import { redisServer } from '../../support/servers/redis.js'
-import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 /** For as long the claim may be granted late, and would the key stay taken then. */
@@ -32,6 +32,8 @@ async function claimedWhileHung(library: ClientLibrary): Promise<void> {
     await server.end()
   }
 }
+
+await loadDrivers()
 
 describe('a claim that nobody waits for any more is granted late', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS)

@@ -12,7 +12,7 @@ import { now, SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
 import { lineOf } from '../../support/redis-line.js'
 import { redisStage } from '../../support/redis-stage.js'
 import type { RedisServer } from '../../support/servers/redis.js'
-import { CLIENTS, type TestClient } from '../../support/servers/redis-clients.js'
+import { CLIENTS, loadDrivers, type TestClient } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
@@ -70,6 +70,8 @@ function onTwoWays(client: TestClient, port: number): TestClient {
     )
   return client
 }
+
+await loadDrivers()
 
 // Fairness, commands per turn and stall times are measured by `npm run soak -- redis-line`.
 describe('the queue across processes', { concurrency: true }, () => {

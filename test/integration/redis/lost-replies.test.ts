@@ -9,7 +9,7 @@ import { judge } from '../../support/beliefs.js'
 import { now, ownerAt, type RedisBed, redisBed, SHORT_TTL, untilRenewed } from '../../support/redis-bed.js'
 import { runRounds } from '../../support/redis-rounds.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { type ClientLibrary, IOREDIS, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, IOREDIS, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 const TTL_MS = SHORT_TTL.ttlMs
@@ -124,6 +124,8 @@ const SCENARIOS: readonly [string, (library: ClientLibrary) => Promise<void>][] 
   ['reply lost once: asked again, and granted with the same owner and fence', asksAgain],
   ['commands that arrive late are harmless', lateCommands],
 ]
+
+await loadDrivers()
 
 describe('lost and late messages', { concurrency: true }, () => {
   for (const [name, scenario] of SCENARIOS) {

@@ -8,10 +8,10 @@ import { redisStore } from '../../../src/stores/redis.js'
 import { now, ownerAt, type RedisBed, redisBed, untilQueued } from '../../support/redis-bed.js'
 import { Diary, endOfBelief } from '../../support/redis-belief.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
-const TTL_MS = 4000
+const TTL_MS = 6000
 /** Of a server that may have forgotten. */
 const WAIT_MS = TTL_MS + 1000
 const EVERYSEC = ['--appendonly', 'yes', '--appendfsync', 'everysec']
@@ -96,6 +96,8 @@ async function takenOver({ server, holder, other }: Scene) {
   return { lease, killedAt, belief, granted }
 }
 
+await loadDrivers()
+
 describe('a server that was restarted without its data', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
     test(`${library.name}: another is refused while a belief from before may last, told so at once, and served right after`, () =>
@@ -111,7 +113,7 @@ describe('a server that was restarted without its data', { concurrency: true }, 
         assert.ok(told, 'it was told')
         assert.ok(told.at < belief.lastHeldAt, 'told while the first one still believed')
         assert.match(told.why ?? '', /^it started \d+ s ago, and it keeps no log of its writes \(appendonly no\); /)
-        assert.match(told.why ?? '', /maxTtlMs 4000.*appendonly yes and appendfsync always.*trustRestart$/)
+        assert.match(told.why ?? '', /maxTtlMs 6000.*appendonly yes and appendfsync always.*trustRestart$/)
         const { retryAfterMs = 0 } = told
         assert.ok(retryAfterMs > 0 && retryAfterMs <= WAIT_MS, `to wait for ${retryAfterMs} ms`)
         assert.ok(more.length <= retryAfterMs / 100, `asked ${more.length} times meanwhile`)

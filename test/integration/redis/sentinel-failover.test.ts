@@ -6,12 +6,9 @@ import { createLeases, type LeaseEvent, type LeasesOptions, StoreError } from '.
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
 import { ownerAt } from '../../support/redis-bed.js'
-import { SECRET } from '../../support/redis-errors.js'
 import { failovers } from '../../support/redis-failover.js'
 import { sentinelTopology } from '../../support/redis-sentinel-topology.js'
 import { acquireSoon } from '../../support/redis-stage.js'
-import { sentinelSet } from '../../support/servers/redis-sentinel.js'
-import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 import { until } from '../../support/until.js'
 
 const TTL_MS = 4_500
@@ -155,7 +152,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
   test('B053: waitReplicas: what too few replicas have is let go again, and not believed renewed', async () => {
     await set.waitUntilSettled()
     const enough = party({ waitReplicas: 2 })
-    const lease = await enough.leases.acquire('waited', { ttlMs: 8_000 })
+    const lease = await enough.leases.acquire('waited', { ttlMs: 6_000 })
     await lease.renew()
     const tooMany = party({ waitReplicas: 3 }, { ttlMs: 30_000, callTimeoutMs: 10_000 })
     await assert.rejects(tooMany.leases.tryAcquire('k'), {
@@ -187,57 +184,4 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     const { findings } = await store.probe(call())
     assert.ok(findings.some(({ level, message }) => level === 'warning' && /a failover may lose/.test(message)))
   })
-})
-
-describe('what is wrong is said in plain words', { concurrency: 1 }, async () => {
-  const set = await sentinelSet({
-    password: `${SECRET}-server`,
-    sentinelPassword: `${SECRET}-sentinel`,
-    downAfterMs: 30_000,
-  })
-  after(() => set.end())
-  const right = { sentinels: set.addresses, password: `${SECRET}-server`, sentinelPassword: `${SECRET}-sentinel` }
-  const nobody = [1, 2].map((port) => ({ host: '127.0.0.1', port }))
-
-  for (const library of SENTINEL_CLIENTS) {
-    const attempt = async (options: Parameters<typeof library.open>[0]) => {
-      const client = library.open(options)
-      const leases = createLeases(redisStore(client, { trustRestart: true }), { ttlMs: 30_000 })
-      try {
-        const lease = await leases.tryAcquire('k')
-        return `granted, ${await lease?.release()}`
-      } catch (error) {
-        assert.ok(error instanceof Error)
-        assert.ok(!`${error.message}${error.stack}${error.cause}`.includes(SECRET), 'it shows a password')
-        return error.message
-      } finally {
-        await leases.close()
-        library.close(client)
-      }
-    }
-
-    test(library.name, async () => {
-      assert.equal(await attempt(right), 'granted, released')
-      assert.equal(await attempt({ ...right, database: 3 }), 'granted, released')
-      assert.match(await attempt({ ...right, master: 'other' }), /its sentinels know no master named "other"/)
-      assert.match(
-        await attempt({ ...right, sentinels: nobody }),
-        /^redis sentinel at 127\.0\.0\.1:1,127\.0\.0\.1:2, master "mymaster" .*none of its sentinels names the master \(127\.0\.0\.1:1: .*ECONNREFUSED.*; 127\.0\.0\.1:2: /,
-      )
-      assert.match(
-        await attempt({ ...right, sentinelPassword: 'wrong' }),
-        /none of its sentinels .*the user name or the password is wrong \(WRONGPASS/,
-      )
-      const { sentinelPassword: _, ...without } = right
-      assert.match(await attempt(without), /none of its sentinels .*it wants a password \(NOAUTH/)
-      assert.match(
-        await attempt({ ...right, password: 'wrong' }),
-        /refused: the user name or the password is wrong \(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
-      )
-      assert.match(
-        await attempt({ ...right, map: () => ({ host: '127.0.0.1', port: 1 }) }),
-        /ECONNREFUSED.*at the master 127\.0\.0\.1:1$/,
-      )
-    })
-  }
 })

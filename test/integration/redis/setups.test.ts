@@ -246,6 +246,14 @@ describe('slow and failed connections', { concurrency: true }, () => {
     })
   }
 
+  test('an unsafe server is reported as unsafe even if connecting takes more than a second', async (t) => {
+    const stage = await redisStage(t, { args: ['--maxmemory-policy', 'allkeys-lru'] })
+    const credentials = () => sleep(1_100, { username: 'default', password: 'any' })
+    const also = { credentialsProvider: { type: 'async-credentials-provider', credentials } }
+    const leases = await stage.leases({ library: NODE_REDIS, client: { also } })
+    await assert.rejects(leases.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE' })
+  })
+
   test('resubscribing backs off if every connection is dropped after login', async (t) => {
     const subscribedAt: number[] = []
     const port = await startProxy(t, (client, upstream) => {

@@ -99,6 +99,11 @@ export const NODE_REDIS = CLIENTS[4] as ClientLibrary
 /** One version of each driver, for tests in which the version is irrelevant. */
 export const NEWEST_CLIENTS: readonly ClientLibrary[] = [IOREDIS, NODE_REDIS]
 
+/** Loading a driver blocks the event loop, so do it before concurrent tests start. */
+export async function loadDrivers(libraries = NEWEST_CLIENTS): Promise<void> {
+  for (const { open, close } of libraries) close(await open({ port: 0, connect: false, also: { lazyConnect: true } }))
+}
+
 /** Clients of any of these libraries, by its name. */
 export class Opened<Options> {
   readonly #libraries: readonly Opener<Options>[]

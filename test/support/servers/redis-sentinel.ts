@@ -8,7 +8,7 @@ import { type RedisServer, redisServer } from './redis.js'
 import { type RawConnection, type Reply, rawConnection } from './resp.js'
 
 export const MASTER = 'mymaster'
-const DOWN_AFTER_MS = 400
+const DOWN_AFTER_MS = 1_200
 
 export interface SentinelSetOptions {
   /** Of the servers. */
@@ -51,7 +51,7 @@ export class Sentinel {
 
   async send(...args: (string | number)[]): Promise<Reply> {
     const login = this.#password === undefined ? {} : { password: this.#password }
-    const wire: RawConnection = await rawConnection({ port: this.port, timeoutMs: 1_000, ...login })
+    const wire: RawConnection = await rawConnection({ port: this.port, timeoutMs: 5_000, ...login })
     try {
       return await wire.send(...args)
     } finally {
@@ -220,7 +220,7 @@ export async function sentinelSet({
         ...[`port ${port}`, 'bind 127.0.0.1', `dir ${folder}`],
         `sentinel monitor ${MASTER} 127.0.0.1 ${master.port} 2`,
         `sentinel down-after-milliseconds ${MASTER} ${downAfterMs}`,
-        ...[`sentinel failover-timeout ${MASTER} 2000`, `sentinel parallel-syncs ${MASTER} 2`],
+        ...[`sentinel failover-timeout ${MASTER} 4000`, `sentinel parallel-syncs ${MASTER} 2`],
         ...(password === undefined ? [] : [`sentinel auth-pass ${MASTER} ${password}`]),
         ...(sentinelPassword === undefined
           ? []

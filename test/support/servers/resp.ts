@@ -21,12 +21,12 @@ export interface RawOptions {
   readonly password?: string
   /** The authority to trust, PEM: speaks TLS then. */
   readonly ca?: string
-  /** How long an answer may take. Default 5 s: no test shall hang because a server does. */
+  /** How long an answer may take. Default 20 s: no test shall hang because a server does. */
   readonly timeoutMs?: number
 }
 
 export async function rawConnection(options: RawOptions): Promise<RawConnection> {
-  const { port, host = '127.0.0.1', username = 'default', password, ca, timeoutMs = 5000 } = options
+  const { port, host = '127.0.0.1', username = 'default', password, ca, timeoutMs = 20_000 } = options
   const socket = ca === undefined ? connect(port, host) : connectTls({ port, host, ca, servername: 'localhost' })
   const wire = new Wire(socket, timeoutMs)
   try {

@@ -231,7 +231,7 @@ describe('refused with exit code 64, without the password', () => {
     ['redis://h?password=secret', /user and password stand before the host/],
     [
       'redis://:secret@h?ttl=5m',
-      /no parameter "ttl" \(known: max-ttl, prefix, allow-eviction, wait-replicas, ca, cert, key\)/,
+      /no parameter "ttl" \(known: max-ttl, prefix, allow-eviction, wait-replicas, connect-timeout, ca, cert, key\)/,
     ],
     ['redis://:secret@h?maxttl=5m', /no parameter "maxttl"; did you mean max-ttl\?/],
     ['redis://:secret@h?constructor=5m', /no parameter "constructor"/],
@@ -308,6 +308,7 @@ test('a URL of Redis says the same when it comes out of HOLDFAST_STORE, in whate
     ['redis://u:p%3A@h?allow-eviction=no&prefix=a+b%26c', 'redis://u:p%3A@h:6379?prefix=a%20b%26c&allow-eviction=no'],
     ['rediss://h/0?ca=ca%20%40.pem', `rediss://h:6379?ca=${resolve('ca')}%20%40.pem`],
     ['rediss://h?key=/k&cert=/c', 'rediss://h:6379?cert=/c&key=/k'],
+    ['redis://h?connect-timeout=5s', 'redis://h:6379?connect-timeout=5s'],
     ['redis://h?wait-replicas=1', 'redis://h:6379?wait-replicas=1'],
     ['rediss+cluster://u:p%2C@h1,[::1]:5?ca=/a&max-ttl=5m', 'rediss+cluster://u:p%2C@h1:6379,[::1]:5?max-ttl=5m&ca=/a'],
     ['redis+sentinel://:p%2C@h1,h2:5/m%20x', 'redis+sentinel://:p%2C@h1:26379,h2:5/m%20x'],
