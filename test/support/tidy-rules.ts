@@ -32,6 +32,9 @@ const BASE = [
   'cancelled',
   'stay',
   'warnings',
+  'message-style',
+  'permanent',
+  'backoff',
 ]
 
 /** For each part of `src/`: what it may import while running, and what it may import types from besides. */
