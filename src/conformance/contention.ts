@@ -7,6 +7,8 @@ import type { Bench } from './bench.js'
 import type { Check } from './check.js'
 
 const CLIENTS = 4
+/** A queued waiter otherwise polls only often enough to keep its entry, which takes seconds with a long TTL. */
+const MAX_POLL_MS = 200
 
 export const contentionChecks: readonly Check[] = [
   {
@@ -93,5 +95,12 @@ async function serve(bench: Bench, stores: readonly Store[], waiters: number): P
 function withoutWatch(store: Store): Store {
   const plain = observedStore(store, () => {})
   delete plain.watch
-  return plain
+  return {
+    ...plain,
+    async acquire(claim, call) {
+      const outcome = await plain.acquire(claim, call)
+      if (outcome.kind !== 'held' || !outcome.queued) return outcome
+      return { ...outcome, retryAfterMs: Math.min(outcome.retryAfterMs ?? MAX_POLL_MS, MAX_POLL_MS) }
+    },
+  }
 }
