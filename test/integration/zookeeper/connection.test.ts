@@ -71,7 +71,9 @@ describe('ZooKeeper connections', { concurrency: true }, () => {
     t.after(() => flapping.close())
     const raw = await rawClient(server, undefined, { servers: [{ host: '127.0.0.1', port: flapping.port }] })
     t.after(() => raw.close())
-    await until('ten connections have been made', async () => connectedAt.length >= 10)
-    assert.ok((connectedAt[9] ?? 0) - (connectedAt[0] ?? 0) >= 1_000)
+    await until('three consecutive pauses have reached the maximum backoff', async () => {
+      const pauses = connectedAt.slice(1).map((time, i) => time - (connectedAt[i] as number))
+      return pauses.length >= 3 && pauses.slice(-3).every((ms) => ms >= 500)
+    })
   })
 })

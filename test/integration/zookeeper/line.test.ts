@@ -1,5 +1,6 @@
 /** The line for a key on ZooKeeper: who is told, in which order, and what is left behind. */
 import assert from 'node:assert/strict'
+import { setMaxListeners } from 'node:events'
 import { after, describe, test } from 'node:test'
 import { deleteNode } from '../../../src/stores/zookeeper/messages.js'
 import { folderOf } from '../../../src/stores/zookeeper/names.js'
@@ -17,6 +18,7 @@ const server = await zookeeperServer({ properties, settings: ['maxSessionTimeout
 after(() => server.end())
 const open = () => zookeeperStore({ servers: server.address, sessionTimeoutMs: 60_000 })
 const call = { signal: new AbortController().signal }
+setMaxListeners(0, call.signal)
 
 describe('ZooKeeper: the line', () => {
   test('30 waiters: one watch each, one told for each hand-over, in order; nobody who left or was killed is in the way (B180)', async () => {
