@@ -22,14 +22,24 @@ const given = { servers: `${ensemble.servers}/some/where`, auth, tls }
 const [near, , far] = ensemble.members
 assert.ok(near && far)
 
-// The first handshakes take a cold server longer than a lease of the suite lasts.
-for (let i = 0; i < 3; i++)
-  await Promise.all(ensemble.members.map(async (member) => (await rawClient(member, auth)).close()))
+// A cold JVM can take seconds for its first TLS handshake.
+await Promise.all(
+  ensemble.members.map((member) =>
+    until(
+      'the member accepts TLS',
+      () =>
+        rawClient(member, auth)
+          .then((raw) => raw.close())
+          .then(() => true),
+      60_000,
+    ),
+  ),
+)
 
 const checks: [string, () => Promise<void>][] = []
-const harness = zookeeperHarness('three members', near, { ...given, sessionTimeoutMs: 10_000 })
-await conformance({ ...harness, ttlMs: 4_000, slackMs: 1_000, test: (name, run) => checks.push([name, run]) })
-describe('conformance', { concurrency: 16 }, () => {
+const harness = zookeeperHarness('three members', near, { ...given, sessionTimeoutMs: 20_000 })
+await conformance({ ...harness, ttlMs: 3_000, slackMs: 1_000, test: (name, run) => checks.push([name, run]) })
+describe('conformance', { concurrency: 8 }, () => {
   for (const [name, run] of checks) it(name, run)
 })
 
