@@ -32,6 +32,7 @@ const BASE = [
   'cancelled',
   'stay',
   'warnings',
+  'async-context',
   'message-style',
   'permanent',
   'backoff',
@@ -45,7 +46,7 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   faults: { values: ['base', 'faults'] },
   simulation: { values: ['base', 'core', 'stores', 'simulation'] },
   conformance: { values: ['base', 'core', 'stores', 'conformance'] },
-  fencing: { values: ['errors', 'checks', 'environment', 'fencing'], types: ['base', 'core'] },
+  fencing: { values: ['errors', 'checks', 'environment', 'backoff', 'fencing'], types: ['base', 'core'] },
   metrics: { values: ['errors', 'events', 'optional-module', 'metrics'], types: ['base', 'core'] },
   cli: { values: ['base', 'core', 'stores', 'faults', 'simulation', 'conformance', 'fencing', 'metrics', 'cli'] },
 }
@@ -157,13 +158,13 @@ export const noMachinePaths: Rule = (files) => linesMatching(files, MACHINE_PATH
  * first heading names it; an export `holdfast/<name>`; and a row in a table of the README that names it as
  * `holdfast/<name>` or by its factory, `<name>Store`.
  */
-/** What stores of databases have in common. */
-const SHARED = 'session'
+/** Code that several stores share. */
+const SHARED = ['session', 'conflict-retry']
 
 export const storesComplete: Rule = (files) => {
   const names = new Set<string>()
   for (const [path] of sourcesIn(files, 'src/stores/')) names.add(path.split('/')[2]?.replace(/\.ts$/, '') ?? '')
-  names.delete(SHARED)
+  for (const name of SHARED) names.delete(name)
   const { exports } = JSON.parse(files.get('package.json') ?? '{}') as { exports?: Record<string, unknown> }
   const rows = (files.get('README.md') ?? '').split('\n').filter((line) => line.startsWith('|'))
   const pages = [...files].filter(([path]) => /^docs\/stores\/[^/]+\.md$/.test(path))
