@@ -1,7 +1,7 @@
 import { cancelled } from '../../cancelled.js'
-import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../../conflict-retry.js'
 import { StoreError } from '../../errors.js'
 import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
+import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../conflict-retry.js'
 import { bid, type Refusal, refusalIn } from './bid.js'
 import type { Claimed } from './claimed.js'
 import type { Claims } from './claims.js'

@@ -1,6 +1,5 @@
 import { nameOf } from '../../address.js'
 import { answered, cancellationOf, cancelled } from '../../cancelled.js'
-import { pauseAfterConflict } from '../../conflict-retry.js'
 import type { Clock } from '../../environment.js'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import { formatMs, optionMs, optionName } from '../../message-style.js'
@@ -22,6 +21,7 @@ import type {
   StoreTraits,
   Watch,
 } from '../../store.js'
+import { pauseAfterConflict } from '../conflict-retry.js'
 import { Client, type Session } from './client.js'
 import { DisconnectedError, storeError } from './errors.js'
 import { readData } from './label.js'

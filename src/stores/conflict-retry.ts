@@ -1,6 +1,6 @@
-import { backoff } from './backoff.js'
-import { type Clock, sleep } from './environment.js'
-import { StoreError } from './errors.js'
+import { backoff } from '../backoff.js'
+import { type Clock, sleep } from '../environment.js'
+import { StoreError } from '../errors.js'
 
 /** A few conflicts in a row are normal on a contended key, and are retried without a pause. */
 export const IMMEDIATE_RETRIES = 4
