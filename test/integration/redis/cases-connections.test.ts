@@ -50,7 +50,7 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
       ])
       assert.notEqual(await lease.release(), 'released')
       await server.start()
-      await acquireSoon(bed.leases, 'k')
+      await (await acquireSoon(bed.leases, 'k')).release()
     })
 
     test(`B099: ${library.name}: what was asked when the connection breaks is over at once, and asked again on the next one`, async (t) => {
@@ -74,7 +74,7 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
         assert.equal((await bed.leases.inspect('held'))?.fence, lease.fence, 'the next one works')
       }
       await untilRenewed(bed.events, 'beating')
-      assert.ok(beating.held)
+      assert.equal(await beating.release(), 'released')
       await lease.release()
     })
 
@@ -132,6 +132,7 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
       )
       const bad = events.filter((event) => event.type === 'at-risk' || event.type === 'lost')
       assert.deepEqual(bad, [])
+      await Promise.all(held.map((lease) => lease.release()))
     })
   }
 })

@@ -177,6 +177,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       const next = await other.leases.acquire('lost', { waitMs: 20_000 })
       assert.ok(next.fence > lease.fence)
       assert.match(`${(await endOfBelief(lease)).reason}`, /missing|taken/)
+      assert.equal(await lease.release(), 'lost')
       await next.release()
     } finally {
       await Promise.all([bed.end(), other.end(), careful.end()])

@@ -39,6 +39,7 @@ describe('a server that could grant, but must not', () => {
       await server.send('EVAL', 'for i = 1, 30000 do redis.pcall("SET", "data:" .. i, string.rep("x", 1000)) end', 0)
       assert.equal(await server.send('GET', 'holdfast:lease:default:k'), null, 'it was evicted')
       assert.equal((await endOfBelief(lease)).reason, 'missing')
+      assert.equal(await lease.release(), 'lost')
 
       await assert.rejects(bed.leases.acquire('k', { waitMs: 0 }), StoreUnsafeError)
       await server.send('FLUSHALL')

@@ -127,6 +127,7 @@ describe('a server that was restarted without its data', { concurrency: true }, 
         assert.equal(lost.reason, 'missing')
         assert.ok(lost.at < granted.at, 'the loss is seen before anything is granted')
         assert.equal(holderDiary.count('lost'), 2)
+        await granted.lease.release()
       }))
   }
 
@@ -186,7 +187,7 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
           new RegExp(`^info: .*${what}.*: after each restart it grants nothing for ${WAIT_MS} ms$`, 'm'),
         )
         assert.match(findings, /^warning: .* not ready for another \d+ ms$/m)
-        await scene.other.leases.acquire('fresh', { waitMs: 2 * WAIT_MS })
+        await (await scene.other.leases.acquire('fresh', { waitMs: 2 * WAIT_MS })).release()
         await stillHeld(scene, lease, renewals)
       }))
   }
@@ -242,6 +243,7 @@ test('B109: a failover to a replica that had not heard of the lease: lost with t
       assert.ok(next.fence > lease.fence)
       assert.match((await endOfBelief(lease)).reason ?? '', /^(missing|taken)$/)
       assert.equal(await ownerAt(server, 'k'), next.owner, 'nothing was put back')
+      await Promise.all([lease.release(), next.release()])
     } finally {
       await replica.end()
     }
