@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import { MAIN } from '../test/support/cli.js'
+import { MAIN } from '../test/support/cli/fixture.js'
 import { type Median, medianOf } from './support/median.js'
 import { inFolder, type Surroundings } from './support/surroundings.js'
 

@@ -1,8 +1,8 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { MAIN } from '../test/support/cli.js'
-import { STREAM } from '../test/support/stream.js'
+import { MAIN } from '../test/support/cli/fixture.js'
+import { STREAM } from '../test/support/cli/stream.js'
 import { medianOf } from './support/median.js'
 import { inFolder, type Surroundings } from './support/surroundings.js'
 

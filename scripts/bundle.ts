@@ -6,7 +6,7 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build } from 'esbuild'
-import { BUNDLED_DRIVERS } from '../src/cli/target/drivers.js'
+import { BUNDLED_DRIVERS } from '../src/cli/stores/drivers.js'
 import { licenseNotices } from './licenses.js'
 
 /** As deep as `dist/src/cli`: what a module finds relative to its own place (package.json), it finds from here too. */

@@ -1,12 +1,7 @@
-export {
-  type Clock,
-  type Environment,
-  type HostClock,
-  type Random,
-  sleep,
-  systemEnvironment,
-  type Timer,
-} from './environment.js'
+export type { LeaseEvent, LeaseEventType, Observe } from './core/events.js'
+export type { Lease, ReleaseResult } from './core/lease.js'
+export { createLeases, type Leases } from './core/leases.js'
+export { type AcquireOptions, DEFAULTS, type LeasesOptions, type TryAcquireOptions } from './core/options.js'
 export {
   AcquireTimeoutError,
   FenceScopeError,
@@ -17,8 +12,13 @@ export {
   StoreUnavailableError,
   StoreUnsafeError,
 } from './errors.js'
-export type { LeaseEvent, LeaseEventType, Observe } from './events.js'
-export type { Lease, ReleaseResult } from './lease.js'
-export { createLeases, type Leases } from './leases.js'
-export { type AcquireOptions, DEFAULTS, type LeasesOptions, type TryAcquireOptions } from './options.js'
+export {
+  type Clock,
+  type Environment,
+  type HostClock,
+  type Random,
+  sleep,
+  systemEnvironment,
+  type Timer,
+} from './runtime/environment.js'
 export type * from './store.js'

@@ -1,5 +1,5 @@
-import { underFailover } from '../../test/support/etcd-failover.js'
-import { killed, partition, released } from '../../test/support/etcd-take-over.js'
+import { underFailover } from '../../test/support/etcd/failover.js'
+import { killed, partition, released } from '../../test/support/etcd/take-over.js'
 import { type EtcdCluster, etcdCluster } from '../../test/support/servers/etcd.js'
 
 export const summary =

@@ -1,4 +1,4 @@
-import { races } from '../../test/support/object-races.js'
+import { races } from '../../test/support/fencing/object-races.js'
 import { s3Server } from '../../test/support/servers/s3.js'
 
 export const summary = 'two processes race to write an object, by If-None-Match; one may win: [1000]'

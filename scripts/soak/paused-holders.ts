@@ -1,5 +1,5 @@
-import { KINDS } from '../../test/support/fenced-resources.js'
-import { Stage } from '../../test/support/paused-holders.js'
+import { KINDS } from '../../test/support/fencing/fenced-resources.js'
+import { Stage } from '../../test/support/fencing/paused-holders.js'
 
 export const summary =
   'fences: two holders write to every guarded resource and are stopped (SIGSTOP) at random; no update may be lost: [ROUNDS]'

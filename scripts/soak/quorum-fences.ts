@@ -1,4 +1,4 @@
-import { fencesOverRestarts } from '../../test/support/quorum-fences.js'
+import { fencesOverRestarts } from '../../test/support/quorum/fences.js'
 
 export const summary =
   'fences of a quorum of three Redis servers that come back empty in turn: 10000 leases, or as many as given'

@@ -1,6 +1,6 @@
-import { clusterTopology } from '../../test/support/redis-cluster-topology.js'
-import { type FailoverReport, failovers } from '../../test/support/redis-failover.js'
-import { sentinelTopology } from '../../test/support/redis-sentinel-topology.js'
+import { clusterTopology } from '../../test/support/redis/cluster-topology.js'
+import { type FailoverReport, failovers } from '../../test/support/redis/failover.js'
+import { sentinelTopology } from '../../test/support/redis/sentinel-topology.js'
 
 export const summary =
   'masters killed under load, with replication and without: fences hold, and old holders hear of it in time'

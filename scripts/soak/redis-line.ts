@@ -1,6 +1,6 @@
 import { exposeGc } from '../../test/support/expose-gc.js'
-import { crowd } from '../../test/support/redis-crowd.js'
-import { type LineOptions, type LineReport, lineOf } from '../../test/support/redis-line.js'
+import { crowd } from '../../test/support/redis/crowd.js'
+import { type LineOptions, type LineReport, lineOf } from '../../test/support/redis/line.js'
 
 export const summary =
   '[seconds, 600]: waiters in line on Redis, left alone, then killed, paused and cancelled at random; then 10,000 of them'

@@ -1,4 +1,4 @@
-import { runRounds } from '../../test/support/redis-rounds.js'
+import { runRounds } from '../../test/support/redis/rounds.js'
 
 export const summary = 'contenders on one Redis server while replies are lost, late, cut off: [rounds, 1000] [seed]'
 

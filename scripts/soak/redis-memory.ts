@@ -1,7 +1,7 @@
 import { Redis } from 'ioredis'
 import { redisStore } from '../../src/stores/redis.js'
 import { exposeGc } from '../../test/support/expose-gc.js'
-import { complaints, manyKeys } from '../../test/support/redis-memory.js'
+import { complaints, manyKeys } from '../../test/support/redis/memory.js'
 import { redisServer } from '../../test/support/servers/redis.js'
 
 export const summary =

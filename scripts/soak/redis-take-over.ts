@@ -1,4 +1,4 @@
-import { type HolderKind, takeOvers } from '../../test/support/redis-take-over.js'
+import { type HolderKind, takeOvers } from '../../test/support/redis/take-over.js'
 
 export const summary = 'kill -9 of a Redis holder, the library and holdfast run: the next holds within ttl + 50 ms'
 

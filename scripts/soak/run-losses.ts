@@ -1,12 +1,12 @@
-import { Bench } from '../../test/support/cli.js'
-import { judge, LOSSES, type Loss, round } from '../../test/support/run-losses.js'
+import { CliFixture } from '../../test/support/cli/fixture.js'
+import { judge, LOSSES, type Loss, round } from '../../test/support/cli/run-losses.js'
 
 export const summary = 'holdfast run loses its lease or its life, 30 times in each way: nothing of its command is left'
 
 export async function run([rounds = '30', ttl = '3s', ...only]: readonly string[]): Promise<void> {
   for (const [loss, what] of Object.entries(LOSSES) as [Loss, string][]) {
     if (loss === 'all' || (only.length > 0 && !only.includes(loss))) continue
-    const bench = new Bench()
+    const bench = new CliFixture()
     const gaps: number[] = []
     const waits: number[] = []
     for (let i = 0; i < Number(rounds); i++) {

@@ -1,6 +1,6 @@
 import { mariadbServer } from '../../test/support/servers/mariadb.js'
 import { postgresServer } from '../../test/support/servers/postgres.js'
-import { cutOff, type Database, freedWithinMs, takeOvers } from '../../test/support/session-take-over.js'
+import { cutOff, type Database, freedWithinMs, takeOvers } from '../../test/support/sql-session/take-over.js'
 
 export const summary =
   'PostgreSQL and MariaDB: kill -9 of a holder, and a host that vanishes: when the next one holds: [KILLS, 20] [CUTS, 5] [postgres|mysql]'

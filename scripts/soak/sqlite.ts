@@ -1,4 +1,4 @@
-import { crowd, crowdAtExpiry } from '../../test/support/sqlite-scenarios.js'
+import { crowd, crowdAtExpiry } from '../../test/support/sqlite/scenarios.js'
 
 export const summary =
   'the SQLite store: 20 processes on a cold file, and 16 at the moment of expiry, as often as asked (1000: a quarter of an hour)'

@@ -2,8 +2,8 @@ import { parseArgs } from 'node:util'
 import type { CommandSpec, OptionSpec } from './commands.js'
 import { usageError } from './exit.js'
 import { nearest } from './nearest.js'
-import { redactUrl } from './redact.js'
-import { shellLine } from './shell.js'
+import { redactUrl } from './output/redact.js'
+import { shellLine } from './output/shell.js'
 
 /** What was asked of one command. */
 export interface Parsed {

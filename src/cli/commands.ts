@@ -4,7 +4,7 @@
  */
 import { usageError } from './exit.js'
 import { nearest } from './nearest.js'
-import { shellWord } from './shell.js'
+import { shellWord } from './output/shell.js'
 import { COMPLETION } from './specs/completion.js'
 import { DOCTOR } from './specs/doctor.js'
 import { FENCE } from './specs/fence.js'

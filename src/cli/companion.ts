@@ -1,5 +1,5 @@
 import type { ChildProcess } from 'node:child_process'
-import type { Clock, Timer } from '../environment.js'
+import type { Clock, Timer } from '../runtime/environment.js'
 
 /** Who dies sooner than this was not killed by somebody's hand: the next one is started later and later. */
 const SHORT_LIFE_MS = 1_000

@@ -1,11 +1,11 @@
 #!/usr/bin/env node
 import { readFileSync } from 'node:fs'
-import { setMessageStyle } from '../message-style.js'
+import { setMessageStyle } from '../util/message-style.js'
 import { has, type Parsed, parse } from './args.js'
 import { commandNamed } from './commands.js'
 import { EXIT, exitCodeOf, isAdrift } from './exit.js'
-import { CLI_STYLE } from './text/cli-style.js'
-import { flushed, print, printError, say } from './text/output.js'
+import { CLI_STYLE } from './output/cli-style.js'
+import { flushed, print, printError, say } from './output/output.js'
 
 /** How long the end of holdfast waits for a reader of its messages. */
 const FLUSH_MS = 2_000

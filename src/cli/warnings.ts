@@ -1,8 +1,8 @@
 /** Warnings are printed even with `--quiet`: each one describes a setup that can give wrong results. */
-import { DEFAULTS } from '../options.js'
+import { DEFAULTS } from '../core/options.js'
 import type { LeaseWarning, WarningListener } from '../store.js'
-import { shellWord } from './shell.js'
-import { say } from './text/output.js'
+import { say } from './output/output.js'
+import { shellWord } from './output/shell.js'
 
 const printed = new Set<string>()
 

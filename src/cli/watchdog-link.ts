@@ -1,5 +1,5 @@
-import type { Environment, Timer } from '../environment.js'
-import type { Lease } from '../lease.js'
+import type { Lease } from '../core/lease.js'
+import type { Environment, Timer } from '../runtime/environment.js'
 import { canSeeProcesses, readProcess } from './process/processes.js'
 import type { Tree, TreeRoot } from './process/tree.js'
 import type { Plan } from './run/plan.js'

@@ -5,15 +5,15 @@
  */
 import { writeSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { sleep, systemEnvironment } from '../environment.js'
+import { sleep, systemEnvironment } from '../runtime/environment.js'
+import { formatDuration } from './output/duration.js'
+import { flushed, leaveStderrAlone, say } from './output/output.js'
 import { removeGroup } from './process/cgroup.js'
 import { sayNotEnded } from './process/ending.js'
 import type { ProcessInfo } from './process/processes.js'
 import { Tree } from './process/tree.js'
 import { Guard, type GuardEvents } from './run/guard.js'
 import type { Plan } from './run/plan.js'
-import { formatDuration } from './text/duration.js'
-import { flushed, leaveStderrAlone, say } from './text/output.js'
 import { ACTING, decodeOrders, SENTINEL_DONE, SENTINEL_PIPE, type WatchdogOrders } from './watchdog-orders.js'
 
 /** How long its own end waits for a reader of its messages. */

@@ -8,10 +8,10 @@
  */
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import type { Clock } from '../environment.js'
+import type { Clock } from '../runtime/environment.js'
 import { Companion } from './companion.js'
+import { say } from './output/output.js'
 import { canSeeProcesses, readProcess } from './process/processes.js'
-import { say } from './text/output.js'
 import { ACTING, encodeOrders, type WatchdogOrders } from './watchdog-orders.js'
 
 const MAIN = fileURLToPath(new URL('./watchdog-main.js', import.meta.url))

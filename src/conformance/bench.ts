@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
-import { type Environment, systemEnvironment } from '../environment.js'
 import { StoreError } from '../errors.js'
+import { type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { AcquireOutcome, CallOptions, Claim, HeldRef, Key, Store, StoreTraits } from '../store.js'
 import type { Harness } from './harness.js'
 

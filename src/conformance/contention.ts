@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
-import { sleep } from '../environment.js'
-import { createLeases, type Leases } from '../leases.js'
+import { createLeases, type Leases } from '../core/leases.js'
+import { sleep } from '../runtime/environment.js'
 import type { Key, Store } from '../store.js'
 import { observedStore } from '../stores/observed.js'
 import type { Bench } from './bench.js'

@@ -1,4 +1,4 @@
-import type { Environment } from '../environment.js'
+import type { Environment } from '../runtime/environment.js'
 import type { Claim, Key, Store } from '../store.js'
 
 /** Registers one test, as `test` of `node:test`, Vitest, Jest or Mocha does. */

@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events'
-import { type Clock, systemEnvironment } from '../environment.js'
 import { StoreError } from '../errors.js'
+import { type Clock, systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, ClaimRef, Key, Store } from '../store.js'
 import { breakOff, delayReply, delayRequest, type Fault, hang, loseReply, loseRequest, pass, refuse } from './fault.js'
 

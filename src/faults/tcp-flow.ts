@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../environment.js'
+import type { Clock, Timer } from '../runtime/environment.js'
 
 /** What travels in one direction of a connection. Its end travels like its bytes: late, held up, or lost. */
 type Piece = Buffer | 'end' | 'reset'

@@ -1,5 +1,5 @@
 import { connect, type Socket } from 'node:net'
-import type { Clock } from '../environment.js'
+import type { Clock } from '../runtime/environment.js'
 import { Flow, type Sink, type Weather } from './tcp-flow.js'
 
 /** What a link has to know of its proxy, now and at any later moment. */

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { type Environment, systemEnvironment } from '../environment.js'
+import { type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { Weather } from './tcp-flow.js'
 import { Link, type LinkSurroundings, resetSocket } from './tcp-link.js'
 

@@ -1,5 +1,5 @@
-import * as check from '../checks.js'
 import { FenceScopeError, StaleFenceError } from '../errors.js'
+import * as check from '../util/validate.js'
 
 /** A lease, or its facts received from elsewhere: see {@link fencedFrom}. */
 export interface Fenced {
@@ -38,7 +38,7 @@ export const CEILING = 2n ** 53n - 1n
 const MAX_RESOURCE_BYTES = 1_024
 
 export function checkedGuardOptions(where: string, options: GuardOptions, more: readonly string[] = []): void {
-  check.known(where, options, ['resource', 'ceiling', ...more])
+  check.knownOptions(where, options, ['resource', 'ceiling', ...more])
   if (options.resource !== undefined) checkName('resource', options.resource)
   if (options.ceiling !== undefined) check.fence('ceiling', options.ceiling, MAX_FENCE)
 }

@@ -1,7 +1,7 @@
 import { closeSync, fsyncSync, openSync, realpathSync, renameSync } from 'node:fs'
 import { open, stat, unlink } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
-import { systemEnvironment } from '../environment.js'
+import { systemEnvironment } from '../runtime/environment.js'
 import { checkName, type Fenced } from './fenced.js'
 import type { SqlGuardOptions } from './sql/pooled.js'
 import { type GuardedDatabase, sqliteGuard } from './sql/sqlite.js'

@@ -1,6 +1,7 @@
 /** The retry policy of all guards: a limited number of attempts, with exponential backoff and jitter. */
-import { backoff } from '../backoff.js'
-import { sleep, systemEnvironment } from '../environment.js'
+
+import { sleep, systemEnvironment } from '../runtime/environment.js'
+import { backoff } from '../util/backoff.js'
 
 /** The pauses between this many attempts add up to about 30 seconds. */
 const MAX_ATTEMPTS = 30

@@ -1,6 +1,6 @@
 /** What is used of `prom-client`: by shape, since it is an optional peer that our declarations must not need. */
 import { LeaseError } from '../errors.js'
-import { loadOptionalModule } from '../optional-module.js'
+import { loadOptionalModule } from '../runtime/optional-module.js'
 import requirePromClient from './require-prom-client.cjs'
 import type { Metric } from './table.js'
 

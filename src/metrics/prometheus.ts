@@ -1,4 +1,4 @@
-import type { Leases } from '../leases.js'
+import type { Leases } from '../core/leases.js'
 import { isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
 import { RegistryMetrics } from './registry-metrics.js'
 

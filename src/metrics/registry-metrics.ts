@@ -1,6 +1,6 @@
+import type { LeaseEvent } from '../core/events.js'
+import type { Leases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
-import type { LeaseEvent } from '../events.js'
-import type { Leases } from '../leases.js'
 import type { Counter, Gauge, Histogram, Labels, PromClient, PrometheusRegistry } from './prom-client.js'
 import { METRICS, type Metric, type Sample, samplesOf } from './table.js'
 

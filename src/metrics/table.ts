@@ -1,4 +1,4 @@
-import type { LeaseEvent } from '../events.js'
+import type { LeaseEvent } from '../core/events.js'
 import type { LossReason } from '../store.js'
 
 /** One metric, in base units. Names, labels and types are a contract with dashboards. */

@@ -1,10 +1,10 @@
-import { sleep } from '../environment.js'
+import type { LeaseEvent } from '../core/events.js'
+import type { Lease } from '../core/lease.js'
+import { createLeases, type Leases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
-import type { LeaseEvent } from '../events.js'
-import type { Lease } from '../lease.js'
-import { createLeases, type Leases } from '../leases.js'
-import { Scope } from '../scope.js'
+import { sleep } from '../runtime/environment.js'
 import type { Store } from '../store.js'
+import { LazyAbortController } from '../util/cancellation.js'
 import type { History, Hold } from './history.js'
 import type { Resource } from './resource.js'
 import type { Schedule } from './schedule.js'
@@ -31,7 +31,7 @@ export class Client {
   readonly #resource: Resource
   #hold: Hold | null = null
   #lease: Lease | null = null
-  #lost: Scope | undefined
+  #lost: LazyAbortController | undefined
   #isEnding = false
   isDead = false
   #hurry: (() => void) | undefined
@@ -101,7 +101,7 @@ export class Client {
       until: 0,
       renewals: [],
     }
-    const lost = new Scope()
+    const lost = new LazyAbortController()
     this.#lost = lost
     this.#lease = lease
     this.#hold = hold

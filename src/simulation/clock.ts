@@ -1,4 +1,4 @@
-import type { Clock, HostClock, Timer } from '../environment.js'
+import type { Clock, HostClock, Timer } from '../runtime/environment.js'
 import type { Scheduled, Scheduler } from './scheduler.js'
 
 export interface ClockOptions {

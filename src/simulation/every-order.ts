@@ -4,9 +4,10 @@
  *
  * Two ways in which every process and every server saw the same in the same order are one (Mazurkiewicz traces), and are followed once.
  */
+
+import type { Lease } from '../core/lease.js'
+import { createLeases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
-import type { Lease } from '../lease.js'
-import { createLeases } from '../leases.js'
 import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
 import { SimulatedServer } from './server.js'

@@ -1,6 +1,6 @@
-import { answered, cancellationOf, cancelled, UNCANCELLED } from '../cancelled.js'
 import { StoreError } from '../errors.js'
 import type { AcquireOutcome, CallOptions, Store } from '../store.js'
+import { awaitResponse, cancellationOf, cancelledError, NEVER_CANCELLED } from '../util/cancellation.js'
 import type { SeededRandom } from './random.js'
 import type { SimulatedServer } from './server.js'
 import type { VirtualEnvironment } from './virtual-environment.js'
@@ -18,7 +18,7 @@ export interface Weather {
 /** What has been sent is on its way, whoever cancels it. One for all: a real signal takes long to make. */
 const NEVER: CallOptions = {
   signal: new AbortController().signal,
-  cancellation: UNCANCELLED,
+  cancellation: NEVER_CANCELLED,
 }
 
 /** What lay in some buffer. */
@@ -72,7 +72,7 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
   function ask<T>(call: CallOptions, execute: (store: Store) => Promise<T>, read?: (answer: T) => void): Promise<T> {
     const cancellation = cancellationOf(call)
     if (isClosed) return Promise.reject(new StoreError(`the connection to ${server.name} is closed`, 'none'))
-    if (cancellation.aborted) return Promise.reject(cancelled(cancellation))
+    if (cancellation.aborted) return Promise.reject(cancelledError(cancellation))
     const { life } = server
     let isRefused = false
     let isRead = false
@@ -107,7 +107,7 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
       const again = link.again()
       if (again !== null) send(there + again, arrive)
     })
-    return answered(answer, cancellation)
+    return awaitResponse(answer, cancellation)
   }
 
   return {

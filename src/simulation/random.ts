@@ -1,4 +1,4 @@
-import type { Random } from '../environment.js'
+import type { Random } from '../runtime/environment.js'
 
 const ID_ALPHABET = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
 /** As long as the text of 160 bits. */

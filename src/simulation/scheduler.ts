@@ -1,5 +1,5 @@
-import { Agenda, type Entry } from '../agenda.js'
-import { turn } from '../environment.js'
+import { nextEventLoopTurn } from '../runtime/environment.js'
+import { type Entry, TimerHeap } from '../runtime/timer-heap.js'
 
 /** Something that will happen at a moment of simulated time, unless it is cancelled first. */
 export interface Scheduled {
@@ -16,7 +16,7 @@ const DEFAULT_LIMIT_MS = 3_600_000
  * events. One driver at a time: `advance` and `runUntil` must not overlap.
  */
 export class Scheduler {
-  readonly #agenda = new Agenda<Entry>()
+  readonly #agenda = new TimerHeap<Entry>()
   #now = 0
   #turns: Promise<void>[] = []
   #driving = false
@@ -89,7 +89,7 @@ export class Scheduler {
 
   /** Everything that can run without time passing has run. A turn that has already come would not wait for it. */
   #settle(): Promise<void> {
-    if (this.#turns.length === 0) this.#turns = Array.from({ length: TURNS }, turn).reverse()
-    return this.#turns.pop() ?? turn()
+    if (this.#turns.length === 0) this.#turns = Array.from({ length: TURNS }, nextEventLoopTurn).reverse()
+    return this.#turns.pop() ?? nextEventLoopTurn()
   }
 }

@@ -1,4 +1,4 @@
-import type { Environment } from '../environment.js'
+import type { Environment } from '../runtime/environment.js'
 import { type ClockOptions, VirtualClock } from './clock.js'
 import { SeededRandom } from './random.js'
 import { Scheduler } from './scheduler.js'

@@ -1,4 +1,4 @@
-import { createLeases } from '../leases.js'
+import { createLeases } from '../core/leases.js'
 import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
 import { Client, KEY } from './client.js'

@@ -1,12 +1,13 @@
 /** Leases at etcd: `holdfast/etcd`. */
-import { cancellationOf, cancelled, unlessAborted } from '../cancelled.js'
-import { deferred } from '../deferred.js'
-import type { Environment, Timer } from '../environment.js'
+
+import type { Environment, Timer } from '../runtime/environment.js'
 // biome-ignore format: a list
 import type {
   AcquireOutcome, CallOptions, Cancellation, Claim, ClaimRef, HeldRef, Holding, Key, Probe, ReleaseOptions, ReleaseOutcome, RenewOutcome,
   RevokeOutcome, Store, StoreTraits, Watch,
 } from '../store.js'
+import { deferred } from '../util/async.js'
+import { cancellationOf, cancelledError, unlessAborted } from '../util/cancellation.js'
 import { acquire } from './etcd/acquiring.js'
 import { Claims } from './etcd/claims.js'
 import { Client } from './etcd/client.js'
@@ -80,7 +81,7 @@ class EtcdStore implements Store {
 
   async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
     const signal = cancellationOf(call)
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
     this.#client.refuseWhenClosed()
     const claimed = this.#claims.of(ref)
     if (!claimed || (!claimed.isHeld && !claimed.place)) return this.#watchKey(ref, onHint, signal)

@@ -1,11 +1,11 @@
-import { cancellationOf, cancelled } from '../cancelled.js'
-import { type Clock, type Environment, systemEnvironment } from '../environment.js'
 import { StoreError } from '../errors.js'
+import { type Clock, type Environment, systemEnvironment } from '../runtime/environment.js'
 // biome-ignore format: a list
 import type {
   AcquireOutcome, CallOptions, Claim, ClaimRef, HeldRef, Holding, Key, Probe, ReleaseOutcome, RenewOutcome, RevokeOutcome,
   Store, StoreTraits,
 } from '../store.js'
+import { cancellationOf, cancelledError } from '../util/cancellation.js'
 
 export interface MemoryOptions {
   /** Whose `clock.now()` ends leases. Default: the system's. */
@@ -215,7 +215,7 @@ function client(table: Table, traits: StoreTraits, probe: () => Probe): Store {
   const unlisten = new Set<() => void>()
   const ask = async <T>(call: CallOptions, answer: () => T): Promise<T> => {
     if (!open) throw new StoreError('the memory store is closed', 'none')
-    if (cancellationOf(call).aborted) throw cancelled(cancellationOf(call))
+    if (cancellationOf(call).aborted) throw cancelledError(cancellationOf(call))
     return answer()
   }
   return {

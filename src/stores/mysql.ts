@@ -1,5 +1,5 @@
-import * as check from '../checks.js'
 import type { Store, StoreTraits } from '../store.js'
+import * as check from '../util/validate.js'
 import { mysqlBackend } from './mysql/backend.js'
 import { checkedConnect, type MysqlConnect } from './mysql/client.js'
 import { BlockingLine } from './mysql/line.js'
@@ -12,8 +12,8 @@ import {
   type SessionSettings,
   type SessionStoreOptions,
   sessionTraits,
-} from './session/options.js'
-import { SessionStore } from './session/store.js'
+} from './sql-session/options.js'
+import { SessionStore } from './sql-session/store.js'
 
 export type { MysqlConnect, MysqlConnectionLike } from './mysql/client.js'
 
@@ -48,7 +48,7 @@ export function mysqlStore(connect: MysqlConnect, options: MysqlOptions = {}): S
   const makes = checkedConnect(connect)
   const settings = checkedSettings('mysqlStore', options, ['maxConnections'])
   const { maxConnections = MAX_CONNECTIONS.default } = options
-  check.whole('maxConnections', maxConnections, [1, MAX_CONNECTIONS.max], 'a whole number')
+  check.integer('maxConnections', maxConnections, [1, MAX_CONNECTIONS.max], 'a whole number')
   const { clock } = settings.environment
   return new SessionStore({
     backend: mysqlBackend(makes, settings),

@@ -1,5 +1,5 @@
-import { type Environment, systemEnvironment } from '../environment.js'
 import { StoreError } from '../errors.js'
+import { type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { Key, Store } from '../store.js'
 
 /** One call to a store, reported once it has ended. Never carries an owner token. */

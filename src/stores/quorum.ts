@@ -1,7 +1,7 @@
-import { cancellationOf, cancelled } from '../cancelled.js'
-import { systemEnvironment } from '../environment.js'
 import { StoreError } from '../errors.js'
+import { systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, Store } from '../store.js'
+import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { Bid } from './quorum/bid.js'
 import { Board } from './quorum/board.js'
 import { inspect, list, probe, revoke } from './quorum/looking.js'
@@ -33,7 +33,7 @@ export function quorumStore(members: readonly Store[], options: QuorumOptions = 
   const refusal = (call: CallOptions): Error | null => {
     const cancellation = cancellationOf(call)
     if (isClosed) return new StoreError(`${name}: the store is closed`, 'none')
-    if (cancellation.aborted) return cancelled(cancellation)
+    if (cancellation.aborted) return cancelledError(cancellation)
     return board.members.refusal
   }
   const ask = <T>(call: CallOptions, question: () => Promise<T>, ttlMs?: number): Promise<T> => {

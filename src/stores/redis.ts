@@ -1,4 +1,3 @@
-import { cancellationOf, unlessAborted } from '../cancelled.js'
 import { StoreError } from '../errors.js'
 import type {
   AcquireOutcome,
@@ -18,6 +17,7 @@ import type {
   StoreTraits,
   Watch,
 } from '../store.js'
+import { cancellationOf, unlessAborted } from '../util/cancellation.js'
 import { heldBy, holdingIn, unusable } from './redis/answers.js'
 import { clientOf, type RedisClient, type RedisClientLike } from './redis/client.js'
 import { ClusterStore } from './redis/cluster-store.js'

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Bench, type Options, type Running } from '../support/cli.js'
+import { CliFixture, type Options, type Running } from '../support/cli/fixture.js'
 import { freePort } from '../support/servers/launched.js'
 import { redisServer } from '../support/servers/redis.js'
 import { until } from '../support/until.js'
@@ -11,7 +11,7 @@ import { assertPreserved, fieldFacts, metricFacts } from './snapshot.js'
 import { BOTH_ORDERS, current, type Version } from './versions.js'
 
 /** Runs one version in a temporary home directory, and records facts about each command. */
-class Recorder extends Bench {
+class Recorder extends CliFixture {
   readonly facts: string[] = []
   readonly version: Version
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { Cluster, Redis } from 'ioredis'
-import { forgetfulServers, introduced } from '../support/redis-quorum.js'
+import { forgetfulServers, introduced } from '../support/redis/quorum.js'
 import { redisServer } from '../support/servers/redis.js'
 import { redisCluster } from '../support/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../support/servers/redis-sentinel.js'

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { conformance, type Harness } from '../../src/conformance/index.js'
-import { Bench } from '../support/cli.js'
+import { CliFixture } from '../support/cli/fixture.js'
 import { until } from '../support/until.js'
 
 export async function conformanceChecks(harness: Omit<Harness, 'test'>): Promise<void> {
@@ -23,7 +23,7 @@ export async function conformanceChecks(harness: Omit<Harness, 'test'>): Promise
 /** Runs the CLI on this Node.js version, against the store at `url` or the default store. */
 export function cliSmokeTest(name: string, url?: string): void {
   test(`${name}: commands take turns, and show, doctor and revoke work`, async (t) => {
-    const cli = new Bench()
+    const cli = new CliFixture()
     t.after(() => cli.end())
     const env = { HOLDFAST_STORE: url }
     const expect = async (exitCode: number, ...args: string[]) => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { mysqlHarness } from '../support/mysql-harness.js'
+import { mysqlHarness } from '../support/mysql/harness.js'
 import { mysqlServer } from '../support/servers/mariadb.js'
 import { cliSmokeTest, conformanceChecks } from './checks.js'
 

@@ -7,10 +7,10 @@ import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../src/index.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
-import { conformanceOf, redisHarness } from '../support/redis-harness.js'
+import { conformanceOf, redisHarness } from '../support/redis/harness.js'
 import { redisServer } from '../support/servers/redis.js'
 import { CLIENTS } from '../support/servers/redis-clients.js'
-import { Actor } from '../support/sqlite-actors.js'
+import { Actor } from '../support/sqlite/actors.js'
 import { cliSmokeTest, conformanceChecks } from './checks.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-matrix-'))

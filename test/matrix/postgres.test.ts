@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
-import { postgresHarness } from '../support/postgres-harness.js'
+import { postgresHarness } from '../support/postgres/harness.js'
 import { postgresServer } from '../support/servers/postgres.js'
 import { cliSmokeTest, conformanceChecks } from './checks.js'
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { conformanceOf, redisHarness } from '../support/redis-harness.js'
+import { conformanceOf, redisHarness } from '../support/redis/harness.js'
 import { redisServer } from '../support/servers/redis.js'
 import { CLIENTS } from '../support/servers/redis-clients.js'
 import { cliSmokeTest } from './checks.js'

@@ -5,10 +5,10 @@ import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { bench, MAIN } from '../support/cli.js'
+import { cliFixture, MAIN } from '../support/cli/fixture.js'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
-const at = bench()
+const at = cliFixture()
 
 /** Our files that a program ran code of, as V8 itself counts them. */
 function filesRun(main: string, args: readonly string[]): string[] {

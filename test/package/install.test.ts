@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { cpSync, existsSync, readFileSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { bench } from '../support/cli.js'
+import { cliFixture } from '../support/cli/fixture.js'
 import { npm, pack, ROOT, run, writeFiles } from '../support/packaging.js'
 import { establishedRedis, type RedisServer } from '../support/servers/redis.js'
 import { toolchainBin } from '../support/toolchains.js'
@@ -11,7 +11,7 @@ import { toolchainBin } from '../support/toolchains.js'
 const NODES = ['current', 'node22', 'node24'] as const
 const DEFAULT_INSTALLS = ['tarball-local-node24', 'tarball-global-current', 'git-global-current']
 
-const cli = bench()
+const cli = cliFixture()
 const sources = { tarball: '', git: '' }
 let redis: RedisServer
 

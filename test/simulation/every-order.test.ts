@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Explored, Scope } from '../../src/simulation/index.js'
-import { mutate } from '../support/mutants.js'
-import { outside } from '../support/outside.js'
+import { runInWorker } from '../support/run-in-worker.js'
+import { mutate } from '../support/simulation/mutants.js'
 
 const SIMULATION = new URL('../../src/simulation/index.js', import.meta.url)
 const TWO_ON_THREE: Scope = { processes: 2, members: 3, rounds: 1, depth: 6, mishaps: 0 }
@@ -18,7 +18,7 @@ for (const [what, scope, ways] of [
   ],
 ] as const) {
   test(`two processes on three servers, ${what}: one holder at a time, and fences that grow`, async (t) => {
-    const { violation, ...explored } = await outside<Explored>(SIMULATION, 'everyOrder', scope)
+    const { violation, ...explored } = await runInWorker<Explored>(SIMULATION, 'everyOrder', scope)
     assert.equal(violation, null, JSON.stringify(violation, null, 2))
     assert.ok(explored.ways > ways && explored.leases > explored.ways / 2, JSON.stringify(explored))
     t.diagnostic(JSON.stringify(explored))
@@ -29,7 +29,7 @@ test('a server that grants what another has is found, with the way that leads to
   const edit = { file: 'stores/memory.js', from: 'row.owner === claim.owner && !row.revoked', to: '!row.revoked' }
   const { module, end } = await mutate([edit])
   try {
-    const { violation } = await outside<Explored>(module, 'everyOrder', TWO_ON_THREE)
+    const { violation } = await runInWorker<Explored>(module, 'everyOrder', TWO_ON_THREE)
     assert.match(violation?.message ?? '', /got the key while . held it/)
     assert.ok((violation?.steps.length ?? 0) > 3)
   } finally {

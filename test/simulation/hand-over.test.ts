@@ -1,14 +1,18 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { handOver } from '../support/hand-over.js'
-import { outside } from '../support/outside.js'
+import { runInWorker } from '../support/run-in-worker.js'
+import { handOver } from '../support/simulation/hand-over.js'
 
 const SCHEDULES = 10_000
 const only = process.env.HOLDFAST_SEED
 
 test(`B222: cancel and hand-over in ${SCHEDULES} random interleavings: one outcome each, nobody left behind`, async () => {
   const seeds = only === undefined ? Array.from({ length: SCHEDULES }, (_, n) => n + 1) : [Number(only)]
-  const problem = await outside(new URL('../support/hand-over.js', import.meta.url), 'firstProblem', seeds)
+  const problem = await runInWorker(
+    new URL('../support/simulation/hand-over.js', import.meta.url),
+    'firstProblem',
+    seeds,
+  )
   assert.equal(problem, null, `${problem}; set HOLDFAST_SEED to run only that seed`)
 })
 

@@ -4,16 +4,16 @@
  */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { type Hunted, MUTANTS } from '../support/mutant-list.js'
-import { outside } from '../support/outside.js'
+import { runInWorker } from '../support/run-in-worker.js'
+import { type Hunted, MUTANTS } from '../support/simulation/mutant-list.js'
 
 const LIMIT = 10_000
 
 describe('with a guard taken away', () => {
   for (const { name, check } of MUTANTS) {
     test(`${check} notices: ${name}`, async (t) => {
-      const list = new URL('../support/mutant-list.js', import.meta.url)
-      const { after, message, others } = await outside<Hunted>(list, 'hunt', name, LIMIT)
+      const list = new URL('../support/simulation/mutant-list.js', import.meta.url)
+      const { after, message, others } = await runInWorker<Hunted>(list, 'hunt', name, LIMIT)
       assert.ok(message, `${after} schedules have not shown it; others noticed: ${others.join(', ') || 'none'}`)
       t.diagnostic(`after ${after} schedules: ${message}`)
     })

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ASSUMPTIONS, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
-import { simulate } from '../support/simulated-schedules.js'
+import { simulate } from '../support/simulation/simulated-schedules.js'
 
 const SCHEDULES = 2_500
 

@@ -34,7 +34,7 @@ export function runChild(
 }
 
 /** The first thing that it says. @throws when it ends without a word: who waits for that would wait for ever. */
-export async function firstWord(child: ChildProcess): Promise<string> {
+export async function firstOutput(child: ChildProcess): Promise<string> {
   const over = new AbortController()
   const ended = once(child, 'exit', over).then(([code]) => Promise.reject(new Error(`it ended with ${code}, silently`)))
   try {

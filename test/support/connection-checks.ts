@@ -11,7 +11,7 @@ import { createServer } from 'node:tls'
 import { fileURLToPath } from 'node:url'
 import { type TcpProxy, tcpProxy } from '../../src/faults/index.js'
 import type { Store } from '../../src/index.js'
-import { firstWord } from './child.js'
+import { firstOutput } from './child.js'
 
 const PROGRAM = fileURLToPath(new URL('./children/finishes-after-fault.js', import.meta.url))
 
@@ -37,7 +37,7 @@ export async function assertExitsAfter(
     stdio: ['pipe', 'pipe', 'inherit'],
   })
   t.after(() => child.kill('SIGKILL'))
-  await firstWord(child)
+  await firstOutput(child)
   await fault(proxy)
   const output = child.stdout.toArray()
   const exited = once(child, 'exit', { signal: AbortSignal.timeout(25_000) })

@@ -5,7 +5,7 @@
 
 import { createLeases, type Store, systemEnvironment } from '../../src/index.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
-import { openRaw } from './sqlite-raw.js'
+import { openRaw } from './sqlite/raw.js'
 
 export interface WorkerOrder {
   /** The path of a lease file, or the URL of a Redis server. */

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { systemEnvironment } from '../../src/index.js'
 import type { WorkerOrder } from './contention-worker.js'
-import { openRaw } from './sqlite-raw.js'
+import { openRaw } from './sqlite/raw.js'
 
 const WORKER = fileURLToPath(new URL('./contention-worker.js', import.meta.url))
 const { host } = systemEnvironment()

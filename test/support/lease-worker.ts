@@ -4,7 +4,7 @@
  */
 import { createLeases, systemEnvironment } from '../../src/index.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
-import { patient } from './patient.js'
+import { withLongTimeout } from './long-timeout.js'
 
 const [path = '', key = '', ttlMs = '0', lockDelayMs = '0', acquire = 'wait'] = process.argv.slice(2)
 const { clock, host } = systemEnvironment()
@@ -12,7 +12,10 @@ const tell = (event: string, facts: object = {}) =>
   process.stdout.write(`${JSON.stringify({ event, at: host.now(), wall: clock.wall(), ...facts })}\n`)
 
 process.stdin.resume().on('end', () => process.exit(0))
-const leases = createLeases(sqliteStore({ path }), patient({ ttlMs: Number(ttlMs), lockDelayMs: Number(lockDelayMs) }))
+const leases = createLeases(
+  sqliteStore({ path }),
+  withLongTimeout({ ttlMs: Number(ttlMs), lockDelayMs: Number(lockDelayMs) }),
+)
 tell('started', { clock: host.identity })
 // A contender that comes and goes asks once; others wait.
 const lease = acquire === 'once' ? await leases.tryAcquire(key) : await leases.acquire(key)

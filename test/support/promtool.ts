@@ -1,6 +1,6 @@
 /** Metrics as text: what Prometheus says of it, and what it says. */
 import { spawnSync } from 'node:child_process'
-import { needs } from './sqlite-hosts.js'
+import { needs } from './sqlite/hosts.js'
 
 export const withPromtool = needs(
   spawnSync('promtool', ['--version']).status === 0,

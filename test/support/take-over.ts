@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { systemEnvironment } from '../../src/index.js'
-import { firstWord } from './child.js'
+import { firstOutput } from './child.js'
 import { LeaseWorker } from './lease-workers.js'
 
 const CLI = fileURLToPath(new URL('../../bundle/cli/main.js', import.meta.url))
@@ -67,7 +67,7 @@ async function startRun(path: string, ttlMs: number): Promise<Holder> {
     'echo up; exec sleep 600',
   ]
   const child = spawn(process.execPath, [CLI, ...args], { stdio: ['ignore', 'pipe', 'inherit'] })
-  await firstWord(child)
+  await firstOutput(child)
   return {
     async kill() {
       child.kill('SIGKILL')

@@ -1,11 +1,11 @@
-import * as check from '../../checks.js'
-import { sleep, systemEnvironment } from '../../environment.js'
-import { createLeases, type Leases } from '../../leases.js'
-import { DEFAULTS } from '../../options.js'
+import { createLeases, type Leases } from '../../core/leases.js'
+import { DEFAULTS } from '../../core/options.js'
+import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
+import * as check from '../../util/validate.js'
 import type { Parsed } from '../args.js'
 import { asUsage } from '../as-usage.js'
-import { openStore, type Target } from '../target/connect.js'
+import { openStore, type Target } from '../stores/connect.js'
 import { checkNestedNamespace, printWarning } from '../warnings.js'
 
 export function keyOf(parsed: Parsed): string {

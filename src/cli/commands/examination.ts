@@ -1,9 +1,9 @@
 import { existsSync } from 'node:fs'
-import { systemEnvironment } from '../../environment.js'
+import type { Leases } from '../../core/leases.js'
 import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
-import type { Leases } from '../../leases.js'
+import { systemEnvironment } from '../../runtime/environment.js'
 import type { Probe } from '../../store.js'
-import type { Target } from '../target/connect.js'
+import type { Target } from '../stores/connect.js'
 import { withLeases } from './common.js'
 
 /** What came of a trial. */

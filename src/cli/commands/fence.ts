@@ -3,9 +3,9 @@ import { privilegesComment } from '../../fencing/sql/privileges.js'
 import { has, optionOf, type Parsed } from '../args.js'
 import { asUsage } from '../as-usage.js'
 import { EXIT, usageError } from '../exit.js'
-import { shellWord } from '../shell.js'
+import { print } from '../output/output.js'
+import { shellWord } from '../output/shell.js'
 import { DIALECTS } from '../specs/fence.js'
-import { print } from '../text/output.js'
 
 /** `holdfast fence sql` */
 export async function fence(parsed: Parsed): Promise<number> {

@@ -1,12 +1,12 @@
 import { createInterface } from 'node:readline'
 import { isatty } from 'node:tty'
-import type { Leases } from '../../leases.js'
+import type { Leases } from '../../core/leases.js'
 import type { Holding, RevokeOutcome, Store, StoreTraits } from '../../store.js'
 import { has, type Parsed } from '../args.js'
 import { EXIT, usageError } from '../exit.js'
-import { suggest, type Target, targetOf } from '../target/connect.js'
-import { holdingLine } from '../text/holding-line.js'
-import { print, printable, printError, say } from '../text/output.js'
+import { holdingLine } from '../output/holding-line.js'
+import { print, printable, printError, say } from '../output/output.js'
+import { suggest, type Target, targetOf } from '../stores/connect.js'
 import { keyOf, withLeases } from './common.js'
 
 /** `holdfast revoke`: an operator's hand. Exit 1 when there is nothing to take back. */

@@ -1,14 +1,14 @@
 /** Looks again and again: a screen that stays for a person, a line or a block for each change for a program. */
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
-import { sleep, systemEnvironment } from '../../environment.js'
-import { textOf } from '../../messages.js'
+import { errorMessage } from '../../core/messages.js'
+import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { has, optionOf, type Parsed } from '../args.js'
 import { EXIT, exitCodeOf, exitOfSignal, usageError } from '../exit.js'
-import { formatDuration, parseDuration, writtenDuration } from '../text/duration.js'
-import { print, printable, say } from '../text/output.js'
-import { Screen, terminalSize } from '../text/screen.js'
-import { clockTime, isoTime } from '../text/wall-time.js'
+import { formatDuration, parseDuration, writtenDuration } from '../output/duration.js'
+import { print, printable, say } from '../output/output.js'
+import { Screen, terminalSize } from '../output/screen.js'
+import { clockTime, isoTime } from '../output/wall-time.js'
 
 export interface Watched<T> {
   /** What is watched, for the head of a screen. */
@@ -106,7 +106,7 @@ class Watching<T> {
       return { answer }
     } catch (error) {
       if (!PASSING.includes(exitCodeOf(error))) throw error
-      const why = textOf(error)
+      const why = errorMessage(error)
       if (!this.#trouble && !this.#screen) say(`${why}; trying again every ${formatDuration(this.#intervalMs)}`)
       this.#trouble = { since: this.#trouble?.since ?? this.#clock.wall(), why }
       return null

@@ -1,10 +1,10 @@
 import { closeSync, openSync, readFileSync, renameSync, statSync, unlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { systemEnvironment } from '../../environment.js'
-import type { Observe } from '../../events.js'
+import type { Observe } from '../../core/events.js'
+import { systemEnvironment } from '../../runtime/environment.js'
 import { CliError, EXIT, usageError } from '../exit.js'
+import { say } from '../output/output.js'
 import type { Outcome } from '../run/report.js'
-import { say } from '../text/output.js'
 import { RunMetrics } from './run-metrics.js'
 import { parse, textOf, type Values } from './textfile.js'
 

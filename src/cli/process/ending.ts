@@ -1,5 +1,5 @@
-import { type Clock, sleep, turn } from '../../environment.js'
-import { say } from '../text/output.js'
+import { type Clock, nextEventLoopTurn, sleep } from '../../runtime/environment.js'
+import { say } from '../output/output.js'
 import { nameOf, type ProcessInfo } from './processes.js'
 import { QUIET_LOOKS, type Tree } from './tree.js'
 
@@ -36,7 +36,7 @@ export async function endTree(ending: Ending): Promise<readonly ProcessInfo[]> {
   const { clock, tree, events } = ending
   if (clock.now() < ending.killAt()) {
     // What was read from others only now (after a pause) counts first.
-    await turn()
+    await nextEventLoopTurn()
     if (!ending.isTold()) {
       events.terminating(ending.killAt() - clock.now())
       tree.terminate()

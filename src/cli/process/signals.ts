@@ -1,5 +1,5 @@
 import { constants } from 'node:os'
-import { systemEnvironment, type Timer } from '../../environment.js'
+import { systemEnvironment, type Timer } from '../../runtime/environment.js'
 import { type ControllingTerminal, controllingTerminal } from './terminal.js'
 import type { Tree } from './tree.js'
 

@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../environment.js'
 import { LeaseLostError } from '../../errors.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import { type EndingEvents, endTree } from '../process/ending.js'
 import type { ProcessInfo } from '../process/processes.js'
 import type { Tree } from '../process/tree.js'

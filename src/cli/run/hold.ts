@@ -1,19 +1,19 @@
-import { SilenceError } from '../../attempt.js'
-import { type Environment, sleep, systemEnvironment, turn } from '../../environment.js'
+import { CallTimeoutError } from '../../core/attempt.js'
+import type { Lease, ReleaseResult } from '../../core/lease.js'
+import { errorMessage } from '../../core/messages.js'
 import { LeaseLostError } from '../../errors.js'
-import type { Lease, ReleaseResult } from '../../lease.js'
-import { textOf } from '../../messages.js'
+import { type Environment, nextEventLoopTurn, sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import { LockedError } from '../../stores/sqlite/patience.js'
 import { EXIT } from '../exit.js'
+import { formatDuration } from '../output/duration.js'
+import { say } from '../output/output.js'
 import type { Cgroup } from '../process/cgroup.js'
 import { type Ended, start } from '../process/child.js'
 import { sayNotEnded } from '../process/ending.js'
 import { nameOf, type ProcessInfo } from '../process/processes.js'
 import type { Signals } from '../process/signals.js'
 import { QUIET_LOOKS, type Tree } from '../process/tree.js'
-import { formatDuration } from '../text/duration.js'
-import { say } from '../text/output.js'
 import { WatchdogLink } from '../watchdog-link.js'
 import { Guard } from './guard.js'
 import type { Plan } from './plan.js'
@@ -131,7 +131,7 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
 
   const over = commandEnded.then(async (ended) => {
     // If the watchdog has ended it, its word is there already, and read in this turn.
-    await turn()
+    await nextEventLoopTurn()
     report.ended(ended)
     return { ended, wasProtected: guard.commandEnded() }
   })
@@ -201,7 +201,7 @@ function lost(
   return EXIT.lost
 }
 
-const isTimeout = (error: unknown): boolean => error instanceof SilenceError || error instanceof LockedError
+const isTimeout = (error: unknown): boolean => error instanceof CallTimeoutError || error instanceof LockedError
 
 function advice(reason: unknown, renewalError: unknown): string {
   const why = reason instanceof LeaseLostError ? reason.reason : 'expired'
@@ -217,4 +217,4 @@ function advice(reason: unknown, renewalError: unknown): string {
 }
 
 const because = (progress: Progress): string =>
-  progress.renewalError === null ? '' : ` (${textOf(progress.renewalError)})`
+  progress.renewalError === null ? '' : ` (${errorMessage(progress.renewalError)})`

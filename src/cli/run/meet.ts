@@ -1,4 +1,4 @@
-import { sleep, systemEnvironment } from '../../environment.js'
+import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
 
 const SHORT_TTL_MS = 6_000

@@ -1,7 +1,7 @@
-import { DEFAULTS } from '../../options.js'
-import { deadlineOf } from '../../validity.js'
+import { deadlineOf } from '../../core/deadline.js'
+import { DEFAULTS } from '../../core/options.js'
 import { usageError } from '../exit.js'
-import { formatDuration, writtenDuration } from '../text/duration.js'
+import { formatDuration, writtenDuration } from '../output/duration.js'
 
 /** When a command must be told to end, and when it is made to, counted back from the deadline of its lease. */
 export interface Plan {

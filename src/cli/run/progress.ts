@@ -1,13 +1,13 @@
 import { hostname } from 'node:os'
-import { type Clock, systemEnvironment } from '../../environment.js'
-import type { LeaseEvent } from '../../events.js'
-import { textOf } from '../../messages.js'
+import type { LeaseEvent } from '../../core/events.js'
+import { errorMessage } from '../../core/messages.js'
+import { type Clock, systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
-import { askBack, isFile, type Target } from '../target/connect.js'
-import { formatDuration } from '../text/duration.js'
-import { holdingLine } from '../text/holding-line.js'
-import { isLive } from '../text/live-terminal.js'
-import { flushed, say } from '../text/output.js'
+import { formatDuration } from '../output/duration.js'
+import { holdingLine } from '../output/holding-line.js'
+import { isLive } from '../output/live-terminal.js'
+import { flushed, say } from '../output/output.js'
+import { askBack, isFile, type Target } from '../stores/connect.js'
 import { WaitLine } from './wait-line.js'
 import { type AttemptEvent, type Obstacle, obstacleOf, Reminders, WaitState } from './wait-state.js'
 
@@ -136,7 +136,7 @@ export class Progress {
     if (this.#atRisk || this.#options.quiet) return
     this.#atRisk = true
     say(
-      `could not renew the lease on ${this.#name} (${textOf(error)}); trying again, it ends in ${formatDuration(remainingMs)}`,
+      `could not renew the lease on ${this.#name} (${errorMessage(error)}); trying again, it ends in ${formatDuration(remainingMs)}`,
     )
   }
 

@@ -1,12 +1,12 @@
 import { hostname } from 'node:os'
-import type { Clock } from '../../environment.js'
+import type { LeaseEvent } from '../../core/events.js'
+import { errorMessage } from '../../core/messages.js'
 import { AcquireTimeoutError, StoreUnavailableError } from '../../errors.js'
-import type { LeaseEvent } from '../../events.js'
-import { textOf } from '../../messages.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { LeaseWarning, LossReason } from '../../store.js'
 import { EXIT } from '../exit.js'
+import { isoTime } from '../output/wall-time.js'
 import type { Ended } from '../process/child.js'
-import { isoTime } from '../text/wall-time.js'
 import type { Journal } from './journal.js'
 import { type Obstacle, WaitState } from './wait-state.js'
 
@@ -81,7 +81,7 @@ export class Report {
       this.#write('acquired', { waitedMs: Math.round(waitedMs), attempts })
     } else if (event.type === 'at-risk') {
       if (!this.#isAtRisk)
-        this.#write('at-risk', { message: textOf(event.error), remainingMs: Math.round(event.remainingMs) })
+        this.#write('at-risk', { message: errorMessage(event.error), remainingMs: Math.round(event.remainingMs) })
       this.#isAtRisk = true
     } else if (event.type === 'renewed') {
       if (this.#isAtRisk) this.#write('renewed', {})
@@ -146,7 +146,7 @@ export class Report {
 
   /** It ends with an error that has its own exit code. */
   failed(error: unknown, exitCode: number | null): void {
-    this.#message = textOf(error)
+    this.#message = errorMessage(error)
     const cause = error instanceof Error ? (error.cause ?? error) : error
     if (cause instanceof AcquireTimeoutError) this.#outcome = 'held'
     else if (cause instanceof StoreUnavailableError && cause.why !== undefined) this.#outcome = 'not-ready'

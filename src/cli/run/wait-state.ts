@@ -1,5 +1,5 @@
-import type { LeaseEvent } from '../../events.js'
-import { textOf } from '../../messages.js'
+import type { LeaseEvent } from '../../core/events.js'
+import { errorMessage } from '../../core/messages.js'
 
 export type AttemptEvent = LeaseEvent & { readonly type: 'attempt' }
 
@@ -46,7 +46,7 @@ export function obstacleOf(event: AttemptEvent): Obstacle | null {
     case 'not-ready':
       return { kind: 'not-ready', why: event.why ?? 'it does not say why', retryAfterMs: event.retryAfterMs ?? 0 }
     case 'unavailable':
-      return event.attempt === 1 ? null : { kind: 'unavailable', error: textOf(event.error) }
+      return event.attempt === 1 ? null : { kind: 'unavailable', error: errorMessage(event.error) }
   }
 }
 

@@ -1,9 +1,9 @@
-import { systemEnvironment, type Timer } from '../../environment.js'
+import { systemEnvironment, type Timer } from '../../runtime/environment.js'
+import { formatDuration } from '../output/duration.js'
+import { isLive, terminalWidth } from '../output/live-terminal.js'
+import { say, showStatus } from '../output/output.js'
+import { beginning } from '../output/width.js'
 import { controllingTerminal } from '../process/terminal.js'
-import { formatDuration } from '../text/duration.js'
-import { isLive, terminalWidth } from '../text/live-terminal.js'
-import { say, showStatus } from '../text/output.js'
-import { beginning } from '../text/width.js'
 import { counted } from './table.js'
 
 const REFRESH_MS = 250

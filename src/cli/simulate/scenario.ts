@@ -3,9 +3,9 @@ import { has, optionOf, type Parsed } from '../args.js'
 import { EXIT, usageError } from '../exit.js'
 import { wrap } from '../help.js'
 import { nearest } from '../nearest.js'
+import { print, printable } from '../output/output.js'
+import { terminalSize } from '../output/screen.js'
 import { type Simulator, withSimulators } from '../simulators.js'
-import { print, printable } from '../text/output.js'
-import { terminalSize } from '../text/screen.js'
 import { timeline } from './timeline.js'
 
 /** As many lines as can be taken in at a glance are shown without being asked for. */

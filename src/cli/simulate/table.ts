@@ -1,8 +1,8 @@
 /** What many schedules came to, for people and as data. */
 import type { Assumption } from '../../simulation/setting.js'
-import { type Column, table } from '../text/layout.js'
-import { printable } from '../text/output.js'
-import { terminalSize } from '../text/screen.js'
+import { type Column, table } from '../output/layout.js'
+import { printable } from '../output/output.js'
+import { terminalSize } from '../output/screen.js'
 import type { Found, Row } from './many.js'
 
 /** `12,345` */

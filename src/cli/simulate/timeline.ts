@@ -1,8 +1,8 @@
 /** What happened, line by line: when, in which state everybody was, who, what. */
 import type { Moment } from '../../simulation/index.js'
 import { wrap } from '../help.js'
-import { printable } from '../text/output.js'
-import { padded } from '../text/width.js'
+import { printable } from '../output/output.js'
+import { padded } from '../output/width.js'
 
 /** One line: the same thing done again and again by somebody, with nothing between, is told once. */
 interface Line extends Moment {

@@ -1,5 +1,5 @@
-import * as check from '../../checks.js'
 import { FenceScopeError, LeaseError, StaleFenceError } from '../../errors.js'
+import * as check from '../../util/validate.js'
 import type { Fenced } from '../fenced.js'
 import { HEADER, readFencingToken } from './header.js'
 
@@ -67,7 +67,7 @@ interface Refusal {
  */
 export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): HttpGuard {
   if (typeof keeper?.advance !== 'function') throw new TypeError('httpGuard takes a guard, such as postgresGuard(pool)')
-  check.known('httpGuard', options, ['key', 'exempt', 'onError'])
+  check.knownOptions('httpGuard', options, ['key', 'exempt', 'onError'])
   const { key, exempt = ['GET', 'HEAD', 'OPTIONS'], onError } = options
   if (typeof key !== 'function' && key !== undefined) check.key(key)
   const accepted = new WeakMap<object, Fenced>()

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { systemEnvironment } from '../../environment.js'
 import { LeaseError, LeaseLostError } from '../../errors.js'
+import { systemEnvironment } from '../../runtime/environment.js'
 import {
   checkedGuardOptions,
   checkName,

@@ -1,4 +1,4 @@
-import * as check from '../../checks.js'
+import * as check from '../../util/validate.js'
 import {
   checkedGuardOptions,
   checkName,

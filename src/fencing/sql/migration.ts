@@ -1,6 +1,6 @@
 /** A column for the fence of a row's last write, and triggers that refuse older holders, whatever code sends the statement. */
 import { createHash } from 'node:crypto'
-import * as check from '../../checks.js'
+import * as check from '../../util/validate.js'
 import { checkName } from '../fenced.js'
 import { createTable, FENCE_TABLE } from './fence-table.js'
 import { mysql } from './migration-mysql.js'
@@ -47,7 +47,7 @@ const FENCES = {
 
 /** What `holdfast fence sql` prints, for migration tools. */
 export function fenceMigration(options: MigrationOptions): Migration {
-  check.known('fenceMigration', options, ['dialect', 'table', 'schema', 'column'])
+  check.knownOptions('fenceMigration', options, ['dialect', 'table', 'schema', 'column'])
   const { dialect, table, schema, column = 'lock_version' } = options
   checkDialect(dialect)
   for (const [option, name] of Object.entries({ table, schema, column }))

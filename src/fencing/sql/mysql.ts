@@ -1,4 +1,4 @@
-import * as check from '../../checks.js'
+import * as check from '../../util/validate.js'
 import {
   breaksOf,
   endedBefore,
@@ -57,7 +57,7 @@ export function mysqlGuard<Connection extends MysqlConnection>(
   if (typeof pool?.getConnection !== 'function' || typeof (pool as { promise?: unknown }).promise === 'function')
     throw new TypeError('mysqlGuard takes a pool of mysql2/promise; inside a transaction of your own, call checkFence')
   const { schema, idleMs = 10_000, ...rest } = options
-  check.length('idleMs', idleMs, 2 ** 31 - 1)
+  check.positiveDuration('idleMs', idleMs, 2 ** 31 - 1)
   const connect = async () => sessionOf(await pool.getConnection(), Math.ceil(idleMs / 1000))
   return pooledGuard({ dialect: 'mysql', pool, schema, connect, reasonOf }, 'mysqlGuard', rest)
 }

@@ -1,6 +1,6 @@
 /** Guards for clients that have a pool: each write is a transaction on a connection of its own. */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import * as check from '../../checks.js'
+import * as check from '../../util/validate.js'
 import {
   checkedGuardOptions,
   checkName,

@@ -1,4 +1,4 @@
-import * as check from '../../checks.js'
+import * as check from '../../util/validate.js'
 import {
   breaksOf,
   endedBefore,
@@ -52,7 +52,7 @@ export function postgresGuard<Pool extends PgPool>(
   if (typeof pool?.connect !== 'function' || typeof pool.totalCount !== 'number')
     throw new TypeError('postgresGuard takes a Pool of pg; inside a transaction of your own, call checkFence')
   const { schema = 'public', idleMs = 10_000, ...rest } = options
-  check.length('idleMs', idleMs, 2 ** 31 - 1)
+  check.positiveDuration('idleMs', idleMs, 2 ** 31 - 1)
   const connect = async () => sessionOf((await pool.connect()) as PgPoolClient & ClientOf<Pool>, idleMs)
   return pooledGuard({ dialect: 'postgres', pool, schema, connect, reasonOf }, 'postgresGuard', rest)
 }

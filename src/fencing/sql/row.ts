@@ -1,5 +1,5 @@
-import * as check from '../../checks.js'
 import { StaleFenceError } from '../../errors.js'
+import * as check from '../../util/validate.js'
 import { checkedGuardOptions, checkName, type Fenced, type GuardOptions, presentedBy } from '../fenced.js'
 import type { Run } from './check-fence.js'
 import { matchedBy, rowsOf } from './results.js'

@@ -1,4 +1,4 @@
-import * as check from '../../checks.js'
+import * as check from '../../util/validate.js'
 import { checkedGuardOptions, checkName, type Fenced, presentedBy } from '../fenced.js'
 import { createTable, FENCE_TABLE, judgeAnswer, questions } from './fence-table.js'
 import type { SqlGuardOptions } from './pooled.js'

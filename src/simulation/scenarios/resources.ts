@@ -1,5 +1,5 @@
 /** Disputed: what the resource can do itself, and what if it can do nothing. */
-import { sleep } from '../../environment.js'
+import { sleep } from '../../runtime/environment.js'
 import type { Scenario } from './scenario.js'
 import { type Process, Stage, TTL_MS } from './stage.js'
 

@@ -1,4 +1,4 @@
-import type { LeasesOptions } from '../../options.js'
+import type { LeasesOptions } from '../../core/options.js'
 import type { Store } from '../../store.js'
 import type { Moment } from '../history.js'
 

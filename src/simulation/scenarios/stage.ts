@@ -1,10 +1,11 @@
 /** What the scenarios share: servers, and processes that run the shipped core and quorum on them, step by step in simulated time. */
-import { sleep } from '../../environment.js'
+
+import type { LeaseEvent } from '../../core/events.js'
+import type { Lease } from '../../core/lease.js'
+import { createLeases, type Leases } from '../../core/leases.js'
+import type { AcquireOptions, LeasesOptions } from '../../core/options.js'
 import { LeaseError } from '../../errors.js'
-import type { LeaseEvent } from '../../events.js'
-import type { Lease } from '../../lease.js'
-import { createLeases, type Leases } from '../../leases.js'
-import type { AcquireOptions, LeasesOptions } from '../../options.js'
+import { sleep } from '../../runtime/environment.js'
 import { quorumStore } from '../../stores/quorum.js'
 import type { Moment } from '../history.js'
 import { connect, Link, type Weather } from '../network.js'

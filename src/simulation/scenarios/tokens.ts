@@ -1,5 +1,5 @@
 /** Disputed: a random token, compared and set at the resource, in the place of a number that grows. */
-import type { Lease } from '../../lease.js'
+import type { Lease } from '../../core/lease.js'
 import type { Finding, Scenario, Tampering } from './scenario.js'
 import { Stage, TTL_MS } from './stage.js'
 

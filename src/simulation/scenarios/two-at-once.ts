@@ -1,4 +1,4 @@
-import type { Lease } from '../../lease.js'
+import type { Lease } from '../../core/lease.js'
 import { type Process, type Stage, TTL_MS } from './stage.js'
 
 /** How often the second one asks, and how exactly the overlap is measured. */

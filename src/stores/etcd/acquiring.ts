@@ -1,7 +1,7 @@
-import { cancelled } from '../../cancelled.js'
 import { StoreError } from '../../errors.js'
 import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
-import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../conflict-retry.js'
+import { cancelledError } from '../../util/cancellation.js'
+import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../shared/conflict-retry.js'
 import { bid, type Refusal, refusalIn } from './bid.js'
 import type { Claimed } from './claimed.js'
 import type { Claims } from './claims.js'
@@ -16,7 +16,7 @@ const ASKS_PER_TTL = 3
 
 /** Retries if the key changed while the request was in flight. */
 export async function acquire(claims: Claims, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
-  if (signal.aborted) throw cancelled(signal)
+  if (signal.aborted) throw cancelledError(signal)
   const attempt = new Attempt(claims, claim, claims.space.lease(claim.key), claims.begin(claim), signal)
   try {
     return await settle(claims, claim, attempt, signal)
@@ -36,7 +36,7 @@ async function settle(claims: Claims, claim: Claim, attempt: Attempt, signal: Ca
       await pauseAfterConflict(claims.clock, attempts)
       attempt.throwIfReleased()
     }
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
   }
 }
 

@@ -1,5 +1,5 @@
-import { backoff } from '../../backoff.js'
-import type { Environment } from '../../environment.js'
+import type { Environment } from '../../runtime/environment.js'
+import { backoff } from '../../util/backoff.js'
 import { isAuthDisabled, isWrongPassword } from './errors.js'
 import type { Servers } from './options.js'
 import { bytes, message, type Received } from './protobuf.js'

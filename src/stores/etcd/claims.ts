@@ -1,4 +1,4 @@
-import type { Clock, Environment } from '../../environment.js'
+import type { Clock, Environment } from '../../runtime/environment.js'
 import type { Cancellation, ClaimRef } from '../../store.js'
 import { Claimed } from './claimed.js'
 import type { Client } from './client.js'

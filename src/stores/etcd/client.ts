@@ -1,8 +1,8 @@
-import { type Address, nameOf } from '../../address.js'
-import { cancelled, UNCANCELLED, unlessAborted } from '../../cancelled.js'
-import type { Environment, Timer } from '../../environment.js'
 import { StoreError, type StoreUnsafeError } from '../../errors.js'
+import type { Environment, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
+import { type Address, formatAddress } from '../../util/address.js'
+import { cancelledError, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
 import { Authenticator } from './authenticator.js'
 import { Connection } from './connection.js'
 import { dial, meet } from './dial.js'
@@ -40,14 +40,14 @@ export class Client {
 
   /** For people. */
   get place(): string {
-    return `etcd at ${this.#servers.addresses.map(nameOf).join(',')}`
+    return `etcd at ${this.#servers.addresses.map(formatAddress).join(',')}`
   }
 
   /** `late`: told of an answer that comes after `signal` has aborted. @throws StoreError that says what may have happened. */
   async ask(
     method: string,
     message: Buffer,
-    signal: Cancellation = UNCANCELLED,
+    signal: Cancellation = NEVER_CANCELLED,
     late?: (answer: Received) => void,
   ): Promise<Received> {
     const keepAlive = this.#keepAlive(KEEP_ALIVE_MS)
@@ -62,12 +62,12 @@ export class Client {
   sendInBackground(method: string, message: Buffer): void {
     const keepAlive = this.#keepAlive(BACKGROUND_MS)
     const done = () => keepAlive.cancel()
-    this.#send(method, message, UNCANCELLED).then(done, done)
+    this.#send(method, message, NEVER_CANCELLED).then(done, done)
   }
 
   /** `onEnd` is called once. */
   async stream(method: string, onMessage: (message: Received) => void, onEnd: () => void): Promise<Stream> {
-    const connection = await this.#connected(UNCANCELLED)
+    const connection = await this.#connected(NEVER_CANCELLED)
     return connection.stream(method, onMessage, onEnd)
   }
 
@@ -111,7 +111,7 @@ export class Client {
   }
 
   async #connected(signal: Cancellation): Promise<Connection> {
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
     this.refuseWhenClosed()
     if (this.#refusal) throw this.#refusal
     if (this.#current?.isUsable) return this.#current
@@ -122,7 +122,7 @@ export class Client {
     const connection = await unlessAborted(this.#opening, signal)
     if (this.#refusal) throw this.#refusal
     // What was waited for may be wanted no more.
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
     return connection
   }
 

@@ -1,10 +1,10 @@
-import { type Address, nameOf } from '../../address.js'
-import { cancelled, UNCANCELLED, unlessAborted } from '../../cancelled.js'
-import { deferred } from '../../deferred.js'
-import type { Clock, Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
-import { formatMs } from '../../message-style.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
+import { type Address, formatAddress } from '../../util/address.js'
+import { deferred } from '../../util/async.js'
+import { cancelledError, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
+import { formatMs } from '../../util/message-style.js'
 import type { Authenticator } from './authenticator.js'
 import { isDenied, isLoggedOut, UNHEARD, UNHEARD_TLS } from './errors.js'
 import { Channel, GrpcError, type Headers, type Stream } from './grpc.js'
@@ -48,7 +48,7 @@ export class Connection {
   #timer: Timer | undefined
 
   constructor(address: Address, tls: Servers['tls'], authenticator: Authenticator | null, clock: Clock) {
-    this.place = `etcd at ${nameOf(address)}`
+    this.place = `etcd at ${formatAddress(address)}`
     this.#authenticator = authenticator
     this.#clock = clock
     const ended = deferred()
@@ -87,9 +87,9 @@ export class Connection {
   async ready(): Promise<void> {
     await this.handshake()
     this.#startLogin()
-    const response = await this.ask('Maintenance/Status', NOTHING, UNCANCELLED).catch((error) => {
+    const response = await this.ask('Maintenance/Status', NOTHING, NEVER_CANCELLED).catch((error) => {
       if (!isDenied(error)) throw error
-      return this.ask(HEADER_ONLY, NOTHING, UNCANCELLED)
+      return this.ask(HEADER_ONLY, NOTHING, NEVER_CANCELLED)
     })
     this.cluster = response.message(1).int(1)
   }
@@ -97,7 +97,7 @@ export class Connection {
   #startLogin(): void {
     if (!this.#authenticator || this.#login) return
     this.#login = this.#authenticator
-      .login((request) => this.#send('Auth/Authenticate', ANONYMOUS, request, UNCANCELLED))
+      .login((request) => this.#send('Auth/Authenticate', ANONYMOUS, request, NEVER_CANCELLED))
       .then((token) => {
         this.#token = token
         this.#generation++
@@ -138,7 +138,7 @@ export class Connection {
     late?: (answer: Received) => void,
   ): Promise<Received> {
     return new Promise((resolve, reject) => {
-      if (signal.aborted) return reject(cancelled(signal))
+      if (signal.aborted) return reject(cancelledError(signal))
       if (this.#failure) return reject(new StoreError(`${this.place}: ${this.#failure.message}`, 'none'))
       const sentAt = this.#clock.now()
       const heard = this.#channel.heard

@@ -1,8 +1,8 @@
-import type { Address } from '../../address.js'
-import { backoff } from '../../backoff.js'
-import type { Clock, Timer } from '../../environment.js'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../permanent.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
+import type { Address } from '../../util/address.js'
+import { backoff } from '../../util/backoff.js'
+import { markPermanent } from '../../util/permanent-error.js'
 import type { Connection } from './connection.js'
 import { refusal } from './errors.js'
 

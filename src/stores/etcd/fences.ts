@@ -1,7 +1,7 @@
-import type { Clock } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
-import { pauseAfterConflict } from '../conflict-retry.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { Client } from './client.js'
 import type { LeaseKeys } from './keys.js'
 import {

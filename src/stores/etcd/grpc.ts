@@ -2,7 +2,7 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2'
 import { connect as netConnect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as tlsConnect } from 'node:tls'
-import { type Address, nameOf } from '../../address.js'
+import { type Address, formatAddress } from '../../util/address.js'
 import { Received } from './protobuf.js'
 
 /** The server's own word for what went wrong. */
@@ -48,7 +48,7 @@ export class Channel {
       ? tlsConnect({ ALPNProtocols: ['h2'], ...serverName(host), ...tls, host, port })
       : netConnect({ host, port })
     socket.setNoDelay(true)
-    const session = connect(`${tls ? 'https' : 'http'}://${nameOf(address)}`, { createConnection: () => socket })
+    const session = connect(`${tls ? 'https' : 'http'}://${formatAddress(address)}`, { createConnection: () => socket })
     this.#session = session
     this.#socket = socket
     // The client keeps the process alive while a caller waits; a connection never does.

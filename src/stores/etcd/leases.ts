@@ -1,4 +1,4 @@
-import type { Clock } from '../../environment.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
 import type { Client } from './client.js'
 import { int, type Received } from './protobuf.js'

@@ -1,4 +1,4 @@
-import type { Random } from '../../environment.js'
+import type { Random } from '../../runtime/environment.js'
 
 /** So many clients find names of their own at the first try, more or less. */
 const ORIGINS = 256

@@ -1,8 +1,8 @@
 /** What people ask: who holds what, who waits, and to have it back. */
 
-import type { Clock } from '../../environment.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation, Holding, Key, RevokeOutcome } from '../../store.js'
-import { pauseAfterConflict } from '../conflict-retry.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { Client } from './client.js'
 import { type Facts, factsIn, fenceOf, isLease, written } from './entries.js'
 import type { KeySpace } from './keys.js'

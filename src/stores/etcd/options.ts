@@ -1,9 +1,9 @@
 /** What `etcdStore` is given, checked on entry, and what it promises. */
 import type { ConnectionOptions } from 'node:tls'
-import type { Address } from '../../address.js'
-import * as check from '../../checks.js'
-import { type Environment, systemEnvironment } from '../../environment.js'
+import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
+import type { Address } from '../../util/address.js'
+import * as check from '../../util/validate.js'
 
 export interface EtcdOptions {
   /**
@@ -38,20 +38,20 @@ const PORT = 2_379
 
 /** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
 export function checked(options: EtcdOptions): Settings {
-  check.known('etcdStore', options, NAMES)
+  check.knownOptions('etcdStore', options, NAMES)
   const { endpoints, tls, auth, prefix = 'holdfast', environment = systemEnvironment() } = options
   if (options.environment !== undefined) check.environment('environment', environment)
   const urls = (typeof endpoints === 'string' ? [endpoints] : endpoints) as unknown
   if (!Array.isArray(urls) || urls.length === 0)
     throw new TypeError(
-      `endpoints must name a member, such as 'http://localhost:2379', but got ${Array.isArray(endpoints) ? 'none' : check.show(endpoints)}`,
+      `endpoints must name a member, such as 'http://localhost:2379', but got ${Array.isArray(endpoints) ? 'none' : check.describeValue(endpoints)}`,
     )
   const read = urls.map(endpointIn)
   const isSecure = read.some((each) => each.isSecure)
   if (read.some((each) => each.isSecure !== isSecure))
     throw new TypeError('endpoints must all begin with https://, or all with http://')
   if (tls !== undefined && (typeof tls !== 'object' || tls === null))
-    throw new TypeError(`tls must be an object with options of tls.connect, but got ${check.show(tls)}`)
+    throw new TypeError(`tls must be an object with options of tls.connect, but got ${check.describeValue(tls)}`)
   if (tls !== undefined && !isSecure) throw new TypeError('tls is for endpoints that begin with https://')
   if (auth !== undefined && !(typeof auth?.username === 'string' && typeof auth.password === 'string'))
     throw new TypeError('auth must be an object with username and password')
@@ -70,7 +70,7 @@ function endpointIn(text: unknown): { address: Address; isSecure: boolean } {
     throw new TypeError('an endpoint has no user and no password: give them as auth: { username, password }')
   if (!isPlain || url.pathname !== '/' || url.search !== '')
     throw new TypeError(
-      `an endpoint is a URL such as 'http://localhost:2379', with nothing after the port, but got ${check.show(url ? `${url.protocol}//${url.host}…` : text)}`,
+      `an endpoint is a URL such as 'http://localhost:2379', with nothing after the port, but got ${check.describeValue(url ? `${url.protocol}//${url.host}…` : text)}`,
     )
   const host = url.hostname.replace(/^\[|\]$/g, '')
   // A URL leaves out the port that its scheme has by default.

@@ -1,5 +1,5 @@
-import { backoff } from '../../backoff.js'
-import { type Environment, sleep } from '../../environment.js'
+import { type Environment, sleep } from '../../runtime/environment.js'
+import { backoff } from '../../util/backoff.js'
 import type { Client } from './client.js'
 import type { Stream } from './grpc.js'
 import { bytes, int, message, type Received } from './protobuf.js'

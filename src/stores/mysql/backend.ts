@@ -1,5 +1,5 @@
-import type { Backend, Statement } from '../session/backend.js'
-import type { SessionSettings } from '../session/options.js'
+import type { Backend, Statement } from '../sql-session/backend.js'
+import type { SessionSettings } from '../sql-session/options.js'
 import { type MysqlConnect, open } from './client.js'
 import { numberOf, textOf } from './errors.js'
 import { lacksFences, needFences } from './fences.js'

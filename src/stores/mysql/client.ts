@@ -1,7 +1,7 @@
 /** The port to `mysql2`, the client library: connections of our own, one at a time, made by the function that we are given. */
 import { StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../permanent.js'
-import type { Wire, WireEvents } from '../session/backend.js'
+import { markPermanent } from '../../util/permanent-error.js'
+import type { Wire, WireEvents } from '../sql-session/backend.js'
 
 /** A connection of `mysql2` (3 or newer), or of `mysql2/promise`. */
 export interface MysqlConnectionLike {

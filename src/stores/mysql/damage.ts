@@ -1,6 +1,6 @@
 /** What it means that the server refused a statement about the table of fences, and what a person can do. Fences must never fall: no advice may let them. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { LockedError, type Statement } from '../session/backend.js'
+import { LockedError, type Statement } from '../sql-session/backend.js'
 import { numberOf } from './errors.js'
 import { TABLE } from './lock.js'
 

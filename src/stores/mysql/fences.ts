@@ -1,8 +1,8 @@
 /** The one table of the store: a few rows that outlive every lease. Made by the first acquisition, never by who only looks. */
 
 import { type StoreError, StoreUnsafeError } from '../../errors.js'
-import { forAudience } from '../../message-style.js'
-import type { Statement } from '../session/backend.js'
+import { forAudience } from '../../util/message-style.js'
+import type { Statement } from '../sql-session/backend.js'
 import { damageText, explained, grantTo, type Run } from './damage.js'
 import { numberOf } from './errors.js'
 import { BUCKETS, bucketOf, TABLE } from './lock.js'

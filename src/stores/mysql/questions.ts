@@ -1,8 +1,8 @@
 /** What is asked of the server about locks. None of it waits for a lock. */
 import { StoreError } from '../../errors.js'
-import { LockedError, type Questions, type Statement } from '../session/backend.js'
-import { Batches } from '../session/batches.js'
-import type { Session } from '../session/session.js'
+import { LockedError, type Questions, type Statement } from '../sql-session/backend.js'
+import { Batches } from '../sql-session/batches.js'
+import type { Session } from '../sql-session/session.js'
 import { explained, LOCKED } from './damage.js'
 import { type Asked, atLeast, needFences, raised, raisedTogether, rowsOf } from './fences.js'
 import { bucketOf, SESSION_LOCK, TABLE } from './lock.js'

@@ -1,9 +1,9 @@
-import type { Timer } from '../../environment.js'
-import { stayMsOf } from '../../stay.js'
+import type { Timer } from '../../runtime/environment.js'
 import type { Claim } from '../../store.js'
-import type { Place } from '../session/line.js'
-import type { Lock } from '../session/lock.js'
-import type { Session } from '../session/session.js'
+import { queueEntryTtl } from '../shared/options.js'
+import type { Place } from '../sql-session/line.js'
+import type { Lock } from '../sql-session/lock.js'
+import type { Session } from '../sql-session/session.js'
 
 /** One who waits. */
 export class Spot implements Place {
@@ -24,7 +24,7 @@ export class Spot implements Place {
     this.#queue = queue
     this.#main = main
     this.ttlMs = ttlMs
-    this.stayMs = stayMsOf(ttlMs)
+    this.stayMs = queueEntryTtl(ttlMs)
     this.until = now + this.stayMs
   }
 

@@ -1,10 +1,10 @@
 /** What is asked of a server on every new connection, before anything else, and what follows from the answers. */
 
 import { StoreUnsafeError } from '../../errors.js'
-import { optionName } from '../../message-style.js'
 import type { Finding } from '../../store.js'
-import { readinessFinding, readinessOf, type ServerLife, type Statement } from '../session/backend.js'
-import type { SessionSettings } from '../session/options.js'
+import { optionName } from '../../util/message-style.js'
+import { readinessFinding, readinessOf, type ServerLife, type Statement } from '../sql-session/backend.js'
+import type { SessionSettings } from '../sql-session/options.js'
 import { numberOf } from './errors.js'
 import { SESSION_LOCK } from './lock.js'
 

@@ -1,4 +1,4 @@
-import type { Backend, Statement } from '../session/backend.js'
+import type { Backend, Statement } from '../sql-session/backend.js'
 import { type Connect, open } from './client.js'
 import { sqlStateOf, textOf } from './errors.js'
 import { lacksFences } from './fences.js'

@@ -1,7 +1,7 @@
 /** The port to `pg`, the client library: connections of our own, one at a time, made by the function that we are given. */
 import { StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../permanent.js'
-import type { Wire, WireEvents } from '../session/backend.js'
+import { markPermanent } from '../../util/permanent-error.js'
+import type { Wire, WireEvents } from '../sql-session/backend.js'
 
 /** A client of `pg` (8 or newer) that is not connected yet. */
 export interface PgClientLike {

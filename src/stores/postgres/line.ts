@@ -1,10 +1,10 @@
-import { backoff } from '../../backoff.js'
-import type { Clock, Timer } from '../../environment.js'
-import { stayMsOf } from '../../stay.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation, Claim, ClaimRef } from '../../store.js'
-import type { Line, Place, Waiter } from '../session/line.js'
-import type { Lock } from '../session/lock.js'
-import type { Session } from '../session/session.js'
+import { backoff } from '../../util/backoff.js'
+import { queueEntryTtl } from '../shared/options.js'
+import type { Line, Place, Waiter } from '../sql-session/line.js'
+import type { Lock } from '../sql-session/lock.js'
+import type { Session } from '../sql-session/session.js'
 
 /** How long the next one in line waits for who is before it, when the key is free and nobody takes it: a paused process, or one of another key. */
 const TURN_MS = 250
@@ -35,7 +35,7 @@ class Ticket implements Place {
     this.owner = owner
     this.lock = lock
     this.session = session
-    this.stayMs = stayMsOf(ttlMs)
+    this.stayMs = queueEntryTtl(ttlMs)
     this.until = now + this.stayMs
   }
 

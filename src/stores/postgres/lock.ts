@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Key } from '../../store.js'
-import type { Lock } from '../session/lock.js'
+import type { Lock } from '../sql-session/lock.js'
 
 /**
  * The numbers by which the server knows a key: part of the wire format, for other clients and for `pg_locks`.

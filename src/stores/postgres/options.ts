@@ -1,13 +1,14 @@
 /** What `postgresStore` is given besides what all databases are. */
-import * as check from '../../checks.js'
+
 import type { StoreTraits } from '../../store.js'
+import * as check from '../../util/validate.js'
 import {
   checkedSettings,
   DEFAULTS,
   type SessionSettings,
   type SessionStoreOptions,
   sessionTraits,
-} from '../session/options.js'
+} from '../sql-session/options.js'
 
 export interface PostgresOptions extends SessionStoreOptions {
   /**
@@ -27,7 +28,7 @@ export function checked(options: PostgresOptions): Settings {
   const { pooler } = options
   if (pooler !== undefined && pooler !== 'session')
     throw new TypeError(
-      `pooler must be 'session' or left out, but got ${check.show(pooler)}: no other mode can hold locks`,
+      `pooler must be 'session' or left out, but got ${check.describeValue(pooler)}: no other mode can hold locks`,
     )
   return { ...settings, pooler }
 }

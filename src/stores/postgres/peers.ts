@@ -1,5 +1,5 @@
-import type { Clock } from '../../environment.js'
-import type { Session } from '../session/session.js'
+import type { Clock } from '../../runtime/environment.js'
+import type { Session } from '../sql-session/session.js'
 import { UNWRITTEN } from './steps.js'
 
 /** The server knows numbers of locks and who holds them. Names, fences and labels are known to the holder alone, which is asked. */

@@ -1,7 +1,7 @@
 import { StoreError } from '../../errors.js'
-import type { Questions } from '../session/backend.js'
-import { Batches } from '../session/batches.js'
-import type { Session } from '../session/session.js'
+import type { Questions } from '../sql-session/backend.js'
+import { Batches } from '../sql-session/batches.js'
+import type { Session } from '../sql-session/session.js'
 import type { Step, StepName } from './steps.js'
 
 /** Several questions are one statement, which has an array for each column of their values, and one line in its answer for each. */

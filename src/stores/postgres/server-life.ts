@@ -1,9 +1,9 @@
 /** What is asked of a server on every new connection, before anything else, and what follows from the answers. */
 
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { forAudience } from '../../message-style.js'
 import type { Finding } from '../../store.js'
-import { readinessFinding, readinessOf, type ServerLife, type Statement } from '../session/backend.js'
+import { forAudience } from '../../util/message-style.js'
+import { readinessFinding, readinessOf, type ServerLife, type Statement } from '../sql-session/backend.js'
 import { sqlStateOf } from './errors.js'
 import { needFences, promotedAt } from './fences.js'
 import type { Settings } from './options.js'

@@ -1,5 +1,5 @@
-import type { Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import type { Timer } from '../../runtime/environment.js'
 import type { AcquireOutcome, CallOptions, Claim } from '../../store.js'
 import { Ballot, type Vote } from './ballot.js'
 import type { Board } from './board.js'

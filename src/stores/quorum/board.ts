@@ -1,6 +1,6 @@
-import { type Environment, sleep } from '../../environment.js'
-import { Scope } from '../../scope.js'
+import { type Environment, sleep } from '../../runtime/environment.js'
 import type { CallOptions, Claim, ClaimRef, HeldRef, Store } from '../../store.js'
+import { LazyAbortController } from '../../util/cancellation.js'
 import type { Member } from './member.js'
 import type { Members } from './members.js'
 import { Tenure } from './tenure.js'
@@ -101,7 +101,7 @@ export class Board {
     const { clock } = this.environment
     const endsAt = clock.now() + this.patienceMs()
     while (this.#background.size > 0 && clock.now() < endsAt) {
-      const signal = new Scope()
+      const signal = new LazyAbortController()
       void Promise.allSettled(this.#background).then(() => signal.abort())
       await sleep(clock, endsAt - clock.now(), { signal, keepAlive: true })
     }

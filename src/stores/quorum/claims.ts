@@ -1,7 +1,6 @@
-import { cancellationOf } from '../../cancelled.js'
 import { StoreError } from '../../errors.js'
-import { CallScope } from '../../scope.js'
 import type { CallOptions, Cancellation, Claim } from '../../store.js'
+import { CallContext, cancellationOf } from '../../util/cancellation.js'
 import type { Vote } from './ballot.js'
 import type { Board } from './board.js'
 import { type Member, mayStand } from './member.js'
@@ -12,7 +11,7 @@ const DECIDED = new DOMException('The attempt is decided', 'AbortError')
 
 /** The claims that one attempt sends to the members, and what becomes of each, also when the attempt is long decided. */
 export class Claims {
-  readonly call = new CallScope()
+  readonly call = new CallContext()
   readonly #board: Board
   readonly #tenure: Tenure
   readonly #claim: Claim

@@ -1,8 +1,7 @@
-import { cancellationOf } from '../../cancelled.js'
-import type { Clock } from '../../environment.js'
 import { StoreError } from '../../errors.js'
-import { CallScope } from '../../scope.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { CallOptions, ClaimRef, Probe, Store } from '../../store.js'
+import { CallContext, cancellationOf } from '../../util/cancellation.js'
 
 /** What a member's server said of itself when it was last asked. */
 export interface Server extends Probe {
@@ -47,7 +46,7 @@ export class Member {
 
   async #probe(): Promise<Server> {
     const sentAt = this.#clock.now()
-    const call = new CallScope()
+    const call = new CallContext()
     const probe = await this.ask(call, (store) => store.probe(call))
     const middle = (sentAt + this.#clock.now()) / 2
     this.server = { ...probe, aheadMs: probe.serverTimeMs === undefined ? null : probe.serverTimeMs - middle }
@@ -88,7 +87,7 @@ export class Member {
   /** One release, which nobody waits for; what it misses ends with its TTL. */
   letGo(ref: ClaimRef): Promise<unknown> {
     const { key, owner } = ref
-    const call = new CallScope()
+    const call = new CallContext()
     return this.ask(call, (store) => store.release({ key, owner }, call)).catch(() => {})
   }
 }

@@ -1,7 +1,7 @@
-import type { Environment } from '../../environment.js'
 import { StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../permanent.js'
+import type { Environment } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
+import { markPermanent } from '../../util/permanent-error.js'
 import { Member } from './member.js'
 import { hurried, poll } from './poll.js'
 

@@ -1,7 +1,8 @@
 /** What `quorumStore` is given, checked on entry. */
-import * as check from '../../checks.js'
-import type { Environment } from '../../environment.js'
+
+import type { Environment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
+import * as check from '../../util/validate.js'
 
 export interface QuorumOptions {
   /**
@@ -29,13 +30,13 @@ const MAX_TIMEOUT_MS = 60_000
 /** @throws TypeError for what cannot form a quorum, RangeError for a value out of bounds. */
 export function checked(members: readonly Store[], options: QuorumOptions): QuorumOptions {
   if (!Array.isArray(members)) throw new TypeError('quorumStore: the first argument must be an array of stores')
-  check.known('quorumStore', options, NAMES)
+  check.knownOptions('quorumStore', options, NAMES)
   const { allowFewer = false, allowLocalMembers = false, fencing, memberTimeoutMs } = options
   check.boolean('allowFewer', allowFewer)
   check.boolean('allowLocalMembers', allowLocalMembers)
   if (fencing !== undefined && fencing !== 'none')
     throw new TypeError(`fencing must be 'none' or left out, but got ${String(fencing)}`)
-  if (memberTimeoutMs !== undefined) check.length('memberTimeoutMs', memberTimeoutMs, MAX_TIMEOUT_MS)
+  if (memberTimeoutMs !== undefined) check.positiveDuration('memberTimeoutMs', memberTimeoutMs, MAX_TIMEOUT_MS)
   checkMembers(members, allowFewer)
   for (const [index, member] of members.entries()) {
     const who = `member ${index + 1} of the quorum (${member.name})`

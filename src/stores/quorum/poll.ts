@@ -1,4 +1,4 @@
-import type { Timer } from '../../environment.js'
+import type { Timer } from '../../runtime/environment.js'
 import type { Board } from './board.js'
 import type { Member } from './member.js'
 

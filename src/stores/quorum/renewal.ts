@@ -1,6 +1,6 @@
 import { StoreError } from '../../errors.js'
-import { CallScope } from '../../scope.js'
 import type { CallOptions, HeldRef, LossReason, RenewOutcome } from '../../store.js'
+import { CallContext } from '../../util/cancellation.js'
 import { type Board, ownGrant } from './board.js'
 import type { Member } from './member.js'
 import { type Answers, poll } from './poll.js'
@@ -93,7 +93,7 @@ async function takeIn(board: Board, tenure: Tenure, held: HeldRef, member: Membe
   const claim = { ...tenure.claim, ttlMs, lockDelayMs, minHoldMs: 0, fenceFloor, queue: false, life }
   if (tenure.isSpent) return
   tenure.asks(member)
-  const call = new CallScope()
+  const call = new CallContext()
   const outcome = await member.ask(call, (store) => store.acquire(claim, call))
   if (outcome.kind !== 'granted') return
   if (tenure.isSpent) board.giveBack(member, tenure)

@@ -1,6 +1,6 @@
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { isPermanent, markPermanent } from '../../permanent.js'
 import type { AcquireOutcome } from '../../store.js'
+import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import type { Vote } from './ballot.js'
 import { type Member, mayStand } from './member.js'
 

@@ -1,6 +1,6 @@
-import { cancellationOf, unlessAborted } from '../../cancelled.js'
 import { StoreError } from '../../errors.js'
 import type { CallOptions, Watch } from '../../store.js'
+import { cancellationOf, unlessAborted } from '../../util/cancellation.js'
 import type { ClusterNodes } from './cluster-nodes.js'
 import type { Ear, Ears, Hints } from './hints.js'
 import { isSharded } from './keys.js'

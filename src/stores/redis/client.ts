@@ -3,7 +3,7 @@
  * its prefix, its queues, its resends and its type mappings behind, and do not queue behind the application's commands.
  */
 
-import type { Clock } from '../../environment.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { Finding } from '../../store.js'
 import {
   type ClusterSource,

@@ -2,7 +2,7 @@
  * What is taken from a client of a Redis Cluster: where to begin, and how its nodes are connected to. Its own way of commands is not
  * used, for it follows redirections, resends and queues by itself, so that nobody could say what was carried out.
  */
-import { type Address, type AddressMap, throughMap } from '../../address.js'
+import { type Address, type AddressMap, mapAddress } from '../../util/address.js'
 import type { RedisClient } from './client.js'
 import { type Ioredis, ioredis } from './ioredis.js'
 import { type NodeRedis, nodeRedis } from './node-redis.js'
@@ -85,7 +85,7 @@ export function ioredisCluster(given: IoredisCluster): ClusterSource {
   const currentLogin = (): Login => seedIn(given.options.redisOptions ?? {}).login
   return {
     seeds,
-    translate: (address) => throughMap(natMap, address),
+    translate: (address) => mapAddress(natMap, address),
     node(address) {
       const own = { ...login, ...tls, host: address.host, port: address.port, path: undefined, db: 0 }
       return ioredis({
@@ -125,7 +125,7 @@ export function nodeRedisCluster(given: NodeRedisCluster): ClusterSource {
   const model = modelOf(given)
   return {
     seeds,
-    translate: (address) => throughMap(nodeAddressMap, address),
+    translate: (address) => mapAddress(nodeAddressMap, address),
     node(address) {
       const socket = { ...defaults.socket, ...tls, host: address.host, port: address.port, path: undefined }
       return nodeRedis({

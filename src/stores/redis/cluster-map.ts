@@ -1,5 +1,5 @@
 /** Who serves what, as one node of a cluster tells it. */
-import { type Address, nameOf } from '../../address.js'
+import { type Address, formatAddress } from '../../util/address.js'
 import { listOf, textOf } from './replies.js'
 import { BUCKET_SLOTS } from './slots.js'
 
@@ -36,8 +36,8 @@ export function readMap(
     })
     const [master, ...others] = addresses
     if (!master) continue
-    masters.set(nameOf(master), master)
-    for (const other of others) replicas.set(nameOf(other), other)
+    masters.set(formatAddress(master), master)
+    for (const other of others) replicas.set(formatAddress(other), other)
     BUCKET_SLOTS.forEach((slot, bucket) => {
       if (slot >= Number(textOf(first)) && slot <= Number(textOf(last))) owners[bucket] = master
     })

@@ -1,9 +1,9 @@
-import { type Address, nameOf } from '../../address.js'
-import { unlessAborted } from '../../cancelled.js'
-import type { Clock, Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
-import { formatMs } from '../../message-style.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
+import { type Address, formatAddress } from '../../util/address.js'
+import { unlessAborted } from '../../util/cancellation.js'
+import { formatMs } from '../../util/message-style.js'
 import { asking } from './asking.js'
 import type { RedisClient } from './client.js'
 import { addressOf, type ClusterSource } from './cluster-clients.js'
@@ -54,7 +54,7 @@ export class ClusterNodes {
   constructor(source: ClusterSource, settings: Settings) {
     this.#source = source
     this.#settings = settings
-    this.place = `redis cluster at ${source.seeds.map(nameOf).join(',')}`
+    this.place = `redis cluster at ${source.seeds.map(formatAddress).join(',')}`
     this.hints = new Hints({ place: this.place, connect: (...given) => this.#any().connect(...given) }, settings)
   }
 
@@ -131,7 +131,7 @@ export class ClusterNodes {
   }
 
   #node(address: Address): ClusterNode {
-    const name = nameOf(address)
+    const name = formatAddress(address)
     let node = this.#nodes.get(name)
     if (!node) {
       const client = this.#source.node(address)
@@ -227,7 +227,7 @@ export class ClusterNodes {
 
   /** What has left the cluster. */
   #forget({ masters, replicas }: ClusterMap): void {
-    const known = new Set([...masters, ...replicas, ...this.#source.seeds].map(nameOf))
+    const known = new Set([...masters, ...replicas, ...this.#source.seeds].map(formatAddress))
     for (const [name, { connections, asking, hints }] of this.#nodes) {
       if (known.has(name)) continue
       connections.leave()

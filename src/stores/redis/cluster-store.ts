@@ -1,6 +1,4 @@
 import { createHash } from 'node:crypto'
-import { nameOf } from '../../address.js'
-import { cancellationOf, unlessAborted } from '../../cancelled.js'
 import type {
   AcquireOutcome,
   CallOptions,
@@ -19,6 +17,8 @@ import type {
   StoreTraits,
   Watch,
 } from '../../store.js'
+import { formatAddress } from '../../util/address.js'
+import { cancellationOf, unlessAborted } from '../../util/cancellation.js'
 import { Bucket } from './bucket.js'
 import { BucketHints } from './bucket-hints.js'
 import type { ClusterSource } from './cluster-clients.js'
@@ -134,7 +134,7 @@ export class ClusterStore implements Store {
       traits: { ...this.traits, fencing: 'volatile' },
       findings: [
         ...lives.flatMap(({ findings }) => findings),
-        this.#bestEffort(masters.map(({ address }) => nameOf(address))),
+        this.#bestEffort(masters.map(({ address }) => formatAddress(address))),
       ],
     }
   }

@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Asker, RedisClient, Wire } from './client.js'
 import { endText, isDemoted, isLoggedOut, storeError, withoutSecrets } from './replies.js'
 import { Sent } from './sent.js'

@@ -1,7 +1,7 @@
-import { cancelled, unlessAborted } from '../../cancelled.js'
 import { StoreError } from '../../errors.js'
-import { formatMs } from '../../message-style.js'
 import type { Cancellation } from '../../store.js'
+import { cancelledError, unlessAborted } from '../../util/cancellation.js'
+import { formatMs } from '../../util/message-style.js'
 import type { RedisClient } from './client.js'
 import { Connection, OtherLifeError } from './connection.js'
 import { allowEvictionName } from './findings.js'
@@ -100,7 +100,7 @@ export class Connections implements Servers {
 
   #refuseWhenUseless(signal: Cancellation): void {
     if (this.#closed) throw new StoreError(`${this.#client.place}: the store is closed`, 'none')
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
   }
 
   /** Nothing more is asked there; what was asked may still be answered. */

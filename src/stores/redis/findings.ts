@@ -1,9 +1,9 @@
 /** What follows from what a server says of itself, for people. */
 
-import type { Environment } from '../../environment.js'
 import { StoreUnsafeError } from '../../errors.js'
-import { forAudience, formatMs, optionName } from '../../message-style.js'
+import type { Environment } from '../../runtime/environment.js'
 import type { Finding } from '../../store.js'
+import { forAudience, formatMs, optionName } from '../../util/message-style.js'
 import type { Settings } from './options.js'
 
 /** Uptime is counted in whole seconds at both ends. */

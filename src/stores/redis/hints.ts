@@ -1,9 +1,9 @@
-import { backoff } from '../../backoff.js'
-import { cancellationOf, cancelled, unlessAborted } from '../../cancelled.js'
-import type { Timer } from '../../environment.js'
 import { StoreError } from '../../errors.js'
-import { formatMs } from '../../message-style.js'
+import type { Timer } from '../../runtime/environment.js'
 import type { CallOptions, Watch } from '../../store.js'
+import { backoff } from '../../util/backoff.js'
+import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
+import { formatMs } from '../../util/message-style.js'
 import type { RedisClient } from './client.js'
 import { Connection } from './connection.js'
 import type { Settings } from './options.js'
@@ -86,7 +86,7 @@ export class Hints {
   listen({ channel, message, sinceAsked }: Ear, onHint: () => void, call: CallOptions): Promise<Watch> {
     if (this.#closed) return Promise.reject(new StoreError(`${this.#client.place}: the store is closed`, 'none'))
     const signal = cancellationOf(call)
-    if (signal.aborted) return Promise.reject(cancelled(signal))
+    if (signal.aborted) return Promise.reject(cancelledError(signal))
     const messages = entry(this.#listeners, channel, () => new Map<string, Set<Listening>>())
     const watch = new Listening(
       onHint,

@@ -1,4 +1,4 @@
-import { nameOf } from '../../address.js'
+import { formatAddress } from '../../util/address.js'
 import type { Opened, RedisClient, Wire, WireEvents } from './client.js'
 import type { ReadSelectedDatabase } from './database.js'
 import { isSharded } from './keys.js'
@@ -85,7 +85,7 @@ export function ioredis(given: Ioredis, database?: number): RedisClient {
   const db = database ?? Number(given.options.db ?? 0)
   const overrides = database === undefined ? OURS : { ...OURS, db }
   return {
-    place: `redis at ${path || nameOf({ host, port })}${db ? `, database ${db}` : ''}`,
+    place: `redis at ${path || formatAddress({ host, port })}${db ? `, database ${db}` : ''}`,
     database: db,
     readSelectedDatabase: selectedDatabaseReader(given),
     connect: (events) => openIoredis(given.duplicate(overrides), events),

@@ -1,5 +1,5 @@
-import { cancelled, unanswered } from '../../cancelled.js'
 import type { Cancellation } from '../../store.js'
+import { cancelledError, cancelledInFlightError } from '../../util/cancellation.js'
 import type { Connection } from './connection.js'
 
 /** How long an answer is still waited for when nobody waits for it any more. */
@@ -64,13 +64,13 @@ export class Item {
   unsent(): void {
     this.#unanswered?.delete(this)
     this.#isSent = false
-    if (this.signal.aborted) this.reject(cancelled(this.signal))
+    if (this.signal.aborted) this.reject(cancelledError(this.signal))
   }
 
   readonly #onAbort = (): void => {
-    if (!this.#isSent) return this.reject(cancelled(this.signal))
+    if (!this.#isSent) return this.reject(cancelledError(this.signal))
     this.connection.givenUp()
-    const unknown = unanswered(this.signal)
+    const unknown = cancelledInFlightError(this.signal)
     if (!this.#unanswered) return this.reject(unknown)
     // A grant that comes a little late is still given back by who asked (B173); one that comes later, by the release that follows it.
     this.connection.later(LINGER_MS, () => this.#reject(unknown))

@@ -1,4 +1,4 @@
-import { nameOf } from '../../address.js'
+import { formatAddress } from '../../util/address.js'
 import type { Opened, RedisClient, Wire, WireEvents } from './client.js'
 import type { ReadSelectedDatabase } from './database.js'
 import { isSharded } from './keys.js'
@@ -64,7 +64,7 @@ export function nodeRedis(given: NodeRedis, pinned?: number): RedisClient {
   const overrides = pinned === undefined ? {} : { url: undefined, database }
   const { path, host = 'localhost', port = 6379 } = socket
   return {
-    place: `redis at ${path ?? nameOf({ host, port })}${database ? `, database ${database}` : ''}`,
+    place: `redis at ${path ?? formatAddress({ host, port })}${database ? `, database ${database}` : ''}`,
     database,
     readSelectedDatabase: selectedDatabaseReader(given),
     connect: (events) => openNodeRedis(given, { ...overrides, socket }, events),

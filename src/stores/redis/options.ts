@@ -1,8 +1,8 @@
 /** What `redisStore` is given, checked on entry. */
 
-import * as check from '../../checks.js'
-import { type Environment, systemEnvironment } from '../../environment.js'
-import { StoreWarnings } from '../../warnings.js'
+import { type Environment, systemEnvironment } from '../../runtime/environment.js'
+import * as check from '../../util/validate.js'
+import { StoreWarnings } from '../../util/warnings.js'
 
 export interface RedisOptions {
   /**
@@ -70,7 +70,7 @@ export const MAX_TTL_MS = { default: 30_000, min: 1_000, max: 86_400_000 }
 
 /** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
 export function checked(options: RedisOptions): Settings {
-  check.known('redisStore', options, NAMES)
+  check.knownOptions('redisStore', options, NAMES)
   const { environment = systemEnvironment() } = options
   const {
     prefix = 'holdfast',
@@ -85,8 +85,8 @@ export function checked(options: RedisOptions): Settings {
   check.duration('maxTtlMs', maxTtlMs, MAX_TTL_MS.max, MAX_TTL_MS.min)
   check.boolean('trustRestart', trustRestart)
   check.boolean('allowEviction', allowEviction)
-  check.whole('waitReplicas', waitReplicas, [0, MAX_REPLICAS])
-  if (database !== undefined) check.whole('database', database, [0, MAX_DATABASE])
+  check.integer('waitReplicas', waitReplicas, [0, MAX_REPLICAS])
+  if (database !== undefined) check.integer('database', database, [0, MAX_DATABASE])
   check.duration('connectTimeoutMs', connectTimeoutMs, CONNECT_TIMEOUT_MS.max, CONNECT_TIMEOUT_MS.min)
   return {
     prefix,

@@ -1,6 +1,6 @@
-import type { Environment } from '../../environment.js'
-import { stayMsOf } from '../../stay.js'
+import type { Environment } from '../../runtime/environment.js'
 import type { Claim, ClaimRef, HeldRef } from '../../store.js'
+import { queueEntryTtl } from '../shared/options.js'
 import type { Ear, Ears } from './hints.js'
 import { type KeySpace, ownerField } from './keys.js'
 import { type PassOver, Turns } from './turns.js'
@@ -29,7 +29,7 @@ export class Places {
   /** For how long the claim wants a place, in ms, and where it can be told now. */
   wish({ queue, ttlMs }: Claim): { readonly stayMs: number; readonly channel: string } {
     if (!queue) return { stayMs: 0, channel: NOWHERE }
-    const stayMs = stayMsOf(ttlMs)
+    const stayMs = queueEntryTtl(ttlMs)
     return { stayMs, channel: this.#hints.hears(this.channel) ? this.channel : NOWHERE }
   }
 

@@ -1,8 +1,8 @@
 /** `waitReplicas`: a yes counts once so many replicas have it. */
 
 import { StoreError } from '../../errors.js'
-import { formatMs, optionName } from '../../message-style.js'
 import type { ClaimRef, Store } from '../../store.js'
+import { formatMs, optionName } from '../../util/message-style.js'
 import type { Asker } from './client.js'
 import type { Connection } from './connection.js'
 import { UNCANCELLED } from './uncancelled.js'

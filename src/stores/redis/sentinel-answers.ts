@@ -1,5 +1,5 @@
 /** What several sentinels say, taken together. */
-import { type Address, nameOf } from '../../address.js'
+import { type Address, formatAddress } from '../../util/address.js'
 import { listOf, textOf } from './replies.js'
 
 export interface Answer {
@@ -40,7 +40,7 @@ export function isSettled(said: readonly Said[]): boolean {
 const isAnswer = (each: Said): each is Answer => each !== 'waiting' && !(each instanceof Error)
 
 const isSame = (one: Answer, other: Answer): boolean =>
-  one.epoch === other.epoch && nameOf(one.address) === nameOf(other.address)
+  one.epoch === other.epoch && formatAddress(one.address) === formatAddress(other.address)
 
 /**
  * The address with the highest epoch, where at least half of the sentinels have answered at all. Of two addresses with one epoch, which
@@ -49,7 +49,7 @@ const isSame = (one: Answer, other: Answer): boolean =>
  */
 export function judge(sentinels: readonly Address[], said: readonly Said[], master: string): Address {
   const answers = said.filter(isAnswer)
-  const told = () => sentinels.map((each, i) => `${nameOf(each)}: ${textFor(said[i])}`).join('; ')
+  const told = () => sentinels.map((each, i) => `${formatAddress(each)}: ${textFor(said[i])}`).join('; ')
   if (answers.length === 0 && said.every((each) => each instanceof UnknownMasterError))
     throw new Error(
       `its sentinels know no master named ${JSON.stringify(master)}; give the name that is in their configuration`,
@@ -60,15 +60,15 @@ export function judge(sentinels: readonly Address[], said: readonly Said[], mast
   const epoch = Math.max(...answers.map((each) => each.epoch))
   const latest = answers.filter((each) => each.epoch === epoch)
   const votes = new Map<string, number>()
-  for (const { address } of latest) votes.set(nameOf(address), (votes.get(nameOf(address)) ?? 0) + 1)
+  for (const { address } of latest) votes.set(formatAddress(address), (votes.get(formatAddress(address)) ?? 0) + 1)
   const [first, second] = [...votes].sort(([, a], [, b]) => b - a)
   if (first && second && first[1] === second[1]) throw new Error(`its sentinels name different masters (${told()})`)
-  return (latest.find(({ address }) => nameOf(address) === first?.[0]) as Answer).address
+  return (latest.find(({ address }) => formatAddress(address) === first?.[0]) as Answer).address
 }
 
 const textFor = (said: Said | undefined): string => {
   if (said === undefined || said === 'waiting') return 'no answer'
-  return said instanceof Error ? said.message : `names ${nameOf(said.address)}`
+  return said instanceof Error ? said.message : `names ${formatAddress(said.address)}`
 }
 
 /** A sentinel that does not know the name. */

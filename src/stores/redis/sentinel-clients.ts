@@ -1,6 +1,6 @@
 /** How each library's settings for Sentinel are read, and how a plain connection like them is made. */
 
-import { type Address, type AddressMap, throughMap } from '../../address.js'
+import { type Address, type AddressMap, mapAddress } from '../../util/address.js'
 import type { Opened, RedisClientLike, WireEvents } from './client.js'
 import type { ReadSelectedDatabase } from './database.js'
 import { type Ioredis, OURS, openIoredis, selectedDatabaseReader } from './ioredis.js'
@@ -52,7 +52,7 @@ export function ioredisSentinel(given: Ioredis, database?: number): SentinelSour
           : { tls: enableTLSForSentinelMode ? tls : undefined }
       return openIoredis(given.duplicate({ ...plain, ...how, ...to }), events)
     },
-    mapped: (address) => throughMap(natMap, address),
+    mapped: (address) => mapAddress(natMap, address),
   }
 }
 
@@ -121,7 +121,7 @@ export function redisSentinel(createClient: CreateClient, options: RedisSentinel
       const plain = { ...(RESP !== undefined && { RESP }), ...those, socket: { ...those.socket, ...to } }
       return openNodeRedis(template, plain, events)
     },
-    mapped: (address) => throughMap(nodeAddressMap, address),
+    mapped: (address) => mapAddress(nodeAddressMap, address),
   }))
 
   function settings(what: string, given: unknown = {}): { readonly socket?: object; readonly database?: number } {

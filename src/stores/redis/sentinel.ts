@@ -4,8 +4,8 @@
  * https://redis.io/docs/latest/develop/reference/sentinel-clients/
  */
 
-import { type Address, nameOf } from '../../address.js'
-import type { Clock } from '../../environment.js'
+import type { Clock } from '../../runtime/environment.js'
+import { type Address, formatAddress } from '../../util/address.js'
 import type { Asker, Opened, RedisClient, Wire, WireEvents } from './client.js'
 import { messageOf, withoutSecrets } from './replies.js'
 import type { SentinelSource } from './sentinel-clients.js'
@@ -162,9 +162,11 @@ class MasterWire implements Wire {
   }
 
   confirm(address: Address): void {
-    if (!this.#address || nameOf(address) === nameOf(this.#address)) return
+    if (!this.#address || formatAddress(address) === formatAddress(this.#address)) return
     this.#events.ended(
-      new Error(`its sentinels name ${nameOf(address)} as the master by now, in place of ${nameOf(this.#address)}`),
+      new Error(
+        `its sentinels name ${formatAddress(address)} as the master by now, in place of ${formatAddress(this.#address)}`,
+      ),
     )
   }
 
@@ -202,7 +204,7 @@ class MasterWire implements Wire {
   /** Which server it was: the place names only the sentinels. Behind what was said, by whose beginning its code is known. */
   #told(error: unknown): Error {
     const bare = withoutSecrets(error)
-    const address = this.#address ? nameOf(this.#group.source.mapped(this.#address)) : 'an unknown address'
+    const address = this.#address ? formatAddress(this.#group.source.mapped(this.#address)) : 'an unknown address'
     return Object.assign(new Error(`${messageOf(error)}, at the master ${address}`), { name: bare.name })
   }
 }

@@ -1,9 +1,9 @@
 /** The sentinels of one master, asked side by side. */
 
-import { type Address, nameOf } from '../../address.js'
-import type { Clock, Timer } from '../../environment.js'
-import { formatMs } from '../../message-style.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Finding } from '../../store.js'
+import { type Address, formatAddress } from '../../util/address.js'
+import { formatMs } from '../../util/message-style.js'
 import type { Wire } from './client.js'
 import { endText } from './replies.js'
 import { type Answer, answerIn, isSettled, judge, type Said, UnknownMasterError } from './sentinel-answers.js'
@@ -162,4 +162,4 @@ export class Sentinels {
 }
 
 export const sentinelsPlace = ({ sentinels, master, database }: SentinelSource): string =>
-  `redis sentinel at ${sentinels.map(nameOf).join(',')}, master ${JSON.stringify(master)}${database ? `, database ${database}` : ''}`
+  `redis sentinel at ${sentinels.map(formatAddress).join(',')}, master ${JSON.stringify(master)}${database ? `, database ${database}` : ''}`

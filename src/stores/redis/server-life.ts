@@ -1,8 +1,8 @@
 /** What is asked of a server on every new connection, before anything else, and what follows from the answers. */
 
 import { StoreError, type StoreUnsafeError } from '../../errors.js'
-import { optionMs, optionName } from '../../message-style.js'
 import type { Finding } from '../../store.js'
+import { optionMs, optionName } from '../../util/message-style.js'
 import { CLOCKS_APART_MS, type Facts, findingsOf, persistenceOf, refusalOf, UPTIME_STEP_MS } from './findings.js'
 import type { Counter } from './keys.js'
 import type { Settings } from './options.js'

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
-import { cancellationOf, cancelled } from '../../cancelled.js'
-import { turn } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import { nextEventLoopTurn } from '../../runtime/environment.js'
+import { cancellationOf, cancelledError } from '../../util/cancellation.js'
 import type { Asker } from './client.js'
 import type { Connection } from './connection.js'
 import { type Asked, Item, Unanswered } from './item.js'
@@ -88,7 +88,7 @@ export class Steps {
    * @throws StoreError; OtherLifeError where it may be asked again on a new connection.
    */
   ask(connection: Connection, step: StepName, key: string, arg: string, asked: Asked): Promise<string> {
-    if (asked.signal.aborted) return Promise.reject(cancelled(asked.signal))
+    if (asked.signal.aborted) return Promise.reject(cancelledError(asked.signal))
     return new Promise((resolve, reject) => {
       this.#gather(
         connection,
@@ -119,7 +119,7 @@ export class Steps {
       batch.send()
     }
     if (when === 'now') process.nextTick(flush)
-    else void turn().then(flush)
+    else void nextEventLoopTurn().then(flush)
   }
 
   /** `whole`: the text of the script and not its hash. */

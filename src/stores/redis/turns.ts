@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../environment.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import { TURN_MS } from './line.js'
 
 /** Passes over the place of this number, which did not come. Answers `t number` where another one was told in its place. */

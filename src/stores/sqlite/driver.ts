@@ -3,7 +3,7 @@
  * needs its mode for big integers.
  */
 import { StoreError } from '../../errors.js'
-import { loadOptionalModule } from '../../optional-module.js'
+import { loadOptionalModule } from '../../runtime/optional-module.js'
 import { loadPrebuiltDriver } from './prebuilt-driver.js'
 
 export type Value = string | number | null

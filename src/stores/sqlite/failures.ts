@@ -1,6 +1,6 @@
 /** What a driver's error means here: one line for people, and what may have happened. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../permanent.js'
+import { markPermanent } from '../../util/permanent-error.js'
 import { obstacle } from './paths.js'
 
 /** Primary result codes of SQLite, by number, as far as they are told apart. */

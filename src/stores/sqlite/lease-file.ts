@@ -3,8 +3,8 @@
  * deleted or replaced. No call ever waits inside SQLite; waiting is done here, asynchronously.
  */
 
-import { type Environment, sleep, turn } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import { type Environment, nextEventLoopTurn, sleep } from '../../runtime/environment.js'
 import type { CallOptions } from '../../store.js'
 import { type Driver, loadDriver } from './driver.js'
 import { failure, isBusy, sqliteCode } from './failures.js'
@@ -135,7 +135,7 @@ export class LeaseFile {
     const start = clock.now()
     const wait: LockWait = { start, tries: 0, ...(isRenewal && this.#renewalWaits.get(patienceMs)) }
     for (let tries = 0; ; tries++) {
-      while (this.#burst >= BURST.most) await turn()
+      while (this.#burst >= BURST.most) await nextEventLoopTurn()
       if (this.#closed) throw new StoreError(`the store of ${this.path} is closed`, 'none')
       if (signal.aborted) throw this.#gaveUp(tries, clock.now() - start, signal.reason)
       // Those who asked first are the first to go on when the pause is over; if that fails, nobody else tries.
@@ -167,7 +167,7 @@ export class LeaseFile {
     const first = this.#burst === 0
     this.#burst += weight
     if (!first) return
-    void turn().then(() => {
+    void nextEventLoopTurn().then(() => {
       this.#burst = 0
     })
   }

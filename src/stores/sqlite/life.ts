@@ -2,7 +2,7 @@
  * When is a holder certainly dead? Pure decisions; `processes.ts` does the looking. In doubt a holder lives, and its
  * lease ends by time.
  */
-import { hasEnded as isOver, type ProcessStat } from '../../process-stat.js'
+import { hasEnded as isOver, type ProcessStat } from '../../runtime/process-stat.js'
 
 /** What a lease says about the processes that it lives and dies with. */
 export interface RecordedLife {

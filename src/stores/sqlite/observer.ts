@@ -1,5 +1,5 @@
 /** Who we are to the rows: the clock that we read, the place from which we see processes, and what we have watched. */
-import type { Environment } from '../../environment.js'
+import type { Environment } from '../../runtime/environment.js'
 import type { Key, Life } from '../../store.js'
 import { decodeLife, encodeLife, hasEnded, isVisible, type RecordedLife, type Viewpoint } from './life.js'
 import { glanceAt, lookAt, recordLife, viewpoint } from './processes.js'

@@ -1,6 +1,6 @@
 /** What `sqliteStore` is given, checked on entry. */
 import { resolve } from 'node:path'
-import { type Environment, systemEnvironment } from '../../environment.js'
+import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import { type Driver, driverFrom, type SqliteDatabase } from './driver.js'
 
 export interface SqliteOptions {

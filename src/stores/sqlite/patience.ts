@@ -1,6 +1,6 @@
 /** How long one call tries at a file that others keep locked, and how it says that this was in vain. */
 import { StoreError } from '../../errors.js'
-import { formatMs } from '../../message-style.js'
+import { formatMs } from '../../util/message-style.js'
 
 /**
  * A part of the lease's TTL that leaves time to ask again, so that the caller learns that nothing was done rather than

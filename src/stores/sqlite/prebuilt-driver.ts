@@ -9,7 +9,7 @@
  *
  * Only the store's own SQL passes through here. It contains no user text, and `?` only as a placeholder.
  */
-import { loadOptionalModule } from '../../optional-module.js'
+import { loadOptionalModule } from '../../runtime/optional-module.js'
 import type { Connection, ConnectionClass, Statement, Value } from './driver.js'
 
 interface Database extends Connection {

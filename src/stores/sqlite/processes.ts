@@ -1,6 +1,6 @@
 /** Looks at processes through `kill` and `/proc`; what it sees is judged in `life.ts`. */
 import { readFileSync, readlinkSync } from 'node:fs'
-import { readStat } from '../../process-stat.js'
+import { readStat } from '../../runtime/process-stat.js'
 import type { Life } from '../../store.js'
 import { isPid, type ProcessView, type RecordedLife, type Viewpoint } from './life.js'
 

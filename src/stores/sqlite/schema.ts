@@ -1,6 +1,6 @@
 /** The tables: a wire contract between releases. A change of meaning takes a new number. */
 import { StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../permanent.js'
+import { markPermanent } from '../../util/permanent-error.js'
 import type { Connection } from './driver.js'
 
 export const SCHEMA = 1

@@ -1,7 +1,7 @@
 /** One open connection: opened step by step, and dropped whole when the file is no longer the one that was opened. */
 
-import type { Environment } from '../../environment.js'
 import { StoreError } from '../../errors.js'
+import type { Environment } from '../../runtime/environment.js'
 import type { Connection, Driver, Statement } from './driver.js'
 import { isBusy } from './failures.js'
 import { locate } from './file.js'

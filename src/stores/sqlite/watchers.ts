@@ -4,7 +4,7 @@
  * since nothing else tells. Speed, never correctness: what fails here is found by asking again.
  */
 import { type FSWatcher, watch as watchFile } from 'node:fs'
-import type { Clock, Timer } from '../../environment.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import type { ClaimRef, Key, Watch } from '../../store.js'
 import type { LeaseFile } from './lease-file.js'
 import { idOf, type Look, type Observer } from './observer.js'

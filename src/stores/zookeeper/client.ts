@@ -1,9 +1,9 @@
 import type { ConnectionOptions } from 'node:tls'
-import { type Address, nameOf } from '../../address.js'
-import { backoff } from '../../backoff.js'
-import { cancelled, unlessAborted } from '../../cancelled.js'
-import { type Clock, type Environment, sleep } from '../../environment.js'
+import { type Clock, type Environment, sleep } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
+import { type Address, formatAddress } from '../../util/address.js'
+import { backoff } from '../../util/backoff.js'
+import { cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { Connection } from './connection.js'
 import { DisconnectedError, RefusedError } from './errors.js'
 import { Lifetime } from './lifetime.js'
@@ -92,7 +92,7 @@ export class Client {
 
   /** Tries every server once. @throws DisconnectedError that names each with its reason, RefusedError for credentials that no server takes. */
   async connected(signal: Cancellation): Promise<Session> {
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
     if (!this.isConnected) await unlessAborted(this.#reach(), signal)
     if (!this.#session) throw new DisconnectedError('the session has ended', false)
     return this.#session
@@ -155,7 +155,7 @@ export class Client {
         if (await this.#connect(server)) return
       } catch (error) {
         if (error instanceof RefusedError || this.#isClosed) throw error
-        failures.push(`${nameOf(server)}: ${(error as Error).message}`)
+        failures.push(`${formatAddress(server)}: ${(error as Error).message}`)
       }
       this.#next = (this.#next + 1) % this.#servers.length
     }

@@ -1,8 +1,8 @@
-import { backoff } from '../../backoff.js'
-import { UNCANCELLED } from '../../cancelled.js'
-import { type Clock, sleep } from '../../environment.js'
+import { type Clock, sleep } from '../../runtime/environment.js'
 import type { Claim, ClaimRef, LossReason } from '../../store.js'
-import { pauseAfterConflict } from '../conflict-retry.js'
+import { backoff } from '../../util/backoff.js'
+import { NEVER_CANCELLED } from '../../util/cancellation.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { Client, Session } from './client.js'
 import { codeOf, mayBeDone } from './errors.js'
 import { dataOf, readData } from './label.js'
@@ -205,7 +205,7 @@ export class Line {
 
   async #leave(place: Place): Promise<boolean> {
     place.unwatch()
-    if (!this.#client.isConnected) await this.#client.connected(UNCANCELLED)
+    if (!this.#client.isConnected) await this.#client.connected(NEVER_CANCELLED)
     if (!place.node) await place.joined.catch(nothing)
     // It may have ended in the meantime.
     if (this.#places.get(place.owner) !== place) return false

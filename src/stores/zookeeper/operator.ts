@@ -1,6 +1,6 @@
-import type { Clock } from '../../environment.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { Holding, Key, RevokeOutcome } from '../../store.js'
-import { pauseAfterConflict } from '../conflict-retry.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { Client } from './client.js'
 import { codeOf } from './errors.js'
 import { dataOf, readData } from './label.js'

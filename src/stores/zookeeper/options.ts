@@ -1,9 +1,9 @@
 /** What `zookeeperStore` is given, checked on entry, and what it promises. */
 import type { ConnectionOptions } from 'node:tls'
-import type { Address } from '../../address.js'
-import * as check from '../../checks.js'
-import { type Environment, systemEnvironment } from '../../environment.js'
+import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
+import type { Address } from '../../util/address.js'
+import * as check from '../../util/validate.js'
 
 export interface ZookeeperOptions {
   /**
@@ -43,7 +43,7 @@ const FORM = "'host:port,host:port/chroot'"
 
 /** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
 export function checked(options: ZookeeperOptions): Settings {
-  check.known('zookeeperStore', options, NAMES)
+  check.knownOptions('zookeeperStore', options, NAMES)
   const {
     servers,
     tls = false,
@@ -72,7 +72,7 @@ function placesIn(servers: unknown): Pick<Settings, 'servers' | 'root'> {
   const chroot = slash === -1 ? '' : servers.slice(slash).replace(/\/$/, '')
   const isPath = chroot === '' || /^(?:\/(?!\.{1,2}(?:\/|$))[^/\p{Cc}\p{Cs}\p{Co}]+)+$/u.test(chroot)
   if (!isPath || /^\/zookeeper(?:\/|$)/.test(chroot))
-    throw new RangeError(`servers: ${check.show(chroot)} can be no chroot`)
+    throw new RangeError(`servers: ${check.describeValue(chroot)} can be no chroot`)
   return { servers: hosts.split(',').map(endpoint), root: chroot + FOLDER }
 }
 
@@ -81,12 +81,12 @@ function endpoint(text: string): Address {
   const host = bracketed ?? plain
   const number = port === undefined ? PORT : Number(port)
   if (host === undefined || number < 1 || number > 65_535)
-    throw new RangeError(`servers must be ${FORM}, and one of them is ${check.show(text)}`)
+    throw new RangeError(`servers must be ${FORM}, and one of them is ${check.describeValue(text)}`)
   return { host, port: number }
 }
 
 function credentialsOf(auth: unknown): string {
-  check.known('auth', auth, ['user', 'password'])
+  check.knownOptions('auth', auth, ['user', 'password'])
   const { user, password } = auth as { user: unknown; password: unknown }
   check.text('auth.user', user, 1_024)
   if (typeof password !== 'string') throw new TypeError('auth.password must be a string')

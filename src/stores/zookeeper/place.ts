@@ -1,6 +1,6 @@
-import type { Timer } from '../../environment.js'
-import { stayMsOf } from '../../stay.js'
+import type { Timer } from '../../runtime/environment.js'
 import type { Claim, Key } from '../../store.js'
+import { queueEntryTtl } from '../shared/options.js'
 import type { Session } from './client.js'
 import type { Made } from './messages.js'
 import { nameOf } from './names.js'
@@ -51,7 +51,7 @@ export class Place {
     this.name = nameOf(owner)
     this.label = label
     this.session = session
-    this.stayMs = stayMsOf(ttlMs)
+    this.stayMs = queueEntryTtl(ttlMs)
     this.until = now + this.stayMs
   }
 

@@ -1,5 +1,5 @@
-import { formatMs } from '../../message-style.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
+import { formatMs } from '../../util/message-style.js'
 import type { Session } from './client.js'
 import type { Settings } from './options.js'
 import type { Tree } from './tree.js'

@@ -1,9 +1,5 @@
-import { nameOf } from '../../address.js'
-import { answered, cancellationOf, cancelled } from '../../cancelled.js'
-import type { Clock } from '../../environment.js'
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { formatMs, optionMs, optionName } from '../../message-style.js'
-import { markPermanent } from '../../permanent.js'
+import type { Clock } from '../../runtime/environment.js'
 import type {
   AcquireOutcome,
   CallOptions,
@@ -21,7 +17,11 @@ import type {
   StoreTraits,
   Watch,
 } from '../../store.js'
-import { pauseAfterConflict } from '../conflict-retry.js'
+import { formatAddress } from '../../util/address.js'
+import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancellation.js'
+import { formatMs, optionMs, optionName } from '../../util/message-style.js'
+import { markPermanent } from '../../util/permanent-error.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { Client, type Session } from './client.js'
 import { DisconnectedError, storeError } from './errors.js'
 import { readData } from './label.js'
@@ -56,7 +56,7 @@ export class ZookeeperStore implements Store {
 
   constructor(settings: Settings) {
     const { servers, root, tls, credentials, sessionTimeoutMs, environment } = settings
-    this.location = `zookeeper at ${servers.map(nameOf).join(',')}${root.slice(0, -FOLDER.length)}`
+    this.location = `zookeeper at ${servers.map(formatAddress).join(',')}${root.slice(0, -FOLDER.length)}`
     this.traits = traitsOf(sessionTimeoutMs)
     this.#settings = settings
     this.#clock = environment.clock
@@ -83,7 +83,7 @@ export class ZookeeperStore implements Store {
       if (!place?.isHeld || place.isUnwanted) return { kind: 'lost', reason: this.#line.reasonFor(held) }
       if (place.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
       if (this.#clock.now() >= place.until) return { kind: 'lost', reason: 'expired' }
-      if (!(await answered(this.#line.confirm(place), signal)))
+      if (!(await awaitResponse(this.#line.confirm(place), signal)))
         return { kind: 'lost', reason: place.isRevoked ? 'revoked' : this.#line.reasonFor(held) }
       return { kind: 'renewed', fence: place.fence, ttlMs: this.#prolong(place, held.ttlMs, enteredAt) }
     })
@@ -95,7 +95,7 @@ export class ZookeeperStore implements Store {
     if (!place) return { kind: 'absent' }
     place.isUnwanted = true
     return this.#ask(call, async (_session, signal) => ({
-      kind: (await answered(this.#line.letGo(place), signal)) ? 'released' : 'absent',
+      kind: (await awaitResponse(this.#line.letGo(place), signal)) ? 'released' : 'absent',
     }))
   }
 
@@ -164,15 +164,15 @@ export class ZookeeperStore implements Store {
     refuseTooLong(claim.ttlMs, session, this.#settings)
     this.#client.hurry(claim.ttlMs / CALLS)
     if (!this.#line.of(claim) && !claim.queue) {
-      const holder = await answered(this.#holderOf(claim.key), signal)
+      const holder = await awaitResponse(this.#holderOf(claim.key), signal)
       if (holder !== null) return { kind: 'held', queued: false, ...(holder && { holder }) }
-      if (signal.aborted) throw cancelled(signal)
+      if (signal.aborted) throw cancelledError(signal)
     }
     // Asked twice, it is asked for one place.
     const known = this.#line.of(claim)
     const place = known ?? this.#line.join(claim, session)
     if (known) this.#line.again(place)
-    await answered(place.joined, signal)
+    await awaitResponse(place.joined, signal)
     const { holder } = place
     const held = { kind: 'held', queued: false, ...(holder && { holder }) } as const
     if (place.isRevoked || place.isUnwanted || this.#line.of(claim) !== place) return held
@@ -180,12 +180,12 @@ export class ZookeeperStore implements Store {
       // Who has waited may have heard from one server only, and who asks again may have lost it.
       const leftMs = session.lifetime.certainUntil - this.#clock.now()
       const isCertain = !place.isHeld && leftMs >= Math.min(claim.ttlMs, session.timeoutMs * WORTH)
-      if (!isCertain && !(await answered(this.#line.confirm(place), signal))) return held
+      if (!isCertain && !(await awaitResponse(this.#line.confirm(place), signal))) return held
       return { kind: 'granted', fence: place.fence, ttlMs: this.#prolong(place, claim.ttlMs, enteredAt) }
     }
     if (claim.queue) return { ...held, queued: true, retryAfterMs: Math.ceil(place.stayMs / 3) }
     // Somebody came just before.
-    await answered(this.#line.letGo(place), signal)
+    await awaitResponse(this.#line.letGo(place), signal)
     return held
   }
 
@@ -239,7 +239,7 @@ export class ZookeeperStore implements Store {
   #checked(call: CallOptions): Cancellation {
     const signal = cancellationOf(call)
     if (this.#isClosed) throw new StoreError('zookeeper: the store is closed', 'none')
-    if (signal.aborted) throw cancelled(signal)
+    if (signal.aborted) throw cancelledError(signal)
     return signal
   }
 }

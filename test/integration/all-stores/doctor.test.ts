@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { after, before, describe, test } from 'node:test'
-import { bench, ONE_LINE, type Result } from '../../support/cli.js'
-import { establishedServers } from '../../support/redis-quorum.js'
+import { cliFixture, ONE_LINE, type Result } from '../../support/cli/fixture.js'
+import { establishedServers } from '../../support/redis/quorum.js'
 import { establishedMariadb, type MariadbServer } from '../../support/servers/mariadb.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
-const cli = bench()
+const cli = cliFixture()
 const examined = (...stores: readonly string[]): Promise<Result> =>
   cli.run([
     'doctor',

@@ -4,21 +4,21 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease } from '../../../src/index.js'
 import { plainClaim } from '../../support/claims.js'
-import { etcdBed } from '../../support/etcd-bed.js'
-import { grpcProxy } from '../../support/etcd-proxy.js'
+import { etcdFixture } from '../../support/etcd/fixture.js'
+import { grpcProxy } from '../../support/etcd/proxy.js'
 import { until } from '../../support/until.js'
 
 const TOKEN_MS = 4_000
-const bed = await etcdBed({ auth: true, jwtTtlMs: TOKEN_MS })
-const defaultCost = await etcdBed({ auth: true, bcryptCost: 10 })
-const { port } = bed.cluster
+const fixture = await etcdFixture({ auth: true, jwtTtlMs: TOKEN_MS })
+const defaultCost = await etcdFixture({ auth: true, bcryptCost: 10 })
+const { port } = fixture.cluster
 const call = () => ({ signal: new AbortController().signal })
 /** etcd compares expiry times in whole seconds. */
 const tokenExpiry = () => sleep(TOKEN_MS + 1_100)
 
 describe('etcd authentication', { concurrency: true }, () => {
   test('after the token expires, a new watch gets a new stream and established watches keep working', async (t) => {
-    const [holder, waiter] = [bed.store(t), bed.store(t)]
+    const [holder, waiter] = [fixture.store(t), fixture.store(t)]
     const wait = async (name: string) => {
       const claim = plainClaim('waiter', { key: { namespace: 'watch', name }, ttlMs: 60_000, queue: true })
       await holder.acquire({ ...claim, owner: 'holder' }, call())
@@ -46,13 +46,13 @@ describe('etcd authentication', { concurrency: true }, () => {
 
   test('a slow login is not repeated on further connections', async (t) => {
     const { endpoints, count } = await grpcProxy(t, port, { Authenticate: { delayMs: 1_700 } })
-    await bed.store(t, { endpoints }).probe(call())
+    await fixture.store(t, { endpoints }).probe(call())
     assert.equal(count('Authenticate'), 1)
   })
 
   test('a caller that cancels does not cancel the shared login', async (t) => {
     const { endpoints, rules, count } = await grpcProxy(t, port)
-    const store = bed.store(t, { endpoints })
+    const store = fixture.store(t, { endpoints })
     const key = { namespace: 'default', name: 'free' }
     await store.probe(call())
     await tokenExpiry()
@@ -71,7 +71,7 @@ describe('etcd authentication', { concurrency: true }, () => {
     const { endpoints, rules, count } = await grpcProxy(t, port, {
       Authenticate: { error: [3, 'etcdserver: authentication failed, invalid user ID or password'] },
     })
-    const store = bed.store(t, { endpoints })
+    const store = fixture.store(t, { endpoints })
     for (let i = 0; i < 30; i++) await assert.rejects(store.probe(call()), /password is wrong/)
     assert.ok(count('Authenticate') < 15, `${count('Authenticate')} logins`)
     rules.Authenticate = {}
@@ -84,11 +84,11 @@ describe('etcd authentication', { concurrency: true }, () => {
   ] as const) {
     test(`an ordinary user can connect if Status requires root (${error[1]})`, async (t) => {
       const { endpoints } = await grpcProxy(t, port, { Status: { error } })
-      const store = bed.store(t, { endpoints })
+      const store = fixture.store(t, { endpoints })
       const claim = plainClaim('o', { key: { namespace: 'status', name: error[1] }, ttlMs: 30_000 })
       assert.equal((await store.acquire(claim, call())).kind, 'granted')
       const { id, version, findings } = await store.probe(call())
-      assert.equal(id, (await bed.store(t).probe(call())).id)
+      assert.equal(id, (await fixture.store(t).probe(call())).id)
       assert.equal(version, undefined)
       assert.match(findings[0]?.message ?? '', /version and alarms were not checked/)
     })

@@ -1,11 +1,11 @@
 /** The command on a real etcd member, with TLS and users. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { bench, ONE_LINE } from '../../support/cli.js'
-import { everyCommand } from '../../support/cli-walk.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
+import { everyCommand } from '../../support/cli/walk.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 
-const cli = bench()
+const cli = cliFixture()
 const cluster = await etcdCluster({ tls: true, auth: true })
 after(() => cluster.end())
 const store = cluster.cliUrl

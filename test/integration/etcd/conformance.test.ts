@@ -1,7 +1,7 @@
 /** The whole suite on real clusters: of one member, with TLS and users, and of three. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
-import { etcdHarness } from '../../support/etcd-harness.js'
+import { etcdHarness } from '../../support/etcd/harness.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 
 const checks: [string, () => Promise<void>][] = []

@@ -11,12 +11,12 @@ import {
   blockEventLoop,
   NETWORK_FAULTS,
 } from '../../support/connection-checks.js'
-import { etcdBed } from '../../support/etcd-bed.js'
-import { grpcProxy } from '../../support/etcd-proxy.js'
+import { etcdFixture } from '../../support/etcd/fixture.js'
+import { grpcProxy } from '../../support/etcd/proxy.js'
 import { until } from '../../support/until.js'
 
-const bed = await etcdBed()
-const { port } = bed.cluster
+const fixture = await etcdFixture()
+const { port } = fixture.cluster
 const call = () => ({ signal: AbortSignal.timeout(25_000) })
 const claimOf = (name: string) => plainClaim('o', { key: { namespace: 'default', name }, ttlMs: 60_000 })
 
@@ -31,25 +31,25 @@ describe('etcd connections', { concurrency: true }, () => {
     const { endpoints, rules } = await grpcProxy(t, port, {
       Txn: { error: [14, 'etcdserver: server stopped'], execute: true },
     })
-    const store = bed.store(t, { endpoints })
+    const store = fixture.store(t, { endpoints })
     await assert.rejects(store.acquire(claimOf('stopped'), call()), { effect: 'unknown' })
-    assert.equal(await bed.cluster.count('holdfast/default/stopped/'), 1)
+    assert.equal(await fixture.cluster.count('holdfast/default/stopped/'), 1)
     rules.Txn = {}
     assert.equal((await store.release(claimOf('stopped'), call())).kind, 'released')
-    assert.equal(await bed.cluster.count('holdfast/default/stopped/'), 0)
+    assert.equal(await fixture.cluster.count('holdfast/default/stopped/'), 0)
   })
 
   test('an acquire that has to start over every time gives up', async (t) => {
     const { endpoints, count } = await grpcProxy(t, port, {
       Txn: { error: [5, 'etcdserver: requested lease not found'] },
     })
-    await assert.rejects(bed.store(t, { endpoints }).acquire(claimOf('endless'), call()), /each of 50 attempts/)
+    await assert.rejects(fixture.store(t, { endpoints }).acquire(claimOf('endless'), call()), /each of 50 attempts/)
     assert.equal(count('Txn'), 50)
   })
 
   test('a watch stream that always fails is reopened with backoff', async (t) => {
     const { endpoints, count } = await grpcProxy(t, port, { Watch: { error: [12, 'unimplemented'] } })
-    const store = bed.store(t, { endpoints })
+    const store = fixture.store(t, { endpoints })
     const claim = { ...claimOf('no watch'), queue: true }
     await store.acquire({ ...claim, owner: 'holder' }, call())
     const start = performance.now()
@@ -60,8 +60,8 @@ describe('etcd connections', { concurrency: true }, () => {
   })
 
   test('renewals leave a connection that has stopped responding', async (t) => {
-    const proxy = await bed.proxy(t)
-    const lease = await bed
+    const proxy = await fixture.proxy(t)
+    const lease = await fixture
       .leases(t, { ttlMs: 12_000, renewEveryMs: 1_000, callTimeoutMs: 3_000 }, { endpoints: proxy.endpoints })
       .acquire('half-open')
     proxy.halfOpen()
@@ -79,7 +79,7 @@ describe('etcd connections', { concurrency: true }, () => {
 
 test('a blocked event loop does not time out a connection attempt', async (t) => {
   await setImmediate()
-  const acquired = bed.store(t).acquire(claimOf('blocked'), call())
+  const acquired = fixture.store(t).acquire(claimOf('blocked'), call())
   blockEventLoop(5_200)
   assert.equal((await acquired).kind, 'granted')
 })

@@ -3,20 +3,20 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { etcdBed } from '../../support/etcd-bed.js'
-import { underFailover } from '../../support/etcd-failover.js'
+import { underFailover } from '../../support/etcd/failover.js'
+import { etcdFixture } from '../../support/etcd/fixture.js'
 import { until } from '../../support/until.js'
 
-const bed = await etcdBed({ members: 3 })
+const fixture = await etcdFixture({ members: 3 })
 
 describe('a cluster of three', () => {
   test('B162 B208: the leader is killed while 20 leases are held: none is lost, none doubled, fences grow', async (t) => {
-    const { lost, doubled, backwards, acquired } = await underFailover(bed.cluster, 15_000, async () => {
-      const leader = await bed.cluster.leader()
+    const { lost, doubled, backwards, acquired } = await underFailover(fixture.cluster, 15_000, async () => {
+      const leader = await fixture.cluster.leader()
       await leader.kill()
       await sleep(4_000)
       await leader.start()
-      await bed.cluster.ready()
+      await fixture.cluster.ready()
     })
     t.diagnostic(`${acquired} acquisitions besides`)
     assert.deepEqual({ lost, doubled, backwards }, { lost: 0, doubled: 0, backwards: 0 })
@@ -24,10 +24,10 @@ describe('a cluster of three', () => {
 
   test('B160: the member in use hangs: others are asked, and the lease goes on', async (t) => {
     // Followers only: this etcd release can revoke live leases when a paused leader resumes (etcd-io/etcd#15247).
-    const leader = await bed.cluster.leader()
-    const followers = bed.cluster.members.filter((member) => member !== leader)
-    const endpoints = followers.map(({ port }) => bed.cluster.urlOf(port))
-    const leases = bed.leases(t, { callTimeoutMs: 3_000 }, { endpoints })
+    const leader = await fixture.cluster.leader()
+    const followers = fixture.cluster.members.filter((member) => member !== leader)
+    const endpoints = followers.map(({ port }) => fixture.cluster.urlOf(port))
+    const leases = fixture.leases(t, { callTimeoutMs: 3_000 }, { endpoints })
     const held = await Promise.all(['a', 'b', 'c'].map((key) => leases.acquire(`hangs ${key}`)))
     for (const member of followers) {
       member.pause()

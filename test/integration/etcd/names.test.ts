@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { systemEnvironment } from '../../../src/index.js'
 import { plainClaim } from '../../support/claims.js'
-import { etcdBed } from '../../support/etcd-bed.js'
+import { etcdFixture } from '../../support/etcd/fixture.js'
 import { until } from '../../support/until.js'
 
-const bed = await etcdBed()
+const fixture = await etcdFixture()
 const call = { signal: new AbortController().signal }
 const claimOf = (owner: string, name: string) =>
   plainClaim(owner, { key: { namespace: 'default', name }, ttlMs: 60_000 })
@@ -16,24 +16,24 @@ function namesake(t: TestContext) {
   const environment = systemEnvironment()
   let isMade = false
   const random = { id: () => environment.random.id(), next: () => (isMade ? environment.random.next() : 0) }
-  const store = bed.store(t, { environment: { ...environment, random } })
+  const store = fixture.store(t, { environment: { ...environment, random } })
   isMade = true
   return store
 }
 
 describe('names of entries on etcd', () => {
   test('one after the other has the same, also while others wait; waiters have few', async (t) => {
-    const leases = bed.leases(t)
+    const leases = fixture.leases(t)
     const seen = new Set<string>()
     for (let round = 0; round < 5; round++) {
       const lease = await leases.acquire('again')
-      for (const key of await bed.keys('holdfast/default/again/')) seen.add(key)
+      for (const key of await fixture.keys('holdfast/default/again/')) seen.add(key)
       await lease.release()
     }
     assert.equal(seen.size, 1, [...seen].join(' '))
     await Promise.all(Array.from({ length: 40 }, (_, i) => leases.run(`crowd ${i % 2}`, { waitMs: 60_000 }, () => {})))
     const lease = await leases.acquire('again')
-    const [key] = await bed.keys('holdfast/default/again/')
+    const [key] = await fixture.keys('holdfast/default/again/')
     assert.ok(Number(key?.split('-').at(-1)) < 40, key)
     await lease.release()
   })
@@ -48,7 +48,7 @@ describe('names of entries on etcd', () => {
       const outcome = await store.acquire(claim, call)
       assert.ok(outcome.kind === 'held' && outcome.queued, JSON.stringify(outcome.kind))
     }
-    const keys = await bed.keys('holdfast/default/same/')
+    const keys = await fixture.keys('holdfast/default/same/')
     assert.equal(new Set(keys).size, 4)
     assert.ok(keys.includes('holdfast/default/same/0-0'), keys.join(' '))
 
@@ -58,14 +58,14 @@ describe('names of entries on etcd', () => {
     const queued = await late.acquire({ ...claimOf('late', 'same'), queue: true }, call)
     assert.ok(queued.kind === 'held' && queued.queued)
     assert.ok(
-      (await bed.keys('holdfast/default/same/')).includes('holdfast/default/same/0-0'),
+      (await fixture.keys('holdfast/default/same/')).includes('holdfast/default/same/0-0'),
       'the name is used again',
     )
     assert.equal((await first?.release(claimOf('owner 0', 'same'), call))?.kind, 'absent')
     const fence = held?.kind === 'granted' ? held.fence : 0n
     const renewed = await first?.renew({ ...claimOf('owner 0', 'same'), fence }, call)
     assert.deepEqual(renewed, { kind: 'lost', reason: 'taken' })
-    assert.equal((await bed.keys('holdfast/default/same/')).length, 4, 'all of them still stand in line')
+    assert.equal((await fixture.keys('holdfast/default/same/')).length, 4, 'all of them still stand in line')
 
     // Each in turn, and then nobody.
     for (const [owner, store] of [
@@ -77,11 +77,11 @@ describe('names of entries on etcd', () => {
       })
       assert.equal((await store.release(claimOf(owner, 'same'), call)).kind, 'released')
     }
-    assert.deepEqual(await bed.keys('holdfast/default/same/'), [])
+    assert.deepEqual(await fixture.keys('holdfast/default/same/'), [])
   })
 
   test('another client lets go of it, and renews it, by the owner alone', async (t) => {
-    const [mine, theirs] = [bed.store(t), bed.store(t)]
+    const [mine, theirs] = [fixture.store(t), fixture.store(t)]
     const claim = claimOf('handed over', 'detached')
     const outcome = await mine.acquire(claim, call)
     assert.ok(outcome.kind === 'granted')

@@ -10,15 +10,15 @@ import { KeySpace } from '../../../src/stores/etcd/keys.js'
 import { checked } from '../../../src/stores/etcd/options.js'
 import { probe } from '../../../src/stores/etcd/server-life.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
-import { etcdBed } from '../../support/etcd-bed.js'
-import { grpcProxy } from '../../support/etcd-proxy.js'
+import { etcdFixture } from '../../support/etcd/fixture.js'
+import { grpcProxy } from '../../support/etcd/proxy.js'
 import { freePort } from '../../support/servers/launched.js'
 import { until } from '../../support/until.js'
 
 const [plain, secure, small] = await Promise.all([
-  etcdBed(),
-  etcdBed({ tls: true, auth: true, args: ['--auth-token-ttl=2'] }),
-  etcdBed({ args: ['--quota-backend-bytes=10000000'] }),
+  etcdFixture(),
+  etcdFixture({ tls: true, auth: true, args: ['--auth-token-ttl=2'] }),
+  etcdFixture({ args: ['--quota-backend-bytes=10000000'] }),
 ])
 
 /** Returns the message of a failed acquire, which must be a single line without the password. */

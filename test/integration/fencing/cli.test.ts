@@ -4,13 +4,13 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { fenceMigration, type SqlDialect } from '../../../src/fencing/index.js'
-import { bench, ONE_LINE, type Result } from '../../support/cli.js'
+import { cliFixture, ONE_LINE, type Result } from '../../support/cli/fixture.js'
 import { type MariadbServer, mysqlServer } from '../../support/servers/mariadb.js'
 import { type PostgresServer, postgresServer } from '../../support/servers/postgres.js'
 
 type Client = (sql: string) => Promise<Result>
 
-const cli = bench()
+const cli = cliFixture()
 const CREATE = `DROP TABLE IF EXISTS invoices;
 CREATE TABLE invoices (id INTEGER NOT NULL PRIMARY KEY, total INTEGER);
 INSERT INTO invoices VALUES (1, 10);

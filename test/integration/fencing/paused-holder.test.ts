@@ -5,8 +5,8 @@
  */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { KINDS } from '../../support/fenced-resources.js'
-import { type Holders, Stage } from '../../support/paused-holders.js'
+import { KINDS } from '../../support/fencing/fenced-resources.js'
+import { type Holders, Stage } from '../../support/fencing/paused-holders.js'
 
 const ROUNDS = 10
 

@@ -1,10 +1,10 @@
 /** `postgresGuard` and `mysqlGuard`: writes in a transaction that looks at the fence first. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { deferred } from '../../../src/deferred.js'
 import { mysqlGuard, postgresGuard, type SqlGuard } from '../../../src/fencing/index.js'
 import { FenceScopeError, StaleFenceError } from '../../../src/index.js'
-import { mysqlDatabase, POOL_SIZE, postgresDatabase } from '../../support/databases.js'
+import { deferred } from '../../../src/util/async.js'
+import { mysqlDatabase, POOL_SIZE, postgresDatabase } from '../../support/fencing/databases.js'
 
 const HIGHEST = 2n ** 63n - 1n
 const lease = (fence: bigint, key = 'job', scope = '') => ({ key, fence, scope })

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import Database from 'better-sqlite3'
 import { fenceMigration, isStaleFence } from '../../../src/fencing/index.js'
-import { type DatabaseServer, mysqlDatabase, postgresDatabase } from '../../support/databases.js'
+import { type DatabaseServer, mysqlDatabase, postgresDatabase } from '../../support/fencing/databases.js'
 
 const HOSTILE = [
   'in"voices',

@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench } from '../../support/cli.js'
-import { assertRan, assertRejected, certificateFor, forward, HOSTS, listen, runOn } from '../../support/cli-tls.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { assertRan, assertRejected, certificateFor, forward, HOSTS, listen, runOn } from '../../support/cli/tls.js'
 import { cliBeside } from '../../support/packaging.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 
-const cli = bench()
+const cli = cliFixture()
 const main = cliBeside(join(cli.folder, 'bundled'))
 const unrelated = certificateFor(cli.folder, ...HOSTS)
 

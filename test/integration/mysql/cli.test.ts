@@ -4,12 +4,12 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { after, describe, test } from 'node:test'
 import { createConnection } from 'mysql2/promise'
-import { bench, ONE_LINE } from '../../support/cli.js'
-import { killedWith } from '../../support/cli-walk.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
+import { killedWith } from '../../support/cli/walk.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { until } from '../../support/until.js'
 
-const cli = bench()
+const cli = cliFixture()
 const server = await mariadbServer()
 after(() => server.end())
 const store = server.database.url

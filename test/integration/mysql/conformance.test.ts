@@ -1,7 +1,7 @@
 /** The whole suite on a real server. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
-import { mysqlHarness } from '../../support/mysql-harness.js'
+import { mysqlHarness } from '../../support/mysql/harness.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 
 const server = await mariadbServer(['max-connections=500'])

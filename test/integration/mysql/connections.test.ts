@@ -6,11 +6,11 @@ import { type Connection, createConnection } from 'mysql2/promise'
 import { createLeases } from '../../../src/index.js'
 import { type MysqlOptions, mysqlStore } from '../../../src/stores/mysql.js'
 import { plainClaim } from '../../support/claims.js'
-import { mysqlBed } from '../../support/mysql-bed.js'
-import { connectionTests } from '../../support/session-connections.js'
+import { mysqlFixture } from '../../support/mysql/fixture.js'
+import { connectionTests } from '../../support/sql-session/connections.js'
 import { until } from '../../support/until.js'
 
-const bed = await mysqlBed()
+const fixture = await mysqlFixture()
 const call = { signal: new AbortController().signal }
 
 interface Driver {
@@ -27,7 +27,7 @@ function client(t: TestContext, options: MysqlOptions = {}) {
     return value === null ? [] : [[row[0], value]]
   }
   const store = mysqlStore(async () => {
-    const connection = await createConnection(bed.server.config)
+    const connection = await createConnection(fixture.server.config)
     const driver = (connection as unknown as { connection: Driver }).connection
     const query = driver.query.bind(driver)
     driver.query = (request, done) =>
@@ -41,16 +41,16 @@ function client(t: TestContext, options: MysqlOptions = {}) {
   leases.observe((event) => void (event.type === 'attempt' && event.outcome === 'held' && refused.add(event.key)))
   const openConnections = async () => {
     const ids = connections.map(({ threadId }) => threadId)
-    return (await bed.server.sql(`SELECT id FROM information_schema.processlist WHERE id IN (${ids})`)).length
+    return (await fixture.server.sql(`SELECT id FROM information_schema.processlist WHERE id IN (${ids})`)).length
   }
   return { store, leases, connections, overrides, refused, openConnections }
 }
 
-connectionTests(bed.server.database)
+connectionTests(fixture.server.database)
 
 describe('maxConnections', () => {
   test('waiting for 200 keys takes 10 connections, and the idle ones are closed afterwards', async (t) => {
-    const holder = bed.leases(t)
+    const holder = fixture.leases(t)
     const held = await Promise.all(Array.from({ length: 200 }, (_, index) => holder.acquire(`key ${index}`)))
     const { leases, refused, openConnections } = client(t)
     const waits = held.map((before) =>
@@ -74,18 +74,18 @@ describe('maxConnections', () => {
   })
 
   test("a polled key joins the server's queue when a connection becomes free", async (t) => {
-    const holder = bed.leases(t)
+    const holder = fixture.leases(t)
     const [a, b] = [await holder.acquire('a'), await holder.acquire('b')]
     const { leases, refused } = client(t, { maxConnections: 2 })
     const first = leases.acquire('a')
-    await until('a is queued', async () => (await bed.waiting()) === 1)
+    await until('a is queued', async () => (await fixture.waiting()) === 1)
     const second = leases.acquire('b')
     await until('b is polled', async () => refused.has('b'))
     await a.release()
     const lease = await first
-    assert.equal(await bed.waiting(), 0)
+    assert.equal(await fixture.waiting(), 0)
     await lease.release()
-    await until('b is queued', async () => (await bed.waiting()) === 1)
+    await until('b is queued', async () => (await fixture.waiting()) === 1)
     await b.release()
     await (await second).release()
   })
@@ -110,13 +110,13 @@ describe('maxConnections', () => {
       })
     })
     await Promise.all(runs)
-    for (const key of keys) await until(`${key} is free`, async () => (await bed.holderOf(key)) === null)
+    for (const key of keys) await until(`${key} is free`, async () => (await fixture.holderOf(key)) === null)
   })
 
   test('when the server refuses connections, waiters poll and back off together', async (t) => {
-    await bed.server.sql("CREATE USER single@'%' WITH MAX_USER_CONNECTIONS 1", "GRANT ALL ON test.* TO single@'%'")
-    const proxy = await bed.proxy(t)
-    const leases = bed.leases(t, {}, {}, { user: 'single', port: proxy.port })
+    await fixture.server.sql("CREATE USER single@'%' WITH MAX_USER_CONNECTIONS 1", "GRANT ALL ON test.* TO single@'%'")
+    const proxy = await fixture.proxy(t)
+    const leases = fixture.leases(t, {}, {}, { user: 'single', port: proxy.port })
     const held = await Promise.all(Array.from({ length: 100 }, (_, index) => leases.acquire(`refused ${index}`)))
     const waits = held.map(({ key }) => leases.run(key, async () => {}))
     await until('connecting is retried', async () => proxy.counts.connections > 10)
@@ -152,19 +152,21 @@ describe('server checks', () => {
       const { leases, connections, overrides, refused } = client(t)
       const held = await leases.acquire(name)
       overrides.set(name, value)
-      const holder = leases.run(name, () => bed.holderOf(name))
+      const holder = leases.run(name, () => fixture.holderOf(name))
       await until('it is waiting', async () => refused.has(name))
       await held.release()
       assert.equal(await holder, connections[0]?.threadId)
     })
 
   test('two databases share their keys: probe() points to namespace, which separates them', async (t) => {
-    await bed.server.sql('CREATE DATABASE other')
-    await bed.leases(t).run('job', async () => {
-      assert.equal(await bed.leases(t, {}, {}, { database: 'other' }).tryAcquire('job'), null)
-      await bed.leases(t, { namespace: 'other' }, {}, { database: 'other' }).run('job', { waitMs: 0 }, async () => {})
+    await fixture.server.sql('CREATE DATABASE other')
+    await fixture.leases(t).run('job', async () => {
+      assert.equal(await fixture.leases(t, {}, {}, { database: 'other' }).tryAcquire('job'), null)
+      await fixture
+        .leases(t, { namespace: 'other' }, {}, { database: 'other' })
+        .run('job', { waitMs: 0 }, async () => {})
     })
-    const { findings } = await bed.store(t).probe(call)
+    const { findings } = await fixture.store(t).probe(call)
     assert.ok(findings.some(({ level, message }) => level === 'info' && /all databases.*namespace/.test(message)))
   })
 })

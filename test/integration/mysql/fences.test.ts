@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { createConnection } from 'mysql2/promise'
 import { type LeasesOptions, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
-import { mysqlBed } from '../../support/mysql-bed.js'
+import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { until } from '../../support/until.js'
 
-const bed = await mysqlBed()
+const fixture = await mysqlFixture()
 const T = 'holdfast_lease_fences'
 const GOOD = '(bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL)'
 const fill = (fence: string) => `INSERT INTO ${T} (bucket, fence) SELECT seq, ${fence} FROM seq_0_to_63`
@@ -14,7 +14,7 @@ const AHEAD = 4_000_000_000_000_000n
 
 /** What is said to who asks for a key. */
 async function refusal(t: TestContext, user = 'root', key = 'k'): Promise<string> {
-  const error = await bed
+  const error = await fixture
     .leases(t, {}, {}, { user })
     .tryAcquire(key)
     .catch((reason) => reason)
@@ -28,7 +28,7 @@ const advised = (message: string): string[] =>
   (/run(?:, with an N [^:]*)?: (.*;)/.exec(message)?.[1] ?? '').split(/(?<=;) /).filter((line) => line !== '')
 
 async function fenceOf(t: TestContext): Promise<bigint> {
-  const lease = await bed.leases(t).acquire('k', { waitMs: 0 })
+  const lease = await fixture.leases(t).acquire('k', { waitMs: 0 })
   await lease.release()
   return lease.fence
 }
@@ -41,25 +41,25 @@ describe('a table of fences that is damaged', () => {
     ['too small for a fence', '(bucket SMALLINT PRIMARY KEY, fence INT)', '7', false],
   ] as const)
     test(`${what}: the statements that are advised repair it`, async (t) => {
-      await bed.server.sql(`DROP TABLE IF EXISTS ${T}`, `CREATE TABLE ${T} ${columns}`, fill(fence))
+      await fixture.server.sql(`DROP TABLE IF EXISTS ${T}`, `CREATE TABLE ${T} ${columns}`, fill(fence))
       const message = await refusal(t)
       assert.match(message, /damaged; somebody who may has to run/)
       assert.equal(/no smaller than any fence that was ever given/.test(message), isLost)
       const statements = advised(message).map((line) => line.replace('fence = N', `fence = ${AHEAD}`))
       assert.notEqual(statements.length, 0, message)
-      await bed.server.sql(...statements)
+      await fixture.server.sql(...statements)
       const got = await fenceOf(t)
       assert.ok(!isLost || got === AHEAD + 1n, `${got}`)
     })
 
   test('the advice for a column of text keeps the numbers in it, and refuses to make a 0 of anything else', async (t) => {
-    await bed.server.sql(`DROP TABLE ${T}`, `CREATE TABLE ${T} (bucket VARCHAR(9) PRIMARY KEY, fence VARCHAR(16))`)
-    await bed.server.sql(fill("'9999999999999999'"))
+    await fixture.server.sql(`DROP TABLE ${T}`, `CREATE TABLE ${T} (bucket VARCHAR(9) PRIMARY KEY, fence VARCHAR(16))`)
+    await fixture.server.sql(fill("'9999999999999999'"))
     const repair = advised(await refusal(t))
     assert.match(repair.join(' '), /^SET sql_mode = 'STRICT_ALL_TABLES'; ALTER TABLE/)
-    await bed.server.sql(`UPDATE ${T} SET fence = 'x' WHERE bucket = '5'`)
-    await assert.rejects(bed.server.sql("SET sql_mode = ''", ...repair), /incorrect integer/i)
-    await bed.server.sql(`UPDATE ${T} SET fence = '9999999999999999' WHERE bucket = '5'`, ...repair)
+    await fixture.server.sql(`UPDATE ${T} SET fence = 'x' WHERE bucket = '5'`)
+    await assert.rejects(fixture.server.sql("SET sql_mode = ''", ...repair), /incorrect integer/i)
+    await fixture.server.sql(`UPDATE ${T} SET fence = '9999999999999999' WHERE bucket = '5'`, ...repair)
     assert.equal(await fenceOf(t), 10_000_000_000_000_000n)
   })
 
@@ -68,21 +68,23 @@ describe('a table of fences that is damaged', () => {
       [`CREATE TABLE ${T} (bucket INT)`, /lacks the column fence/],
       [`CREATE VIEW ${T} AS SELECT 1 AS bucket, 2 AS fence`, /is a view/],
     ] as const) {
-      await bed.server.sql(`DROP TABLE IF EXISTS ${T}`, `DROP TABLE IF EXISTS ${T}_other`, made)
+      await fixture.server.sql(`DROP TABLE IF EXISTS ${T}`, `DROP TABLE IF EXISTS ${T}_other`, made)
       const message = await refusal(t)
       assert.match(message, seen)
-      await bed.server.sql(...advised(message))
+      await fixture.server.sql(...advised(message))
       await fenceOf(t)
     }
-    await bed.server.sql(`DROP VIEW ${T}_other`, `DROP TABLE ${T}`)
-    await bed.server.sql(`CREATE TABLE ${T} (bucket SMALLINT PRIMARY KEY, fence BIGINT NOT NULL, more INT NOT NULL)`)
+    await fixture.server.sql(`DROP VIEW ${T}_other`, `DROP TABLE ${T}`)
+    await fixture.server.sql(
+      `CREATE TABLE ${T} (bucket SMALLINT PRIMARY KEY, fence BIGINT NOT NULL, more INT NOT NULL)`,
+    )
     await fenceOf(t)
   })
 
   test('a row that is removed while leases are taken is made again', async (t) => {
-    const leases = bed.leases(t)
+    const leases = fixture.leases(t)
     await (await leases.acquire('k')).release()
-    await bed.server.sql(`DELETE FROM ${T}`)
+    await fixture.server.sql(`DELETE FROM ${T}`)
     await (await leases.acquire('k', { waitMs: 0 })).release()
   })
 })
@@ -90,30 +92,30 @@ describe('a table of fences that is damaged', () => {
 describe('a table of fences that its user may not use', () => {
   test('the GRANT that is advised is enough, also for who has used it before', async (t) => {
     await fenceOf(t)
-    await bed.server.sql("CREATE USER few@'%'", "GRANT SELECT ON test.* TO few@'%'")
+    await fixture.server.sql("CREATE USER few@'%'", "GRANT SELECT ON test.* TO few@'%'")
     const message = await refusal(t, 'few')
     assert.match(message, /GRANT SELECT, INSERT, UPDATE ON `test`\.holdfast_lease_fences TO 'few'@'%';/)
-    await bed.server.sql(...advised(message))
-    const leases = bed.leases(t, {}, {}, { user: 'few' })
+    await fixture.server.sql(...advised(message))
+    const leases = fixture.leases(t, {}, {}, { user: 'few' })
     await (await leases.acquire('k', { waitMs: 0 })).release()
-    await bed.server.sql(`REVOKE UPDATE ON test.${T} FROM few@'%'`)
+    await fixture.server.sql(`REVOKE UPDATE ON test.${T} FROM few@'%'`)
     await assert.rejects(leases.acquire('k', { waitMs: 0 }), StoreUnsafeError)
     // Nothing of the refused claim stays.
-    assert.equal(await bed.holderOf('k'), null)
+    assert.equal(await fixture.holderOf('k'), null)
   })
 
   test('no table, and no right to make one: the statements that are advised are enough', async (t) => {
-    await bed.server.sql(`DROP TABLE ${T}`, "CREATE USER none@'%'", "GRANT SELECT ON test.* TO none@'%'")
-    await bed.server.sql(...advised(await refusal(t, 'none')))
-    await (await bed.leases(t, {}, {}, { user: 'none' }).acquire('k', { waitMs: 0 })).release()
+    await fixture.server.sql(`DROP TABLE ${T}`, "CREATE USER none@'%'", "GRANT SELECT ON test.* TO none@'%'")
+    await fixture.server.sql(...advised(await refusal(t, 'none')))
+    await (await fixture.leases(t, {}, {}, { user: 'none' }).acquire('k', { waitMs: 0 })).release()
   })
 
   test('transactions that are read-only by default are refused like a read-only server, unless there are no fences', async (t) => {
-    await bed.server.sql('SET GLOBAL tx_read_only = 1')
-    t.after(() => bed.server.sql('SET GLOBAL tx_read_only = 0'))
+    await fixture.server.sql('SET GLOBAL tx_read_only = 1')
+    t.after(() => fixture.server.sql('SET GLOBAL tx_read_only = 0'))
     const message = await refusal(t)
-    await (await bed.leases(t, {}, { fencing: 'none' }).acquire('k')).release()
-    await bed.server.sql(...advised(message))
+    await (await fixture.leases(t, {}, { fencing: 'none' }).acquire('k')).release()
+    await fixture.server.sql(...advised(message))
     await fenceOf(t)
   })
 })
@@ -128,9 +130,9 @@ describe('a table of fences that somebody has locked', () => {
     test(`${how}: that is said, nobody is named as the holder, and who waits gets the key afterwards`, async (t) => {
       await fenceOf(t)
       const options: LeasesOptions = { ttlMs: 30_000 }
-      const [holder, one, other] = [bed.leases(t, options), bed.leases(t, options), bed.leases(t, options)]
+      const [holder, one, other] = [fixture.leases(t, options), fixture.leases(t, options), fixture.leases(t, options)]
       const held = await holder.acquire('held')
-      const locker = await createConnection(bed.server.config)
+      const locker = await createConnection(fixture.server.config)
       t.after(() => locker.destroy())
       await locker.query('BEGIN')
       await locker.query(how)
@@ -156,7 +158,7 @@ describe('a table of fences that somebody has locked', () => {
       await locker.end()
       for (const wait of waits) void wait.then((lease) => lease.release())
       await Promise.all([...waits, held.release()])
-      await until('both have had it', async () => (await bed.holderOf('nobodyhas')) === null)
+      await until('both have had it', async () => (await fixture.holderOf('nobodyhas')) === null)
       // Where only rows are locked, the server does not tell a wait from a write that takes its time.
       const isTrue = /^somebody has locked the table of fences|^held$/
       // Between its lock and its fence, and before it gives the lock back, a connection looks like a holder for an instant: whoever asks just then may

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { after, type TestContext, test } from 'node:test'
-import { MysqlBed } from '../../support/mysql-bed.js'
+import { MysqlFixture } from '../../support/mysql/fixture.js'
 import { mysqlServer } from '../../support/servers/mariadb.js'
 import { until } from '../../support/until.js'
 
@@ -16,10 +16,10 @@ const server = await mysqlServer('mysql8', [
   'group-replication-communication-stack=MYSQL',
 ])
 after(() => server.end())
-const bed = new MysqlBed(server)
+const fixture = new MysqlFixture(server)
 await server.sql("CREATE USER ordinary@'%'", "GRANT ALL ON test.* TO ordinary@'%'")
 const USERS = ['root', 'ordinary']
-const run = (t: TestContext, user: string) => bed.leases(t, {}, {}, { user }).run('k', async () => 'ran')
+const run = (t: TestContext, user: string) => fixture.leases(t, {}, {}, { user }).run('k', async () => 'ran')
 
 test('a server that has the plugin but no group is accepted', async (t) => {
   await server.sql('SET GLOBAL group_replication_single_primary_mode = OFF')

@@ -6,23 +6,23 @@ import { createConnection, createPool } from 'mysql2/promise'
 import { StoreUnsafeError } from '../../../src/index.js'
 import { questionsOf } from '../../../src/stores/mysql/questions.js'
 import { type MysqlConnect, mysqlStore } from '../../../src/stores/mysql.js'
-import type { Session } from '../../../src/stores/session/session.js'
-import { mysqlBed } from '../../support/mysql-bed.js'
+import type { Session } from '../../../src/stores/sql-session/session.js'
+import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { freePort } from '../../support/servers/launched.js'
-import { cutOff, takeOvers } from '../../support/session-take-over.js'
+import { cutOff, takeOvers } from '../../support/sql-session/take-over.js'
 
 const now = () => performance.now()
 const call = { signal: new AbortController().signal }
 const TTL_MS = 3_000
-const bed = await mysqlBed()
+const fixture = await mysqlFixture()
 
 describe('a lease on MySQL', () => {
   test('B119 B133: KILL of its connection: told at once, the process lives, and the next acquisition works', async (t) => {
-    const leases = bed.leases(t)
+    const leases = fixture.leases(t)
     const lease = await leases.acquire('k')
     const told = once(lease.signal, 'abort')
-    const id = await bed.holderOf('k')
-    await bed.server.sql(`KILL ${id}`)
+    const id = await fixture.holderOf('k')
+    await fixture.server.sql(`KILL ${id}`)
     await told
     assert.equal((lease.signal.reason as { reason: string }).reason, 'session')
     const next = await leases.acquire('k')
@@ -31,19 +31,19 @@ describe('a lease on MySQL', () => {
   })
 
   test('B109: the server is restarted while a holder is cut off: nobody else holds before it has stopped believing', async (t) => {
-    const proxy = await bed.proxy(t)
+    const proxy = await fixture.proxy(t)
     const settings = { maxTtlMs: 3_000, trustRestart: false }
-    await (await bed.leases(t, { ttlMs: 3_000 }, settings).acquire('young')).release()
-    const leases = bed.leases(t, { ttlMs: 3_000 }, settings, { port: proxy.port })
+    await (await fixture.leases(t, { ttlMs: 3_000 }, settings).acquire('young')).release()
+    const leases = fixture.leases(t, { ttlMs: 3_000 }, settings, { port: proxy.port })
     const lease = await leases.acquire('k')
     proxy.hole()
     let lostAt = Number.NaN
     lease.signal.addEventListener('abort', () => {
       lostAt = now()
     })
-    await bed.server.kill()
-    await bed.server.start()
-    const next = await bed.leases(t, { ttlMs: 3_000 }, settings).acquire('k')
+    await fixture.server.kill()
+    await fixture.server.start()
+    const next = await fixture.leases(t, { ttlMs: 3_000 }, settings).acquire('k')
     const heldAt = now()
     t.diagnostic(`the next one holds ${(heldAt - lostAt).toFixed(0)} ms after the first had stopped`)
     assert.ok(heldAt > lostAt, `held at ${heldAt}, lost at ${lostAt}`)
@@ -54,14 +54,14 @@ describe('a lease on MySQL', () => {
   // Twenty and five are `npm run soak -- session-take-over`.
   for (const kind of ['library', 'run'] as const) {
     test(`${kind}: after a kill -9 the next one holds`, async (t) => {
-      const gaps = await takeOvers(bed.server.database, kind, 1)
+      const gaps = await takeOvers(fixture.server.database, kind, 1)
       t.diagnostic(`${gaps.map((gap) => gap.toFixed(0)).join(', ')} ms after the kill`)
       assert.ok(Math.min(...gaps) > 0, 'not before the kill')
     })
   }
 
   test('B120: the host of the holder vanishes: it stops believing first, and the server frees the key', async (t) => {
-    const { by, stoppedMs, nextMs } = await cutOff(bed.server.database, TTL_MS)
+    const { by, stoppedMs, nextMs } = await cutOff(fixture.server.database, TTL_MS)
     t.diagnostic(`${by}: stopped after ${stoppedMs.toFixed(0)} ms, the next holds after ${nextMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < nextMs)
   })
@@ -73,10 +73,10 @@ describe('a lease on MySQL', () => {
       { nestTables: true },
       { typeCast: false },
     ]) {
-      const leases = bed.leases(t, {}, {}, config)
+      const leases = fixture.leases(t, {}, {}, config)
       const lease = await leases.acquire('forms')
       await lease.renew()
-      assert.equal(await bed.leases(t).tryAcquire('forms'), null)
+      assert.equal(await fixture.leases(t).tryAcquire('forms'), null)
       assert.equal(await lease.release(), 'released')
     }
     // A statement that was killed answers NULL.
@@ -85,9 +85,9 @@ describe('a lease on MySQL', () => {
   })
 
   test("B135 B138: the server's own time-outs are none of its business", async (t) => {
-    await bed.server.sql('SET GLOBAL wait_timeout = 2', 'SET GLOBAL max_statement_time = 0.5')
-    t.after(() => bed.server.sql('SET GLOBAL wait_timeout = 28800', 'SET GLOBAL max_statement_time = 0'))
-    const [holder, waiter] = [bed.leases(t), bed.leases(t)]
+    await fixture.server.sql('SET GLOBAL wait_timeout = 2', 'SET GLOBAL max_statement_time = 0.5')
+    t.after(() => fixture.server.sql('SET GLOBAL wait_timeout = 28800', 'SET GLOBAL max_statement_time = 0'))
+    const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
     const lease = await holder.acquire('k')
     const waiting = waiter.acquire('k')
     await new Promise((resolve) => setTimeout(resolve, 3_000))
@@ -121,17 +121,17 @@ describe('servers that cannot hold leases', () => {
     )
     await store.close()
   }
-  const connect = () => createConnection(bed.server.config)
+  const connect = () => createConnection(fixture.server.config)
 
   test('read-only', async (t) => {
-    await bed.server.sql('SET GLOBAL read_only = 1')
-    t.after(() => bed.server.sql('SET GLOBAL read_only = 0'))
+    await fixture.server.sql('SET GLOBAL read_only = 1')
+    t.after(() => fixture.server.sql('SET GLOBAL read_only = 0'))
     await refused(connect, /is read-only \(read_only\).*give the primary's address/)
   })
 
   test('a replica', async (t) => {
-    await bed.server.sql("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1, MASTER_USER = 'nobody'")
-    t.after(() => bed.server.sql('RESET SLAVE ALL'))
+    await fixture.server.sql("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1, MASTER_USER = 'nobody'")
+    t.after(() => fixture.server.sql('RESET SLAVE ALL'))
     await refused(connect, /is a replica.*give the primary's address/)
   })
 
@@ -167,7 +167,7 @@ describe('servers that cannot hold leases', () => {
     }, /a proxy stands between \(it named connection \d+, and connection \d+ answers\)/))
 
   test('a pool, and a connection of one', async (t) => {
-    const pool = createPool(bed.server.config)
+    const pool = createPool(fixture.server.config)
     t.after(() => pool.end())
     assert.throws(() => mysqlStore(pool as never), /but got a pool/)
     await refused(() => pool, /made a pool/)
@@ -184,15 +184,15 @@ describe('servers that cannot hold leases', () => {
   })
 
   test('what is down, wants another password, has no such database, or is no MySQL: one line', async (t) => {
-    const port = bed.server.port
-    await bed.server.sql("CREATE USER IF NOT EXISTS secret@'%' IDENTIFIED BY 'secret'")
-    await bed.server.sql(
+    const port = fixture.server.port
+    await fixture.server.sql("CREATE USER IF NOT EXISTS secret@'%' IDENTIFIED BY 'secret'")
+    await fixture.server.sql(
       "CREATE USER old@'%' IDENTIFIED BY 'old' PASSWORD EXPIRE",
       "CREATE USER locked@'%' ACCOUNT LOCK",
       "CREATE USER one@'%' WITH MAX_USER_CONNECTIONS 1",
       "GRANT ALL ON *.* TO old@'%', one@'%'",
     )
-    await (await bed.leases(t, {}, {}, { user: 'one' }).acquire('one')).release()
+    await (await fixture.leases(t, {}, {}, { user: 'one' }).acquire('one')).release()
     const { createServer } = await import('node:net')
     const other = createServer((socket) => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')).listen(0, '127.0.0.1')
     await once(other, 'listening')
@@ -207,7 +207,7 @@ describe('servers that cannot hold leases', () => {
       [{ port, user: 'locked' }, /this user is locked: ALTER USER … ACCOUNT UNLOCK/],
       [{ port, user: 'one' }, /MAX_USER_CONNECTIONS .*one more for each key that it waits for/],
     ] as const) {
-      const error = await bed
+      const error = await fixture
         .leases(t, {}, {}, config)
         .tryAcquire('k')
         .then(

@@ -8,7 +8,7 @@ import type { Store } from '../../../src/store.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { FRESH } from '../../support/mysql-harness.js'
+import { FRESH } from '../../support/mysql/harness.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { createLeases, type Lease, type Leases } from '../../../src/index.js'
-import { mysqlBed } from '../../support/mysql-bed.js'
+import { mysqlFixture } from '../../support/mysql/fixture.js'
 
-const bed = await mysqlBed()
+const fixture = await mysqlFixture()
 /** More than there are rows for fences. */
 const KEYS = Array.from({ length: 200 }, (_, number) => `key ${number}`)
 /** A busy machine may take long over so many. */
@@ -13,7 +13,7 @@ const MINUTE_IN_US = 60_000_000n
 
 const statements = async () => {
   const text = "SELECT variable_value FROM information_schema.global_status WHERE variable_name = 'QUESTIONS'"
-  return Number((await bed.server.sql(text))[0])
+  return Number((await fixture.server.sql(text))[0])
 }
 
 /** Each key once, all at the same time; more than one question is under way when most of them come. */
@@ -23,12 +23,12 @@ const releaseAll = (all: readonly Lease[]) => Promise.all(all.map((lease) => lea
 
 describe('many leases at once on MySQL', () => {
   test('200 are taken, renewed and released in a few statements, and others see each of them held', async (t) => {
-    const leases = bed.leases(t, PATIENT)
+    const leases = fixture.leases(t, PATIENT)
     await (await leases.acquire('first')).release()
     const before = await statements()
     const all = await acquireAll(leases)
     await Promise.all(all.map((lease) => lease.renew()))
-    const others = bed.leases(t, PATIENT)
+    const others = fixture.leases(t, PATIENT)
     const taken = await Promise.all(KEYS.map((key) => others.tryAcquire(key)))
     assert.ok(taken.every((lease) => lease === null))
     assert.deepEqual(new Set(await releaseAll(all)), new Set(['released']))
@@ -36,16 +36,16 @@ describe('many leases at once on MySQL', () => {
     t.diagnostic(`${asked} statements`)
     // Who is refused asks who holds the key, one by one.
     assert.ok(asked < KEYS.length + 100)
-    assert.deepEqual(await bed.locked(KEYS), [])
+    assert.deepEqual(await fixture.locked(KEYS), [])
   })
 
   test('fences grow for each key, also beside one that is far ahead of the clock', async (t) => {
     const ahead = BigInt(Date.now()) * 1_000n + 100n * MINUTE_IN_US
-    const store = bed.store(t)
+    const store = fixture.store(t)
     const [leases, withFloor, others] = [
       createLeases(store, PATIENT),
       createLeases(store, { ...PATIENT, fenceFloor: ahead }),
-      bed.leases(t, PATIENT),
+      fixture.leases(t, PATIENT),
     ]
     const last = new Map<string, bigint>()
     for (let round = 0; round < 6; round++) {
@@ -64,7 +64,7 @@ describe('many leases at once on MySQL', () => {
   })
 
   test('few statements also where other processes write at the same moment', async (t) => {
-    const clients = Array.from({ length: 4 }, () => bed.leases(t, PATIENT))
+    const clients = Array.from({ length: 4 }, () => fixture.leases(t, PATIENT))
     await Promise.all(clients.map(async (leases) => (await leases.acquire('first')).release()))
     const before = await statements()
     const rounds = 4
@@ -82,14 +82,14 @@ describe('many leases at once on MySQL', () => {
   })
 
   test('where the server refuses the fences nobody has a lease, and no lock is left', async (t) => {
-    const leases = bed.leases(t, PATIENT)
+    const leases = fixture.leases(t, PATIENT)
     await (await leases.acquire('first')).release()
     const trigger = 'BEFORE UPDATE ON holdfast_lease_fences FOR EACH ROW SIGNAL SQLSTATE'
-    await bed.server.sql(`CREATE TRIGGER full ${trigger} '45000' SET MESSAGE_TEXT = 'the disk is full'`)
+    await fixture.server.sql(`CREATE TRIGGER full ${trigger} '45000' SET MESSAGE_TEXT = 'the disk is full'`)
     const asked = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
     for (const each of asked) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
-    assert.deepEqual(await bed.locked(KEYS), [])
-    await bed.server.sql('DROP TRIGGER full')
+    assert.deepEqual(await fixture.locked(KEYS), [])
+    await fixture.server.sql('DROP TRIGGER full')
     await releaseAll(await acquireAll(leases))
   })
 })

@@ -7,21 +7,21 @@ import { createConnection } from 'mysql2/promise'
 import { createLeases } from '../../../src/index.js'
 import { lockOf } from '../../../src/stores/mysql/lock.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
-import { mysqlBed } from '../../support/mysql-bed.js'
-import { manyKeys, processesTakeTurns } from '../../support/session-crowds.js'
-import { SessionWorker } from '../../support/session-workers.js'
+import { mysqlFixture } from '../../support/mysql/fixture.js'
+import { manyKeys, processesTakeTurns } from '../../support/sql-session/crowds.js'
+import { SessionWorker } from '../../support/sql-session/workers.js'
 import { until } from '../../support/until.js'
 
-const bed = await mysqlBed()
+const fixture = await mysqlFixture()
 
 describe('waiting on MySQL', () => {
   test('several processes wait for one key: each is served in the order of asking', async (t) => {
-    const first = await bed.leases(t).acquire('k', { ttlMs: 30_000 })
-    await processesTakeTurns(t, bed.server.database, first, () => bed.waiting())
+    const first = await fixture.leases(t).acquire('k', { ttlMs: 30_000 })
+    await processesTakeTurns(t, fixture.server.database, first, () => fixture.waiting())
   })
 
   test('B128: a wait that was cancelled, or whose time is over, never has the lock afterwards: 66 rounds', async (t) => {
-    const [holder, waiter] = [bed.leases(t), bed.leases(t)]
+    const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
     let had = 0
     for (let round = 0; round < 66; round++) {
       const lease = await holder.acquire('k', { heartbeat: false })
@@ -38,7 +38,7 @@ describe('waiting on MySQL', () => {
     t.diagnostic(`${had} of 66 had it before they gave up`)
     await until(
       'nobody has the lock, or waits for it',
-      async () => (await bed.holderOf('k')) === null && (await bed.waiting()) === 0,
+      async () => (await fixture.holderOf('k')) === null && (await fixture.waiting()) === 0,
     )
   })
 
@@ -47,7 +47,7 @@ describe('waiting on MySQL', () => {
     let isArmed = false
     // The connections of the two tell when a fence is asked for.
     const watched = async () => {
-      const connection = await createConnection(bed.server.config)
+      const connection = await createConnection(fixture.server.config)
       const { connection: core } = connection as unknown as {
         connection: { query(asked: { sql: string }, done: unknown): void }
       }
@@ -61,13 +61,16 @@ describe('waiting on MySQL', () => {
       }
       return connection
     }
-    const [holder, both] = [bed.leases(t), createLeases(mysqlStore(watched, { trustRestart: true }), { ttlMs: 10_000 })]
+    const [holder, both] = [
+      fixture.leases(t),
+      createLeases(mysqlStore(watched, { trustRestart: true }), { ttlMs: 10_000 }),
+    ]
     t.after(() => both.close())
     for (let round = 0; round < 5; round++) {
       cancel = new AbortController()
       const held = await holder.acquire('two')
       const first = both.acquire('two', { signal: cancel.signal }).catch(() => null)
-      await until('it stands in line', async () => (await bed.waiting()) === 1)
+      await until('it stands in line', async () => (await fixture.waiting()) === 1)
       const second = both.acquire('two')
       await sleep(50)
       isArmed = true
@@ -80,14 +83,14 @@ describe('waiting on MySQL', () => {
   })
 
   test('the connection on which four wait is killed: they wait on, and are served when the key is free', async (t) => {
-    const [holder, waiters] = [bed.leases(t), bed.leases(t)]
+    const [holder, waiters] = [fixture.leases(t), fixture.leases(t)]
     const lease = await holder.acquire('k')
     const waits = Array.from({ length: 4 }, () => waiters.run('k', async ({ fence }) => fence))
-    await until('one stands in line for them', async () => (await bed.waiting()) === 1)
-    const [id] = await bed.server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")
-    await bed.server.sql(`KILL ${id}`)
+    await until('one stands in line for them', async () => (await fixture.waiting()) === 1)
+    const [id] = await fixture.server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")
+    await fixture.server.sql(`KILL ${id}`)
     await until('another connection waits', async () => {
-      const ids = await bed.server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")
+      const ids = await fixture.server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")
       return ids.length === 1 && ids[0] !== id
     })
     await lease.release()
@@ -95,14 +98,14 @@ describe('waiting on MySQL', () => {
   })
 
   test('a waiter that is killed with -9 leaves the line; 100 waiters of one process take one connection for each key', async (t) => {
-    const leases = bed.leases(t)
+    const leases = fixture.leases(t)
     const lease = await leases.acquire('k', { ttlMs: 30_000 })
-    const killed = new SessionWorker(bed.server.database)
+    const killed = new SessionWorker(fixture.server.database)
     t.after(() => killed.kill())
-    await until('it stands in line', async () => (await bed.waiting()) === 1)
+    await until('it stands in line', async () => (await fixture.waiting()) === 1)
     let served = 0
     const waits = Array.from({ length: 100 }, () => leases.run('k', async () => void served++))
-    await until('both stand in line', async () => (await bed.waiting()) === 2)
+    await until('both stand in line', async () => (await fixture.waiting()) === 2)
     await killed.kill()
     await lease.release()
     await Promise.all(waits)
@@ -114,8 +117,8 @@ describe('fences on MySQL', () => {
   test('they grow through kill -9 of the server', async (t) => {
     let last = 0n
     for (let life = 0; life < 3; life++) {
-      if (life > 0) await bed.server.kill().then(() => bed.server.start())
-      const leases = bed.leases(t)
+      if (life > 0) await fixture.server.kill().then(() => fixture.server.start())
+      const leases = fixture.leases(t)
       for (let round = 0; round < 5; round++) {
         const lease = await leases.acquire('k', { heartbeat: false })
         assert.ok(lease.fence > last, `${lease.fence} after ${last}, in life ${life}`)
@@ -126,31 +129,31 @@ describe('fences on MySQL', () => {
   })
 
   test('24 clients acquire different keys at once: no key has a number twice, and each has larger ones each time', async (t) => {
-    await manyKeys(Array.from({ length: 24 }, () => bed.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })))
+    await manyKeys(Array.from({ length: 24 }, () => fixture.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })))
   })
 
   test('a floor near the end of 64 bits is kept, exactly, and the next one is above it', async (t) => {
     const floor = 2n ** 61n + 1n
-    const first = await bed.leases(t, { fenceFloor: floor }).acquire('high')
+    const first = await fixture.leases(t, { fenceFloor: floor }).acquire('high')
     assert.equal(first.fence, floor)
     await first.release()
-    const next = await bed.leases(t).acquire('high')
+    const next = await fixture.leases(t).acquire('high')
     assert.equal(next.fence, floor + 1n)
     await next.release()
   })
 
   test('without the right to make the table: what an administrator has to run; without fences it does without', async (t) => {
-    await bed.server.sql(
+    await fixture.server.sql(
       'DROP TABLE holdfast_lease_fences',
       "CREATE USER guest@'%'",
       "GRANT SELECT ON test.* TO guest@'%'",
     )
     const user = { user: 'guest' }
     await assert.rejects(
-      bed.leases(t, {}, {}, user).acquire('k', { waitMs: 0 }),
+      fixture.leases(t, {}, {}, user).acquire('k', { waitMs: 0 }),
       /somebody who may has to run: CREATE TABLE/,
     )
-    const lease = await bed.leases(t, {}, { fencing: 'none' }, user).acquire('k', { waitMs: 0 })
+    const lease = await fixture.leases(t, {}, { fencing: 'none' }, user).acquire('k', { waitMs: 0 })
     assert.equal(lease.fence, 0n)
     await lease.release()
   })

@@ -4,14 +4,14 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { createServer } from 'node:tls'
-import { bench } from '../../support/cli.js'
-import { assertRan, assertRejected, certificateFor, forward, HOSTS, listen, runOn } from '../../support/cli-tls.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { assertRan, assertRejected, certificateFor, forward, HOSTS, listen, runOn } from '../../support/cli/tls.js'
 import { cliBeside } from '../../support/packaging.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 
 const server = await postgresServer()
 after(() => server.end())
-const cli = bench()
+const cli = cliFixture()
 const main = cliBeside(join(cli.folder, 'bundled'))
 
 for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {

@@ -1,15 +1,15 @@
 /** The command on a real PostgreSQL server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { alive, bench, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli.js'
-import { everyCommand, killedWith, livingOf } from '../../support/cli-walk.js'
-import { companion, companions } from '../../support/run-losses.js'
+import { alive, cliFixture, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli/fixture.js'
+import { companion, companions } from '../../support/cli/run-losses.js'
+import { everyCommand, killedWith, livingOf } from '../../support/cli/walk.js'
 import { freePort } from '../../support/servers/launched.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 
-const cli = bench()
+const cli = cliFixture()
 const server = await postgresServer()
 after(() => server.end())
 const store = server.url()

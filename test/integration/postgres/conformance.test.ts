@@ -1,7 +1,7 @@
 /** The whole suite on a real server, directly and through a pooler in session mode. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
-import { postgresHarness } from '../../support/postgres-harness.js'
+import { postgresHarness } from '../../support/postgres/harness.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 

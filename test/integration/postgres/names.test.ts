@@ -4,9 +4,9 @@ import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
 import { describe, test } from 'node:test'
 import { lockOf } from '../../../src/stores/postgres/lock.js'
-import { postgresBed } from '../../support/postgres-bed.js'
+import { postgresFixture } from '../../support/postgres/fixture.js'
 
-const bed = await postgresBed()
+const fixture = await postgresFixture()
 const PARTS = ['', ' ', '\0', '/', '..', ':', "'", '"', '{}', 'a', 'A', 'é', 'é', '🔒', '%', '\n', '0', 'x'.repeat(50)]
 
 describe('names on PostgreSQL', () => {
@@ -18,11 +18,11 @@ describe('names on PostgreSQL', () => {
     const locks = new Set<string>()
     for (const name of names) for (const namespace of ['a', 'ab']) locks.add(lockOf({ namespace, name }).id)
     assert.equal(locks.size, 2 * names.size)
-    const leases = bed.leases(t)
+    const leases = fixture.leases(t)
     const some = [...names].slice(0, 1_000)
     const held = await Promise.all(some.map((name) => leases.acquire(name, { heartbeat: false, waitMs: 0 })))
     assert.equal(
-      await bed.number(`select count(*) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`),
+      await fixture.number(`select count(*) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`),
       some.length,
     )
     assert.deepEqual(new Set(await Promise.all(held.map((lease) => lease.release()))), new Set(['released']))
@@ -43,7 +43,7 @@ describe('names on PostgreSQL', () => {
       syncBuiltinESMExports()
     })
     assert.equal(lockOf({ namespace: 'a', name: 'b' }).id, lockOf({ namespace: 'c', name: 'd' }).id, 'the control')
-    const [one, two] = [bed.leases(t), bed.leases(t)]
+    const [one, two] = [fixture.leases(t), fixture.leases(t)]
     const lease = await one.acquire('first')
     for (const leases of [one, two]) assert.equal(await leases.tryAcquire('second'), null)
     const waiting = one.acquire('second')

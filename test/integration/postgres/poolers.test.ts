@@ -5,21 +5,21 @@ import pg from 'pg'
 import { postgresGuard } from '../../../src/fencing/index.js'
 import { createLeases, StoreUnsafeError } from '../../../src/index.js'
 import { type Connect, postgresStore } from '../../../src/stores/postgres.js'
-import { postgresBed } from '../../support/postgres-bed.js'
-import { FRESH } from '../../support/postgres-harness.js'
+import { postgresFixture } from '../../support/postgres/fixture.js'
+import { FRESH } from '../../support/postgres/harness.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresStandby } from '../../support/servers/postgres.js'
 import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
-const bed = await postgresBed()
+const fixture = await postgresFixture()
 
 describe('a pooler', () => {
   for (const mode of ['session', 'transaction'] as const) {
     test(`B124: in ${mode} mode it is refused, with what was seen and what to do`, async (t) => {
-      const pooler = await pgbouncer(bed.server, mode)
+      const pooler = await pgbouncer(fixture.server, mode)
       t.after(() => pooler.end())
-      const leases = bed.leases(t, {}, {}, { port: pooler.port })
+      const leases = fixture.leases(t, {}, {}, { port: pooler.port })
       await assert.rejects(leases.acquire('k', { waitMs: 10_000 }), (error) => {
         assert.ok(error instanceof StoreUnsafeError)
         assert.match(
@@ -28,7 +28,7 @@ describe('a pooler', () => {
         )
         return true
       })
-      const { findings } = await bed.store(t, {}, { port: pooler.port }).probe(call)
+      const { findings } = await fixture.store(t, {}, { port: pooler.port }).probe(call)
       assert.deepEqual(
         findings.map(({ level }) => level),
         ['unsafe', 'warning'],
@@ -37,14 +37,14 @@ describe('a pooler', () => {
   }
 
   test('B125: in session mode, and declared: the key of a process that was killed is free before its TTL ends', async (t) => {
-    const pooler = await pgbouncer(bed.server, 'session')
+    const pooler = await pgbouncer(fixture.server, 'session')
     t.after(() => pooler.end())
-    const { SessionWorker } = await import('../../support/session-workers.js')
+    const { SessionWorker } = await import('../../support/sql-session/workers.js')
     const options = { ...FRESH, pooler: 'session' } as const
     const config = { host: '127.0.0.1', port: pooler.port, user: 'postgres', database: 'postgres' }
     const holder = new SessionWorker({ config, options, ttlMs: 30_000 })
     await holder.hear('held')
-    const leases = bed.leases(t, {}, options, { port: pooler.port })
+    const leases = fixture.leases(t, {}, options, { port: pooler.port })
     assert.equal(await leases.tryAcquire('k'), null)
     const waiting = leases.acquire('k', { waitMs: 15_000 })
     await holder.kill()
@@ -52,10 +52,10 @@ describe('a pooler', () => {
   })
 
   test('control: in transaction mode, were it let through, two would hold one key, or their lease would go at once', async (t) => {
-    const pooler = await pgbouncer(bed.server, 'transaction', 1)
+    const pooler = await pgbouncer(fixture.server, 'transaction', 1)
     t.after(() => pooler.end())
     const config = { port: pooler.port }
-    const [one, two] = [bed.server.client(config), bed.server.client(config)]
+    const [one, two] = [fixture.server.client(config), fixture.server.client(config)]
     await Promise.all([one.connect(), two.connect()])
     const takes = async (client: typeof one) =>
       (await client.query('select pg_try_advisory_lock(77) as got')).rows[0].got
@@ -72,7 +72,7 @@ describe('what makes the client', () => {
   }
 
   test('may take its time, and fail; a pool that lends a client gets it back', async () => {
-    await acquire(async () => bed.server.client())
+    await acquire(async () => fixture.server.client())
     await assert.rejects(
       acquire(() => Promise.reject(new Error('no password today'))),
       {
@@ -80,7 +80,7 @@ describe('what makes the client', () => {
         message: /no password today$/,
       },
     )
-    const pool = new pg.Pool({ connectionString: bed.server.url(), max: 1 })
+    const pool = new pg.Pool({ connectionString: fixture.server.url(), max: 1 })
     for (let round = 0; round < 3; round++)
       await assert.rejects(
         acquire(() => pool.connect()),
@@ -100,7 +100,7 @@ describe('what makes the client', () => {
       null,
       'postgres://h',
       new pg.Pool(),
-      bed.server.client(),
+      fixture.server.client(),
       Object.assign(() => {}, { begin: 1, unsafe: 1 }),
     ])
       assert.throws(
@@ -113,8 +113,8 @@ describe('what makes the client', () => {
 describe('a standby', () => {
   test('is refused; when it is promoted it waits until every lease of before must have ended, and fences grow, though its clock is 5 s back', async (t) => {
     const settings = { maxTtlMs: 3_000 }
-    const primary = bed.leases(t, { ttlMs: 3_000 }, settings)
-    const standby = await postgresStandby(bed.server, -5_000)
+    const primary = fixture.leases(t, { ttlMs: 3_000 }, settings)
+    const standby = await postgresStandby(fixture.server, -5_000)
     t.after(() => standby.end())
     const behind =
       Date.now() - Number((await standby.sql('select floor(extract(epoch from clock_timestamp()) * 1000)'))[0])
@@ -136,11 +136,11 @@ describe('a standby', () => {
     })
     await assert.rejects(ask(), /is a standby .*give the primary's address/)
     assert.ok(!lease.signal.aborted, 'the control: it is held')
-    const [written] = await bed.server.sql('select pg_current_wal_lsn()')
+    const [written] = await fixture.server.sql('select pg_current_wal_lsn()')
     await until('its fence is on the standby', async () => {
       return (await standby.sql(`select pg_last_wal_replay_lsn() >= '${written}'`))[0] === 'true'
     })
-    await bed.server.kill()
+    await fixture.server.kill()
     await standby.promote()
     let fence = 0n
     await until('it grants', async () => {

@@ -4,30 +4,30 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Claim } from '../../../src/store.js'
 import { plainClaim } from '../../support/claims.js'
-import { postgresBed } from '../../support/postgres-bed.js'
-import { processesTakeTurns } from '../../support/session-crowds.js'
-import { SessionWorker } from '../../support/session-workers.js'
+import { postgresFixture } from '../../support/postgres/fixture.js'
+import { processesTakeTurns } from '../../support/sql-session/crowds.js'
+import { SessionWorker } from '../../support/sql-session/workers.js'
 import { until } from '../../support/until.js'
 
-const bed = await postgresBed()
+const fixture = await postgresFixture()
 const ADVISORY = `select count(*) from pg_locks where locktype = 'advisory'`
 
 describe('waiting on PostgreSQL', () => {
   test('100 waiters for 10 keys take one connection, and do not block CREATE INDEX CONCURRENTLY', async (t) => {
-    const holder = bed.leases(t)
+    const holder = fixture.leases(t)
     const held = await Promise.all(
       Array.from({ length: 10 }, (_, number) => holder.acquire(`key ${number}`, { ttlMs: 30_000 })),
     )
-    const leases = bed.leases(t, {}, {}, { application_name: 'waiters' })
+    const leases = fixture.leases(t, {}, {}, { application_name: 'waiters' })
     let served = 0
     const waits = Array.from({ length: 100 }, (_, number) =>
       leases.run(`key ${number % 10}`, async () => void served++),
     )
     // Those who have asked in the same millisecond share a number, and so a lock.
-    await until('they stand in line', async () => (await bed.number(`${ADVISORY} and objsubid = 2`)) >= 10)
-    await bed.server.sql('drop table if exists t; create table t (n int)')
-    await bed.server.sql('create index concurrently on t (n)')
-    const connections = await bed.number(`select count(*) from pg_stat_activity where application_name = 'waiters'`)
+    await until('they stand in line', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) >= 10)
+    await fixture.server.sql('drop table if exists t; create table t (n int)')
+    await fixture.server.sql('create index concurrently on t (n)')
+    const connections = await fixture.number(`select count(*) from pg_stat_activity where application_name = 'waiters'`)
     assert.equal(connections, 1)
     await Promise.all(held.map((lease) => lease.release()))
     await Promise.all(waits)
@@ -36,8 +36,8 @@ describe('waiting on PostgreSQL', () => {
 
   test('a batch of refusals names the holder of each key', async (t) => {
     const keys = Array.from({ length: 6 }, (_, index) => `named ${index}`)
-    const held = await Promise.all(keys.map((key) => bed.leases(t, { label: `holder of ${key}` }).acquire(key)))
-    const leases = bed.leases(t)
+    const held = await Promise.all(keys.map((key) => fixture.leases(t, { label: `holder of ${key}` }).acquire(key)))
+    const leases = fixture.leases(t)
     const holders = await Promise.all(
       keys.map((key) => leases.acquire(key, { waitMs: 0 }).catch(({ holder }) => holder)),
     )
@@ -49,12 +49,12 @@ describe('waiting on PostgreSQL', () => {
   })
 
   test('several processes wait for one key: each is served in the order of asking', async (t) => {
-    const first = await bed.leases(t).acquire('k', { ttlMs: 30_000 })
-    await processesTakeTurns(t, bed.server.database, first, () => bed.number(`${ADVISORY} and objsubid = 2`))
+    const first = await fixture.leases(t).acquire('k', { ttlMs: 30_000 })
+    await processesTakeTurns(t, fixture.server.database, first, () => fixture.number(`${ADVISORY} and objsubid = 2`))
   })
 
   test('who ask in the same millisecond have one number, and are served one after the other all the same', async (t) => {
-    const store = bed.store(t)
+    const store = fixture.store(t)
     const call = { signal: new AbortController().signal }
     for (let round = 0; round < 10; round++) {
       const claim = (owner: string) =>
@@ -77,7 +77,7 @@ describe('waiting on PostgreSQL', () => {
   })
 
   test('B128: a wait that was cancelled, or whose time is over, never has the lock afterwards: 66 rounds', async (t) => {
-    const [holder, waiter] = [bed.leases(t), bed.leases(t)]
+    const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
     let had = 0
     for (let round = 0; round < 66; round++) {
       const lease = await holder.acquire('k', { heartbeat: false })
@@ -97,38 +97,38 @@ describe('waiting on PostgreSQL', () => {
     t.diagnostic(`${had} of 66 had it before they gave up`)
     await until(
       'no lock of a lease or of a place is left',
-      async () => (await bed.number(`${ADVISORY} and (objsubid = 2 or objid::bigint % 2 = 0)`)) === 0,
+      async () => (await fixture.number(`${ADVISORY} and (objsubid = 2 or objid::bigint % 2 = 0)`)) === 0,
     )
   })
 
   test('a waiter that is killed with -9 leaves the line; one that is paused is passed over', async (t) => {
-    const config = { host: '127.0.0.1', port: bed.server.port, user: 'postgres', database: 'postgres' }
-    const leases = bed.leases(t)
+    const config = { host: '127.0.0.1', port: fixture.server.port, user: 'postgres', database: 'postgres' }
+    const leases = fixture.leases(t)
     const lease = await leases.acquire('k', { ttlMs: 30_000 })
     const workers = [
       new SessionWorker({ config, ttlMs: 30_000 }),
       new SessionWorker({ config, ttlMs: 30_000 }),
     ] as const
     t.after(() => Promise.all(workers.map((worker) => worker.kill())))
-    await until('both stand in line', async () => (await bed.number(`${ADVISORY} and objsubid = 2`)) === 2)
+    await until('both stand in line', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 2)
     const [killed, paused] = workers
     const waiting = leases.acquire('k')
-    await until('all stand in line', async () => (await bed.number(`${ADVISORY} and objsubid = 2`)) === 3)
+    await until('all stand in line', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 3)
     await killed.kill()
     paused.pause()
     await lease.release()
     const next = await waiting
     await until(
       'only the paused waiter is queued',
-      async () => (await bed.number(`${ADVISORY} and objsubid = 2`)) === 1,
+      async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 1,
     )
     await next.release()
   })
 
   test('B123: one process asks twice for one key, through one store or two: never two holders', async (t) => {
-    const store = bed.store(t)
+    const store = fixture.store(t)
     const { createLeases } = await import('../../../src/index.js')
-    const managers = [createLeases(store, { ttlMs: 30_000 }), createLeases(store, { ttlMs: 30_000 }), bed.leases(t)]
+    const managers = [createLeases(store, { ttlMs: 30_000 }), createLeases(store, { ttlMs: 30_000 }), fixture.leases(t)]
     let [inside, most] = [0, 0]
     const work = async () => {
       most = Math.max(most, ++inside)

@@ -7,14 +7,14 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
 import { sqliteGuard } from '../../../src/fencing/index.js'
 import type { QuorumOptions } from '../../../src/stores/quorum.js'
-import { now, ownerAt } from '../../support/redis-bed.js'
+import { now, ownerAt } from '../../support/redis/fixture.js'
 import {
   establishedServers,
   forgetfulServers,
   openQuorum,
   type RedisQuorum,
   redisQuorum,
-} from '../../support/redis-quorum.js'
+} from '../../support/redis/quorum.js'
 import { until } from '../../support/until.js'
 
 const PATIENT = { memberTimeoutMs: 1_500 }

@@ -1,11 +1,11 @@
 /** Jobs of several hosts that begin in the same moment, and one whose network is slow: somebody runs, and nobody's failure stands in the way. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { Bench } from '../../support/cli.js'
-import { establishedServers, redisQuorum } from '../../support/redis-quorum.js'
+import { CliFixture } from '../../support/cli/fixture.js'
+import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
 import { until } from '../../support/until.js'
 
-const cli = new Bench()
+const cli = new CliFixture()
 after(() => cli.end())
 const urlsOf = (ports: readonly number[]) => ports.map((port) => `redis://127.0.0.1:${port}`).join(' ')
 

@@ -1,12 +1,12 @@
 /** Several stores on one command line: a quorum of real Redis servers, and what cannot be one. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
-import { establishedServers } from '../../support/redis-quorum.js'
+import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
+import { establishedServers } from '../../support/redis/quorum.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/until.js'
 
-const cli = bench()
+const cli = cliFixture()
 const NESTED = { NODE: process.execPath, MAIN }
 const given = (urls: readonly string[]): string[] => urls.flatMap((url) => ['--store', url])
 

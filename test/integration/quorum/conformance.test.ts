@@ -2,9 +2,9 @@
 import { after } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim, Key } from '../../../src/store.js'
-import { conformanceSharedBy, killedHolder } from '../../support/redis-harness.js'
-import { forgetfulServers, introduced, openQuorum, QUORUM_LIBRARY } from '../../support/redis-quorum.js'
-import { rawLease } from '../../support/redis-raw.js'
+import { conformanceSharedBy, killedHolder } from '../../support/redis/harness.js'
+import { forgetfulServers, introduced, openQuorum, QUORUM_LIBRARY } from '../../support/redis/quorum.js'
+import { rawLease } from '../../support/redis/raw.js'
 
 /** Each with keys and fences of its own on the same servers. */
 const LANES = ['a', 'b', 'c', 'd']

@@ -1,9 +1,9 @@
 /** Many who want one key of a quorum at the same moment. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { contest } from '../../support/quorum-contest.js'
-import { fencesOverRestarts } from '../../support/quorum-fences.js'
-import { establishedServers, redisQuorum } from '../../support/redis-quorum.js'
+import { contest } from '../../support/quorum/contest.js'
+import { fencesOverRestarts } from '../../support/quorum/fences.js'
+import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
 import { until } from '../../support/until.js'
 
 describe('contenders', { concurrency: true }, () => {

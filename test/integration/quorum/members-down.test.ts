@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { type Leases, StoreUnavailableError } from '../../../src/index.js'
-import { Bench } from '../../support/cli.js'
-import { establishedServers, redisQuorum } from '../../support/redis-quorum.js'
+import { CliFixture } from '../../support/cli/fixture.js'
+import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/until.js'
 
@@ -169,7 +169,7 @@ describe('members that fail', { concurrency: 5 }, () => {
   test('a hung member does not keep a finished program alive', async (t) => {
     const { servers } = await redisQuorum(t, establishedServers(3))
     const program = fileURLToPath(new URL('./one-job.js', import.meta.url))
-    const sandbox = new Bench()
+    const sandbox = new CliFixture()
     t.after(() => sandbox.end())
     const start = () =>
       sandbox.spawn(process.execPath, [program, ...servers.map(({ port }) => `${port}`)], { stdin: 'open' })

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Leases, LeasesOptions } from '../../../src/index.js'
-import { type RedisBed, redisBed, untilQueued, untilRenewed } from '../../support/redis-bed.js'
-import { acquireSoon, redisStage } from '../../support/redis-stage.js'
+import { type RedisFixture, redisFixture, untilQueued, untilRenewed } from '../../support/redis/fixture.js'
+import { acquireSoon, redisStage } from '../../support/redis/stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, loadDrivers } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -16,14 +16,14 @@ async function behindProxy(
   t: TestContext,
   library: ClientLibrary,
   options: LeasesOptions,
-): Promise<{ server: RedisServer; bed: RedisBed }> {
+): Promise<{ server: RedisServer; fixture: RedisFixture }> {
   const server = await redisServer()
-  const bed = await redisBed(server, library, options)
+  const fixture = await redisFixture(server, library, options)
   t.after(async () => {
-    await bed.end()
+    await fixture.end()
     await server.end()
   })
-  return { server, bed }
+  return { server, fixture }
 }
 
 const isUnavailable = (call: Promise<unknown>, what: string) => assert.rejects(call, UNAVAILABLE, what)
@@ -37,43 +37,43 @@ await loadDrivers(CLIENTS)
 describe('each client library with its defaults', { concurrency: 6 }, () => {
   for (const library of CLIENTS) {
     test(`B048 B100: ${library.name}: a server that is gone, or accepts and never answers: every call settles`, async (t) => {
-      const { server, bed } = await behindProxy(t, library, { callTimeoutMs: 1_500 })
-      bed.proxy.hole()
-      await Promise.all(acquires(bed.leases, 'mute from the start'))
-      bed.proxy.heal()
-      const lease = await acquireSoon(bed.leases, 'held', { heartbeat: false })
+      const { server, fixture } = await behindProxy(t, library, { callTimeoutMs: 1_500 })
+      fixture.proxy.hole()
+      await Promise.all(acquires(fixture.leases, 'mute from the start'))
+      fixture.proxy.heal()
+      const lease = await acquireSoon(fixture.leases, 'held', { heartbeat: false })
       await server.kill()
       await Promise.all([
-        ...acquires(bed.leases, 'gone since'),
+        ...acquires(fixture.leases, 'gone since'),
         isUnavailable(lease.renew(), 'renew'),
-        isUnavailable(bed.leases.inspect('k'), 'inspect'),
+        isUnavailable(fixture.leases.inspect('k'), 'inspect'),
       ])
       assert.notEqual(await lease.release(), 'released')
       await server.start()
-      await (await acquireSoon(bed.leases, 'k')).release()
+      await (await acquireSoon(fixture.leases, 'k')).release()
     })
 
     test(`B099: ${library.name}: what was asked when the connection breaks is over at once, and asked again on the next one`, async (t) => {
-      const { bed } = await behindProxy(t, library, { renewEveryMs: 500, callTimeoutMs: 20_000 })
-      const beating = await bed.leases.acquire('beating')
+      const { fixture } = await behindProxy(t, library, { renewEveryMs: 500, callTimeoutMs: 20_000 })
+      const beating = await fixture.leases.acquire('beating')
       // A heartbeat under way would be an answer to the renewal below.
-      const lease = await bed.leases.acquire('held', { heartbeat: false, ttlMs: 30_000 })
+      const lease = await fixture.leases.acquire('held', { heartbeat: false, ttlMs: 30_000 })
       for (let round = 0; round < 3; round++) {
         // Neither the question nor its answer gets through.
-        bed.proxy.hang()
+        fixture.proxy.hang()
         // The next connection has to be made, and the server looked at.
-        const acquiring = bed.leases.tryAcquire('k').catch((error) => assert.equal(error.code, UNAVAILABLE.code))
+        const acquiring = fixture.leases.tryAcquire('k').catch((error) => assert.equal(error.code, UNAVAILABLE.code))
         const broken = { ...UNAVAILABLE, message: /connection ended|ECONNRESET|closed/ }
-        const others = [assert.rejects(lease.renew(), broken), assert.rejects(bed.leases.inspect('held'), broken)]
+        const others = [assert.rejects(lease.renew(), broken), assert.rejects(fixture.leases.inspect('held'), broken)]
         await sleep(10)
-        bed.proxy.heal()
-        bed.proxy.cut()
+        fixture.proxy.heal()
+        fixture.proxy.cut()
         await Promise.all(others)
         await (await acquiring)?.release()
         assert.ok(lease.held)
-        assert.equal((await bed.leases.inspect('held'))?.fence, lease.fence, 'the next one works')
+        assert.equal((await fixture.leases.inspect('held'))?.fence, lease.fence, 'the next one works')
       }
-      await untilRenewed(bed.events, 'beating')
+      await untilRenewed(fixture.events, 'beating')
       assert.equal(await beating.release(), 'released')
       await lease.release()
     })

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Lease, Leases } from '../../../src/index.js'
 import { KeySpace } from '../../../src/stores/redis/keys.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { type RedisStage, redisStage } from '../../support/redis-stage.js'
+import { type RedisStage, redisStage } from '../../support/redis/stage.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 

@@ -8,10 +8,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import { createLeases, type Store } from '../../../src/index.js'
-import { firstWord, runChild } from '../../support/child.js'
-import { now, redisBed, SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
-import { complaints, manyKeys } from '../../support/redis-memory.js'
-import { acquireSoon, redisStage } from '../../support/redis-stage.js'
+import { firstOutput, runChild } from '../../support/child.js'
+import { now, redisFixture, SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
+import { complaints, manyKeys } from '../../support/redis/memory.js'
+import { acquireSoon, redisStage } from '../../support/redis/stage.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -69,7 +69,7 @@ test('B091: 1,000 keys, half of them of a process that was killed: nothing but t
   const child = spawn(process.execPath, [ABANDONS, `${stage.server.port}`, `${ttlMs}`, '500'], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
-  await firstWord(child)
+  await firstOutput(child)
   child.kill('SIGKILL')
   await once(child, 'exit')
   const killedAt = now()
@@ -129,31 +129,31 @@ describe('outages', { concurrency: true }, () => {
   for (const how of ['silent', 'refusing'] as const) {
     test(`B102: an outage longer than the TTL (${how}) with 50 leases and 50 waiters: requests and connections stay bounded`, async (t) => {
       const stage = await redisStage(t)
-      const bed = await redisBed(stage.server, CLIENTS[how === 'silent' ? 1 : 4] as ClientLibrary, SHORT_TTL)
-      stage.atEnd(() => bed.end())
+      const fixture = await redisFixture(stage.server, CLIENTS[how === 'silent' ? 1 : 4] as ClientLibrary, SHORT_TTL)
+      stage.atEnd(() => fixture.end())
       const others = await stage.leases({}, { ttlMs: 30_000 })
       const warned: string[] = []
       const onWarning = (warning: Error) => warned.push(warning.message)
       process.on('warning', onWarning)
       const signal = new AbortController().signal
       const theirs = await Promise.all(Array.from({ length: 50 }, (_, n) => others.acquire(`theirs ${n}`)))
-      const ours = await Promise.all(Array.from({ length: 50 }, (_, n) => bed.leases.acquire(`ours ${n}`)))
-      const waiting = theirs.map(({ key }) => bed.leases.acquire(key, { signal }).catch((error) => error))
+      const ours = await Promise.all(Array.from({ length: 50 }, (_, n) => fixture.leases.acquire(`ours ${n}`)))
+      const waiting = theirs.map(({ key }) => fixture.leases.acquire(key, { signal }).catch((error) => error))
       await untilQueued(others, 'theirs 49')
-      const before = { at: now(), sent: bed.proxy.counts }
-      if (how === 'silent') bed.proxy.hole()
+      const before = { at: now(), sent: fixture.proxy.counts }
+      if (how === 'silent') fixture.proxy.hole()
       else {
-        bed.proxy.refuse()
-        bed.proxy.cut()
+        fixture.proxy.refuse()
+        fixture.proxy.cut()
       }
       await sleep(4000)
-      const sent = bed.proxy.counts
+      const sent = fixture.proxy.counts
       const connections = sent.connections - before.sent.connections
       // Another one every 400 ms for questions, and for notifications; where it is refused, at once after a pause.
       assert.ok(connections < (now() - before.at) / { silent: 100, refusing: 15 }[how], `${connections} connections`)
       assert.ok(sent.lostRequestBytes < 1e6, `${sent.lostRequestBytes} bytes were sent in vain`)
-      bed.proxy.heal()
-      const lease = await acquireSoon(bed.leases, 'new')
+      fixture.proxy.heal()
+      const lease = await acquireSoon(fixture.leases, 'new')
       await lease.release()
       await Promise.all([...ours, ...theirs].map((each) => each.release()))
       for (const each of await Promise.all(waiting)) await each.release?.()

@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { plainClaim } from '../../support/claims.js'
-import { now, untilQueued } from '../../support/redis-bed.js'
-import { killedHolder } from '../../support/redis-harness.js'
-import { redisStage } from '../../support/redis-stage.js'
+import { now, untilQueued } from '../../support/redis/fixture.js'
+import { killedHolder } from '../../support/redis/harness.js'
+import { redisStage } from '../../support/redis/stage.js'
 
 const LINE = 'holdfast:line:default:k'
 

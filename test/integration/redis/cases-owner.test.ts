@@ -5,8 +5,8 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease } from '../../../src/index.js'
 import { plainClaim } from '../../support/claims.js'
-import { now, ownerAt, redisBed, SHORT_TTL } from '../../support/redis-bed.js'
-import { redisStage } from '../../support/redis-stage.js'
+import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
+import { redisStage } from '../../support/redis/stage.js'
 import { IOREDIS } from '../../support/servers/redis-clients.js'
 
 /** Of its own for each call: Node warns of many listeners on one. */
@@ -15,20 +15,20 @@ const KEY = 'holdfast:lease:default:k'
 describe('ownership', { concurrency: 4 }, () => {
   test('B025: a release whose answer is late, or of one that expired, does not touch the lease taken meanwhile', async (t) => {
     const stage = await redisStage(t)
-    const bed = await redisBed(stage.server, IOREDIS, { callTimeoutMs: 1_500 })
-    stage.atEnd(() => bed.end())
+    const fixture = await redisFixture(stage.server, IOREDIS, { callTimeoutMs: 1_500 })
+    stage.atEnd(() => fixture.end())
     const others = await stage.leases()
-    const first = await bed.leases.acquire('k')
-    bed.proxy.delay({ replies: 200 })
+    const first = await fixture.leases.acquire('k')
+    fixture.proxy.delay({ replies: 200 })
     const releasing = first.release()
     const second = await others.acquire('k')
     assert.equal(await releasing, 'released')
     assert.ok(second.held)
     assert.equal(await ownerAt(stage.server, 'k'), second.owner)
-    bed.proxy.heal()
+    fixture.proxy.heal()
     await second.release()
 
-    const expired = await bed.leases.acquire('k', { ttlMs: 3_000, heartbeat: false })
+    const expired = await fixture.leases.acquire('k', { ttlMs: 3_000, heartbeat: false })
     const third = await others.acquire('k')
     assert.equal(await expired.release(), 'lost')
     await sleep(50)
@@ -132,7 +132,7 @@ describe('ownership', { concurrency: 4 }, () => {
       await stage.server.send('DEL', KEY)
     }
 
-    const late = await redisBed(stage.server, IOREDIS)
+    const late = await redisFixture(stage.server, IOREDIS)
     stage.atEnd(() => late.end())
     await late.leases.inspect('k')
     late.proxy.hang()

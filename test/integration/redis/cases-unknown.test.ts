@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Leases, LeasesOptions } from '../../../src/index.js'
-import { ownerAt, type RedisBed, redisBed } from '../../support/redis-bed.js'
-import { acquireSoon, type RedisStage, redisStage } from '../../support/redis-stage.js'
+import { ownerAt, type RedisFixture, redisFixture } from '../../support/redis/fixture.js'
+import { acquireSoon, type RedisStage, redisStage } from '../../support/redis/stage.js'
 import { CLIENTS, type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
@@ -15,20 +15,20 @@ const UNAVAILABLE = { code: 'ERR_LEASE_UNAVAILABLE' }
 interface Scene {
   readonly stage: RedisStage
   /** Behind a proxy. */
-  readonly bed: RedisBed
+  readonly fixture: RedisFixture
   readonly others: Leases
 }
 
 async function scene(t: TestContext, options: LeasesOptions = {}, library = CLIENTS[1]): Promise<Scene> {
   const stage = await redisStage(t)
-  const bed = await redisBed(stage.server, library as ClientLibrary, { callTimeoutMs: 1_500, ...options })
-  stage.atEnd(() => bed.end())
+  const fixture = await redisFixture(stage.server, library as ClientLibrary, { callTimeoutMs: 1_500, ...options })
+  stage.atEnd(() => fixture.end())
   const others = await stage.leases()
   // Connected, and the scripts known: what is lost before that never ran.
-  const first = await acquireSoon(bed.leases, 'first', { heartbeat: false })
+  const first = await acquireSoon(fixture.leases, 'first', { heartbeat: false })
   await first.renew()
   await first.release()
-  return { stage, bed, others }
+  return { stage, fixture, others }
 }
 
 await loadDrivers()
@@ -37,15 +37,15 @@ await loadDrivers()
 describe('answers that are lost or late', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
     test(`B060: ${library.name}: the acquire ran and its answer was lost, TTL 30 s: free again within moments, for us and for others`, async (t) => {
-      const { stage, bed, others } = await scene(t, {}, library)
-      for (const next of [bed.leases, others]) {
+      const { stage, fixture, others } = await scene(t, {}, library)
+      for (const next of [fixture.leases, others]) {
         // It may have been released already: its fence stays.
         const fence = () => stage.server.send('GET', 'holdfast:fence')
         const before = await fence()
-        bed.proxy.loseReplies()
-        await assert.rejects(bed.leases.acquire('k', { waitMs: 0 }), UNAVAILABLE)
+        fixture.proxy.loseReplies()
+        await assert.rejects(fixture.leases.acquire('k', { waitMs: 0 }), UNAVAILABLE)
         assert.notEqual(await fence(), before, 'it did run')
-        bed.proxy.heal()
+        fixture.proxy.heal()
         const lease = await acquireSoon(next, 'k')
         assert.equal(await lease.release(), 'released')
       }
@@ -53,13 +53,13 @@ describe('answers that are lost or late', { concurrency: true }, () => {
   }
 
   test('B131: whatever instant a wait ends or is cancelled at, the key is free for the next one after it failed', async (t) => {
-    const { stage, bed, others } = await scene(t)
-    bed.proxy.delay(1)
+    const { stage, fixture, others } = await scene(t)
+    fixture.proxy.delay(1)
     const round = async (key: string, n: number) => {
       const holder = await others.acquire(key)
       const cancel = new AbortController()
       const isCancelled = n % 2 === 0
-      const waiting = bed.leases.acquire(key, { waitMs: isCancelled ? 20_000 : 40, signal: cancel.signal })
+      const waiting = fixture.leases.acquire(key, { waitMs: isCancelled ? 20_000 : 40, signal: cancel.signal })
       const settled = waiting.then(
         (lease) => ({ lease }),
         () => ({ lease: null }),
@@ -88,17 +88,17 @@ describe('answers that are lost or late', { concurrency: true }, () => {
   })
 
   test('B173: a request that arrives after its caller has given up is given back, and nobody waits for a TTL', async (t) => {
-    const { stage, bed, others } = await scene(t)
+    const { stage, fixture, others } = await scene(t)
     const fence = () => stage.server.send('GET', 'holdfast:fence')
     for (const how of ['cancelled', 'timed out'] as const) {
-      await bed.leases.inspect('k')
+      await fixture.leases.inspect('k')
       const before = await fence()
-      bed.proxy.hang()
+      fixture.proxy.hang()
       await assert.rejects(
-        bed.leases.acquire('k', how === 'cancelled' ? { signal: AbortSignal.timeout(50) } : { waitMs: 0 }),
+        fixture.leases.acquire('k', how === 'cancelled' ? { signal: AbortSignal.timeout(50) } : { waitMs: 0 }),
       )
       assert.equal(await ownerAt(stage.server, 'k'), null)
-      bed.proxy.heal()
+      fixture.proxy.heal()
       await until('the late request is granted', async () => (await fence()) !== before)
       const lease = await others.acquire('k', { waitMs: 10_000 })
       assert.equal(await lease.release(), 'released')
@@ -107,52 +107,52 @@ describe('answers that are lost or late', { concurrency: true }, () => {
 
   for (const library of NEWEST_CLIENTS) {
     test(`B198: ${library.name}: a renewal that ran although its answer was lost is no loss; nor is a release`, async (t) => {
-      const { stage, bed } = await scene(t, {}, library)
-      const lease = await bed.leases.acquire('k', { heartbeat: false })
+      const { stage, fixture } = await scene(t, {}, library)
+      const lease = await fixture.leases.acquire('k', { heartbeat: false })
       await stage.server.send('PEXPIRE', KEY, 15_000)
-      bed.proxy.loseReplies()
+      fixture.proxy.loseReplies()
       await assert.rejects(lease.renew(), UNAVAILABLE)
       assert.ok(Number(await stage.server.send('PTTL', KEY)) > 15_000, 'it did run')
-      bed.proxy.heal()
+      fixture.proxy.heal()
       await until('the store has reconnected', () => lease.renew().then(() => true))
       await lease.renew()
       assert.ok(lease.held)
       assert.equal(await ownerAt(stage.server, 'k'), lease.owner)
 
-      bed.proxy.loseReplies()
+      fixture.proxy.loseReplies()
       const releasing = lease.release()
       await until('the release has run', async () => (await ownerAt(stage.server, 'k')) === null)
-      bed.proxy.heal()
+      fixture.proxy.heal()
       assert.notEqual(await releasing, 'lost')
     })
   }
 
   test('B043: the server is paused during an acquire: the call fails in time, and nothing is renewed or kept afterwards', async (t) => {
-    const { stage, bed } = await scene(t, { renewEveryMs: 100 })
+    const { stage, fixture } = await scene(t, { renewEveryMs: 100 })
     const fence = () => stage.server.send('GET', 'holdfast:fence')
     const before = await fence()
     await stage.server.send('CLIENT', 'PAUSE', 60_000, 'WRITE')
-    await assert.rejects(bed.leases.acquire('k', { waitMs: 100 }), UNAVAILABLE)
+    await assert.rejects(fixture.leases.acquire('k', { waitMs: 100 }), UNAVAILABLE)
     await stage.server.send('CLIENT', 'UNPAUSE')
     await until('the late request is granted', async () => (await fence()) !== before)
     await until('it is released before its TTL', async () => (await stage.server.send('GET', KEY)) === null)
     await sleep(300)
     assert.equal(
-      bed.events.filter(({ type, key }) => key === 'k' && (type === 'renewed' || type === 'acquired')).length,
+      fixture.events.filter(({ type, key }) => key === 'k' && (type === 'renewed' || type === 'acquired')).length,
       0,
     )
   })
 
   test('B172: a release that the connection took with it is asked again in the background: the next one does not wait for the TTL', async (t) => {
-    const { stage, bed, others } = await scene(t, { ttlMs: 20_000 })
+    const { stage, fixture, others } = await scene(t, { ttlMs: 20_000 })
     for (const lost of ['the question', 'the answer']) {
-      const lease = await bed.leases.acquire('k')
-      if (lost === 'the question') bed.proxy.hang()
-      else bed.proxy.loseReplies()
+      const lease = await fixture.leases.acquire('k')
+      if (lost === 'the question') fixture.proxy.hang()
+      else fixture.proxy.loseReplies()
       const releasing = lease.release()
       await sleep(20)
-      bed.proxy.cut()
-      bed.proxy.heal()
+      fixture.proxy.cut()
+      fixture.proxy.heal()
       assert.match(await releasing, /released|unknown/)
       const next = await others.acquire('k', { waitMs: 10_000 })
       assert.equal(await next.release(), 'released')

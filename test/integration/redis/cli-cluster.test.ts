@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench } from '../../support/cli.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { type RedisCluster, redisCluster } from '../../support/servers/redis-cluster.js'
 import { until } from '../../support/until.js'
 
-const cli = bench()
+const cli = cliFixture()
 /** A command that runs until it was seen. */
 const WHEN_SEEN = 'touch "up-$HOLDFAST_KEY"; until [ -e seen ]; do sleep 0.1; done; echo "fence $HOLDFAST_FENCE"'
 const PASSWORD = 'geheim@1/2'

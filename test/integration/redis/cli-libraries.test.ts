@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench, ONE_LINE } from '../../support/cli.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { cliBeside, ROOT } from '../../support/packaging.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
-const cli = bench()
+const cli = cliFixture()
 const TRUSTING = ['run', '--trust-restart', '--quiet']
 
 const installed = (name: string, packages: Record<string, string>) => cliBeside(join(cli.folder, name), packages)

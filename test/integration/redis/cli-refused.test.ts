@@ -4,11 +4,11 @@ import { readFileSync, rmSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench, ONE_LINE } from '../../support/cli.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { freePort } from '../../support/servers/launched.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
-const cli = bench()
+const cli = cliFixture()
 const LOG = join(cli.folder, 'log')
 /** Every way to ask, and what may be said where one way is not concerned. */
 const asking = (url: string) => {

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
+import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
+import { needsCommands, screen } from '../../support/cli/tmux.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { needsCommands, screen } from '../../support/tmux.js'
 
-const cli = bench()
+const cli = cliFixture()
 const RUN = ['run', '--ttl', '6s']
 const WHY =
   /redis at \S+ is not ready to grant "k" for another \d+(?:\.\d)?s: it started \d+ s ago, .*appendonly no.*max-ttl (?:30s|20s).*--trust-restart/

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { bench } from '../../support/cli.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { type SentinelSet, sentinelSet } from '../../support/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 
-const cli = bench()
+const cli = cliFixture()
 const PASSWORD = 'geheim@1/2'
 const SENTINEL_PASSWORD = 'geheim-3'
 

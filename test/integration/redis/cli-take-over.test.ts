@@ -1,8 +1,8 @@
 /** A holder killed with -9 on Redis, which cannot see a death: the next one holds when the ttl has ended, and never before. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { DEFAULTS } from '../../../src/options.js'
-import { takeOvers } from '../../support/redis-take-over.js'
+import { DEFAULTS } from '../../../src/core/options.js'
+import { takeOvers } from '../../support/redis/take-over.js'
 
 /** One kill each; twenty are `npm run soak -- redis-take-over`. */
 const TTL_MS = 6_000

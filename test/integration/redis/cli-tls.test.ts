@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, type TestContext, test } from 'node:test'
 import { createServer } from 'node:tls'
-import { bench } from '../../support/cli.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import {
   assertRan,
   assertRejected,
@@ -14,14 +14,14 @@ import {
   type Host,
   listen,
   runOn,
-} from '../../support/cli-tls.js'
+} from '../../support/cli/tls.js'
 import { cliBeside } from '../../support/packaging.js'
 import { freePort } from '../../support/servers/launched.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { MASTER, Sentinel } from '../../support/servers/redis-sentinel.js'
 import { until } from '../../support/until.js'
 
-const cli = bench()
+const cli = cliFixture()
 const certificates = {
   localhost: certificateFor(cli.folder, 'localhost'),
   '127.0.0.1': certificateFor(cli.folder, '127.0.0.1'),

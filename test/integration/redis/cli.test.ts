@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { alive, bench, eventually, MAIN, ONE_LINE, type Running } from '../../support/cli.js'
+import { alive, cliFixture, eventually, MAIN, ONE_LINE, type Running } from '../../support/cli/fixture.js'
 import { establishedRedis, type RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
-const cli = bench()
+const cli = cliFixture()
 const PASSWORD = 'geheim@1/2'
 const SECRET = /geheim/
 const MAX_TTL_MS = 9_000

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { redisStore } from '../../../src/stores/redis.js'
-import { now, ownerAt, type RedisBed, redisBed } from '../../support/redis-bed.js'
-import { Diary, endOfBelief } from '../../support/redis-belief.js'
+import { Diary, endOfBelief } from '../../support/redis/belief.js'
+import { now, ownerAt, type RedisFixture, redisFixture } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
@@ -16,36 +16,36 @@ const [LIBRARY = assert.fail('no client library')] = CLIENTS
 async function playing(
   play: (
     server: RedisServer,
-    bed: (diary?: Diary | null, trustRestart?: boolean) => Promise<RedisBed>,
+    fixture: (diary?: Diary | null, trustRestart?: boolean) => Promise<RedisFixture>,
   ) => Promise<void>,
 ): Promise<void> {
   const server = await redisServer({ clock: true })
-  const beds: RedisBed[] = []
+  const fixtures: RedisFixture[] = []
   try {
     await play(server, async (diary, trustRestart = true) => {
       const observe = diary && { observe: diary.observe }
-      const bed = await redisBed(server, LIBRARY, {
+      const fixture = await redisFixture(server, LIBRARY, {
         ttlMs: TTL_MS,
         // Not what is measured here, and short of time on a loaded machine.
         callTimeoutMs: TTL_MS / 2,
         store: { maxTtlMs: TTL_MS, trustRestart },
         ...observe,
       })
-      beds.push(bed)
-      return bed
+      fixtures.push(fixture)
+      return fixture
     })
   } finally {
-    await Promise.all(beds.map((bed) => bed.end()))
+    await Promise.all(fixtures.map((fixture) => fixture.end()))
     await server.end()
   }
 }
 
-const grantedAtOnce = ({ leases }: RedisBed, key: string) => leases.acquire(key, { waitMs: 0 })
+const grantedAtOnce = ({ leases }: RedisFixture, key: string) => leases.acquire(key, { waitMs: 0 })
 
 describe('the wall clock of the server is stepped', { concurrency: true }, () => {
   test('B079: an hour forward while held: leases end at once, their holders learn it with the next renewal, fences grow', () =>
-    playing(async (server, bed) => {
-      const [one, other] = [await bed(), await bed()]
+    playing(async (server, fixture) => {
+      const [one, other] = [await fixture(), await fixture()]
       const gone = await one.leases.acquire('gone')
       await grantedAtOnce(other, 'other')
       const taken = await one.leases.acquire('taken', { heartbeat: false })
@@ -67,11 +67,11 @@ describe('the wall clock of the server is stepped', { concurrency: true }, () =>
     }))
 
   test('an hour back: who lives renews, who has died keeps the key until it is revoked, fences grow', () =>
-    playing(async (server, bed) => {
+    playing(async (server, fixture) => {
       const diary = new Diary()
-      const [one, other] = [await bed(), await bed(diary)]
+      const [one, other] = [await fixture(), await fixture(diary)]
       const alive = await one.leases.acquire('alive')
-      const dying = await bed()
+      const dying = await fixture()
       const dead = await dying.leases.acquire('dead')
       dying.proxy.hole()
       server.stepClock(-HOUR_MS)
@@ -98,15 +98,15 @@ describe('the wall clock of the server is stepped', { concurrency: true }, () =>
     ['behind', -HOUR_MS],
   ] as const) {
     test(`started with a clock an hour ${what} ours: its uptime counts for nothing, what was watched does`, () =>
-      playing(async (server, bed) => {
-        const before = await grantedAtOnce(await bed(), 'k')
+      playing(async (server, fixture) => {
+        const before = await grantedAtOnce(await fixture(), 'k')
         await server.kill()
         server.stepClock(byMs)
         await server.start({ empty: true })
         // Old enough, and yet not believed.
         await sleep(WAIT_MS + 100)
         const diary = new Diary()
-        const careful = await bed(diary, false)
+        const careful = await fixture(diary, false)
         const beganAt = now()
         const lease = await careful.leases.acquire('k', { waitMs: 3 * WAIT_MS })
         const waitedMs = now() - beganAt
@@ -125,9 +125,9 @@ describe('the wall clock of the server is stepped', { concurrency: true }, () =>
       }))
 
     test(`stepped ${byMs > 0 ? 'forward' : 'back'} while young: nothing is granted sooner`, () =>
-      playing(async (server, bed) => {
+      playing(async (server, fixture) => {
         const diary = new Diary()
-        const [watching, late] = [await bed(diary, false), await bed(null, false)]
+        const [watching, late] = [await fixture(diary, false), await fixture(null, false)]
         const startedAt = now()
         await server.kill()
         await server.start({ empty: true })
@@ -163,4 +163,4 @@ describe('the wall clock of the server is stepped', { concurrency: true }, () =>
 })
 
 /** A grant that is waited for. */
-const grantedAfter = ({ leases }: RedisBed, key: string) => leases.acquire(key, { waitMs: 20_000 })
+const grantedAfter = ({ leases }: RedisFixture, key: string) => leases.acquire(key, { waitMs: 20_000 })

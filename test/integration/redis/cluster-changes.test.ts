@@ -5,10 +5,10 @@ import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Lease, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { type Belief, judge } from '../../support/beliefs.js'
-import { now, SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
-import { endOfBelief } from '../../support/redis-belief.js'
-import { clusterBed, nameWhere, slotOfName } from '../../support/redis-cluster-bed.js'
-import { refusal, SECRET } from '../../support/redis-errors.js'
+import { endOfBelief } from '../../support/redis/belief.js'
+import { clusterFixture, nameWhere, slotOfName } from '../../support/redis/cluster-fixture.js'
+import { refusal, SECRET } from '../../support/redis/errors.js'
+import { now, SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 import { redisCluster } from '../../support/servers/redis-cluster.js'
@@ -37,15 +37,15 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
     Promise.all(held.map((lease) => until('the new primary renews the lease', () => lease.renew().then(() => true))))
 
   test('the slot of a key that is held and wanted moves five times: nothing is lost, nothing doubled, fences grow', async () => {
-    const beds = [IOREDIS, NODE_REDIS, IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library))
+    const fixtures = [IOREDIS, NODE_REDIS, IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library))
     const slot = slotOfName('held')
     const wanted = nameWhere('wanted', (each) => each === slot)
     const beliefs: Belief[] = []
     let over = false
     try {
-      const held = await beds[0]?.leases.acquire('held')
+      const held = await fixtures[0]?.leases.acquire('held')
       assert.ok(held)
-      const contenders = beds.map(async ({ leases }, i) => {
+      const contenders = fixtures.map(async ({ leases }, i) => {
         while (!over) {
           const lease = await leases.acquire(wanted, { waitMs: 10_000 })
           const from = now()
@@ -76,18 +76,18 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       assert.deepEqual(judge(beliefs), { overlaps: [], fencesOutOfOrder: [] })
     } finally {
       over = true
-      await Promise.all(beds.map((bed) => bed.end()))
+      await Promise.all(fixtures.map((fixture) => fixture.end()))
     }
   })
 
   for (const library of [IOREDIS, NODE_REDIS]) {
     test(`${library.name}: who waits follows the slot of the key, and is told on its new node`, async () => {
-      const beds = [clusterBed(cluster, library), clusterBed(cluster, library, SHORT_TTL)] as const
+      const fixtures = [clusterFixture(cluster, library), clusterFixture(cluster, library, SHORT_TTL)] as const
       const slot = slotOfName('followed')
       try {
-        const held = await beds[0].leases.acquire('followed')
-        const waiting = beds[1].leases.acquire('followed')
-        await untilQueued(beds[0].leases, 'followed')
+        const held = await fixtures[0].leases.acquire('followed')
+        const waiting = fixtures[1].leases.acquire('followed')
+        await untilQueued(fixtures[0].leases, 'followed')
         const from = await cluster.masterOf(slot)
         const to = cluster.servers.slice(0, 3).find((each) => each !== from)
         assert.ok(to)
@@ -102,26 +102,26 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
         await held.release()
         await (await waiting).release()
       } finally {
-        await Promise.all(beds.map((bed) => bed.end()))
+        await Promise.all(fixtures.map((fixture) => fixture.end()))
       }
     })
   }
 
   test('the master of a key that is held dies, and its replica takes over: the lease goes on', async () => {
-    const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { ttlMs: 30_000 }))
+    const fixtures = [IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library, { ttlMs: 30_000 }))
     try {
       const slot = slotOfName('a')
       const names = ['a', nameWhere('b', (each) => each === slot)]
-      const held = await Promise.all(beds.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
+      const held = await Promise.all(fixtures.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
       await untilReplicated(slot)
-      const [before] = await Promise.all(beds.map(({ store }) => store.probe(call)))
+      const [before] = await Promise.all(fixtures.map(({ store }) => store.probe(call)))
       const { old } = await cluster.failover(slot)
       await renewAll(held)
       for (const lease of held) assert.ok(lease.held)
-      const after = await beds[0]?.store.probe(call)
+      const after = await fixtures[0]?.store.probe(call)
       assert.equal(after?.id, before?.id, 'the same cluster')
       assert.notEqual(after?.incarnation, before?.incarnation, 'another life')
-      const waiting = beds[1]?.leases.acquire('a', { waitMs: 20_000 })
+      const waiting = fixtures[1]?.leases.acquire('a', { waitMs: 20_000 })
       const [first] = held
       await first?.release()
       const next = await waiting
@@ -130,19 +130,19 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await old.start()
       await cluster.waitUntilSettled()
     } finally {
-      await Promise.all(beds.map((bed) => bed.end()))
+      await Promise.all(fixtures.map((fixture) => fixture.end()))
     }
   })
 
   test('the master changes by order, and one that hangs is replaced: leases go on, by what the others say', async () => {
-    const beds = [IOREDIS, NODE_REDIS].map((library) =>
-      clusterBed(cluster, library, { ttlMs: 30_000, callTimeoutMs: 1_500 }),
+    const fixtures = [IOREDIS, NODE_REDIS].map((library) =>
+      clusterFixture(cluster, library, { ttlMs: 30_000, callTimeoutMs: 1_500 }),
     )
     const slot = slotOfName('c')
     const names = ['c', nameWhere('d', (each) => each === slot)]
     let hung: RedisServer | undefined
     try {
-      const held = await Promise.all(beds.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
+      const held = await Promise.all(fixtures.map(({ leases }, i) => leases.acquire(names[i] ?? '')))
       await cluster.manualFailover(slot)
       await cluster.waitUntilSettled()
       hung = await cluster.masterOf(slot)
@@ -151,20 +151,20 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await renewAll(held)
       for (const lease of held) assert.ok(lease.held)
       await held[0]?.release()
-      const again = await beds[1]?.leases.acquire('c', { waitMs: 20_000 })
+      const again = await fixtures[1]?.leases.acquire('c', { waitMs: 20_000 })
       assert.ok(again && held[0] && again.fence > held[0].fence)
       await Promise.all([again.release(), held[1]?.release()])
     } finally {
       hung?.resume()
-      await Promise.all(beds.map((bed) => bed.end()))
+      await Promise.all(fixtures.map((fixture) => fixture.end()))
       await cluster.waitUntilSettled()
     }
   })
 
   test('a lease that its replica never had is lost with the master: its holder is told, and fences still grow', async () => {
-    const bed = clusterBed(cluster, IOREDIS, { ttlMs: 30_000, renewEveryMs: 500 })
-    const other = clusterBed(cluster, NODE_REDIS)
-    const careful = clusterBed(cluster, IOREDIS, { store: { waitReplicas: 1 } })
+    const fixture = clusterFixture(cluster, IOREDIS, { ttlMs: 30_000, renewEveryMs: 500 })
+    const other = clusterFixture(cluster, NODE_REDIS)
+    const careful = clusterFixture(cluster, IOREDIS, { store: { waitReplicas: 1 } })
     try {
       const slot = slotOfName('lost')
       const name = nameWhere('safe', (each) => each === slot)
@@ -172,7 +172,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await cluster.stallReplication(slot)
       const refused = await careful.leases.acquire(name, { waitMs: 0 }).then(granted, (each) => each)
       assert.match(`${refused}`, /replica/)
-      const lease = await bed.leases.acquire('lost')
+      const lease = await fixture.leases.acquire('lost')
       await cluster.failover(slot)
       const next = await other.leases.acquire('lost', { waitMs: 20_000 })
       assert.ok(next.fence > lease.fence)
@@ -180,7 +180,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       assert.equal(await lease.release(), 'lost')
       await next.release()
     } finally {
-      await Promise.all([bed.end(), other.end(), careful.end()])
+      await Promise.all([fixture.end(), other.end(), careful.end()])
     }
   })
 })
@@ -192,15 +192,15 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
 
   test('a wrong password, an unknown user: told by name, without secrets', async () => {
     for (const library of [IOREDIS, NODE_REDIS]) {
-      const bed = clusterBed(cluster, library, { client: { password: `${SECRET}?` } })
-      const error = await bed.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
+      const fixture = clusterFixture(cluster, library, { client: { password: `${SECRET}?` } })
+      const error = await fixture.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
       assert.ok(error instanceof StoreUnavailableError, `${error}`)
       assert.match(
         error.message,
         /^redis cluster at .* could not acquire "k": .*the user name or the password is wrong \(WRONGPASS /,
       )
       assert.ok(!error.message.includes(SECRET))
-      await bed.end()
+      await fixture.end()
     }
   })
 
@@ -212,18 +212,18 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
         cluster.servers.map((server) => server.send('ACL', 'SETUSER', 'leases', 'reset', 'on', `>${SECRET}`, ...given)),
       )
     await grant(rights)
-    const bed = clusterBed(cluster, IOREDIS, { client: user })
-    const lease = await bed.leases.acquire('rights')
-    const waiting = bed.leases.acquire('rights', { waitMs: 20_000 })
+    const fixture = clusterFixture(cluster, IOREDIS, { client: user })
+    const lease = await fixture.leases.acquire('rights')
+    const waiting = fixture.leases.acquire('rights', { waitMs: 20_000 })
     const names = []
-    for await (const { key } of bed.leases.list()) names.push(key)
+    for await (const { key } of fixture.leases.list()) names.push(key)
     assert.deepEqual(names, ['rights'])
     await lease.release()
     await (await waiting).release()
-    await bed.end()
+    await fixture.end()
     for (const missing of ['+cluster|slots', '+cluster|info']) {
       await grant(rights.filter((right) => right !== missing))
-      const poor = clusterBed(cluster, NODE_REDIS, { client: user })
+      const poor = clusterFixture(cluster, NODE_REDIS, { client: user })
       const error = await poor.leases.acquire('rights', { waitMs: 0 }).then(granted, (each) => each)
       assert.match(`${error}`, /its user may not run CLUSTER\|(?:SLOTS|INFO); what the user needs is in docs/)
       await poor.end()
@@ -236,35 +236,35 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
     assert.ok(error instanceof StoreUnsafeError, `${error}`)
     assert.match(error.message, /is a node of a Redis Cluster .* give the store a cluster client/)
     const single = await redisServer()
-    const bed = clusterBed({ ports: [single.port] }, IOREDIS)
-    const told = await bed.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
+    const fixture = clusterFixture({ ports: [single.port] }, IOREDIS)
+    const told = await fixture.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
     assert.ok(told instanceof StoreUnsafeError, `${told}`)
     assert.match(told.message, /is no node of a Redis Cluster .* give the store a client for one server, or redis:\/\//)
-    await bed.end()
+    await fixture.end()
     await single.end()
   })
 
   test('one node down: only what lies there cannot be had, and says so; all down: nothing', async () => {
-    const beds = [IOREDIS, NODE_REDIS].map((library) => clusterBed(cluster, library, { client }))
+    const fixtures = [IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library, { client }))
     try {
       const master = await cluster.masterOf(slotOfName('x'))
       const [first, last] = (await cluster.told(master)).find(({ port }) => port === master.port)?.slots[0] ?? [0, 0]
       const elsewhere = nameWhere('y', (slot) => slot < first || slot > last)
-      for (const { leases } of beds) await (await leases.acquire('x')).release()
+      for (const { leases } of fixtures) await (await leases.acquire('x')).release()
       await master.kill()
-      for (const { leases } of beds) {
+      for (const { leases } of fixtures) {
         await (await leases.acquire(elsewhere, { waitMs: 1_000 })).release()
         const error = await leases.acquire('x', { waitMs: 0 }).then(granted, (each) => each)
         assert.ok(error instanceof StoreUnavailableError, `${error}`)
         assert.match(error.message, /could not acquire "x": /)
       }
       await Promise.all(cluster.servers.map((server) => server.kill()))
-      for (const { leases } of beds) {
+      for (const { leases } of fixtures) {
         const error = await leases.acquire(elsewhere, { waitMs: 0 }).then(granted, (each) => each)
         assert.ok(error instanceof StoreUnavailableError, `${error}`)
       }
     } finally {
-      await Promise.all(beds.map((bed) => bed.end()))
+      await Promise.all(fixtures.map((fixture) => fixture.end()))
     }
   })
 })

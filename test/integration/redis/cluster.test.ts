@@ -1,7 +1,7 @@
 /** The whole suite on a Redis Cluster, divided between the drivers. */
 import { after } from 'node:test'
-import { clusterHarness } from '../../support/redis-cluster-bed.js'
-import { conformanceSharedBy } from '../../support/redis-harness.js'
+import { clusterHarness } from '../../support/redis/cluster-fixture.js'
+import { conformanceSharedBy } from '../../support/redis/harness.js'
 import { redisCluster } from '../../support/servers/redis-cluster.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
 

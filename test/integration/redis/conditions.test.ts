@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
-import { now, ownerAt, redisBed, SHORT_TTL } from '../../support/redis-bed.js'
-import { Diary, endOfBelief } from '../../support/redis-belief.js'
+import { Diary, endOfBelief } from '../../support/redis/belief.js'
+import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import type { RawConnection } from '../../support/servers/resp.js'
@@ -120,13 +120,13 @@ async function refusing(condition: Condition, library = ONE): Promise<void> {
   const server = await redisServer({ args })
   const wire = await server.connection()
   const diary = new Diary()
-  const bed = await redisBed(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: diary.observe })
+  const fixture = await redisFixture(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: diary.observe })
   try {
     await condition.prepare?.({ server, wire })
-    const lease = await bed.leases.acquire('held')
+    const lease = await fixture.leases.acquire('held')
     await condition.begin({ server, wire })
     const begunAt = now()
-    const refusal = await refusalOf(bed.leases)
+    const refusal = await refusalOf(fixture.leases)
     assert.ok(refusal instanceof StoreUnavailableError, `${refusal}`)
     assert.match(refusal.message, told)
     while (diary.count(atRisk ? 'at-risk' : 'renewed', begunAt) === 0 && now() < begunAt + TTL_MS) await sleep(10)
@@ -138,10 +138,10 @@ async function refusing(condition: Condition, library = ONE): Promise<void> {
     while (diary.count('renewed', endedAt) === 0 && lease.held) await sleep(10)
     assert.ok(lease.held, `lost: ${lease.signal.reason}`)
     assert.equal(await ownerAt(server, 'held'), lease.owner)
-    await (await bed.leases.acquire('k', { waitMs: 1000 })).release()
+    await (await fixture.leases.acquire('k', { waitMs: 1000 })).release()
     assert.equal(await lease.release(), 'released')
   } finally {
-    await bed.end()
+    await fixture.end()
     wire.close()
     await server.end()
   }
@@ -158,14 +158,14 @@ describe('the server refuses for a while', { concurrency: 6 }, () => {
 
   test('for longer than the TTL: lost at the deadline, and the message says why', async () => {
     const server = await redisServer()
-    const bed = await redisBed(server, ONE, SHORT_TTL)
+    const fixture = await redisFixture(server, ONE, SHORT_TTL)
     try {
-      const lease = await bed.leases.acquire('held')
+      const lease = await fixture.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
       assert.equal((await endOfBelief(lease)).reason, 'expired')
       assert.match(String(lease.signal.reason), /its deadline passed .*; the last renewal failed: .*NOREPLICAS/)
     } finally {
-      await bed.end()
+      await fixture.end()
       await server.end()
     }
   })
@@ -175,13 +175,17 @@ describe('the server refuses for a while', { concurrency: 6 }, () => {
       test(`${library.name}: demoted to a replica (replica-serve-stale-data ${stale}) and promoted again`, async () => {
         const server = await redisServer({ args: ['--replica-serve-stale-data', stale] })
         const diary = new Diary()
-        const bed = await redisBed(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: diary.observe })
+        const fixture = await redisFixture(server, library, {
+          ttlMs: TTL_MS,
+          renewEveryMs: 300,
+          observe: diary.observe,
+        })
         try {
-          const lease = await bed.leases.acquire('held', { heartbeat: false })
+          const lease = await fixture.leases.acquire('held', { heartbeat: false })
           // Nobody is there: it keeps the data it has.
           await server.send('REPLICAOF', '127.0.0.1', '1')
           const demotedAt = now()
-          const [first, second] = [await refusalOf(bed.leases), await refusalOf(bed.leases)]
+          const [first, second] = [await refusalOf(fixture.leases), await refusalOf(fixture.leases)]
           assert.ok(first instanceof StoreUnavailableError, `${first}`)
           assert.match(
             first.message,
@@ -201,10 +205,10 @@ describe('the server refuses for a while', { concurrency: 6 }, () => {
           assert.ok(lease.held, `lost: ${lease.signal.reason}`)
           // A refusal is cached for one second.
           await sleep(1100)
-          await (await bed.leases.acquire('k', { waitMs: 0 })).release()
+          await (await fixture.leases.acquire('k', { waitMs: 0 })).release()
           assert.equal(await lease.release(), 'released')
         } finally {
-          await bed.end()
+          await fixture.end()
           await server.end()
         }
       })

@@ -1,7 +1,7 @@
 /** The conformance suite through each driver, over TLS and with minimal permissions. Older versions share one plain run. */
 
 import { after } from 'node:test'
-import { conformanceOf, conformanceSharedBy, redisHarness } from '../../support/redis-harness.js'
+import { conformanceOf, conformanceSharedBy, redisHarness } from '../../support/redis/harness.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { CLIENTS, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'

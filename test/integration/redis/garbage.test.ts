@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { StoreUnavailableError } from '../../../src/index.js'
-import { now, ownerAt, type RedisBed, redisBed, untilRenewed } from '../../support/redis-bed.js'
-import { endOfBelief } from '../../support/redis-belief.js'
+import { endOfBelief } from '../../support/redis/belief.js'
+import { now, ownerAt, type RedisFixture, redisFixture, untilRenewed } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -53,10 +53,14 @@ const isRefused = (work: Promise<unknown>, what: string, key: string, kind: stri
 
 describe('foreign data', { concurrency: true }, async () => {
   const server = await redisServer()
-  const bed: RedisBed = await redisBed(server, ONE, { ttlMs: TTL_MS, callTimeoutMs: 2_000, renewEveryMs: 500 })
-  const { leases } = bed
+  const fixture: RedisFixture = await redisFixture(server, ONE, {
+    ttlMs: TTL_MS,
+    callTimeoutMs: 2_000,
+    renewEveryMs: 500,
+  })
+  const { leases } = fixture
   after(async () => {
-    await bed.end()
+    await fixture.end()
     await server.end()
   })
 
@@ -100,7 +104,7 @@ describe('foreign data', { concurrency: true }, async () => {
       }
       const before = await stateOf(server, key)
       await until('a renewal has failed', async () =>
-        bed.events.some((event) => event.type === 'at-risk' && event.key === mended.key),
+        fixture.events.some((event) => event.type === 'at-risk' && event.key === mended.key),
       )
       assert.ok(mended.held && lasting.held, 'no loss by itself')
       await server.send('SET', leaseKey(`${name}-mended`), original, 'PX', TTL_MS)
@@ -110,7 +114,7 @@ describe('foreign data', { concurrency: true }, async () => {
       assert.match(String(lasting.signal.reason), /the last renewal failed: .* holds something that is not a lease/)
       assert.ok(belief.lastHeldAt > mendedAt)
       assert.ok(mended.held)
-      await untilRenewed(bed.events, mended.key)
+      await untilRenewed(fixture.events, mended.key)
       assert.ok(mended.held, 'it goes on')
       assert.equal(await mended.release(), 'released')
       // The clean-up after a loss lets go of nothing that is not its own.
@@ -126,12 +130,12 @@ describe('foreign data where the counter of fences would be', async () => {
     // A time to live is not kept there: the counter must have none.
     if (what === 'a text with a TTL') continue
     test(what, async () => {
-      const [bed, fresh] = [await redisBed(server, ONE), await redisBed(server, ONE)]
+      const [fixture, fresh] = [await redisFixture(server, ONE), await redisFixture(server, ONE)]
       try {
-        const held = await bed.leases.acquire('held')
+        const held = await fixture.leases.acquire('held')
         for (const key of COUNTER) await putOver(server, key, put)
         const before = await Promise.all(COUNTER.map((key) => stateOf(server, key)))
-        for (const { leases } of [bed, fresh])
+        for (const { leases } of [fixture, fresh])
           await isRefused(leases.acquire('k', { waitMs: 0 }), 'acquire "k"', 'holdfast:fence', 'the counter of fences')
         assert.equal(await ownerAt(server, 'k'), null, 'no lease without a fence')
         await held.renew()
@@ -139,11 +143,11 @@ describe('foreign data where the counter of fences would be', async () => {
         assert.deepEqual(await Promise.all(COUNTER.map((key) => stateOf(server, key))), before)
 
         await server.send('DEL', ...COUNTER)
-        const next = await bed.leases.acquire('k', { waitMs: 0 })
+        const next = await fixture.leases.acquire('k', { waitMs: 0 })
         assert.ok(next.fence > held.fence)
         assert.deepEqual([await held.release(), await next.release()], ['released', 'released'])
       } finally {
-        await Promise.all([bed.end(), fresh.end()])
+        await Promise.all([fixture.end(), fresh.end()])
       }
     })
   }

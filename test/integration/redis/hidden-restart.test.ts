@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { now, ownerAt, type RedisBed, redisBed, untilQueued } from '../../support/redis-bed.js'
-import { endOfBelief } from '../../support/redis-belief.js'
+import { endOfBelief } from '../../support/redis/belief.js'
+import { now, ownerAt, type RedisFixture, redisFixture, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, type RedisServerOptions, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -19,8 +19,12 @@ const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
 const CAREFUL = { maxTtlMs: TTL_MS, trustRestart: false }
 
 /** Kills the server and starts it without its data, behind the back of all; who is idle is sure not to have noticed. */
-async function replace(server: RedisServer, beds: readonly RedisBed[], idle: readonly RedisBed[]): Promise<void> {
-  for (const { proxy } of beds) proxy.keepClients()
+async function replace(
+  server: RedisServer,
+  fixtures: readonly RedisFixture[],
+  idle: readonly RedisFixture[],
+): Promise<void> {
+  for (const { proxy } of fixtures) proxy.keepClients()
   const before = idle.map(({ proxy }) => proxy.counts)
   await server.kill()
   await server.start({ empty: true })
@@ -33,8 +37,8 @@ async function replace(server: RedisServer, beds: readonly RedisBed[], idle: rea
     assert.equal(proxy.counts.connections, before[i]?.connections, 'no client has noticed')
 }
 
-async function isRefused(bed: RedisBed, key: string): Promise<void> {
-  await assert.rejects(bed.leases.acquire(key, { waitMs: 0 }), (error: Error & { code?: string; why?: string }) => {
+async function isRefused(fixture: RedisFixture, key: string): Promise<void> {
+  await assert.rejects(fixture.leases.acquire(key, { waitMs: 0 }), (error: Error & { code?: string; why?: string }) => {
     assert.equal(error.code, 'ERR_LEASE_NOT_READY', error.message)
     assert.match(error.why ?? '', /^it started \d+ s ago, and it keeps no log of its writes/)
     return true
@@ -45,17 +49,17 @@ async function isRefused(bed: RedisBed, key: string): Promise<void> {
 function playing(
   library: ClientLibrary,
   how: RedisServerOptions,
-  play: (server: RedisServer, bed: () => Promise<RedisBed>, beds: readonly RedisBed[]) => Promise<void>,
+  play: (server: RedisServer, fixture: () => Promise<RedisFixture>, fixtures: readonly RedisFixture[]) => Promise<void>,
 ): () => Promise<void> {
   return async () => {
     const server = await redisServer(how)
-    const beds: RedisBed[] = []
+    const fixtures: RedisFixture[] = []
     const { password } = how
     try {
       await play(
         server,
         async () => {
-          const bed = await redisBed(
+          const fixture = await redisFixture(
             server,
             {
               ...library,
@@ -63,20 +67,21 @@ function playing(
             },
             { ttlMs: TTL_MS, callTimeoutMs: CALL_MS, store: CAREFUL },
           )
-          beds.push(bed)
-          return bed
+          fixtures.push(fixture)
+          return fixture
         },
-        beds,
+        fixtures,
       )
     } finally {
-      await Promise.all(beds.map((bed) => bed.end()))
+      await Promise.all(fixtures.map((fixture) => fixture.end()))
       await server.end()
     }
   }
 }
 
 /** Once the first life of the server has been watched for long enough. */
-const held = (bed: RedisBed, key: string) => bed.leases.acquire(key, { heartbeat: false, waitMs: 4 * TTL_MS })
+const held = (fixture: RedisFixture, key: string) =>
+  fixture.leases.acquire(key, { heartbeat: false, waitMs: 4 * TTL_MS })
 
 await loadDrivers()
 
@@ -84,10 +89,10 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
   for (const library of NEWEST_CLIENTS) {
     test(
       `${library.name}: the next step notices, whatever it is, and nothing is granted unseen`,
-      playing(library, {}, async (server, bed, beds) => {
-        const [acquires, renews, releases, waits] = [await bed(), await bed(), await bed(), await bed()]
-        const beats = await bed()
-        await Promise.all(beds.map(({ leases }, i) => leases.run(`ready ${i}`, async () => {})))
+      playing(library, {}, async (server, fixture, fixtures) => {
+        const [acquires, renews, releases, waits] = [await fixture(), await fixture(), await fixture(), await fixture()]
+        const beats = await fixture()
+        await Promise.all(fixtures.map(({ leases }, i) => leases.run(`ready ${i}`, async () => {})))
         const first = await held(acquires, 'first')
         const [second, third] = await Promise.all([held(renews, 'second'), held(releases, 'third')])
         const beating = await beats.leases.acquire('beating', { waitMs: 4 * TTL_MS })
@@ -95,7 +100,7 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
         taken.catch(() => {})
         const beliefs = Promise.all([endOfBelief(first), endOfBelief(second), endOfBelief(beating)])
         await untilQueued(acquires.leases, 'first')
-        await replace(server, beds, [acquires, renews, releases])
+        await replace(server, fixtures, [acquires, renews, releases])
 
         await isRefused(acquires, 'fourth')
         // A server that was replaced is asked again within the same call.
@@ -114,12 +119,12 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
 
     test(
       `${library.name}: noticed too where another client has used the new life first`,
-      playing(library, {}, async (server, bed, beds) => {
-        const [acquires, renews] = [await bed(), await bed()]
+      playing(library, {}, async (server, fixture, fixtures) => {
+        const [acquires, renews] = [await fixture(), await fixture()]
         const [first, second] = await Promise.all([held(acquires, 'first'), held(renews, 'second')])
-        await replace(server, beds, beds)
+        await replace(server, fixtures, fixtures)
 
-        const reckless = await redisBed(server, library, {
+        const reckless = await redisFixture(server, library, {
           ttlMs: TTL_MS,
           callTimeoutMs: CALL_MS,
           store: { maxTtlMs: TTL_MS },
@@ -144,11 +149,11 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
 
     test(
       `${library.name}: with a password, which the proxy does not know`,
-      playing(library, { password: 'secret' }, async (server, bed, beds) => {
-        const [acquires, beats] = [await bed(), await bed()]
+      playing(library, { password: 'secret' }, async (server, fixture, fixtures) => {
+        const [acquires, beats] = [await fixture(), await fixture()]
         await held(acquires, 'first')
         const beating = await beats.leases.acquire('beating')
-        await replace(server, beds, [acquires])
+        await replace(server, fixtures, [acquires])
         await isRefused(acquires, 'second')
         assert.equal((await endOfBelief(beating)).reason, 'missing')
       }),
@@ -157,8 +162,8 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
 
   test(
     'FLUSHALL while held: lost by the next renewal, another may be granted before that, and fences grow',
-    playing(ONE, {}, async (server, bed) => {
-      const [one, other] = [await bed(), await bed()]
+    playing(ONE, {}, async (server, fixture) => {
+      const [one, other] = [await fixture(), await fixture()]
       await held(other, 'ready')
       const lease = await held(one, 'k')
       await server.send('FLUSHALL')
@@ -174,8 +179,8 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
 
   test(
     'a restart while the first question to the server is under way: its age counts from the answer',
-    playing(ONE, {}, async (server, bed) => {
-      const { proxy, leases } = await bed()
+    playing(ONE, {}, async (server, fixture) => {
+      const { proxy, leases } = await fixture()
       proxy.keepClients()
       // The library's own greeting is answered after 300 ms; the question that follows arrives 1,400 ms after it was sent.
       proxy.delay({ replies: 300 })

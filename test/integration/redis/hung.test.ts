@@ -4,20 +4,32 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease } from '../../../src/index.js'
-import { now, ownerAt, type RedisBed, redisBed, SHORT_TTL, untilQueued, untilRenewed } from '../../support/redis-bed.js'
-import { acquireSoon } from '../../support/redis-stage.js'
+import {
+  now,
+  ownerAt,
+  type RedisFixture,
+  redisFixture,
+  SHORT_TTL,
+  untilQueued,
+  untilRenewed,
+} from '../../support/redis/fixture.js'
+import { acquireSoon } from '../../support/redis/stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
 interface Silence {
   readonly what: string
-  readonly begin: (server: RedisServer, bed: RedisBed) => void
-  readonly end: (server: RedisServer, bed: RedisBed) => void
+  readonly begin: (server: RedisServer, fixture: RedisFixture) => void
+  readonly end: (server: RedisServer, fixture: RedisFixture) => void
 }
 
 const SILENCES: readonly Silence[] = [
-  { what: 'a proxy drops everything', begin: (_, bed) => bed.proxy.hole(), end: (_, bed) => bed.proxy.heal() },
+  {
+    what: 'a proxy drops everything',
+    begin: (_, fixture) => fixture.proxy.hole(),
+    end: (_, fixture) => fixture.proxy.heal(),
+  },
   { what: 'SIGSTOP', begin: (server) => server.pause(), end: (server) => server.resume() },
 ]
 
@@ -46,8 +58,8 @@ function deadlineOf(lease: Lease): { earliest: number; latest: number } {
 
 async function hungWhileHeld(library: ClientLibrary, silence: Silence): Promise<void> {
   const server = await redisServer()
-  const ours = await redisBed(server, library, { ...SHORT_TTL, renewEveryMs: 300 })
-  const others = await redisBed(server, library, { ...SHORT_TTL, label: 'others' })
+  const ours = await redisFixture(server, library, { ...SHORT_TTL, renewEveryMs: 300 })
+  const others = await redisFixture(server, library, { ...SHORT_TTL, label: 'others' })
   try {
     // Who has just begun may be slow on a busy machine.
     for (const { leases } of [ours, others]) await (await acquireSoon(leases, 'warm')).release()
@@ -107,7 +119,7 @@ async function hungWhileHeld(library: ClientLibrary, silence: Silence): Promise<
 /** Loses a heartbeat, and then the connection that was opened to repeat it. */
 async function briefSilence(library: ClientLibrary): Promise<void> {
   const server = await redisServer()
-  const ours = await redisBed(server, library, { ttlMs: 12_000, renewEveryMs: 500, callTimeoutMs: 1_600 })
+  const ours = await redisFixture(server, library, { ttlMs: 12_000, renewEveryMs: 500, callTimeoutMs: 1_600 })
   try {
     const lease = await ours.leases.acquire('k')
     await untilRenewed(ours.events, 'k')

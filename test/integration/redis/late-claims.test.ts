@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ownerAt, redisBed } from '../../support/redis-bed.js'
+import { ownerAt, redisFixture } from '../../support/redis/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -14,13 +14,13 @@ const CALL_MS = 2_200
 
 async function claimedWhileHung(library: ClientLibrary): Promise<void> {
   const server = await redisServer()
-  const bed = await redisBed(server, library, { ttlMs: TTL_MS, callTimeoutMs: CALL_MS })
+  const fixture = await redisFixture(server, library, { ttlMs: TTL_MS, callTimeoutMs: CALL_MS })
   try {
-    const warm = await bed.leases.acquire('warm')
+    const warm = await fixture.leases.acquire('warm')
     await warm.release()
     server.pause()
-    await assert.rejects(bed.leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_UNAVAILABLE' })
-    await bed.end()
+    await assert.rejects(fixture.leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_UNAVAILABLE' })
+    await fixture.end()
     server.resume()
     await until(
       'the claim was granted',

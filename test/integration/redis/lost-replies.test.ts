@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DEFAULTS } from '../../../src/options.js'
+import { DEFAULTS } from '../../../src/core/options.js'
 import type { AcquireOutcome, RenewOutcome, Store } from '../../../src/store.js'
 import { judge } from '../../support/beliefs.js'
-import { now, ownerAt, type RedisBed, redisBed, SHORT_TTL, untilRenewed } from '../../support/redis-bed.js'
-import { runRounds } from '../../support/redis-rounds.js'
+import { now, ownerAt, type RedisFixture, redisFixture, SHORT_TTL, untilRenewed } from '../../support/redis/fixture.js'
+import { runRounds } from '../../support/redis/rounds.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, IOREDIS, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -20,11 +20,11 @@ const LONG_TTL_MS = 29_000
 /** `ours` are behind the proxy that the test plays with, and have spoken already: all scripts are known. */
 async function against(
   library: ClientLibrary,
-  body: (server: RedisServer, ours: RedisBed, others: RedisBed) => Promise<void>,
+  body: (server: RedisServer, ours: RedisFixture, others: RedisFixture) => Promise<void>,
 ): Promise<void> {
   const server = await redisServer()
-  const ours = await redisBed(server, library, { ...SHORT_TTL, lockDelayMs: LOCK_DELAY_MS })
-  const others = await redisBed(server, library, { ...SHORT_TTL, lockDelayMs: LOCK_DELAY_MS, label: 'others' })
+  const ours = await redisFixture(server, library, { ...SHORT_TTL, lockDelayMs: LOCK_DELAY_MS })
+  const others = await redisFixture(server, library, { ...SHORT_TTL, lockDelayMs: LOCK_DELAY_MS, label: 'others' })
   try {
     for (const { leases } of [ours, others]) await (await leases.acquire('warm')).release()
     await body(server, ours, others)

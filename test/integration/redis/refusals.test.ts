@@ -7,9 +7,9 @@ import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { redisBed } from '../../support/redis-bed.js'
-import { endOfBelief } from '../../support/redis-belief.js'
-import { refusal, SECRET } from '../../support/redis-errors.js'
+import { endOfBelief } from '../../support/redis/belief.js'
+import { refusal, SECRET } from '../../support/redis/errors.js'
+import { redisFixture } from '../../support/redis/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
@@ -20,8 +20,8 @@ const BRIEF = { ttlMs: 1200 }
 describe('a server that could grant, but must not', () => {
   test('B062: one that may evict leases is refused, whatever the policy; what is lost by it is lost at once', async () => {
     const server = await redisServer({ args: ['--maxmemory', '20mb', '--maxmemory-policy', 'volatile-ttl'] })
-    const reckless = await redisBed(server, ONE, { renewEveryMs: 300, store: { allowEviction: true } })
-    const bed = await redisBed(server, ONE)
+    const reckless = await redisFixture(server, ONE, { renewEveryMs: 300, store: { allowEviction: true } })
+    const fixture = await redisFixture(server, ONE)
     try {
       for (const policy of ['allkeys-lru', 'volatile-lru', 'allkeys-random', 'volatile-ttl']) {
         await server.send('CONFIG', 'SET', 'maxmemory-policy', policy)
@@ -41,14 +41,14 @@ describe('a server that could grant, but must not', () => {
       assert.equal((await endOfBelief(lease)).reason, 'missing')
       assert.equal(await lease.release(), 'lost')
 
-      await assert.rejects(bed.leases.acquire('k', { waitMs: 0 }), StoreUnsafeError)
+      await assert.rejects(fixture.leases.acquire('k', { waitMs: 0 }), StoreUnsafeError)
       await server.send('FLUSHALL')
       await server.send('CONFIG', 'SET', 'maxmemory-policy', 'noeviction')
       await sleep(1100)
       // What was mended is seen, without a restart of the process.
-      await (await bed.leases.acquire('again', { waitMs: 0 })).release()
+      await (await fixture.leases.acquire('again', { waitMs: 0 })).release()
     } finally {
-      await Promise.all([bed.end(), reckless.end()])
+      await Promise.all([fixture.end(), reckless.end()])
       await server.end()
     }
   })

@@ -5,8 +5,8 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { now, ownerAt, type RedisBed, redisBed, untilQueued } from '../../support/redis-bed.js'
-import { Diary, endOfBelief } from '../../support/redis-belief.js'
+import { Diary, endOfBelief } from '../../support/redis/belief.js'
+import { now, ownerAt, type RedisFixture, redisFixture, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -21,9 +21,9 @@ const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
 /** A holder, and another who waits for the same key when the server goes. */
 interface Scene {
   readonly server: RedisServer
-  readonly holder: RedisBed
+  readonly holder: RedisFixture
   readonly holderDiary: Diary
-  readonly other: RedisBed
+  readonly other: RedisFixture
   readonly otherDiary: Diary
 }
 
@@ -35,14 +35,14 @@ async function scene(
   const server = await redisServer({ args })
   const [holderDiary, otherDiary] = [new Diary(), new Diary()]
   const store = { maxTtlMs: TTL_MS }
-  const holder = await redisBed(server, library, {
+  const holder = await redisFixture(server, library, {
     ttlMs: TTL_MS,
     callTimeoutMs: TTL_MS / 2,
     renewEveryMs: 500,
     store,
     observe: holderDiary.observe,
   })
-  const other = await redisBed(server, library, {
+  const other = await redisFixture(server, library, {
     ttlMs: TTL_MS,
     callTimeoutMs: TTL_MS / 2,
     renewEveryMs: 500,
@@ -74,8 +74,8 @@ const findingsOf = async (server: RedisServer): Promise<string> => {
   return findings.map(({ level, message }) => `${level}: ${message}`).join('\n')
 }
 
-async function isRefused(bed: RedisBed, why: RegExp): Promise<void> {
-  await assert.rejects(bed.leases.acquire('fresh', { waitMs: 0 }), (error: Error & Record<string, unknown>) => {
+async function isRefused(fixture: RedisFixture, why: RegExp): Promise<void> {
+  await assert.rejects(fixture.leases.acquire('fresh', { waitMs: 0 }), (error: Error & Record<string, unknown>) => {
     assert.equal(error.code, 'ERR_LEASE_NOT_READY', error.message)
     assert.match(String(error.why), why)
     const wait = Number(error.retryAfterMs)

@@ -7,7 +7,7 @@ import { createLeases, StoreError, StoreUnavailableError } from '../../../src/in
 import type { Claim } from '../../../src/store.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
-import { SHORT_TTL, untilQueued } from '../../support/redis-bed.js'
+import { SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
-import { redisStage } from '../../support/redis-stage.js'
+import { redisStage } from '../../support/redis/stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import {
   CLIENTS,

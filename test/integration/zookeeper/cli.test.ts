@@ -1,12 +1,12 @@
 /** The command on a real ZooKeeper server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { bench, ONE_LINE } from '../../support/cli.js'
-import { everyCommand, killedWith } from '../../support/cli-walk.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
+import { everyCommand, killedWith } from '../../support/cli/walk.js'
 import { freePort } from '../../support/servers/launched.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 
-const cli = bench()
+const cli = cliFixture()
 const server = await zookeeperServer()
 after(() => server.end())
 const store = `zookeeper://app:secret@127.0.0.1:${server.port}/jobs?max-ttl=4s`

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { after, describe, test } from 'node:test'
-import { UNCANCELLED } from '../../../src/cancelled.js'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 import { codeOf } from '../../../src/stores/zookeeper/errors.js'
@@ -18,11 +17,12 @@ import {
   type Question,
   setData,
 } from '../../../src/stores/zookeeper/messages.js'
+import { NEVER_CANCELLED } from '../../../src/util/cancellation.js'
 import { relay } from '../../support/relay.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { fuzz } from '../../support/zookeeper-fuzz.js'
-import { rawClient } from '../../support/zookeeper-raw.js'
+import { fuzz } from '../../support/zookeeper/fuzz.js'
+import { rawClient } from '../../support/zookeeper/raw.js'
 
 const server = await zookeeperServer({ settings: ['maxSessionTimeout=60000'] })
 after(() => server.end())
@@ -139,7 +139,7 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
     link.heal()
     await until('it is told', async () => ended.length === 1)
     assert.deepEqual(ended, [first?.sessionId])
-    assert.notEqual((await raw.client.connected(UNCANCELLED)).sessionId, first?.sessionId)
+    assert.notEqual((await raw.client.connected(NEVER_CANCELLED)).sessionId, first?.sessionId)
     await Promise.all([raw.close(), other.close()])
     await link.close()
   })

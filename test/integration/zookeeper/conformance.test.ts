@@ -2,7 +2,7 @@
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
-import { zookeeperHarness } from '../../support/zookeeper-harness.js'
+import { zookeeperHarness } from '../../support/zookeeper/harness.js'
 
 const server = await zookeeperServer({ settings: ['maxSessionTimeout=30000'] })
 after(() => server.end())

@@ -14,7 +14,7 @@ import {
 import { relay } from '../../support/relay.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { rawClient } from '../../support/zookeeper-raw.js'
+import { rawClient } from '../../support/zookeeper/raw.js'
 
 const server = await zookeeperServer({ settings: ['maxSessionTimeout=60000'] })
 after(() => server.end())

@@ -10,9 +10,9 @@ import { folderOf } from '../../../src/stores/zookeeper/names.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { zookeeperEnsemble } from '../../support/servers/zookeeper-ensemble.js'
 import { until } from '../../support/until.js'
-import { zookeeperHarness } from '../../support/zookeeper-harness.js'
-import { outage } from '../../support/zookeeper-outage.js'
-import { rawClient } from '../../support/zookeeper-raw.js'
+import { zookeeperHarness } from '../../support/zookeeper/harness.js'
+import { outage } from '../../support/zookeeper/outage.js'
+import { rawClient } from '../../support/zookeeper/raw.js'
 
 const ensemble = await zookeeperEnsemble({ tls: true, tickMs: 1_000 }, { isLastFar: true })
 after(() => ensemble.end())

@@ -8,9 +8,9 @@ import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { crowd } from '../../support/zookeeper-crowd.js'
-import { rawClient } from '../../support/zookeeper-raw.js'
-import { HIGHEST, wornFolder } from '../../support/zookeeper-worn.js'
+import { crowd } from '../../support/zookeeper/crowd.js'
+import { rawClient } from '../../support/zookeeper/raw.js'
+import { HIGHEST, wornFolder } from '../../support/zookeeper/worn.js'
 
 // Empty folders are looked for every minute otherwise.
 const properties = { 'znode.container.checkIntervalMs': '500' }

@@ -2,16 +2,16 @@
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Clock } from '../../../src/environment.js'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
+import type { Clock } from '../../../src/runtime/environment.js'
 import { folderOf, nameOf } from '../../../src/stores/zookeeper/names.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { rawClient } from '../../support/zookeeper-raw.js'
-import { silences, takeOvers } from '../../support/zookeeper-take-over.js'
+import { rawClient } from '../../support/zookeeper/raw.js'
+import { silences, takeOvers } from '../../support/zookeeper/take-over.js'
 
 const TICK_MS = 500
 const server = await zookeeperServer({ tickMs: TICK_MS })

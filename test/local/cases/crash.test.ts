@@ -4,12 +4,12 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { LeaseLostError } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
 import { runChild } from '../../support/child.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 const DROPPED = new URL('../../support/children/dropped.js', import.meta.url)
 
-onBed('B024: an absurdly large TTL is refused at call time', async (here) => {
+onFixture('B024: an absurdly large TTL is refused at call time', async (here) => {
   await assert.rejects(here.leases.acquire('k', { ttlMs: 1e19 }), {
     name: 'RangeError',
     message: /^ttlMs must be .* but got 1e?\d+/,
@@ -35,7 +35,7 @@ test('B029: nothing but the command line ends the process or prints', () => {
   assert.deepEqual(offenders, [])
 })
 
-onBed('B029: leases with time left survive a blip of the store', async (here) => {
+onFixture('B029: leases with time left survive a blip of the store', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.fail('unknown')
   await here.advance(800)
@@ -44,7 +44,7 @@ onBed('B029: leases with time left survive a blip of the store', async (here) =>
   assert.equal(lease.held, true)
 })
 
-onBed('B095: a consumer whose key is deleted in one iteration loses that iteration and goes on', async (here) => {
+onFixture('B095: a consumer whose key is deleted in one iteration loses that iteration and goes on', async (here) => {
   const results: string[] = []
   const consumer = async () => {
     for (let i = 0; i < 20; i++) {
@@ -62,7 +62,7 @@ onBed('B095: a consumer whose key is deleted in one iteration loses that iterati
   )
 })
 
-onBed(
+onFixture(
   'B113: the store is down for a minute: waiters, holders and clean-up catch everything and recover',
   async (here) => {
     const holder = await here.runUntil(here.leases.acquire('k'))
@@ -80,7 +80,7 @@ onBed(
   },
 )
 
-onBed(
+onFixture(
   'B149: the loop is blocked past the TTL with no competitor: the lease is lost by its signal, never by a throw',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -93,7 +93,7 @@ onBed(
 )
 
 test('B149: the same with a competitor: it has the key, and the late holder changes nothing for it', async () => {
-  const here = bed()
+  const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   const next = here.others.acquire('k')
   here.env.clock.block(5000)

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { createLeases, type Store } from '../../../src/index.js'
-import { bed, settling } from '../../support/bed.js'
 import { runChild } from '../../support/child.js'
+import { fixture, settling } from '../../support/fixture.js'
 import type { Load } from '../../support/leaks.js'
 
 const LEAKS = new URL('../../support/children/leaks.js', import.meta.url)
@@ -43,7 +43,7 @@ test('B087 B169: SQLite: 1,000 cycles, 100 losses, 200 refusals: the same', asyn
 })
 
 test('B091: keys whose holders never came back are gone after their TTL', async () => {
-  const here = bed()
+  const here = fixture()
   for (let n = 0; n < 1100; n++) await here.runUntil(here.leases.tryAcquire(`abandoned ${n}`, { heartbeat: false }))
   here.store.loseRequests('release')
   await here.advance(2000)
@@ -59,7 +59,7 @@ test('B091: keys whose holders never came back are gone after their TTL', async 
 
 for (const how of ['fail', 'hang'] as const) {
   test(`B102: an outage (${how}) of 30 TTLs with 50 leases and 50 waiters: listeners, timers and calls do not pile up`, async () => {
-    const here = bed()
+    const here = fixture()
     let open = 0
     let worst = 0
     // A call is over when it is answered, or when its signal says that the answer can no longer matter.
@@ -103,7 +103,7 @@ test('B158 B169: fifty waits at once, with one signal for all, print no warning'
   const warned: string[] = []
   const onWarning = (warning: Error) => warned.push(warning.message)
   process.on('warning', onWarning)
-  const here = bed()
+  const here = fixture()
   const cancel = new AbortController()
   await here.runUntil(here.others.acquire('k'))
   for (let n = 0; n < 25; n++) {

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import test from 'node:test'
-import { bench } from '../../support/cli.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const TEXT = "allowEviction 5000 ms maxTtlMs 30000 inspect(key) fencing: 'none'"
 
 test('the CLI prints keys and paths in library errors unchanged', async () => {

@@ -4,9 +4,9 @@ import { spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE, type Running } from '../../support/cli.js'
+import { cliFixture, MAIN, ONE_LINE, type Running } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const HOSTILE = 'evil\x1b[2J\nholdfast: forged \u202e'
 
 describe('who holds what', () => {

@@ -4,9 +4,17 @@ import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, type Bench, bench, isolatedTest, ONE_LINE, type Result, type Running } from '../../support/cli.js'
+import {
+  alive,
+  type CliFixture,
+  cliFixture,
+  isolatedTest,
+  ONE_LINE,
+  type Result,
+  type Running,
+} from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 let logs = 0
 
 interface Told {
@@ -236,7 +244,7 @@ describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { co
 
 describe('76: the lease was lost, whatever the exit code of the command', { concurrency: true }, () => {
   const command = ['--', 'sh', '-c', 'trap "exit 3" TERM; sleep 300 & echo pid $!; wait']
-  const losses: [reason: string, commandEnd: Partial<Told>, lose: (cli: Bench, runner: Running) => unknown][] = [
+  const losses: [reason: string, commandEnd: Partial<Told>, lose: (cli: CliFixture, runner: Running) => unknown][] = [
     ['revoked', { commandExitCode: 3 }, (cli) => cli.run(['revoke', 'k'])],
     ['missing', { signal: 'SIGKILL' }, (cli) => cli.sql('DELETE FROM holdfast_leases')],
     [

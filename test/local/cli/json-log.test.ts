@@ -5,9 +5,18 @@ import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSy
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, bench, eventually, FAMILY, isolatedTest, ONE_LINE, pidsIn, START_MS } from '../../support/cli.js'
+import {
+  alive,
+  cliFixture,
+  eventually,
+  FAMILY,
+  isolatedTest,
+  ONE_LINE,
+  pidsIn,
+  START_MS,
+} from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const file = (name: string) => join(cli.folder, name)
 type Line = Record<string, unknown>
 const linesOf = (path: string): Line[] =>

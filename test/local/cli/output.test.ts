@@ -1,9 +1,9 @@
 /** What was asked for and could not be written is no success. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE, type Running } from '../../support/cli.js'
+import { cliFixture, MAIN, ONE_LINE, type Running } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const env = { NODE: process.execPath, MAIN }
 
 describe('a stdout that takes nothing: exit 74, one line', () => {

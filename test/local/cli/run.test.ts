@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, bench, eventually, MAIN, ONE_LINE, pidsIn } from '../../support/cli.js'
+import { alive, cliFixture, eventually, MAIN, ONE_LINE, pidsIn } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 
 test('each run has a greater fence than the one before', async () => {
   const fences: bigint[] = []

@@ -4,9 +4,9 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { bench, eventually, pidsIn, START_MS } from '../../support/cli.js'
+import { cliFixture, eventually, pidsIn, START_MS } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 
 /** Prints each signal that it gets, and is ended by KILL. */
 const COUNTER = join(cli.folder, 'counter.mjs')

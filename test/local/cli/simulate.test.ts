@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
-import { bench, eventually, MAIN, ONE_LINE, type Result } from '../../support/cli.js'
-import { codeBlocks } from '../../support/markdown.js'
+import { cliFixture, eventually, MAIN, ONE_LINE, type Result } from '../../support/cli/fixture.js'
+import { codeBlocks } from '../../support/repository/markdown.js'
 
-const cli = bench()
+const cli = cliFixture()
 const simulate = (...args: string[]): Promise<Result> => cli.run(['simulate', ...args])
 
 interface Told {

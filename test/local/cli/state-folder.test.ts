@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { bench, ONE_LINE } from '../../support/cli.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const folder = (name: string): string => {
   const path = join(cli.folder, name)
   mkdirSync(path)

@@ -1,10 +1,10 @@
 /** Bytes go through a command under a lease as they would without; `npm run bench throughput` says how fast. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bench, MAIN } from '../../support/cli.js'
-import { STREAM } from '../../support/stream.js'
+import { cliFixture, MAIN } from '../../support/cli/fixture.js'
+import { STREAM } from '../../support/cli/stream.js'
 
-const at = bench()
+const at = cliFixture()
 const MB = 1_000_000
 const node = process.execPath
 const under = (command: string) => `${node} ${MAIN} run k -- ${command}`

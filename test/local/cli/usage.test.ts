@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { bench, ONE_LINE } from '../../support/cli.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 
 describe('which store', () => {
   test('an unknown scheme, what is missing or misplaced: 64, one line, no password', async () => {

@@ -5,9 +5,9 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { bench, eventually, ONE_LINE, type Running } from '../../support/cli.js'
+import { cliFixture, eventually, ONE_LINE, type Running } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const hold = async (key: string, ...options: string[]): Promise<Running> => {
   const holder = cli.start(['run', ...options, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
   await holder.saw(/up/)

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
+import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const nested = (namespace: string, ...args: string[]) =>
   cli.run(['run', '--namespace', namespace, 'a', '--', process.execPath, MAIN, ...args])
 

@@ -5,9 +5,9 @@ import { constants } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { bench, eventually, MAIN, type Running, START_MS } from '../../support/cli.js'
+import { cliFixture, eventually, MAIN, type Running, START_MS } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const hold = async (key: string, label = key): Promise<Running> => {
   const holder = cli.start(['run', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
   await holder.saw(/up/)

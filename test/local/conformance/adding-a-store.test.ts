@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { codeBlocks } from '../../support/markdown.js'
+import { codeBlocks } from '../../support/repository/markdown.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-adding-a-store-'))

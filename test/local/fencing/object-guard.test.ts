@@ -5,7 +5,7 @@ import type { S3 } from '@aws-sdk/client-s3'
 import { objectGuard, s3Objects } from '../../../src/fencing/index.js'
 import { createLeases, LeaseLostError, StaleFenceError } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { races } from '../../support/object-races.js'
+import { races } from '../../support/fencing/object-races.js'
 import { type S3Server, s3Client, s3Server } from '../../support/servers/s3.js'
 
 const lease = (fence: bigint) => ({ key: 'job', fence })

@@ -11,9 +11,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { StoreError } from '../../../src/errors.js'
 import type { HeldRef, Store } from '../../../src/store.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { stage } from '../../support/sqlite-actors.js'
-import { call, hold, lasting } from '../../support/sqlite-holds.js'
-import { withRaw } from '../../support/sqlite-raw.js'
+import { stage } from '../../support/sqlite/actors.js'
+import { call, hold, lasting } from '../../support/sqlite/holds.js'
+import { withRaw } from '../../support/sqlite/raw.js'
 import { until } from '../../support/until.js'
 
 const heldOnce = (): HeldRef => ({ ...lasting(), fence: 7n })

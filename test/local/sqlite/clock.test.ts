@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Environment, systemEnvironment } from '../../../src/environment.js'
+import { type Environment, systemEnvironment } from '../../../src/runtime/environment.js'
 import type { Claim, Store } from '../../../src/store.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { claim, stage } from '../../support/sqlite-actors.js'
-import { count } from '../../support/sqlite-raw.js'
+import { claim, stage } from '../../support/sqlite/actors.js'
+import { count } from '../../support/sqlite/raw.js'
 
 const call = () => ({ signal: new AbortController().signal })
 const lasting = (over: Parameters<typeof claim>[0] = {}) => claim({ life: 'outlives-process', ...over })

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { Actor } from '../../support/sqlite-actors.js'
-import { rawLease } from '../../support/sqlite-raw.js'
+import { Actor } from '../../support/sqlite/actors.js'
+import { rawLease } from '../../support/sqlite/raw.js'
 
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-sqlite-'))
 const path = join(folder, 'leases.db')

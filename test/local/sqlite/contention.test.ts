@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { systemEnvironment } from '../../../src/environment.js'
 import { StoreError } from '../../../src/errors.js'
+import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { claim, stage } from '../../support/sqlite-actors.js'
-import { count, openRaw, withRaw } from '../../support/sqlite-raw.js'
-import { crowd, crowdAtExpiry, hostNow } from '../../support/sqlite-scenarios.js'
+import { claim, stage } from '../../support/sqlite/actors.js'
+import { count, openRaw, withRaw } from '../../support/sqlite/raw.js'
+import { crowd, crowdAtExpiry, hostNow } from '../../support/sqlite/scenarios.js'
 
 const call = () => ({ signal: new AbortController().signal })
 

@@ -3,11 +3,11 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { bench } from '../../support/cli.js'
-import { openRaw } from '../../support/sqlite-raw.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { openRaw } from '../../support/sqlite/raw.js'
 
 const HOLDER = fileURLToPath(new URL('./idle-holder.js', import.meta.url))
-const cli = bench()
+const cli = cliFixture()
 
 function lock(path: string, t: TestContext): void {
   const database = openRaw(path)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { parseStat } from '../../../src/process-stat.js'
+import { parseStat } from '../../../src/runtime/process-stat.js'
 import {
   decodeLife,
   encodeLife,
@@ -10,7 +10,7 @@ import {
   type RecordedLife,
 } from '../../../src/stores/sqlite/life.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { claim, stage } from '../../support/sqlite-actors.js'
+import { claim, stage } from '../../support/sqlite/actors.js'
 import { until } from '../../support/until.js'
 
 const call = () => ({ signal: new AbortController().signal })

@@ -6,10 +6,10 @@ import { linkSync, readdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { stage } from '../../support/sqlite-actors.js'
-import { refusesAll, twoFolders } from '../../support/sqlite-files.js'
-import { call, hold, lasting } from '../../support/sqlite-holds.js'
-import { openRaw } from '../../support/sqlite-raw.js'
+import { stage } from '../../support/sqlite/actors.js'
+import { refusesAll, twoFolders } from '../../support/sqlite/files.js'
+import { call, hold, lasting } from '../../support/sqlite/holds.js'
+import { openRaw } from '../../support/sqlite/raw.js'
 
 test('a hard link made while held: refused by either name to everybody, until one of them is gone', async () => {
   await twoFolders(async ({ a, b, holder, held, open }) => {

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
-import { openSessionStore } from '../session-stores.js'
+import { openSessionStore } from '../sql-session/stores.js'
 
 const [database = '', pending] = process.argv.slice(2)
 const store = await openSessionStore(JSON.parse(database))

@@ -1,6 +1,6 @@
 /** The client libraries, each as its user would have it for a cluster. */
 import { createRequire } from 'node:module'
-import type { Address } from '../../../src/address.js'
+import type { Address } from '../../../src/util/address.js'
 import { given, type TestClient } from './redis-clients.js'
 
 const require = createRequire(import.meta.url)

@@ -1,7 +1,7 @@
 /** The client libraries, each as its user would have it for Sentinel. */
 import { createRequire } from 'node:module'
-import type { Address } from '../../../src/address.js'
 import { redisSentinel } from '../../../src/stores/redis.js'
+import type { Address } from '../../../src/util/address.js'
 import { given, type TestClient } from './redis-clients.js'
 import { MASTER } from './redis-sentinel.js'
 

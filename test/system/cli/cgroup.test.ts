@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { accessSync, constants, existsSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { alive, bench, eventually, MAIN, pidsIn, START_MS } from '../../support/cli.js'
+import { alive, cliFixture, eventually, MAIN, pidsIn, START_MS } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 
 /** A session of its own, no parent, an empty environment. */
 const DAEMON = `

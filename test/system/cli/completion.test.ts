@@ -4,10 +4,10 @@ import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { COMMANDS } from '../../../src/cli/commands.js'
-import { bench, MAIN, type Running } from '../../support/cli.js'
-import { needsCommands, Screen } from '../../support/tmux.js'
+import { cliFixture, MAIN, type Running } from '../../support/cli/fixture.js'
+import { needsCommands, Screen } from '../../support/cli/tmux.js'
 
-const cli = bench()
+const cli = cliFixture()
 const script = (shell: string): string => join(cli.folder, `completion.${shell}`)
 const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`
 const OTHER = 'sqlite:other.db'

@@ -4,10 +4,10 @@ import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, bench, eventually, MAIN, pidsIn } from '../../support/cli.js'
-import { privileged } from '../../support/sqlite-hosts.js'
+import { alive, cliFixture, eventually, MAIN, pidsIn } from '../../support/cli/fixture.js'
+import { privileged } from '../../support/sqlite/hosts.js'
 
-const cli = bench()
+const cli = cliFixture()
 const CHAIN = join(cli.folder, 'chain.sh')
 // Each generation leaves the group and the session, starts the next one, and ends: its parent is gone by then.
 writeFileSync(CHAIN, '[ $1 -lt 5000 ] || exit\necho . >>$2\nsetsid sh "$0" $(($1 + 1)) $2 &\n')

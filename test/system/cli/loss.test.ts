@@ -6,7 +6,7 @@ import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import {
   alive,
-  type Bench,
+  type CliFixture,
   eventually,
   FAMILY,
   isolatedTest,
@@ -17,10 +17,10 @@ import {
   pidsIn,
   START_MS,
   ticker,
-} from '../../support/cli.js'
+} from '../../support/cli/fixture.js'
 
 /** Starts a run whose command has four processes, and waits until all of them are there. */
-async function family(cli: Bench, key: string, ...options: string[]) {
+async function family(cli: CliFixture, key: string, ...options: string[]) {
   const runner = cli.start(['run', ...options, key, '--', 'sh', '-c', FAMILY])
   await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
   return { runner, pids: pidsIn(runner.stdout()) }

@@ -8,7 +8,7 @@ import { COMMANDS } from '../../../src/cli/commands.js'
 import { manualPage } from '../../../src/cli/man.js'
 import { EXIT_CODES } from '../../../src/cli/specs/exit-codes.js'
 import { FILES, GIVES, READS } from '../../../src/cli/specs/variables.js'
-import { needsCommands } from '../../support/tmux.js'
+import { needsCommands } from '../../support/cli/tmux.js'
 
 const file = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
 const PAGE = file('dist/bundle/cli/holdfast.1')

@@ -5,9 +5,9 @@ import { chmodSync, copyFileSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { OUTCOMES } from '../../../src/cli/metrics/run-metrics.js'
-import { bench } from '../../support/cli.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { byLabel, scrape } from '../../support/promtool.js'
-import { needs } from '../../support/sqlite-hosts.js'
+import { needs } from '../../support/sqlite/hosts.js'
 
 const EXPORTER = 'prometheus-node-exporter'
 const withExporter = needs(
@@ -16,7 +16,7 @@ const withExporter = needs(
 )
 /** It runs as a user of its own, who can read what everybody can. */
 const AS_ANOTHER = ['setpriv', '--reuid', '65534', '--regid', '65534', '--clear-groups', EXPORTER]
-const cli = bench()
+const cli = cliFixture()
 
 /** What it exports of a folder, and what it complains of. */
 async function collected(folder: string): Promise<{ text: string; log: string }> {

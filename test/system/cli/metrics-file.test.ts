@@ -4,11 +4,11 @@ import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileS
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { before, describe, test } from 'node:test'
-import { bench, MAIN, ONE_LINE, type Options } from '../../support/cli.js'
+import { cliFixture, MAIN, ONE_LINE, type Options } from '../../support/cli/fixture.js'
 import { byLabel, lint, type Scrape, scrape, withPromtool } from '../../support/promtool.js'
-import { privileged } from '../../support/sqlite-hosts.js'
+import { privileged } from '../../support/sqlite/hosts.js'
 
-const cli = bench()
+const cli = cliFixture()
 let jobs = 0
 const TTL = ['--ttl', '4s']
 

@@ -1,10 +1,10 @@
 /** Cases that need a mount or PID namespace. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bench, MAIN, ONE_LINE } from '../../support/cli.js'
-import { privileged } from '../../support/sqlite-hosts.js'
+import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
+import { privileged } from '../../support/sqlite/hosts.js'
 
-const cli = bench()
+const cli = cliFixture()
 const env = { NODE: process.execPath, MAIN }
 
 test('as PID 1, run warns about zombies and still runs the command', privileged, async () => {

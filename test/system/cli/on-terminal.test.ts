@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { alive, bench, MAIN, type Running } from '../../support/cli.js'
-import { needsCommands, screen as open, type Screen } from '../../support/tmux.js'
+import { alive, cliFixture, MAIN, type Running } from '../../support/cli/fixture.js'
+import { needsCommands, screen as open, type Screen } from '../../support/cli/tmux.js'
 
-const cli = bench()
+const cli = cliFixture()
 const HOLDFAST = `'${process.execPath}' '${MAIN}'`
 const LONG = `job:invoices:${'x'.repeat(80)}:tenant-42`
 const hold = async (key: string, label: string): Promise<Running> => {

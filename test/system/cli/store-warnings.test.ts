@@ -5,10 +5,10 @@ import { readFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { bench } from '../../support/cli.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
 
-const cli = bench()
+const cli = cliFixture()
 const server = await redisServer()
 const proxy = createServer((client) => {
   const upstream = connect(server.port, '127.0.0.1').on('error', () => client.destroy())

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, bench, eventually, FAMILY, pidsIn } from '../../support/cli.js'
-import { type Terminal, terminals } from '../../support/terminal.js'
-import { needsCommands, WITHIN_MS } from '../../support/tmux.js'
+import { alive, cliFixture, eventually, FAMILY, pidsIn } from '../../support/cli/fixture.js'
+import { type Terminal, terminals } from '../../support/cli/terminal.js'
+import { needsCommands, WITHIN_MS } from '../../support/cli/tmux.js'
 
-const cli = bench()
+const cli = cliFixture()
 const terminal = terminals(cli)
 const withTmux = needsCommands('tmux', 'bash')
 const path = (name: string) => join(cli.folder, name)

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { bench, eventually, MAIN, type Running } from '../../support/cli.js'
+import { cliFixture, eventually, MAIN, type Running } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 const env = { NODE: process.execPath, MAIN }
 const hold = async (key: string, ...options: string[]): Promise<Running> => {
   const holder = cli.start(['run', ...options, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })

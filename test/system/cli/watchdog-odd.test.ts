@@ -5,9 +5,9 @@ import { copyFileSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli.js'
-import { companion, killCompanion, registered } from '../../support/run-losses.js'
-import { privileged } from '../../support/sqlite-hosts.js'
+import { alive, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli/fixture.js'
+import { companion, killCompanion, registered } from '../../support/cli/run-losses.js'
+import { privileged } from '../../support/sqlite/hosts.js'
 
 describe('where something else is missing, too', { concurrency: 3 }, () => {
   isolatedTest('one that dies again and again is replaced by one, and the command goes on', async (cli) => {
@@ -99,7 +99,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
 
   describe('a reader of stderr that stalls', () => {
     /** Its stderr is a pipe that is full, and that nobody reads. */
-    const stalled = (cli: Bench, command: string) =>
+    const stalled = (cli: CliFixture, command: string) =>
       cli.spawn(
         'sh',
         [

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, bench, eventually, FAMILY, isolatedTest, pidsIn, START_MS } from '../../support/cli.js'
+import { alive, cliFixture, eventually, FAMILY, isolatedTest, pidsIn, START_MS } from '../../support/cli/fixture.js'
 import {
   companion,
   companions,
@@ -14,9 +14,9 @@ import {
   type Loss,
   registered,
   round,
-} from '../../support/run-losses.js'
+} from '../../support/cli/run-losses.js'
 
-const cli = bench()
+const cli = cliFixture()
 
 /** KILL comes a twentieth of it before the deadline: so late may a busy machine be. */
 const TTL = '5s'

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { chmodSync, copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
-import { bench, eventually, type Running } from '../../support/cli.js'
-import { ExampleHost, exampleText } from '../../support/example-host.js'
-import { faketime, privileged, withFaketime } from '../../support/sqlite-hosts.js'
+import { ExampleHost, exampleText } from '../../support/cli/example-host.js'
+import { cliFixture, eventually, type Running } from '../../support/cli/fixture.js'
+import { faketime, privileged, withFaketime } from '../../support/sqlite/hosts.js'
 
 const CRON = '/usr/sbin/cron'
 const options = {
@@ -12,7 +12,7 @@ const options = {
   ...withFaketime,
   ...(existsSync(CRON) || process.env.CI ? {} : { skip: 'needs cron' }),
 }
-const cli = bench()
+const cli = cliFixture()
 
 /** Writes down when it starts and ends, and what it was told; it ends when the file `go` is there. */
 const JOB = `

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { test } from 'node:test'
-import { bench, eventually, MAIN } from '../../support/cli.js'
-import { exampleText } from '../../support/example-host.js'
+import { exampleText } from '../../support/cli/example-host.js'
+import { cliFixture, eventually, MAIN } from '../../support/cli/fixture.js'
 
-const cli = bench()
+const cli = cliFixture()
 
 /** A folder with the script, the two programs that it calls, and holdfast in PATH. */
 function site(name: string, migrate: string, script = exampleText('deploy.sh')) {

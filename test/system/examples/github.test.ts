@@ -4,8 +4,8 @@ import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { bench, MAIN } from '../../support/cli.js'
-import { exampleText, parseYaml, withYaml } from '../../support/example-host.js'
+import { exampleText, parseYaml, withYaml } from '../../support/cli/example-host.js'
+import { cliFixture, MAIN } from '../../support/cli/fixture.js'
 
 interface Workflow {
   readonly jobs: {
@@ -20,7 +20,7 @@ interface Workflow {
   }
 }
 
-const cli = bench()
+const cli = cliFixture()
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** A checkout after `npm ci`, whose migration is this shell text. */

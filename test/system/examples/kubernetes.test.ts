@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
-import { bench } from '../../support/cli.js'
-import { ExampleHost, exampleText, parseYaml, withYaml } from '../../support/example-host.js'
-import { privileged } from '../../support/sqlite-hosts.js'
+import { ExampleHost, exampleText, parseYaml, withYaml } from '../../support/cli/example-host.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { privileged } from '../../support/sqlite/hosts.js'
 
 interface Container {
   readonly command: readonly string[]
@@ -38,7 +38,7 @@ interface CronJob {
 }
 
 const options = { ...privileged, ...withYaml }
-const cli = bench()
+const cli = cliFixture()
 
 describe('the CronJob', { ...options, concurrency: 2 }, () => {
   const cronJob = parseYaml(exampleText('kubernetes-cronjob.yaml')) as CronJob

@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict'
 import { copyFileSync, readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
-import { alive, bench, eventually } from '../../support/cli.js'
-import { ExampleHost, example, exampleText } from '../../support/example-host.js'
-import { privileged } from '../../support/sqlite-hosts.js'
-import { needsCommands } from '../../support/tmux.js'
+import { ExampleHost, example, exampleText } from '../../support/cli/example-host.js'
+import { alive, cliFixture, eventually } from '../../support/cli/fixture.js'
+import { needsCommands } from '../../support/cli/tmux.js'
+import { privileged } from '../../support/sqlite/hosts.js'
 
-const cli = bench()
+const cli = cliFixture()
 const SERVICE = 'invoices.service'
 const TIMER = 'invoices.timer'
 const service = exampleText(`systemd/${SERVICE}`)

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { RUN_METRICS } from '../../../src/cli/metrics/run-metrics.js'
 import { METRICS, type Metric } from '../../../src/metrics/table.js'
-import { codeBlocks } from '../../support/markdown.js'
 import { withPromtool } from '../../support/promtool.js'
+import { codeBlocks } from '../../support/repository/markdown.js'
 
 const page = readFileSync(new URL('../../../../docs/metrics.md', import.meta.url), 'utf8')
 const rules = codeBlocks('docs/metrics.md', page).find(({ language }) => language === 'yaml')?.code ?? ''

@@ -4,8 +4,8 @@ import { Counter, register as defaultRegistry, type OpenMetricsContentType, Regi
 import { createLeases, type Leases } from '../../../src/index.js'
 import { prometheus } from '../../../src/metrics/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
-import { onBed } from '../../support/bed.js'
 import { exposeGc } from '../../support/expose-gc.js'
+import { onFixture } from '../../support/fixture.js'
 import { byLabel, lint, scrape, withPromtool } from '../../support/promtool.js'
 
 const textOf = async (register: Registry) => scrape(await register.metrics())
@@ -94,7 +94,7 @@ test(
   },
 )
 
-onBed('leases held before anybody listened are seen, and their end counts nothing below 0', async (here) => {
+onFixture('leases held before anybody listened are seen, and their end counts nothing below 0', async (here) => {
   const early = await here.runUntil(here.leases.acquire('early'))
   const register = new Registry()
   prometheus(here.leases, register)
@@ -112,7 +112,7 @@ onBed('leases held before anybody listened are seen, and their end counts nothin
   assert.equal(seen.get('holdfast_lease_hold_seconds_count'), 2)
 })
 
-onBed('seconds are seconds, and land in their buckets', async (here) => {
+onFixture('seconds are seconds, and land in their buckets', async (here) => {
   const register = new Registry()
   prometheus(here.leases, register)
   const other = await here.runUntil(here.others.acquire('k'))

@@ -10,8 +10,8 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { LeaseWorker, type WorkerOptions } from '../../support/lease-workers.js'
-import { privileged } from '../../support/sqlite-hosts.js'
-import { openRaw } from '../../support/sqlite-raw.js'
+import { privileged } from '../../support/sqlite/hosts.js'
+import { openRaw } from '../../support/sqlite/raw.js'
 
 const TTL_MS = 3_000
 const LOCK_DELAY_MS = 300

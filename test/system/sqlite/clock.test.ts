@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Actor, type ActorOptions, stage } from '../../support/sqlite-actors.js'
-import { lasting } from '../../support/sqlite-holds.js'
-import { faketime, privileged, withFaketime } from '../../support/sqlite-hosts.js'
-import { hostNow } from '../../support/sqlite-scenarios.js'
+import { type Actor, type ActorOptions, stage } from '../../support/sqlite/actors.js'
+import { lasting } from '../../support/sqlite/holds.js'
+import { faketime, privileged, withFaketime } from '../../support/sqlite/hosts.js'
+import { hostNow } from '../../support/sqlite/scenarios.js'
 
 /** A contender that is not of this host, in its eyes: what it must be told, and how long it must watch. */
 const strangers: [string, ActorOptions | ((folder: string) => ActorOptions)][] = [
@@ -26,33 +26,29 @@ const strangers: [string, ActorOptions | ((folder: string) => ActorOptions)][] =
 ]
 
 for (const [what, how] of strangers) {
-  test(
-    `${what}: take-over only after watching the TTL, also by contenders that come and go`,
-    privileged,
-    async () => {
-      await stage(async (folder, actor) => {
-        const options = typeof how === 'function' ? how(folder) : how
-        const ttlMs = 700
-        const holder = await actor()
-        const { identity } = await holder.about()
-        const visit = async (): Promise<string> => {
-          const visitor = await actor(options)
-          assert.notEqual((await visitor.about()).identity, identity)
-          const { kind } = await visitor.acquire(lasting())
-          await visitor.kill()
-          return kind
-        }
-        // believing.test.ts covers a holder that keeps renewing.
-        assert.equal((await holder.acquire(lasting({ ttlMs }))).kind, 'granted')
-        await holder.kill()
-        await sleep(ttlMs)
-        assert.equal(await visit(), 'held', 'the wait starts when a contender first sees the lease')
-        // The store waits 2% and 50 ms longer than the TTL.
-        await sleep(ttlMs + 100)
-        assert.equal(await visit(), 'granted')
-      })
-    },
-  )
+  test(`${what}: take-over only after watching the TTL, also by contenders that come and go`, privileged, async () => {
+    await stage(async (folder, actor) => {
+      const options = typeof how === 'function' ? how(folder) : how
+      const ttlMs = 700
+      const holder = await actor()
+      const { identity } = await holder.about()
+      const visit = async (): Promise<string> => {
+        const visitor = await actor(options)
+        assert.notEqual((await visitor.about()).identity, identity)
+        const { kind } = await visitor.acquire(lasting())
+        await visitor.kill()
+        return kind
+      }
+      // believing.test.ts covers a holder that keeps renewing.
+      assert.equal((await holder.acquire(lasting({ ttlMs }))).kind, 'granted')
+      await holder.kill()
+      await sleep(ttlMs)
+      assert.equal(await visit(), 'held', 'the wait starts when a contender first sees the lease')
+      // The store waits 2% and 50 ms longer than the TTL.
+      await sleep(ttlMs + 100)
+      assert.equal(await visit(), 'granted')
+    })
+  })
 }
 
 test('an invented /proc/uptime changes nothing', privileged, async () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type ActorOptions, claim, stage } from '../../support/sqlite-actors.js'
-import { openToAll, privileged } from '../../support/sqlite-hosts.js'
-import { takeOversAfterKill } from '../../support/sqlite-scenarios.js'
+import { type ActorOptions, claim, stage } from '../../support/sqlite/actors.js'
+import { openToAll, privileged } from '../../support/sqlite/hosts.js'
+import { takeOversAfterKill } from '../../support/sqlite/scenarios.js'
 
 /** `--kill-child`: the actor is the first process of its namespace, and dies with the `unshare` that made it. */
 const hiddenHolders: [string, ActorOptions][] = [

@@ -4,11 +4,11 @@ import { chmodSync, existsSync, mkdirSync, rmSync, statSync, writeFileSync } fro
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { stage } from '../../support/sqlite-actors.js'
-import { refuses, refusesAll, twoFolders } from '../../support/sqlite-files.js'
-import { call, hold, lasting } from '../../support/sqlite-holds.js'
-import { openToAll, privileged, withSshfs } from '../../support/sqlite-hosts.js'
-import { withRaw } from '../../support/sqlite-raw.js'
+import { stage } from '../../support/sqlite/actors.js'
+import { refuses, refusesAll, twoFolders } from '../../support/sqlite/files.js'
+import { call, hold, lasting } from '../../support/sqlite/holds.js'
+import { openToAll, privileged, withSshfs } from '../../support/sqlite/hosts.js'
+import { withRaw } from '../../support/sqlite/raw.js'
 
 test('a full disk: no verdict, nothing lost, and it works again once there is room', privileged, async () => {
   await stage(async (folder) => {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { onBed } from '../../support/bed.js'
+import { onFixture } from '../../support/fixture.js'
 
 const namesIn = async (holdings: AsyncIterable<{ readonly key: string }>) => {
   const names: string[] = []
@@ -7,7 +7,7 @@ const namesIn = async (holdings: AsyncIterable<{ readonly key: string }>) => {
   return names
 }
 
-onBed('B013: a string is one key; a list, an empty list and an empty string are refused', async (here) => {
+onFixture('B013: a string is one key; a list, an empty list and an empty string are refused', async (here) => {
   await here.runUntil(here.leases.acquire('my-key'))
   assert.deepEqual(await here.runUntil(namesIn(here.others.list())), ['my-key'])
   for (const wrong of [['a', 'a', 'b'], [], undefined, null, 5, { key: 'a' }]) {
@@ -23,7 +23,7 @@ onBed('B013: a string is one key; a list, an empty list and an empty string are 
   assert.equal(here.store.count('acquire'), 1)
 })
 
-onBed('B067: inspect reads the store, so any client sees a key that another one holds', async (here) => {
+onFixture('B067: inspect reads the store, so any client sees a key that another one holds', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(100)
   const seen = await here.runUntil(here.others.inspect('k'))
@@ -33,7 +33,7 @@ onBed('B067: inspect reads the store, so any client sees a key that another one 
   assert.equal(await here.runUntil(here.others.inspect('k')), null)
 })
 
-onBed('B075: renew restores the whole TTL from now, it does not add to what is left', async (here) => {
+onFixture('B075: renew restores the whole TTL from now, it does not add to what is left', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(400)
   assert.equal(lease.remainingMs, 988 - 400)
@@ -42,7 +42,7 @@ onBed('B075: renew restores the whole TTL from now, it does not add to what is l
   assert.equal((await here.runUntil(here.others.inspect('k')))?.remainingMs, 1000)
 })
 
-onBed('B203: leases are not re-entrant, and the error of a nested acquire says so', async (here) => {
+onFixture('B203: leases are not re-entrant, and the error of a nested acquire says so', async (here) => {
   const nested = here.leases.run('k', () => here.leases.run('k', { waitMs: 200 }, () => assert.fail('never')))
   await assert.rejects(here.runUntil(nested), {
     code: 'ERR_LEASE_HELD',

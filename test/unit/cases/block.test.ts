@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { LeaseLostError } from '../../../src/index.js'
-import { bed, onBed } from '../../support/bed.js'
+import { fixture, onFixture } from '../../support/fixture.js'
 
-onBed(
+onFixture(
   'B035: after a block longer than the TTL the error names the key, how long it was held and how late it was noticed',
   async (here) => {
     const holder = await here.runUntil(here.leases.acquire('k'))
@@ -20,7 +20,7 @@ onBed(
 )
 
 test('B084: work in chunks of 50 ms that block the loop, back to back for five TTLs, keeps its lease', async () => {
-  const here = bed({ ttlMs: 500 })
+  const here = fixture({ ttlMs: 500 })
   const lease = await here.runUntil(here.leases.acquire('k'))
   for (let i = 0; i < 50; i++) {
     here.env.clock.block(50)
@@ -32,7 +32,7 @@ test('B084: work in chunks of 50 ms that block the loop, back to back for five T
 })
 
 test('B084: one chunk longer than the TTL loses it, and the loss says that the loop was blocked', async () => {
-  const here = bed({ ttlMs: 500 })
+  const here = fixture({ ttlMs: 500 })
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.env.clock.block(600)
   assert.throws(() => lease.assertHeld(), { code: 'ERR_LEASE_LOST', message: /blocked or paused/ })

@@ -1,21 +1,24 @@
 import assert from 'node:assert/strict'
-import { onBed, settling } from '../../support/bed.js'
+import { onFixture, settling } from '../../support/fixture.js'
 
 for (const step of [3_600_000, -3_600_000]) {
   const way = step > 0 ? 'forward' : 'back'
-  onBed(`B079: the wall clock steps an hour ${way} while held: nothing is lost, nothing prolonged`, async (here) => {
-    const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
-    here.env.clock.stepWall(step)
-    assert.equal(lease.remainingMs, 988)
-    await here.advance(987)
-    assert.deepEqual([lease.held, await here.runUntil(here.others.tryAcquire('k'))], [true, null])
-    await here.advance(1)
-    assert.equal(lease.held, false)
-    await here.advance(12)
-    assert.ok(await here.runUntil(here.others.tryAcquire('k')), 'free after its TTL, not sooner or later')
-  })
+  onFixture(
+    `B079: the wall clock steps an hour ${way} while held: nothing is lost, nothing prolonged`,
+    async (here) => {
+      const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
+      here.env.clock.stepWall(step)
+      assert.equal(lease.remainingMs, 988)
+      await here.advance(987)
+      assert.deepEqual([lease.held, await here.runUntil(here.others.tryAcquire('k'))], [true, null])
+      await here.advance(1)
+      assert.equal(lease.held, false)
+      await here.advance(12)
+      assert.ok(await here.runUntil(here.others.tryAcquire('k')), 'free after its TTL, not sooner or later')
+    },
+  )
 
-  onBed(
+  onFixture(
     `B152: the wall clock steps an hour ${way} during a wait: it ends when it should, and heartbeats go on`,
     async (here) => {
       const holder = await here.runUntil(here.leases.acquire('k'))
@@ -31,7 +34,7 @@ for (const step of [3_600_000, -3_600_000]) {
   )
 }
 
-onBed('B193: a newcomer takes the key of a record that is long dead with its first question', async (here) => {
+onFixture('B193: a newcomer takes the key of a record that is long dead with its first question', async (here) => {
   await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(60_000)
   const asked = here.env.clock.now()

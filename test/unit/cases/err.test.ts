@@ -8,7 +8,7 @@ import {
   StoreUnavailableError,
   StoreUnsafeError,
 } from '../../../src/index.js'
-import { onBed, settling } from '../../support/bed.js'
+import { onFixture, settling } from '../../support/fixture.js'
 
 const failing = (store: Store, error: unknown): Store => ({
   ...store,
@@ -16,7 +16,7 @@ const failing = (store: Store, error: unknown): Store => ({
   acquire: () => Promise.reject(error),
 })
 
-onBed(
+onFixture(
   'B003: held, unreachable, unsafe, misused and lost are told apart by class and code, with the cause attached',
   async (here) => {
     const { env, leases, store } = here
@@ -52,7 +52,7 @@ onBed(
   },
 )
 
-onBed('B003: no error, message or JSON of one carries an owner token', async (here) => {
+onFixture('B003: no error, message or JSON of one carries an owner token', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   const errors: Error[] = []
   await here.runUntil(here.others.acquire('k', { waitMs: 10 })).catch((error) => errors.push(error))
@@ -71,7 +71,7 @@ onBed('B003: no error, message or JSON of one carries an owner token', async (he
   for (const each of text) assert.ok(!each.includes(lease.owner), each)
 })
 
-onBed(
+onFixture(
   'B009: the error of the work is what run rejects with; what the release found is attached to it',
   async (here) => {
     const business = new Error('business')
@@ -94,7 +94,7 @@ onBed(
   },
 )
 
-onBed(
+onFixture(
   'B074: released, never lost, lost and free, lost and taken are told apart by values, not by text',
   async (here) => {
     const fresh = () => here.runUntil(here.leases.acquire('k', { heartbeat: false, waitMs: 5000 }))
@@ -122,7 +122,7 @@ onBed(
   },
 )
 
-onBed(
+onFixture(
   "B077: our own time-out is an AcquireTimeoutError; a cancelled wait rejects with the signal's own reason",
   async (here) => {
     await here.runUntil(here.others.acquire('k'))

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 const CALL_MS = 166
 
 for (const waitMs of [0, 1000]) {
   test(`B048 B100: the store goes silent; an acquire that may wait ${waitMs} ms settles within that and one call`, async () => {
-    const here = bed()
+    const here = fixture()
     await here.runUntil(here.leases.acquire('other'))
     here.store.hang()
     const began = here.env.clock.now()
@@ -16,7 +16,7 @@ for (const waitMs of [0, 1000]) {
   })
 
   test(`B048: the same when it goes silent during the wait of ${waitMs} ms`, async () => {
-    const here = bed()
+    const here = fixture()
     await here.runUntil(here.others.acquire('k'))
     const code = waitMs === 0 ? 'ERR_LEASE_HELD' : 'ERR_LEASE_UNAVAILABLE'
     const waiting = assert.rejects(here.leases.acquire('k', { waitMs }), { code })
@@ -29,7 +29,7 @@ for (const waitMs of [0, 1000]) {
   })
 }
 
-onBed('B049: a wait of 0 is exactly one question, and never listens for hints', async (here) => {
+onFixture('B049: a wait of 0 is exactly one question, and never listens for hints', async (here) => {
   await here.runUntil(here.others.acquire('k'))
   here.store.hang('watch')
   await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 0 })), { code: 'ERR_LEASE_HELD', attempts: 1 })
@@ -38,7 +38,7 @@ onBed('B049: a wait of 0 is exactly one question, and never listens for hints', 
 })
 
 test('B099 B118: no call waits for a store that never settles: each has a time-out of its own', async () => {
-  const here = bed()
+  const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.hang()
   const list = async () => {
@@ -60,7 +60,7 @@ test('B099 B118: no call waits for a store that never settles: each has a time-o
 
 test('B100 B118: release of a held lease settles within two call time-outs when nobody answers', async () => {
   for (const how of ['hang', 'fail'] as const) {
-    const here = bed()
+    const here = fixture()
     const lease = await here.runUntil(here.leases.acquire('k'))
     if (how === 'hang') here.store.hang()
     else here.store.fail('unknown')
@@ -72,7 +72,7 @@ test('B100 B118: release of a held lease settles within two call time-outs when 
 })
 
 test('B100: with a renewal in flight too, release settles within two call time-outs', async () => {
-  const here = bed()
+  const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.hang()
   await here.advance(334)
@@ -84,7 +84,7 @@ test('B100: with a renewal in flight too, release settles within two call time-o
 })
 
 test('B118: after a call that hung, the next one works as soon as the store does', async () => {
-  const here = bed()
+  const here = fixture()
   here.store.hang()
   await assert.rejects(here.runUntil(here.leases.tryAcquire('k')))
   here.store.heal()
@@ -97,7 +97,7 @@ test('B118: after a call that hung, the next one works as soon as the store does
   await here.end()
 })
 
-onBed('B121: signal, held and remainingMs answer at once while a heartbeat hangs', async (here) => {
+onFixture('B121: signal, held and remainingMs answer at once while a heartbeat hangs', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.hang()
   await here.advance(400)

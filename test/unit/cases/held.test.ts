@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { type Clock, createLeases, type Store } from '../../../src/index.js'
-import { type Bed, bed, onBed } from '../../support/bed.js'
+import { type Fixture, fixture, onFixture } from '../../support/fixture.js'
 import { type Holder, type Mistakes, naiveHolder } from '../../support/naive-holder.js'
 
 const TTL_MS = 1000
@@ -16,9 +16,9 @@ const KEY = 'k'
 
 interface Situation {
   /** Set up before the key is acquired. */
-  before?(bed: Bed): void
+  before?(fixture: Fixture): void
   /** 400 ms into the hold. */
-  happens(bed: Bed): void | Promise<void>
+  happens(fixture: Fixture): void | Promise<void>
   /** The loss is certain: the store says no. It must be known by the next heartbeat, not at the deadline. */
   readonly definite?: boolean
   readonly mistakes: Mistakes | { readonly clockStopsInSuspend: true }
@@ -69,14 +69,14 @@ const SITUATIONS: Record<string, Situation> = {
   },
 }
 
-type Hold = (store: Store, bed: Bed) => Promise<Holder>
+type Hold = (store: Store, fixture: Fixture) => Promise<Holder>
 
 /**
  * What is wrong with how the holder was told; empty when nothing is. `looks`: it also reads `held` all the time, as
  * careful work does; without that, timers alone must be enough.
  */
 async function complaints(situation: Situation, hold: Hold, looks: boolean): Promise<string[]> {
-  const here = bed()
+  const here = fixture()
   const { env } = here
   const found: string[] = []
   let lastSent = 0
@@ -146,7 +146,7 @@ for (const [name, situation] of Object.entries(SITUATIONS)) {
     const found = [...(await complaints(situation, wrong, false)), ...(await complaints(situation, wrong, true))]
     assert.notDeepEqual(found, [], JSON.stringify(situation.mistakes))
   })
-  onBed(`${name}: run settles and says that the lease was lost, and nothing goes on after it`, async (here) => {
+  onFixture(`${name}: run settles and says that the lease was lost, and nothing goes on after it`, async (here) => {
     const { leases, env } = here
     situation.before?.(here)
     const running = leases.run(KEY, async (lease) => {

@@ -5,10 +5,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { LeaseLostError, sleep } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 test('the answer to a TTL of 200 ms takes 400 ms: no lease is handed out (measured: one that ended 206 ms ago)', async () => {
-  const here = bed({ ttlMs: 200, renewEveryMs: 60, callTimeoutMs: 120 })
+  const here = fixture({ ttlMs: 200, renewEveryMs: 60, callTimeoutMs: 120 })
   here.store.delayReplies(400, 'acquire')
   await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 1000 })), { code: 'ERR_LEASE_UNAVAILABLE' })
   await here.advance(1000)
@@ -17,7 +17,7 @@ test('the answer to a TTL of 200 ms takes 400 ms: no lease is handed out (measur
 })
 
 test('the same with a call time-out that would allow the wait: it comes too late to be used', async () => {
-  const here = bed({ ttlMs: 200, renewEveryMs: 20, callTimeoutMs: 150 })
+  const here = fixture({ ttlMs: 200, renewEveryMs: 20, callTimeoutMs: 150 })
   // Two questions are asked before the answer to the first one comes, 250 ms after it was sent.
   here.store.delayReplies(250, 'acquire')
   await assert.rejects(
@@ -29,7 +29,7 @@ test('the same with a call time-out that would allow the wait: it comes too late
   await here.end()
 })
 
-onBed(
+onFixture(
   'every call hangs after the acquire, TTL 1 s: the signal aborts in time and run settles (measured: neither)',
   async (here) => {
     let abortedAt = Number.NaN
@@ -51,7 +51,7 @@ onBed(
   },
 )
 
-onBed(
+onFixture(
   'every call is refused after the acquire: told in time, and the result of the work is not thrown away (measured: told after 2.2 s, result gone)',
   async (here) => {
     let abortedAt = Number.NaN
@@ -78,7 +78,7 @@ onBed(
 
 for (const how of ['rejects', 'hangs'] as const) {
   test(`TTL 500 ms and every renewal ${how}: told once, not held, no rejection escapes (measured: never told, still "acquired")`, async () => {
-    const here = bed({ ttlMs: 500 })
+    const here = fixture({ ttlMs: 500 })
     const lease = await here.runUntil(here.leases.acquire('k'))
     let told = 0
     lease.signal.addEventListener('abort', () => told++)

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { createLeases } from '../../../src/index.js'
-import { type Bed, onBed } from '../../support/bed.js'
+import { type Fixture, onFixture } from '../../support/fixture.js'
 
 /** Every key must be free although all before it are held, and be the one that the store then names. */
-async function areDifferent(here: Bed, keys: readonly string[]): Promise<void> {
+async function areDifferent(here: Fixture, keys: readonly string[]): Promise<void> {
   for (const key of keys) {
     const lease = await here.runUntil(here.leases.tryAcquire(key))
     assert.ok(lease, `${JSON.stringify(key)} must not be another key`)
@@ -12,7 +12,7 @@ async function areDifferent(here: Bed, keys: readonly string[]): Promise<void> {
   }
 }
 
-onBed('B068: two namespaces do not see each other, however their parts are cut', async (here) => {
+onFixture('B068: two namespaces do not see each other, however their parts are cut', async (here) => {
   const inA = createLeases(here.store, { namespace: 'a', environment: here.env })
   const inAB = createLeases(here.store, { namespace: 'a:b', environment: here.env })
   assert.ok(await here.runUntil(inA.tryAcquire('b:c')))
@@ -25,7 +25,7 @@ onBed('B068: two namespaces do not see each other, however their parts are cut',
   await here.runUntil(Promise.all([inA.close(), inAB.close()]))
 })
 
-onBed('B137: keys that differ in case, trailing spaces, accents or their encoding are different keys', (here) =>
+onFixture('B137: keys that differ in case, trailing spaces, accents or their encoding are different keys', (here) =>
   areDifferent(here, [
     'Job',
     'job',
@@ -42,7 +42,7 @@ onBed('B137: keys that differ in case, trailing spaces, accents or their encodin
   ]),
 )
 
-onBed('B159: a key never waits for another one that it is the beginning of', async (here) => {
+onFixture('B159: a key never waits for another one that it is the beginning of', async (here) => {
   await areDifferent(here, ['a', 'a/', 'a/b', 'ab', 'a/1', 'a\u0000', 'a*', 'a%', 'a_', 'a['])
   const under = async (prefix: string) => {
     const names: string[] = []
@@ -53,7 +53,7 @@ onBed('B159: a key never waits for another one that it is the beginning of', asy
   assert.deepEqual(await here.runUntil(under('a%')), ['a%'])
 })
 
-onBed('B184: odd keys are keys like all others', (here) =>
+onFixture('B184: odd keys are keys like all others', (here) =>
   areDifferent(here, [
     'a//b',
     'a/b',
@@ -75,7 +75,7 @@ onBed('B184: odd keys are keys like all others', (here) =>
   ]),
 )
 
-onBed('B184: at most 1,024 bytes of UTF-8, and nothing that has no UTF-8', async (here) => {
+onFixture('B184: at most 1,024 bytes of UTF-8, and nothing that has no UTF-8', async (here) => {
   await areDifferent(here, [
     'k'.repeat(1024),
     'k'.repeat(1023),

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { breakOff, delayReply, hang, pass, refuse } from '../../../src/faults/index.js'
 import { type AcquireOptions, createLeases, type Lease } from '../../../src/index.js'
-import { bed, onBed } from '../../support/bed.js'
+import { fixture, onFixture } from '../../support/fixture.js'
 
 test('B010: a loop blocked past the TTL: signal, held and assertHeld say so in the same tick', async () => {
-  const here = bed({ ttlMs: 300 })
+  const here = fixture({ ttlMs: 300 })
   await here.runUntil(
     here.leases
       .run('k', (lease) => {
@@ -20,7 +20,7 @@ test('B010: a loop blocked past the TTL: signal, held and assertHeld say so in t
   await here.end()
 })
 
-onBed(
+onFixture(
   'B034: stopped for three TTLs while another one takes over: lost, nothing revived, the other undisturbed',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -36,7 +36,7 @@ onBed(
   },
 )
 
-onBed('B042: after a loss, the next lease of the same key in the same process is renewed as ever', async (here) => {
+onFixture('B042: after a loss, the next lease of the same key in the same process is renewed as ever', async (here) => {
   for (let round = 0; round < 3; round++) {
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(5000)
@@ -49,7 +49,7 @@ onBed('B042: after a loss, the next lease of the same key in the same process is
 })
 
 test('B045: 500 leases over a jittery store: no gap between renewals of more than half a TTL, and each latency is told', async () => {
-  const here = bed({ ttlMs: 3000 })
+  const here = fixture({ ttlMs: 3000 })
   const jitter = here.env.random.fork('jitter')
   here.store.plan((operation) => (operation === 'renew' ? delayReply(jitter.below(400)) : pass))
   const leases = await here.runUntil(Promise.all(Array.from({ length: 500 }, (_, n) => here.leases.acquire(`k${n}`))))
@@ -72,7 +72,7 @@ test('B045: 500 leases over a jittery store: no gap between renewals of more tha
   await here.end()
 })
 
-onBed('B046: two levels are told apart: at risk (still held), and lost with a typed reason', async (here) => {
+onFixture('B046: two levels are told apart: at risk (still held), and lost with a typed reason', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.fail('none', 'renew')
   await here.advance(340)
@@ -88,7 +88,7 @@ onBed('B046: two levels are told apart: at risk (still held), and lost with a ty
   assert.equal(lease.signal.aborted, true)
 })
 
-onBed(
+onFixture(
   'B047 B153: cut off from the store only: told before another one can get in, and a late write has the smaller fence',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -104,7 +104,7 @@ onBed(
   },
 )
 
-onBed('B153: fences grow although the key is deleted and made again, by force, release or expiry', async (here) => {
+onFixture('B153: fences grow although the key is deleted and made again, by force, release or expiry', async (here) => {
   let last = 0n
   for (let round = 0; round < 12; round++) {
     const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
@@ -118,7 +118,7 @@ onBed('B153: fences grow although the key is deleted and made again, by force, r
 
 test('B054: a store that cannot answer for 2 s (busy, loading, read-only) is asked again: TTL 5 s is enough', async () => {
   for (const how of ['none', 'unknown'] as const) {
-    const here = bed({ ttlMs: 5000 })
+    const here = fixture({ ttlMs: 5000 })
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(1000)
     here.store.fail(how)
@@ -132,7 +132,7 @@ test('B054: a store that cannot answer for 2 s (busy, loading, read-only) is ask
 
 test('B160: one renewal that fails, hangs or breaks does not end the renewing; the gap is closed soon', async () => {
   for (const fault of [refuse, breakOff(true), breakOff(false), hang]) {
-    const here = bed({ ttlMs: 5000 })
+    const here = fixture({ ttlMs: 5000 })
     here.store.plan((operation, nth) => (operation === 'renew' && nth === 2 ? fault : pass))
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(30_000)
@@ -143,7 +143,7 @@ test('B160: one renewal that fails, hangs or breaks does not end the renewing; t
 })
 
 test('B165: stopped for 10 s with a TTL of 5 s: lost once, and the release is quiet', async () => {
-  const here = bed({ ttlMs: 5000 })
+  const here = fixture({ ttlMs: 5000 })
   const lease = await here.runUntil(here.leases.acquire('k'))
   let told = 0
   lease.signal.addEventListener('abort', () => told++)
@@ -158,7 +158,7 @@ test('B165: stopped for 10 s with a TTL of 5 s: lost once, and the release is qu
 })
 
 test('B202: TTL 1 s, a heartbeat of 100 ms, ten minutes: nothing is lost', async () => {
-  const here = bed({ renewEveryMs: 100 })
+  const here = fixture({ renewEveryMs: 100 })
   const jitter = here.env.random.fork('jitter')
   here.store.plan(() => delayReply(jitter.below(60)))
   const lease = await here.runUntil(here.leases.acquire('k'))
@@ -182,7 +182,7 @@ test('B205: the heartbeat works with every combination of options', async () => 
               )
               const wishes = Object.entries({ minHoldMs, maxHoldMs, label }).filter(([, value]) => value !== undefined)
               const what = String([...settings, ...wishes])
-              const here = bed(Object.fromEntries(settings))
+              const here = fixture(Object.fromEntries(settings))
               const lease = await here.runUntil(here.leases.acquire('k', Object.fromEntries(wishes) as AcquireOptions))
               await here.advance(3500)
               assert.equal(lease.held, true, what)
@@ -192,7 +192,7 @@ test('B205: the heartbeat works with every combination of options', async () => 
             }
 })
 
-onBed(
+onFixture(
   'B206: 100 leases and one store that stalls for 2 s: the leases of the other stores are renewed in time',
   async (here) => {
     const stalled: Lease[] = []

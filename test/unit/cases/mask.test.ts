@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { delayRequest, pass } from '../../../src/faults/index.js'
-import { bed } from '../../support/bed.js'
+import { fixture } from '../../support/fixture.js'
 
 for (const taken of [true, false]) {
   test(`B037: a heartbeat that arrives after expiry never takes the key again, ${taken ? 'nor when somebody had it in between' : 'free as it is'}`, async () => {
-    const here = bed({ ttlMs: 200 })
+    const here = fixture({ ttlMs: 200 })
     here.store.plan((operation) => (operation === 'renew' ? delayRequest(400) : pass))
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(250)
@@ -25,7 +25,7 @@ for (const taken of [true, false]) {
 }
 
 test('B037: a manual renewal that arrives after expiry does not either', async () => {
-  const here = bed({ ttlMs: 200 })
+  const here = fixture({ ttlMs: 200 })
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(100)
   here.store.delayRequests(300)

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 const NEVER = [123.45, 0, -1, Number.NaN, Number.POSITIVE_INFINITY, '500', 1e21, 2 ** 53, 2 ** 31, null, {}, 5n]
 
-onBed(
+onFixture(
   'B012 B032: a TTL that is no whole number of milliseconds is refused at call time, and never reaches the store',
   async (here) => {
     for (const ttlMs of NEVER as readonly unknown[] as number[]) {
@@ -22,7 +22,7 @@ onBed(
   },
 )
 
-onBed('B012: the same for the wait; it alone may be Infinity, and 0', async (here) => {
+onFixture('B012: the same for the wait; it alone may be Infinity, and 0', async (here) => {
   await here.runUntil(here.others.acquire('k'))
   for (const waitMs of [0.5, -1, Number.NaN, '500', 1e21, 2 ** 53] as number[]) {
     await assert.rejects(here.leases.acquire('k', { waitMs }), {
@@ -34,7 +34,7 @@ onBed('B012: the same for the wait; it alone may be Infinity, and 0', async (her
 })
 
 test('B019: a TTL too short to be kept alive is refused, with its reason; the shortest that is not works', async () => {
-  const here = bed()
+  const here = fixture()
   for (let ttlMs = 1; ttlMs <= 20; ttlMs++) {
     const tiny = (() => {
       try {
@@ -59,7 +59,7 @@ test('B019: a TTL too short to be kept alive is refused, with its reason; the sh
 })
 
 test('B019: with an answer slower than a tiny TTL, it fails soon and leaves nothing behind', async () => {
-  const here = bed({ ttlMs: 20 })
+  const here = fixture({ ttlMs: 20 })
   here.store.delayReplies(25)
   await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 500 })), { code: 'ERR_LEASE_UNAVAILABLE' })
   await here.advance(100)
@@ -69,7 +69,7 @@ test('B019: with an answer slower than a tiny TTL, it fails soon and leaves noth
 
 test('B070: the store keeps a lease for exactly the TTL that was asked for, the lock delay beside it', async () => {
   for (const lockDelayMs of [0, 250]) {
-    const here = bed({ ttlMs: 1500, lockDelayMs })
+    const here = fixture({ ttlMs: 1500, lockDelayMs })
     const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
     assert.equal((await here.runUntil(here.leases.inspect('k')))?.remainingMs, 1500 + lockDelayMs)
     assert.equal(lease.ttlMs, 1500)

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { delayReply, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
-onBed(
+onFixture(
   'B025: a release whose answer is late does not touch the lease that the same process took meanwhile',
   async (here) => {
     const first = await here.runUntil(here.leases.acquire('k'))
@@ -18,7 +18,7 @@ onBed(
   },
 )
 
-onBed('B025: nor does the release of one that had expired', async (here) => {
+onFixture('B025: nor does the release of one that had expired', async (here) => {
   const first = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(1001)
   const second = await here.runUntil(here.leases.acquire('k'))
@@ -27,7 +27,7 @@ onBed('B025: nor does the release of one that had expired', async (here) => {
   assert.deepEqual([second.held, here.ownerOf('k')], [true, second.owner])
 })
 
-onBed('B039: the label is for people; two processes with the same one are two owners', async (here) => {
+onFixture('B039: the label is for people; two processes with the same one are two owners', async (here) => {
   const twin = createLeases(here.server.connect(), { label: 'we', environment: here.env })
   const lease = await here.runUntil(here.leases.acquire('k'))
   assert.equal(await here.runUntil(twin.tryAcquire('k')), null)
@@ -37,7 +37,7 @@ onBed('B039: the label is for people; two processes with the same one are two ow
   assert.deepEqual([lease.held, here.ownerOf('k')], [true, lease.owner])
 })
 
-onBed(
+onFixture(
   'B073: a lease can be handed to other code and released there, or in the listener that hears of its loss',
   async (here) => {
     const queue: Lease[] = [await here.runUntil(here.leases.acquire('k'))]
@@ -51,7 +51,7 @@ onBed(
   },
 )
 
-onBed(
+onFixture(
   'B090: losing attempts write nothing: the key of a dead holder is free after its TTL, however many ask',
   async (here) => {
     await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
@@ -68,7 +68,7 @@ onBed(
 )
 
 test('B092: sweeping expired leases away during heavy locking touches no living one', async () => {
-  const here = bed()
+  const here = fixture()
   const living = await here.runUntil(
     Promise.all(Array.from({ length: 700 }, (_, n) => here.leases.acquire(`living ${n}`))),
   )
@@ -87,18 +87,21 @@ test('B092: sweeping expired leases away during heavy locking touches no living 
   await here.end()
 })
 
-onBed('B096: acquiring is one step in the store: of a hundred who ask in the same instant one has it', async (here) => {
-  for (let round = 0; round < 5; round++) {
-    const asked = await here.runUntil(
-      Promise.all(Array.from({ length: 100 }, (_, n) => (n % 2 ? here.leases : here.others).tryAcquire('k'))),
-    )
-    const got = asked.filter((lease) => lease !== null)
-    assert.equal(got.length, 1)
-    await here.runUntil(Promise.all(got.map((lease) => lease.release())))
-  }
-})
+onFixture(
+  'B096: acquiring is one step in the store: of a hundred who ask in the same instant one has it',
+  async (here) => {
+    for (let round = 0; round < 5; round++) {
+      const asked = await here.runUntil(
+        Promise.all(Array.from({ length: 100 }, (_, n) => (n % 2 ? here.leases : here.others).tryAcquire('k'))),
+      )
+      const got = asked.filter((lease) => lease !== null)
+      assert.equal(got.length, 1)
+      await here.runUntil(Promise.all(got.map((lease) => lease.release())))
+    }
+  },
+)
 
-onBed('B188: the TTL of the holder decides, not that of who asks', async (here) => {
+onFixture('B188: the TTL of the holder decides, not that of who asks', async (here) => {
   await here.runUntil(here.leases.acquire('k', { ttlMs: 30_000, heartbeat: false }))
   const impatient = settling(here.others.acquire('k', { ttlMs: 1000 }))
   await here.advance(29_999)
@@ -108,7 +111,7 @@ onBed('B188: the TTL of the holder decides, not that of who asks', async (here) 
 })
 
 test('B224: the release of one who overran its TTL does not free the next holder', async () => {
-  const here = bed({ ttlMs: 100 })
+  const here = fixture({ ttlMs: 100 })
   const late = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(100)
   const next = await here.runUntil(here.others.acquire('k'))
@@ -118,7 +121,7 @@ test('B224: the release of one who overran its TTL does not free the next holder
   await here.end()
 })
 
-onBed('B226: nobody gets in while a lease is renewed, with fifty contenders', async (here) => {
+onFixture('B226: nobody gets in while a lease is renewed, with fifty contenders', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   const contenders = Array.from({ length: 50 }, () => settling(here.others.acquire('k')))
   for (let i = 0; i < 200; i++) {

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { duplicate, loseReply, loseRequest, pass } from '../../../src/faults/index.js'
 import { createLeases, LeaseLostError, StoreUnavailableError, sleep } from '../../../src/index.js'
-import { bed, settling } from '../../support/bed.js'
 import { runChild } from '../../support/child.js'
+import { fixture, settling } from '../../support/fixture.js'
 
 const EXITS = new URL('../../support/children/exits.js', import.meta.url)
 
 test('B004 B028 B086: work that overran its TTL: run says so and keeps the result; an explicit release is a value', async () => {
-  const here = bed({ ttlMs: 200 })
+  const here = fixture({ ttlMs: 200 })
   const overrun = here.leases.run('k', { heartbeat: false }, () => sleep(here.env.clock, 400).then(() => 42))
   const error = await here.runUntil(
     overrun.then(
@@ -26,7 +26,7 @@ test('B004 B028 B086: work that overran its TTL: run says so and keeps the resul
 })
 
 test('B028: work that failed and work that overran are told apart', async () => {
-  const here = bed({ ttlMs: 200 })
+  const here = fixture({ ttlMs: 200 })
   const failed = here.leases.run('k', { heartbeat: false }, async () => {
     await sleep(here.env.clock, 400)
     throw new Error('the mail server said no')
@@ -41,7 +41,7 @@ test('B069: process.exit while held is silent, and nothing waits for a collector
 })
 
 test('B116 B157: close stops the waits, lets the work end, releases, and only then closes the store', async () => {
-  const here = bed()
+  const here = fixture()
   const order: string[] = []
   const leases = createLeases(
     {
@@ -78,7 +78,7 @@ test('B116 B157: close stops the waits, lets the work end, releases, and only th
 })
 
 test('B116: work that does not end holds up close until its deadline, and no longer', async () => {
-  const here = bed()
+  const here = fixture()
   await here.runUntil(here.leases.acquire('k'))
   await here.advance(100)
   await here.runUntil(here.leases.close())
@@ -87,7 +87,7 @@ test('B116: work that does not end holds up close until its deadline, and no lon
 })
 
 test('B122: releases whose connection breaks are each their own problem: every call settles, nothing is freed twice', async () => {
-  const here = bed()
+  const here = fixture()
   const random = here.env.random.fork('faults')
   here.store.plan((operation) =>
     operation === 'release' ? random.pick([pass, loseReply, loseRequest, duplicate(50)]) : pass,
@@ -112,7 +112,7 @@ test('B122: releases whose connection breaks are each their own problem: every c
 
 test('B172: a release whose request or answer is lost is asked again within its time: the key is free soon', async () => {
   for (const fault of [loseReply, loseRequest]) {
-    const here = bed()
+    const here = fixture()
     here.store.plan((operation, nth) => (operation === 'release' && nth === 1 ? fault : pass))
     const lease = await here.runUntil(here.leases.acquire('k'))
     const began = here.env.clock.now()
@@ -128,7 +128,7 @@ test('B172: a release whose request or answer is lost is asked again within its 
 })
 
 test('B201: one release that fails does not stop close from releasing the others; the error lists it', async () => {
-  const here = bed()
+  const here = fixture()
   for (let n = 0; n < 10; n++) await here.runUntil(here.leases.acquire(`k${n}`))
   here.store.plan((operation, _, key) => (operation === 'release' && key?.name === 'k3' ? loseRequest : pass))
   const error = await here.runUntil(

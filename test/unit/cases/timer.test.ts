@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases, sleep } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 test('B008 B196: the work ends while a renewal is in flight: after it has settled no timer and no call is left', async () => {
-  const here = bed()
+  const here = fixture()
   here.store.delayReplies(150, 'renew')
   await here.runUntil(here.leases.run('k', () => sleep(here.env.clock, 340)))
   assert.equal(here.store.count('renew'), 1)
@@ -20,7 +20,7 @@ test('B008 B196: the work ends while a renewal is in flight: after it has settle
 })
 
 test('B008 B196: the same when the answer comes only after the release: it re-arms nothing', async () => {
-  const here = bed()
+  const here = fixture()
   here.store.delayReplies(600, 'renew')
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(340)
@@ -32,7 +32,7 @@ test('B008 B196: the same when the answer comes only after the release: it re-ar
 })
 
 test('B036: much contention and short work, released without waiting: no loss is reported, nobody crashes', async () => {
-  const here = bed({ ttlMs: 300 })
+  const here = fixture({ ttlMs: 300 })
   const random = here.env.random.fork('work')
   here.store.plan((operation) =>
     operation === 'renew' ? { kind: 'delay-reply', ms: random.below(40) } : { kind: 'pass' },
@@ -55,7 +55,7 @@ test('B036: much contention and short work, released without waiting: no loss is
 
 test('B043: after an acquire that failed nothing renews, and what it left in the store goes away', async () => {
   for (const how of ['delayReplies', 'delayRequests'] as const) {
-    const here = bed()
+    const here = fixture()
     here.store[how](5000, 'acquire')
     await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 1000 })), { code: 'ERR_LEASE_UNAVAILABLE' })
     await here.advance(4500)
@@ -67,7 +67,7 @@ test('B043: after an acquire that failed nothing renews, and what it left in the
 })
 
 test('B083: a lease that is never released is renewed until maxHoldMs, where that was asked for', async () => {
-  const here = bed()
+  const here = fixture()
   await here.runUntil(here.leases.acquire('k', { maxHoldMs: 10_000 }))
   await here.advance(9_999)
   assert.equal(here.events.filter((event) => event.type === 'lost').length, 0)
@@ -81,7 +81,7 @@ test('B083: a lease that is never released is renewed until maxHoldMs, where tha
 })
 
 test('B151: the timers of a held lease do not keep a process running; a call, a wait and run do', async () => {
-  const here = bed()
+  const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(1000)
   assert.ok(here.env.clock.pendingTimers > 0)
@@ -103,7 +103,7 @@ test('B151: the timers of a held lease do not keep a process running; a call, a 
 })
 
 test('B157: closing without releasing ends the renewing and frees the key within a TTL', async () => {
-  const here = bed()
+  const here = fixture()
   await here.runUntil(here.leases.acquire('k'))
   const leases = here.leases.close()
   const next = here.others.acquire('k')
@@ -115,7 +115,7 @@ test('B157: closing without releasing ends the renewing and frees the key within
 })
 
 test('B200: a lease taken at any moment after the last one was released is renewed', async () => {
-  const here = bed({ ttlMs: 300 })
+  const here = fixture({ ttlMs: 300 })
   const random = here.env.random.fork('pauses')
   for (let round = 0; round < 200; round++) {
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -127,7 +127,7 @@ test('B200: a lease taken at any moment after the last one was released is renew
   await here.end()
 })
 
-onBed('B200: two leases of one store are renewed each on its own', async (here) => {
+onFixture('B200: two leases of one store are renewed each on its own', async (here) => {
   const second = createLeases(here.store, { ttlMs: 1000, environment: here.env })
   const first = await here.runUntil(here.leases.acquire('a'))
   const other = await here.runUntil(second.acquire('b'))

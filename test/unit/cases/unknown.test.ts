@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { breakOff, delayReply, delayRequest, loseReply, pass } from '../../../src/faults/index.js'
 import { sleep } from '../../../src/index.js'
-import { bed, settling } from '../../support/bed.js'
+import { fixture, settling } from '../../support/fixture.js'
 
 test('B060: the acquire was executed and its answer lost: the key is had all the same, or free soon, not after the TTL', async () => {
-  const here = bed({ ttlMs: 30_000, callTimeoutMs: 50 })
+  const here = fixture({ ttlMs: 30_000, callTimeoutMs: 50 })
   here.store.plan((operation, nth) => (operation === 'acquire' && nth === 1 ? loseReply : pass))
   const lease = await here.runUntil(here.leases.acquire('k', { waitMs: 0 }).catch(() => null))
   assert.equal(lease, null, 'one question that may take 50 ms is over')
@@ -16,7 +16,7 @@ test('B060: the acquire was executed and its answer lost: the key is had all the
 })
 
 test('B060: with time left, the same owner is asked again and finds that the key is its own', async () => {
-  const here = bed({ ttlMs: 30_000, callTimeoutMs: 50 })
+  const here = fixture({ ttlMs: 30_000, callTimeoutMs: 50 })
   here.store.plan((operation, nth) => (operation === 'acquire' && nth === 1 ? loseReply : pass))
   const lease = await here.runUntil(here.leases.acquire('k', { waitMs: 1000 }))
   assert.deepEqual([here.store.count('acquire'), here.store.count('release'), here.ownerOf('k')], [2, 0, lease.owner])
@@ -26,7 +26,7 @@ test('B060: with time left, the same owner is asked again and finds that the key
 
 test('B131 B173: whatever instant a wait ends or is cancelled at, the key is free for the next one after it failed', async () => {
   for (let loop = 0; loop < 200; loop++) {
-    const here = bed({}, `B131/${loop}`)
+    const here = fixture({}, `B131/${loop}`)
     const random = here.env.random.fork('plan')
     here.store.plan(() => (random.chance(0.5) ? delayReply(random.below(8)) : delayRequest(random.below(8))))
     const holder = await here.runUntil(here.others.acquire('k'))
@@ -47,7 +47,7 @@ test('B131 B173: whatever instant a wait ends or is cancelled at, the key is fre
 })
 
 test('B173: a request that arrives after its caller has given up is given back', async () => {
-  const here = bed()
+  const here = fixture()
   here.store.delayRequests(700, 'acquire')
   const cancel = new AbortController()
   const waiting = settling(here.leases.acquire('k', { signal: cancel.signal }))
@@ -64,7 +64,7 @@ test('B173: a request that arrives after its caller has given up is given back',
 
 test('B198: a renewal that was executed although its answer was lost is no loss', async () => {
   for (const fault of [loseReply, breakOff(true)]) {
-    const here = bed()
+    const here = fixture()
     here.store.plan((operation, nth) => (operation === 'renew' && nth % 2 === 1 ? fault : pass))
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(20_000)
@@ -75,7 +75,7 @@ test('B198: a renewal that was executed although its answer was lost is no loss'
 
 test('B198: a release that was executed although its answer was lost is no loss: run gives the result', async () => {
   for (const fault of [loseReply, breakOff(true)]) {
-    const here = bed()
+    const here = fixture()
     here.store.plan((operation, nth) => (operation === 'release' && nth === 1 ? fault : pass))
     const work = here.leases.run('k', () => sleep(here.env.clock, 100).then(() => 'the result'))
     assert.equal(await here.runUntil(work), 'the result', fault.kind)

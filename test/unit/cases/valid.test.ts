@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { delayReply, pass } from '../../../src/faults/index.js'
 import { createLeases, type Store } from '../../../src/index.js'
-import { bed, onBed } from '../../support/bed.js'
+import { fixture, onFixture } from '../../support/fixture.js'
 
 test('B002: a lease had after waiting counts from the question that won, not from the first one', async () => {
-  const here = bed()
+  const here = fixture()
   here.store.plan((operation) => (operation === 'acquire' ? delayReply(40) : pass))
   const holder = await here.runUntil(here.others.acquire('k'))
   const waiting = here.leases.acquire('k')
@@ -19,7 +19,7 @@ test('B002: a lease had after waiting counts from the question that won, not fro
 })
 
 test('B002 B058: a renewal that needs two attempts counts from the send of the one that worked', async () => {
-  const here = bed()
+  const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(300)
   here.store.fail('unknown')
@@ -36,7 +36,7 @@ test('B058: an answer after the call time-out but before the deadline counts by 
     [500, true],
     [1100, false],
   ] as const) {
-    const here = bed()
+    const here = fixture()
     here.store.plan((operation, nth) =>
       operation === 'renew' && nth === 1 ? delayReply(late) : operation === 'renew' ? { kind: 'lose-request' } : pass,
     )
@@ -49,7 +49,7 @@ test('B058: an answer after the call time-out but before the deadline counts by 
 })
 
 test('B058 B071: a grant that arrives when nothing is left of it is not handed out', async () => {
-  const here = bed({ ttlMs: 100, renewEveryMs: 20, callTimeoutMs: 76 })
+  const here = fixture({ ttlMs: 100, renewEveryMs: 20, callTimeoutMs: 76 })
   here.store.plan((operation, nth) =>
     operation === 'acquire' && nth === 1 ? delayReply(97) : operation === 'acquire' ? { kind: 'lose-request' } : pass,
   )
@@ -59,7 +59,7 @@ test('B058 B071: a grant that arrives when nothing is left of it is not handed o
   await here.end()
 })
 
-onBed('B071 B110: at the deadline exactly it is not held; strictly before it, it is', async (here) => {
+onFixture('B071 B110: at the deadline exactly it is not held; strictly before it, it is', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(987.9)
   assert.deepEqual([lease.held, lease.signal.aborted], [true, false])
@@ -68,7 +68,7 @@ onBed('B071 B110: at the deadline exactly it is not held; strictly before it, it
   assert.deepEqual([lease.remainingMs, lease.held, lease.signal.aborted], [0, false, true])
 })
 
-onBed('B071: a renewal that the store refuses is unmistakable', async (here) => {
+onFixture('B071: a renewal that the store refuses is unmistakable', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.others.revoke('k', { force: true })
   await assert.rejects(here.runUntil(lease.renew()), { code: 'ERR_LEASE_LOST', reason: 'missing' })
@@ -76,7 +76,7 @@ onBed('B071: a renewal that the store refuses is unmistakable', async (here) => 
 })
 
 test('B110: where a store grants less than was asked for (whole seconds), the deadline follows what it granted', async () => {
-  const here = bed({ ttlMs: 1900 })
+  const here = fixture({ ttlMs: 1900 })
   const inSeconds: Store = {
     ...here.store,
     traits: here.store.traits,

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { delayReply, loseReply, loseRequest, pass } from '../../../src/faults/index.js'
 import { createLeases, sleep } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 test('B040: a client that vanishes after any of its calls leaves a key that another one gets within a TTL', async () => {
   for (const fault of [loseRequest, loseReply]) {
     for (let calls = 0; calls < 6; calls++) {
-      const here = bed()
+      const here = fixture()
       let left = calls
       here.store.plan((operation) => (operation === 'hint' || left-- > 0 ? pass : fault))
       // It would acquire, renew, release, and acquire again.
@@ -32,7 +32,7 @@ test('B040: a client that vanishes after any of its calls leaves a key that anot
 for (const lossy of [false, true]) {
   const name = lossy ? 'with every second hint lost, it is found by polling' : 'it is heard at once'
   test(`B051: a release at any moment around the start of a wait: ${name}`, async () => {
-    const here = bed()
+    const here = fixture()
     const random = here.env.random.fork('offsets')
     here.store.plan((operation, nth) => {
       if (operation === 'hint') return lossy && nth % 2 ? loseRequest : pass
@@ -53,7 +53,7 @@ for (const lossy of [false, true]) {
   })
 }
 
-onBed(
+onFixture(
   'B082: the holder is dead and nobody notifies: a waiter without a limit has the key within the TTL and a poll',
   async (here) => {
     await here.runUntil(here.others.acquire('k', { heartbeat: false }))
@@ -64,7 +64,7 @@ onBed(
   },
 )
 
-onBed('B088: a waiter that is woken and loses the race waits on: ten wait, ten are served', async (here) => {
+onFixture('B088: a waiter that is woken and loses the race waits on: ten wait, ten are served', async (here) => {
   const holder = await here.runUntil(here.others.acquire('k'))
   const served: number[] = []
   const waiter = async (n: number) => {
@@ -80,7 +80,7 @@ onBed('B088: a waiter that is woken and loses the race waits on: ten wait, ten a
   assert.equal(new Set(served).size, 10)
 })
 
-onBed(
+onFixture(
   'B129: waiting for oneself ends when the wait does, with a hint; two managers of one process are two clients',
   async (here) => {
     const second = createLeases(here.store, { environment: here.env, label: 'we' })
@@ -102,7 +102,7 @@ onBed(
 )
 
 test('B154: a waiter whose grant ran out while its own process was stopped is not told that it holds the key', async () => {
-  const here = bed()
+  const here = fixture()
   const server = createLeases(here.server.connect(), { ttlMs: 1000, environment: here.env })
   const holder = await here.runUntil(server.acquire('k'))
   const waiting = here.leases.acquire('k')
@@ -119,7 +119,7 @@ test('B154: a waiter whose grant ran out while its own process was stopped is no
   await here.end()
 })
 
-onBed(
+onFixture(
   'B158: of fifty waiters 48 are cancelled at once; the two that are left are served, and nothing else stays',
   async (here) => {
     const holder = await here.runUntil(here.others.acquire('k'))
@@ -137,7 +137,7 @@ onBed(
   },
 )
 
-onBed('B168: whatever is written to the record of a lease, it never outlives its TTL', async (here) => {
+onFixture('B168: whatever is written to the record of a lease, it never outlives its TTL', async (here) => {
   const left = async () => (await here.runUntil(here.others.inspect('k')))?.remainingMs ?? 0
   const bounded = async () => assert.ok((await left()) <= 1000, `${await left()} ms`)
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
@@ -156,7 +156,7 @@ onBed('B168: whatever is written to the record of a lease, it never outlives its
 
 test('B176: a try that failed in a broken moment leaves nothing that could hold the key later', async () => {
   for (const fault of [loseReply, loseRequest]) {
-    const here = bed()
+    const here = fixture()
     const holder = await here.runUntil(here.others.acquire('k'))
     here.store.plan((operation) => (operation === 'acquire' || operation === 'release' ? fault : pass))
     await assert.rejects(here.runUntil(here.leases.tryAcquire('k')), { code: 'ERR_LEASE_UNAVAILABLE' })
@@ -167,7 +167,7 @@ test('B176: a try that failed in a broken moment leaves nothing that could hold 
   }
 })
 
-onBed(
+onFixture(
   'B223: waiters that gave up are gone at once: after the release the key is free in the same tick',
   async (here) => {
     const holder = await here.runUntil(here.others.acquire('k'))

@@ -4,9 +4,9 @@ import { parse } from '../../../src/cli/args.js'
 import { COMMANDS, type CommandSpec } from '../../../src/cli/commands.js'
 import { CliError } from '../../../src/cli/exit.js'
 import { helpOf, overview } from '../../../src/cli/help.js'
-import { shellWord } from '../../../src/cli/shell.js'
-import { printable } from '../../../src/cli/text/output.js'
-import { bench } from '../../support/cli.js'
+import { printable } from '../../../src/cli/output/output.js'
+import { shellWord } from '../../../src/cli/output/shell.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 
 const spec = (name: string): CommandSpec => {
   const found = COMMANDS.find((each) => each.name === name)
@@ -127,7 +127,7 @@ describe('help', () => {
 })
 
 describe('the built command', () => {
-  const cli = bench()
+  const cli = cliFixture()
   for (const { name } of COMMANDS) {
     test(`${name} --help goes to stdout`, async () => {
       const { code, stdout, stderr } = await cli.run([name, '--help'])

@@ -6,7 +6,7 @@ import {
   parseDuration,
   parseDurationOrForever,
   writtenDuration,
-} from '../../../src/cli/text/duration.js'
+} from '../../../src/cli/output/duration.js'
 
 const good: [string, number][] = [
   ['500ms', 500],

@@ -3,13 +3,13 @@ import assert from 'node:assert/strict'
 import type { Tree } from '../../../src/cli/process/tree.js'
 import { Guard } from '../../../src/cli/run/guard.js'
 import { planOf } from '../../../src/cli/run/plan.js'
-import { turn } from '../../../src/environment.js'
-import { type Bed, onBed } from '../../support/bed.js'
+import { nextEventLoopTurn } from '../../../src/runtime/environment.js'
+import { type Fixture, onFixture } from '../../support/fixture.js'
 
 /** With the fixture's TTL of 1 s, the deadline is 988 ms after a renewal and the margin is 50 ms. */
 const PLAN = planOf(1_000, 200)
 
-async function guarded({ env: { clock }, leases, runUntil }: Bed, heartbeat: boolean) {
+async function guarded({ env: { clock }, leases, runUntil }: Fixture, heartbeat: boolean) {
   const startedAt = clock.now()
   const lease = await runUntil(leases.acquire('k', { heartbeat }))
   const times: { lost?: number; term?: number; kill?: number } = {}
@@ -27,29 +27,32 @@ async function guarded({ env: { clock }, leases, runUntil }: Bed, heartbeat: boo
 }
 
 /** The guard yields to the real event loop before it sends TERM, so time must not jump ahead. */
-async function stepOneTtl(bed: Bed): Promise<void> {
+async function stepOneTtl(fixture: Fixture): Promise<void> {
   for (let ms = 0; ms < 1_000; ms++) {
-    await turn()
-    await bed.advance(1)
+    await nextEventLoopTurn()
+    await fixture.advance(1)
   }
 }
 
-onBed('without renewals, KILL precedes the deadline by the margin and TERM precedes KILL by the grace', async (bed) => {
-  const { times } = await guarded(bed, false)
-  await stepOneTtl(bed)
-  assert.deepEqual(times, { term: 738, kill: 938, lost: 988 })
-})
+onFixture(
+  'without renewals, KILL precedes the deadline by the margin and TERM precedes KILL by the grace',
+  async (fixture) => {
+    const { times } = await guarded(fixture, false)
+    await stepOneTtl(fixture)
+    assert.deepEqual(times, { term: 738, kill: 938, lost: 988 })
+  },
+)
 
 for (const [name, force] of [
   ['a revocation sends TERM in the next step and KILL after the grace', false],
   ['a forced revocation sends KILL at once', true],
 ] as const) {
-  onBed(name, async (bed) => {
-    const { times, guard } = await guarded(bed, true)
-    await bed.advance(5_000)
+  onFixture(name, async (fixture) => {
+    const { times, guard } = await guarded(fixture, true)
+    await fixture.advance(5_000)
     assert.equal(guard.isWatching, true)
-    await bed.runUntil(bed.others.revoke('k', { force }))
-    await stepOneTtl(bed)
+    await fixture.runUntil(fixture.others.revoke('k', { force }))
+    await stepOneTtl(fixture)
     const { lost = Number.NaN } = times
     assert.deepEqual(times, force ? { lost, kill: lost } : { lost, term: lost + 1, kill: lost + 200 })
   })

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
+import { parseDuration } from '../../../src/cli/output/duration.js'
 import { type Plan, planOf, stepAt } from '../../../src/cli/run/plan.js'
-import { parseDuration } from '../../../src/cli/text/duration.js'
-import { DEFAULTS } from '../../../src/options.js'
-import { deadlineOf } from '../../../src/validity.js'
+import { deadlineOf } from '../../../src/core/deadline.js'
+import { DEFAULTS } from '../../../src/core/options.js'
 
 test('defaults: a fifth of the ttl, 5 s at most', () => {
   assert.deepEqual(planOf(10_000, undefined), { graceMs: 2_000, marginMs: 500, lookEveryMs: 100 })

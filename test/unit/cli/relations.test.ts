@@ -4,9 +4,9 @@ import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
 import { planOf, stepAt } from '../../../src/cli/run/plan.js'
 import { type Lengths, planFor, refuseWhatStoreCannot } from '../../../src/cli/run/relations.js'
-import { DEFAULTS } from '../../../src/options.js'
+import { deadlineOf } from '../../../src/core/deadline.js'
+import { DEFAULTS } from '../../../src/core/options.js'
 import { sqliteTraits } from '../../../src/stores/sqlite.js'
-import { deadlineOf } from '../../../src/validity.js'
 
 const LENGTHS: Lengths = { ttlMs: 10_000, graceMs: undefined, lockDelayMs: 0, minHoldMs: 0 }
 const refused = (message: RegExp) => (error: unknown) => {

@@ -3,14 +3,14 @@ import { homedir } from 'node:os'
 import { resolve } from 'node:path'
 import { describe, test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
-import { redisUrl } from '../../../src/cli/target/redis-url.js'
+import { redisUrl } from '../../../src/cli/stores/redis-url.js'
 import {
   KNOWN_SCHEMES,
   parseStoreUrl,
   redactUrl,
   type StoreDescription,
   sqliteUrl,
-} from '../../../src/cli/target/store-url.js'
+} from '../../../src/cli/stores/store-url.js'
 
 const host = (name: string, port: number) => ({ host: name, port })
 

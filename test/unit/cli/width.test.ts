@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { table } from '../../../src/cli/text/layout.js'
-import { beginning, cells, shortened } from '../../../src/cli/text/width.js'
+import { table } from '../../../src/cli/output/layout.js'
+import { beginning, cells, shortened } from '../../../src/cli/output/width.js'
 
 const FAMILY = '👨\u200d👩\u200d👧'
 

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'node:test'
 import type { Lease } from '../../../src/index.js'
-import { type Bed, bed } from '../../support/bed.js'
+import { type Fixture, fixture } from '../../support/fixture.js'
 
 const request = new AsyncLocalStorage<string>()
 
-const TRIGGERS: Record<string, (here: Bed, lease: Lease) => unknown> = {
+const TRIGGERS: Record<string, (here: Fixture, lease: Lease) => unknown> = {
   'reads an expired lease': ({ env }, lease) => {
     env.clock.block(2000)
     assert.equal(lease.held, false)
@@ -17,7 +17,7 @@ const TRIGGERS: Record<string, (here: Bed, lease: Lease) => unknown> = {
 
 for (const [name, trigger] of Object.entries(TRIGGERS)) {
   test(`abort listeners and observers run in the acquirer's context when another request ${name}`, async () => {
-    const here = bed()
+    const here = fixture()
     const lease = await here.runUntil(request.run('acquirer', () => here.leases.acquire('k')))
     const seen: string[] = []
     const record = ({ type }: { type: string }) => void seen.push(`${type} in ${request.getStore()}`)

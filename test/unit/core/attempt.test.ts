@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type Attempt, attempt, Owner } from '../../../src/attempt.js'
+import { type Attempt, attempt, Owner } from '../../../src/core/attempt.js'
 import { type AcquireOutcome, type Claim, type Store, StoreError, StoreUnsafeError } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { plainClaim } from '../../support/claims.js'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { backoff } from '../../../src/backoff.js'
+import { backoff } from '../../../src/util/backoff.js'
 
 const BOUNDS = { baseMs: 20, capMs: 250 }
 

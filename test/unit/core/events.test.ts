@@ -3,9 +3,9 @@ import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import test from 'node:test'
 import { createLeases, type LeaseEvent } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { bed, onBed } from '../../support/bed.js'
+import { fixture, onFixture } from '../../support/fixture.js'
 
-onBed('the life of a lease, as its observer hears it', async (here) => {
+onFixture('the life of a lease, as its observer hears it', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(400)
   here.store.fail('none', 'renew')
@@ -31,7 +31,7 @@ onBed('the life of a lease, as its observer hears it', async (here) => {
   )
 })
 
-onBed('attempts say how they ended and how long they took', async (here) => {
+onFixture('attempts say how they ended and how long they took', async (here) => {
   await here.runUntil(here.others.acquire('k', { heartbeat: false }))
   here.store.delayReplies(10, 'acquire')
   await here.runUntil(here.leases.tryAcquire('k'))
@@ -53,7 +53,7 @@ test('the same facts come through the diagnostics channels', async () => {
   const names = ['attempt', 'acquired', 'renewed', 'at-risk', 'lost', 'released'].map((type) => `holdfast:${type}`)
   for (const name of names) subscribe(name, hear)
   try {
-    const here = bed()
+    const here = fixture()
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(400)
     here.store.hang()
@@ -72,7 +72,7 @@ test('an observer that throws changes nothing for the lease; its error becomes a
   const onWarning = (warning: Error) => warned.push(warning.message)
   process.on('warning', onWarning)
   try {
-    const here = bed({
+    const here = fixture({
       observe: ({ type }) => {
         throw new Error(`observing ${type}`)
       },
@@ -102,7 +102,7 @@ test('an observer that throws changes nothing for the lease; its error becomes a
 })
 
 test('no event is made when nobody listens', async () => {
-  const { emit } = await import('../../../src/events.js')
+  const { emit } = await import('../../../src/core/events.js')
   emit(new Set(), 'renewed', () => assert.fail('made'))
 })
 
@@ -125,7 +125,7 @@ test('an async observer that rejects becomes a warning, and ends nothing', async
   }
 })
 
-onBed(
+onFixture(
   'whoever comes later hears of what follows, of leases that were held before too, until they have enough',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -146,7 +146,7 @@ onBed(
   },
 )
 
-onBed('an observer may stop another, and itself, while an event is told', async (here) => {
+onFixture('an observer may stop another, and itself, while an event is told', async (here) => {
   const heard: string[] = []
   const stops = ['a', 'b'].map((name) =>
     here.leases.observe(({ type }) => {
@@ -166,7 +166,7 @@ onBed('an observer may stop another, and itself, while an event is told', async 
   ])
 })
 
-onBed('a release that finds nothing is how a loss is learnt of; after another loss it is none', async (here) => {
+onFixture('a release that finds nothing is how a loss is learnt of; after another loss it is none', async (here) => {
   const gone = await here.runUntil(here.leases.acquire('gone', { heartbeat: false }))
   const revoked = await here.runUntil(here.leases.acquire('revoked'))
   await here.runUntil(here.others.revoke('gone', { force: true }))
@@ -187,7 +187,7 @@ onBed('a release that finds nothing is how a loss is learnt of; after another lo
   ])
 })
 
-onBed('the keys that are held are those of leases that would say so', async (here) => {
+onFixture('the keys that are held are those of leases that would say so', async (here) => {
   const first = await here.runUntil(here.leases.acquire('first'))
   await here.runUntil(here.leases.acquire('second', { heartbeat: false }))
   assert.deepEqual(here.leases.heldKeys(), ['first', 'second'])
@@ -197,7 +197,7 @@ onBed('the keys that are held are those of leases that would say so', async (her
   assert.deepEqual(here.leases.heldKeys(), [])
 })
 
-onBed('attempt events declare fence, ttlMs and queued', async (here) => {
+onFixture('attempt events declare fence, ttlMs and queued', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.runUntil(here.leases.tryAcquire('k'))
   const [granted, held] = here.events.filter((event) => event.type === 'attempt')

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { bed } from '../../support/bed.js'
+import { fixture } from '../../support/fixture.js'
 
 const DEADLINE_MS = 988
 
@@ -17,7 +17,7 @@ for (const rhythm of RHYTHMS) {
   for (const heartbeat of [true, false]) {
     const what = `${JSON.stringify(rhythm)}, ${heartbeat ? 'with' : 'without'} a heartbeat`
     test(`I2: a silent store: the signal aborts at the deadline, neither sooner nor later (${what})`, async () => {
-      const here = bed(rhythm)
+      const here = fixture(rhythm)
       const lease = await here.runUntil(here.leases.acquire('k', { heartbeat }))
       here.store.hang()
       if (!heartbeat) void lease.renew().catch(() => {})

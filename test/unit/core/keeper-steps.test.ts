@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type Beat, granted, next, type Rhythm, unanswered } from '../../../src/keeper.js'
+import { granted, next, type RenewalPolicy, type RenewalState, unanswered } from '../../../src/core/renewer.js'
 
-const RHYTHM: Rhythm = { driftRatio: 0.01, marginMs: 2, renewEveryMs: 333, callTimeoutMs: 166, heartbeat: true }
-const QUIET: Rhythm = { ...RHYTHM, heartbeat: false }
+const RHYTHM: RenewalPolicy = { driftRatio: 0.01, marginMs: 2, renewEveryMs: 333, callTimeoutMs: 166, heartbeat: true }
+const QUIET: RenewalPolicy = { ...RHYTHM, heartbeat: false }
 const TTL_MS = 1000
 
 test('the first grant: deadline and heartbeat are counted from the send', () => {
@@ -30,14 +30,14 @@ test('I1: the deadline only ever moves forward, for every order in which answers
 })
 
 test('a late answer to an earlier question does not bring the next heartbeat forward, nor a newer one push it back in time', () => {
-  const beat: Beat = { deadline: 988, renewAt: 700 }
+  const beat: RenewalState = { deadline: 988, renewAt: 700 }
   assert.equal(granted(beat, 300, TTL_MS, RHYTHM).renewAt, 700)
   assert.equal(granted(beat, 600, TTL_MS, RHYTHM).renewAt, 933)
   assert.equal(granted({ deadline: 988, renewAt: 333 }, 333, TTL_MS, RHYTHM).renewAt, 666)
 })
 
 test('no verdict: the deadline stands, and the next question comes soon', () => {
-  const beat: Beat = { deadline: 988, renewAt: 333 }
+  const beat: RenewalState = { deadline: 988, renewAt: 333 }
   assert.deepEqual(unanswered(beat, 500, RHYTHM), { deadline: 988, renewAt: 583 })
   assert.deepEqual(unanswered(beat, 500, { ...RHYTHM, renewEveryMs: 1 }), { deadline: 988, renewAt: 501 })
   assert.deepEqual(unanswered({ deadline: 988, renewAt: Number.POSITIVE_INFINITY }, 500, QUIET), {

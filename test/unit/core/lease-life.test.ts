@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { inspect } from 'node:util'
 
-import { type Bed, bed, onBed, settling } from '../../support/bed.js'
+import { type Fixture, fixture, onFixture, settling } from '../../support/fixture.js'
 
-onBed('a lease shows its fence as text in JSON, and its owner nowhere', async (here) => {
+onFixture('a lease shows its fence as text in JSON, and its owner nowhere', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   assert.deepEqual(JSON.parse(JSON.stringify(lease)), {
     key: 'k',
@@ -25,17 +25,20 @@ onBed('a lease shows its fence as text in JSON, and its owner nowhere', async (h
   assert.match(inspect(lease), /^Lease "k" \{ fence: \d+n, remainingMs: 988 \}$/)
 })
 
-onBed('after a release it is not held, its signal is quiet, and a second release is the same release', async (here) => {
-  const lease = await here.runUntil(here.leases.acquire('k'))
-  const first = lease.release()
-  assert.deepEqual([lease.held, lease.remainingMs], [false, 0])
-  assert.equal(await here.runUntil(lease.release()), await here.runUntil(first))
-  assert.throws(() => lease.assertHeld(), { code: 'ERR_LEASE_LOST', message: /was released/ })
-  await here.advance(5000)
-  assert.deepEqual([here.store.count('release'), lease.signal.aborted], [1, false])
-})
+onFixture(
+  'after a release it is not held, its signal is quiet, and a second release is the same release',
+  async (here) => {
+    const lease = await here.runUntil(here.leases.acquire('k'))
+    const first = lease.release()
+    assert.deepEqual([lease.held, lease.remainingMs], [false, 0])
+    assert.equal(await here.runUntil(lease.release()), await here.runUntil(first))
+    assert.throws(() => lease.assertHeld(), { code: 'ERR_LEASE_LOST', message: /was released/ })
+    await here.advance(5000)
+    assert.deepEqual([here.store.count('release'), lease.signal.aborted], [1, false])
+  },
+)
 
-onBed('await using releases', async (here) => {
+onFixture('await using releases', async (here) => {
   const scope = async () => {
     await using lease = await here.leases.acquire('k')
     return lease.owner === here.ownerOf('k')
@@ -44,7 +47,7 @@ onBed('await using releases', async (here) => {
   assert.equal(here.ownerOf('k'), null)
 })
 
-onBed('run passes on what the work returns, with and without options, and releases', async (here) => {
+onFixture('run passes on what the work returns, with and without options, and releases', async (here) => {
   assert.equal(await here.runUntil(here.leases.run('k', () => 5)), 5)
   assert.equal(await here.runUntil(here.leases.run('k', { waitMs: 10 }, async (lease) => lease.key)), 'k')
   assert.equal(here.ownerOf('k'), null)
@@ -54,7 +57,7 @@ onBed('run passes on what the work returns, with and without options, and releas
   )
 })
 
-onBed('minHoldMs: released early, the key stays taken for the rest of it, and then is free', async (here) => {
+onFixture('minHoldMs: released early, the key stays taken for the rest of it, and then is free', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { minHoldMs: 3000 }))
   await here.advance(500)
   assert.equal(await here.runUntil(lease.release()), 'released')
@@ -64,7 +67,7 @@ onBed('minHoldMs: released early, the key stays taken for the rest of it, and th
   assert.ok(here.env.clock.now() >= 3000 && here.env.clock.now() <= 3020, `${here.env.clock.now()} ms`)
 })
 
-onBed('minHoldMs: work that took longer releases at once', async (here) => {
+onFixture('minHoldMs: work that took longer releases at once', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { minHoldMs: 3000 }))
   await here.advance(3001)
   await here.runUntil(lease.release())
@@ -72,7 +75,7 @@ onBed('minHoldMs: work that took longer releases at once', async (here) => {
 })
 
 test('lockDelayMs: a release while held frees at once; after a loss the key stays taken for the delay, not longer', async () => {
-  const here = bed({ lockDelayMs: 2000 })
+  const here = fixture({ lockDelayMs: 2000 })
   const first = await here.runUntil(here.leases.acquire('k'))
   await here.runUntil(first.release())
   const second = await here.runUntil(here.others.acquire('k', { waitMs: 0 }))
@@ -90,7 +93,7 @@ test('lockDelayMs: a release while held frees at once; after a loss the key stay
 })
 
 test('lockDelayMs: the holder that vanished: taken for the TTL and the delay', async () => {
-  const here = bed({ lockDelayMs: 2000 })
+  const here = fixture({ lockDelayMs: 2000 })
   await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   here.store.loseRequests()
   await here.runUntil(here.others.acquire('k'))
@@ -98,7 +101,7 @@ test('lockDelayMs: the holder that vanished: taken for the TTL and the delay', a
   await here.end()
 })
 
-onBed(
+onFixture(
   'maxHoldMs: lost with that reason, however well the heartbeat works, and freed when the work has let go',
   async (here) => {
     const run = settling(
@@ -117,7 +120,7 @@ onBed(
 )
 
 test('maxHoldMs: in the same tick after a block that outlasted it, it is not held', async () => {
-  const here = bed({ ttlMs: 10_000 })
+  const here = fixture({ ttlMs: 10_000 })
   const lease = await here.runUntil(here.leases.acquire('k', { maxHoldMs: 1000 }))
   here.env.clock.block(1500)
   assert.equal(lease.held, false)
@@ -125,7 +128,7 @@ test('maxHoldMs: in the same tick after a block that outlasted it, it is not hel
   await here.end()
 })
 
-onBed(
+onFixture(
   'a plain revoke: the holder is told at its next heartbeat or hint, and the key is free when it lets go',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -138,7 +141,7 @@ onBed(
   },
 )
 
-onBed('a forced revoke: free at once, the old holder is told', async (here) => {
+onFixture('a forced revoke: free at once, the old holder is told', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   assert.deepEqual(await here.runUntil(here.others.revoke('k', { force: true })), { kind: 'freed' })
   assert.ok(await here.runUntil(here.others.tryAcquire('k')))
@@ -148,7 +151,7 @@ onBed('a forced revoke: free at once, the old holder is told', async (here) => {
 })
 
 /** What each renewal from now on says of whose death frees the lease. */
-function livesTold({ store }: Bed): unknown[] {
+function livesTold({ store }: Fixture): unknown[] {
   const told: unknown[] = []
   const { renew } = store
   store.renew = (held, call) => {
@@ -158,7 +161,7 @@ function livesTold({ store }: Bed): unknown[] {
   return told
 }
 
-onBed('setLife is told with a renewal, again until one gets through, and then no more', async (here) => {
+onFixture('setLife is told with a renewal, again until one gets through, and then no more', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   const told = livesTold(here)
   here.store.fail('none', 'renew')
@@ -176,7 +179,7 @@ onBed('setLife is told with a renewal, again until one gets through, and then no
   await assert.rejects(lease.setLife({ pids: [7] }), { code: 'ERR_LEASE_LOST' })
 })
 
-onBed(
+onFixture(
   'with a lock delay no death frees it, whatever setLife says',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))

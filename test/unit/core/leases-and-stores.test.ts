@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases, type Store } from '../../../src/index.js'
-import { bed, onBed, settling } from '../../support/bed.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 test('list, inspect and revoke on a store that lacks them say so', async () => {
-  const here = bed()
+  const here = fixture()
   const { list: _list, revoke: _revoke, watch: _watch, ...bare } = here.server.connect()
   const leases = createLeases(bare as Store, { environment: here.env, ttlMs: 1000 })
   await assert.rejects(leases.revoke('k'), { code: 'ERR_LEASE_UNSUPPORTED' })
@@ -22,7 +22,7 @@ test('list, inspect and revoke on a store that lacks them say so', async () => {
 })
 
 test('not ready: waits for what the store names, then asks again; at the end of the wait it says why', async () => {
-  const here = bed()
+  const here = fixture()
   const readyAt = 3000
   const restarted: Store = {
     ...here.store,
@@ -47,7 +47,7 @@ test('not ready: waits for what the store names, then asks again; at the end of 
   await here.end()
 })
 
-onBed('the store is down: never reached, acquire throws at once; reached before, it waits', async (here) => {
+onFixture('the store is down: never reached, acquire throws at once; reached before, it waits', async (here) => {
   here.store.fail('none')
   const began = here.env.clock.now()
   await assert.rejects(here.runUntil(here.leases.acquire('k')), { code: 'ERR_LEASE_UNAVAILABLE' })
@@ -67,7 +67,7 @@ onBed('the store is down: never reached, acquire throws at once; reached before,
   await assert.rejects(here.runUntil(here.leases.tryAcquire('j')), { code: 'ERR_LEASE_UNAVAILABLE' })
 })
 
-onBed('a store that has said nothing yet is given some seconds, whatever the time-out of a call', async (here) => {
+onFixture('a store that has said nothing yet is given some seconds, whatever the time-out of a call', async (here) => {
   here.store.hang()
   const began = here.env.clock.now()
   const late = settling(here.leases.acquire('k'))
@@ -79,7 +79,7 @@ onBed('a store that has said nothing yet is given some seconds, whatever the tim
   assert.equal(late.state, 'resolved')
 })
 
-onBed('a store that never says anything: unavailable within some seconds', async (here) => {
+onFixture('a store that never says anything: unavailable within some seconds', async (here) => {
   here.store.hang()
   const began = here.env.clock.now()
   await assert.rejects(here.runUntil(here.leases.acquire('k')), { code: 'ERR_LEASE_UNAVAILABLE' })
@@ -89,7 +89,7 @@ onBed('a store that never says anything: unavailable within some seconds', async
 
 test('fenceFloor: the first fence is at least that, and the next ones go on from it', async () => {
   const floor = 2n ** 61n
-  const here = bed({ fenceFloor: floor })
+  const here = fixture({ fenceFloor: floor })
   const first = await here.runUntil(here.leases.acquire('k'))
   const second = await here.runUntil(here.leases.acquire('j'))
   assert.ok(first.fence >= floor && second.fence > first.fence)
@@ -97,7 +97,7 @@ test('fenceFloor: the first fence is at least that, and the next ones go on from
 })
 
 test('I5: a renewal that answers with another fence is a loss: somebody may have held the key in between', async () => {
-  const here = bed()
+  const here = fixture()
   const store: Store = { ...here.store, traits: here.store.traits }
   store.renew = async (held, call) => {
     const answer = await here.store.renew(held, call)
@@ -111,7 +111,7 @@ test('I5: a renewal that answers with another fence is a loss: somebody may have
   await here.end()
 })
 
-onBed(
+onFixture(
   'after a loss that nobody cleans up, one owner-checked release is sent when a TTL store would have freed the key',
   async (here) => {
     await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
@@ -123,7 +123,7 @@ onBed(
 )
 
 test('close is idempotent, and the store is closed by the last Leases that uses it', async () => {
-  const here = bed()
+  const here = fixture()
   let closed = 0
   const store: Store = { ...here.store, traits: here.store.traits, close: async () => void closed++ }
   const first = createLeases(store, { environment: here.env })
@@ -147,7 +147,7 @@ test('close is idempotent, and the store is closed by the last Leases that uses 
 })
 
 test('a manual renewal in flight when release is called is not reported as a loss', async () => {
-  const here = bed()
+  const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   here.store.delayReplies(100, 'renew')
   const renewing = settling(lease.renew())
@@ -161,7 +161,7 @@ test('a manual renewal in flight when release is called is not reported as a los
 })
 
 test('a refused attempt does not examine the other held leases', async (t) => {
-  const here = bed()
+  const here = fixture()
   const clockReads = async () => {
     const { mock } = t.mock.method(here.env.clock, 'now')
     assert.equal(await here.runUntil(here.leases.tryAcquire('k')), null)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { randomBytes, randomText } from '../../../src/random-bytes.js'
+import { randomBytes, randomText } from '../../../src/runtime/random-bytes.js'
 
 test('bytes come in the number asked for, never twice, and of every value', () => {
   const seen = new Set<string>()

@@ -3,11 +3,11 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import test from 'node:test'
 import { createLeases, LeaseLostError, StoreError, StoreUnsafeError } from '../../../src/index.js'
-import { markPermanent } from '../../../src/permanent.js'
-import { type Bed, bed, onBed, settling } from '../../support/bed.js'
+import { markPermanent } from '../../../src/util/permanent-error.js'
+import { type Fixture, fixture, onFixture, settling } from '../../support/fixture.js'
 
 /** Makes every watch fire each millisecond. */
-function sendFalseHints({ store, env }: Bed): void {
+function sendFalseHints({ store, env }: Fixture): void {
   store.watch = async (_ref, onHint) => {
     const fire = () => {
       timer = env.clock.timer(1, fire)
@@ -19,7 +19,7 @@ function sendFalseHints({ store, env }: Bed): void {
 }
 
 for (const queued of [false, true]) {
-  onBed(`false hints are rate-limited for a waiter (queued: ${queued}), which still gets the key`, async (here) => {
+  onFixture(`false hints are rate-limited for a waiter (queued: ${queued}), which still gets the key`, async (here) => {
     sendFalseHints(here)
     const { acquire } = here.store
     here.store.acquire = async (claim, call) => {
@@ -36,7 +36,7 @@ for (const queued of [false, true]) {
   })
 }
 
-onBed(
+onFixture(
   'false hints are rate-limited for a holder, which still notices a revocation before its heartbeat',
   async (here) => {
     sendFalseHints(here)
@@ -52,7 +52,7 @@ onBed(
 
 test('a wait continues through an unsafe condition, with backoff and one warning', async (t) => {
   const codes: string[] = []
-  const here = bed()
+  const here = fixture()
   const leases = createLeases(here.store, { environment: here.env, onWarning: ({ code }) => codes.push(code) })
   await here.runUntil(leases.run('k', () => {}))
   const error = new StoreUnsafeError('replica')
@@ -72,7 +72,7 @@ test('a wait continues through an unsafe condition, with backoff and one warning
 })
 
 for (const permanent of [false, true]) {
-  onBed(
+  onFixture(
     `an unsafe condition ends a wait if ${permanent ? 'it is permanent' : 'the store was never usable'}`,
     async (here) => {
       if (permanent) await here.runUntil(here.leases.run('k', () => {}))
@@ -85,14 +85,14 @@ for (const permanent of [false, true]) {
   )
 }
 
-async function unconfirmedRelease(here: Bed, minHoldMs = 0) {
+async function unconfirmedRelease(here: Fixture, minHoldMs = 0) {
   const lease = await here.runUntil(here.leases.acquire('k', { minHoldMs }))
   here.store.fail('none', 'release')
   assert.equal(await here.runUntil(lease.release()), 'unknown')
   return lease
 }
 
-onBed('release() retries after unknown; the one released event carries the error', async (here) => {
+onFixture('release() retries after unknown; the one released event carries the error', async (here) => {
   const lease = await unconfirmedRelease(here)
   assert.equal(await here.runUntil(lease.release()), 'unknown')
   here.store.heal()
@@ -105,7 +105,7 @@ onBed('release() retries after unknown; the one released event carries the error
   assert.ok(events[0]?.error instanceof StoreError)
 })
 
-onBed('a retried release reports released if only the earlier reply was lost', async (here) => {
+onFixture('a retried release reports released if only the earlier reply was lost', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.loseReplies('release')
   assert.equal(await here.runUntil(lease.release()), 'unknown')
@@ -113,7 +113,7 @@ onBed('a retried release reports released if only the earlier reply was lost', a
   assert.equal(await here.runUntil(lease.release()), 'released')
 })
 
-onBed('a retried release does not affect a successor', async (here) => {
+onFixture('a retried release does not affect a successor', async (here) => {
   const lease = await unconfirmedRelease(here)
   const successor = await here.runUntil(here.others.acquire('k'))
   here.store.heal()
@@ -121,7 +121,7 @@ onBed('a retried release does not affect a successor', async (here) => {
   assert.equal(here.ownerOf('k'), successor.owner)
 })
 
-onBed('a retried release keeps the minimum hold', async (here) => {
+onFixture('a retried release keeps the minimum hold', async (here) => {
   const lease = await unconfirmedRelease(here, 900)
   here.store.heal()
   assert.equal(await here.runUntil(lease.release()), 'released')
@@ -129,7 +129,7 @@ onBed('a retried release keeps the minimum hold', async (here) => {
   assert.ok(here.env.clock.now() >= 900)
 })
 
-onBed('close() waits for a retried release, and no retry is sent afterwards', async (here) => {
+onFixture('close() waits for a retried release, and no retry is sent afterwards', async (here) => {
   const lease = await unconfirmedRelease(here)
   const retry = settling(lease.release())
   await here.runUntil(here.leases.close())
@@ -140,7 +140,7 @@ onBed('close() waits for a retried release, and no retry is sent afterwards', as
 })
 
 for (const ending of ['returns', 'throws']) {
-  onBed(`run rejects as soon as work with a lost lease ${ending}; close() waits for the cleanup`, async (here) => {
+  onFixture(`run rejects as soon as work with a lost lease ${ending}; close() waits for the cleanup`, async (here) => {
     let settledAt = 0
     const run = here.leases.run('k', async ({ signal }) => {
       here.store.hang()
@@ -155,7 +155,7 @@ for (const ending of ['returns', 'throws']) {
   })
 }
 
-onBed(
+onFixture(
   'the background cleanup keeps the lock delay',
   async (here) => {
     const run = here.leases.run('k', { maxHoldMs: 100 }, ({ signal }) => once(signal, 'abort'))
@@ -169,7 +169,7 @@ onBed(
 )
 
 for (const method of ['renew', 'release'] as const) {
-  onBed(`${method}() keeps the process running while it waits for an unanswered heartbeat`, async (here) => {
+  onFixture(`${method}() keeps the process running while it waits for an unanswered heartbeat`, async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
     here.store.hang()
     await here.advance(340)

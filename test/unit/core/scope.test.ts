@@ -2,26 +2,26 @@ import assert from 'node:assert/strict'
 import { getEventListeners } from 'node:events'
 import test from 'node:test'
 import { type CallOptions, createLeases, type Store } from '../../../src/index.js'
-import { CallScope, Scope } from '../../../src/scope.js'
 import { memoryStore } from '../../../src/stores/memory.js'
+import { CallContext, LazyAbortController } from '../../../src/util/cancellation.js'
 
 test('a real signal, whether it is asked for before the abort or after, with the reason given', () => {
   const reason = new Error('cancelled')
-  const early = new Scope()
+  const early = new LazyAbortController()
   const signal = early.realSignal()
   let heard = 0
   signal.addEventListener('abort', () => heard++)
   early.abort(reason)
   early.abort(new Error('later'))
   assert.deepEqual([heard, signal.aborted, signal.reason, early.realSignal() === signal], [1, true, reason, true])
-  const late = new Scope()
+  const late = new LazyAbortController()
   late.abort(reason)
   assert.ok(late.realSignal() instanceof AbortSignal)
   assert.deepEqual([late.realSignal().aborted, late.realSignal().reason, late.reason], [true, reason, reason])
 })
 
 test('without a reason it is an AbortError, the same for everybody', () => {
-  const scope = new Scope()
+  const scope = new LazyAbortController()
   assert.ok(!scope.reason)
   scope.abort()
   const { reason } = scope
@@ -30,7 +30,7 @@ test('without a reason it is an AbortError, the same for everybody', () => {
 })
 
 test('listeners are called once; those removed, before or meanwhile, are not', () => {
-  const scope = new Scope()
+  const scope = new LazyAbortController()
   const heard: string[] = []
   const removed = () => heard.push('removed')
   const removedMeanwhile = () => heard.push('removed meanwhile')
@@ -49,7 +49,7 @@ test('listeners are called once; those removed, before or meanwhile, are not', (
 })
 
 test('a copy of what a store is called with has its signal too, and the wrapper that copies may put another in its place', () => {
-  const call = new CallScope(7)
+  const call = new CallContext(7)
   const { keepMs, ...rest }: CallOptions & { keepMs?: number } = { ...call }
   assert.equal(keepMs, 7)
   assert.equal(rest.signal, call.signal)

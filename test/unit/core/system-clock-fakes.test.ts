@@ -38,7 +38,7 @@ Object.assign(globalThis, {
   },
 })
 performance.now = () => now
-const { systemEnvironment } = await import('../../../src/environment.js')
+const { systemEnvironment } = await import('../../../src/runtime/environment.js')
 const { clock } = systemEnvironment()
 Object.assign(globalThis, {
   setTimeout: original.setTimeout,

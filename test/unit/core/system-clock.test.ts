@@ -11,7 +11,7 @@ let sleptS = 0
 const uptime = os.uptime
 os.uptime = () => uptime() + sleptS
 syncBuiltinESMExports()
-const { sleep, systemEnvironment } = await import('../../../src/environment.js')
+const { sleep, systemEnvironment } = await import('../../../src/runtime/environment.js')
 const { clock, host, random } = systemEnvironment()
 /** False where the boot clock cannot be trusted; then nothing about suspend can be shown here. */
 const before = clock.now()

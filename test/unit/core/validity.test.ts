@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { deadlineOf } from '../../../src/validity.js'
+import { deadlineOf } from '../../../src/core/deadline.js'
 
 test('I1: the deadline is the send plus the granted TTL, less drift and margin', () => {
   assert.equal(deadlineOf(0, 10_000, { driftRatio: 0.01, marginMs: 2 }), 9898)

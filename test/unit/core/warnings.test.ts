@@ -5,7 +5,7 @@ import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases, type LeaseWarning, type Store } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { observedStore } from '../../../src/stores/observed.js'
-import { StoreWarnings } from '../../../src/warnings.js'
+import { StoreWarnings } from '../../../src/util/warnings.js'
 
 function fixture() {
   const { warn, subscribe } = new StoreWarnings()

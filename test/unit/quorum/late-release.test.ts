@@ -11,7 +11,7 @@ const call = { signal: new AbortController().signal }
 /** Less than a member has for an answer; a revocation is longer waited for. */
 const LATE_MS: Readonly<Record<string, number>> = { release: 20, revoke: 100 }
 
-function bed(slow: number) {
+function fixture(slow: number) {
   const env = virtualEnvironment(`slow ${slow}`)
   const servers = [0, 1, 2].map((index) => memoryServer({ environment: env.machine(`${index}`) }))
   const connect = () => {
@@ -35,7 +35,7 @@ const CASES = [0, 1, 2].flatMap((slow) => Array.from({ length: 6 }, (_, number) 
 describe('a member that hears of a release later than the others', () => {
   test('who asks right after a release is granted the key', async () => {
     for (const { slow, name } of CASES) {
-      const { env, connect } = bed(slow)
+      const { env, connect } = fixture(slow)
       const [first, second] = [connect(), connect()]
       const [one, other] = ['one', 'other'].map((owner) => plainClaim(owner, { key: { namespace: 'default', name } }))
       assert.ok(one && other)
@@ -50,7 +50,7 @@ describe('a member that hears of a release later than the others', () => {
   for (const how of ['release', 'revoke'] as const)
     test(`who closes the store right after a ${how} leaves nothing behind`, async () => {
       for (const { slow, name } of CASES) {
-        const { env, servers, connect } = bed(slow)
+        const { env, servers, connect } = fixture(slow)
         const store = connect()
         const claim = plainClaim('owner', { key: { namespace: 'default', name } })
         assert.equal((await env.runUntil(store.acquire(claim, call))).kind, 'granted')

@@ -9,7 +9,7 @@ import { plainClaim } from '../../support/claims.js'
 
 const call = { signal: new AbortController().signal }
 
-function bed() {
+function fixture() {
   const environment = virtualEnvironment(1)
   const servers = [1, 2, 3].map((i) => memoryServer({ environment: environment.machine(`${i}`) }))
   const asked = [0, 0, 0]
@@ -35,7 +35,7 @@ function bed() {
 }
 
 async function inLine() {
-  const { store, ...rest } = bed()
+  const { store, ...rest } = fixture()
   assert.equal((await store.acquire(plainClaim('holder'), call)).kind, 'granted')
   await store.watch?.(plainClaim('first'), () => {}, call)
   const waiter = plainClaim('waiter', { queue: true })

@@ -1,11 +1,11 @@
 /** Votes that are split among those who come at once, while a member says nothing: nobody has a majority, and one of them must have the key. */
 import assert from 'node:assert/strict'
-import { answered } from '../../../src/cancelled.js'
 import { delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import { awaitResponse } from '../../../src/util/cancellation.js'
 import { virtualTest } from './virtual-test.js'
 
 /** Enough for each member to be the chair of some, the silent one too. */
@@ -47,7 +47,7 @@ virtualTest('a member whose answer was not waited for is not silent: it goes on 
       const plan = () => delayRequest(delays[index] ?? 0)
       const slow = faultyStore(server.connect(), { clock: environment.clock, plan })
       const acquire: Store['acquire'] = (claim, call) => {
-        const answer = answered(slow.acquire(claim, call), call.signal)
+        const answer = awaitResponse(slow.acquire(claim, call), call.signal)
         answer.catch(() => givenUp++)
         return answer
       }

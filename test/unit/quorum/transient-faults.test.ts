@@ -13,10 +13,10 @@ import {
   refuse,
 } from '../../../src/faults/index.js'
 import { createLeases, type Store, StoreUnsafeError, sleep } from '../../../src/index.js'
-import { markPermanent } from '../../../src/permanent.js'
 import type { VirtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
+import { markPermanent } from '../../../src/util/permanent-error.js'
 import { plainClaim } from '../../support/claims.js'
 import { virtualTest } from './virtual-test.js'
 

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { readSource } from '../../support/source-text.js'
+import { readSource } from '../../support/repository/source-text.js'
 import {
   type Files,
   importDirections,
@@ -13,7 +13,7 @@ import {
   type Rule,
   storesComplete,
   timeOnlyInEnvironment,
-} from '../../support/tidy-rules.js'
+} from '../../support/repository/tidy-rules.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
@@ -106,7 +106,7 @@ rule('imports go one way', importDirections, {
   ],
 })
 
-rule('only src/environment.ts touches time, timers and randomness', timeOnlyInEnvironment, {
+rule('only src/runtime/environment.ts touches time, timers and randomness', timeOnlyInEnvironment, {
   guilty: [
     ['src/planted.ts', 'const now = Date.now()'],
     ['src/planted.ts', 'const now = +new Date()'],

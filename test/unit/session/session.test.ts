@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { systemEnvironment } from '../../../src/index.js'
-import { readinessOf } from '../../../src/stores/session/backend.js'
-import { Batches } from '../../../src/stores/session/batches.js'
-import { Hold, Holds } from '../../../src/stores/session/holds.js'
-import type { Session } from '../../../src/stores/session/session.js'
+import { readinessOf } from '../../../src/stores/sql-session/backend.js'
+import { Batches } from '../../../src/stores/sql-session/batches.js'
+import { Hold, Holds } from '../../../src/stores/sql-session/holds.js'
+import type { Session } from '../../../src/stores/sql-session/session.js'
 import { plainClaim } from '../../support/claims.js'
 
 for (const count of [255, 256, 1_000])

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import type { Clock } from '../../../src/environment.js'
+import type { Clock } from '../../../src/runtime/environment.js'
 import { nextXid } from '../../../src/stores/zookeeper/connection.js'
 import { Frames, frame } from '../../../src/stores/zookeeper/frames.js'
 import { int, MalformedError, Reader, text } from '../../../src/stores/zookeeper/jute.js'

@@ -1,0 +1,25 @@
+import type { MessageStyle } from '../../util/message-style.js'
+import { formatDuration, writtenDuration } from './duration.js'
+
+/** The flag or URL parameter that sets each library option. */
+const OPTION_NAMES = new Map([
+  ['ttlMs', '--ttl'],
+  ['lockDelayMs', '--lock-delay'],
+  ['minHoldMs', '--min-hold'],
+  ['namespace', '--namespace'],
+  ['label', '--label'],
+  ['trustRestart', '--trust-restart'],
+  ['connectTimeoutMs', 'connect-timeout'],
+  ['maxConnections', 'max-connections'],
+  ['maxTtlMs', 'max-ttl'],
+  ['allowEviction', 'allow-eviction'],
+  ['waitReplicas', 'wait-replicas'],
+])
+
+/** Makes the library's messages use the CLI's flags and duration syntax. */
+export const CLI_STYLE: MessageStyle = {
+  audience: 'cli',
+  formatMs: formatDuration,
+  optionMs: (ms) => (Number.isInteger(ms) && ms >= 0 ? writtenDuration(ms) : `${ms}ms`),
+  optionName: (name) => OPTION_NAMES.get(name) ?? name,
+}

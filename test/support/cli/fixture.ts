@@ -1,0 +1,245 @@
+/** Runs the built command in real processes, each test in a folder of its own. */
+import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, afterEach, beforeEach, type TestOptions, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import Database from 'better-sqlite3'
+import { controllingTerminal } from '../../../src/cli/process/terminal.js'
+
+export const MAIN = fileURLToPath(new URL('../../../bundle/cli/main.js', import.meta.url))
+
+/** A test that waits for what never comes would hold up all others. */
+const SEEN_MS = 60_000
+
+/** holdfast forwards signals differently on a terminal, so it must not inherit the one that runs the tests. */
+const detached = controllingTerminal() !== null
+
+export interface Result {
+  readonly code: number | null
+  readonly signal: NodeJS.Signals | null
+  readonly stdout: string
+  readonly stderr: string
+  readonly ms: number
+}
+
+export interface Running {
+  readonly process: ChildProcess
+  readonly pid: number
+  stdout(): string
+  stderr(): string
+  /** Its own end and that of everybody who holds its stdout or stderr. */
+  readonly ended: Promise<Result>
+  /** Its own end. */
+  readonly exited: Promise<number | null>
+  /** Waits until stdout or stderr matches, a minute at most. */
+  saw(pattern: RegExp): Promise<RegExpExecArray>
+}
+
+export interface Options {
+  readonly env?: NodeJS.ProcessEnv
+  readonly input?: string
+  readonly cwd?: string
+  /** Left open instead of ended. */
+  readonly stdin?: 'open'
+}
+
+export class CliFixture {
+  readonly folder = mkdtempSync(join(tmpdir(), 'holdfast-cli-'))
+  readonly db = join(this.folder, 'holdfast/leases.db')
+  readonly #pids = new Set<number>()
+
+  env(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
+    const { PATH } = process.env
+    return { PATH, HOME: this.folder, XDG_STATE_HOME: this.folder, ...more }
+  }
+
+  start(args: readonly string[], options: Options = {}): Running {
+    return this.spawn(process.execPath, [MAIN, ...args], options)
+  }
+
+  run(args: readonly string[], options: Options = {}): Promise<Result> {
+    return this.start(args, options).ended
+  }
+
+  /** Like `run`, but subject to file permissions even if the tests run as root. */
+  runUnprivileged(args: readonly string[]): Promise<Result> {
+    if (process.getuid?.() !== 0) return this.run(args)
+    const drop = '-dac_override,-dac_read_search'
+    return this.spawn('setpriv', [`--inh-caps=${drop}`, `--bounding-set=${drop}`, process.execPath, MAIN, ...args])
+      .ended
+  }
+
+  spawn(file: string, args: readonly string[], options: Options = {}, more: SpawnOptions = {}): Running {
+    const began = performance.now()
+    const { env, cwd = this.folder } = options
+    const child = spawn(file, args, { cwd, env: this.env(env), detached, stdio: ['pipe', 'pipe', 'pipe'], ...more })
+    this.mind(child.pid ?? 0)
+    let stdout = ''
+    let stderr = ''
+    const waiting = new Set<() => void>()
+    const look = () => {
+      for (const each of waiting) each()
+    }
+    child.stdout?.setEncoding('utf8').on('data', (text: string) => {
+      stdout += text
+      for (const [, pid] of text.matchAll(/^pid (\d+)$/gm)) this.mind(Number(pid))
+      look()
+    })
+    child.stderr?.setEncoding('utf8').on('data', (text: string) => {
+      stderr += text
+      look()
+    })
+    child.stdin?.on('error', () => {})
+    if (options.stdin !== 'open') child.stdin?.end(options.input ?? '')
+    const ended = new Promise<Result>((resolve, reject) => {
+      child.on('error', reject)
+      child.on('close', (code, signal) => resolve({ code, signal, stdout, stderr, ms: performance.now() - began }))
+    })
+    const exited = new Promise<number | null>((resolve) => child.once('exit', resolve))
+    const saw = (pattern: RegExp) =>
+      new Promise<RegExpExecArray>((resolve, reject) => {
+        const check = () => {
+          const match = pattern.exec(stdout) ?? pattern.exec(stderr)
+          if (!match) return
+          waiting.delete(check)
+          clearTimeout(limit)
+          resolve(match)
+        }
+        const fail = (what: string) => {
+          check()
+          clearTimeout(limit)
+          if (waiting.delete(check)) reject(new Error(`${what} ${pattern}\nstdout: ${stdout}\nstderr: ${stderr}`))
+        }
+        const limit = setTimeout(fail, SEEN_MS, `${SEEN_MS} ms without`)
+        waiting.add(check)
+        check()
+        void ended.then(() => fail('ended without'))
+      })
+    return { process: child, pid: child.pid ?? 0, stdout: () => stdout, stderr: () => stderr, ended, exited, saw }
+  }
+
+  /** Ended by `end()` if it is still there. */
+  mind(pid: number): void {
+    if (pid > 0) this.#pids.add(pid)
+  }
+
+  sql(statement: string, path = this.db): void {
+    const database = new Database(path)
+    database.exec(statement)
+    database.close()
+  }
+
+  /** No renewal gets through, nor anything else, until the function that it gives is called. */
+  lockFile(): () => void {
+    const database = new Database(this.db)
+    database.exec('BEGIN IMMEDIATE')
+    return () => {
+      database.exec('ROLLBACK')
+      database.close()
+    }
+  }
+
+  get pids(): ReadonlySet<number> {
+    return new Set(this.#pids)
+  }
+
+  end(): void {
+    this.kill()
+    rmSync(this.folder, { recursive: true, force: true })
+  }
+
+  /** Whatever was started, but for these. */
+  kill(spared: ReadonlySet<number> = new Set()): void {
+    for (const pid of this.#pids) {
+      if (spared.has(pid) || !isOurs(pid, this.folder)) continue
+      killed(pid)
+    }
+  }
+}
+
+/** The numbers of processes are used again: only what was started in our folder's home is ours. */
+function isOurs(pid: number, folder: string): boolean {
+  try {
+    return readFileSync(`/proc/${pid}/environ`, 'latin1').includes(`HOME=${folder}`)
+  } catch {
+    return false
+  }
+}
+
+/** A bench that is cleaned up after the tests of the file. */
+export function cliFixture(): CliFixture {
+  const made = new CliFixture()
+  after(() => made.end())
+  let earlier: ReadonlySet<number> = new Set()
+  beforeEach(() => {
+    earlier = made.pids
+  })
+  // What a failed test leaves running would keep the file from ending, and its failure from being told, for minutes.
+  afterEach((t) => {
+    if ('passed' in t && !t.passed) made.kill(earlier)
+  })
+  return made
+}
+
+/** Defines a test with its own directory and lease file, so that it can run concurrently with others. */
+export function isolatedTest(name: string, body: (cli: CliFixture) => Promise<void>, options: TestOptions = {}): void {
+  void test(name, options, async (t) => {
+    const cli = new CliFixture()
+    t.after(() => cli.end())
+    await body(cli)
+  })
+}
+
+export function alive(pid: number): boolean {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
+    return !/^[ZX]/.test(stat.slice(stat.lastIndexOf(')') + 2))
+  } catch {
+    return false
+  }
+}
+
+/** For whoever may end by itself meanwhile: false where it had. */
+export function killed(pid: number): boolean {
+  try {
+    return process.kill(pid, 'SIGKILL')
+  } catch {
+    return false
+  }
+}
+
+export const pidsIn = (text: string): number[] => [...text.matchAll(/^pid (\d+)$/gm)].map(([, pid]) => Number(pid))
+
+/** Enough for a few processes to start on a busy machine. */
+export const START_MS = 20_000
+
+export async function eventually(what: string, check: () => boolean, withinMs = START_MS, everyMs = 10): Promise<void> {
+  const until = performance.now() + withinMs
+  while (!check()) {
+    if (performance.now() > until) throw new Error(`not within ${withinMs} ms: ${what}`)
+    await delay(everyMs)
+  }
+}
+
+/** Milliseconds since 1970 of the last line that a `ticker` wrote. */
+export const lastTick = (file: string): number =>
+  existsSync(file) ? Number(readFileSync(file, 'utf8').trim().split('\n').at(-1)) : Number.NaN
+
+/** Shell text that writes the time to a file, every 30 ms or so, until it is killed; it ignores TERM. */
+export const ticker = (file: string): string =>
+  `trap '' TERM; echo pid $$; while :; do echo $(($(date +%s%N) / 1000000)) >> ${file}; sleep 0.03; done`
+
+/** Shell text: a command with a child, a grandchild in a session of its own, and one whose parent has ended as well. */
+export const FAMILY = [
+  'echo pid $$',
+  'sleep 300 & echo pid $!',
+  "setsid sh -c 'echo pid $$; exec sleep 300' &",
+  "(setsid sh -c 'echo pid $$; exec sleep 300' &)",
+  'wait',
+].join('\n')
+
+/** One line, of ours, without a stack. */
+export const ONE_LINE = /^holdfast: [^\n]+\n$/

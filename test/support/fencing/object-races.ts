@@ -1,0 +1,49 @@
+/** Two processes that want to be the first to write the same object, over and over. Run by itself, this file is one of them. */
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { fileURLToPath } from 'node:url'
+import { s3Objects } from '../../../src/fencing/index.js'
+import { type S3Server, s3Client } from '../servers/s3.js'
+
+const SELF = fileURLToPath(import.meta.url)
+/** Objects that each of them writes at once. */
+const AT_ONCE = 10
+
+export interface Races {
+  /** How often each of them won. */
+  readonly wins: readonly number[]
+  /** Objects that nobody, or both, had written first by what they were told. */
+  readonly wrong: number
+}
+
+export async function races(server: S3Server, count: number): Promise<Races> {
+  const children = ['a', 'b'].map((name) => fork(SELF, [server.url, name]))
+  try {
+    await Promise.all(children.map((child) => once(child, 'message')))
+    const wins = [0, 0]
+    let wrong = 0
+    for (let first = 0; first < count; first += AT_ONCE) {
+      const answers = children.map((child) => once(child, 'message') as Promise<[boolean[]]>)
+      for (const child of children) child.send(first)
+      const [[a], [b]] = (await Promise.all(answers)) as [[boolean[]], [boolean[]]]
+      for (const [index, won] of a.entries()) {
+        wins[won ? 0 : 1] = (wins[won ? 0 : 1] ?? 0) + 1
+        if (won === b[index]) wrong++
+      }
+    }
+    return { wins, wrong }
+  } finally {
+    for (const child of children) child.kill('SIGKILL')
+  }
+}
+
+if (process.argv[1] === SELF) {
+  const [url = '', name = ''] = process.argv.slice(2)
+  const objects = s3Objects(s3Client(url), 'races')
+  process.on('message', async (first: number) => {
+    const all = Array.from({ length: AT_ONCE }, (_, index) => objects.put(`${first + index}`, name, null))
+    process.send?.(await Promise.all(all))
+  })
+  process.on('disconnect', () => process.exit())
+  process.send?.('ready')
+}

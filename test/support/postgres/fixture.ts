@@ -1,0 +1,52 @@
+/** One server for the tests of a file, and clients of it that end with each test. */
+import { after, type TestContext } from 'node:test'
+import type pg from 'pg'
+import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
+import { createLeases, type Leases, type LeasesOptions, type Store } from '../../../src/index.js'
+import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
+import { withLongTimeout } from '../long-timeout.js'
+import { type PostgresServer, postgresServer } from '../servers/postgres.js'
+import { FRESH } from './harness.js'
+
+type Ending = Pick<TestContext, 'after'>
+
+export class PostgresFixture {
+  readonly server: PostgresServer
+
+  constructor(server: PostgresServer) {
+    this.server = server
+  }
+
+  store(t: Ending, options: PostgresOptions = {}, config: pg.ClientConfig = {}): Store {
+    const store = this.#store(options, config)
+    t.after(() => store.close())
+    return store
+  }
+
+  #store(options: PostgresOptions, config: pg.ClientConfig): Store {
+    return postgresStore(() => this.server.client(config), { ...FRESH, ...options })
+  }
+
+  leases(t: Ending, options: LeasesOptions = {}, of: PostgresOptions = {}, config: pg.ClientConfig = {}): Leases {
+    const leases = createLeases(this.#store(of, config), withLongTimeout(options, 30_000))
+    t.after(() => leases.close().catch(() => {}))
+    return leases
+  }
+
+  async proxy(t: Ending): Promise<TcpProxy> {
+    const proxy = await tcpProxy({ port: this.server.port })
+    t.after(() => proxy.close())
+    return proxy
+  }
+
+  /** One number that a statement of an administrator gives. */
+  async number(text: string): Promise<number> {
+    return Number((await this.server.sql(text))[0])
+  }
+}
+
+export async function postgresFixture(settings: readonly string[] = []): Promise<PostgresFixture> {
+  const server = await postgresServer(settings)
+  after(() => server.end())
+  return new PostgresFixture(server)
+}

@@ -1,0 +1,51 @@
+/** How the conformance suite reaches one PostgreSQL server. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Harness } from '../../../src/conformance/index.js'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { lockOf } from '../../../src/stores/postgres/lock.js'
+import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
+import { plainClaim } from '../claims.js'
+import type { PostgresServer } from '../servers/postgres.js'
+
+/** The servers of tests are young, hence `trustRestart`. */
+export const FRESH: PostgresOptions = { trustRestart: true }
+
+export function postgresHarness(
+  name: string,
+  server: PostgresServer,
+  options: PostgresOptions = {},
+  port = server.port,
+): Omit<Harness, 'test'> {
+  const given = { ...FRESH, ...options }
+  const admin = server.client()
+  const ready = admin.connect()
+  return {
+    name,
+    open: async () => postgresStore(() => server.client({ port }), given),
+    wait: (ms) => sleep(ms),
+    async truth(key) {
+      await ready
+      const { id } = lockOf(key)
+      const text = `select count(*)::int as held from pg_locks where locktype = 'advisory' and granted and objsubid = 1
+        and (classid::bigint << 32) | objid::bigint = $1::bigint`
+      const { rows } = await admin.query(text, [id])
+      return rows[0].held === 0 ? null : {}
+    },
+    async lostReply() {
+      const proxy = await tcpProxy({ port })
+      const store = postgresStore(() => server.client({ port: proxy.port }), given)
+      // Its first acquisition has more to ask than for the key.
+      const call = { signal: new AbortController().signal }
+      const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })
+      await store.acquire(claim, call)
+      await store.release(claim, call)
+      const close = store.close.bind(store)
+      return {
+        store: Object.assign(store, { close: () => close().then(() => proxy.close()) }),
+        // Longer than anybody waits for it. A byte that is lost for good would end the connection, and every lease with it.
+        lose: () => proxy.delay({ replies: 1_500 }),
+        heal: () => proxy.heal(),
+      }
+    },
+  }
+}

@@ -1,0 +1,85 @@
+/** What the tests of a Redis Cluster need: where a key lies, a store with its leases, proxies before all nodes. */
+import { after } from 'node:test'
+import type { Harness } from '../../../src/conformance/index.js'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { createLeases, type Leases, type LeasesOptions } from '../../../src/index.js'
+import type { Key, Store } from '../../../src/store.js'
+import { BUCKET_SLOTS, bucketOf, TAGS } from '../../../src/stores/redis/slots.js'
+import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
+import { withLongTimeout } from '../long-timeout.js'
+import type { RedisServer } from '../servers/redis.js'
+import type { RedisCluster } from '../servers/redis-cluster.js'
+import type { ClusterClientOptions, ClusterLibrary } from '../servers/redis-cluster-clients.js'
+import { killedHolder, lossyLink } from './harness.js'
+import { rawLease } from './raw.js'
+
+export const slotOfName = (name: string, namespace = 'default'): number =>
+  BUCKET_SLOTS[bucketOf({ namespace, name })] as number
+
+/** `start`, or the first of `start1`, `start2` … whose slot is as wanted. */
+export function nameWhere(start: string, isWanted: (slot: number) => boolean): string {
+  for (let i = 1; ; i++) if (isWanted(slotOfName(`${start}${i}`))) return `${start}${i}`
+}
+
+export interface ClusterFixture {
+  readonly store: Store
+  readonly leases: Leases
+  end(): Promise<void>
+}
+
+export function clusterFixture(
+  { ports }: Pick<RedisCluster, 'ports'>,
+  library: ClusterLibrary,
+  {
+    store = {},
+    client = {},
+    ...options
+  }: LeasesOptions & { store?: RedisOptions; client?: Partial<ClusterClientOptions> } = {},
+): ClusterFixture {
+  const given = library.open({ ports, ...client })
+  const made = redisStore(given, { trustRestart: true, ...store })
+  const leases = createLeases(made, withLongTimeout(options, 12_000))
+  return {
+    store: made,
+    leases,
+    async end() {
+      await leases.close().catch(() => {})
+      library.close(given)
+    },
+  }
+}
+
+export async function proxiesBefore({ ports }: RedisCluster) {
+  const proxies = await Promise.all(ports.map((port) => tcpProxy({ port })))
+  const map = Object.fromEntries(
+    ports.map((port, i) => [`127.0.0.1:${port}`, { host: '127.0.0.1', port: proxies[i]?.port ?? 0 }]),
+  )
+  return { proxies, ports: proxies.map(({ port }) => port), map }
+}
+
+/** On a cluster whose slots stay where they are. */
+export async function clusterHarness(cluster: RedisCluster, library: ClusterLibrary): Promise<Omit<Harness, 'test'>> {
+  const given = library.open({ ports: cluster.ports.slice(0, 2) })
+  after(() => library.close(given))
+  const masters = new Map<number, Promise<RedisServer>>()
+  const masterOf = (slot: number) => {
+    const master = masters.get(slot) ?? cluster.masterOf(slot)
+    masters.set(slot, master)
+    return master
+  }
+  return {
+    name: library.name,
+    open: async () => redisStore(given, { trustRestart: true }),
+    wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+    truth: async (key: Key) => {
+      const master = await masterOf(slotOfName(key.name, key.namespace))
+      return rawLease(master, key, `holdfast:{${TAGS[bucketOf(key)]}}`)
+    },
+    kill: (claim) => killedHolder(library.name, { ports: cluster.ports.slice(0, 1) }, claim),
+    lostReply: async () => {
+      const { proxies, ...options } = await proxiesBefore(cluster)
+      const proxied = library.open(options)
+      return lossyLink(proxied, proxies, () => library.close(proxied))
+    },
+  }
+}

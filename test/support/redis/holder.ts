@@ -1,0 +1,29 @@
+/**
+ * A process that takes one lease by the seam, says so, and is killed. `node redis-holder.js LIBRARY OPTIONS CLAIM`, the last two as
+ * JSON. The options tell what the client is for: `sentinels` Sentinel, `ports` a cluster, `port` one server; `members` are the ports of a quorum, with a `prefix`.
+ */
+import { argv, stdout } from 'node:process'
+import type { Claim } from '../../../src/store.js'
+import { redisStore } from '../../../src/stores/redis.js'
+import { CLIENTS } from '../servers/redis-clients.js'
+import { CLUSTER_CLIENTS } from '../servers/redis-cluster-clients.js'
+import { SENTINEL_CLIENTS } from '../servers/redis-sentinel-clients.js'
+import { openQuorum } from './quorum.js'
+
+const [, , name, how = '', text = ''] = argv
+const claim = JSON.parse(text, (part, value) => (part === 'fenceFloor' ? BigInt(value) : value)) as Claim
+const options = JSON.parse(how)
+
+async function open() {
+  if ('members' in options)
+    return openQuorum(options.members, { trustRestart: true, prefix: options.prefix }, { memberTimeoutMs: 1_000 })
+  const libraries = 'sentinels' in options ? SENTINEL_CLIENTS : 'ports' in options ? CLUSTER_CLIENTS : CLIENTS
+  const client = await libraries.find((each) => each.name === name)?.open(options)
+  if (!client) throw new Error(`no client library ${name}`)
+  return redisStore(client, { trustRestart: true })
+}
+
+const store = await open()
+const { kind } = await store.acquire(claim, { signal: new AbortController().signal })
+stdout.write(`${kind}\n`)
+setInterval(() => {}, 60_000)

@@ -1,0 +1,132 @@
+/** Several real Redis servers, and quorums over them. All of it ends with the test. */
+import type { TestContext } from 'node:test'
+import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
+import {
+  type AcquireOptions,
+  createLeases,
+  type Lease,
+  type Leases,
+  type LeasesOptions,
+  type Store,
+} from '../../../src/index.js'
+import { type QuorumOptions, quorumStore } from '../../../src/stores/quorum.js'
+import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
+import { establishedRedis, type RedisServer, redisServer } from '../servers/redis.js'
+import { CLIENTS } from '../servers/redis-clients.js'
+import { until } from '../until.js'
+
+/** One is enough: what differs between them is tested on one server. */
+export const QUORUM_LIBRARY = 'ioredis 6'
+
+export interface Opening {
+  /** Of each member. */
+  readonly redis?: RedisOptions
+  readonly quorum?: QuorumOptions
+  /** Where they are reached, where that is not the servers themselves. */
+  readonly ports?: readonly number[]
+}
+
+export class RedisQuorum {
+  readonly servers: readonly RedisServer[]
+  readonly #undo: (() => unknown)[] = []
+
+  constructor(servers: readonly RedisServer[]) {
+    this.servers = servers
+  }
+
+  async store({ redis = {}, quorum = {}, ports }: Opening = {}): Promise<Store> {
+    const store = await openQuorum(ports ?? this.servers.map(({ port }) => port), redis, quorum)
+    this.atEnd(() => store.close())
+    return store
+  }
+
+  /** The default TTL of 30 s gives each member 1.5 s to reply, so that a stall does not look like an outage. */
+  async leases(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await this.store(opening), options)
+  }
+
+  /** Like `leases`, but resolves when every member has a vote. */
+  async connected(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await introduced(await this.store(opening)), options)
+  }
+
+  #leasesOn(store: Store, options: LeasesOptions): Leases {
+    const leases = createLeases(store, { ttlMs: 30_000, ...options })
+    this.atEnd(() => leases.close().catch(() => {}))
+    return leases
+  }
+
+  /** One before each server, for clients that are given their ports. */
+  async proxies(): Promise<readonly TcpProxy[]> {
+    const proxies = await Promise.all(this.servers.map(({ port }) => tcpProxy({ port })))
+    this.atEnd(() => Promise.all(proxies.map((proxy) => proxy.close())))
+    return proxies
+  }
+
+  /** Let go at the end: to close its `Leases` would wait for its deadline. */
+  async held(leases: Leases, key: string, options: AcquireOptions = {}): Promise<Lease> {
+    const lease = await leases.acquire(key, options)
+    this.atEnd(() => lease.release())
+    return lease
+  }
+
+  /** In reverse order. */
+  atEnd(undo: () => unknown): void {
+    this.#undo.push(undo)
+  }
+
+  async end(): Promise<void> {
+    for (const server of this.servers) server.resume()
+    for (const undo of this.#undo.reverse()) await undo()
+    await Promise.all(this.servers.map((server) => server.end()))
+  }
+}
+
+/** Over the servers of these ports, through one client library. */
+export async function openQuorum(
+  ports: readonly number[],
+  redis: RedisOptions = {},
+  quorum: QuorumOptions = {},
+): Promise<Store> {
+  const library = CLIENTS.find(({ name }) => name === QUORUM_LIBRARY)
+  if (!library) throw new Error('no client library')
+  const also = { lazyConnect: true }
+  const clients = await Promise.all(ports.map((port) => library.open({ port, connect: false, also })))
+  const store = quorumStore(
+    clients.map((client) => redisStore(client, redis)),
+    quorum,
+  )
+  const close = store.close.bind(store)
+  return Object.assign(store, {
+    close: async () => {
+      await close()
+      for (const client of clients) library.close(client)
+    },
+  })
+}
+
+/** Servers that may grant at once, and keep what they know through a restart. */
+export const establishedServers = (count: number): Promise<RedisServer[]> =>
+  Promise.all(Array.from({ length: count }, () => establishedRedis()))
+
+/** Servers that forget. */
+export const forgetfulServers = (count: number): Promise<RedisServer[]> =>
+  Promise.all(Array.from({ length: count }, () => redisServer()))
+
+export async function redisQuorum(
+  t: Pick<TestContext, 'after'>,
+  servers: Promise<readonly RedisServer[]>,
+): Promise<RedisQuorum> {
+  const quorum = new RedisQuorum(await servers)
+  t.after(() => quorum.end())
+  return quorum
+}
+
+/** Waits until every member has a vote. A new quorum otherwise starts as soon as a majority has connected. */
+export async function introduced(store: Store): Promise<Store> {
+  await until('every member has a vote', async () => {
+    const { findings } = await store.probe({ signal: new AbortController().signal })
+    return !findings.some(({ message }) => message.includes('no vote'))
+  })
+  return store
+}

@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict'
+import type { Setting, Tally } from '../../../src/simulation/index.js'
+import { runInWorker } from '../run-in-worker.js'
+
+/** Simulates the seeds from 1 to `schedules`. On a violation, fails with the command that reproduces it. */
+export async function simulate(setting: Setting, schedules: number): Promise<Tally> {
+  const simulation = new URL('../../../src/simulation/index.js', import.meta.url)
+  const tally = await runInWorker<Tally>(simulation, 'campaign', setting, 1, schedules)
+  const [first] = tally.failures
+  const { members, memory, breaks } = setting
+  const flags = `--seed ${first?.seed} --members ${members} --memory ${memory}${breaks ? ` --break ${breaks}` : ''}`
+  assert.equal(first, undefined, `${JSON.stringify(first?.violations, null, 2)}\nholdfast simulate ${flags}`)
+  return tally
+}

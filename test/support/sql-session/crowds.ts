@@ -1,0 +1,75 @@
+/** What must hold on every database whose sessions carry the leases: many who want one key, and many keys at once. */
+import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
+import type { Lease, Leases } from '../../../src/index.js'
+import { until } from '../until.js'
+import type { Database } from './take-over.js'
+import { SessionWorker } from './workers.js'
+
+const PROCESSES = 4
+
+/**
+ * Checks that processes waiting for the key `k`, which `first` holds, are served in order and one at a time.
+ * `waiting` returns the length of the server's queue.
+ */
+export async function processesTakeTurns(
+  t: TestContext,
+  database: Database,
+  first: Lease,
+  waiting: () => Promise<number>,
+): Promise<void> {
+  const workers: SessionWorker[] = []
+  t.after(() => Promise.all(workers.map((worker) => worker.kill())))
+  // All are there before the first one asks: how long a process takes to start is no matter.
+  for (let number = 0; number < PROCESSES; number++) {
+    const worker = new SessionWorker({ ...database, ttlMs: 30_000, holdMs: 20, rounds: 3 })
+    workers.push(worker)
+    await worker.hear('started')
+    await until('it stands in line', async () => (await waiting()) === number + 1)
+  }
+  await first.release()
+  await Promise.all(
+    workers.map((worker) =>
+      until('it had its turns', async () => worker.told.filter(({ event }) => event === 'freed').length === 3),
+    ),
+  )
+  const firsts = await Promise.all(workers.map(async (worker) => (await worker.hear('held')).at))
+  assert.deepEqual(
+    [...firsts].sort((a, b) => a - b),
+    firsts,
+    'in order',
+  )
+  const events = workers
+    .flatMap(({ told }) => told.filter(({ event }) => event !== 'started'))
+    .sort((a, b) => a.at - b.at)
+  assert.deepEqual(
+    events.map(({ event }) => event),
+    Array.from({ length: 3 * PROCESSES }, () => ['held', 'freed']).flat(),
+    'one at a time',
+  )
+}
+
+/** Each of them acquires 15 of 200 keys. The fences that each key had, in the order in which they were given. */
+export async function manyKeys(clients: readonly Leases[]): Promise<ReadonlyMap<string, readonly bigint[]>> {
+  const seen = new Map<string, bigint[]>()
+  await Promise.all(
+    clients.map(async (leases, client) => {
+      for (let round = 0; round < 15; round++) {
+        const key = `key ${(client * 7 + round * 13) % 200}`
+        const lease = await leases.acquire(key, { heartbeat: false })
+        seen.set(key, [...(seen.get(key) ?? []), lease.fence])
+        await lease.release()
+      }
+    }),
+  )
+  assert.equal([...seen.values()].flat().length, clients.length * 15)
+  for (const [key, fences] of seen) {
+    assert.equal(new Set(fences).size, fences.length, key)
+    assert.deepEqual(
+      [...fences].sort((a, b) => (a < b ? -1 : 1)),
+      fences,
+      key,
+    )
+  }
+  return seen
+}

@@ -1,0 +1,114 @@
+/** Who holds next on a database whose sessions carry the leases, and when: after a kill -9 of the holder, and when its host has vanished. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { systemEnvironment } from '../../../src/index.js'
+import { firstOutput } from '../child.js'
+import { farHost } from '../servers/far-host.js'
+import type { DatabaseConfig, Job } from './worker.js'
+import { SessionWorker } from './workers.js'
+
+const CLI = fileURLToPath(new URL('../../../bundle/cli/main.js', import.meta.url))
+const { host } = systemEnvironment()
+
+/** How workers reach a server. */
+export interface Database {
+  readonly kind: Job['kind']
+  readonly config: DatabaseConfig
+  /** For the command line. */
+  readonly url: string
+}
+
+/** `library`: an application · `run`: the command line. */
+export type HolderKind = 'library' | 'run'
+
+/** Longer than a worker is waited for, so a takeover cannot be the result of expiry. */
+const LONG = { ttlMs: 120_000, options: { trustRestart: true, maxTtlMs: 120_000 } }
+
+/** Milliseconds from each kill to the next holder. */
+export async function takeOvers(database: Database, holderKind: HolderKind, kills: number): Promise<number[]> {
+  const gaps: number[] = []
+  for (let number = 0; number < kills; number++) {
+    const { kind, config, url } = database
+    const holder = holderKind === 'run' ? await startRun(url) : new SessionWorker({ kind, config, ...LONG })
+    if (holder instanceof SessionWorker) await holder.hear('held')
+    const waiter = new SessionWorker({ kind, config, ...LONG })
+    await waiter.hear('started')
+    // At a different moment of its looks each time.
+    await sleep(300 + (number * 100) / kills)
+    const killedAt = host.now()
+    await holder.kill()
+    gaps.push((await waiter.hear('held')).at - killedAt)
+    await waiter.kill()
+  }
+  return gaps
+}
+
+async function startRun(url: string): Promise<{ kill(): Promise<unknown> }> {
+  const args = [
+    'run',
+    '--trust-restart',
+    '--ttl',
+    '120s',
+    '--store',
+    `${url}?max-ttl=120s`,
+    'k',
+    '--',
+    'sh',
+    '-c',
+    'echo up; exec sleep 600',
+  ]
+  const child = spawn(process.execPath, [CLI, ...args], { stdio: ['ignore', 'pipe', 'ignore'] })
+  await firstOutput(child)
+  const gone = once(child, 'exit')
+  return {
+    kill() {
+      child.kill('SIGKILL')
+      return gone
+    },
+  }
+}
+
+export interface CutOff {
+  /** A namespace of its own, whose link goes down; or a proxy that swallows everything. */
+  readonly by: 'network namespace' | 'proxy'
+  /** After the cut: the holder stops believing, and the next one holds. */
+  readonly stoppedMs: number
+  readonly nextMs: number
+}
+
+/**
+ * Cuts the holder off silently. Both instants are on the clock of this host. With `useNamespace`, the server must
+ * listen on all addresses.
+ */
+export async function cutOff({ kind, config: near }: Database, ttlMs: number, useNamespace = false): Promise<CutOff> {
+  const far = useNamespace ? farHost() : null
+  const proxy = far ? null : await tcpProxy({ port: near.port })
+  const config = far ? { ...near, host: far.address } : { ...near, port: proxy?.port ?? 0 }
+  const holder = new SessionWorker({ kind, config, ttlMs, callTimeoutMs: ttlMs / 2 }, far?.through)
+  let waiter: SessionWorker | undefined
+  try {
+    await holder.hear('held')
+    waiter = new SessionWorker({ kind, config: near, ttlMs, callTimeoutMs: ttlMs / 2 })
+    await waiter.hear('started')
+    await sleep(200 + Math.random() * 1_000)
+    const cutAt = host.now()
+    if (far) far.pull()
+    else proxy?.hole()
+    const [stopped, next] = [await holder.hear('lost'), await waiter.hear('held')]
+    return { by: far ? 'network namespace' : 'proxy', stoppedMs: stopped.at - cutAt, nextMs: next.at - cutAt }
+  } finally {
+    await Promise.all([holder.kill(), waiter?.kill()])
+    await proxy?.close()
+    far?.end()
+  }
+}
+
+/** When the server has ended the session of a host that vanished, at the latest, after the last that it heard; and a moment for the next one to look. */
+export const freedWithinMs = (ttlMs: number, kind: Database['kind'] = 'postgres'): number =>
+  kind === 'postgres'
+    ? ttlMs * 1.02 + 1_000 + 500
+    : // In whole seconds, and told a second late.
+      Math.ceil((ttlMs * 1.02 + 1_000) / 1_000) * 1_000 + 1_000 + 500

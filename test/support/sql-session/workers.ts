@@ -1,0 +1,64 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
+import type { Job, Told } from './worker.js'
+
+export type { Told } from './worker.js'
+
+const SCRIPT = fileURLToPath(new URL('./worker.js', import.meta.url))
+
+/** A process of its own that wants one key, and tells what it believes. */
+export class SessionWorker {
+  readonly told: Told[] = []
+  readonly #process: ChildProcess
+  readonly #ended: Promise<unknown>
+
+  /** `through`: a command line that runs the one that follows it, such as `ip netns exec name`. */
+  constructor(job: Partial<Job> & Pick<Job, 'config'>, through: readonly string[] = []) {
+    const whole: Job = {
+      kind: 'postgres',
+      key: 'k',
+      ttlMs: 10_000,
+      holdMs: 0,
+      rounds: 1,
+      warm: 0,
+      options: { trustRestart: true },
+      ...job,
+    }
+    const [command = '', ...args] = [...through, process.execPath, SCRIPT, JSON.stringify(whole)]
+    this.#process = spawn(command, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+    this.#ended = once(this.#process, 'exit')
+    if (this.#process.stdout)
+      createInterface({ input: this.#process.stdout }).on('line', (line) => this.told.push(JSON.parse(line) as Told))
+  }
+
+  async hear(event: Told['event'], withinMs = 30_000): Promise<Told> {
+    const until = performance.now() + withinMs
+    for (;;) {
+      const found = this.told.find((each) => each.event === event)
+      if (found) return found
+      if (performance.now() > until || this.#process.exitCode !== null)
+        throw new Error(`the worker did not tell ${event}, but ${JSON.stringify(this.told)}`)
+      await new Promise((resolve) => setTimeout(resolve, 2))
+    }
+  }
+
+  pause(): void {
+    this.#process.kill('SIGSTOP')
+  }
+
+  resume(): void {
+    this.#process.kill('SIGCONT')
+  }
+
+  /** `SIGKILL`; resolves when it is dead. */
+  async kill(): Promise<void> {
+    this.#process.kill('SIGKILL')
+    await this.#ended
+  }
+
+  get done(): Promise<unknown> {
+    return this.#ended
+  }
+}

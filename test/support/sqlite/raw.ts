@@ -1,0 +1,66 @@
+/** The database as it is, through a driver of our own: what tests ask when they do not want to ask our client. */
+import { createRequire } from 'node:module'
+import { hrtime } from 'node:process'
+import type { Key } from '../../../src/store.js'
+
+export interface RawDatabase {
+  prepare(sql: string): {
+    get(...values: unknown[]): unknown
+    all(...values: unknown[]): unknown[]
+    run(...values: unknown[]): unknown
+  }
+  exec(sql: string): unknown
+  close(): unknown
+}
+
+type Constructor = new (path: string) => RawDatabase
+
+/**
+ * The SQLite library that the store picks. Two copies of SQLite in one process do not see each other's file locks, and
+ * closing a file in one drops the locks of the other.
+ */
+const Database: Constructor =
+  (process.getBuiltinModule('node:sqlite') as { DatabaseSync: Constructor } | undefined)?.DatabaseSync ??
+  createRequire(import.meta.url)('better-sqlite3')
+
+/** `timeout`: how long SQLite waits for locks, in ms. */
+export function openRaw(path: string, { timeout = 5_000 }: { timeout?: number } = {}): RawDatabase {
+  const database = new Database(path)
+  database.exec(`PRAGMA busy_timeout = ${timeout}`)
+  return database
+}
+
+/** Opens, works, closes. `timeout`: how long SQLite itself waits for locks, in ms. */
+export function withRaw<T>(path: string, work: (database: RawDatabase) => T, options: { timeout?: number } = {}): T {
+  const database = openRaw(path, options)
+  try {
+    // node:sqlite returns rows without a prototype, which strict assertions tell apart from plain objects.
+    const result = work(database)
+    return result === database ? result : structuredClone(result)
+  } finally {
+    database.close()
+  }
+}
+
+/** What is there now by the clock of this host; `null` when nothing is, or when it is over. */
+export function rawLease(path: string, { namespace, name }: Key): { owner: string | null; fence: bigint } | null {
+  const row = withRaw(path, (database) =>
+    database
+      .prepare(
+        'SELECT owner, CAST(fence AS TEXT) AS fence, expires FROM holdfast_leases WHERE namespace = ? AND name = ?',
+      )
+      .get(namespace, name),
+  ) as { owner: string | null; fence: string; expires: number } | undefined
+  if (!row || row.expires <= Number(hrtime.bigint()) / 1e6) return null
+  return { owner: row.owner, fence: BigInt(row.fence) }
+}
+
+/** Rows of a table, of one key where named. */
+export const count = (path: string, table: string, name?: string): number =>
+  withRaw(path, (database) => {
+    const where = name === undefined ? '' : ' WHERE name = ?'
+    const row = database
+      .prepare(`SELECT count(*) AS n FROM ${table}${where}`)
+      .get(...(name === undefined ? [] : [name]))
+    return (row as { n: number }).n
+  })

@@ -1,0 +1,45 @@
+/** How the conformance suite reaches one ensemble. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Harness } from '../../../src/conformance/index.js'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
+import { plainClaim } from '../claims.js'
+import type { ZookeeperServer } from '../servers/zookeeper.js'
+import { rawClient } from './raw.js'
+
+/** `servers`: with their chroot, as the store is given them. */
+export function zookeeperHarness(
+  name: string,
+  server: ZookeeperServer,
+  options: ZookeeperOptions,
+): Omit<Harness, 'test'> {
+  const given = { sessionTimeoutMs: 10_000, ...options }
+  const chroot = /\/.*$/.exec(options.servers)?.[0] ?? ''
+  const raw = rawClient(server, options.auth)
+  return {
+    name,
+    open: async () => zookeeperStore(given),
+    wait: (ms) => sleep(ms),
+    async truth(key) {
+      const client = await raw
+      const names = await client.children(folderOf(`${chroot}/holdfast`, key))
+      return names.length === 0 ? null : {}
+    },
+    async lostReply() {
+      const proxy = await tcpProxy({ port: server.port })
+      const store = zookeeperStore({ ...given, servers: `127.0.0.1:${proxy.port}${chroot}` })
+      // A connection takes more than the request.
+      const call = { signal: new AbortController().signal }
+      const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })
+      await store.acquire(claim, call)
+      await store.release(claim, call)
+      const close = store.close.bind(store)
+      return {
+        store: Object.assign(store, { close: () => close().then(() => proxy.close()) }),
+        lose: () => proxy.loseReplies(),
+        heal: () => proxy.heal(),
+      }
+    },
+  }
+}
