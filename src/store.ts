@@ -6,7 +6,7 @@
  * within one call, what certainly had no effect (a busy file, an unknown script).
  *
  * Every call has three answers. Yes and no resolve; "no verdict" rejects with a {@link StoreError} that says what may
- * have happened. See `docs/decisions/0001-the-seam.md` for why each member is here, store by store.
+ * have happened. See `docs/internals/decisions/0001-store-interface.md` for why each member is here, store by store.
  */
 
 /** The namespace and the name are kept apart everywhere: `a` + `b:c` is not `a:b` + `c`. */

@@ -1,7 +1,7 @@
 import { constants } from 'node:os'
 import { LeaseError, StoreError, StoreUnsafeError } from '../errors.js'
 
-/** Exit codes: sysexits where one fits, shell customs for commands and signals. `docs/cli.md` explains each. */
+/** Exit codes: sysexits where one fits, shell customs for commands and signals. `docs/reference/cli.md` explains each. */
 export const EXIT = {
   ok: 0,
   /** A definite no: the key is free, a promise was broken. */

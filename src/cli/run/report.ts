@@ -10,7 +10,7 @@ import type { Ended } from '../process/child.js'
 import type { Journal } from './journal.js'
 import { type Obstacle, WaitState } from './wait-state.js'
 
-/** How a run ended. Part of what users rely on: see `docs/cli.md`. */
+/** How a run ended. Part of what users rely on: see `docs/reference/cli.md`. */
 export type Outcome =
   | 'completed'
   | 'lost'

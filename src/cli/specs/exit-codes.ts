@@ -8,7 +8,7 @@ export interface ExitCode {
   readonly meaning: string
 }
 
-/** What every exit code means: for `--help`, the manual page and docs/cli.md, which a test compares with this. */
+/** What every exit code means: for `--help`, the manual page and docs/reference/cli.md, which a test compares with this. */
 export const EXIT_CODES: readonly ExitCode[] = [
   { code: "the command's own", of: ['run'], meaning: 'it ended by itself, and held the lease to its end' },
   {

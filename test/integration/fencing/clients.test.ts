@@ -1,4 +1,4 @@
-/** `checkFence` and `rowGuard` with the clients and query builders that people have, as docs/fencing.md shows them. */
+/** `checkFence` and `rowGuard` with the clients and query builders that people have, as docs/guides/fencing.md shows them. */
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { after, before, describe, test } from 'node:test'

@@ -1,4 +1,4 @@
-/** The contract of exit codes: each row of the table in docs/cli.md by what really leads to it, told by --json-log too. */
+/** The contract of exit codes: each row of the table in docs/reference/cli.md by what really leads to it, told by --json-log too. */
 import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -27,7 +27,7 @@ const linesOf = (path: string): Line[] =>
 const events = (lines: readonly Line[]) => lines.map(({ event }) => event)
 
 const COMMON = ['time', 'event', 'host', 'pid', 'namespace', 'key', 'store', 'fence']
-/** What docs/cli.md promises beside the common fields. */
+/** What docs/reference/cli.md promises beside the common fields. */
 const FIELDS: Record<string, readonly string[]> = {
   waiting: ['because'],
   acquired: ['waitedMs', 'attempts'],

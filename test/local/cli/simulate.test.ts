@@ -73,7 +73,7 @@ describe('many schedules', () => {
 })
 
 test('what the page shows is what is printed, but for the speed', async () => {
-  const page = 'docs/cli.md'
+  const page = 'docs/reference/cli.md'
   const blocks = codeBlocks(page, readFileSync(new URL(`../../../../${page}`, import.meta.url), 'utf8'))
   const withoutSpeed = (line: string) => line.replace(/\d+( +[0-9a-f]{8})$/, '$1').replace(/ +/g, ' ')
   let shown = 0

@@ -1,4 +1,4 @@
-/** The store of docs/adding-a-store.md, compiled and certified exactly as the page prints it. */
+/** The store of docs/guides/writing-a-store.md, compiled and certified exactly as the page prints it. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -18,8 +18,8 @@ for (const name of ['@types/node', 'undici-types']) {
   symlinkSync(join(root, 'node_modules', name), join(folder, 'node_modules', name))
 }
 
-const page = readFileSync(join(root, 'docs/adding-a-store.md'), 'utf8')
-const [store = '', suite = ''] = codeBlocks('docs/adding-a-store.md', page)
+const page = readFileSync(join(root, 'docs/guides/writing-a-store.md'), 'utf8')
+const [store = '', suite = ''] = codeBlocks('docs/guides/writing-a-store.md', page)
   .filter(({ language }) => language === 'ts')
   .map(({ code }) => code)
 

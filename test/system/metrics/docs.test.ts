@@ -1,4 +1,4 @@
-/** `docs/metrics.md` says what there is, and its alerts go off when they should. */
+/** `docs/reference/metrics.md` says what there is, and its alerts go off when they should. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,8 +10,8 @@ import { METRICS, type Metric } from '../../../src/metrics/table.js'
 import { withPromtool } from '../../support/promtool.js'
 import { codeBlocks } from '../../support/repository/markdown.js'
 
-const page = readFileSync(new URL('../../../../docs/metrics.md', import.meta.url), 'utf8')
-const rules = codeBlocks('docs/metrics.md', page).find(({ language }) => language === 'yaml')?.code ?? ''
+const page = readFileSync(new URL('../../../../docs/reference/metrics.md', import.meta.url), 'utf8')
+const rules = codeBlocks('docs/reference/metrics.md', page).find(({ language }) => language === 'yaml')?.code ?? ''
 const metrics: Metric[] = [...Object.values(METRICS), ...Object.values(RUN_METRICS)]
 
 const folder = mkdtempSync(join(tmpdir(), 'holdfast-rules-'))

@@ -9,8 +9,8 @@ import { GIVES, READS } from '../../../src/cli/specs/variables.js'
 
 const file = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
 
-describe('docs/cli.md', () => {
-  const page = readFileSync(file('docs/cli.md'), 'utf8')
+describe('docs/reference/cli.md', () => {
+  const page = readFileSync(file('docs/reference/cli.md'), 'utf8')
   /** Rows of the table under a heading, without the heads. */
   const rows = (heading: string): string[] => {
     const section = page.split(`\n## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
@@ -49,7 +49,7 @@ test('every exit code has its meaning', () => {
 
 test('every recipe that treats a held key as success sets --not-ready-exit-code', () => {
   const read = (path: string) => readFileSync(file(path), 'utf8')
-  const lines = ['README.md', 'docs/cli.md', 'examples/crontab'].flatMap((path) => read(path).split('\n'))
+  const lines = ['README.md', 'docs/reference/cli.md', 'examples/crontab'].flatMap((path) => read(path).split('\n'))
   const recipes = lines.filter((line) => /holdfast run .*(-E|--conflict-exit-code) 0 .*-- /.test(line))
   assert.ok(recipes.length > 0)
   for (const recipe of [

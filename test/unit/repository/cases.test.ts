@@ -32,14 +32,14 @@ function problems(page: string, files: Files): string[] {
   return found
 }
 
-test('every case that docs/cases.md lists is cited where it says, and every one that is cited is listed', () => {
+test('every case that docs/internals/regression-cases.md lists is cited where it says, and every one that is cited is listed', () => {
   const paths = FOLDERS.flatMap((folder) =>
     readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
       .filter((path) => path.endsWith('.ts'))
       .map((path) => `${folder}/${path}`),
   ).filter((path) => path !== SELF)
   const files = new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
-  const page = readFileSync(join(root, 'docs/cases.md'), 'utf8')
+  const page = readFileSync(join(root, 'docs/internals/regression-cases.md'), 'utf8')
   assert.deepEqual(problems(page, files), [])
   assert.ok((page.match(/^\| B\d{3} /gm) ?? []).length >= 110)
 })

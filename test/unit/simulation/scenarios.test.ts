@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import type { Store } from '../../../src/index.js'
 import { SCENARIOS, type Tampering } from '../../../src/simulation/index.js'
 
-const page = readFileSync(new URL('../../../../docs/debate.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../../../docs/concepts/redlock-safety.md', import.meta.url), 'utf8')
 
 describe('each scenario gives what it expects, and twice the same', () => {
   for (const scenario of SCENARIOS) {
@@ -85,7 +85,7 @@ describe('control: without its guard a scenario gives something else', () => {
   }
 })
 
-test('docs/debate.md has the command and the outcome of every scenario, and of no other', () => {
+test('docs/concepts/redlock-safety.md has the command and the outcome of every scenario, and of no other', () => {
   const names = [...page.matchAll(/^holdfast simulate --scenario (\S+)$/gm)].map(([, name]) => name)
   assert.deepEqual(
     names,
