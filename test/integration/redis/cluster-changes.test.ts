@@ -116,6 +116,12 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await untilReplicated(slot)
       const [before] = await Promise.all(fixtures.map(({ store }) => store.probe(call)))
       const { old } = await cluster.failover(slot)
+      // A probe can take the slot map from any node.
+      for (const server of cluster.servers.filter((each) => each !== old)) {
+        await until('the node has learned of the failover', async () =>
+          (await cluster.told(server)).every(({ port, slots }) => port !== old.port || slots.length === 0),
+        )
+      }
       await renewAll(held)
       for (const lease of held) assert.ok(lease.held)
       const after = await fixtures[0]?.store.probe(call)

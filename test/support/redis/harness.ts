@@ -65,7 +65,7 @@ export async function redisHarness(
   after(() => library.close(given))
   return {
     name,
-    ttlMs: 3_000,
+    ttlMs: 1_000,
     open: async () => redisStore(given, { trustRestart: true, connectTimeoutMs: 10_000 }),
     wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     truth: (key) => rawLease(server, key),
