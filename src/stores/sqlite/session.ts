@@ -3,7 +3,7 @@
 import { StoreError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { Connection, Driver, Statement } from './driver.js'
-import { isBusy } from './failures.js'
+import { isBusy } from './errors.js'
 import { locate } from './file.js'
 import { type FileIdentity, idAt, identityOf, stillThere } from './identity.js'
 import { Rows } from './rows.js'
