@@ -1,6 +1,6 @@
 /**
- * Measurements: `npm run bench` compares leases on Redis with raw ioredis and with other libraries, `npm run bench NAME [args…]` runs
- * one measurement, `npm run bench -- --help` lists them. Best on a machine that does nothing else.
+ * `npm run bench` compares holdfast on Redis with raw ioredis and other libraries. `npm run bench NAME [args…]` runs
+ * one benchmark, and `npm run bench -- --help` lists them. Use an idle machine.
  */
 import { menu } from './menu.js'
 

@@ -1,7 +1,6 @@
 /**
- * The command as it ships: one CommonJS file for each program, with everything of ours that it needs, which Node loads much
- * sooner than the compiler's output, file by file (`npm run bench start-up`). It is made from that output, not from the
- * sources, so there is one compiler.
+ * Bundles each CLI program into one CommonJS file, which loads faster than separate modules (`npm run bench start-up`).
+ * The input is the output of `tsc`, so the bundle contains the code that is tested.
  */
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,16 +8,16 @@ import { build } from 'esbuild'
 import { BUNDLED_DRIVERS } from '../src/cli/stores/drivers.js'
 import { licenseNotices } from './licenses.js'
 
-/** As deep as `dist/src/cli`: what a module finds relative to its own place (package.json), it finds from here too. */
-const FOLDER = 'dist/bundle/cli'
+/** Has the same depth as `dist/src/cli`, so that relative paths to package.json work in both. */
+const OUTPUT_DIRECTORY = 'dist/bundle/cli'
 
 export async function bundle(root: string): Promise<void> {
   const compiled = join(root, 'dist/src/cli')
-  // A program that another one starts (`new URL('./name-main.js', import.meta.url)`) lies beside it, here as there.
+  // The programs find each other with `new URL('./name-main.js', import.meta.url)`, so they share a directory.
   const programs = readdirSync(compiled).filter((file) => /(?:^|-)main\.js$/.test(file))
   const options = {
     absWorkingDir: root,
-    outdir: FOLDER,
+    outdir: OUTPUT_DIRECTORY,
     bundle: true,
     platform: 'node',
     format: 'cjs',
@@ -45,7 +44,7 @@ export async function bundle(root: string): Promise<void> {
     }),
   ])
   const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs).map((file) => join(root, file)))
-  writeFileSync(join(root, FOLDER, 'THIRD-PARTY-LICENSES.txt'), licenseNotices(inputs))
-  // The package as a whole is of the other kind.
-  writeFileSync(join(root, FOLDER, 'package.json'), '{ "type": "commonjs" }\n')
+  writeFileSync(join(root, OUTPUT_DIRECTORY, 'THIRD-PARTY-LICENSES.txt'), licenseNotices(inputs))
+  // Overrides the package's `"type": "module"`.
+  writeFileSync(join(root, OUTPUT_DIRECTORY, 'package.json'), '{ "type": "commonjs" }\n')
 }

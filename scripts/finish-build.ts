@@ -1,7 +1,4 @@
-/**
- * What `tsc` leaves to do: it never removes the output of a source file that is gone, so a deleted test would go on
- * running; it makes of the command neither one file nor an executable one; and it writes no manual page.
- */
+/** Runs after compilation: removes stale output, then builds the CLI bundle, CommonJS files and manual page. */
 import { chmodSync, existsSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -14,11 +11,11 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 /** `src/index.d.ts` and `src/index.js` come from `src/index.ts`. */
 const sourceOf = (output: string) => output.replace(/(?:\.d)?\.(c?)[jt]s$/, '.$1ts')
 
-/** Removes every output below `dist/<folder>` without a source, then the folders that this empties. */
-function sweep(folder: string): void {
-  const built = join(root, 'dist', folder)
+/** Removes output files whose source no longer exists, and then empty directories. */
+function sweep(directory: string): void {
+  const built = join(root, 'dist', directory)
   for (const entry of readdirSync(built, { withFileTypes: true })) {
-    const path = join(folder, entry.name)
+    const path = join(directory, entry.name)
     if (entry.isDirectory()) sweep(path)
     else if (!existsSync(join(root, sourceOf(path)))) rmSync(join(root, 'dist', path))
   }

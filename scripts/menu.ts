@@ -1,6 +1,6 @@
 /**
- * Long runs, each a module in a folder: with a name it is run, without one the `usual` one is, with the options given.
- * `--help`, or no name where none is usual, lists them. It has failed when `run` rejects.
+ * Runs the module that the first argument names, or the default one. Lists the modules for `--help`, or if there is
+ * neither a name nor a default.
  */
 import { readdirSync } from 'node:fs'
 
@@ -10,22 +10,22 @@ export interface Entry {
   run(args: readonly string[]): Promise<void>
 }
 
-export async function menu(what: string, folder: URL, usual?: string): Promise<void> {
-  const names = readdirSync(folder)
+export async function menu(what: string, directory: URL, defaultName?: string): Promise<void> {
+  const names = readdirSync(directory)
     .filter((file) => file.endsWith('.js'))
     .map((file) => file.slice(0, -'.js'.length))
     .sort()
-  const load = async (name: string) => (await import(new URL(`${name}.js`, folder).href)) as Entry
+  const load = async (name: string) => (await import(new URL(`${name}.js`, directory).href)) as Entry
 
   const given = process.argv.slice(2)
   const isNamed = given[0] !== undefined && !given[0].startsWith('-')
-  const [name, ...args] = isNamed || usual === undefined ? given : [usual, ...given]
+  const [name, ...args] = isNamed || defaultName === undefined ? given : [defaultName, ...given]
   if (name === undefined || given.includes('--help')) {
     for (const each of names) console.log(`${each.padEnd(24)}${(await load(each)).summary}`)
   } else if (names.includes(name)) {
     await (await load(name)).run(args)
   } else {
-    console.error(`no ${what} is named ${JSON.stringify(name)}; there are: ${names.join(', ')}`)
+    console.error(`unknown ${what} ${JSON.stringify(name)}. Valid names: ${names.join(', ')}`)
     process.exit(64)
   }
 }

@@ -1,14 +1,15 @@
 import type { Store } from '../store.js'
-import type { Bench } from './bench.js'
+import type { CheckContext } from './context.js'
 import type { Harness } from './harness.js'
 
 /**
- * One property of a store. A check fails for its own property only: where it needs another one on its way (a lease
- * that has expired, say) and does not find it, it stops there, since the check of that property says so.
+ * Tests one property of a store. If a precondition does not hold (a lease did not expire, for example), the check ends
+ * without failing, because another check covers that property.
  */
 export interface Check {
+  /** Public API: harnesses skip checks by name, so a name must never change. */
   readonly name: string
-  /** Whether the store, by what it declares, can have this property at all. */
+  /** Returns whether the check applies, given the store's traits and the harness. Default: always. */
   readonly applies?: (store: Store, harness: Harness) => boolean
-  readonly run: (bench: Bench) => Promise<void>
+  readonly run: (context: CheckContext) => Promise<void>
 }

@@ -1,23 +1,23 @@
 import type { StoreTraits } from '../store.js'
-import { acquireChecks } from './acquire.js'
-import { ambiguityChecks } from './ambiguity.js'
-import { Bench, InconclusiveError } from './bench.js'
-import { cancellationChecks } from './cancellation.js'
 import type { Check } from './check.js'
-import { contentionChecks } from './contention.js'
-import { deathChecks } from './death.js'
-import { expiryChecks } from './expiry.js'
-import { fencingChecks } from './fencing.js'
+import { acquireChecks } from './checks/acquire.js'
+import { ambiguityChecks } from './checks/ambiguity.js'
+import { cancellationChecks } from './checks/cancellation.js'
+import { contentionChecks } from './checks/contention.js'
+import { deathChecks } from './checks/death.js'
+import { expiryChecks } from './checks/expiry.js'
+import { fencingChecks } from './checks/fencing.js'
+import { isolationChecks } from './checks/isolation.js'
+import { listingChecks } from './checks/listing.js'
+import { namesChecks } from './checks/names.js'
+import { orderChecks } from './checks/order.js'
+import { releaseChecks } from './checks/release.js'
+import { renewChecks } from './checks/renew.js'
+import { revokeChecks } from './checks/revoke.js'
+import { traitsChecks } from './checks/traits.js'
+import { watchChecks } from './checks/watch.js'
+import { CheckContext, InconclusiveError } from './context.js'
 import type { Harness, Skip } from './harness.js'
-import { isolationChecks } from './isolation.js'
-import { listingChecks } from './listing.js'
-import { namesChecks } from './names.js'
-import { orderChecks } from './order.js'
-import { releaseChecks } from './release.js'
-import { renewChecks } from './renew.js'
-import { revokeChecks } from './revoke.js'
-import { traitsChecks } from './traits.js'
-import { watchChecks } from './watch.js'
 
 export type { Harness, LossyLink, Skip, TestFunction } from './harness.js'
 
@@ -44,18 +44,28 @@ export interface Registered {
   /** The checks that were registered, in order. */
   readonly tests: readonly string[]
   readonly skipped: readonly Skip[]
-  /** The checks of properties that the store does not declare, or that the harness has no means for. */
+  /** The checks that need a trait or a harness function that is missing. */
   readonly notApplicable: readonly string[]
 }
 
 /**
- * Certifies a store: registers one test for each property that the store, by its traits and members, declares. Opens
- * one client to read those, so it must be awaited before the runner starts.
- * @throws when a skip names no check, or gives no reason.
+ * Registers one test for each property that a store declares through its traits and methods. It opens a client to read
+ * them, so await it before the test runner starts.
+ *
+ * @throws If a skipped check is unknown or has no reason.
+ * @example
+ * ```ts
+ * import { test } from 'node:test'
+ * import { setTimeout as wait } from 'node:timers/promises'
+ * import { conformance } from 'holdfast/conformance'
+ * import { sqliteStore } from 'holdfast/sqlite'
+ *
+ * await conformance({ name: 'sqlite', test, wait, open: async () => sqliteStore({ path: 'test.db' }) })
+ * ```
  */
 export async function conformance(harness: Harness): Promise<Registered> {
   const reasons = new Map(harness.skip?.map(({ test, reason }) => [test, reason]))
-  refuseBadSkips(reasons)
+  validateSkips(reasons)
   const store = await harness.open()
   const applicable = checks.filter((check) => check.applies?.(store, harness) ?? true)
   const { traits } = store
@@ -79,7 +89,7 @@ export async function conformance(harness: Harness): Promise<Registered> {
   return { tests, skipped, notApplicable }
 }
 
-/** The names of all checks, for skips and for documents. */
+/** The names of all checks, for use in `Harness.skip`. */
 export const checkNames: readonly string[] = checks.map((check) => check.name)
 
 const MAX_TTL_FACTOR = 16
@@ -87,18 +97,18 @@ const MAX_TTL_FACTOR = 16
 /** Runs a check. If it was inconclusive, runs it again with twice the TTL; every other failure is final. */
 async function runCheck(check: Check, harness: Harness, traits: StoreTraits): Promise<void> {
   for (let ttlFactor = 1; ; ttlFactor *= 2) {
-    const bench = new Bench(harness, traits, ttlFactor)
+    const context = new CheckContext(harness, traits, ttlFactor)
     try {
-      return await check.run(bench)
+      return await check.run(context)
     } catch (error) {
       if (!(error instanceof InconclusiveError) || ttlFactor === MAX_TTL_FACTOR) throw error
     } finally {
-      await bench.close()
+      await context.close()
     }
   }
 }
 
-function refuseBadSkips(reasons: ReadonlyMap<string, string>): void {
+function validateSkips(reasons: ReadonlyMap<string, string>): void {
   for (const [test, reason] of reasons) {
     if (!checkNames.includes(test)) throw new Error(`skip: ${JSON.stringify(test)} is not a check of this suite`)
     if (reason.trim() === '') throw new Error(`skip: ${JSON.stringify(test)} needs a reason`)

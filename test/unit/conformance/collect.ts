@@ -3,16 +3,16 @@ import { virtualEnvironment } from '../../../src/simulation/index.js'
 import type { Store } from '../../../src/store.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
 
-/** Makes one client of a backend; called once per backend, so that clients can share what they know. */
+/** Returns a client factory. It is called once per backend, so that clients can share state. */
 export type Clients = (server: MemoryServer) => () => Store
 
-export interface Verdicts extends Registered {
-  /** Names of the checks that failed, with what they said. */
+export interface SuiteResult extends Registered {
+  /** The error message of each failed check, by check name. */
   readonly failed: ReadonlyMap<string, string>
 }
 
-/** Runs the suite by itself, without a test runner, over a memory server of its own. */
-export async function collect(clients: Clients, over: Partial<Harness> = {}): Promise<Verdicts> {
+/** Runs the suite on a new memory server, without a test runner. */
+export async function collect(clients: Clients, over: Partial<Harness> = {}): Promise<SuiteResult> {
   const environment = virtualEnvironment(1)
   const server = memoryServer({ environment })
   const connect = clients(server)
@@ -21,7 +21,7 @@ export async function collect(clients: Clients, over: Partial<Harness> = {}): Pr
     name: 'collected',
     test: (name, run) => runs.push([name.slice('collected: '.length), run]),
     open: async () => connect(),
-    // A holder that is never heard of again: all that a death is to a store that sees none.
+    // To a store that cannot detect crashes, a killed holder is one that never renews.
     kill: async (claim) => void (await connect().acquire(claim, { signal: new AbortController().signal })),
     wait: environment.advance,
     environment,

@@ -5,7 +5,7 @@ import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { type Clients, collect } from './collect.js'
 
-/** Runs each check on a correct store, whose nth call in the check is delayed by `delayMs(n)`. Returns the failures. */
+/** Runs each check on a correct store whose nth call is delayed by `delayMs(n)`. Returns the failures. */
 async function failuresWithDelays(delayMs: (call: number) => number, filter: RegExp): Promise<string[]> {
   const environment = virtualEnvironment(1)
   const server = memoryServer({ environment })

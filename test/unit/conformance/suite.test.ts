@@ -12,10 +12,10 @@ test('no two checks have the same name', () => {
   assert.equal(new Set(checkNames).size, checkNames.length)
 })
 
-test('a skip needs a check that there is, and a reason', async () => {
+test('a skip needs an existing check name and a reason', async () => {
   await assert.rejects(
-    conformance({ ...idle, skip: [{ test: 'release: nonsense', reason: 'why' }] }),
-    /"release: nonsense" is not/,
+    conformance({ ...idle, skip: [{ test: 'release: unknown', reason: 'why' }] }),
+    /"release: unknown" is not/,
   )
   await assert.rejects(conformance({ ...idle, skip: [{ test: check, reason: ' ' }] }), /needs a reason/)
 })
@@ -53,5 +53,5 @@ test('every client that a check opens is closed, also when it fails', async () =
   }
   const { failed } = await collect(counted)
   assert.ok(failed.size > 10)
-  assert.equal(open.size, 1, 'all but the one that stood in for the process that was killed')
+  assert.equal(open.size, 1, 'only the client that simulates a killed process may remain open')
 })

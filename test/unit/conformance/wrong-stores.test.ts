@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Clients, collect } from './collect.js'
-import { wrongAboutLeases } from './wrong-about-leases.js'
-import { wrongAboutTheRest } from './wrong-about-the-rest.js'
+import { leaseFaults } from './lease-faults.js'
+import { otherFaults } from './other-faults.js'
 import * as wrong from './wrong-stores.js'
 
-/** Each store is wrong in one way; the check named beside it is the only one that may fail on it. */
+/** Each store has one fault, and must fail exactly the named check. */
 const EXPECTED: readonly [string, Clients, string][] = [
   ['no owner check', wrong.noOwnerCheck, 'renew: only for its owner, whoever knows the fence'],
   ['a renewal that re-creates', wrong.renewReCreates, 'renew: never re-creates or revives what is gone'],
@@ -16,11 +16,11 @@ const EXPECTED: readonly [string, Clients, string][] = [
     wrong.keysShareALease,
     'isolation: different keys are different leases, whatever their names have in common',
   ],
-  ['a dead owner answered as held', wrong.deadOwnerHeld, 'renew: an owner whose lease is over is told so'],
+  ['an ended lease reported as renewed', wrong.deadOwnerHeld, 'renew: an owner whose lease is over is told so'],
   ["a release that frees another's", wrong.releaseFreesAnothers, "release: never frees another's lease (B025, B224)"],
   [
-    'a re-ask that mints a fence',
-    wrong.reAskMintsAFence,
+    'a retry that allocates a new fence',
+    wrong.retryChangesFence,
     'acquire: asking again with the same owner is a grant whose fence has not changed',
   ],
   [
@@ -41,7 +41,7 @@ const EXPECTED: readonly [string, Clients, string][] = [
 ]
 
 for (const [fault, clients, check] of EXPECTED) {
-  test(`the suite sees ${fault}, by the check meant for it and no other`, async () => {
+  test(`exactly one check detects ${fault}`, async () => {
     const { failed, tests } = await collect(clients)
     assert.deepEqual([...failed.keys()], [check], [...failed].map((pair) => pair.join(' => ')).join('\n'))
     assert.ok(tests.length > 50, 'a suite that stopped half-way would be green too')
@@ -55,9 +55,9 @@ test('control: the correct store passes every check', async () => {
   assert.ok(tests.length > 50)
 })
 
-// These are wrong in more than one respect, or in one that others rest on: the check named must be among those that fail.
-for (const [fault, check, clients] of [...wrongAboutLeases, ...wrongAboutTheRest]) {
-  test(`the suite sees a store that ${fault}`, async () => {
+// These faults can affect several checks. The named check must be among those that fail.
+for (const [fault, check, clients] of [...leaseFaults, ...otherFaults]) {
+  test(`the suite detects a store that ${fault}`, async () => {
     const { failed } = await collect(clients)
     assert.ok(failed.has(check), `failed: ${[...failed.keys()].join('; ') || 'nothing'}`)
   })

@@ -1,7 +1,7 @@
 import type { Claim, HeldRef, Key, Store } from '../../../src/store.js'
 import type { Clients } from './collect.js'
 
-/** Everything as it was but for some members, which get the right store and what the clients of one backend share. */
+/** Creates a faulty store by overriding methods of a correct one. All clients of a backend share `memo`. */
 export const wrong = (change: (right: Store, memo: Memo) => Partial<Store>): Clients => {
   return (server) => {
     const memo: Memo = new Map()
@@ -12,11 +12,11 @@ export const wrong = (change: (right: Store, memo: Memo) => Partial<Store>): Cli
   }
 }
 
-/** What a wrong store remembers about each key beside the right one. */
+/** The additional state of a faulty store. */
 type Memo = Map<string, HeldRef>
 const id = ({ namespace, name }: Key): string => JSON.stringify([namespace, name])
 
-/** Acquires, and remembers under `as` who was granted what. */
+/** Wraps `acquire` to record each grant under the name that `as` returns. */
 export const remember =
   (right: Store, memo: Memo, as: (claim: Claim) => string): Store['acquire'] =>
   async (claim, call) => {
@@ -27,13 +27,13 @@ export const remember =
 
 const HOUR_MS = 3_600_000
 
-/** Renews whoever knows the fence. */
+/** Renews for any caller that knows the fence. */
 export const noOwnerCheck = wrong((right, memo) => ({
   acquire: remember(right, memo, (claim) => id(claim.key)),
   renew: (held, call) => right.renew({ ...held, owner: memo.get(id(held.key))?.owner ?? held.owner }, call),
 }))
 
-/** Takes the key anew where it finds none: SET without XX. */
+/** Recreates a missing lease on renewal, like SET without XX. */
 export const renewReCreates = wrong((right) => ({
   async renew(held, call) {
     const outcome = await right.renew(held, call)
@@ -44,7 +44,7 @@ export const renewReCreates = wrong((right) => ({
   },
 }))
 
-/** Gives the fence of the grant before, unless a floor was in between. */
+/** Repeats the previous fence unless a floor was set in between. */
 export const fenceRepeats = wrong((right, memo) => ({
   async acquire(claim, call) {
     const outcome = await right.acquire(claim, call)
@@ -56,7 +56,7 @@ export const fenceRepeats = wrong((right, memo) => ({
     return { ...outcome, fence }
   },
   async renew(held, call) {
-    // What the right store calls the fence is kept as `fenceFloor`.
+    // `fenceFloor` holds the fence that the underlying store granted.
     const known = memo.get(id(held.key))
     const right_ = known?.fence === held.fence && known.owner === held.owner ? known.fenceFloor : held.fence
     const outcome = await right.renew({ ...held, fence: right_ }, call)
@@ -95,7 +95,7 @@ export const keysShareALease = wrong((right) => {
   }
 })
 
-/** Tells whoever held the key once that he holds it still. */
+/** Reports a successful renewal to any former holder. */
 export const deadOwnerHeld = wrong((right, memo) => ({
   acquire: remember(right, memo, (claim) => claim.owner),
   async renew(held, call) {
@@ -106,18 +106,18 @@ export const deadOwnerHeld = wrong((right, memo) => ({
   },
 }))
 
-/** Deletes the lease without looking whose it is. */
+/** Deletes the lease without checking its owner. */
 export const releaseFreesAnothers = wrong((right, memo) => ({
   acquire: remember(right, memo, (claim) => id(claim.key)),
   release: (ref, call) => right.release({ ...ref, owner: memo.get(id(ref.key))?.owner ?? ref.owner }, call),
 }))
 
-/** Takes the key from its owner and gives it anew when the owner asks again. */
-export const reAskMintsAFence = wrong((right, memo) => ({
+/** Allocates a new fence when the same owner retries. */
+export const retryChangesFence = wrong((right, memo) => ({
   async acquire(claim, call) {
     const first = await remember(right, memo, (c) => c.owner)(claim, call)
-    if (first.kind !== 'granted' || !memo.has(`asked ${claim.owner}`)) {
-      memo.set(`asked ${claim.owner}`, { ...claim, fence: 0n })
+    if (first.kind !== 'granted' || !memo.has(`seen ${claim.owner}`)) {
+      memo.set(`seen ${claim.owner}`, { ...claim, fence: 0n })
       return first
     }
     await right.release(claim, call)
@@ -136,12 +136,12 @@ export const tombstoneIgnored = wrong((right) => ({
   },
 }))
 
-/** Frees at once what was to be kept. */
+/** Frees the key immediately despite `keepMs`. */
 export const keepMsIgnored = wrong((right) => ({
   release: (ref, { signal }) => right.release(ref, { signal }),
 }))
 
-/** Frees the key when the holder stops believing, and not the lock delay later. */
+/** Frees the key at the end of the TTL, without the lock delay. */
 export const lockDelayIgnored = wrong((right) => ({
   acquire: (claim, call) => right.acquire({ ...claim, lockDelayMs: 0 }, call),
   renew: (held, call) => right.renew({ ...held, lockDelayMs: 0 }, call),

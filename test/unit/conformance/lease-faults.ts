@@ -6,10 +6,10 @@ import { remember, wrong } from './wrong-stores.js'
 const id = ({ key }: Pick<Claim, 'key'>): string => JSON.stringify(key)
 const never: CallOptions = { signal: new AbortController().signal }
 
-/** By what is wrong with it: a store for each property of a lease. */
-export const wrongAboutLeases: readonly [fault: string, check: string, clients: Clients][] = [
+/** Stores with faults in acquisition, renewal, release and expiry. */
+export const leaseFaults: readonly [fault: string, check: string, clients: Clients][] = [
   [
-    'grants the key to everybody who comes through the same client',
+    'grants a held key to any caller on the same client',
     'acquire: a held key is refused to everybody else, through the same client and through others',
     wrong((right) => {
       const mine = new Map<string, Claim>()
@@ -37,7 +37,7 @@ export const wrongAboutLeases: readonly [fault: string, check: string, clients: 
     })),
   ],
   [
-    'grants a re-ask without restoring the TTL',
+    'grants a retry without restoring the TTL',
     'acquire: asking again with the same owner restores the TTL',
     wrong((right, memo) => ({
       async acquire(claim, call) {
@@ -62,7 +62,7 @@ export const wrongAboutLeases: readonly [fault: string, check: string, clients: 
     })),
   ],
   [
-    'answers a renewal without restoring the TTL',
+    'confirms a renewal without restoring the TTL',
     'renew: the owner is renewed with the fence of its grant, and its TTL is restored',
     wrong((right) => ({
       async renew(held, call) {
@@ -80,7 +80,7 @@ export const wrongAboutLeases: readonly [fault: string, check: string, clients: 
     })),
   ],
   [
-    'answers every release with yes',
+    'reports every release as successful',
     'release: of what is not there is absent, however often it is asked (B004)',
     wrong((right) => ({
       async release(ref, call) {
@@ -119,12 +119,12 @@ export const wrongAboutLeases: readonly [fault: string, check: string, clients: 
     })),
   ],
   [
-    'looks first and takes later',
+    'checks and acquires in separate steps',
     'contention: of many attempts at once exactly one is granted',
     wrong((right) => ({
       async acquire(claim, call) {
         if ((await right.inspect(claim.key, call)) !== null) return right.acquire(claim, call)
-        // Some take longer than others: time enough for two to have seen a free key.
+        // Varying delays let two callers see the key as free.
         for (let steps = claim.owner.charCodeAt(0) % 8; steps > 0; steps--) await null
         await right.revoke?.(claim.key, { force: true }, call)
         return right.acquire(claim, call)
@@ -144,7 +144,7 @@ export const wrongAboutLeases: readonly [fault: string, check: string, clients: 
     wrong((right) => ({
       renew: (held, call) =>
         right.renew(held, call).catch((error: unknown) => {
-          throw new StoreError('no answer', 'unknown', { cause: error })
+          throw new StoreError('no response', 'unknown', { cause: error })
         }),
     })),
   ],

@@ -22,8 +22,8 @@ export interface Hold extends HeldRef {
   readonly grantedTtlMs: number
 }
 
-/** What one check works with: clients, fresh keys and claims, and time. */
-export class Bench {
+/** The clients, keys, claims and clock of one check. */
+export class CheckContext {
   readonly harness: Harness
   readonly traits: StoreTraits
   readonly environment: Environment
@@ -38,7 +38,7 @@ export class Bench {
   readonly #validUntil = new Map<Key, number>()
   /** The time until which the store must refuse each key to other owners. */
   readonly #takenUntil = new Map<Key, number>()
-  #stranger: Store | undefined
+  #otherClient: Store | undefined
 
   constructor(harness: Harness, traits: StoreTraits, ttlFactor = 1) {
     this.harness = harness
@@ -49,7 +49,7 @@ export class Bench {
     const maxFactor = Math.floor(traits.ttlMaxMs / ((traits.lockDelay ? 3 : 2) * ttlMs))
     this.ttlMs = ttlMs * Math.max(1, Math.min(ttlFactor, maxFactor))
     this.slackMs = harness.slackMs ?? 100
-    // Many calls listen to it at once, of which Node would warn.
+    // Many concurrent calls listen to this signal, which would cause a MaxListenersExceededWarning.
     setMaxListeners(0, this.call.signal)
     this.#namespace = `conformance-${this.environment.random.id()}`
   }
@@ -102,64 +102,64 @@ export class Bench {
     return this.before(this.#takenUntil.get(key) ?? Number.POSITIVE_INFINITY, assertions)
   }
 
-  /** A key that nobody has used; with a name, one of this check's own namespace. */
+  /** Returns an unused key, or the key with the given name, in this check's namespace. */
   key(name?: string): Key {
     return { namespace: this.#namespace, name: name ?? `key-${++this.#keys}` }
   }
 
-  claim(key: Key, over: Partial<Claim> = {}): Claim {
+  claim(key: Key, overrides: Partial<Claim> = {}): Claim {
     const owner = this.environment.random.id()
     const defaults = { ttlMs: this.longTtlMs, lockDelayMs: 0, minHoldMs: 0, fenceFloor: 0n, queue: false }
-    return { key, owner, ...defaults, label: 'conformance', life: { pids: [process.pid] }, ...over }
+    return { key, owner, ...defaults, label: 'conformance', life: { pids: [process.pid] }, ...overrides }
   }
 
-  /** Acquires what must be granted. */
-  async hold(store: Store, key: Key, over: Partial<Claim> = {}): Promise<Hold> {
-    const claim = this.claim(key, over)
-    const askedAt = this.environment.clock.now()
+  /** Acquires a key and asserts that it is granted. */
+  async hold(store: Store, key: Key, overrides: Partial<Claim> = {}): Promise<Hold> {
+    const claim = this.claim(key, overrides)
+    const sentAt = this.environment.clock.now()
     const outcome = await store.acquire(claim, this.call).catch((error: unknown) => {
       // A store may give up on a lease that would be nearly over when it is granted.
-      const lateByMs = this.environment.clock.now() - (askedAt + claim.ttlMs / 2)
+      const lateByMs = this.environment.clock.now() - (sentAt + claim.ttlMs / 2)
       const gaveUp = error instanceof StoreError && error.effect !== 'unknown' && lateByMs >= 0
       throw gaveUp ? new InconclusiveError(lateByMs, error) : error
     })
     const hold = this.held(claim, outcome)
-    this.#validUntil.set(key, askedAt + hold.grantedTtlMs)
-    this.#takenUntil.set(key, askedAt + Math.max(hold.grantedTtlMs + claim.lockDelayMs, claim.minHoldMs))
+    this.#validUntil.set(key, sentAt + hold.grantedTtlMs)
+    this.#takenUntil.set(key, sentAt + Math.max(hold.grantedTtlMs + claim.lockDelayMs, claim.minHoldMs))
     return hold
   }
 
   /** Acquires a lease with the harness's short TTL, for checks of expiry. */
-  async holdBriefly(store: Store, key: Key, over: Partial<Claim> = {}): Promise<Hold> {
+  async holdBriefly(store: Store, key: Key, overrides: Partial<Claim> = {}): Promise<Hold> {
     // Clients connect and log in on first use, which must not use up the lease.
-    this.#stranger ??= await this.open()
+    this.#otherClient ??= await this.open()
     for (const client of this.#opened.slice(this.#connectedCount)) await client.inspect(key, this.call)
     this.#connectedCount = this.#opened.length
-    return this.hold(store, key, { ttlMs: this.ttlMs, ...over })
+    return this.hold(store, key, { ttlMs: this.ttlMs, ...overrides })
   }
 
   held(claim: Claim, outcome: AcquireOutcome): Hold {
-    assert.ok(outcome.kind === 'granted', `a free key must be granted, but the answer is ${show(outcome)}`)
+    assert.ok(outcome.kind === 'granted', `a free key must be granted, but got ${formatValue(outcome)}`)
     const { key, owner, ttlMs, lockDelayMs } = claim
     return { key, owner, ttlMs, lockDelayMs, fence: outcome.fence, fenceFloor: 0n, grantedTtlMs: outcome.ttlMs }
   }
 
-  async renew(store: Store, hold: HeldRef, over: Partial<HeldRef> = {}) {
-    const { key, owner, ttlMs, lockDelayMs, fence, fenceFloor } = { ...hold, ...over }
-    const askedAt = this.environment.clock.now()
+  async renew(store: Store, hold: HeldRef, overrides: Partial<HeldRef> = {}) {
+    const { key, owner, ttlMs, lockDelayMs, fence, fenceFloor } = { ...hold, ...overrides }
+    const sentAt = this.environment.clock.now()
     const outcome = await store.renew({ key, owner, ttlMs, lockDelayMs, fence, fenceFloor }, this.call)
     if (outcome.kind === 'renewed') {
-      const end = askedAt + outcome.ttlMs
+      const end = sentAt + outcome.ttlMs
       this.#validUntil.set(key, Math.max(this.#validUntil.get(key) ?? end, end))
       this.#takenUntil.set(key, Math.max(this.#takenUntil.get(key) ?? end, end + lockDelayMs))
     }
     return outcome
   }
 
-  assertRenewed(store: Store, hold: HeldRef, over: Partial<HeldRef> = {}): Promise<void> {
+  assertRenewed(store: Store, hold: HeldRef, overrides: Partial<HeldRef> = {}): Promise<void> {
     return this.whileValid(hold.key, async () => {
-      const outcome = await this.renew(store, hold, over)
-      assert.equal(outcome.kind, 'renewed', `the holder must be renewed, but the answer is ${show(outcome)}`)
+      const outcome = await this.renew(store, hold, overrides)
+      assert.equal(outcome.kind, 'renewed', `the holder must be renewed, but got ${formatValue(outcome)}`)
     })
   }
 
@@ -168,32 +168,32 @@ export class Bench {
     return store.release({ key, owner }, { ...this.call, keepMs })
   }
 
-  /** Whether somebody else could have the key now, without keeping it. */
+  /** Returns whether another client can acquire the key now. Releases it again if so. */
   async isFree(key: Key): Promise<boolean> {
-    this.#stranger ??= await this.open()
+    this.#otherClient ??= await this.open()
     const claim = this.claim(key)
-    const outcome = await this.#stranger.acquire(claim, this.call)
+    const outcome = await this.#otherClient.acquire(claim, this.call)
     if (outcome.kind !== 'granted') return false
-    await this.#stranger.release(claim, this.call)
+    await this.#otherClient.release(claim, this.call)
     return true
   }
 
   async assertFree(key: Key, when: string): Promise<void> {
     const truth = await this.harness.truth?.(key)
-    if (truth !== undefined) assert.equal(truth && 'taken', null, `the backend itself still has the key ${when}`)
+    if (truth !== undefined) assert.equal(truth && 'taken', null, `the backend still has the key ${when}`)
     assert.ok(await this.isFree(key), `the key must be free ${when}, but an acquire is refused`)
   }
 
   async assertTaken(key: Key, when: string): Promise<void> {
     await this.whileTaken(key, async () => {
       const truth = await this.harness.truth?.(key)
-      assert.notEqual(truth, null, `the backend itself has forgotten the key ${when}`)
-      assert.ok(!(await this.isFree(key)), `the key must be taken ${when}, but somebody else was granted it`)
+      assert.notEqual(truth, null, `the backend no longer has the key ${when}`)
+      assert.ok(!(await this.isFree(key)), `the key must be taken ${when}, but another client acquired it`)
     })
   }
 
-  /** Waits until the lease is over, had it last been granted or renewed just now. */
-  past(hold: Hold): Promise<void> {
+  /** Waits long enough for a lease that was just granted or renewed to expire. */
+  waitForExpiry(hold: Hold): Promise<void> {
     return this.wait(hold.grantedTtlMs + hold.lockDelayMs + this.slackMs)
   }
 
@@ -208,12 +208,12 @@ export class Bench {
     return work
   }
 
-  /** Looks until `seen` answers yes, `withinMs` at most. */
-  async eventually(seen: () => boolean | Promise<boolean>, withinMs: number): Promise<boolean> {
+  /** Polls until the condition is true or `withinMs` has passed, and returns its last result. */
+  async eventually(condition: () => boolean | Promise<boolean>, withinMs: number): Promise<boolean> {
     const { clock } = this.environment
     for (let remainingMs = withinMs; ; ) {
       const polledAt = clock.now()
-      if (await seen()) return true
+      if (await condition()) return true
       if (remainingMs <= 0) return false
       await this.wait(Math.min(10, withinMs))
       remainingMs -= Math.min(clock.now() - polledAt, MAX_POLL_CHARGE_MS)
@@ -221,19 +221,19 @@ export class Bench {
   }
 }
 
-/** The error with which a call gave no verdict. */
-export async function noVerdict(call: Promise<unknown> | undefined, what: string): Promise<StoreError> {
-  const answer = await Promise.resolve(call).then(
+/** Asserts that a call rejects with a `StoreError`, and returns the error. */
+export async function expectStoreError(call: Promise<unknown> | undefined, what: string): Promise<StoreError> {
+  const result = await Promise.resolve(call).then(
     (value) => ({ value }),
     (reason: unknown) => ({ reason }),
   )
-  assert.ok('reason' in answer, `${what} must reject, but the answer is ${show(answer)}`)
-  const { reason } = answer
+  assert.ok('reason' in result, `${what} must reject, but got ${formatValue(result)}`)
+  const { reason } = result
   assert.ok(reason instanceof StoreError, `${what} must reject with a StoreError, but it is ${String(reason)}`)
   return reason
 }
 
-/** For messages and for looking for secrets: JSON that can hold fences. */
-export function show(value: unknown): string {
+/** Formats a value as JSON, with support for bigint. */
+export function formatValue(value: unknown): string {
   return JSON.stringify(value, (_, part) => (typeof part === 'bigint' ? `${part}n` : part)) ?? String(value)
 }

@@ -1,4 +1,4 @@
-/** The store of docs/guides/writing-a-store.md, compiled and certified exactly as the page prints it. */
+/** Compiles and runs the example store of docs/guides/writing-a-store.md. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -9,13 +9,13 @@ import { fileURLToPath } from 'node:url'
 import { codeBlocks } from '../../support/repository/markdown.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
-const folder = mkdtempSync(join(tmpdir(), 'holdfast-adding-a-store-'))
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(join(tmpdir(), 'holdfast-adding-a-store-'))
+after(() => rmSync(directory, { recursive: true, force: true }))
 
-mkdirSync(join(folder, 'node_modules/@types'), { recursive: true })
-symlinkSync(root, join(folder, 'node_modules/holdfast'))
+mkdirSync(join(directory, 'node_modules/@types'), { recursive: true })
+symlinkSync(root, join(directory, 'node_modules/holdfast'))
 for (const name of ['@types/node', 'undici-types']) {
-  symlinkSync(join(root, 'node_modules', name), join(folder, 'node_modules', name))
+  symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
 }
 
 const page = readFileSync(join(root, 'docs/guides/writing-a-store.md'), 'utf8')
@@ -23,9 +23,9 @@ const [store = '', suite = ''] = codeBlocks('docs/guides/writing-a-store.md', pa
   .filter(({ language }) => language === 'ts')
   .map(({ code }) => code)
 
-/** Compiles the two blocks in a folder of their own, strictly, and runs the second. */
+/** Compiles both code blocks in strict mode in a new directory, and runs the second. */
 function certify(name: string, storeText: string): { status: number | null; failed: string[]; output: string } {
-  const project = join(folder, name)
+  const project = join(directory, name)
   mkdirSync(project)
   writeFileSync(join(project, 'map-store.mts'), storeText)
   writeFileSync(join(project, 'map-store.test.mts'), suite)
@@ -45,7 +45,7 @@ function certify(name: string, storeText: string): { status: number | null; fail
   const compiled = spawnSync(process.execPath, [tsc, '-p', project], { encoding: 'utf8' })
   assert.equal(compiled.stdout, '', 'the page must compile')
 
-  // Not as a child of this test runner, whose protocol it would speak.
+  // With this variable set, the child would report in the parent runner's binary protocol.
   const { NODE_TEST_CONTEXT: _, ...env } = process.env
   const args = ['--test-reporter=tap', join(project, 'out/map-store.test.mjs')]
   const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: project, env, encoding: 'utf8' })

@@ -4,10 +4,10 @@ import { remember, wrong } from './wrong-stores.js'
 
 const never: CallOptions = { signal: new AbortController().signal }
 
-/** By what is wrong with it: a store for each property beside the leases themselves. */
-export const wrongAboutTheRest: readonly [fault: string, check: string, clients: Clients][] = [
+/** Stores with faults in names, revocation, listing, watches, traits and retries. */
+export const otherFaults: readonly [fault: string, check: string, clients: Clients][] = [
   [
-    'gives up all keys of a client with one',
+    'releases all keys of a client together',
     'isolation: the leases of one client share no fate',
     wrong((right) => {
       const mine: Claim[] = []
@@ -46,7 +46,7 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     })),
   ],
   [
-    'revokes in words only',
+    'reports a revocation without enforcing it',
     'revoke: plain refuses renewals, and the key stays taken until its holder lets go',
     wrong((right) => ({
       revoke: async (key, how, call) => {
@@ -56,7 +56,7 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     })),
   ],
   [
-    'takes no key away by force',
+    'ignores forced revocation',
     'revoke: force frees the key at once',
     wrong((right) => ({
       revoke: async (key, how, call) => {
@@ -66,7 +66,7 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     })),
   ],
   [
-    'revokes what nobody holds',
+    'reports revoking a free key',
     'revoke: of a free key is absent, and leaves nothing behind',
     wrong((right) => ({
       revoke: async (key, how, call) => {
@@ -115,7 +115,7 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     })),
   ],
   [
-    'promises a place in a line that it has not',
+    'reports queued without having a wait queue',
     'order: a store without a line leaves no place in it',
     wrong((right) => ({
       async acquire(claim, call) {
@@ -133,7 +133,7 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     }),
   ],
   [
-    'declares a trait that there is not',
+    'declares an invalid trait value',
     'traits: every trait is declared, with a value that it can have',
     wrong((right) => ({
       traits: { ...right.traits, scope: 'galaxy' as unknown as 'network' },
@@ -168,7 +168,7 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     wrong((right) => ({ traits: { ...right.traits, fencing: 'durable' } })),
   ],
   [
-    'holds a lease against its own owner',
+    'refuses a retry by the same owner',
     'ambiguity: an acquire without an answer can be asked again by the same owner',
     wrong((right, memo) => ({
       async acquire(claim, call) {
@@ -179,12 +179,12 @@ export const wrongAboutTheRest: readonly [fault: string, check: string, clients:
     })),
   ],
   [
-    'wants each renewal to be answered before the next (B198)',
+    'refuses a renewal after a lost reply (B198)',
     'ambiguity: a renewal without an answer is no loss (B198)',
     wrong((right, memo) => ({
       async renew(held, call) {
         const outcome = await right.renew(held, call)
-        // The reply that the suite loses is the first one; this one cannot tell that the second question is its own.
+        // The suite drops the first reply. This store does not recognize the second request as a retry.
         const isSecond = memo.has(held.owner)
         memo.set(held.owner, held)
         return isSecond && outcome.kind === 'renewed' ? { kind: 'lost', reason: 'taken' } : outcome

@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict'
+import type { Claim, Store } from '../../store.js'
+import type { Check } from '../check.js'
+import type { CheckContext } from '../context.js'
+
+const isFifo = (store: Store) => store.traits.order === 'fifo'
+
+export const orderChecks: readonly Check[] = [
+  {
+    name: 'order: a store without a line leaves no place in it',
+    applies: (store) => !isFifo(store),
+    async run(context) {
+      const store = await context.open()
+      const hold = await context.hold(store, context.key())
+      const outcome = await store.acquire(context.claim(hold.key, { queue: true }), context.call)
+      assert.ok(outcome.kind === 'held' && !outcome.queued, 'a store without a wait queue must not report queued')
+      await context.release(store, hold)
+      await context.assertFree(hold.key, 'after its release')
+    },
+  },
+  {
+    name: 'order: those in line are served in order, and nobody passes them',
+    applies: isFifo,
+    async run(context) {
+      // A long TTL keeps the first waiter's reservation from expiring during the check.
+      const { holder, first, second, store, release } = await setUpQueue(context, context.longTtlMs)
+      await release(holder)
+      assert.equal((await store.acquire(second, context.call)).kind, 'held', 'the second waiter overtook the first')
+      assert.ok(!(await context.isFree(holder.key)), 'a new caller overtook the queued waiters')
+      assert.equal((await store.acquire(first, context.call)).kind, 'granted', 'the first waiter was refused')
+      await release(first)
+      assert.equal((await store.acquire(second, context.call)).kind, 'granted', 'the second waiter was refused')
+    },
+  },
+  {
+    name: 'order: a release gives up the place in line',
+    applies: isFifo,
+    async run(context) {
+      const { holder, first, second, store, release } = await setUpQueue(context, context.longTtlMs)
+      await release(first)
+      await release(holder)
+      assert.equal(
+        (await store.acquire(second, context.call)).kind,
+        'granted',
+        'a waiter that left the queue still blocks the key',
+      )
+    },
+  },
+  {
+    name: 'order: the place of a waiter that went away expires',
+    applies: isFifo,
+    async run(context) {
+      const { holder, release } = await setUpQueue(context)
+      await release(holder)
+      const freed = await context.eventually(() => context.isFree(holder.key), context.ttlMs * 4 + context.slackMs)
+      assert.ok(freed, 'abandoned queue entries still block the key')
+    },
+  },
+]
+
+/** Sets up one holder and two queued waiters. */
+async function setUpQueue(context: CheckContext, ttlMs = context.ttlMs) {
+  const store = await context.open()
+  const holder = context.claim(context.key())
+  context.held(holder, await store.acquire(holder, context.call))
+  const waiting = { ttlMs, queue: true }
+  const [first, second] = [context.claim(holder.key, waiting), context.claim(holder.key, waiting)]
+  for (const claim of [first, second]) {
+    const outcome = await store.acquire(claim, context.call)
+    assert.ok(outcome.kind === 'held' && outcome.queued, 'a claim with queue: true must be queued')
+  }
+  const release = (claim: Claim) => store.release(claim, context.call)
+  return { holder, first, second, store, release }
+}
