@@ -2,7 +2,7 @@
 import { chmodSync, existsSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { manualPage } from '../src/cli/man.js'
+import { manualPage } from '../src/cli/parser/man.js'
 import { bundle } from './bundle.js'
 import { buildCommonJs } from './commonjs.js'
 

@@ -1,6 +1,7 @@
 import { constants } from 'node:os'
 import { LeaseError, StoreError, StoreUnsafeError } from '../errors.js'
 
+
 /** Exit codes: sysexits where one fits, shell customs for commands and signals. `docs/reference/cli.md` explains each. */
 export const EXIT = {
   ok: 0,
@@ -60,4 +61,15 @@ export function exitCodeOf(error: unknown): number | null {
   if (error instanceof StoreUnsafeError) return EXIT.unsafe
   if (error instanceof StoreError) return EXIT.unavailable
   return error instanceof LeaseError ? (BY_CODE[error.code] ?? null) : null
+}
+
+
+/** Reports the library's validation errors as usage errors. */
+export function asUsage<T>(check: () => T): T {
+  try {
+    return check()
+  } catch (error) {
+    if (!(error instanceof RangeError || error instanceof TypeError)) throw error
+    throw usageError(error.message, { cause: error })
+  }
 }

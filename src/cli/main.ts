@@ -1,8 +1,8 @@
 #!/usr/bin/env node
 import { readFileSync } from 'node:fs'
 import { setMessageStyle } from '../util/message-style.js'
-import { has, type Parsed, parse } from './args.js'
-import { commandNamed } from './commands.js'
+import { has, type Parsed, parse } from './parser/args.js'
+import { commandNamed } from './parser/commands.js'
 import { EXIT, exitCodeOf, isAdrift } from './exit.js'
 import { CLI_STYLE } from './output/cli-style.js'
 import { flushed, print, printError, say } from './output/output.js'
@@ -30,14 +30,14 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
 async function main(argv: readonly string[]): Promise<number> {
   const [first, ...rest] = argv
   if (first === undefined) {
-    await printError((await import('./help.js')).overview())
+    await printError((await import('./parser/help.js')).overview())
     return EXIT.usage
   }
   if (first === '--version') return shown(`${version()}\n`)
-  if (first === '--help' || first === '-h') return shown((await import('./help.js')).overview())
+  if (first === '--help' || first === '-h') return shown((await import('./parser/help.js')).overview())
   const spec = commandNamed(first)
   const parsed = parse(spec, rest)
-  if (has(parsed, 'help')) return shown((await import('./help.js')).helpOf(spec))
+  if (has(parsed, 'help')) return shown((await import('./parser/help.js')).helpOf(spec))
   const handler = await HANDLERS[spec.name]?.()
   if (!handler) throw new Error(`no handler for ${spec.name}`)
   return handler(parsed)

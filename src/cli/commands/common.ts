@@ -3,9 +3,9 @@ import { DEFAULTS } from '../../core/options.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
 import * as check from '../../util/validate.js'
-import type { Parsed } from '../args.js'
-import { asUsage } from '../as-usage.js'
-import { openStore, type Target } from '../stores/connect.js'
+import type { Parsed } from '../parser/args.js'
+import { asUsage } from '../exit.js'
+import { openStore, type Target } from '../stores/target.js'
 import { checkNestedNamespace, printWarning } from '../warnings.js'
 
 export function keyOf(parsed: Parsed): string {

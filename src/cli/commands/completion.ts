@@ -1,4 +1,4 @@
-import type { Parsed } from '../args.js'
+import type { Parsed } from '../parser/args.js'
 import { EXIT, usageError } from '../exit.js'
 import { print } from '../output/output.js'
 import { shellWord } from '../output/shell.js'
@@ -6,9 +6,9 @@ import { SHELLS } from '../specs/completion.js'
 
 /** Each shell's script is loaded when it is asked for. */
 const SCRIPTS: Record<(typeof SHELLS)[number], () => Promise<string>> = {
-  bash: async () => (await import('../completion/bash.js')).bash(),
-  zsh: async () => (await import('../completion/zsh.js')).zsh(),
-  fish: async () => (await import('../completion/fish.js')).fish(),
+  bash: async () => (await import('../parser/completion/bash.js')).bash(),
+  zsh: async () => (await import('../parser/completion/zsh.js')).zsh(),
+  fish: async () => (await import('../parser/completion/fish.js')).fish(),
 }
 
 /** `holdfast completion bash|zsh|fish` */

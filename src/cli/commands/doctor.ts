@@ -1,12 +1,12 @@
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
-import { has, type Parsed } from '../args.js'
+import { has, type Parsed } from '../parser/args.js'
 import { EXIT } from '../exit.js'
 import { formatDuration } from '../output/duration.js'
 import { print, printable } from '../output/output.js'
 import { promiseOf } from '../output/promise.js'
 import { clockTime } from '../output/wall-time.js'
-import { type Target, targetOf } from '../stores/connect.js'
+import { type Target, targetOf } from '../stores/target.js'
 import { examine, type Trial } from './examination.js'
 
 /** `unavailable`: it grants nothing, and nobody knows for how long. */

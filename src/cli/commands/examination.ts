@@ -3,7 +3,7 @@ import type { Leases } from '../../core/leases.js'
 import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Probe } from '../../store.js'
-import type { Target } from '../stores/connect.js'
+import type { Target } from '../stores/target.js'
 import { withLeases } from './common.js'
 
 /** What came of a trial. */

@@ -1,7 +1,7 @@
-import type { Parsed } from '../args.js'
-import { commandNamed } from '../commands.js'
+import type { Parsed } from '../parser/args.js'
+import { commandNamed } from '../parser/commands.js'
 import { EXIT } from '../exit.js'
-import { helpOf, overview } from '../help.js'
+import { helpOf, overview } from '../parser/help.js'
 import { print } from '../output/output.js'
 
 /** `holdfast help [command]` */

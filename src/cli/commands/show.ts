@@ -1,10 +1,10 @@
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
-import { has, type Parsed } from '../args.js'
+import { has, type Parsed } from '../parser/args.js'
 import { EXIT } from '../exit.js'
 import { holdingFacts, holdingJson, identity, takeIt } from '../output/holdings.js'
 import { print, say } from '../output/output.js'
-import { targetOf } from '../stores/connect.js'
+import { targetOf } from '../stores/target.js'
 import { keyOf, withLeases } from './common.js'
 import { intervalOf, watch } from './watching.js'
 

@@ -1,4 +1,4 @@
-import type { Parsed } from '../args.js'
+import type { Parsed } from '../parser/args.js'
 import { type Way, wayOf } from '../simulate/asked.js'
 
 /** Each is loaded when it is asked for. */

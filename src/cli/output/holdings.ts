@@ -1,11 +1,13 @@
 /** A holding as people and programs see it. Nothing here carries an owner. */
 import { hostname } from 'node:os'
-import type { Holding, Store } from '../../store.js'
-import { askBack, suggest, type Target } from '../stores/connect.js'
+import { type Holding, type Store } from '../../store.js'
+import { askBack, suggest, type Target } from '../stores/target.js'
 import { formatDuration } from './duration.js'
 import { type Column, table } from './layout.js'
 import { printable } from './output.js'
-import { fullTime, isoTime } from './wall-time.js'
+import { fullTime, isoTime, localTime } from './wall-time.js'
+import { systemEnvironment } from '../../runtime/environment.js'
+
 
 const COLUMNS: readonly Column[] = [
   { head: 'KEY', flexible: true },
@@ -99,4 +101,24 @@ function nextStep({ key, state, remainingMs }: Holding, target: Target): string 
   if (state === 'revoked') return `wait: its time is up ${left}, unless it lets go before; or ${force}`
   if (state === 'kept') return `wait: it is free ${left}; or ${force}`
   return `to ${askBack(target, key)}`
+}
+
+
+/** `"k" is held by web-1:4711 for 12s (fence 1790…), since 05:06:07, free in 8.2s unless it is renewed` */
+export function holdingLine(holding: Holding, wallMs = systemEnvironment().clock.wall()): string {
+  const { key, fence, state, label, heldForMs, remainingMs } = holding
+  const by = label === undefined ? '' : ` by ${label}`
+  const name = JSON.stringify(key)
+  const left = remainingMs === undefined ? null : formatDuration(remainingMs)
+  if (state === 'kept') {
+    const who = label === undefined ? 'it was released' : `${label} released it`
+    const until = left === null ? '' : `, free in ${left}`
+    return `${name} is still taken: ${who}, but it is kept for a while (--min-hold or --lock-delay; fence ${fence})${until}`
+  }
+  const span = heldForMs === undefined ? '' : ` for ${formatDuration(heldForMs)}`
+  const since = heldForMs === undefined ? '' : `, since ${localTime(wallMs - heldForMs, wallMs)}`
+  const asked = state === 'revoked' ? ', asked back' : ''
+  const until = left === null ? '' : `, free in ${left}${asked ? ' at the latest' : ' unless it is renewed'}`
+  const text = fenceText(fence)
+  return `${name} is held${by}${span}${text === null ? '' : ` (fence ${text})`}${since}${asked}${until}`
 }

@@ -2,7 +2,7 @@ import { close, constants, open, write, writeSync } from 'node:fs'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { usageError } from '../exit.js'
 import { say } from '../output/output.js'
-import { whyNotWritten } from '../output/why-not-written.js'
+import { whyNotWritten } from '../output/file-errors.js'
 
 /** How long the end of a run waits for its last lines to be written. */
 const CLOSE_MS = 2_000

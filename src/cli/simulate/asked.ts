@@ -1,7 +1,7 @@
 /** What was asked of `holdfast simulate`: checked, and with its defaults. */
 import { availableParallelism } from 'node:os'
 import { ASSUMPTIONS, type Setting } from '../../simulation/setting.js'
-import { has, optionOf, type Parsed } from '../args.js'
+import { has, optionOf, type Parsed } from '../parser/args.js'
 import { usageError } from '../exit.js'
 import { MEMORIES } from '../specs/simulate.js'
 import { type Culprits, textOfCulprits } from './culprits.js'

@@ -1,8 +1,8 @@
 /** `holdfast simulate --scenario NAME`: a disputed claim, tried out. */
-import { has, optionOf, type Parsed } from '../args.js'
+import { has, optionOf, type Parsed } from '../parser/args.js'
 import { EXIT, usageError } from '../exit.js'
-import { wrap } from '../help.js'
-import { nearest } from '../nearest.js'
+import { wrap } from '../parser/help.js'
+import { nearest } from '../parser/nearest.js'
 import { print, printable } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
 import { type Simulator, withSimulators } from '../simulators.js'

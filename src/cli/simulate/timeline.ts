@@ -1,6 +1,6 @@
 /** What happened, line by line: when, in which state everybody was, who, what. */
 import type { Moment } from '../../simulation/index.js'
-import { wrap } from '../help.js'
+import { wrap } from '../parser/help.js'
 import { printable } from '../output/output.js'
 import { padded } from '../output/width.js'
 

@@ -3,7 +3,7 @@ import type { MysqlConnect, MysqlConnectionLike } from '../../stores/mysql.js'
 import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
 import { bundledDriver, installedDriver } from './drivers.js'
-import type { MysqlDescription } from './mysql-url.js'
+import type { MysqlDescription } from './mysql.js'
 import { setTlsHost } from './tls-files.js'
 
 interface Mysql {

@@ -3,7 +3,7 @@ import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
 import { redactUrl } from '../output/redact.js'
 import { bundledDriver, installedDriver } from './drivers.js'
-import type { PostgresDescription } from './postgres-url.js'
+import type { PostgresDescription } from './postgres.js'
 import { setTlsHost } from './tls-files.js'
 
 interface Pg {

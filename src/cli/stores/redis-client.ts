@@ -3,7 +3,7 @@
 import { type RedisClientLike, redisSentinel } from '../../stores/redis.js'
 import { muteLibraries } from '../output/output.js'
 import { bundledDriver, installedDriver } from './drivers.js'
-import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
+import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis.js'
 import { readNamed, readTlsFiles } from './tls-files.js'
 
 interface Library {

@@ -1,5 +1,5 @@
 import { usageError } from '../exit.js'
-import { nearest } from '../nearest.js'
+import { nearest } from '../parser/nearest.js'
 import { redactUrl } from '../output/redact.js'
 
 export interface Endpoint {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { COMMANDS } from '../../../src/cli/commands.js'
+import { COMMANDS } from '../../../src/cli/parser/commands.js'
 import { cliFixture, MAIN, type Running } from '../../support/cli/fixture.js'
 import { needsCommands, Screen } from '../../support/cli/tmux.js'
 

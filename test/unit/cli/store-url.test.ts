@@ -3,7 +3,7 @@ import { homedir } from 'node:os'
 import { resolve } from 'node:path'
 import { describe, test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
-import { redisUrl } from '../../../src/cli/stores/redis-url.js'
+import { redisUrl } from '../../../src/cli/stores/redis.js'
 import {
   KNOWN_SCHEMES,
   parseStoreUrl,

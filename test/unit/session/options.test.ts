@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { mysqlUrl, readMysql } from '../../../src/cli/stores/mysql-url.js'
-import { postgresUrl, readPostgres } from '../../../src/cli/stores/postgres-url.js'
+import { mysqlUrl, readMysql } from '../../../src/cli/stores/mysql.js'
+import { postgresUrl, readPostgres } from '../../../src/cli/stores/postgres.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 
 test('maxConnections and connectTimeoutMs are validated', () => {

@@ -1,5 +1,5 @@
 import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
-import { EXIT_CODES } from './specs/exit-codes.js'
+import { EXIT_CODES } from '../specs/exit-codes.js'
 
 const WIDTH = 100
 

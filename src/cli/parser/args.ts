@@ -1,9 +1,9 @@
 import { parseArgs } from 'node:util'
 import type { CommandSpec, OptionSpec } from './commands.js'
-import { usageError } from './exit.js'
+import { usageError } from '../exit.js'
 import { nearest } from './nearest.js'
-import { redactUrl } from './output/redact.js'
-import { shellLine } from './output/shell.js'
+import { redactUrl } from '../output/redact.js'
+import { shellLine } from '../output/shell.js'
 
 /** What was asked of one command. */
 export interface Parsed {

@@ -1,6 +1,6 @@
 /** What the scripts of all shells are made of, out of the table of commands. */
 import { COMMANDS, type CommandSpec, type OptionSpec } from '../commands.js'
-import type { Choice } from '../specs/spec.js'
+import type { Choice } from '../../specs/spec.js'
 
 export const PROGRAM = 'holdfast'
 

@@ -1,5 +1,5 @@
 import { COMMANDS, type CommandSpec, type OptionSpec } from '../commands.js'
-import type { Choice } from '../specs/spec.js'
+import type { Choice } from '../../specs/spec.js'
 import { PROGRAM, wrappers } from './table.js'
 
 /** Fish knows two escapes within single quotes. */

@@ -2,21 +2,21 @@
  * Every command and option, one file each in `specs/`: what the parser knows, what `--help` and the manual page show and
  * what shells complete are this one table.
  */
-import { usageError } from './exit.js'
+import { usageError } from '../exit.js'
 import { nearest } from './nearest.js'
-import { shellWord } from './output/shell.js'
-import { COMPLETION } from './specs/completion.js'
-import { DOCTOR } from './specs/doctor.js'
-import { FENCE } from './specs/fence.js'
-import { helpSpec } from './specs/help.js'
-import { LS } from './specs/ls.js'
-import { REVOKE } from './specs/revoke.js'
-import { RUN } from './specs/run.js'
-import { SHOW } from './specs/show.js'
-import { SIMULATE } from './specs/simulate.js'
-import type { CommandSpec } from './specs/spec.js'
+import { shellWord } from '../output/shell.js'
+import { COMPLETION } from '../specs/completion.js'
+import { DOCTOR } from '../specs/doctor.js'
+import { FENCE } from '../specs/fence.js'
+import { helpSpec } from '../specs/help.js'
+import { LS } from '../specs/ls.js'
+import { REVOKE } from '../specs/revoke.js'
+import { RUN } from '../specs/run.js'
+import { SHOW } from '../specs/show.js'
+import { SIMULATE } from '../specs/simulate.js'
+import type { CommandSpec } from '../specs/spec.js'
 
-export type { CommandSpec, OptionSpec } from './specs/spec.js'
+export type { CommandSpec, OptionSpec } from '../specs/spec.js'
 
 const WORKING: readonly CommandSpec[] = [RUN, LS, SHOW, REVOKE, DOCTOR, FENCE, SIMULATE, COMPLETION]
 

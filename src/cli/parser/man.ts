@@ -1,8 +1,8 @@
 /** `holdfast.1`, the manual page, out of the table that `--help` is made of. */
 import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 import { wrap } from './help.js'
-import { EXIT_CODES, type ExitCode } from './specs/exit-codes.js'
-import { FILES, GIVES, READS, type Variable } from './specs/variables.js'
+import { EXIT_CODES, type ExitCode } from '../specs/exit-codes.js'
+import { FILES, GIVES, READS, type Variable } from '../specs/variables.js'
 
 const LINE = 78
 
