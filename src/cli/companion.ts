@@ -1,24 +1,21 @@
 import type { ChildProcess } from 'node:child_process'
 import type { Clock, Timer } from '../runtime/environment.js'
 
-/** Who dies sooner than this was not killed by somebody's hand: the next one is started later and later. */
+/** A process that exits sooner than this is presumed to be crashing, and is restarted with exponential backoff. */
 const SHORT_LIFE_MS = 1_000
 const PAUSE_MS = 250
 const LONGEST_PAUSE_MS = 5_000
 
 export interface CompanionEvents {
-  /** A line that it wrote to its stdout. */
+  /** Called for each line that the process writes to stdout. */
   said(line: string): void
-  /** Another process has taken the place of one that died. */
+  /** Called after a replacement process has been started. */
   replaced(): void
-  /** None could be started; it is tried again. */
+  /** Called when spawning fails. The spawn is retried. */
   failed(error: NodeJS.ErrnoException): void
 }
 
-/**
- * A process that must be there as long as the command is: started anew whenever it dies. It is told the last line of
- * what it has to know.
- */
+/** A child process that is restarted whenever it exits. Each replacement receives the last line that was sent. */
 export class Companion {
   readonly #spawn: () => ChildProcess
   readonly #clock: Clock
@@ -30,7 +27,7 @@ export class Companion {
   #isLeft = false
   #next: Timer | undefined
   #stopped: Promise<void> | null = null
-  /** Resolved by the end of the process that is there now. */
+  /** Resolves when the current process exits. */
   #gone: Promise<void> = Promise.resolve()
 
   constructor(spawn: () => ChildProcess, clock: Clock, events: CompanionEvents) {
@@ -41,12 +38,12 @@ export class Companion {
     this.#child = this.#start()
   }
 
-  /** `undefined` while there is none. */
+  /** The process ID, or `undefined` while no process is running. */
   get pid(): number | undefined {
     return this.#child.exitCode === null && this.#child.signalCode === null ? this.#child.pid : undefined
   }
 
-  /** Its stdin, to be shared with another process: who reads it sees the end only when all who write are gone. */
+  /** The process's stdin, for sharing with another writer. End of input arrives only after every writer has exited. */
   get pipe() {
     const { stdin } = this.#child
     return stdin && !stdin.destroyed && this.pid !== undefined ? stdin : null
@@ -57,18 +54,17 @@ export class Companion {
     this.#child.stdin?.write(line)
   }
 
-  /** It does not do its work any more: another takes its place, and is there before this one goes. */
+  /** Starts a replacement, then kills the current process. */
   replace(): void {
     if (!this.#isLeft) this.#begin()
   }
 
-  /** Its end is not replaced any more. */
   leave(): void {
     this.#isLeft = true
     this.#next?.cancel()
   }
 
-  /** Resolves when it is gone. */
+  /** Kills the process and resolves when it has exited. */
   stop(): Promise<void> {
     this.leave()
     this.#stopped ??= this.#gone
@@ -79,7 +75,7 @@ export class Companion {
   #start(): ChildProcess {
     const child = this.#spawn()
     this.#bornAt = this.#clock.now()
-    // Written to a process that has just died: its end says all there is to say.
+    // A write fails if the process has just died, which the exit handler deals with.
     child.stdin?.on('error', () => {})
     let text = ''
     child.stdout?.setEncoding('utf8').on('data', (piece: string) => {
@@ -93,7 +89,7 @@ export class Companion {
         if (child === this.#child) this.#beginAgain()
       }
       child.once('exit', gone)
-      // Not started at all: no end would be told.
+      // A process that failed to spawn emits no exit event.
       child.once('error', (error) => {
         if (child.pid !== undefined) return
         this.#events.failed(error)
@@ -112,7 +108,7 @@ export class Companion {
     this.#next = this.#clock.timer(pauseMs, () => this.#begin())
   }
 
-  /** There is never more than one: whoever was there before is told nothing any more, and must go. */
+  /** Starts a new process and kills the previous one, which would otherwise act on outdated orders. */
   #begin(): void {
     this.#next?.cancel()
     const old = this.#child

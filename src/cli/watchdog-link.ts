@@ -5,26 +5,26 @@ import type { Tree, TreeRoot } from './process/tree.js'
 import type { Plan } from './run/plan.js'
 import { Watchdog } from './watchdog.js'
 
-/** A command that ends sooner spares the store a renewal. */
+/** Delay before process IDs are registered with the store, which costs a renewal. Very short commands avoid it. */
 const SHARE_AFTER_MS = 20
-/** How often the watchdog must answer. */
+/** Interval between health checks of the watchdog. */
 const LOOK_EVERY_MS = 1_000
 
-/** Keeps the watchdog informed of one lease and its command, and the store of who keeps the lease alive. */
+/** Sends the lease deadline to the watchdog, and registers the processes that the lease is tied to with the store. */
 export class WatchdogLink {
   readonly #lease: Lease
   readonly #plan: Plan
   readonly #environment: Environment
   readonly #watchdog: Watchdog
   #root: TreeRoot
-  /** On the clock that the host's processes share. */
+  /** On the host's monotonic clock, which all processes share. */
   #deadline = 0
   #killAt: number | null = null
   #sharing: Timer | undefined
   #looking: Timer | undefined
   onActing: () => void = () => {}
 
-  /** Begins before the command does: whatever carries the cookie is its business from then on. */
+  /** Starts the watchdog before the command, so that any process with the cookie is supervised from its start. */
   constructor(
     lease: Lease,
     plan: Plan,
@@ -55,7 +55,7 @@ export class WatchdogLink {
     this.#tell()
   }
 
-  /** holdfast has begun to end the command. */
+  /** Informs the watchdog that holdfast has begun to terminate the command. */
   ending(killInMs: number): void {
     this.#killAt = this.#environment.host.now() + killInMs
     this.#tell()
@@ -67,7 +67,7 @@ export class WatchdogLink {
     return this.#watchdog.stop()
   }
 
-  /** The deadline anew, too: what is told is counted on a clock that stops in suspend. */
+  /** Each check also resends the deadline, because the shared clock stops while the host is suspended. */
   #look(): void {
     this.#looking = this.#environment.clock.timer(LOOK_EVERY_MS, () => {
       if (this.#killAt === null) this.renewed()
@@ -88,8 +88,8 @@ export class WatchdogLink {
   }
 
   /**
-   * A store that frees the lease of the dead early must see all of us dead: the command, and everybody who would end
-   * it. Where it is not told, the lease ends by time.
+   * Ties the lease to holdfast, both watchdogs and the command. A store that frees a dead holder's key early then waits
+   * until all of them have exited. If this fails, the lease expires after its TTL instead.
    */
   #share(): void {
     const { pid } = this.#root

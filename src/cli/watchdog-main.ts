@@ -1,7 +1,8 @@
 /**
- * The watchdog: a process of its own that ends the command when holdfast does not, because it was killed or stopped.
- * Told by lines on stdin (`watchdog-orders.ts`); the end of stdin is the end of holdfast. Started with such a line as its
- * argument, it is the sentinel's successor: holdfast is gone already.
+ * The watchdog process, which terminates the command if holdfast is killed or stopped.
+ *
+ * It reads orders from stdin (see watchdog/protocol.ts); end of input means that holdfast has exited. If orders are
+ * passed as an argument instead, the backup watchdog started this process and holdfast has already exited.
  */
 import { writeSync } from 'node:fs'
 import { Socket } from 'node:net'
@@ -16,16 +17,16 @@ import { Guard, type GuardEvents } from './run/guard.js'
 import type { Plan } from './run/plan.js'
 import { ACTING, decodeOrders, SENTINEL_DONE, SENTINEL_PIPE, type WatchdogOrders } from './watchdog-orders.js'
 
-/** How long its own end waits for a reader of its messages. */
+/** How long to wait for stderr to drain before exiting. */
 const FLUSH_MS = 500
-/** A process that holdfast was about to start when it died has no cookie for a moment: look once more after this. */
+/** Delay before a final scan. A command that was being spawned when holdfast died briefly has no cookie. */
 const LAST_LOOK_MS = 50
 const STDOUT = 1
-/** A deadline that has moved by less was told again, no more. */
+/** A smaller change of the deadline is a resend of the same orders, not a renewal. */
 const RENEWED_MS = 10
 const { clock, host } = systemEnvironment()
 
-/** What was told of the lease. */
+/** The state of the lease as last reported by holdfast. */
 class ToldLease {
   readonly #abort = new AbortController()
   deadline = Number.POSITIVE_INFINITY
@@ -62,7 +63,7 @@ function told(line: string): void {
   lease.deadline = clock.now() + end - host.now()
   if (guard && before?.killAt === killAt && before.root.pid === orders.root.pid) {
     guard.look()
-    // Who was seen once is known, even when nothing connects it with the command any more.
+    // Record the current processes, so that they can still be found if they later detach from the command.
     if (!isActing && deadline > before.deadline + RENEWED_MS) tree?.members()
     return
   }
@@ -78,9 +79,9 @@ function watch(to: WatchdogOrders, events: GuardEvents): void {
 }
 
 /**
- * holdfast comes first, and only when it lets its moment pass is it our turn: a moment later for TERM, which must not
- * come twice, and almost at once for KILL. What holdfast has told to end already is not told again, and is left to it
- * for half the margin.
+ * Delays the plan so that holdfast acts first: TERM, which must not be sent twice, by a quarter of the margin and KILL
+ * by an eighth. If holdfast is already terminating the command, there is no TERM and KILL is delayed by half the
+ * margin.
  */
 function laterPlan({ plan, killAt }: WatchdogOrders): Plan {
   if (killAt !== null) return { ...plan, marginMs: plan.marginMs / 2, graceMs: 0 }
@@ -92,23 +93,25 @@ const events = ({ key, holdfast, killAt }: WatchdogOrders): GuardEvents => ({
   terminating: (killInMs) => {
     act()
     say(
-      `holdfast (pid ${holdfast}) does not respond, and the lease on ${JSON.stringify(key)} ends soon: TERM was sent to the command, KILL follows in ${formatDuration(killInMs)}`,
+      `holdfast (pid ${holdfast}) is not responding and the lease on ${JSON.stringify(key)} is about to expire; ` +
+        `sent SIGTERM to the command, SIGKILL follows in ${formatDuration(killInMs)}`,
     )
   },
   killing: () => {
     const isNews = isAlone || (!isActing && killAt === null)
     act()
-    const why = isAlone ? 'is gone' : 'does not respond'
+    const why = isAlone ? 'exited unexpectedly' : 'is not responding'
     if (isNews)
       say(
-        `holdfast (pid ${holdfast}) ${why}: KILL was sent to its command, which must not go on without the lease on ${JSON.stringify(key)}`,
+        `holdfast (pid ${holdfast}) ${why}; ` +
+          `sent SIGKILL to its command, which must not run without the lease on ${JSON.stringify(key)}`,
       )
   },
 })
 
 const SILENT: GuardEvents = { deadlineMoved: () => {}, terminating: () => {}, killing: () => {} }
 
-/** Told before anything is done, so that holdfast, when it sees the command end, knows who has ended it. */
+/** Notifies holdfast before any signal is sent, so that it does not mistake the termination for a normal exit. */
 function act(): void {
   isActing = true
   answer(ACTING)
@@ -139,11 +142,11 @@ function tryWrite(fd: number, text: string): void {
   try {
     writeSync(fd, text)
   } catch {
-    // Nobody is there to read it.
+    // The reading process has exited.
   }
 }
 
-// What a service manager or a hang-up sends to everybody is for the command.
+// Ignore signals that a service manager or a hangup broadcasts: the watchdog must outlive the command.
 for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGUSR2', 'SIGPIPE'] as const)
   process.on(signal, () => {})
 

@@ -2,8 +2,10 @@ import type { TreeRoot } from './process/tree.js'
 import type { Plan } from './run/plan.js'
 
 /**
- * All that a watchdog must know, sent whole each time something has changed: whoever reads the last line knows
- * everything, and a new watchdog needs no more than that.
+ * The watchdog's complete state, sent as one line on every change. A replacement watchdog needs only the last line.
+ *
+ * Keep the field names stable, including those of `TreeRoot` and `Plan`: if the package is upgraded during a run, a
+ * replacement watchdog is of the new version.
  */
 export interface WatchdogOrders {
   readonly key: string
@@ -11,20 +13,20 @@ export interface WatchdogOrders {
   readonly holdfast: number
   readonly root: TreeRoot
   readonly plan: Plan
-  /** On the clock that all processes of the host share. */
+  /** The lease deadline on the host's monotonic clock, which all processes share. */
   readonly deadline: number
-  /** holdfast ends the command itself, and all of it is to be dead by then; `null` as long as it does not. */
+  /** When holdfast will send KILL, or `null` if it is not terminating the command. */
   readonly killAt: number | null
 }
 
-/** Written to holdfast before the watchdog does anything to the command. */
+/** The line that the watchdog sends to holdfast before it signals the command. */
 export const ACTING = 'acting'
-/** Where the sentinel's pipe is in the watchdog: as long as holdfast or the watchdog holds it, the sentinel waits. */
+/** The watchdog's descriptor for the backup's stdin. The backup waits while holdfast or the watchdog has it open. */
 export const SENTINEL_PIPE = 3
-/** Written there by a watchdog that leaves nothing to do. */
+/** Written to {@link BACKUP_PIPE} when the watchdog has finished, so that the backup exits without acting. */
 export const SENTINEL_DONE = '- done\n'
 
-/** The process group comes first, in plain digits, for a reader who understands no JSON; 0 where there is none. */
+/** Prefixes the JSON with the process group ID (0 if none), because the backup is a shell and cannot parse JSON. */
 export function encodeOrders(orders: WatchdogOrders): string {
   const { pid, ownGroup } = orders.root
   return `${ownGroup && pid !== null ? pid : 0} ${JSON.stringify(orders)}\n`

@@ -1,10 +1,10 @@
 /**
- * holdfast may be killed with -9, or stopped; its command must not outlive the lease even then. Two processes see to
- * that. The watchdog (`watchdog-main.ts`) knows the deadline, and does what holdfast would do when holdfast does not.
- * The sentinel is a shell that waits until both are gone, stops the command, and becomes the watchdog that is missing.
+ * Keeps the command from outliving its lease if holdfast is killed or stopped, using two helper processes.
  *
- * The command waits for neither: what they have to know is in their pipes before they have started. Whoever of them dies
- * is replaced at once.
+ * The watchdog (watchdog-main.ts) knows the deadline and terminates the command if holdfast does not. The backup
+ * watchdog is a shell that waits until both have exited, then stops the command and starts a new watchdog.
+ *
+ * The command does not wait for either to start, since their pipes buffer the orders. A helper that dies is replaced.
  */
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
@@ -12,14 +12,14 @@ import type { Clock } from '../runtime/environment.js'
 import { Companion } from './companion.js'
 import { say } from './output/output.js'
 import { canSeeProcesses, readProcess } from './process/processes.js'
+import { WATCHDOG_PROGRAM } from './programs.js'
 import { ACTING, encodeOrders, type WatchdogOrders } from './watchdog-orders.js'
 
-const MAIN = fileURLToPath(new URL('./watchdog-main.js', import.meta.url))
+const MAIN = fileURLToPath(WATCHDOG_PROGRAM)
 /**
- * Remembers the last line; at the end of its input it stops the process group, whose number comes first in that line, so
- * that nothing goes on while the watchdog starts. Where none can be started (Node was replaced by a newer one, perhaps),
- * it kills the group itself. What is sent to everybody (a service manager's TERM, a hang-up)
- * is not for the sentinel.
+ * The backup watchdog. It ignores broadcast signals and remembers the last orders. At end of input it stops the
+ * command's process group, so that nothing runs while a new watchdog starts. If that fails, for example because an
+ * upgrade removed the Node.js binary, it kills the group itself.
  */
 const SENTINEL = [
   "trap '' HUP INT QUIT TERM TSTP TTIN TTOU USR1 USR2 PIPE ALRM",
@@ -31,7 +31,7 @@ const SENTINEL = [
   'case $group in 0) ;; *) kill -s KILL -- "-$group" ;; esac',
 ].join('\n')
 
-/** A watchdog that has not answered for so long is stopped, or busy beyond all measure: another takes its place. */
+/** A watchdog that has not replied for this long is presumed stopped or starved, and is replaced. */
 const PATIENCE_MS = 3_000
 
 export class Watchdog {
@@ -42,18 +42,21 @@ export class Watchdog {
   #unansweredSince: number | null = null
   #hasActed = false
   #hasFailed = false
-  /** The watchdog has begun to end the command, because holdfast did not. */
+  /** Called when the watchdog begins to terminate the command because holdfast did not. */
   onActing: () => void = () => {}
-  /** {@link pids} has changed. */
+  /** Called when {@link pids} changes. */
   onReplaced: () => void = () => {}
 
-  /** `carrier`: the connection with which the lease would end. A copy in each of them keeps it until the command is dead. */
+  /**
+   * `carrier` returns the descriptor of the connection that the lease is tied to, if any. Both helpers inherit it,
+   * which keeps the lease held until the command is dead.
+   */
   constructor(clock: Clock, carrier: () => number | null) {
     this.#clock = clock
     this.#carrier = carrier
     const said = (line: string) => this.#said(line)
     const failed = (error: NodeJS.ErrnoException) => this.#failed(error)
-    // A watchdog holds the pipe of the sentinel that was there when it began.
+    // The watchdog holds the old backup's pipe, so replacing the backup requires a new watchdog too.
     const renewed = () => {
       if (this.#sentinel.pid !== undefined) this.#watchdog.replace()
     }
@@ -72,7 +75,7 @@ export class Watchdog {
     this.#unansweredSince ??= this.#clock.now()
   }
 
-  /** Looks after both: who is stopped does not do its work, and does not die of that. */
+  /** Replaces a helper that is stopped or unresponsive. Such a process emits no exit event. */
   look(): void {
     const now = this.#clock.now()
     const { pid } = this.#sentinel
@@ -87,12 +90,12 @@ export class Watchdog {
     return this.#hasActed
   }
 
-  /** Of those that are there now: the lease lives as long as any of them, or the command. */
+  /** The IDs of the helper processes that are currently running. */
   get pids(): readonly number[] {
     return [this.#sentinel.pid, this.#watchdog.pid].filter((pid) => pid !== undefined)
   }
 
-  /** Nothing is left to watch. The sentinel first, which would act on the death of the other. */
+  /** Kills both helpers. The backup goes first, so that it cannot react to the watchdog's exit. */
   async stop(): Promise<void> {
     const sentinelGone = this.#sentinel.stop()
     await this.#watchdog.stop()
@@ -110,11 +113,10 @@ export class Watchdog {
 
   #failed(error: NodeJS.ErrnoException): void {
     if (!this.#hasFailed)
-      say(`could not start a process that ends the command if holdfast is killed (${error.code}); trying again`)
+      say(`could not start the watchdog that stops the command if holdfast is killed (${error.code}); retrying`)
     this.#hasFailed = true
   }
 
-  // A session of their own: Ctrl-Z, Ctrl-C and the end of a terminal are none of their business.
   #spawnSentinel() {
     const args = ['-c', SENTINEL, process.execPath, MAIN]
     return spawn('/bin/sh', args, { ...common(), stdio: ['pipe', 'ignore', 'inherit', 'ignore', this.#copy()] })
@@ -128,13 +130,19 @@ export class Watchdog {
     })
   }
 
-  /** Never read nor written there. In a place of its own: a watchdog that the sentinel starts has what the sentinel had. */
+  /**
+   * The helpers only keep this descriptor open. It is passed as descriptor 4 to both, because a watchdog started by the
+   * backup inherits the backup's descriptors and writes to descriptor 3.
+   */
   #copy(): number | 'ignore' {
     return this.#carrier() ?? 'ignore'
   }
 }
 
-/** Not the folder, which may be unmounted, nor what Node reads at its start: it is meant for somebody else. */
+/**
+ * Helpers run in their own session, out of reach of Ctrl-C, Ctrl-Z and hangups. They inherit neither the working
+ * directory, which may be unmounted, nor Node.js start-up variables that are meant for other programs.
+ */
 function common() {
   const { NODE_OPTIONS, NODE_V8_COVERAGE, NODE_EXTRA_CA_CERTS, ...env } = process.env
   return { cwd: '/', detached: true, env }

@@ -3,10 +3,10 @@ import type { Lease } from '../../core/lease.js'
 import { createLeases, type Leases } from '../../core/leases.js'
 import { type AcquireOptions, DEFAULTS, type LeasesOptions } from '../../core/options.js'
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
-import { systemEnvironment } from '../../runtime/environment.js'
-import type { StoreTraits, WarningListener } from '../../store.js'
 import { has, optionOf, type Parsed } from '../parser/args.js'
 import { asUsage } from '../exit.js'
+import { sleep, systemEnvironment } from '../../runtime/environment.js'
+import type { Store, StoreTraits, WarningListener } from '../../store.js'
 import { CliError, EXIT, exitCodeOf, exitOfSignal, nameOfSignal, usageError } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { formatDuration, parseDuration, parseDurationOrForever } from '../output/duration.js'
@@ -17,7 +17,6 @@ import { refuseMangledArguments, refuseWindows } from '../process/child.js'
 import { Interrupted, Signals } from '../process/signals.js'
 import { hold } from '../run/hold.js'
 import type { Journal } from '../run/journal.js'
-import { meet } from '../run/meet.js'
 import { type Plan, planOf } from '../run/plan.js'
 import { askedText, Progress } from '../run/progress.js'
 import { type Lengths, planFor, refuseWhatStoreCannot } from '../run/relations.js'
@@ -41,9 +40,12 @@ interface Request {
 }
 
 const TRUSTS_RESTART =
-  '--trust-restart: if the server lost its leases in a restart, who held one before may still be at work: two may hold one key; for development only'
+  '--trust-restart skips the restart grace period: if the server lost its leases in a restart, ' +
+  'a key can have two holders; for development only'
+const SHORT_TTL_MS = 6_000
+const PRECONNECT_TIMEOUT_MS = 2_000
 
-/** `holdfast run`: waits for the key, holds it while the command runs, and gives the command's exit code. */
+/** `holdfast run`: acquires the lease, holds it while the command runs, and returns the exit code. */
 export async function run(parsed: Parsed): Promise<number> {
   const report = new Report(await journalOf(parsed), systemEnvironment().clock, parsed.positionals[0] ?? null)
   let exitCode: number = EXIT.software
@@ -63,7 +65,7 @@ export async function run(parsed: Parsed): Promise<number> {
   }
 }
 
-/** Opened before anything else is looked at, so that it tells of that too. */
+/** Opens the log before other options are validated, so that it records usage errors too. */
 async function journalOf(parsed: Parsed): Promise<Journal | null> {
   const path = optionOf(parsed, 'json-log')
   return path === undefined ? null : (await import('../run/journal.js')).openJournal(path)
@@ -90,7 +92,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   checkNestedNamespace(target.namespace, onWarning)
   checkInitProcess(onWarning)
   const newGroup = () => (has(parsed, 'cgroup') ? new Cgroup(systemEnvironment().random.id()) : null)
-  // Refused before the wait; made for good after it.
+  // Fail before waiting if control groups are unavailable. The real group is created once the lease is held.
   newGroup()?.remove()
   const store = await openStore(target, { trustRestart: request.trustRestart })
   refuseWhatStoreCannot(lengths, store, longerTtl(target))
@@ -102,9 +104,9 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
     progress.seen(event)
   }
   const leases: Leases = asUsage(() => createLeases(store, { ...leasesOptions(request), observe, onWarning }))
-  // What could not be released was said already, and lingers up to its ttl.
+  // A failed release has already been reported, and the lease expires after its TTL.
   const close = () => leases.close().catch(() => {})
-  await meet(store, lengths.ttlMs, signals.interrupted)
+  await preconnect(store, lengths.ttlMs, signals.interrupted)
   let cgroup: Cgroup | null = null
   try {
     const lease = await acquire(leases, request, signals, { progress, report, traits: store.traits })
@@ -140,7 +142,17 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   }
 }
 
-/** A lease that is too short for what was asked for is given back at once. */
+/**
+ * Connects in advance if the TTL is short, because the call timeout is then too short to connect, authenticate and
+ * check the server as well. Errors are left for the first acquire attempt to report.
+ */
+async function preconnect(store: Store, ttlMs: number, signal: AbortSignal): Promise<void> {
+  if (store.traits.scope !== 'network' || ttlMs >= SHORT_TTL_MS) return
+  const { clock } = systemEnvironment()
+  await Promise.race([store.probe({ signal }).catch(() => {}), sleep(clock, PRECONNECT_TIMEOUT_MS, { signal, keepAlive: true })])
+}
+
+/** Adapts the plan to the granted TTL. Releases the lease and throws if that TTL is too short. */
 async function planUnder(lease: Lease, { lengths, plan }: Request): Promise<Plan> {
   try {
     return planFor(lease.ttlMs, lengths, plan)
@@ -150,7 +162,7 @@ async function planUnder(lease: Lease, { lengths, plan }: Request): Promise<Plan
   }
 }
 
-/** The lease, or the exit code where there is nothing more to say. */
+/** Returns the lease, or an exit code if the run ends without a further message. */
 async function acquire(
   leases: Leases,
   request: Request,
@@ -166,7 +178,7 @@ async function acquire(
   try {
     const lease = await leases.acquire(request.key, acquireOptions(request, signals.interrupted, traits))
     await progress.over()
-    // A signal that came with the grant: as if it had come before it.
+    // Treat a signal that coincides with the grant as having cancelled the wait.
     if (!signals.interrupted.aborted) return lease
     await lease.release()
     return interrupted(signals.interrupted.reason as Interrupted)
@@ -176,7 +188,7 @@ async function acquire(
     if (error instanceof LeaseLostError || exitCodeOf(error) !== EXIT.held) throw error
     if (!(error instanceof AcquireTimeoutError)) throw notReadyError(error as Error, request)
     const { quiet, conflictExitCode } = request
-    // Declared to be no failure, where only failures are asked for: cron would mail it at every turn.
+    // With `--quiet -E 0`, a held key is expected. Any output would make cron send mail for every skipped run.
     if (quiet && conflictExitCode === 0) {
       report.failed(error, conflictExitCode)
       return EXIT.ok
@@ -201,11 +213,11 @@ function notReadyError(error: Error, { waitMs, conflictExitCode, notReadyExitCod
 async function conflict(error: AcquireTimeoutError, leases: Leases, { key, target, waitMs }: Request): Promise<string> {
   const holding = await leases.inspect(key).catch(() => null)
   const by = error.holder === undefined ? '' : ` by ${error.holder}`
-  // The holder may have let go since, or be another one by now: what was answered is what counts.
+  // The key may have changed hands since the last attempt. Report the holder that the attempt saw.
   const who = holding && holding.label === error.holder ? holdingLine(holding) : `${JSON.stringify(key)} was held${by}`
   const waited = waitMs > 0 ? `; waited ${formatDuration(error.waitedMs)}` : ''
   const isKept = holding?.state === 'kept'
-  const ask = isKept ? `free it now, at your risk: ${suggest(target, 'revoke', key, '--force')}` : askBack(target, key)
+  const ask = isKept ? `free it at your own risk: ${suggest(target, 'revoke', key, '--force')}` : askBack(target, key)
   return `${who}${waited} (${askedText(target)}); ${waitAdvice(waitMs)}, or ${ask}`
 }
 
@@ -242,7 +254,7 @@ function leasesOptions({ target, lengths, label }: Request): LeasesOptions {
   return { ttlMs, lockDelayMs, ...(namespace !== undefined && { namespace }), ...(label !== undefined && { label }) }
 }
 
-// Until the store knows who else keeps it alive: the command and the watchdog.
+// The lease must not be freed when holdfast alone dies. WatchdogLink later ties it to the command and the watchdogs.
 const acquireOptions = (
   { waitMs, lengths }: Request,
   signal: AbortSignal,
@@ -258,7 +270,7 @@ function waitOf(parsed: Parsed): number {
   const wait = optionOf(parsed, 'wait')
   if (!has(parsed, 'no-wait'))
     return wait === undefined ? Number.POSITIVE_INFINITY : parseDurationOrForever('--wait', wait)
-  if (wait !== undefined) throw usageError('--wait and --no-wait (-n) exclude each other; give one of them')
+  if (wait !== undefined) throw usageError('--wait and --no-wait (-n) cannot be used together')
   return 0
 }
 
@@ -266,7 +278,7 @@ function exitCodeOption(parsed: Parsed, name: string, flag = `--${name}`): numbe
   const text = optionOf(parsed, name)
   if (text === undefined) return undefined
   if (!/^\d{1,3}$/.test(text) || Number(text) > 255) {
-    throw usageError(`${flag} must be a whole number from 0 to 255, but got ${JSON.stringify(text)}`)
+    throw usageError(`${flag} must be an integer from 0 to 255, but got ${JSON.stringify(text)}`)
   }
   return Number(text)
 }

@@ -9,18 +9,18 @@ import { RunMetrics } from './run-metrics.js'
 import { parse, textOf, type Values } from './textfile.js'
 
 const SUFFIX = '.prom'
-/** Mistakes of whoever named the file. A full disk, for one, is none: that must not keep a job from running. */
+/** Errors that indicate a wrong path. Others, such as a full disk, must not prevent the job from running. */
 const MISTAKES = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'EROFS', 'ELOOP', 'ENAMETOOLONG']
 
 export interface MetricsFile {
   readonly observe: Observe
-  /** However the run went. What fails here is said, and changes nothing. */
+  /** Writes the file. A failure is reported on stderr and does not affect the exit code. */
   write(outcome: Outcome, exitCode: number): void
 }
 
 /**
- * How a run goes, for node_exporter's textfile collector.
- * @throws a usage error where the file could not be written.
+ * Records the metrics of a run for node_exporter's textfile collector.
+ * @throws CliError (exit 64) if the path is invalid or not writable.
  */
 export function metricsFile(given: string, key: string): MetricsFile {
   const path = checked(given)
@@ -28,56 +28,56 @@ export function metricsFile(given: string, key: string): MetricsFile {
   return {
     observe: (event) => metrics.seen(event),
     write: (outcome, exitCode) => {
-      // Refused before anything was asked of a store: no run.
+      // A usage error does not count as a run.
       if (outcome === 'usage') return
       const how = outcome === 'completed' && exitCode !== EXIT.ok ? 'failed' : outcome
       try {
         replace(path, textOf(metrics.families(how, exitCode, readBefore(path))))
       } catch (error) {
-        say(`could not write the metrics into ${quote(given)} (${codeOf(error)}): this run is not counted there`)
+        say(`could not write metrics to ${quote(given)} (${codeOf(error)}); this run is not counted`)
       }
     },
   }
 }
 
-/** @throws a usage error, before anything is asked of a store. */
+/** Returns the absolute path, after checking that a file can be created in its directory. */
 function checked(given: string): string {
   const path = resolve(given)
   if (!given.endsWith(SUFFIX) || basename(path) === SUFFIX) {
     throw usageError(
-      `--metrics-file must end in ${SUFFIX}, since node_exporter reads no other file, but got ${quote(given)}`,
+      `--metrics-file must end in ${SUFFIX} for node_exporter to read it, but got ${quote(given)}`,
     )
   }
   try {
     const there = statSync(path, { throwIfNoEntry: false })
-    if (there && !there.isFile()) throw usageError(`--metrics-file must name a file, but ${quote(given)} is none`)
+    if (there && !there.isFile()) throw usageError(`--metrics-file must be a regular file, but got ${quote(given)}`)
     unlinkSync(newFile(dirname(path), ''))
   } catch (error) {
     if (error instanceof CliError) throw error
     const code = codeOf(error)
     if (!MISTAKES.includes(code)) return path
     throw usageError(
-      `--metrics-file ${quote(given)} cannot be written: its folder must exist and let you make files (${code})`,
+      `--metrics-file ${quote(given)} cannot be written: its directory must exist and be writable (${code})`,
       { cause: error },
     )
   }
   return path
 }
 
-/** The counts so far. They are for looking at: where they cannot be read, counting begins anew. */
+/** Reads the previous counters. They are only informational, so an unreadable file resets them. */
 function readBefore(path: string): Values {
   const anew = (why: string): Values => {
-    say(`could not read the counts in ${quote(path)} (${why}): they begin at 0 again`)
+    say(`could not read previous metrics from ${quote(path)} (${why}); counters restart at 0`)
     return new Map()
   }
   try {
-    return parse(readFileSync(path, 'utf8')) ?? anew('it is damaged, or was not written by holdfast')
+    return parse(readFileSync(path, 'utf8')) ?? anew('the file is corrupt or was not written by holdfast')
   } catch (error) {
     return codeOf(error) === 'ENOENT' ? new Map() : anew(codeOf(error))
   }
 }
 
-/** A reader sees the old text or the new, whole. */
+/** Replaces the file atomically. */
 function replace(path: string, text: string): void {
   const temporary = newFile(dirname(path), text)
   try {
@@ -88,7 +88,7 @@ function replace(path: string, text: string): void {
   }
 }
 
-/** In the same folder, by a name that no collector reads. For all to read, since an exporter has a user of its own. */
+/** Creates a file with a name that the collector ignores. It is world-readable, as exporters run as another user. */
 function newFile(folder: string, text: string): string {
   const path = join(folder, `.holdfast-${systemEnvironment().random.id()}.tmp`)
   const file = openSync(path, 'wx', 0o644)

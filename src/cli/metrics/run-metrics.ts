@@ -16,13 +16,16 @@ export const OUTCOMES = [
   'interrupted',
   'fault',
 ] as const
-/** As `--json-log` tells them; a command that ended by itself has `completed` or `failed`. */
+/** The outcomes of `--json-log`, except that a non-zero exit of the command is `failed` instead of `completed`. */
 export type RunOutcome = (typeof OUTCOMES)[number]
 
 const gauge = (name: string, help: string) => ({ name, help, type: 'gauge' }) as const satisfies Metric
 const outcome = { name: 'outcome', values: OUTCOMES }
 
-/** What only a run has. */
+/**
+ * Metrics specific to `holdfast run`. Keep the help texts stable: they are written to the files, and the collector
+ * expects all files to agree on them.
+ */
 export const RUN_METRICS = {
   runs: { name: 'holdfast_runs_total', type: 'counter', help: 'Runs that have ended, by outcome.', label: outcome },
   outcome: {
@@ -39,7 +42,7 @@ export const RUN_METRICS = {
   heartbeat: gauge('holdfast_last_run_heartbeat_latency_seconds', 'Slowest renewal of the last run that had one.'),
 } as const satisfies Record<string, Metric>
 
-/** One run, from its beginning to its end. */
+/** Collects the metrics of one run. */
 export class RunMetrics {
   readonly #labels: Labels
   readonly #clock: Clock
@@ -71,7 +74,7 @@ export class RunMetrics {
     }
   }
 
-  /** What to write, given what the file says so far. */
+  /** Returns the metric families to write, given the values already in the file. */
   families(outcome: RunOutcome, exitCode: number, before: Values): Family[] {
     const { runs, success, ...last } = RUN_METRICS
     const end = this.#clock.wall() / 1000
@@ -92,7 +95,7 @@ export class RunMetrics {
       one(last.end, end),
       one(last.wait, this.#waitSeconds ?? waited),
       one(last.hold, this.#holdSeconds),
-      // A short run may have none.
+      // A short run may end before its first renewal.
       ...(this.#slowest === undefined ? [] : [one(last.heartbeat, this.#slowest)]),
       ...Object.values(counted).map((metric) => this.#tally.family(metric, before)),
     ]

@@ -1,7 +1,7 @@
 import type { Metric } from '../../metrics/table.js'
 import { type Family, type Labels, seriesOf, type Values } from './textfile.js'
 
-/** Counters and histograms: what was counted now, and what an earlier file says. */
+/** Accumulates counters and histograms, and adds them to the values from previous runs. */
 export class Tally {
   readonly #labels: Labels
   readonly #added = new Map<string, number>()
@@ -21,7 +21,7 @@ export class Tally {
     this.#add(count, 1)
   }
 
-  /** All series of the metric, those that are 0 too: a rate over a counter that begins at 1 misses the first. */
+  /** Returns all series of the metric, including zeros: `rate()` misses the first event if a counter appears at 1. */
   family(metric: Metric, before: Values): Family {
     const names = this.#seriesOfAll(metric)
     const old = metric.type === 'histogram' && !this.#isWhole(metric, before) ? new Map() : before
@@ -54,7 +54,7 @@ export class Tally {
     }
   }
 
-  /** Other buckets (of another version of holdfast), or a part of them, cannot be added to. */
+  /** Whether a stored histogram is complete and consistent. Another version may have written different buckets. */
   #isWhole(metric: Metric, values: Values): boolean {
     const { buckets, sum, count } = this.#histogram(metric)
     const counts = [...buckets.map(([, series]) => series), count].map((series) => values.get(series))
@@ -63,5 +63,5 @@ export class Tally {
   }
 }
 
-/** Nothing that was counted is below 0. */
+/** Returns the value of a series, or 0 if it is missing or negative. */
 const amount = (values: Values, series: string): number => Math.max(values.get(series) ?? 0, 0)

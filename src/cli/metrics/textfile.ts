@@ -1,6 +1,6 @@
-/** The text format of Prometheus, as far as files for node_exporter's textfile collector need it. */
+/** The subset of the Prometheus text format that `--metrics-file` uses. */
 
-/** A series (a name with its labels, as it is written) and its value. */
+/** Values by series, which is the formatted metric name with its labels. */
 export type Values = ReadonlyMap<string, number>
 
 export interface Family {
@@ -28,7 +28,7 @@ export function textOf(families: readonly Family[]): string {
   return `${lines.join('\n')}\n`
 }
 
-/** What such a file says; `null` when a line of it is none of ours, or its end is missing. */
+/** Parses a metrics file. Returns `null` if it is truncated or has a line that holdfast would not write. */
 export function parse(text: string): Values | null {
   if (!text.endsWith('\n')) return null
   const values = new Map<string, number>()

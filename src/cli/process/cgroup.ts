@@ -4,21 +4,21 @@ import { join } from 'node:path'
 import { CliError, EXIT, usageError } from '../exit.js'
 
 /**
- * A group of its own for a command: whatever its processes start is in it too, and nothing leaves it without the right
- * to write elsewhere. The kernel kills all of it at once.
+ * A control group for one command. Descendants inherit the group and cannot leave it without write access to another
+ * one, so the kernel can kill them all at once.
  */
 export class Cgroup {
   readonly folder: string
   readonly #home: string
 
-  /** @throws CliError (exit 64) where we may not make one. */
+  /** @throws CliError (exit 64) if a usable group cannot be created. */
   constructor(name: string) {
     this.#home = ownFolder()
     this.folder = join(this.#home, `holdfast-${name}`)
     try {
       mkdirSync(this.folder)
     } catch (error) {
-      throw refused(`cannot make a group below ${this.#home}`, error)
+      throw refused(`cannot create a control group under ${this.#home}`, error)
     }
     try {
       accessSync(join(this.folder, 'cgroup.kill'), constants.W_OK)
@@ -26,11 +26,11 @@ export class Cgroup {
     } catch (error) {
       this.remove()
       const cause = error instanceof Error ? (error.cause ?? error) : error
-      throw refused('cannot move a process to a new group, or kill all of it (Linux 5.14 can)', cause)
+      throw refused('cannot move a process into a new control group, or use cgroup.kill, which needs Linux 5.14', cause)
     }
   }
 
-  /** Whoever is started by `work` starts in the group: we are in it meanwhile. */
+  /** Moves this process into the group while `work` runs, so that processes spawned by `work` start there. */
   within<T>(work: () => T): T {
     try {
       moveTo(this.folder)
@@ -43,7 +43,7 @@ export class Cgroup {
       try {
         moveTo(this.#home)
       } catch {
-        // We stay in it: then it is not killed as a whole, but one by one.
+        // This process stays in the group. killGroup() detects that, and the members are killed individually instead.
       }
     }
   }
@@ -53,16 +53,16 @@ export class Cgroup {
   }
 }
 
-/** Does nothing as long as somebody is in it. */
+/** Removes the group if it is empty. */
 export function removeGroup(folder: string): void {
   try {
     rmdirSync(folder)
   } catch {
-    // Who was left behind is named elsewhere.
+    // The caller reports any remaining processes.
   }
 }
 
-/** Everybody in the group, and in groups below it. */
+/** Returns the IDs of all processes in the group and its subgroups. */
 export function pidsIn(folder: string): number[] {
   try {
     const here = readFileSync(join(folder, 'cgroup.procs'), 'latin1').split('\n').filter(Boolean).map(Number)
@@ -73,19 +73,19 @@ export function pidsIn(folder: string): number[] {
   }
 }
 
-/** All of it, whoever is starting just now included. Never a group that we are in ourselves. */
+/** Kills every process in the group, including those being forked. Does nothing if this process is a member. */
 export function killGroup(folder: string): void {
   if (pidsIn(folder).includes(process.pid)) return
   try {
     writeFileSync(join(folder, 'cgroup.kill'), '1')
   } catch {
-    // Removed already.
+    // The group has already been removed.
   }
 }
 
 const moveTo = (folder: string): void => writeFileSync(join(folder, 'cgroup.procs'), '0')
 
-/** Where we are in the second version's tree. */
+/** Returns this process's directory in the cgroup v2 hierarchy. */
 function ownFolder(): string {
   try {
     const path = /^0::(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'latin1'))?.[1]
@@ -94,11 +94,12 @@ function ownFolder(): string {
   } catch (error) {
     throw refused('this system has no control groups', error)
   }
-  throw usageError('--cgroup is not possible here: no control groups of version 2 are mounted; leave it out')
+  throw usageError('--cgroup is not available: no cgroup v2 hierarchy is mounted; omit the option')
 }
 
 const refused = (what: string, error: unknown): CliError =>
   new CliError(
-    `--cgroup is not possible here: ${what} (${(error as NodeJS.ErrnoException).code ?? error}); let systemd delegate one (Delegate=yes), or leave it out`,
+    `--cgroup is not available: ${what} (${(error as NodeJS.ErrnoException).code ?? error}); ` +
+      'have systemd delegate a control group (Delegate=yes), or omit the option',
     { exitCode: EXIT.usage, cause: error },
   )

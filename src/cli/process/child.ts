@@ -14,21 +14,21 @@ export type Ended =
       readonly kind: 'ended'
       readonly exitCode: number
       readonly how: string
-      /** As the kernel tells it: one of the two. */
+      /** Exactly one of `code` and `signal` is set. */
       readonly code: number | null
       readonly signal: NodeJS.Signals | null
     }
   | { readonly kind: 'not-started'; readonly exitCode: number; readonly why: string }
 
 export interface Started {
-  /** `null` when it could not be started. */
+  /** `null` if the command could not be started. */
   readonly tree: Tree | null
   readonly ended: Promise<Ended>
 }
 
 /**
- * Starts the command itself, never a shell, with our stdin, stdout and stderr. It gets a process group of its own, so
- * that all of it can be signalled at once; but not where there is a terminal, which it would lose with that.
+ * Spawns the command without a shell, with inherited stdio. It gets its own process group, so that it can be signalled
+ * as a whole, unless there is a controlling terminal, which it would then lose.
  */
 export function start(
   command: readonly string[],
@@ -67,11 +67,11 @@ export function start(
           ? {
               kind: 'ended',
               exitCode: exitOfSignal(constants.signals[signal]),
-              how: `was ended by ${signal}`,
+              how: `was terminated by ${signal}`,
               code,
               signal,
             }
-          : { kind: 'ended', exitCode: code ?? EXIT.software, how: `ended with ${code}`, code, signal },
+          : { kind: 'ended', exitCode: code ?? EXIT.software, how: `exited with code ${code}`, code, signal },
       )
     })
   })
@@ -83,11 +83,11 @@ const notStarted = (file: string, code: string | undefined): Started => ({
   ended: Promise.resolve(refusal(file, code)),
 })
 
-/** 127 and 126 as in every shell. */
+/** Maps a spawn error to the shell's exit codes: 127 if the command was not found, otherwise 126. */
 function refusal(file: string, code: string | undefined): Ended {
   const word = shellWord(file)
   if (code === 'ENOENT' || code === 'ENOTDIR') {
-    const why = `there is no command ${word}; check its spelling and PATH (shell built-ins and pipes need: sh -c '…')`
+    const why = `command not found: ${word}; check its spelling and PATH (shell built-ins and pipes need: sh -c '…')`
     return { kind: 'not-started', exitCode: EXIT.notFound, why }
   }
   const why =
@@ -96,8 +96,8 @@ function refusal(file: string, code: string | undefined): Ended {
 }
 
 /**
- * Node reads its arguments as UTF-8 and replaces what is not: the command would get other arguments, and two keys could
- * become one.
+ * Rejects arguments that are not valid UTF-8. Node.js replaces invalid bytes, which would alter the command's arguments
+ * and could map two keys to the same lease.
  */
 export function refuseMangledArguments(argv: readonly string[]): void {
   if (!argv.some((each) => each.includes('\ufffd'))) return
@@ -109,7 +109,7 @@ export function refuseMangledArguments(argv: readonly string[]): void {
   }
   if (!isUtf8(given))
     throw usageError(
-      'an argument is not UTF-8, and could not be passed on unchanged; rename the file, or use a wrapper script',
+      'an argument is not valid UTF-8 and cannot be passed on unchanged; rename the file, or use a wrapper script',
     )
 }
 

@@ -3,10 +3,10 @@ import { say } from '../output/output.js'
 import { nameOf, type ProcessInfo } from './processes.js'
 import { QUIET_LOOKS, type Tree } from './tree.js'
 
-/** How often a command that was told to end is looked at, and one that was killed. */
+/** Polling intervals after TERM and after KILL. */
 const ENDING_LOOK_MS = 20
 const KILLED_LOOK_MS = 5
-/** What outlives KILL for so long (an uninterruptible call on a dead disk, or ever new processes) is named instead. */
+/** How long to wait after KILL before reporting survivors, such as processes in uninterruptible I/O or a fork loop. */
 const UNKILLABLE_MS = 5_000
 
 export interface EndingEvents {
@@ -20,22 +20,19 @@ export interface Ending {
   readonly clock: Clock
   readonly tree: Tree
   readonly events: EndingEvents
-  /** Somebody has sent TERM already: once is enough. */
+  /** Whether another process has already sent TERM, which must not be sent twice. */
   isTold(): boolean
-  /** When KILL is due on our clock; asked again and again, since it may come nearer. */
+  /** When KILL is due, on `clock`. It is read repeatedly because it can move earlier. */
   killAt(): number
-  /** The command itself has been waited for, where that is ours to do. */
+  /** Whether the command has been reaped. Always true in a process that is not its parent. */
   isCommandOver(): boolean
 }
 
-/**
- * Ends a command with everything it started: TERM while there is time, then KILL. Resolves with what could be seen of
- * it to the last: nothing, if all went well.
- */
+/** Terminates a command and its descendants: TERM if there is time, then KILL. Resolves with any survivors. */
 export async function endTree(ending: Ending): Promise<readonly ProcessInfo[]> {
   const { clock, tree, events } = ending
   if (clock.now() < ending.killAt()) {
-    // What was read from others only now (after a pause) counts first.
+    // After a pause, first read pending messages: the watchdog may have sent TERM already.
     await nextEventLoopTurn()
     if (!ending.isTold()) {
       events.terminating(ending.killAt() - clock.now())
@@ -54,7 +51,7 @@ export async function endTree(ending: Ending): Promise<readonly ProcessInfo[]> {
   return killed(ending)
 }
 
-/** Looks after those that were killed, and kills what is found, until nobody is found twice in a row. */
+/** Scans for survivors and kills them, until two consecutive scans find none or the time limit passes. */
 async function killed({ clock, tree, isCommandOver }: Ending): Promise<readonly ProcessInfo[]> {
   const until = clock.now() + UNKILLABLE_MS
   let left: readonly ProcessInfo[] = []
@@ -64,7 +61,7 @@ async function killed({ clock, tree, isCommandOver }: Ending): Promise<readonly 
     if (seen.length > 0) left = seen
     if (!isGone) tree.kill()
     quiet = isCommandOver() && isGone ? quiet + 1 : 0
-    // Those that keep coming back may be between two processes at this very moment: named is who was seen last.
+    // A single scan can miss processes that keep respawning, so report the last non-empty result.
     if (clock.now() >= until && quiet < QUIET_LOOKS) return left
   }
   return []
@@ -72,5 +69,5 @@ async function killed({ clock, tree, isCommandOver }: Ending): Promise<readonly 
 
 export function sayNotEnded(left: readonly ProcessInfo[]): void {
   if (left.length > 0)
-    say(`could not end ${left.map(nameOf).join(', ')}, now without the lease, and perhaps more: end them by hand`)
+    say(`could not kill ${left.map(nameOf).join(', ')} and possibly others; kill them manually, as they have no lease`)
 }

@@ -4,7 +4,7 @@ import { isatty } from 'node:tty'
 import { exitOfSignal } from '../exit.js'
 import { controllingTerminal } from './terminal.js'
 
-/** The last thing before the end of holdfast. */
+/** Adjusts how holdfast exits when it has a controlling terminal. Call this immediately before exiting. */
 export function leaveTerminal(exitCode: number): void {
   const terminal = controllingTerminal()
   if (!terminal) return
@@ -13,14 +13,14 @@ export function leaveTerminal(exitCode: number): void {
 }
 
 /**
- * At its exit, Node sets the modes of a terminal back to what they were at its start. That is right after a command that
- * was killed in raw mode; but a job in the background would disturb whoever is in front. Node leaves out what is closed.
+ * Node.js restores the initial terminal modes on exit. That helps after a command was killed in raw mode, but in a
+ * background job it would disturb the foreground program. Closing the descriptors prevents it.
  */
 function keepModes(): void {
   for (const fd of [0, 1, 2]) if (isatty(fd)) closeSync(fd)
 }
 
-/** A shell goes on with its loop after a command that exited with 130, and leaves it after one that died of SIGINT. */
+/** Re-raises SIGINT. A shell breaks out of a loop if a command dies of SIGINT, but not if it exits with 130. */
 function endByCtrlC(): void {
   process.removeAllListeners('SIGINT')
   process.kill(process.pid, 'SIGINT')

@@ -1,15 +1,14 @@
-/** What `/proc` says about the processes of this host. Elsewhere than on Linux there is nothing to read. */
+/** Reads process information from `/proc`. Linux only. */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { hasEnded, type ProcessStat, readStat } from '../../runtime/process-stat.js'
 
 export interface ProcessInfo extends Omit<ProcessStat, 'started'> {
   readonly pid: number
-  /** In ticks since boot. */
+  /** The start time in clock ticks since boot. */
   readonly started: number
   readonly alive: boolean
 }
 
-/** For people. */
 export const nameOf = ({ name, pid }: ProcessInfo): string => `${name} (pid ${pid})`
 
 export function readProcess(pid: number): ProcessInfo | null {
@@ -17,13 +16,14 @@ export function readProcess(pid: number): ProcessInfo | null {
   return stat && { ...stat, pid, started: Number(stat.started), alive: !hasEnded(stat) }
 }
 
-/** Numbers are given out in sequence; after so many turns of catching up with them, a scan ends all the same. */
+/** Limits how often one scan catches up with newly allocated process IDs. */
 const CHASES = 100
 
 /**
- * Everything alive that started at `since` or later, each shown to `found` as soon as it is seen. Who starts a child
- * and ends before it is looked at would hide the child from a mere list: so the numbers that were given out during
- * the scan are looked at too, until no more have been. The child's number is always the later one.
+ * Returns the live processes that started at or after `since`, and calls `found` for each as soon as it is read.
+ *
+ * A directory listing alone misses the child of a process that forks and exits during the scan. IDs are allocated in
+ * sequence, so the scan also reads those allocated while it ran, until there are no new ones.
  */
 export function processesSince(since: number, found: (each: ProcessInfo) => void = () => {}): ProcessInfo[] {
   const seen = new Map<number, ProcessInfo>()
@@ -38,14 +38,14 @@ export function processesSince(since: number, found: (each: ProcessInfo) => void
   for (let chase = 0; upTo !== null && chase < CHASES; chase++) {
     const last = lastNumber()
     if (last === null || last === upTo) break
-    // Fewer than before: the numbers have begun anew.
+    // A lower ID means that the counter has wrapped around.
     for (let pid = last < upTo ? 1 : upTo + 1; pid <= last; pid++) if (!seen.has(pid)) look(pid)
     upTo = last
   }
   return [...seen.values()]
 }
 
-/** The number that was given last to a process or thread of our pid namespace. */
+/** Returns the most recently allocated process or thread ID in this PID namespace. */
 function lastNumber(): number | null {
   try {
     const last = Number(readFileSync('/proc/loadavg', 'latin1').trim().split(' ')[4])
@@ -55,10 +55,10 @@ function lastNumber(): number | null {
   }
 }
 
-/** A process that is just being replaced (exec) shows no environment for a moment, up to a few tenths of a millisecond. */
+/** How often to read an empty environment. It appears empty for a fraction of a millisecond during exec. */
 const EXEC_LOOKS = 20
 
-/** Whether `NAME=value` of its environment holds `word`; false where we may not look. */
+/** Whether the process's space-separated variable `name` contains `word`. False if its environment is unreadable. */
 export function environmentHolds(pid: number, name: string, word: string): boolean {
   try {
     let text = ''
@@ -76,7 +76,7 @@ export function environmentHolds(pid: number, name: string, word: string): boole
   }
 }
 
-/** `/proc` may be absent, or show another pid namespace than ours. */
+/** Whether `/proc` exists and belongs to this process's PID namespace. */
 export function canSeeProcesses(): boolean {
   try {
     return readlinkSync('/proc/self') === String(process.pid)

@@ -3,29 +3,28 @@ import { systemEnvironment, type Timer } from '../../runtime/environment.js'
 import { type ControllingTerminal, controllingTerminal } from './terminal.js'
 import type { Tree } from './tree.js'
 
-/** End a wait; the whole command gets them. */
+/** These signals cancel the wait for the lease. Once the command runs, they go to all its processes. */
 const ENDING = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT'] as const
-/** Mean something to the command alone: its children may have no handler, and would die of them. */
+/** These signals go only to the command itself, because they could kill children that have no handler. */
 const PRIVATE = ['SIGUSR1', 'SIGUSR2', 'SIGWINCH'] as const
-/** The keyboard sends these, and the window its new size, to the whole foreground. */
+/** The terminal sends these signals to the whole foreground process group. */
 const TYPED: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT', 'SIGWINCH']
-/** What a handler of TSTP gets before everything is stopped. */
+/** How long the command's TSTP handler may run before STOP is sent. */
 const STOP_HANDLER_MS = 200
 
 export class Interrupted extends Error {
   readonly number: number
   constructor(signal: NodeJS.Signals) {
-    super(`ended by ${signal}`)
+    super(`interrupted by ${signal}`)
     this.number = constants.signals[signal]
   }
 }
 
 /**
- * Signals that holdfast gets: before the command runs they end the wait, then they are the command's.
+ * Handles signals sent to holdfast. Before the command starts they cancel the wait; afterwards they are forwarded.
  *
- * Exactly once each: with a terminal the command is in our process group, and what the kernel sends to the foreground,
- * or a shell to its job, reaches the command without us. Who sent a signal cannot be asked for: what may come from the
- * terminal counts as coming from there.
+ * Each should arrive once. On a terminal the command shares holdfast's process group and receives terminal signals
+ * directly. Node.js does not expose a signal's sender, so one that could have come from the terminal is not forwarded.
  */
 export class Signals {
   readonly #abort = new AbortController()
@@ -40,11 +39,11 @@ export class Signals {
       process.on(signal, () => this.#reachedCommand(signal) || this.#tree?.signalCommand(signal))
     process.on('SIGCONT', () => {
       this.#stopping?.cancel()
-      // Whatever we slept through comes first: a command whose lease ran out meanwhile must not go on.
+      // Check the lease first: the command must not resume if the lease expired while it was stopped.
       this.#resumed()
       if (!this.#terminal) this.#tree?.signal('SIGCONT')
     })
-    // With a terminal the default is right: the kernel, or the shell, stops the command as well.
+    // On a terminal no handler is needed, because the kernel or the shell stops the command too.
     if (!this.#terminal) process.on('SIGTSTP', () => this.#stopped())
   }
 
@@ -58,7 +57,7 @@ export class Signals {
     this.#resumed = resumed
   }
 
-  /** The command has ended: what comes now finds nobody. */
+  /** Stops forwarding, once the command has exited. */
   stop(): void {
     this.#tree = null
     this.#stopping?.cancel()
@@ -71,8 +70,8 @@ export class Signals {
   }
 
   /**
-   * The command first, then ourselves. In a session of its own only a handler hears TSTP, the kernel would ignore it for
-   * everybody else (POSIX, orphaned process groups): who has one gets a moment for it.
+   * Suspends the command, then holdfast. The command's process group is orphaned, so the kernel discards TSTP for
+   * processes without a handler (POSIX). Handlers get a short time to run, then STOP follows.
    */
   #stopped(): void {
     const stop = () => {
@@ -89,8 +88,8 @@ export class Signals {
     const terminal = this.#terminal
     if (!terminal) return false
     if (TYPED.includes(signal)) return terminal.isForeground()
-    // A hang-up takes the terminal from the whole session. It goes to the leader alone, and from there by the shell to
-    // everybody else.
+    // A hangup detaches the terminal from the whole session, but only the session leader gets SIGHUP. If the leader is
+    // a shell, it forwards the signal to the command as well.
     return signal === 'SIGHUP' && !terminal.weLeadSession && controllingTerminal() === null
   }
 }

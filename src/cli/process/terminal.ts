@@ -2,19 +2,19 @@ import { isatty } from 'node:tty'
 import { canSeeProcesses, readProcess } from './processes.js'
 
 export interface ControllingTerminal {
-  /** What is typed there is sent to us: our process group is the one in the foreground. */
+  /** Whether this process is in the terminal's foreground process group. */
   isForeground(): boolean
-  /** The kernel tells a hang-up to us alone. */
+  /** Whether this process is the session leader, which alone receives SIGHUP on a hangup. */
   readonly weLeadSession: boolean
 }
 
 /**
- * The terminal that Ctrl-C comes from, and that `/dev/tty` is, whatever stdin is: `null` when there is none. Where
- * `/proc` cannot tell, a terminal at stdin stands for it.
+ * Returns the controlling terminal (`/dev/tty`), regardless of stdin, or `null` if there is none. Without `/proc`, a
+ * terminal on stdin is assumed to be the controlling one.
  */
 export function controllingTerminal(): ControllingTerminal | null {
   const own = canSeeProcesses() ? readProcess(process.pid) : null
-  // Not `process.stdin`: only to look at it would change how a pipe reads, for the command too.
+  // Avoid `process.stdin`: accessing it makes a pipe non-blocking, for the command too.
   if (!own) return isatty(0) ? { isForeground: () => true, weLeadSession: false } : null
   if (own.terminal === 0) return null
   const isForeground = () => readProcess(process.pid)?.foreground === own.group

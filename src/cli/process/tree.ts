@@ -1,35 +1,36 @@
 import { killGroup, pidsIn } from './cgroup.js'
 import { environmentHolds, type ProcessInfo, processesSince, readProcess } from './processes.js'
 
-/** The variable that marks everything below a command, wherever in the process tree it went. */
+/** The environment variable that identifies a command's descendants, even after they are reparented. */
 export const COOKIE = 'HOLDFAST_TREE'
 
-/** Looks in a row that must find nobody new before what was found counts as all that can be found. */
+/** The number of consecutive scans that must find no new process before the result is considered complete. */
 export const QUIET_LOOKS = 2
-/** Stopping is given up for killing after so many looks: who multiplies faster than it is stopped is killed in waves. */
+/** Limits the scans that send STOP. Processes that fork faster than they are stopped are killed in several rounds. */
 const STOP_LOOKS = 20
 
-/** How a command is known, here and to the watchdog. */
+/** Identifies a command. Also sent to the watchdog as JSON. */
 export interface TreeRoot {
-  /** `null` when only the cookie is known: the command may be about to start. */
+  /** `null` until the command has started. */
   readonly pid: number | null
-  /** When it started, in ticks since boot; `null` where `/proc` cannot tell: then only the process group is reached. */
+  /** The start time in clock ticks since boot. `null` without `/proc`; only the process group is reachable then. */
   readonly started: number | null
   readonly cookie: string
   readonly ownGroup: boolean
-  /** The folder of its control group, where it was given one. */
+  /** The directory of the command's control group, if it has one. */
   readonly cgroup: string | null
 }
 
 /**
- * A command and everything it started: its process group and session (where it has its own), the descendants of these,
- * and whatever carries our cookie in its environment; and its control group, if it has one. Without one, not found is
- * who has left all of them before anybody looked: a process in a session of its own, whose parent has ended, with its
- * environment emptied; or one of another user that hides its environment.
+ * A command and its descendants: the members of its own process group, session and control group, every process with
+ * the cookie in its environment, and their children.
+ *
+ * Without a control group, a process escapes if, before any scan sees it, it starts a new session, loses its parent,
+ * and either clears its environment or makes it unreadable by changing user.
  */
 export class Tree {
   readonly root: TreeRoot
-  /** Who was found once stays found, even when its parent is gone: pid to start. */
+  /** Start times by process ID. A process that was found once remains a member after its parent exits. */
   readonly #known = new Map<number, number>()
   #groupIsOurs: boolean
   #isEmpty = false
@@ -39,18 +40,18 @@ export class Tree {
     this.#groupIsOurs = root.ownGroup && root.pid !== null
   }
 
-  /** Everything that is seen alive now. `found` is called with each, as soon as it is seen to be a member. */
+  /** Returns the live members, and calls `found` for each as soon as it is identified. */
   members(found: (each: ProcessInfo) => void = () => {}): ProcessInfo[] {
     return this.#look(found) ?? []
   }
 
-  /** What is seen alive now, and whether that is all: where nobody can look, nobody who answers must be left. */
+  /** Returns the live members and whether all have exited. Without `/proc`, signal 0 decides the latter. */
   look(): { readonly seen: readonly ProcessInfo[]; readonly isGone: boolean } {
     const seen = this.#look(() => {})
     return { seen: seen ?? [], isGone: seen ? seen.length === 0 : !this.#isSeen && !this.#answers() }
   }
 
-  /** `null` where that cannot be seen: no `/proc`, or no descriptor left to read it with. */
+  /** Returns `null` if `/proc` is unavailable or file descriptors are exhausted. */
   #look(found: (each: ProcessInfo) => void): ProcessInfo[] | null {
     const { started } = this.root
     if (started === null) return null
@@ -94,20 +95,20 @@ export class Tree {
     return environmentHolds(each.pid, COOKIE, cookie)
   }
 
-  /** A signal for the whole command: its group, or, where it shares ours because of the terminal, each one by itself. */
+  /** Signals the command's process group, or each member individually if the group is shared with holdfast. */
   signal(signal: NodeJS.Signals): void {
     if (this.root.ownGroup) this.#signalGroup(signal)
     else if (this.#isSeen) for (const member of this.members()) send(member, signal)
     else this.signalCommand(signal)
   }
 
-  /** A signal for the command alone. */
+  /** Signals the command but not its descendants. */
   signalCommand(signal: NodeJS.Signals): void {
     const { pid, started } = this.root
     if (pid !== null && (started === null || isStill(pid, started))) tryKill(pid, signal)
   }
 
-  /** TERM for every member, those that left the group too; whoever is stopped must run to hear it. */
+  /** Sends TERM to every member, even outside the process group, then CONT so that stopped ones can handle it. */
   terminate(): void {
     const members = this.members()
     for (const signal of ['SIGTERM', 'SIGCONT'] as const) {
@@ -117,15 +118,15 @@ export class Tree {
   }
 
   /**
-   * Kills everything that can be found now. All of it is stopped first, each as soon as it is seen, until nobody new
-   * has been found twice in a row: who is stopped starts nothing, and its children keep it as their parent, so nobody
-   * can slip away between two looks. Whoever calls this looks again afterwards, until nobody is left.
+   * Kills every member that can be found. Members are first stopped, until two consecutive scans find no new one: a
+   * stopped process cannot fork or orphan its children, so none escapes between scans. The caller must scan again
+   * afterwards and repeat until no member is left.
    */
   kill(): void {
     if (this.root.cgroup !== null) killGroup(this.root.cgroup)
     const stopped = new Map<string, ProcessInfo>()
     if (this.root.ownGroup) this.#signalGroup('SIGSTOP')
-    // Whoever is known already need not be found first.
+    // Stop the known members without waiting for a scan.
     for (const [pid, started] of this.#known) send({ pid, started }, 'SIGSTOP')
     let quiet = 0
     for (let look = 0; look < STOP_LOOKS && quiet < QUIET_LOOKS; look++) {
@@ -143,7 +144,7 @@ export class Tree {
     for (const [pid, started] of this.#known) send({ pid, started }, 'SIGKILL')
   }
 
-  /** The command itself has been waited for: the number of an empty group may be given to somebody else. */
+  /** Call this once the command is reaped. An empty group's ID can be reused, so it must no longer be signalled. */
   commandEnded(): void {
     const left = this.#look(() => {})
     if (!left) return
@@ -152,7 +153,7 @@ export class Tree {
     if (!left.some((each) => each.group === pid || each.session === pid)) this.#groupIsOurs = false
   }
 
-  /** What a command that has ended has left behind and is still there: where there was nothing, nothing came since. */
+  /** Returns the members that outlived the command. An empty tree cannot grow, so it is not scanned again. */
   leftBehind(): readonly ProcessInfo[] {
     return this.#isEmpty ? [] : this.members()
   }
@@ -161,7 +162,7 @@ export class Tree {
     if (this.#groupIsOurs && this.root.pid !== null) tryKill(-this.root.pid, signal)
   }
 
-  /** A zombie answers, too. */
+  /** Tests for the process or its group with signal 0. Zombies count as existing. */
   #answers(): boolean {
     const { pid, ownGroup } = this.root
     try {
@@ -177,12 +178,12 @@ export class Tree {
   }
 }
 
-/** The pid may have been given to another process since it was found. */
+/** Signals a process unless its ID has been reused since it was found. */
 function send({ pid, started }: Pick<ProcessInfo, 'pid' | 'started'>, signal: NodeJS.Signals): void {
   if (isStill(pid, started)) tryKill(pid, signal)
 }
 
-/** Where nobody can look, it was a moment ago. */
+/** Compares start times. If `/proc` cannot be read, assumes that the recently seen process is unchanged. */
 function isStill(pid: number, started: number): boolean {
   try {
     return readProcess(pid)?.started === started
@@ -195,6 +196,6 @@ function tryKill(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch {
-    // Gone already, or somebody else's: who is still there is named at the end.
+    // The process has exited or belongs to another user. Survivors are reported later.
   }
 }

@@ -7,22 +7,23 @@ import { type Plan, stepAt } from './plan.js'
 
 const DEADLINE_STEP_MS = 1
 
-/** What a guard needs of a lease: holdfast has the lease itself, its watchdog what it was told of it. */
+/** The part of a lease that a guard uses. The watchdog implements it from the orders it receives. */
 export interface GuardedLease {
-  /** Reading it ends a lease whose deadline has passed. */
+  /** Reading this aborts the signal if the deadline has passed. */
   readonly remainingMs: number
   readonly signal: AbortSignal
 }
 
 export interface GuardEvents extends EndingEvents {
-  /** A renewal got through: the deadline, on our clock, is later than it was. */
+  /** Called when a renewal has extended the deadline, which is on the guard's clock. */
   deadlineMoved(deadline: number): void
 }
 
 /**
- * Watches the lease while its command runs, and ends the command, with everything it started, before the lease can be
- * another's: TERM, then KILL, in time for the deadline when it nears unrenewed; at once when the lease is definitely
- * lost; after a revoke TERM first, since the key stays taken while the holder tidies up.
+ * Terminates the command and its descendants before another process can acquire the lease.
+ *
+ * If the deadline approaches without a renewal, it sends TERM and then KILL. It does the same after a revocation, since
+ * the key stays held while the command cleans up. After any other loss it sends KILL immediately.
  */
 export class Guard {
   readonly #lease: GuardedLease
@@ -31,7 +32,7 @@ export class Guard {
   readonly #tree: Tree
   readonly #events: GuardEvents
   #state: 'watching' | 'ending' | 'done' = 'watching'
-  /** The last known deadline on our clock; a lost lease tells none. */
+  /** The last known deadline, kept here because a lost lease no longer reports one. */
   #deadline = Number.NEGATIVE_INFINITY
   #killAt = Number.POSITIVE_INFINITY
   #timer: Timer | undefined
@@ -39,10 +40,10 @@ export class Guard {
   #isTold = false
   #finish: (left: readonly ProcessInfo[]) => void = () => {}
   readonly #onAbort = () => this.#lost()
-  /** Resolves when the command was ended, with what could be seen of it to the last: nothing, if all went well. */
+  /** Resolves with any surviving processes once the guard has terminated the command. */
   readonly allDead: Promise<readonly ProcessInfo[]>
 
-  /** `waitsForCommand`: its end will be told with {@link commandEnded}; else only looking shows it. */
+  /** Set `waitsForCommand` if the caller will call {@link commandEnded}. Otherwise only scans detect the exit. */
   constructor(
     lease: GuardedLease,
     clock: Clock,
@@ -64,21 +65,21 @@ export class Guard {
     this.look()
   }
 
-  /** Nothing has begun to end the command. */
+  /** True until termination begins or the guard is stopped. */
   get isWatching(): boolean {
     return this.#state === 'watching'
   }
 
-  /** Reads the clock and does what is due; also when something may have changed. */
+  /** Checks the lease, then begins termination or schedules the next check. Safe to call at any time. */
   look(): void {
     this.#timer?.cancel()
     if (this.#state !== 'watching') return
     const now = this.#clock.now()
-    // Looking at it ends a lease whose deadline has passed, and that comes back to us through its signal.
+    // If the deadline has passed, this read aborts the signal and runs the abort listener synchronously.
     const remaining = this.#lease.remainingMs
     if (this.#lease.signal.aborted) this.#lost()
     if (this.#state !== 'watching') return
-    // The clock goes on between the two reads above: less than this is no move.
+    // Ignore tiny differences, which come from the clock advancing between the two reads above.
     if (now + remaining > this.#deadline + DEADLINE_STEP_MS) {
       this.#deadline = now + remaining
       this.#events.deadlineMoved(this.#deadline)
@@ -90,7 +91,7 @@ export class Guard {
     this.#timer = this.#clock.timer(Math.min(due, this.#plan.lookEveryMs), () => this.look(), { keepAlive: true })
   }
 
-  /** The command itself has ended. True when it did so by itself, with the lease held to that moment. */
+  /** Records that the command has exited. Returns true if it did so on its own while the lease was held. */
   commandEnded(): boolean {
     this.#commandEnded = true
     this.look()
@@ -99,13 +100,13 @@ export class Guard {
     return true
   }
 
-  /** Somebody else has begun to end the command, and sent TERM: see to it that nothing is left in time. */
+  /** Completes a termination that the watchdog began, without sending TERM again. */
   finish(): void {
     this.#isTold = true
     if (this.#state === 'watching') this.#end(this.#deadline - this.#plan.marginMs)
   }
 
-  /** Watches no longer. What has begun to end is ended all the same. */
+  /** Stops watching the lease. A termination in progress continues. */
   stop(): void {
     this.#state = 'done'
     this.#timer?.cancel()
@@ -126,7 +127,7 @@ export class Guard {
     this.stop()
     this.#state = 'ending'
     this.#killAt = killAt
-    // A loss that becomes definite meanwhile brings KILL nearer.
+    // Keep listening: a loss during the grace period brings KILL forward.
     if (!this.#lease.signal.aborted) this.#lease.signal.addEventListener('abort', this.#onAbort)
     const [clock, tree, events] = [this.#clock, this.#tree, this.#events]
     const [killAtNow, isCommandOver, isTold] = [() => this.#killAt, () => this.#commandEnded, () => this.#isTold]

@@ -1,6 +1,6 @@
 import { CallTimeoutError } from '../../core/attempt.js'
 import type { Lease, ReleaseResult } from '../../core/lease.js'
-import { errorMessage } from '../../core/messages.js'
+import { errorMessage } from '../../util/error-message.js'
 import { LeaseLostError } from '../../errors.js'
 import { type Environment, nextEventLoopTurn, sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
@@ -25,28 +25,28 @@ export interface Hold {
   readonly command: readonly string[]
   readonly env: Readonly<Record<string, string>>
   readonly plan: Plan
-  /** Made for the command, where that was asked for. */
+  /** The command's control group, with `--cgroup`. */
   readonly cgroup: Cgroup | null
   readonly signals: Signals
   readonly progress: Progress
   readonly report: Report
   readonly environment: Environment
-  /** Where the lease ends with a connection: that, for the processes that end the command when holdfast is killed. */
+  /** Returns the descriptor of the connection that the lease is tied to, if any, for the watchdogs to keep open. */
   carrier(): number | null
-  /** Who frees the key where the release gets no answer. */
+  /** How the store frees the key if the release fails. */
   readonly expiry: StoreTraits['expiry']
-  /** Closes the store: while the watchdog is waited for, since both take their time. */
+  /** Closes the store. Runs concurrently with stopping the watchdog, to exit sooner. */
   close(): Promise<void>
 }
 
-/** Commands that still run: an unexpected end of holdfast must not leave one behind without its lease. */
+/** The running commands, which must be killed if holdfast crashes. */
 const running = new Map<Tree, WatchdogLink>()
 let isCrashing = false
-/** How long an end of that kind goes on looking for what the command started. */
+/** How long to keep scanning for the command's processes after a crash. */
 const CRASH_MS = 1_000
 const CRASH_LOOK_MS = 5
 
-/** Kills what runs and looks after it, a moment long. From here on no run comes to an end of its own. */
+/** Kills all running commands after an internal error. Their runs never resolve afterwards; the caller must exit. */
 export async function killEverything(): Promise<void> {
   isCrashing = true
   const trees = [...running.keys()]
@@ -64,17 +64,19 @@ export async function killEverything(): Promise<void> {
     if (!isGone) for (const tree of trees) tree.kill()
   }
   sayNotEnded(left)
-  // Whoever is left is the watchdog's.
+  // If any process survives, leave the watchdog running to deal with it.
   if (isGone) await Promise.all([...running.values()].map((watchdog) => watchdog.stop()))
 }
 
-/** Runs the command under the lease and gives the exit code. The lease ends when nothing that it protected is left. */
+/**
+ * Runs the command and returns the exit code. The lease is released only after the command has exited or been killed.
+ */
 export async function hold(hold: Hold): Promise<number> {
   const { lease, plan, cgroup, environment } = hold
   const cookie = environment.random.id()
   const watchdog = watchdogOf(lease, plan, cookie, cgroup?.folder ?? null, environment, hold.carrier)
   if (!watchdog) return notStarted(hold, null, NO_WATCHDOG)
-  // Whoever was paused since the grant has no time left to begin.
+  // The lease may have expired if this process was paused after acquiring it.
   if (!lease.held) {
     await watchdog.stop()
     return lost(hold, null, [], await lease.release())
@@ -87,7 +89,7 @@ export async function hold(hold: Hold): Promise<number> {
   try {
     return await guarded(hold, started.ended, tree, watchdog)
   } catch (error) {
-    // A fault of ours: the command goes before the lease does.
+    // After an internal error, kill the command before the lease is released.
     await killEverything()
     throw error
   }
@@ -111,18 +113,18 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
         const why = lease.signal.aborted
           ? ''
           : `the lease on ${name} could not be renewed in time${because(progress)}; `
-        say(`${why}TERM was sent to the command, KILL follows in ${formatDuration(killInMs)}`)
+        say(`${why}sent SIGTERM to the command, SIGKILL follows in ${formatDuration(killInMs)}`)
       },
       killing: () => {
         watchdog.ending(0)
         report.killing()
-        say('KILL was sent to the command and to what was found of all that it started')
+        say('sent SIGKILL to the command and all descendants that were found')
       },
     },
     { waitsForCommand: true },
   )
   watchdog.onActing = () => {
-    // It may help to end what we are ending already: that is no news.
+    // Do not log this if the watchdog merely joins a termination that holdfast began.
     if (guard.isWatching) report.overtaken()
     guard.finish()
   }
@@ -130,12 +132,12 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
   progress.onRenewed = () => guard.look()
 
   const over = commandEnded.then(async (ended) => {
-    // If the watchdog has ended it, its word is there already, and read in this turn.
+    // If the watchdog killed the command, its notification is already in the pipe. Read that first.
     await nextEventLoopTurn()
     report.ended(ended)
     return { ended, wasProtected: guard.commandEnded() }
   })
-  // A command that cannot be ended is not waited for: it is named, and the loss reported.
+  // Do not wait forever for a command that cannot be killed; report it along with the loss.
   const end = await Promise.race([over, guard.allDead.then(() => null)])
   if (isCrashing) return new Promise(() => {})
   const left = end?.wasProtected ? tree.leftBehind() : await guard.allDead
@@ -148,13 +150,13 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
 
   if (left.length > 0)
     say(
-      `the command ended but left behind, now without the lease: ${left.map(nameOf).join(', ')}; let it wait for them`,
+      `the command left processes running without the lease: ${left.map(nameOf).join(', ')}; make it wait for them`,
     )
   if (outcome === 'lost') return lost(hold, end.ended, [], outcome)
   if (outcome === 'unknown') {
     const until =
-      hold.expiry === 'session' ? 'until the server has ended our session' : `for up to ${formatDuration(lease.ttlMs)}`
-    say(`no answer to the release of ${name}: it may stay taken ${until}`)
+      hold.expiry === 'session' ? 'until the server ends the session' : `for up to ${formatDuration(lease.ttlMs)}`
+    say(`the store did not confirm the release of ${name}; the key may remain held ${until}`)
   }
   return end.ended.exitCode
 }
@@ -162,7 +164,9 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
 const NO_WATCHDOG: Ended = {
   kind: 'not-started',
   exitCode: EXIT.notExecutable,
-  why: 'the watchdog could not be started (is the environment too large, or a limit of processes reached?), and so the command was not',
+  why:
+    'the command did not run because its watchdog could not be started; ' +
+    'check the process limit and the size of the environment',
 }
 
 function watchdogOf(...args: ConstructorParameters<typeof WatchdogLink>): WatchdogLink | null {
@@ -192,7 +196,7 @@ function lost(
     reason instanceof LeaseLostError
       ? reason.message
       : outcome === 'lost'
-        ? `the lease on ${name} was gone before the command ended`
+        ? `the lease on ${name} was lost before the command exited`
         : `the lease on ${name} could not be renewed in time${because(progress)}`
   const how = ended?.kind === 'ended' ? `; the command ${ended.how}` : ''
   report.lost(reason instanceof LeaseLostError ? reason.reason : outcome === 'lost' ? 'missing' : 'expired', what)
@@ -205,15 +209,15 @@ const isTimeout = (error: unknown): boolean => error instanceof CallTimeoutError
 
 function advice(reason: unknown, renewalError: unknown): string {
   const why = reason instanceof LeaseLostError ? reason.reason : 'expired'
-  if (why === 'revoked') return 'somebody asked for it back; run it again when they are done'
+  if (why === 'revoked') return 'find out who revoked the lease before you run the command again'
   if (why === 'expired' && renewalError !== null && !isTimeout(renewalError))
-    return 'look at the store, then run it again'
+    return 'check the store, then run the command again'
   if (why === 'expired')
-    return 'look at the store and at this host (paused, overloaded?), then run it again, perhaps with a longer --ttl'
+    return 'check the store and whether this host was paused or overloaded, then retry, possibly with a longer --ttl'
   if (why === 'missing')
-    return 'an operator may have freed it by force, or somebody deleted or replaced what the store keeps: find out which, then run it again'
-  if (why === 'taken') return 'an operator may have freed it by force; see who holds it now, then run it again'
-  return 'its work may be incomplete; run it again'
+    return 'check whether the lease was revoked with --force or the store\'s data was deleted or replaced, then retry'
+  if (why === 'taken') return 'the lease may have been revoked with --force; check who holds it now, then retry'
+  return 'the command\'s work may be incomplete; run it again'
 }
 
 const because = (progress: Progress): string =>

@@ -4,14 +4,14 @@ import { usageError } from '../exit.js'
 import { say } from '../output/output.js'
 import { whyNotWritten } from '../output/file-errors.js'
 
-/** How long the end of a run waits for its last lines to be written. */
+/** How long to wait for pending writes at the end of a run. */
 const CLOSE_MS = 2_000
-/** Whoever opens a FIFO that nobody reads waits for a reader, unless told not to. */
+/** Without O_NONBLOCK, opening a FIFO that has no reader would block. */
 const HOW = constants.O_WRONLY | constants.O_APPEND | constants.O_CREAT | constants.O_NONBLOCK | constants.O_NOCTTY
 
 /**
- * A file of JSON lines, each appended by one write, so that several runs can share it. Writing never holds up a run
- * nor ends it: a disk that hangs or is full costs lines, and one message.
+ * The `--json-log` file. Each line is appended with one write, so several runs can share a file. A full or hung disk
+ * loses lines and causes one message, but does not block or fail the run.
  */
 export class Journal {
   readonly #path: string
@@ -41,26 +41,26 @@ export class Journal {
     )
   }
 
-  /** For the moment in which nothing but this can be done; not where a write hangs already. */
+  /** Writes synchronously, for exit handlers. Skipped if a write is pending, because the disk may be hung. */
   writeNow(facts: Readonly<Record<string, unknown>>): void {
     if (this.#pending > 0) return
     try {
       writeSync(this.#fd, this.#bytes(facts))
     } catch {
-      // The end of the process is told by its exit code all the same.
+      // The exit code still reports the failure.
     }
   }
 
-  /** Resolves when all is written, and at the latest after {@link CLOSE_MS}. */
+  /** Waits up to {@link CLOSE_MS} for pending writes, then closes the file. */
   async close(): Promise<void> {
     const done = new AbortController()
     void this.#queue.then(() => done.abort())
     await sleep(systemEnvironment().clock, CLOSE_MS, { signal: done.signal, keepAlive: true })
-    if (this.#pending > 0) this.#failed('no answer from it')
+    if (this.#pending > 0) this.#failed('the write timed out')
     else close(this.#fd)
   }
 
-  /** What was cut off must not swallow the next line. */
+  /** Encodes a record. After a partial write it starts a new line, so that only one record is corrupt. */
   #bytes(facts: Readonly<Record<string, unknown>>): Buffer {
     return Buffer.from(`${this.#isTorn ? '\n' : ''}${JSON.stringify(facts)}\n`)
   }
@@ -68,20 +68,20 @@ export class Journal {
   #written(error: NodeJS.ErrnoException | null, missing: number): void {
     if (!error) this.#isTorn = missing > 0
     if (error) this.#failed(error.code ?? error.message)
-    else if (missing > 0) this.#failed(`its last ${missing} bytes did not fit`)
+    else if (missing > 0) this.#failed(`a line was truncated by ${missing} bytes`)
   }
 
   #failed(why: string): void {
     if (this.#hasFailed) return
     this.#hasFailed = true
-    say(`could not write to --json-log ${this.#path} (${why}): lines are missing there; the run itself is not affected`)
+    say(`could not write to --json-log ${this.#path} (${why}); the log is incomplete, but the run is not affected`)
   }
 }
 
-/** @throws CliError (exit 64) before anything is done: a log that cannot be kept was not meant. */
+/** @throws CliError (exit 64) if the file cannot be opened for appending. */
 export async function openJournal(path: string): Promise<Journal> {
   if (path === '' || path === '-') {
-    throw usageError(`--json-log must be the path of a file, but got ${JSON.stringify(path)} (stdout is the command's)`)
+    throw usageError(`--json-log must be a file path, but got ${JSON.stringify(path)} (the command uses stdout)`)
   }
   const fd = await new Promise<number>((resolve, reject) =>
     open(path, HOW, 0o600, (error, fd) => (error ? reject(refusal(path, error.code)) : resolve(fd))),
@@ -90,4 +90,4 @@ export async function openJournal(path: string): Promise<Journal> {
 }
 
 const refusal = (path: string, code?: string): Error =>
-  usageError(`--json-log must be a file that can be written, but got ${JSON.stringify(path)}: ${whyNotWritten(code)}`)
+  usageError(`--json-log must be a writable file, but got ${JSON.stringify(path)}: ${whyNotWritten(code)}`)

@@ -1,6 +1,6 @@
 import { hostname } from 'node:os'
 import type { LeaseEvent } from '../../core/events.js'
-import { errorMessage } from '../../core/messages.js'
+import { errorMessage } from '../../util/error-message.js'
 import { type Clock, systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import { formatDuration } from '../output/duration.js'
@@ -11,22 +11,19 @@ import { askBack, isFile, type Target } from '../stores/target.js'
 import { WaitLine } from './wait-line.js'
 import { type AttemptEvent, type Obstacle, obstacleOf, Reminders, WaitState } from './wait-state.js'
 
-/** A terminal that stalls does not hold up the command for longer. */
+/** The longest that a stalled terminal can delay the start of the command. */
 const CLEAR_MS = 500
 
 export interface ProgressOptions {
   readonly quiet: boolean
-  /** 0 when it only asks. */
+  /** 0 for a single attempt. */
   readonly waitMs: number
 }
 
-/** Where the question went, for people. A file is one of this host, which a mail about it may not say. */
-export const askedText = (target: Target): string => `asked ${target.place}${isFile(target) ? ` on ${hostname()}` : ''}`
+/** Names the store in a message. A file path comes with the host name, which mail from cron may not show. */
+export const askedText = (target: Target): string => `store: ${target.place}${isFile(target) ? ` on ${hostname()}` : ''}`
 
-/**
- * Tells a person what `run` waits for and whether its lease is well: one line per change, none when nothing changes,
- * and on a terminal one more that is updated in place.
- */
+/** Reports waiting and renewal problems on stderr, one line per change. On a terminal it also shows a status line. */
 export class Progress {
   readonly #target: Target
   readonly #key: string
@@ -50,10 +47,10 @@ export class Progress {
     this.#line = live ? new WaitLine(key, inspect, options.waitMs, this.#clock) : null
   }
 
-  /** Why the last renewal failed, as long as none has succeeded since. */
+  /** The error of the last renewal, or `null` if it succeeded. */
   renewalError: unknown = null
 
-  /** Called when the deadline has moved. */
+  /** Called after each successful renewal. */
   onRenewed: () => void = () => {}
 
   seen(event: LeaseEvent): void {
@@ -63,7 +60,7 @@ export class Progress {
     else if (event.type === 'renewed') this.#renewed()
   }
 
-  /** The wait is over: nothing that is still being looked up is of interest, and the terminal is the command's. */
+  /** Discards pending holder lookups and clears the status line before the command takes over the terminal. */
   async over(): Promise<void> {
     this.#obstacle = null
     if (!this.#line) return
@@ -71,11 +68,11 @@ export class Progress {
     await flushed(CLEAR_MS)
   }
 
-  /** A signal ended the wait. */
+  /** Reports that a signal cancelled the wait. */
   interrupted(signal: string): void {
     if (this.#options.quiet) return
     const waited = formatDuration(this.#clock.now() - this.#began)
-    say(`${signal} ended the wait for ${this.#name} after ${waited}; the command was not started`)
+    say(`${signal} interrupted the wait for ${this.#name} after ${waited}; the command was not started`)
   }
 
   #attempt(event: AttemptEvent): void {
@@ -90,16 +87,16 @@ export class Progress {
 
   #tell(is: Obstacle, was: Obstacle | null): void {
     const { place } = this.#target
-    if (was?.kind === 'unavailable') say(`${place} answers again`)
+    if (was?.kind === 'unavailable') say(`${place} is available again`)
     if (is.kind === 'unavailable')
-      return say(`${place} does not answer (${is.error}); still trying to get ${this.#name}`)
+      return say(`${place} is unavailable (${is.error}); still trying to acquire ${this.#name}`)
     if (is.kind === 'not-ready') {
       this.#isWaiting = true
       return say(
         `${place} is not ready to grant ${this.#name}${forAnother(is.retryAfterMs)}: ${is.why}; waiting${this.#upTo}`,
       )
     }
-    // On a terminal the line that is updated in place shows who comes next.
+    // On a terminal, the status line shows later holders.
     if (this.#isWaiting && this.#line && was?.kind === 'held') return
     void this.#sayHolder(is, this.#isWaiting ? 'still waiting' : 'waiting')
     this.#isWaiting = true
@@ -108,13 +105,13 @@ export class Progress {
   #remind(obstacle: Obstacle, now: number): void {
     const still = `still waiting after ${formatDuration(now - this.#began)}`
     if (obstacle.kind === 'held') void this.#sayHolder(obstacle, still)
-    else say(`${this.#target.place} ${obstacle.kind === 'not-ready' ? 'is not ready' : 'does not answer'}; ${still}`)
+    else say(`${this.#target.place} is ${obstacle.kind === 'not-ready' ? 'not ready' : 'unavailable'}; ${still}`)
   }
 
   async #sayHolder(held: Obstacle & { readonly kind: 'held' }, waiting: string): Promise<void> {
     const { holder } = held
     const holding = await this.#inspect().catch(() => null)
-    // It may have been let go meanwhile: then the grant follows, or a line about the next holder.
+    // Skip the message if the wait ended or the holder changed during the lookup.
     if (this.#obstacle?.kind !== 'held' || this.#obstacle.holder !== holder) return
     const who = holding ? holdingLine(holding) : `${this.#name} is held${holder === undefined ? '' : ` by ${holder}`}`
     const hasHolder = holding === null || holding.state === 'held'
@@ -124,11 +121,11 @@ export class Progress {
 
   #ownHint(): string {
     if (process.env.HOLDFAST_KEY !== this.#key) return ''
-    return '; this process runs under a holdfast that holds a key of that name: leases are not re-entrant'
+    return '; an enclosing holdfast run holds a key with this name, and leases are not reentrant'
   }
 
   #acquired(waitedMs: number): void {
-    if (this.#isWaiting) say(`got ${this.#name} after ${formatDuration(waitedMs)}`)
+    if (this.#isWaiting) say(`acquired ${this.#name} after ${formatDuration(waitedMs)}`)
   }
 
   #risk(error: unknown, remainingMs: number): void {
@@ -136,7 +133,8 @@ export class Progress {
     if (this.#atRisk || this.#options.quiet) return
     this.#atRisk = true
     say(
-      `could not renew the lease on ${this.#name} (${errorMessage(error)}); trying again, it ends in ${formatDuration(remainingMs)}`,
+      `could not renew the lease on ${this.#name} (${errorMessage(error)}); ` +
+        `retrying until it expires in ${formatDuration(remainingMs)}`,
     )
   }
 
@@ -145,7 +143,7 @@ export class Progress {
     this.onRenewed()
     if (!this.#atRisk) return
     this.#atRisk = false
-    say(`renewed the lease on ${this.#name}: all is well again`)
+    say(`renewed the lease on ${this.#name}; it is no longer at risk`)
   }
 
   get #name(): string {
@@ -158,7 +156,7 @@ export class Progress {
   }
 }
 
-/** Less is over before anybody has read it. */
+/** A shorter delay would be over before the user has read the message. */
 const WORTH_TELLING_MS = 1_000
 
 const forAnother = (ms: number): string => (ms < WORTH_TELLING_MS ? '' : ` for another ${formatDuration(ms)}`)

@@ -1,6 +1,6 @@
 import { hostname } from 'node:os'
 import type { LeaseEvent } from '../../core/events.js'
-import { errorMessage } from '../../core/messages.js'
+import { errorMessage } from '../../util/error-message.js'
 import { AcquireTimeoutError, StoreUnavailableError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { LeaseWarning, LossReason } from '../../store.js'
@@ -10,7 +10,7 @@ import type { Ended } from '../process/child.js'
 import type { Journal } from './journal.js'
 import { type Obstacle, WaitState } from './wait-state.js'
 
-/** How a run ended. Part of what users rely on: see `docs/reference/cli.md`. */
+/** How a run ended. These values are public: see docs/guides/running-commands.md. */
 export type Outcome =
   | 'completed'
   | 'lost'
@@ -23,7 +23,7 @@ export type Outcome =
   | 'usage'
   | 'fault'
 
-/** What is asked for; `null` where that could not be made out. */
+/** The lease that the run is for. Fields are `null` until the options have been validated. */
 export interface About {
   readonly namespace: string | null
   readonly key: string | null
@@ -31,8 +31,8 @@ export interface About {
 }
 
 /**
- * What happens to one run, as lines of `--json-log`: one for each change, and its outcome as the last, which tells the
- * exit codes of holdfast from those of the command. Without a journal it only listens.
+ * Tracks the outcome of a run and, with `--json-log`, logs each change. The last line is the outcome, which
+ * distinguishes holdfast's exit codes from the command's.
  */
 export class Report {
   readonly #journal: Journal | null
@@ -59,11 +59,11 @@ export class Report {
     this.#about = { namespace: null, key, store: null }
     this.#clock = clock
     this.#began = clock.now()
-    // A fault of ours ends the process elsewhere: even then the last line says so.
+    // A crash exits without calling conclude(), but the log must still end with an outcome.
     if (journal) process.once('exit', this.#onExit)
   }
 
-  /** From here on it is known what is asked for; `waits`: and that it may be asked for again. */
+  /** Records the validated request. `waits` is false if only one attempt will be made. */
   asks(about: About, waits: boolean): void {
     this.#about = about
     this.#waits = waits
@@ -116,7 +116,7 @@ export class Report {
     this.#write('killing', {})
   }
 
-  /** The watchdog ends the command in our place: we were stopped, or too late. */
+  /** Records that the watchdog is terminating the command because holdfast was stopped or late. */
   overtaken(): void {
     this.#write('watchdog-acting', {})
   }
@@ -132,7 +132,7 @@ export class Report {
     this.#write('ended', { commandExitCode: ended.code, signal: ended.signal })
   }
 
-  /** The command was not protected to its end; the lease may not know of it yet. */
+  /** Records that the lease did not cover the whole command. The lease may not have emitted `lost` yet. */
   lost(reason: LossReason, message: string): void {
     this.#outcome = 'lost'
     this.#message = message
@@ -144,7 +144,7 @@ export class Report {
     this.#signal = signal
   }
 
-  /** It ends with an error that has its own exit code. */
+  /** Derives the outcome from the error that ended the run. */
   failed(error: unknown, exitCode: number | null): void {
     this.#message = errorMessage(error)
     const cause = error instanceof Error ? (error.cause ?? error) : error
@@ -153,7 +153,7 @@ export class Report {
     else this.#outcome = BY_EXIT_CODE[exitCode ?? EXIT.software] ?? 'fault'
   }
 
-  /** The last line. */
+  /** Writes the outcome and closes the log. */
   async conclude(exitCode: number): Promise<void> {
     if (!this.#journal) return
     this.#isConcluded = true
@@ -188,7 +188,7 @@ export class Report {
     }
   }
 
-  /** What every line begins with. The fence as text: JSON readers lose digits of large numbers. */
+  /** Returns the fields common to all lines. The fence is a string because JSON parsers round large numbers. */
   #line(event: string): Record<string, unknown> {
     const fence = this.#fence === null ? null : String(this.#fence)
     const time = isoTime(this.#clock.wall())

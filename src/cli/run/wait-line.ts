@@ -7,10 +7,10 @@ import { controllingTerminal } from '../process/terminal.js'
 import type { Obstacle } from './wait-state.js'
 
 const REFRESH_MS = 1_000
-/** Two holders may have one label: the store is asked again, so that the time shown is that of the present one. */
+/** How often to inspect the key again. Successive holders can share a label, which would leave the hold time stale. */
 const LOOK_MS = 5_000
 
-/** The one line that a terminal shows while `run` waits: how long, for whom, and how long that one has had the key. */
+/** The terminal status line shown while waiting: the time waited, the holder, and how long it has held the key. */
 export class WaitLine {
   readonly #key: string
   readonly #inspect: () => Promise<Holding | null>
@@ -18,9 +18,9 @@ export class WaitLine {
   readonly #clock: Clock
   readonly #began: number
   #obstacle: Obstacle | null = null
-  /** When the present holder got the key, on our clock. */
+  /** When the current holder acquired the key, on the local clock. */
   #heldSince: number | null = null
-  /** When the store said that it will be ready, on our clock. */
+  /** When the store expects to be ready, on the local clock. */
   #readyAt = 0
   #lookedAt = Number.NEGATIVE_INFINITY
   readonly #terminal = controllingTerminal()
@@ -56,7 +56,7 @@ export class WaitLine {
     if (this.#isOver || !this.#obstacle) return
     void this.#look(this.#obstacle)
     this.#timer = this.#clock.timer(REFRESH_MS, () => this.#refresh())
-    // A job in the background must not write into what is typed to another.
+    // A background job must not overwrite the line that the user is typing.
     if (this.#terminal?.isForeground() === false) return
     showStatus(fitted(printable(this.#text(this.#obstacle)), terminalWidth()))
   }
@@ -74,10 +74,10 @@ export class WaitLine {
     const now = this.#clock.now()
     const limit = this.#waitMs === Number.POSITIVE_INFINITY ? '' : ` of ${formatDuration(this.#waitMs)}`
     const waiting = `holdfast: waiting ${seconds(now - this.#began)}${limit} for ${JSON.stringify(this.#key)}`
-    if (obstacle.kind === 'unavailable') return `${waiting}: the store does not answer`
+    if (obstacle.kind === 'unavailable') return `${waiting}: the store is unavailable`
     if (obstacle.kind === 'not-ready') {
       const left = this.#readyAt - now
-      // The reason stands above, and tells of the moment when it was given.
+      // Prefer a countdown: the reason has already been printed, and the times in it go out of date.
       return `${waiting}: ${left < 1_000 ? obstacle.why : `the store is not ready, ${seconds(left)} to go`}`
     }
     const by = obstacle.holder === undefined ? '' : ` by ${obstacle.holder}`
@@ -86,5 +86,5 @@ export class WaitLine {
   }
 }
 
-/** Nothing below a second: it would only flicker. */
+/** Rounds down to whole seconds to avoid flicker. */
 const seconds = (ms: number): string => (ms < 1_000 ? '0s' : formatDuration(Math.floor(ms / 1_000) * 1_000))

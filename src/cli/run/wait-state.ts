@@ -1,5 +1,5 @@
 import type { LeaseEvent } from '../../core/events.js'
-import { errorMessage } from '../../core/messages.js'
+import { errorMessage } from '../../util/error-message.js'
 
 export type AttemptEvent = LeaseEvent & { readonly type: 'attempt' }
 
@@ -9,17 +9,17 @@ export type Obstacle =
   | { readonly kind: 'not-ready'; readonly why: string; readonly retryAfterMs: number }
   | { readonly kind: 'unavailable'; readonly error: string }
 
-/** The holders of a busy key change faster than anybody reads. */
+/** The minimum interval between reports of a new holder, so that a busy key does not flood the log. */
 const HOLDERS_GAP_MS = 5_000
-/** A store that will be ready so much later than it said, and says why, was restarted once more. */
+/** If the store's ready time slips by more than this and its reason changes, it has restarted again. */
 const LATER_MS = 1_000
 
-/** What a wait looks like, from one answer of the store to the next, and whether that is worth telling. */
+/** Decides which failed acquire attempts are worth reporting. */
 export class WaitState {
   #told: Obstacle | null = null
   #toldAt = Number.NEGATIVE_INFINITY
 
-  /** What stands in the way now, if it is something else than was told last. `was` is what was told. */
+  /** Returns the current obstacle and the last reported one, or `null` if there is no change to report. */
   changed(event: AttemptEvent, now: number): { readonly is: Obstacle; readonly was: Obstacle | null } | null {
     const is = obstacleOf(event)
     const was = this.#told
@@ -36,7 +36,7 @@ export class WaitState {
   }
 }
 
-/** `null` for a grant, and where the first question had no answer: that ends the wait, and is told as its end. */
+/** Returns `null` for a grant, and if the store is unavailable on the first attempt, which is reported as an error. */
 export function obstacleOf(event: AttemptEvent): Obstacle | null {
   switch (event.outcome) {
     case 'granted':
@@ -44,21 +44,21 @@ export function obstacleOf(event: AttemptEvent): Obstacle | null {
     case 'held':
       return { kind: 'held', holder: event.holder }
     case 'not-ready':
-      return { kind: 'not-ready', why: event.why ?? 'it does not say why', retryAfterMs: event.retryAfterMs ?? 0 }
+      return { kind: 'not-ready', why: event.why ?? 'no reason given', retryAfterMs: event.retryAfterMs ?? 0 }
     case 'unavailable':
       return event.attempt === 1 ? null : { kind: 'unavailable', error: errorMessage(event.error) }
   }
 }
 
-/** The words of a failure may differ each time, and tell nothing new. */
+/** Ignores error messages, which can vary between attempts during one outage. */
 const isSame = (one: Obstacle, other: Obstacle): boolean =>
   one.kind === 'held' && other.kind === 'held' ? one.holder === other.holder : one.kind === other.kind
 
-/** A wait that goes on is told again after this long, then after twice as long each time, up to the last. */
+/** The delay before the first reminder. It doubles each time, up to the maximum. */
 const REMIND_MS = 60_000
 const REMIND_AT_MOST_MS = 3_600_000
 
-/** When whoever reads the log of a job that should have been done long ago is told once more what it waits for. */
+/** Schedules "still waiting" messages during a long wait. */
 export class Reminders {
   #after = REMIND_MS
   #at: number
@@ -67,7 +67,7 @@ export class Reminders {
     this.#at = began + REMIND_MS
   }
 
-  /** True once each time that it is due. */
+  /** Returns true if a reminder is due, and schedules the next one. */
   due(now: number): boolean {
     if (now < this.#at) return false
     this.#after = Math.min(this.#after * 2, REMIND_AT_MOST_MS)
