@@ -66,7 +66,7 @@ function failed(error: unknown): number {
 
 async function exit(code: number): Promise<never> {
   await flushed(FLUSH_MS)
-  const { leaveTerminal } = await import('./process/leave-terminal.js')
+  const { leaveTerminal } = await import('./process/terminal.js')
   leaveTerminal(code)
   process.exit(code)
 }
@@ -77,7 +77,7 @@ let hasCrashed = false
 async function crashed(error: unknown): Promise<void> {
   if (hasCrashed) return
   hasCrashed = true
-  const { killEverything } = await import('./run/hold.js')
+  const { killEverything } = await import('./run/supervise.js')
   try {
     await killEverything()
   } finally {

@@ -10,24 +10,24 @@ import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { formatDuration } from './output/duration.js'
 import { flushed, leaveStderrAlone, say } from './output/output.js'
 import { removeGroup } from './process/cgroup.js'
-import { sayNotEnded } from './process/ending.js'
 import type { ProcessInfo } from './process/processes.js'
-import { Tree } from './process/tree.js'
+import { reportSurvivors } from './process/terminate.js'
+import { ProcessTree } from './process/tree.js'
 import { Guard, type GuardEvents } from './run/guard.js'
 import type { Plan } from './run/plan.js'
-import { ACTING, decodeOrders, SENTINEL_DONE, SENTINEL_PIPE, type WatchdogOrders } from './watchdog-orders.js'
+import { ACTING, BACKUP_DONE, BACKUP_PIPE, decodeOrders, type WatchdogOrders } from './watchdog/protocol.js'
 
 /** How long to wait for stderr to drain before exiting. */
 const FLUSH_MS = 500
 /** Delay before a final scan. A command that was being spawned when holdfast died briefly has no cookie. */
-const LAST_LOOK_MS = 50
+const FINAL_SCAN_DELAY_MS = 50
 const STDOUT = 1
 /** A smaller change of the deadline is a resend of the same orders, not a renewal. */
-const RENEWED_MS = 10
+const MIN_RENEWAL_MS = 10
 const { clock, host } = systemEnvironment()
 
 /** The state of the lease as last reported by holdfast. */
-class ToldLease {
+class ReportedLease {
   readonly #abort = new AbortController()
   deadline = Number.POSITIVE_INFINITY
 
@@ -45,16 +45,16 @@ class ToldLease {
 }
 
 leaveStderrAlone()
-const lease = new ToldLease()
+const lease = new ReportedLease()
 let orders: WatchdogOrders | null = null
 let guard: Guard | null = null
-let tree: Tree | null = null
+let tree: ProcessTree | null = null
 let isActing = false
-let isAlone = false
-let isLastLook = false
+let isOrphaned = false
+let isFinalScan = false
 
-function told(line: string): void {
-  answer('')
+function handleOrders(line: string): void {
+  reply('')
   if (isActing) return
   const before = orders
   orders = decodeOrders(line)
@@ -62,20 +62,20 @@ function told(line: string): void {
   const end = killAt === null ? deadline : killAt + plan.marginMs
   lease.deadline = clock.now() + end - host.now()
   if (guard && before?.killAt === killAt && before.root.pid === orders.root.pid) {
-    guard.look()
+    guard.check()
     // Record the current processes, so that they can still be found if they later detach from the command.
-    if (!isActing && deadline > before.deadline + RENEWED_MS) tree?.members()
+    if (!isActing && deadline > before.deadline + MIN_RENEWAL_MS) tree?.members()
     return
   }
   guard?.stop()
-  if (before?.root.pid !== orders.root.pid) tree = new Tree(orders.root)
-  watch(orders, events(orders))
+  if (before?.root.pid !== orders.root.pid) tree = new ProcessTree(orders.root)
+  watch(orders, createEvents(orders))
 }
 
-function watch(to: WatchdogOrders, events: GuardEvents): void {
-  tree ??= new Tree(to.root)
-  guard = new Guard(lease, clock, laterPlan(to), tree, events, { waitsForCommand: false })
-  void guard.allDead.then(over)
+function watch(current: WatchdogOrders, events: GuardEvents): void {
+  tree ??= new ProcessTree(current.root)
+  guard = new Guard(lease, clock, delayPlan(current), tree, events, { waitsForCommand: false })
+  void guard.terminated.then(finish)
 }
 
 /**
@@ -83,25 +83,25 @@ function watch(to: WatchdogOrders, events: GuardEvents): void {
  * by an eighth. If holdfast is already terminating the command, there is no TERM and KILL is delayed by half the
  * margin.
  */
-function laterPlan({ plan, killAt }: WatchdogOrders): Plan {
+function delayPlan({ plan, killAt }: WatchdogOrders): Plan {
   if (killAt !== null) return { ...plan, marginMs: plan.marginMs / 2, graceMs: 0 }
   return { ...plan, marginMs: (plan.marginMs * 7) / 8, graceMs: Math.max(plan.graceMs - plan.marginMs / 8, 0) }
 }
 
-const events = ({ key, holdfast, killAt }: WatchdogOrders): GuardEvents => ({
+const createEvents = ({ key, holdfast, killAt }: WatchdogOrders): GuardEvents => ({
   deadlineMoved: () => {},
   terminating: (killInMs) => {
-    act()
+    announceAction()
     say(
       `holdfast (pid ${holdfast}) is not responding and the lease on ${JSON.stringify(key)} is about to expire; ` +
         `sent SIGTERM to the command, SIGKILL follows in ${formatDuration(killInMs)}`,
     )
   },
   killing: () => {
-    const isNews = isAlone || (!isActing && killAt === null)
-    act()
-    const why = isAlone ? 'exited unexpectedly' : 'is not responding'
-    if (isNews)
+    const shouldReport = isOrphaned || (!isActing && killAt === null)
+    announceAction()
+    const why = isOrphaned ? 'exited unexpectedly' : 'is not responding'
+    if (shouldReport)
       say(
         `holdfast (pid ${holdfast}) ${why}; ` +
           `sent SIGKILL to its command, which must not run without the lease on ${JSON.stringify(key)}`,
@@ -109,34 +109,34 @@ const events = ({ key, holdfast, killAt }: WatchdogOrders): GuardEvents => ({
   },
 })
 
-const SILENT: GuardEvents = { deadlineMoved: () => {}, terminating: () => {}, killing: () => {} }
+const IGNORE_EVENTS: GuardEvents = { deadlineMoved: () => {}, terminating: () => {}, killing: () => {} }
 
 /** Notifies holdfast before any signal is sent, so that it does not mistake the termination for a normal exit. */
-function act(): void {
+function announceAction(): void {
   isActing = true
-  answer(ACTING)
+  reply(ACTING)
 }
 
-async function over(seen: readonly ProcessInfo[]): Promise<void> {
-  if (isAlone && orders && !isLastLook) {
-    isLastLook = true
-    await sleep(clock, LAST_LOOK_MS, { keepAlive: true })
-    return watch(orders, SILENT)
+async function finish(survivors: readonly ProcessInfo[]): Promise<void> {
+  if (isOrphaned && orders && !isFinalScan) {
+    isFinalScan = true
+    await sleep(clock, FINAL_SCAN_DELAY_MS, { keepAlive: true })
+    return watch(orders, IGNORE_EVENTS)
   }
-  sayNotEnded(seen)
-  if (isAlone && orders && orders.root.cgroup !== null) removeGroup(orders.root.cgroup)
-  tryWrite(SENTINEL_PIPE, SENTINEL_DONE)
+  reportSurvivors(survivors)
+  if (isOrphaned && orders && orders.root.cgroup !== null) removeGroup(orders.root.cgroup)
+  tryWrite(BACKUP_PIPE, BACKUP_DONE)
   await flushed(FLUSH_MS)
   process.exit(0)
 }
 
-function abandoned(): void {
-  isAlone = true
+function handleParentExit(): void {
+  isOrphaned = true
   lease.abandon()
   if (!guard) process.exit(0)
 }
 
-const answer = (word: string): void => tryWrite(STDOUT, `${word}\n`)
+const reply = (word: string): void => tryWrite(STDOUT, `${word}\n`)
 
 function tryWrite(fd: number, text: string): void {
   try {
@@ -154,13 +154,13 @@ const [, , line] = process.argv
 if (line === undefined) {
   let text = ''
   const stdin = new Socket({ fd: 0 })
-  stdin.setEncoding('utf8').on('data', (piece: string) => {
-    const lines = (text + piece).split('\n')
+  stdin.setEncoding('utf8').on('data', (chunk: string) => {
+    const lines = (text + chunk).split('\n')
     text = lines.pop() ?? ''
-    for (const each of lines) told(each)
+    for (const each of lines) handleOrders(each)
   })
-  stdin.on('error', abandoned).on('close', abandoned).on('end', abandoned)
+  stdin.on('error', handleParentExit).on('close', handleParentExit).on('end', handleParentExit)
 } else {
-  told(line)
-  abandoned()
+  handleOrders(line)
+  handleParentExit()
 }

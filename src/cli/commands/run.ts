@@ -3,24 +3,22 @@ import type { Lease } from '../../core/lease.js'
 import { createLeases, type Leases } from '../../core/leases.js'
 import { type AcquireOptions, DEFAULTS, type LeasesOptions } from '../../core/options.js'
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
-import { asUsage } from '../exit.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, StoreTraits, WarningListener } from '../../store.js'
-import { CliError, EXIT, exitCodeOf, exitOfSignal, nameOfSignal, usageError } from '../exit.js'
+import { asUsage, CliError, EXIT, exitCodeOf, exitOfSignal, nameOfSignal, usageError } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { formatDuration, parseDuration, parseDurationOrForever } from '../output/duration.js'
 import { holdingLine } from '../output/holdings.js'
 import { leaveStderrAlone, say } from '../output/output.js'
+import { has, optionOf, type Parsed } from '../parser/args.js'
 import { Cgroup } from '../process/cgroup.js'
-import { refuseMangledArguments, refuseWindows } from '../process/child.js'
-import { Interrupted, Signals } from '../process/signals.js'
-import { hold } from '../run/hold.js'
-import type { Journal } from '../run/journal.js'
-import { type Plan, planOf } from '../run/plan.js'
-import { askedText, Progress } from '../run/progress.js'
-import { type Lengths, planFor, refuseWhatStoreCannot } from '../run/relations.js'
+import { assertSupportedPlatform, assertUtf8Arguments } from '../process/child.js'
+import { InterruptedError, Signals } from '../process/signals.js'
+import type { JsonLog } from '../run/json-log.js'
+import { assertStoreSupports, createPlan, type Durations, fitPlan, type Plan } from '../run/plan.js'
+import { formatStore, Progress } from '../run/progress.js'
 import { Report } from '../run/report.js'
+import { superviseCommand } from '../run/supervise.js'
 import { askBack, longerTtl, openStore, suggest, type Target, targetOf } from '../stores/target.js'
 import { checkInitProcess, checkNestedNamespace, printWarning } from '../warnings.js'
 import { closedSoon, keyOf } from './common.js'
@@ -28,7 +26,7 @@ import { closedSoon, keyOf } from './common.js'
 interface Request {
   readonly key: string
   readonly target: Target
-  readonly lengths: Lengths
+  readonly durations: Durations
   readonly plan: Plan
   readonly label: string | undefined
   readonly waitMs: number
@@ -39,7 +37,7 @@ interface Request {
   readonly trustRestart: boolean
 }
 
-const TRUSTS_RESTART =
+const TRUST_RESTART_NOTICE =
   '--trust-restart skips the restart grace period: if the server lost its leases in a restart, ' +
   'a key can have two holders; for development only'
 const SHORT_TTL_MS = 6_000
@@ -47,11 +45,11 @@ const PRECONNECT_TIMEOUT_MS = 2_000
 
 /** `holdfast run`: acquires the lease, holds it while the command runs, and returns the exit code. */
 export async function run(parsed: Parsed): Promise<number> {
-  const report = new Report(await journalOf(parsed), systemEnvironment().clock, parsed.positionals[0] ?? null)
+  const report = new Report(await openLog(parsed), systemEnvironment().clock, parsed.positionals[0] ?? null)
   let exitCode: number = EXIT.software
   let metrics: MetricsFile | undefined
   try {
-    metrics = await metricsOf(parsed)
+    metrics = await openMetrics(parsed)
     exitCode = await runOnce(parsed, report, metrics)
     return exitCode
   } catch (error) {
@@ -66,23 +64,25 @@ export async function run(parsed: Parsed): Promise<number> {
 }
 
 /** Opens the log before other options are validated, so that it records usage errors too. */
-async function journalOf(parsed: Parsed): Promise<Journal | null> {
+async function openLog(parsed: Parsed): Promise<JsonLog | null> {
   const path = optionOf(parsed, 'json-log')
-  return path === undefined ? null : (await import('../run/journal.js')).openJournal(path)
+  return path === undefined ? null : (await import('../run/json-log.js')).openJsonLog(path)
 }
 
-async function metricsOf(parsed: Parsed): Promise<MetricsFile | undefined> {
+async function openMetrics(parsed: Parsed): Promise<MetricsFile | undefined> {
   const path = optionOf(parsed, 'metrics-file')
-  return path === undefined ? undefined : (await import('../metrics/metrics-file.js')).metricsFile(path, keyOf(parsed))
+  return path === undefined
+    ? undefined
+    : (await import('../metrics/metrics-file.js')).openMetricsFile(path, keyOf(parsed))
 }
 
 async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | undefined): Promise<number> {
-  refuseWindows()
-  refuseMangledArguments(process.argv)
-  const request = requestOf(parsed)
-  const { key, target, lengths, waitMs, quiet } = request
+  assertSupportedPlatform()
+  assertUtf8Arguments(process.argv)
+  const request = parseRequest(parsed)
+  const { key, target, durations, waitMs, quiet } = request
   const namespace = target.namespace ?? DEFAULTS.namespace
-  report.asks({ namespace, key, store: target.place }, waitMs > 0)
+  report.setSubject({ namespace, key, store: target.place }, waitMs > 0)
   const signals = new Signals()
   leaveStderrAlone()
   const onWarning: WarningListener = (warning) => {
@@ -95,18 +95,18 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   // Fail before waiting if control groups are unavailable. The real group is created once the lease is held.
   newGroup()?.remove()
   const store = await openStore(target, { trustRestart: request.trustRestart })
-  refuseWhatStoreCannot(lengths, store, longerTtl(target))
-  if (request.trustRestart && !quiet) say(TRUSTS_RESTART)
+  assertStoreSupports(durations, store, longerTtl(target))
+  if (request.trustRestart && !quiet) say(TRUST_RESTART_NOTICE)
   const progress = new Progress(target, key, () => leases.inspect(key), { quiet, waitMs })
   const observe: Observe = (event) => {
-    report.seen(event)
+    report.observe(event)
     metrics?.observe(event)
-    progress.seen(event)
+    progress.observe(event)
   }
   const leases: Leases = asUsage(() => createLeases(store, { ...leasesOptions(request), observe, onWarning }))
   // A failed release has already been reported, and the lease expires after its TTL.
   const close = () => leases.close().catch(() => {})
-  await preconnect(store, lengths.ttlMs, signals.interrupted)
+  await preconnect(store, durations.ttlMs, signals.interrupted)
   let cgroup: Cgroup | null = null
   try {
     const lease = await acquire(leases, request, signals, { progress, report, traits: store.traits })
@@ -118,12 +118,12 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
       HOLDFAST_STORE: request.inheritStore ? target.url : 'refuse:',
       HOLDFAST_PARENT_NAMESPACE: namespace,
     }
-    return await hold({
+    return await superviseCommand({
       lease,
       cgroup,
       command: parsed.command,
       env,
-      plan: await planUnder(lease, request),
+      plan: await fitPlanOrRelease(lease, request),
       signals,
       progress,
       report,
@@ -149,13 +149,16 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
 async function preconnect(store: Store, ttlMs: number, signal: AbortSignal): Promise<void> {
   if (store.traits.scope !== 'network' || ttlMs >= SHORT_TTL_MS) return
   const { clock } = systemEnvironment()
-  await Promise.race([store.probe({ signal }).catch(() => {}), sleep(clock, PRECONNECT_TIMEOUT_MS, { signal, keepAlive: true })])
+  await Promise.race([
+    store.probe({ signal }).catch(() => {}),
+    sleep(clock, PRECONNECT_TIMEOUT_MS, { signal, keepAlive: true }),
+  ])
 }
 
 /** Adapts the plan to the granted TTL. Releases the lease and throws if that TTL is too short. */
-async function planUnder(lease: Lease, { lengths, plan }: Request): Promise<Plan> {
+async function fitPlanOrRelease(lease: Lease, { durations, plan }: Request): Promise<Plan> {
   try {
-    return planFor(lease.ttlMs, lengths, plan)
+    return fitPlan(lease.ttlMs, durations, plan)
   } catch (error) {
     await lease.release()
     throw error
@@ -169,7 +172,7 @@ async function acquire(
   signals: Signals,
   { progress, report, traits }: { readonly progress: Progress; readonly report: Report; readonly traits: StoreTraits },
 ): Promise<Lease | number> {
-  const interrupted = ({ number }: Interrupted): number => {
+  const interrupted = ({ number }: InterruptedError): number => {
     const signal = nameOfSignal(number)
     report.interrupted(signal)
     progress.interrupted(signal)
@@ -177,14 +180,14 @@ async function acquire(
   }
   try {
     const lease = await leases.acquire(request.key, acquireOptions(request, signals.interrupted, traits))
-    await progress.over()
+    await progress.endWait()
     // Treat a signal that coincides with the grant as having cancelled the wait.
     if (!signals.interrupted.aborted) return lease
     await lease.release()
-    return interrupted(signals.interrupted.reason as Interrupted)
+    return interrupted(signals.interrupted.reason as InterruptedError)
   } catch (error) {
-    await progress.over()
-    if (error instanceof Interrupted) return interrupted(error)
+    await progress.endWait()
+    if (error instanceof InterruptedError) return interrupted(error)
     if (error instanceof LeaseLostError || exitCodeOf(error) !== EXIT.held) throw error
     if (!(error instanceof AcquireTimeoutError)) throw notReadyError(error as Error, request)
     const { quiet, conflictExitCode } = request
@@ -193,7 +196,7 @@ async function acquire(
       report.failed(error, conflictExitCode)
       return EXIT.ok
     }
-    throw new CliError(await conflict(error, leases, request), { exitCode: conflictExitCode, cause: error })
+    throw new CliError(await describeConflict(error, leases, request), { exitCode: conflictExitCode, cause: error })
   }
 }
 
@@ -210,36 +213,43 @@ function notReadyError(error: Error, { waitMs, conflictExitCode, notReadyExitCod
   return new CliError(`${error.message}; ${advice}`, { exitCode, cause: error })
 }
 
-async function conflict(error: AcquireTimeoutError, leases: Leases, { key, target, waitMs }: Request): Promise<string> {
+async function describeConflict(
+  error: AcquireTimeoutError,
+  leases: Leases,
+  { key, target, waitMs }: Request,
+): Promise<string> {
   const holding = await leases.inspect(key).catch(() => null)
   const by = error.holder === undefined ? '' : ` by ${error.holder}`
   // The key may have changed hands since the last attempt. Report the holder that the attempt saw.
-  const who = holding && holding.label === error.holder ? holdingLine(holding) : `${JSON.stringify(key)} was held${by}`
+  const status =
+    holding && holding.label === error.holder ? holdingLine(holding) : `${JSON.stringify(key)} was held${by}`
   const waited = waitMs > 0 ? `; waited ${formatDuration(error.waitedMs)}` : ''
   const isKept = holding?.state === 'kept'
-  const ask = isKept ? `free it at your own risk: ${suggest(target, 'revoke', key, '--force')}` : askBack(target, key)
-  return `${who}${waited} (${askedText(target)}); ${waitAdvice(waitMs)}, or ${ask}`
+  const revokeAdvice = isKept
+    ? `free it at your own risk: ${suggest(target, 'revoke', key, '--force')}`
+    : askBack(target, key)
+  return `${status}${waited} (${formatStore(target)}); ${waitAdvice(waitMs)}, or ${revokeAdvice}`
 }
 
-function requestOf(parsed: Parsed): Request {
+function parseRequest(parsed: Parsed): Request {
   const key = keyOf(parsed)
-  const length = (name: string) => {
+  const duration = (name: string) => {
     const text = optionOf(parsed, name)
     return text === undefined ? undefined : parseDuration(`--${name}`, text)
   }
-  const lengths = {
-    ttlMs: length('ttl') ?? DEFAULTS.ttlMs,
-    graceMs: length('grace'),
-    lockDelayMs: length('lock-delay') ?? DEFAULTS.lockDelayMs,
-    minHoldMs: length('min-hold') ?? 0,
+  const durations = {
+    ttlMs: duration('ttl') ?? DEFAULTS.ttlMs,
+    graceMs: duration('grace'),
+    lockDelayMs: duration('lock-delay') ?? DEFAULTS.lockDelayMs,
+    minHoldMs: duration('min-hold') ?? 0,
   }
   return {
     key,
     target: targetOf(parsed),
-    lengths,
-    plan: planOf(lengths.ttlMs, lengths.graceMs),
+    durations,
+    plan: createPlan(durations.ttlMs, durations.graceMs),
     label: optionOf(parsed, 'label'),
-    waitMs: waitOf(parsed),
+    waitMs: parseWait(parsed),
     conflictExitCode: exitCodeOption(parsed, 'conflict-exit-code', '--conflict-exit-code (-E)') ?? EXIT.held,
     notReadyExitCode: exitCodeOption(parsed, 'not-ready-exit-code'),
     inheritStore: !has(parsed, 'no-inherit-store'),
@@ -248,25 +258,25 @@ function requestOf(parsed: Parsed): Request {
   }
 }
 
-function leasesOptions({ target, lengths, label }: Request): LeasesOptions {
-  const { ttlMs, lockDelayMs } = lengths
+function leasesOptions({ target, durations, label }: Request): LeasesOptions {
+  const { ttlMs, lockDelayMs } = durations
   const { namespace } = target
   return { ttlMs, lockDelayMs, ...(namespace !== undefined && { namespace }), ...(label !== undefined && { label }) }
 }
 
 // The lease must not be freed when holdfast alone dies. WatchdogLink later ties it to the command and the watchdogs.
 const acquireOptions = (
-  { waitMs, lengths }: Request,
+  { waitMs, durations }: Request,
   signal: AbortSignal,
   { detachable }: StoreTraits,
 ): AcquireOptions => ({
   waitMs,
-  minHoldMs: lengths.minHoldMs,
+  minHoldMs: durations.minHoldMs,
   ...(detachable && { life: 'outlives-process' }),
   signal,
 })
 
-function waitOf(parsed: Parsed): number {
+function parseWait(parsed: Parsed): number {
   const wait = optionOf(parsed, 'wait')
   if (!has(parsed, 'no-wait'))
     return wait === undefined ? Number.POSITIVE_INFINITY : parseDurationOrForever('--wait', wait)

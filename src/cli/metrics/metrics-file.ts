@@ -6,11 +6,11 @@ import { CliError, EXIT, usageError } from '../exit.js'
 import { say } from '../output/output.js'
 import type { Outcome } from '../run/report.js'
 import { RunMetrics } from './run-metrics.js'
-import { parse, textOf, type Values } from './textfile.js'
+import { formatTextfile, parseTextfile, type Values } from './textfile.js'
 
 const SUFFIX = '.prom'
 /** Errors that indicate a wrong path. Others, such as a full disk, must not prevent the job from running. */
-const MISTAKES = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'EROFS', 'ELOOP', 'ENAMETOOLONG']
+const PATH_ERRORS = ['ENOENT', 'ENOTDIR', 'EACCES', 'EPERM', 'EROFS', 'ELOOP', 'ENAMETOOLONG']
 
 export interface MetricsFile {
   readonly observe: Observe
@@ -22,40 +22,38 @@ export interface MetricsFile {
  * Records the metrics of a run for node_exporter's textfile collector.
  * @throws CliError (exit 64) if the path is invalid or not writable.
  */
-export function metricsFile(given: string, key: string): MetricsFile {
-  const path = checked(given)
+export function openMetricsFile(given: string, key: string): MetricsFile {
+  const path = validatePath(given)
   const metrics = new RunMetrics({ file: basename(path, SUFFIX), key }, systemEnvironment().clock)
   return {
-    observe: (event) => metrics.seen(event),
+    observe: (event) => metrics.observe(event),
     write: (outcome, exitCode) => {
       // A usage error does not count as a run.
       if (outcome === 'usage') return
-      const how = outcome === 'completed' && exitCode !== EXIT.ok ? 'failed' : outcome
+      const runOutcome = outcome === 'completed' && exitCode !== EXIT.ok ? 'failed' : outcome
       try {
-        replace(path, textOf(metrics.families(how, exitCode, readBefore(path))))
+        replace(path, formatTextfile(metrics.families(runOutcome, exitCode, readPrevious(path))))
       } catch (error) {
-        say(`could not write metrics to ${quote(given)} (${codeOf(error)}); this run is not counted`)
+        say(`could not write metrics to ${quote(given)} (${errorCode(error)}); this run is not counted`)
       }
     },
   }
 }
 
 /** Returns the absolute path, after checking that a file can be created in its directory. */
-function checked(given: string): string {
+function validatePath(given: string): string {
   const path = resolve(given)
   if (!given.endsWith(SUFFIX) || basename(path) === SUFFIX) {
-    throw usageError(
-      `--metrics-file must end in ${SUFFIX} for node_exporter to read it, but got ${quote(given)}`,
-    )
+    throw usageError(`--metrics-file must end in ${SUFFIX} for node_exporter to read it, but got ${quote(given)}`)
   }
   try {
-    const there = statSync(path, { throwIfNoEntry: false })
-    if (there && !there.isFile()) throw usageError(`--metrics-file must be a regular file, but got ${quote(given)}`)
-    unlinkSync(newFile(dirname(path), ''))
+    const stats = statSync(path, { throwIfNoEntry: false })
+    if (stats && !stats.isFile()) throw usageError(`--metrics-file must be a regular file, but got ${quote(given)}`)
+    unlinkSync(writeTemporaryFile(dirname(path), ''))
   } catch (error) {
     if (error instanceof CliError) throw error
-    const code = codeOf(error)
-    if (!MISTAKES.includes(code)) return path
+    const code = errorCode(error)
+    if (!PATH_ERRORS.includes(code)) return path
     throw usageError(
       `--metrics-file ${quote(given)} cannot be written: its directory must exist and be writable (${code})`,
       { cause: error },
@@ -65,21 +63,21 @@ function checked(given: string): string {
 }
 
 /** Reads the previous counters. They are only informational, so an unreadable file resets them. */
-function readBefore(path: string): Values {
-  const anew = (why: string): Values => {
+function readPrevious(path: string): Values {
+  const reset = (why: string): Values => {
     say(`could not read previous metrics from ${quote(path)} (${why}); counters restart at 0`)
     return new Map()
   }
   try {
-    return parse(readFileSync(path, 'utf8')) ?? anew('the file is corrupt or was not written by holdfast')
+    return parseTextfile(readFileSync(path, 'utf8')) ?? reset('the file is corrupt or was not written by holdfast')
   } catch (error) {
-    return codeOf(error) === 'ENOENT' ? new Map() : anew(codeOf(error))
+    return errorCode(error) === 'ENOENT' ? new Map() : reset(errorCode(error))
   }
 }
 
 /** Replaces the file atomically. */
 function replace(path: string, text: string): void {
-  const temporary = newFile(dirname(path), text)
+  const temporary = writeTemporaryFile(dirname(path), text)
   try {
     renameSync(temporary, path)
   } catch (error) {
@@ -89,8 +87,8 @@ function replace(path: string, text: string): void {
 }
 
 /** Creates a file with a name that the collector ignores. It is world-readable, as exporters run as another user. */
-function newFile(folder: string, text: string): string {
-  const path = join(folder, `.holdfast-${systemEnvironment().random.id()}.tmp`)
+function writeTemporaryFile(directory: string, text: string): string {
+  const path = join(directory, `.holdfast-${systemEnvironment().random.id()}.tmp`)
   const file = openSync(path, 'wx', 0o644)
   try {
     writeFileSync(file, text)
@@ -103,5 +101,5 @@ function newFile(folder: string, text: string): string {
   return path
 }
 
-const codeOf = (error: unknown): string => (error as NodeJS.ErrnoException).code ?? String(error)
+const errorCode = (error: unknown): string => (error as NodeJS.ErrnoException).code ?? String(error)
 const quote = (text: string): string => JSON.stringify(text)

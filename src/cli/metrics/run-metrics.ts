@@ -1,8 +1,8 @@
 import type { LeaseEvent } from '../../core/events.js'
 import { METRICS, type Metric, samplesOf } from '../../metrics/table.js'
 import type { Clock } from '../../runtime/environment.js'
-import { Tally } from './tally.js'
-import { type Family, type Labels, seriesOf, type Values } from './textfile.js'
+import { Counters } from './counters.js'
+import { type Family, formatSeries, type Labels, type Values } from './textfile.js'
 
 export const OUTCOMES = [
   'completed',
@@ -46,7 +46,7 @@ export const RUN_METRICS = {
 export class RunMetrics {
   readonly #labels: Labels
   readonly #clock: Clock
-  readonly #tally: Tally
+  readonly #counters: Counters
   readonly #startedAt: number
   readonly #start: number
   #acquired = false
@@ -57,16 +57,16 @@ export class RunMetrics {
   constructor(labels: Labels, clock: Clock) {
     this.#labels = labels
     this.#clock = clock
-    this.#tally = new Tally(labels)
+    this.#counters = new Counters(labels)
     this.#startedAt = clock.now()
     this.#start = clock.wall() / 1000
   }
 
-  seen(event: LeaseEvent): void {
+  observe(event: LeaseEvent): void {
     for (const sample of samplesOf(event)) {
       const metric = METRICS[sample.metric]
-      if ('seconds' in sample) this.#tally.measure(metric, sample.seconds)
-      else this.#tally.count(metric, 'label' in sample ? sample.label : undefined)
+      if ('seconds' in sample) this.#counters.measure(metric, sample.seconds)
+      else this.#counters.count(metric, 'label' in sample ? sample.label : undefined)
       if (sample.metric === 'acquired') this.#acquired = true
       if (sample.metric === 'wait') this.#waitSeconds = sample.seconds
       if (sample.metric === 'hold') this.#holdSeconds = sample.seconds
@@ -75,19 +75,19 @@ export class RunMetrics {
   }
 
   /** Returns the metric families to write, given the values already in the file. */
-  families(outcome: RunOutcome, exitCode: number, before: Values): Family[] {
+  families(outcome: RunOutcome, exitCode: number, previous: Values): Family[] {
     const { runs, success, ...last } = RUN_METRICS
     const end = this.#clock.wall() / 1000
     const waited = (this.#clock.now() - this.#startedAt) / 1000
-    this.#tally.count(runs, outcome)
+    this.#counters.count(runs, outcome)
     const one = (metric: Metric, value: number): Family => ({
       metric,
       values: new Map([[this.#series(metric), value]]),
     })
     const { held: _, ...counted } = METRICS
     return [
-      this.#tally.family(runs, before),
-      one(success, outcome === 'completed' ? end : (before.get(this.#series(success)) ?? 0)),
+      this.#counters.family(runs, previous),
+      one(success, outcome === 'completed' ? end : (previous.get(this.#series(success)) ?? 0)),
       { metric: last.outcome, values: this.#outcomes(outcome) },
       one(last.exitCode, exitCode),
       one(last.acquired, Number(this.#acquired)),
@@ -97,18 +97,18 @@ export class RunMetrics {
       one(last.hold, this.#holdSeconds),
       // A short run may end before its first renewal.
       ...(this.#slowest === undefined ? [] : [one(last.heartbeat, this.#slowest)]),
-      ...Object.values(counted).map((metric) => this.#tally.family(metric, before)),
+      ...Object.values(counted).map((metric) => this.#counters.family(metric, previous)),
     ]
   }
 
   #outcomes(outcome: RunOutcome): Values {
     const { name } = RUN_METRICS.outcome
     return new Map(
-      OUTCOMES.map((each) => [seriesOf(name, { ...this.#labels, outcome: each }), Number(each === outcome)]),
+      OUTCOMES.map((each) => [formatSeries(name, { ...this.#labels, outcome: each }), Number(each === outcome)]),
     )
   }
 
   #series({ name }: Metric): string {
-    return seriesOf(name, this.#labels)
+    return formatSeries(name, this.#labels)
   }
 }

@@ -12,14 +12,14 @@ export type Labels = Readonly<Record<string, string>>
 
 const ESCAPES: Record<string, string> = { '\\': '\\\\', '"': '\\"', '\n': '\\n' }
 
-export function seriesOf(name: string, labels: Labels): string {
+export function formatSeries(name: string, labels: Labels): string {
   const parts = Object.entries(labels).map(
     ([label, value]) => `${label}="${value.replace(/[\\"\n]/g, (each) => ESCAPES[each] ?? each)}"`,
   )
   return `${name}{${parts.join(',')}}`
 }
 
-export function textOf(families: readonly Family[]): string {
+export function formatTextfile(families: readonly Family[]): string {
   const lines = families.flatMap(({ metric: { name, type, help }, values }) => [
     `# HELP ${name} ${help}`,
     `# TYPE ${name} ${type}`,
@@ -29,7 +29,7 @@ export function textOf(families: readonly Family[]): string {
 }
 
 /** Parses a metrics file. Returns `null` if it is truncated or has a line that holdfast would not write. */
-export function parse(text: string): Values | null {
+export function parseTextfile(text: string): Values | null {
   if (!text.endsWith('\n')) return null
   const values = new Map<string, number>()
   for (const line of text.slice(0, -1).split('\n')) {

@@ -8,40 +8,43 @@ import { CliError, EXIT, usageError } from '../exit.js'
  * one, so the kernel can kill them all at once.
  */
 export class Cgroup {
-  readonly folder: string
-  readonly #home: string
+  readonly directory: string
+  readonly #parent: string
 
   /** @throws CliError (exit 64) if a usable group cannot be created. */
   constructor(name: string) {
-    this.#home = ownFolder()
-    this.folder = join(this.#home, `holdfast-${name}`)
+    this.#parent = findOwnDirectory()
+    this.directory = join(this.#parent, `holdfast-${name}`)
     try {
-      mkdirSync(this.folder)
+      mkdirSync(this.directory)
     } catch (error) {
-      throw refused(`cannot create a control group under ${this.#home}`, error)
+      throw unavailableError(`cannot create a control group under ${this.#parent}`, error)
     }
     try {
-      accessSync(join(this.folder, 'cgroup.kill'), constants.W_OK)
-      this.within(() => {})
+      accessSync(join(this.directory, 'cgroup.kill'), constants.W_OK)
+      this.runInside(() => {})
     } catch (error) {
       this.remove()
       const cause = error instanceof Error ? (error.cause ?? error) : error
-      throw refused('cannot move a process into a new control group, or use cgroup.kill, which needs Linux 5.14', cause)
+      throw unavailableError(
+        'cannot move a process into a new control group, or use cgroup.kill, which needs Linux 5.14',
+        cause,
+      )
     }
   }
 
   /** Moves this process into the group while `work` runs, so that processes spawned by `work` start there. */
-  within<T>(work: () => T): T {
+  runInside<T>(work: () => T): T {
     try {
-      moveTo(this.folder)
+      moveTo(this.directory)
     } catch (error) {
-      throw Object.assign(new Error(`cannot enter ${this.folder}`, { cause: error }), { code: 'no control group' })
+      throw Object.assign(new Error(`cannot enter ${this.directory}`, { cause: error }), { code: 'no control group' })
     }
     try {
       return work()
     } finally {
       try {
-        moveTo(this.#home)
+        moveTo(this.#parent)
       } catch {
         // This process stays in the group. killGroup() detects that, and the members are killed individually instead.
       }
@@ -49,55 +52,55 @@ export class Cgroup {
   }
 
   remove(): void {
-    removeGroup(this.folder)
+    removeGroup(this.directory)
   }
 }
 
 /** Removes the group if it is empty. */
-export function removeGroup(folder: string): void {
+export function removeGroup(directory: string): void {
   try {
-    rmdirSync(folder)
+    rmdirSync(directory)
   } catch {
     // The caller reports any remaining processes.
   }
 }
 
 /** Returns the IDs of all processes in the group and its subgroups. */
-export function pidsIn(folder: string): number[] {
+export function listPids(directory: string): number[] {
   try {
-    const here = readFileSync(join(folder, 'cgroup.procs'), 'latin1').split('\n').filter(Boolean).map(Number)
-    const below = readdirSync(folder, { withFileTypes: true }).filter((entry) => entry.isDirectory())
-    return [...here, ...below.flatMap(({ name }) => pidsIn(join(folder, name)))]
+    const here = readFileSync(join(directory, 'cgroup.procs'), 'latin1').split('\n').filter(Boolean).map(Number)
+    const below = readdirSync(directory, { withFileTypes: true }).filter((entry) => entry.isDirectory())
+    return [...here, ...below.flatMap(({ name }) => listPids(join(directory, name)))]
   } catch {
     return []
   }
 }
 
 /** Kills every process in the group, including those being forked. Does nothing if this process is a member. */
-export function killGroup(folder: string): void {
-  if (pidsIn(folder).includes(process.pid)) return
+export function killGroup(directory: string): void {
+  if (listPids(directory).includes(process.pid)) return
   try {
-    writeFileSync(join(folder, 'cgroup.kill'), '1')
+    writeFileSync(join(directory, 'cgroup.kill'), '1')
   } catch {
     // The group has already been removed.
   }
 }
 
-const moveTo = (folder: string): void => writeFileSync(join(folder, 'cgroup.procs'), '0')
+const moveTo = (directory: string): void => writeFileSync(join(directory, 'cgroup.procs'), '0')
 
 /** Returns this process's directory in the cgroup v2 hierarchy. */
-function ownFolder(): string {
+function findOwnDirectory(): string {
   try {
     const path = /^0::(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'latin1'))?.[1]
     const mount = /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/self/mounts', 'latin1'))?.[1]
     if (path !== undefined && mount !== undefined) return join(mount, path)
   } catch (error) {
-    throw refused('this system has no control groups', error)
+    throw unavailableError('this system has no control groups', error)
   }
   throw usageError('--cgroup is not available: no cgroup v2 hierarchy is mounted; omit the option')
 }
 
-const refused = (what: string, error: unknown): CliError =>
+const unavailableError = (what: string, error: unknown): CliError =>
   new CliError(
     `--cgroup is not available: ${what} (${(error as NodeJS.ErrnoException).code ?? error}); ` +
       'have systemd delegate a control group (Delegate=yes), or omit the option',

@@ -7,35 +7,35 @@ import { shellWord } from '../output/shell.js'
 import type { Cgroup } from './cgroup.js'
 import { canSeeProcesses, readProcess } from './processes.js'
 import { controllingTerminal } from './terminal.js'
-import { COOKIE, Tree } from './tree.js'
+import { COOKIE, ProcessTree } from './tree.js'
 
-export type Ended =
+export type CommandResult =
   | {
       readonly kind: 'ended'
       readonly exitCode: number
-      readonly how: string
+      readonly description: string
       /** Exactly one of `code` and `signal` is set. */
       readonly code: number | null
       readonly signal: NodeJS.Signals | null
     }
   | { readonly kind: 'not-started'; readonly exitCode: number; readonly why: string }
 
-export interface Started {
+export interface StartedCommand {
   /** `null` if the command could not be started. */
-  readonly tree: Tree | null
-  readonly ended: Promise<Ended>
+  readonly tree: ProcessTree | null
+  readonly ended: Promise<CommandResult>
 }
 
 /**
  * Spawns the command without a shell, with inherited stdio. It gets its own process group, so that it can be signalled
  * as a whole, unless there is a controlling terminal, which it would then lose.
  */
-export function start(
+export function startCommand(
   command: readonly string[],
   env: NodeJS.ProcessEnv,
   cookie: string,
   cgroup: Cgroup | null,
-): Started {
+): StartedCommand {
   const [file = '', ...args] = command
   if (file === '') return notStarted(file, 'ENOENT')
   const ownGroup = controllingTerminal() === null
@@ -43,8 +43,8 @@ export function start(
   const marked = { ...env, [COOKIE]: outer ? `${outer} ${cookie}` : cookie }
   let child: ChildProcess
   try {
-    const spawned = () => spawn(file, args, { stdio: 'inherit', detached: ownGroup, env: marked })
-    child = cgroup ? cgroup.within(spawned) : spawned()
+    const spawnChild = () => spawn(file, args, { stdio: 'inherit', detached: ownGroup, env: marked })
+    child = cgroup ? cgroup.runInside(spawnChild) : spawnChild()
   } catch (error) {
     return notStarted(file, (error as NodeJS.ErrnoException).code)
   }
@@ -53,13 +53,13 @@ export function start(
     return {
       tree: null,
       ended: new Promise((resolve) =>
-        child.once('error', (error) => resolve(refusal(file, (error as NodeJS.ErrnoException).code))),
+        child.once('error', (error) => resolve(describeSpawnFailure(file, (error as NodeJS.ErrnoException).code))),
       ),
     }
   }
   const started = canSeeProcesses() ? (readProcess(pid)?.started ?? null) : null
-  const tree = new Tree({ pid, started, ownGroup, cookie, cgroup: cgroup?.folder ?? null })
-  const ended = new Promise<Ended>((resolve) => {
+  const tree = new ProcessTree({ pid, started, ownGroup, cookie, cgroup: cgroup?.directory ?? null })
+  const ended = new Promise<CommandResult>((resolve) => {
     child.once('exit', (code, signal) => {
       tree.commandEnded()
       resolve(
@@ -67,24 +67,24 @@ export function start(
           ? {
               kind: 'ended',
               exitCode: exitOfSignal(constants.signals[signal]),
-              how: `was terminated by ${signal}`,
+              description: `was terminated by ${signal}`,
               code,
               signal,
             }
-          : { kind: 'ended', exitCode: code ?? EXIT.software, how: `exited with code ${code}`, code, signal },
+          : { kind: 'ended', exitCode: code ?? EXIT.software, description: `exited with code ${code}`, code, signal },
       )
     })
   })
   return { tree, ended }
 }
 
-const notStarted = (file: string, code: string | undefined): Started => ({
+const notStarted = (file: string, code: string | undefined): StartedCommand => ({
   tree: null,
-  ended: Promise.resolve(refusal(file, code)),
+  ended: Promise.resolve(describeSpawnFailure(file, code)),
 })
 
 /** Maps a spawn error to the shell's exit codes: 127 if the command was not found, otherwise 126. */
-function refusal(file: string, code: string | undefined): Ended {
+function describeSpawnFailure(file: string, code: string | undefined): CommandResult {
   const word = shellWord(file)
   if (code === 'ENOENT' || code === 'ENOTDIR') {
     const why = `command not found: ${word}; check its spelling and PATH (shell built-ins and pipes need: sh -c '…')`
@@ -99,7 +99,7 @@ function refusal(file: string, code: string | undefined): Ended {
  * Rejects arguments that are not valid UTF-8. Node.js replaces invalid bytes, which would alter the command's arguments
  * and could map two keys to the same lease.
  */
-export function refuseMangledArguments(argv: readonly string[]): void {
+export function assertUtf8Arguments(argv: readonly string[]): void {
   if (!argv.some((each) => each.includes('\ufffd'))) return
   let given: Buffer
   try {
@@ -114,7 +114,7 @@ export function refuseMangledArguments(argv: readonly string[]): void {
 }
 
 /** Stopping a command depends on POSIX signals, process groups and `/bin/sh`. */
-export function refuseWindows(): void {
+export function assertSupportedPlatform(): void {
   if (process.platform !== 'win32') return
   throw usageError(
     'run is not supported on Windows, where it cannot stop the command if the lease is lost; ' +

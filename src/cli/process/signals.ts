@@ -1,18 +1,18 @@
 import { constants } from 'node:os'
 import { systemEnvironment, type Timer } from '../../runtime/environment.js'
 import { type ControllingTerminal, controllingTerminal } from './terminal.js'
-import type { Tree } from './tree.js'
+import type { ProcessTree } from './tree.js'
 
 /** These signals cancel the wait for the lease. Once the command runs, they go to all its processes. */
-const ENDING = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT'] as const
+const TERMINATING_SIGNALS = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGQUIT'] as const
 /** These signals go only to the command itself, because they could kill children that have no handler. */
-const PRIVATE = ['SIGUSR1', 'SIGUSR2', 'SIGWINCH'] as const
+const COMMAND_ONLY_SIGNALS = ['SIGUSR1', 'SIGUSR2', 'SIGWINCH'] as const
 /** The terminal sends these signals to the whole foreground process group. */
-const TYPED: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT', 'SIGWINCH']
+const TERMINAL_SIGNALS: readonly NodeJS.Signals[] = ['SIGINT', 'SIGQUIT', 'SIGWINCH']
 /** How long the command's TSTP handler may run before STOP is sent. */
 const STOP_HANDLER_MS = 200
 
-export class Interrupted extends Error {
+export class InterruptedError extends Error {
   readonly number: number
   constructor(signal: NodeJS.Signals) {
     super(`interrupted by ${signal}`)
@@ -29,30 +29,30 @@ export class Interrupted extends Error {
 export class Signals {
   readonly #abort = new AbortController()
   readonly #terminal: ControllingTerminal | null = controllingTerminal()
-  #tree: Tree | null = null
-  #stopping: Timer | undefined
+  #tree: ProcessTree | null = null
+  #stopTimer: Timer | undefined
   #resumed: () => void = () => {}
 
   constructor() {
-    for (const signal of ENDING) process.on(signal, () => this.#ending(signal))
-    for (const signal of PRIVATE)
+    for (const signal of TERMINATING_SIGNALS) process.on(signal, () => this.#interruptOrForward(signal))
+    for (const signal of COMMAND_ONLY_SIGNALS)
       process.on(signal, () => this.#reachedCommand(signal) || this.#tree?.signalCommand(signal))
     process.on('SIGCONT', () => {
-      this.#stopping?.cancel()
+      this.#stopTimer?.cancel()
       // Check the lease first: the command must not resume if the lease expired while it was stopped.
       this.#resumed()
       if (!this.#terminal) this.#tree?.signal('SIGCONT')
     })
     // On a terminal no handler is needed, because the kernel or the shell stops the command too.
-    if (!this.#terminal) process.on('SIGTSTP', () => this.#stopped())
+    if (!this.#terminal) process.on('SIGTSTP', () => this.#suspend())
   }
 
-  /** Aborts with an {@link Interrupted} when a signal ends the wait. */
+  /** Aborts with an {@link InterruptedError} when a signal ends the wait. */
   get interrupted(): AbortSignal {
     return this.#abort.signal
   }
 
-  forwardTo(tree: Tree, resumed: () => void): void {
+  forwardTo(tree: ProcessTree, resumed: () => void): void {
     this.#tree = tree
     this.#resumed = resumed
   }
@@ -60,12 +60,12 @@ export class Signals {
   /** Stops forwarding, once the command has exited. */
   stop(): void {
     this.#tree = null
-    this.#stopping?.cancel()
+    this.#stopTimer?.cancel()
     this.#resumed = () => {}
   }
 
-  #ending(signal: NodeJS.Signals): void {
-    if (!this.#tree) this.#abort.abort(new Interrupted(signal))
+  #interruptOrForward(signal: NodeJS.Signals): void {
+    if (!this.#tree) this.#abort.abort(new InterruptedError(signal))
     else if (!this.#reachedCommand(signal)) this.#tree.signal(signal)
   }
 
@@ -73,23 +73,23 @@ export class Signals {
    * Suspends the command, then holdfast. The command's process group is orphaned, so the kernel discards TSTP for
    * processes without a handler (POSIX). Handlers get a short time to run, then STOP follows.
    */
-  #stopped(): void {
+  #suspend(): void {
     const stop = () => {
       this.#tree?.signal('SIGSTOP')
       process.kill(process.pid, 'SIGSTOP')
     }
     if (!this.#tree) return stop()
     this.#tree.signal('SIGTSTP')
-    this.#stopping?.cancel()
-    this.#stopping = systemEnvironment().clock.timer(STOP_HANDLER_MS, stop)
+    this.#stopTimer?.cancel()
+    this.#stopTimer = systemEnvironment().clock.timer(STOP_HANDLER_MS, stop)
   }
 
   #reachedCommand(signal: NodeJS.Signals): boolean {
     const terminal = this.#terminal
     if (!terminal) return false
-    if (TYPED.includes(signal)) return terminal.isForeground()
+    if (TERMINAL_SIGNALS.includes(signal)) return terminal.isForeground()
     // A hangup detaches the terminal from the whole session, but only the session leader gets SIGHUP. If the leader is
     // a shell, it forwards the signal to the command as well.
-    return signal === 'SIGHUP' && !terminal.weLeadSession && controllingTerminal() === null
+    return signal === 'SIGHUP' && !terminal.isSessionLeader && controllingTerminal() === null
   }
 }

@@ -1,11 +1,14 @@
+import { closeSync } from 'node:fs'
+import { constants } from 'node:os'
 import { isatty } from 'node:tty'
+import { exitOfSignal } from '../exit.js'
 import { canSeeProcesses, readProcess } from './processes.js'
 
 export interface ControllingTerminal {
   /** Whether this process is in the terminal's foreground process group. */
   isForeground(): boolean
   /** Whether this process is the session leader, which alone receives SIGHUP on a hangup. */
-  readonly weLeadSession: boolean
+  readonly isSessionLeader: boolean
 }
 
 /**
@@ -15,8 +18,30 @@ export interface ControllingTerminal {
 export function controllingTerminal(): ControllingTerminal | null {
   const own = canSeeProcesses() ? readProcess(process.pid) : null
   // Avoid `process.stdin`: accessing it makes a pipe non-blocking, for the command too.
-  if (!own) return isatty(0) ? { isForeground: () => true, weLeadSession: false } : null
+  if (!own) return isatty(0) ? { isForeground: () => true, isSessionLeader: false } : null
   if (own.terminal === 0) return null
   const isForeground = () => readProcess(process.pid)?.foreground === own.group
-  return { isForeground, weLeadSession: own.session === process.pid }
+  return { isForeground, isSessionLeader: own.session === process.pid }
+}
+
+/** Adjusts how holdfast exits when it has a controlling terminal. Call this immediately before exiting. */
+export function leaveTerminal(exitCode: number): void {
+  const terminal = controllingTerminal()
+  if (!terminal) return
+  if (!terminal.isForeground()) return keepModes()
+  if (exitCode === exitOfSignal(constants.signals.SIGINT)) raiseSigint()
+}
+
+/**
+ * Node.js restores the initial terminal modes on exit. That helps after a command was killed in raw mode, but in a
+ * background job it would disturb the foreground program. Closing the descriptors prevents it.
+ */
+function keepModes(): void {
+  for (const fd of [0, 1, 2]) if (isatty(fd)) closeSync(fd)
+}
+
+/** Re-raises SIGINT. A shell breaks out of a loop if a command dies of SIGINT, but not if it exits with 130. */
+function raiseSigint(): void {
+  process.removeAllListeners('SIGINT')
+  process.kill(process.pid, 'SIGINT')
 }

@@ -1,13 +1,13 @@
-import { killGroup, pidsIn } from './cgroup.js'
-import { environmentHolds, type ProcessInfo, processesSince, readProcess } from './processes.js'
+import { killGroup, listPids } from './cgroup.js'
+import { environmentContains, type ProcessInfo, readProcess, scanProcesses } from './processes.js'
 
 /** The environment variable that identifies a command's descendants, even after they are reparented. */
 export const COOKIE = 'HOLDFAST_TREE'
 
 /** The number of consecutive scans that must find no new process before the result is considered complete. */
-export const QUIET_LOOKS = 2
+export const QUIET_SCANS = 2
 /** Limits the scans that send STOP. Processes that fork faster than they are stopped are killed in several rounds. */
-const STOP_LOOKS = 20
+const MAX_STOP_SCANS = 20
 
 /** Identifies a command. Also sent to the watchdog as JSON. */
 export interface TreeRoot {
@@ -28,7 +28,7 @@ export interface TreeRoot {
  * Without a control group, a process escapes if, before any scan sees it, it starts a new session, loses its parent,
  * and either clears its environment or makes it unreadable by changing user.
  */
-export class Tree {
+export class ProcessTree {
   readonly root: TreeRoot
   /** Start times by process ID. A process that was found once remains a member after its parent exits. */
   readonly #known = new Map<number, number>()
@@ -42,17 +42,17 @@ export class Tree {
 
   /** Returns the live members, and calls `found` for each as soon as it is identified. */
   members(found: (each: ProcessInfo) => void = () => {}): ProcessInfo[] {
-    return this.#look(found) ?? []
+    return this.#tryScan(found) ?? []
   }
 
   /** Returns the live members and whether all have exited. Without `/proc`, signal 0 decides the latter. */
-  look(): { readonly seen: readonly ProcessInfo[]; readonly isGone: boolean } {
-    const seen = this.#look(() => {})
-    return { seen: seen ?? [], isGone: seen ? seen.length === 0 : !this.#isSeen && !this.#answers() }
+  scan(): { readonly seen: readonly ProcessInfo[]; readonly isGone: boolean } {
+    const seen = this.#tryScan(() => {})
+    return { seen: seen ?? [], isGone: seen ? seen.length === 0 : !this.#canScan && !this.#exists() }
   }
 
   /** Returns `null` if `/proc` is unavailable or file descriptors are exhausted. */
-  #look(found: (each: ProcessInfo) => void): ProcessInfo[] | null {
+  #tryScan(found: (each: ProcessInfo) => void): ProcessInfo[] | null {
     const { started } = this.root
     if (started === null) return null
     try {
@@ -69,8 +69,8 @@ export class Tree {
       this.#known.set(each.pid, each.started)
       found(each)
     }
-    const grouped = new Set(this.root.cgroup === null ? [] : pidsIn(this.root.cgroup))
-    const candidates = processesSince(started, (each) => {
+    const grouped = new Set(this.root.cgroup === null ? [] : listPids(this.root.cgroup))
+    const candidates = scanProcesses(started, (each) => {
       if (each.pid === process.pid) return
       if (grouped.has(each.pid) || members.has(each.parent) || this.#belongs(each)) add(each)
     })
@@ -92,27 +92,27 @@ export class Tree {
     if (this.#known.get(each.pid) === each.started) return true
     if (each.pid === pid) return each.started === started
     if (this.#groupIsOurs && (each.group === pid || each.session === pid)) return true
-    return environmentHolds(each.pid, COOKIE, cookie)
+    return environmentContains(each.pid, COOKIE, cookie)
   }
 
   /** Signals the command's process group, or each member individually if the group is shared with holdfast. */
   signal(signal: NodeJS.Signals): void {
     if (this.root.ownGroup) this.#signalGroup(signal)
-    else if (this.#isSeen) for (const member of this.members()) send(member, signal)
+    else if (this.#canScan) for (const member of this.members()) send(member, signal)
     else this.signalCommand(signal)
   }
 
   /** Signals the command but not its descendants. */
   signalCommand(signal: NodeJS.Signals): void {
     const { pid, started } = this.root
-    if (pid !== null && (started === null || isStill(pid, started))) tryKill(pid, signal)
+    if (pid !== null && (started === null || isSameProcess(pid, started))) tryKill(pid, signal)
   }
 
   /** Sends TERM to every member, even outside the process group, then CONT so that stopped ones can handle it. */
   terminate(): void {
     const members = this.members()
     for (const signal of ['SIGTERM', 'SIGCONT'] as const) {
-      if (!this.#isSeen) this.signal(signal)
+      if (!this.#canScan) this.signal(signal)
       else for (const member of members) send(member, signal)
     }
   }
@@ -129,7 +129,7 @@ export class Tree {
     // Stop the known members without waiting for a scan.
     for (const [pid, started] of this.#known) send({ pid, started }, 'SIGSTOP')
     let quiet = 0
-    for (let look = 0; look < STOP_LOOKS && quiet < QUIET_LOOKS; look++) {
+    for (let scan = 0; scan < MAX_STOP_SCANS && quiet < QUIET_SCANS; scan++) {
       const before = stopped.size
       if (this.root.ownGroup) this.#signalGroup('SIGSTOP')
       this.members((each) => {
@@ -139,14 +139,14 @@ export class Tree {
       quiet = stopped.size === before ? quiet + 1 : 0
     }
     if (this.root.ownGroup) this.#signalGroup('SIGKILL')
-    else if (!this.#isSeen) this.signalCommand('SIGKILL')
+    else if (!this.#canScan) this.signalCommand('SIGKILL')
     for (const each of stopped.values()) send(each, 'SIGKILL')
     for (const [pid, started] of this.#known) send({ pid, started }, 'SIGKILL')
   }
 
   /** Call this once the command is reaped. An empty group's ID can be reused, so it must no longer be signalled. */
   commandEnded(): void {
-    const left = this.#look(() => {})
+    const left = this.#tryScan(() => {})
     if (!left) return
     this.#isEmpty = left.length === 0
     const { pid } = this.root
@@ -163,7 +163,7 @@ export class Tree {
   }
 
   /** Tests for the process or its group with signal 0. Zombies count as existing. */
-  #answers(): boolean {
+  #exists(): boolean {
     const { pid, ownGroup } = this.root
     try {
       if (pid !== null) process.kill(ownGroup ? -pid : pid, 0)
@@ -173,18 +173,18 @@ export class Tree {
     }
   }
 
-  get #isSeen(): boolean {
+  get #canScan(): boolean {
     return this.root.started !== null
   }
 }
 
 /** Signals a process unless its ID has been reused since it was found. */
 function send({ pid, started }: Pick<ProcessInfo, 'pid' | 'started'>, signal: NodeJS.Signals): void {
-  if (isStill(pid, started)) tryKill(pid, signal)
+  if (isSameProcess(pid, started)) tryKill(pid, signal)
 }
 
 /** Compares start times. If `/proc` cannot be read, assumes that the recently seen process is unchanged. */
-function isStill(pid: number, started: number): boolean {
+function isSameProcess(pid: number, started: number): boolean {
   try {
     return readProcess(pid)?.started === started
   } catch {

@@ -1,8 +1,8 @@
 import { LeaseLostError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
-import { type EndingEvents, endTree } from '../process/ending.js'
 import type { ProcessInfo } from '../process/processes.js'
-import type { Tree } from '../process/tree.js'
+import { type TerminationEvents, terminateTree } from '../process/terminate.js'
+import type { ProcessTree } from '../process/tree.js'
 import { type Plan, stepAt } from './plan.js'
 
 const DEADLINE_STEP_MS = 1
@@ -14,7 +14,7 @@ export interface GuardedLease {
   readonly signal: AbortSignal
 }
 
-export interface GuardEvents extends EndingEvents {
+export interface GuardEvents extends TerminationEvents {
   /** Called when a renewal has extended the deadline, which is on the guard's clock. */
   deadlineMoved(deadline: number): void
 }
@@ -29,7 +29,7 @@ export class Guard {
   readonly #lease: GuardedLease
   readonly #clock: Clock
   readonly #plan: Plan
-  readonly #tree: Tree
+  readonly #tree: ProcessTree
   readonly #events: GuardEvents
   #state: 'watching' | 'ending' | 'done' = 'watching'
   /** The last known deadline, kept here because a lost lease no longer reports one. */
@@ -37,18 +37,18 @@ export class Guard {
   #killAt = Number.POSITIVE_INFINITY
   #timer: Timer | undefined
   #commandEnded: boolean
-  #isTold = false
-  #finish: (left: readonly ProcessInfo[]) => void = () => {}
-  readonly #onAbort = () => this.#lost()
+  #wasTermSent = false
+  #finish: (survivors: readonly ProcessInfo[]) => void = () => {}
+  readonly #onAbort = () => this.#handleLoss()
   /** Resolves with any surviving processes once the guard has terminated the command. */
-  readonly allDead: Promise<readonly ProcessInfo[]>
+  readonly terminated: Promise<readonly ProcessInfo[]>
 
   /** Set `waitsForCommand` if the caller will call {@link commandEnded}. Otherwise only scans detect the exit. */
   constructor(
     lease: GuardedLease,
     clock: Clock,
     plan: Plan,
-    tree: Tree,
+    tree: ProcessTree,
     events: GuardEvents,
     { waitsForCommand }: { readonly waitsForCommand: boolean },
   ) {
@@ -58,11 +58,11 @@ export class Guard {
     this.#tree = tree
     this.#events = events
     this.#commandEnded = !waitsForCommand
-    this.allDead = new Promise((resolve) => {
+    this.terminated = new Promise((resolve) => {
       this.#finish = resolve
     })
     lease.signal.addEventListener('abort', this.#onAbort)
-    this.look()
+    this.check()
   }
 
   /** True until termination begins or the guard is stopped. */
@@ -71,13 +71,13 @@ export class Guard {
   }
 
   /** Checks the lease, then begins termination or schedules the next check. Safe to call at any time. */
-  look(): void {
+  check(): void {
     this.#timer?.cancel()
     if (this.#state !== 'watching') return
     const now = this.#clock.now()
     // If the deadline has passed, this read aborts the signal and runs the abort listener synchronously.
     const remaining = this.#lease.remainingMs
-    if (this.#lease.signal.aborted) this.#lost()
+    if (this.#lease.signal.aborted) this.#handleLoss()
     if (this.#state !== 'watching') return
     // Ignore tiny differences, which come from the clock advancing between the two reads above.
     if (now + remaining > this.#deadline + DEADLINE_STEP_MS) {
@@ -85,16 +85,16 @@ export class Guard {
       this.#events.deadlineMoved(this.#deadline)
     }
     const step = stepAt(now, this.#deadline, this.#plan)
-    if (step === 'kill') return this.#end(now)
-    if (step === 'terminate') return this.#end(this.#deadline - this.#plan.marginMs)
+    if (step === 'kill') return this.#terminate(now)
+    if (step === 'terminate') return this.#terminate(this.#deadline - this.#plan.marginMs)
     const due = this.#deadline - this.#plan.marginMs - this.#plan.graceMs - now
-    this.#timer = this.#clock.timer(Math.min(due, this.#plan.lookEveryMs), () => this.look(), { keepAlive: true })
+    this.#timer = this.#clock.timer(Math.min(due, this.#plan.lookEveryMs), () => this.check(), { keepAlive: true })
   }
 
   /** Records that the command has exited. Returns true if it did so on its own while the lease was held. */
   commandEnded(): boolean {
     this.#commandEnded = true
-    this.look()
+    this.check()
     if (this.#state !== 'watching') return false
     this.stop()
     return true
@@ -102,8 +102,8 @@ export class Guard {
 
   /** Completes a termination that the watchdog began, without sending TERM again. */
   finish(): void {
-    this.#isTold = true
-    if (this.#state === 'watching') this.#end(this.#deadline - this.#plan.marginMs)
+    this.#wasTermSent = true
+    if (this.#state === 'watching') this.#terminate(this.#deadline - this.#plan.marginMs)
   }
 
   /** Stops watching the lease. A termination in progress continues. */
@@ -113,24 +113,28 @@ export class Guard {
     this.#lease.signal.removeEventListener('abort', this.#onAbort)
   }
 
-  #lost(): void {
+  #handleLoss(): void {
     const reason: unknown = this.#lease.signal.reason
     const now = this.#clock.now()
-    const patient = reason instanceof LeaseLostError && reason.reason === 'revoked'
+    const isRevoked = reason instanceof LeaseLostError && reason.reason === 'revoked'
     const latest = this.#deadline - this.#plan.marginMs
-    const killAt = patient ? Math.min(now + this.#plan.graceMs, latest) : now
-    if (this.#state === 'watching') this.#end(killAt)
+    const killAt = isRevoked ? Math.min(now + this.#plan.graceMs, latest) : now
+    if (this.#state === 'watching') this.#terminate(killAt)
     else this.#killAt = Math.min(this.#killAt, killAt)
   }
 
-  #end(killAt: number): void {
+  #terminate(killAt: number): void {
     this.stop()
     this.#state = 'ending'
     this.#killAt = killAt
     // Keep listening: a loss during the grace period brings KILL forward.
     if (!this.#lease.signal.aborted) this.#lease.signal.addEventListener('abort', this.#onAbort)
     const [clock, tree, events] = [this.#clock, this.#tree, this.#events]
-    const [killAtNow, isCommandOver, isTold] = [() => this.#killAt, () => this.#commandEnded, () => this.#isTold]
-    void endTree({ clock, tree, events, killAt: killAtNow, isCommandOver, isTold }).then(this.#finish)
+    const [killAtNow, hasCommandExited, wasTermSent] = [
+      () => this.#killAt,
+      () => this.#commandEnded,
+      () => this.#wasTermSent,
+    ]
+    void terminateTree({ clock, tree, events, killAt: killAtNow, hasCommandExited, wasTermSent }).then(this.#finish)
   }
 }

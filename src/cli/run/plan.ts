@@ -1,5 +1,6 @@
 import { deadlineOf } from '../../core/deadline.js'
 import { DEFAULTS } from '../../core/options.js'
+import type { Store, StoreTraits } from '../../store.js'
 import { usageError } from '../exit.js'
 import { formatDuration, writtenDuration } from '../output/duration.js'
 
@@ -19,52 +20,52 @@ const defaultGraceMs = (ttlMs: number): number => Math.min(5_000, Math.floor(ttl
  * A few processes die within 10 ms. In a measurement with 500 processes on two cores, all were stopped within 50 ms and
  * dead after 140 ms.
  */
-const marginOf = (ttlMs: number): number => Math.min(500, Math.max(25, Math.floor(ttlMs / 20)))
+const killMarginMs = (ttlMs: number): number => Math.min(500, Math.max(25, Math.floor(ttlMs / 20)))
 
 /**
  * Returns the time from a successful renewal until the next one is retried after a timeout, under the library's
  * defaults. Intervals derive from the requested TTL; a shorter granted TTL only brings the first renewal forward.
  */
-function retriedAfterMs(ttlMs: number, askedMs = ttlMs): number {
-  const renewEveryMs = DEFAULTS.renewEveryMs(askedMs)
+function retriedAfterMs(ttlMs: number, requestedMs = ttlMs): number {
+  const renewEveryMs = DEFAULTS.renewEveryMs(requestedMs)
   const firstMs = Math.min(renewEveryMs, Math.ceil(ttlMs / 3))
-  return firstMs + DEFAULTS.callTimeoutMs(askedMs) + Math.floor(renewEveryMs / 4)
+  return firstMs + DEFAULTS.callTimeoutMs(requestedMs) + Math.floor(renewEveryMs / 4)
 }
 
 /** Returns the longest grace period that leaves time to retry a renewal. Negative if the TTL is too short for any. */
-export const longestGraceMs = (ttlMs: number, askedMs = ttlMs): number =>
-  Math.floor(deadlineOf(0, ttlMs, DEFAULTS)) - marginOf(ttlMs) - retriedAfterMs(ttlMs, askedMs) - 1
+const maxGraceMs = (ttlMs: number, requestedMs = ttlMs): number =>
+  Math.floor(deadlineOf(0, ttlMs, DEFAULTS)) - killMarginMs(ttlMs) - retriedAfterMs(ttlMs, requestedMs) - 1
 
 /** Builds a plan from a grace period that has already been validated. */
-export const planWith = (ttlMs: number, graceMs: number): Plan => ({
+const buildPlan = (ttlMs: number, graceMs: number): Plan => ({
   graceMs,
-  marginMs: marginOf(ttlMs),
+  marginMs: killMarginMs(ttlMs),
   lookEveryMs: Math.max(5, Math.min(100, Math.floor(ttlMs / 20))),
 })
 
 /** Returns the TTL at and above which the grace period always fits. Due to rounding, some shorter TTLs may fit too. */
-function leastTtlMs(graceOf: (ttlMs: number) => number): number {
+function minTtlMs(graceOf: (ttlMs: number) => number): number {
   let ttlMs = 4 * graceOf(0) + 2_000
-  while (graceOf(ttlMs - 1) <= longestGraceMs(ttlMs - 1)) ttlMs--
+  while (graceOf(ttlMs - 1) <= maxGraceMs(ttlMs - 1)) ttlMs--
   return ttlMs
 }
 
 /** Returns the minimum `--ttl` with the default grace period. */
-export const leastTtlOfRun = (): number => leastTtlMs(defaultGraceMs)
+export const leastTtlOfRun = (): number => minTtlMs(defaultGraceMs)
 
 /**
  * Builds a plan in which one renewal can time out and be retried before TERM is sent.
  * @throws CliError (exit 64) if the TTL is too short for the grace period.
  */
-export function planOf(ttlMs: number, givenGraceMs: number | undefined): Plan {
+export function createPlan(ttlMs: number, givenGraceMs: number | undefined): Plan {
   const graceOf = givenGraceMs === undefined ? defaultGraceMs : () => givenGraceMs
   const graceMs = graceOf(ttlMs)
-  const longest = longestGraceMs(ttlMs)
-  if (graceMs > longest) throw refusal(ttlMs, givenGraceMs, longest, leastTtlMs(graceOf))
-  return planWith(ttlMs, graceMs)
+  const longest = maxGraceMs(ttlMs)
+  if (graceMs > longest) throw timingError(ttlMs, givenGraceMs, longest, minTtlMs(graceOf))
+  return buildPlan(ttlMs, graceMs)
 }
 
-function refusal(ttlMs: number, givenGraceMs: number | undefined, longestMs: number, leastMs: number): Error {
+function timingError(ttlMs: number, givenGraceMs: number | undefined, longestMs: number, leastMs: number): Error {
   const [ttl, least] = [ttlMs, leastMs].map(writtenDuration)
   if (longestMs < 0 || givenGraceMs === undefined) {
     const grace = givenGraceMs ? ` with --grace ${writtenDuration(givenGraceMs)}` : ''
@@ -85,4 +86,74 @@ export function stepAt(now: number, deadline: number, plan: Plan): 'wait' | 'ter
   const killAt = deadline - plan.marginMs
   if (now >= killAt) return 'kill'
   return now >= killAt - plan.graceMs ? 'terminate' : 'wait'
+}
+
+export interface Durations {
+  readonly ttlMs: number
+  /** The value of `--grace`, or `undefined` for the default. */
+  readonly graceMs: number | undefined
+  readonly lockDelayMs: number
+  readonly minHoldMs: number
+}
+
+/**
+ * Checks the durations against the store's limits. `maxTtlHint` is appended to errors about its maximum TTL.
+ * @throws CliError (exit 64) if the store does not support them.
+ */
+export function assertStoreSupports(
+  durations: Durations,
+  store: Pick<Store, 'name' | 'carrier'> & { traits: StoreTraits },
+  maxTtlHint = '',
+): void {
+  const { name, traits } = store
+  const { ttlMs, lockDelayMs, minHoldMs } = durations
+  if (!traits.detachable && !store.carrier)
+    throw usageError(
+      `run is not supported on ${name}, which cannot keep a lease until the command has stopped if holdfast dies; ` +
+        'use sqlite:path, Redis, or a single PostgreSQL or MySQL server',
+    )
+  for (const [flag, ms] of [
+    ['--lock-delay', lockDelayMs],
+    ['--min-hold', minHoldMs],
+  ] as const) {
+    if (ms === 0 || traits.lockDelay) continue
+    throw usageError(
+      `${flag} must be 0s on ${name}, which cannot reserve a key without a holder, ` +
+        `but got ${writtenDuration(ms)}; omit the option, or use sqlite:path`,
+    )
+  }
+  const { ttlMinMs, ttlMaxMs } = traits
+  if (ttlMs < ttlMinMs || ttlMs > ttlMaxMs)
+    throw usageError(
+      `--ttl must be between ${writtenDuration(ttlMinMs)} and ${writtenDuration(ttlMaxMs)} on ${name}, ` +
+        `but got ${writtenDuration(ttlMs)}${ttlMs > ttlMaxMs ? maxTtlHint : ''}`,
+    )
+  if (ttlMs + lockDelayMs > ttlMaxMs)
+    throw usageError(
+      `--lock-delay must be at most ${writtenDuration(ttlMaxMs - ttlMs)} with --ttl ${writtenDuration(ttlMs)} ` +
+        `on ${name} (${writtenDuration(ttlMaxMs)} in total), but got ${writtenDuration(lockDelayMs)}${maxTtlHint}`,
+    )
+  if (minHoldMs > ttlMaxMs)
+    throw usageError(
+      `--min-hold must be at most ${writtenDuration(ttlMaxMs)} on ${name}, ` +
+        `but got ${writtenDuration(minHoldMs)}${maxTtlHint}`,
+    )
+}
+
+/**
+ * Shortens the plan if the store granted less than the requested TTL.
+ * @throws CliError (exit 64) if the granted TTL is too short to run the command safely.
+ */
+export function fitPlan(grantedMs: number, { ttlMs, graceMs }: Durations, requested: Plan): Plan {
+  if (grantedMs >= ttlMs) return requested
+  const longestMs = maxGraceMs(grantedMs, ttlMs)
+  const [granted, ttl] = [grantedMs, ttlMs].map(writtenDuration)
+  const why = `the store granted only ${granted} of --ttl ${ttl}`
+  if (longestMs < 0)
+    throw usageError(`${why}, too short to renew the lease and stop the command in time; use a --ttl that it supports`)
+  if (graceMs !== undefined && graceMs > longestMs)
+    throw usageError(
+      `--grace must be at most ${writtenDuration(longestMs)} because ${why}, but got ${writtenDuration(graceMs)}`,
+    )
+  return buildPlan(grantedMs, Math.min(requested.graceMs, longestMs))
 }

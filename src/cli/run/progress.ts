@@ -1,15 +1,15 @@
 import { hostname } from 'node:os'
 import type { LeaseEvent } from '../../core/events.js'
-import { errorMessage } from '../../util/error-message.js'
 import { type Clock, systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
+import { errorMessage } from '../../util/error-message.js'
 import { formatDuration } from '../output/duration.js'
 import { holdingLine } from '../output/holdings.js'
 import { isLive } from '../output/live-terminal.js'
 import { flushed, say } from '../output/output.js'
 import { askBack, isFile, type Target } from '../stores/target.js'
-import { WaitLine } from './wait-line.js'
-import { type AttemptEvent, type Obstacle, obstacleOf, Reminders, WaitState } from './wait-state.js'
+import { StatusLine } from './status-line.js'
+import { type AttemptEvent, type Obstacle, Reminders, toObstacle, WaitState } from './wait-state.js'
 
 /** The longest that a stalled terminal can delay the start of the command. */
 const CLEAR_MS = 500
@@ -21,7 +21,8 @@ export interface ProgressOptions {
 }
 
 /** Names the store in a message. A file path comes with the host name, which mail from cron may not show. */
-export const askedText = (target: Target): string => `store: ${target.place}${isFile(target) ? ` on ${hostname()}` : ''}`
+export const formatStore = (target: Target): string =>
+  `store: ${target.place}${isFile(target) ? ` on ${hostname()}` : ''}`
 
 /** Reports waiting and renewal problems on stderr, one line per change. On a terminal it also shows a status line. */
 export class Progress {
@@ -30,10 +31,10 @@ export class Progress {
   readonly #inspect: () => Promise<Holding | null>
   readonly #options: ProgressOptions
   readonly #clock: Clock = systemEnvironment().clock
-  readonly #began = this.#clock.now()
+  readonly #startedAt = this.#clock.now()
   readonly #state = new WaitState()
-  readonly #reminders = new Reminders(this.#began)
-  readonly #line: WaitLine | null
+  readonly #reminders = new Reminders(this.#startedAt)
+  readonly #statusLine: StatusLine | null
   #obstacle: Obstacle | null = null
   #isWaiting = false
   #atRisk = false
@@ -44,7 +45,7 @@ export class Progress {
     this.#inspect = inspect
     this.#options = options
     const live = !options.quiet && options.waitMs > 0 && isLive(process.env)
-    this.#line = live ? new WaitLine(key, inspect, options.waitMs, this.#clock) : null
+    this.#statusLine = live ? new StatusLine(key, inspect, options.waitMs, this.#clock) : null
   }
 
   /** The error of the last renewal, or `null` if it succeeded. */
@@ -53,82 +54,85 @@ export class Progress {
   /** Called after each successful renewal. */
   onRenewed: () => void = () => {}
 
-  seen(event: LeaseEvent): void {
-    if (event.type === 'attempt') this.#attempt(event)
-    else if (event.type === 'acquired') this.#acquired(event.waitedMs)
-    else if (event.type === 'at-risk') this.#risk(event.error, event.remainingMs)
-    else if (event.type === 'renewed') this.#renewed()
+  observe(event: LeaseEvent): void {
+    if (event.type === 'attempt') this.#onAttempt(event)
+    else if (event.type === 'acquired') this.#onAcquired(event.waitedMs)
+    else if (event.type === 'at-risk') this.#onAtRisk(event.error, event.remainingMs)
+    else if (event.type === 'renewed') this.#onRenewed()
   }
 
   /** Discards pending holder lookups and clears the status line before the command takes over the terminal. */
-  async over(): Promise<void> {
+  async endWait(): Promise<void> {
     this.#obstacle = null
-    if (!this.#line) return
-    this.#line.close()
+    if (!this.#statusLine) return
+    this.#statusLine.close()
     await flushed(CLEAR_MS)
   }
 
   /** Reports that a signal cancelled the wait. */
   interrupted(signal: string): void {
     if (this.#options.quiet) return
-    const waited = formatDuration(this.#clock.now() - this.#began)
+    const waited = formatDuration(this.#clock.now() - this.#startedAt)
     say(`${signal} interrupted the wait for ${this.#name} after ${waited}; the command was not started`)
   }
 
-  #attempt(event: AttemptEvent): void {
+  #onAttempt(event: AttemptEvent): void {
     if (this.#options.quiet || this.#options.waitMs === 0) return
     const now = this.#clock.now()
-    this.#obstacle = obstacleOf(event)
-    if (this.#obstacle) this.#line?.update(this.#obstacle)
+    this.#obstacle = toObstacle(event)
+    if (this.#obstacle) this.#statusLine?.update(this.#obstacle)
     const change = this.#state.changed(event, now)
-    if (change) this.#tell(change.is, change.was)
-    else if (this.#obstacle && !this.#line && this.#reminders.due(now)) this.#remind(this.#obstacle, now)
+    if (change) this.#reportChange(change.current, change.previous)
+    else if (this.#obstacle && !this.#statusLine && this.#reminders.due(now)) this.#remind(this.#obstacle, now)
   }
 
-  #tell(is: Obstacle, was: Obstacle | null): void {
+  #reportChange(current: Obstacle, previous: Obstacle | null): void {
     const { place } = this.#target
-    if (was?.kind === 'unavailable') say(`${place} is available again`)
-    if (is.kind === 'unavailable')
-      return say(`${place} is unavailable (${is.error}); still trying to acquire ${this.#name}`)
-    if (is.kind === 'not-ready') {
+    if (previous?.kind === 'unavailable') say(`${place} is available again`)
+    if (current.kind === 'unavailable')
+      return say(`${place} is unavailable (${current.error}); still trying to acquire ${this.#name}`)
+    if (current.kind === 'not-ready') {
       this.#isWaiting = true
       return say(
-        `${place} is not ready to grant ${this.#name}${forAnother(is.retryAfterMs)}: ${is.why}; waiting${this.#upTo}`,
+        `${place} is not ready to grant ${this.#name}${formatDelay(current.retryAfterMs)}: ${current.why}; ` +
+          `waiting${this.#upTo}`,
       )
     }
     // On a terminal, the status line shows later holders.
-    if (this.#isWaiting && this.#line && was?.kind === 'held') return
-    void this.#sayHolder(is, this.#isWaiting ? 'still waiting' : 'waiting')
+    if (this.#isWaiting && this.#statusLine && previous?.kind === 'held') return
+    void this.#reportHolder(current, this.#isWaiting ? 'still waiting' : 'waiting')
     this.#isWaiting = true
   }
 
   #remind(obstacle: Obstacle, now: number): void {
-    const still = `still waiting after ${formatDuration(now - this.#began)}`
-    if (obstacle.kind === 'held') void this.#sayHolder(obstacle, still)
+    const still = `still waiting after ${formatDuration(now - this.#startedAt)}`
+    if (obstacle.kind === 'held') void this.#reportHolder(obstacle, still)
     else say(`${this.#target.place} is ${obstacle.kind === 'not-ready' ? 'not ready' : 'unavailable'}; ${still}`)
   }
 
-  async #sayHolder(held: Obstacle & { readonly kind: 'held' }, waiting: string): Promise<void> {
+  async #reportHolder(held: Obstacle & { readonly kind: 'held' }, waiting: string): Promise<void> {
     const { holder } = held
     const holding = await this.#inspect().catch(() => null)
     // Skip the message if the wait ended or the holder changed during the lookup.
     if (this.#obstacle?.kind !== 'held' || this.#obstacle.holder !== holder) return
-    const who = holding ? holdingLine(holding) : `${this.#name} is held${holder === undefined ? '' : ` by ${holder}`}`
+    const status = holding
+      ? holdingLine(holding)
+      : `${this.#name} is held${holder === undefined ? '' : ` by ${holder}`}`
     const hasHolder = holding === null || holding.state === 'held'
-    const ask = hasHolder ? `; ${askBack(this.#target, this.#key)}` : ''
-    say(`${who}; ${waiting}${this.#upTo} (${askedText(this.#target)})${ask}${this.#ownHint()}`)
+    const revokeAdvice = hasHolder ? `; ${askBack(this.#target, this.#key)}` : ''
+    say(`${status}; ${waiting}${this.#upTo} (${formatStore(this.#target)})${revokeAdvice}${this.#reentrancyHint()}`)
   }
 
-  #ownHint(): string {
+  #reentrancyHint(): string {
     if (process.env.HOLDFAST_KEY !== this.#key) return ''
     return '; an enclosing holdfast run holds a key with this name, and leases are not reentrant'
   }
 
-  #acquired(waitedMs: number): void {
+  #onAcquired(waitedMs: number): void {
     if (this.#isWaiting) say(`acquired ${this.#name} after ${formatDuration(waitedMs)}`)
   }
 
-  #risk(error: unknown, remainingMs: number): void {
+  #onAtRisk(error: unknown, remainingMs: number): void {
     this.renewalError = error
     if (this.#atRisk || this.#options.quiet) return
     this.#atRisk = true
@@ -138,7 +142,7 @@ export class Progress {
     )
   }
 
-  #renewed(): void {
+  #onRenewed(): void {
     this.renewalError = null
     this.onRenewed()
     if (!this.#atRisk) return
@@ -157,6 +161,6 @@ export class Progress {
 }
 
 /** A shorter delay would be over before the user has read the message. */
-const WORTH_TELLING_MS = 1_000
+const MIN_REPORTED_DELAY_MS = 1_000
 
-const forAnother = (ms: number): string => (ms < WORTH_TELLING_MS ? '' : ` for another ${formatDuration(ms)}`)
+const formatDelay = (ms: number): string => (ms < MIN_REPORTED_DELAY_MS ? '' : ` for another ${formatDuration(ms)}`)

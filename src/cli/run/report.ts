@@ -1,13 +1,13 @@
 import { hostname } from 'node:os'
 import type { LeaseEvent } from '../../core/events.js'
-import { errorMessage } from '../../util/error-message.js'
 import { AcquireTimeoutError, StoreUnavailableError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { LeaseWarning, LossReason } from '../../store.js'
+import { errorMessage } from '../../util/error-message.js'
 import { EXIT } from '../exit.js'
 import { isoTime } from '../output/wall-time.js'
-import type { Ended } from '../process/child.js'
-import type { Journal } from './journal.js'
+import type { CommandResult } from '../process/child.js'
+import type { JsonLog } from './json-log.js'
 import { type Obstacle, WaitState } from './wait-state.js'
 
 /** How a run ended. These values are public: see docs/guides/running-commands.md. */
@@ -24,7 +24,7 @@ export type Outcome =
   | 'fault'
 
 /** The lease that the run is for. Fields are `null` until the options have been validated. */
-export interface About {
+export interface RunSubject {
   readonly namespace: string | null
   readonly key: string | null
   readonly store: string | null
@@ -35,12 +35,12 @@ export interface About {
  * distinguishes holdfast's exit codes from the command's.
  */
 export class Report {
-  readonly #journal: Journal | null
+  readonly #log: JsonLog | null
   readonly #clock: Clock
-  readonly #began: number
+  readonly #startedAt: number
   readonly #wait = new WaitState()
-  readonly #onExit = (exitCode: number) => this.#journal?.writeNow(this.#conclusion('fault', exitCode))
-  #about: About
+  readonly #onExit = (exitCode: number) => this.#log?.writeNow(this.#outcomeRecord('fault', exitCode))
+  #subject: RunSubject
   #waits = false
   #outcome: Outcome = 'completed'
   #message: string | null = null
@@ -54,26 +54,26 @@ export class Report {
   #isAtRisk = false
   #isConcluded = false
 
-  constructor(journal: Journal | null, clock: Clock, key: string | null) {
-    this.#journal = journal
-    this.#about = { namespace: null, key, store: null }
+  constructor(log: JsonLog | null, clock: Clock, key: string | null) {
+    this.#log = log
+    this.#subject = { namespace: null, key, store: null }
     this.#clock = clock
-    this.#began = clock.now()
+    this.#startedAt = clock.now()
     // A crash exits without calling conclude(), but the log must still end with an outcome.
-    if (journal) process.once('exit', this.#onExit)
+    if (log) process.once('exit', this.#onExit)
   }
 
   /** Records the validated request. `waits` is false if only one attempt will be made. */
-  asks(about: About, waits: boolean): void {
-    this.#about = about
+  setSubject(subject: RunSubject, waits: boolean): void {
+    this.#subject = subject
     this.#waits = waits
   }
 
-  seen(event: LeaseEvent): void {
-    if (!this.#journal) return
+  observe(event: LeaseEvent): void {
+    if (!this.#log) return
     if (event.type === 'attempt') {
       const change = this.#waits ? this.#wait.changed(event, this.#clock.now()) : null
-      if (change) this.#write('waiting', waitFacts(change.is))
+      if (change) this.#write('waiting', waitingFields(change.current))
     } else if (event.type === 'acquired') {
       const { fence, waitedMs, attempts } = event
       this.#fence = fence
@@ -88,7 +88,7 @@ export class Report {
       this.#isAtRisk = false
     } else if (event.type === 'lost') {
       this.#heldForMs = event.heldForMs
-      this.#lose(event.reason, { lateByMs: Math.round(event.lateByMs) })
+      this.#recordLoss(event.reason, { lateByMs: Math.round(event.lateByMs) })
     } else {
       this.#heldForMs ??= event.heldForMs
       this.#write('released', { outcome: event.outcome })
@@ -117,11 +117,11 @@ export class Report {
   }
 
   /** Records that the watchdog is terminating the command because holdfast was stopped or late. */
-  overtaken(): void {
+  watchdogActing(): void {
     this.#write('watchdog-acting', {})
   }
 
-  ended(ended: Ended): void {
+  ended(ended: CommandResult): void {
     if (ended.kind === 'not-started') {
       this.#outcome = 'not-started'
       this.#message = ended.why
@@ -136,7 +136,7 @@ export class Report {
   lost(reason: LossReason, message: string): void {
     this.#outcome = 'lost'
     this.#message = message
-    this.#lose(reason, {})
+    this.#recordLoss(reason, {})
   }
 
   interrupted(signal: string): void {
@@ -155,27 +155,27 @@ export class Report {
 
   /** Writes the outcome and closes the log. */
   async conclude(exitCode: number): Promise<void> {
-    if (!this.#journal) return
+    if (!this.#log) return
     this.#isConcluded = true
     process.off('exit', this.#onExit)
-    this.#journal.write(this.#conclusion(this.#outcome, exitCode))
-    await this.#journal.close()
+    this.#log.write(this.#outcomeRecord(this.#outcome, exitCode))
+    await this.#log.close()
   }
 
-  #lose(reason: LossReason, facts: Readonly<Record<string, unknown>>): void {
+  #recordLoss(reason: LossReason, fields: Readonly<Record<string, unknown>>): void {
     if (this.#reason !== null) return
     this.#reason = reason
-    this.#write('lost', { reason, ...facts })
+    this.#write('lost', { reason, ...fields })
   }
 
-  #write(event: string, facts: Readonly<Record<string, unknown>>): void {
-    if (!this.#isConcluded) this.#journal?.write({ ...this.#line(event), ...facts })
+  #write(event: string, fields: Readonly<Record<string, unknown>>): void {
+    if (!this.#isConcluded) this.#log?.write({ ...this.#commonFields(event), ...fields })
   }
 
-  #conclusion(outcome: Outcome, exitCode: number): Record<string, unknown> {
-    const waitedMs = this.#waitedMs ?? (this.#about.store !== null ? this.#clock.now() - this.#began : null)
+  #outcomeRecord(outcome: Outcome, exitCode: number): Record<string, unknown> {
+    const waitedMs = this.#waitedMs ?? (this.#subject.store !== null ? this.#clock.now() - this.#startedAt : null)
     return {
-      ...this.#line('outcome'),
+      ...this.#commonFields('outcome'),
       outcome,
       exitCode,
       commandPid: this.#commandPid,
@@ -189,10 +189,10 @@ export class Report {
   }
 
   /** Returns the fields common to all lines. The fence is a string because JSON parsers round large numbers. */
-  #line(event: string): Record<string, unknown> {
+  #commonFields(event: string): Record<string, unknown> {
     const fence = this.#fence === null ? null : String(this.#fence)
     const time = isoTime(this.#clock.wall())
-    return { time, event, host: hostname(), pid: process.pid, ...this.#about, fence }
+    return { time, event, host: hostname(), pid: process.pid, ...this.#subject, fence }
   }
 }
 
@@ -203,7 +203,7 @@ const BY_EXIT_CODE: Record<number, Outcome> = {
   [EXIT.lost]: 'lost',
 }
 
-function waitFacts(obstacle: Obstacle): Record<string, unknown> {
+function waitingFields(obstacle: Obstacle): Record<string, unknown> {
   if (obstacle.kind === 'held') return { because: 'held', holder: obstacle.holder ?? null }
   if (obstacle.kind === 'unavailable') return { because: 'unavailable', message: obstacle.error }
   return { because: 'not-ready', message: obstacle.why, retryAfterMs: Math.round(obstacle.retryAfterMs) }

@@ -10,34 +10,35 @@ export type Obstacle =
   | { readonly kind: 'unavailable'; readonly error: string }
 
 /** The minimum interval between reports of a new holder, so that a busy key does not flood the log. */
-const HOLDERS_GAP_MS = 5_000
+const HOLDER_REPORT_INTERVAL_MS = 5_000
 /** If the store's ready time slips by more than this and its reason changes, it has restarted again. */
-const LATER_MS = 1_000
+const READY_SLIP_MS = 1_000
 
 /** Decides which failed acquire attempts are worth reporting. */
 export class WaitState {
-  #told: Obstacle | null = null
-  #toldAt = Number.NEGATIVE_INFINITY
+  #reported: Obstacle | null = null
+  #reportedAt = Number.NEGATIVE_INFINITY
 
   /** Returns the current obstacle and the last reported one, or `null` if there is no change to report. */
-  changed(event: AttemptEvent, now: number): { readonly is: Obstacle; readonly was: Obstacle | null } | null {
-    const is = obstacleOf(event)
-    const was = this.#told
-    if (!is || (was && isSame(is, was) && !this.#isLater(is, was, now))) return null
-    if (is.kind === 'held' && was?.kind === 'held' && now - this.#toldAt < HOLDERS_GAP_MS) return null
-    this.#told = is
-    this.#toldAt = now
-    return { is, was }
+  changed(event: AttemptEvent, now: number): { readonly current: Obstacle; readonly previous: Obstacle | null } | null {
+    const current = toObstacle(event)
+    const previous = this.#reported
+    if (!current || (previous && isSame(current, previous) && !this.#isLater(current, previous, now))) return null
+    if (current.kind === 'held' && previous?.kind === 'held' && now - this.#reportedAt < HOLDER_REPORT_INTERVAL_MS)
+      return null
+    this.#reported = current
+    this.#reportedAt = now
+    return { current, previous }
   }
 
-  #isLater(is: Obstacle, was: Obstacle, now: number): boolean {
-    if (is.kind !== 'not-ready' || was.kind !== 'not-ready' || is.why === was.why) return false
-    return now + is.retryAfterMs > this.#toldAt + was.retryAfterMs + LATER_MS
+  #isLater(current: Obstacle, previous: Obstacle, now: number): boolean {
+    if (current.kind !== 'not-ready' || previous.kind !== 'not-ready' || current.why === previous.why) return false
+    return now + current.retryAfterMs > this.#reportedAt + previous.retryAfterMs + READY_SLIP_MS
   }
 }
 
 /** Returns `null` for a grant, and if the store is unavailable on the first attempt, which is reported as an error. */
-export function obstacleOf(event: AttemptEvent): Obstacle | null {
+export function toObstacle(event: AttemptEvent): Obstacle | null {
   switch (event.outcome) {
     case 'granted':
       return null
@@ -63,8 +64,8 @@ export class Reminders {
   #after = REMIND_MS
   #at: number
 
-  constructor(began: number) {
-    this.#at = began + REMIND_MS
+  constructor(startedAt: number) {
+    this.#at = startedAt + REMIND_MS
   }
 
   /** Returns true if a reminder is due, and schedules the next one. */

@@ -1,13 +1,13 @@
 /** When `run` signals its command, in virtual time. The command ignores TERM. */
 import assert from 'node:assert/strict'
-import type { Tree } from '../../../src/cli/process/tree.js'
+import type { ProcessTree } from '../../../src/cli/process/tree.js'
 import { Guard } from '../../../src/cli/run/guard.js'
-import { planOf } from '../../../src/cli/run/plan.js'
+import { createPlan } from '../../../src/cli/run/plan.js'
 import { nextEventLoopTurn } from '../../../src/runtime/environment.js'
 import { type Fixture, onFixture } from '../../support/fixture.js'
 
 /** With the fixture's TTL of 1 s, the deadline is 988 ms after a renewal and the margin is 50 ms. */
-const PLAN = planOf(1_000, 200)
+const PLAN = createPlan(1_000, 200)
 
 async function guarded({ env: { clock }, leases, runUntil }: Fixture, heartbeat: boolean) {
   const startedAt = clock.now()
@@ -17,13 +17,13 @@ async function guarded({ env: { clock }, leases, runUntil }: Fixture, heartbeat:
     times[name] ??= Math.round(clock.now() - startedAt)
   }
   lease.signal.addEventListener('abort', record('lost'))
-  const tree: Pick<Tree, 'terminate' | 'kill' | 'look'> = {
+  const tree: Pick<ProcessTree, 'terminate' | 'kill' | 'scan'> = {
     terminate: record('term'),
     kill: record('kill'),
-    look: () => ({ seen: [], isGone: times.kill !== undefined }),
+    scan: () => ({ seen: [], isGone: times.kill !== undefined }),
   }
   const events = { deadlineMoved() {}, terminating() {}, killing() {} }
-  return { times, guard: new Guard(lease, clock, PLAN, tree as Tree, events, { waitsForCommand: false }) }
+  return { times, guard: new Guard(lease, clock, PLAN, tree as ProcessTree, events, { waitsForCommand: false }) }
 }
 
 /** The guard yields to the real event loop before it sends TERM, so time must not jump ahead. */

@@ -2,14 +2,14 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
 import { parseDuration } from '../../../src/cli/output/duration.js'
-import { type Plan, planOf, stepAt } from '../../../src/cli/run/plan.js'
+import { type Plan, createPlan, stepAt } from '../../../src/cli/run/plan.js'
 import { deadlineOf } from '../../../src/core/deadline.js'
 import { DEFAULTS } from '../../../src/core/options.js'
 
 test('defaults: a fifth of the ttl, 5 s at most', () => {
-  assert.deepEqual(planOf(10_000, undefined), { graceMs: 2_000, marginMs: 500, lookEveryMs: 100 })
-  assert.deepEqual(planOf(2_000, undefined), { graceMs: 400, marginMs: 100, lookEveryMs: 100 })
-  assert.equal(planOf(60_000, undefined).graceMs, 5_000)
+  assert.deepEqual(createPlan(10_000, undefined), { graceMs: 2_000, marginMs: 500, lookEveryMs: 100 })
+  assert.deepEqual(createPlan(2_000, undefined), { graceMs: 400, marginMs: 100, lookEveryMs: 100 })
+  assert.equal(createPlan(60_000, undefined).graceMs, 5_000)
 })
 
 test('for every ttl and grace that is accepted, one renewal may fail before TERM, and KILL comes before the deadline', () => {
@@ -18,7 +18,7 @@ test('for every ttl and grace that is accepted, one renewal may fail before TERM
     for (const share of [undefined, 0, 0.1, 0.2, 0.3, 0.35, 0.36, 0.4, 0.5, 1]) {
       let plan: Plan
       try {
-        plan = planOf(ttlMs, share === undefined ? undefined : Math.floor(ttlMs * share))
+        plan = createPlan(ttlMs, share === undefined ? undefined : Math.floor(ttlMs * share))
       } catch (error) {
         assert.ok(error instanceof CliError && error.exitCode === 64)
         continue
@@ -44,7 +44,7 @@ test('a ttl that is too short is told the shortest that works, and that one work
       const message = refusedPlan(ttlMs, grace)
       const least = /--ttl (?:must be|of) at least (\w+)/.exec(message)?.[1]
       const leastMs = parseDuration('--ttl', least ?? '')
-      for (let works = leastMs; works < leastMs + 500; works++) planOf(works, grace)
+      for (let works = leastMs; works < leastMs + 500; works++) createPlan(works, grace)
       assert.match(refusedPlan(leastMs - 1, grace), new RegExp(`at least ${least}`), message)
       assert.doesNotMatch(message, /\d{4,}ms/)
     }
@@ -53,7 +53,7 @@ test('a ttl that is too short is told the shortest that works, and that one work
 
 function refusedPlan(ttlMs: number, grace: number | undefined): string {
   try {
-    planOf(ttlMs, grace)
+    createPlan(ttlMs, grace)
   } catch (error) {
     assert.ok(error instanceof CliError && error.exitCode === 64)
     return error.message
@@ -62,5 +62,5 @@ function refusedPlan(ttlMs: number, grace: number | undefined): string {
 }
 
 test('the default grace fits every ttl from 300 ms on', () => {
-  for (let ttlMs = 300; ttlMs < 100_000; ttlMs += 37) planOf(ttlMs, undefined)
+  for (let ttlMs = 300; ttlMs < 100_000; ttlMs += 37) createPlan(ttlMs, undefined)
 })

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
-import { planOf, stepAt } from '../../../src/cli/run/plan.js'
-import { type Lengths, planFor, refuseWhatStoreCannot } from '../../../src/cli/run/relations.js'
+import { createPlan, stepAt } from '../../../src/cli/run/plan.js'
+import { type Durations, fitPlan, assertStoreSupports } from '../../../src/cli/run/plan.js'
 import { deadlineOf } from '../../../src/core/deadline.js'
 import { DEFAULTS } from '../../../src/core/options.js'
 import { sqliteTraits } from '../../../src/stores/sqlite.js'
 
-const LENGTHS: Lengths = { ttlMs: 10_000, graceMs: undefined, lockDelayMs: 0, minHoldMs: 0 }
+const LENGTHS: Durations = { ttlMs: 10_000, graceMs: undefined, lockDelayMs: 0, minHoldMs: 0 }
 const refused = (message: RegExp) => (error: unknown) => {
   assert.ok(error instanceof CliError && error.exitCode === 64, String(error))
   assert.match(error.message, message)
@@ -19,7 +19,7 @@ test('what the store cannot do is refused by the name of its flag, with what fit
   const store = { name: 'sqlite', traits: sqliteTraits }
   const lacking = { name: 'plain', traits: { ...sqliteTraits, lockDelay: false } }
   const bounded = { name: 'short', traits: { ...sqliteTraits, ttlMinMs: 1_000, ttlMaxMs: 30_000 } }
-  const check = (more: Partial<Lengths>, on = store) => refuseWhatStoreCannot({ ...LENGTHS, ...more }, on)
+  const check = (more: Partial<Durations>, on = store) => assertStoreSupports({ ...LENGTHS, ...more }, on)
   check({ lockDelayMs: 1_000, minHoldMs: 60_000 })
   check({}, lacking)
   check({ lockDelayMs: 20_000 }, bounded)
@@ -40,8 +40,8 @@ test('what the store cannot do is refused by the name of its flag, with what fit
 })
 
 test('a grant as long as was asked for, or longer, keeps the plan', () => {
-  const asked = planOf(10_000, 3_000)
-  for (const granted of [10_000, 12_000]) assert.equal(planFor(granted, { ...LENGTHS, graceMs: 3_000 }, asked), asked)
+  const asked = createPlan(10_000, 3_000)
+  for (const granted of [10_000, 12_000]) assert.equal(fitPlan(granted, { ...LENGTHS, graceMs: 3_000 }, asked), asked)
 })
 
 test('a shorter grant: everything fits before the deadline that it gives, or is refused', () => {
@@ -52,7 +52,7 @@ test('a shorter grant: everything fits before the deadline that it gives, or is 
         const graceMs = grace === undefined ? undefined : Math.floor(ttlMs * grace)
         const granted = Math.floor(ttlMs * share)
         try {
-          const plan = planFor(granted, { ...LENGTHS, ttlMs, graceMs }, planOf(ttlMs, graceMs))
+          const plan = fitPlan(granted, { ...LENGTHS, ttlMs, graceMs }, createPlan(ttlMs, graceMs))
           const deadline = deadlineOf(0, granted, DEFAULTS)
           const renewEveryMs = DEFAULTS.renewEveryMs(ttlMs)
           const repeated = Math.min(renewEveryMs, granted / 3) + DEFAULTS.callTimeoutMs(ttlMs) + renewEveryMs / 4
@@ -68,15 +68,15 @@ test('a shorter grant: everything fits before the deadline that it gives, or is 
 })
 
 test('control: with the plan of what was asked for, a shorter grant would leave no time to repeat a renewal', () => {
-  const asked = planOf(10_000, 3_000)
+  const asked = createPlan(10_000, 3_000)
   const repeated = DEFAULTS.renewEveryMs(10_000) * 1.25 + DEFAULTS.callTimeoutMs(10_000)
   assert.notEqual(stepAt(repeated, deadlineOf(0, 8_000, DEFAULTS), asked), 'wait')
   assert.throws(
-    () => planFor(8_000, { ...LENGTHS, graceMs: 3_000 }, asked),
+    () => fitPlan(8_000, { ...LENGTHS, graceMs: 3_000 }, asked),
     refused(/^--grace must be at most 2s\d+ms here, since the store granted only 8s of --ttl 10s, but got 3s$/),
   )
   assert.throws(
-    () => planFor(3_000, LENGTHS, planOf(10_000, undefined)),
+    () => fitPlan(3_000, LENGTHS, createPlan(10_000, undefined)),
     refused(/^the store granted only 3s of --ttl 10s, too short to renew/),
   )
 })

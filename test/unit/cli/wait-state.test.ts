@@ -14,7 +14,7 @@ test('each change is told once; the holders of a busy key every five seconds at 
   const told: string[] = []
   const see = (now: number, facts: Partial<AttemptEvent>) => {
     const change = state.changed(event(facts), now)
-    if (change) told.push(`${now} ${change.is.kind}${change.is.kind === 'held' ? ` ${change.is.holder}` : ''}`)
+    if (change) told.push(`${now} ${change.current.kind}${change.current.kind === 'held' ? ` ${change.current.holder}` : ''}`)
   }
   for (let now = 0; now < 20_000; now += 100) see(now, { holder: `h${now}` })
   see(20_000, { outcome: 'unavailable', error: new Error('one') })

@@ -1,5 +1,5 @@
-import type { TreeRoot } from './process/tree.js'
-import type { Plan } from './run/plan.js'
+import type { TreeRoot } from '../process/tree.js'
+import type { Plan } from '../run/plan.js'
 
 /**
  * The watchdog's complete state, sent as one line on every change. A replacement watchdog needs only the last line.
@@ -22,9 +22,9 @@ export interface WatchdogOrders {
 /** The line that the watchdog sends to holdfast before it signals the command. */
 export const ACTING = 'acting'
 /** The watchdog's descriptor for the backup's stdin. The backup waits while holdfast or the watchdog has it open. */
-export const SENTINEL_PIPE = 3
+export const BACKUP_PIPE = 3
 /** Written to {@link BACKUP_PIPE} when the watchdog has finished, so that the backup exits without acting. */
-export const SENTINEL_DONE = '- done\n'
+export const BACKUP_DONE = '- done\n'
 
 /** Prefixes the JSON with the process group ID (0 if none), because the backup is a shell and cannot parse JSON. */
 export function encodeOrders(orders: WatchdogOrders): string {

@@ -8,38 +8,38 @@ import type { Obstacle } from './wait-state.js'
 
 const REFRESH_MS = 1_000
 /** How often to inspect the key again. Successive holders can share a label, which would leave the hold time stale. */
-const LOOK_MS = 5_000
+const INSPECT_INTERVAL_MS = 5_000
 
 /** The terminal status line shown while waiting: the time waited, the holder, and how long it has held the key. */
-export class WaitLine {
+export class StatusLine {
   readonly #key: string
   readonly #inspect: () => Promise<Holding | null>
   readonly #waitMs: number
   readonly #clock: Clock
-  readonly #began: number
+  readonly #startedAt: number
   #obstacle: Obstacle | null = null
   /** When the current holder acquired the key, on the local clock. */
   #heldSince: number | null = null
   /** When the store expects to be ready, on the local clock. */
   #readyAt = 0
-  #lookedAt = Number.NEGATIVE_INFINITY
+  #inspectedAt = Number.NEGATIVE_INFINITY
   readonly #terminal = controllingTerminal()
   #timer: Timer | undefined
-  #isOver = false
+  #isClosed = false
 
   constructor(key: string, inspect: () => Promise<Holding | null>, waitMs: number, clock: Clock) {
     this.#key = key
     this.#inspect = inspect
     this.#waitMs = waitMs
     this.#clock = clock
-    this.#began = clock.now()
+    this.#startedAt = clock.now()
   }
 
   update(obstacle: Obstacle): void {
     const before = this.#obstacle
     if (obstacle.kind !== 'held' || before?.kind !== 'held' || before.holder !== obstacle.holder) {
       this.#heldSince = null
-      this.#lookedAt = Number.NEGATIVE_INFINITY
+      this.#inspectedAt = Number.NEGATIVE_INFINITY
     }
     this.#obstacle = obstacle
     if (obstacle.kind === 'not-ready') this.#readyAt = this.#clock.now() + obstacle.retryAfterMs
@@ -47,44 +47,44 @@ export class WaitLine {
   }
 
   close(): void {
-    this.#isOver = true
+    this.#isClosed = true
     this.#timer?.cancel()
     showStatus(null)
   }
 
   #refresh(): void {
-    if (this.#isOver || !this.#obstacle) return
-    void this.#look(this.#obstacle)
+    if (this.#isClosed || !this.#obstacle) return
+    void this.#refreshHolder(this.#obstacle)
     this.#timer = this.#clock.timer(REFRESH_MS, () => this.#refresh())
     // A background job must not overwrite the line that the user is typing.
     if (this.#terminal?.isForeground() === false) return
-    showStatus(fitted(printable(this.#text(this.#obstacle)), terminalWidth()))
+    showStatus(fitted(printable(this.#format(this.#obstacle)), terminalWidth()))
   }
 
-  async #look(obstacle: Obstacle): Promise<void> {
+  async #refreshHolder(obstacle: Obstacle): Promise<void> {
     const now = this.#clock.now()
-    if (obstacle.kind !== 'held' || now - this.#lookedAt < LOOK_MS) return
-    this.#lookedAt = now
+    if (obstacle.kind !== 'held' || now - this.#inspectedAt < INSPECT_INTERVAL_MS) return
+    this.#inspectedAt = now
     const holding = await this.#inspect().catch(() => null)
     if (this.#obstacle !== null && holding?.label === obstacle.holder && holding?.heldForMs !== undefined)
       this.#heldSince = this.#clock.now() - holding.heldForMs
   }
 
-  #text(obstacle: Obstacle): string {
+  #format(obstacle: Obstacle): string {
     const now = this.#clock.now()
     const limit = this.#waitMs === Number.POSITIVE_INFINITY ? '' : ` of ${formatDuration(this.#waitMs)}`
-    const waiting = `holdfast: waiting ${seconds(now - this.#began)}${limit} for ${JSON.stringify(this.#key)}`
+    const waiting = `holdfast: waiting ${formatSeconds(now - this.#startedAt)}${limit} for ${JSON.stringify(this.#key)}`
     if (obstacle.kind === 'unavailable') return `${waiting}: the store is unavailable`
     if (obstacle.kind === 'not-ready') {
       const left = this.#readyAt - now
       // Prefer a countdown: the reason has already been printed, and the times in it go out of date.
-      return `${waiting}: ${left < 1_000 ? obstacle.why : `the store is not ready, ${seconds(left)} to go`}`
+      return `${waiting}: ${left < 1_000 ? obstacle.why : `the store is not ready, ${formatSeconds(left)} to go`}`
     }
     const by = obstacle.holder === undefined ? '' : ` by ${obstacle.holder}`
-    const span = this.#heldSince === null ? '' : ` for ${seconds(now - this.#heldSince)}`
+    const span = this.#heldSince === null ? '' : ` for ${formatSeconds(now - this.#heldSince)}`
     return `${waiting}: held${span}${by}`
   }
 }
 
 /** Rounds down to whole seconds to avoid flicker. */
-const seconds = (ms: number): string => (ms < 1_000 ? '0s' : formatDuration(Math.floor(ms / 1_000) * 1_000))
+const formatSeconds = (ms: number): string => (ms < 1_000 ? '0s' : formatDuration(Math.floor(ms / 1_000) * 1_000))

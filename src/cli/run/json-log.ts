@@ -1,19 +1,20 @@
 import { close, constants, open, write, writeSync } from 'node:fs'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { usageError } from '../exit.js'
-import { say } from '../output/output.js'
 import { whyNotWritten } from '../output/file-errors.js'
+import { say } from '../output/output.js'
 
 /** How long to wait for pending writes at the end of a run. */
-const CLOSE_MS = 2_000
+const CLOSE_TIMEOUT_MS = 2_000
 /** Without O_NONBLOCK, opening a FIFO that has no reader would block. */
-const HOW = constants.O_WRONLY | constants.O_APPEND | constants.O_CREAT | constants.O_NONBLOCK | constants.O_NOCTTY
+const OPEN_FLAGS =
+  constants.O_WRONLY | constants.O_APPEND | constants.O_CREAT | constants.O_NONBLOCK | constants.O_NOCTTY
 
 /**
  * The `--json-log` file. Each line is appended with one write, so several runs can share a file. A full or hung disk
  * loses lines and causes one message, but does not block or fail the run.
  */
-export class Journal {
+export class JsonLog {
   readonly #path: string
   readonly #fd: number
   #queue: Promise<void> = Promise.resolve()
@@ -26,15 +27,15 @@ export class Journal {
     this.#fd = fd
   }
 
-  write(facts: Readonly<Record<string, unknown>>): void {
+  write(record: Readonly<Record<string, unknown>>): void {
     this.#pending++
     this.#queue = this.#queue.then(
       () =>
         new Promise((resolve) => {
-          const bytes = this.#bytes(facts)
+          const bytes = this.#encode(record)
           write(this.#fd, bytes, (error, written) => {
             this.#pending--
-            this.#written(error, bytes.length - (written ?? 0))
+            this.#checkWrite(error, bytes.length - (written ?? 0))
             resolve()
           })
         }),
@@ -42,36 +43,36 @@ export class Journal {
   }
 
   /** Writes synchronously, for exit handlers. Skipped if a write is pending, because the disk may be hung. */
-  writeNow(facts: Readonly<Record<string, unknown>>): void {
+  writeNow(record: Readonly<Record<string, unknown>>): void {
     if (this.#pending > 0) return
     try {
-      writeSync(this.#fd, this.#bytes(facts))
+      writeSync(this.#fd, this.#encode(record))
     } catch {
       // The exit code still reports the failure.
     }
   }
 
-  /** Waits up to {@link CLOSE_MS} for pending writes, then closes the file. */
+  /** Waits up to {@link CLOSE_TIMEOUT_MS} for pending writes, then closes the file. */
   async close(): Promise<void> {
     const done = new AbortController()
     void this.#queue.then(() => done.abort())
-    await sleep(systemEnvironment().clock, CLOSE_MS, { signal: done.signal, keepAlive: true })
-    if (this.#pending > 0) this.#failed('the write timed out')
+    await sleep(systemEnvironment().clock, CLOSE_TIMEOUT_MS, { signal: done.signal, keepAlive: true })
+    if (this.#pending > 0) this.#reportFailure('the write timed out')
     else close(this.#fd)
   }
 
   /** Encodes a record. After a partial write it starts a new line, so that only one record is corrupt. */
-  #bytes(facts: Readonly<Record<string, unknown>>): Buffer {
-    return Buffer.from(`${this.#isTorn ? '\n' : ''}${JSON.stringify(facts)}\n`)
+  #encode(record: Readonly<Record<string, unknown>>): Buffer {
+    return Buffer.from(`${this.#isTorn ? '\n' : ''}${JSON.stringify(record)}\n`)
   }
 
-  #written(error: NodeJS.ErrnoException | null, missing: number): void {
+  #checkWrite(error: NodeJS.ErrnoException | null, missing: number): void {
     if (!error) this.#isTorn = missing > 0
-    if (error) this.#failed(error.code ?? error.message)
-    else if (missing > 0) this.#failed(`a line was truncated by ${missing} bytes`)
+    if (error) this.#reportFailure(error.code ?? error.message)
+    else if (missing > 0) this.#reportFailure(`a line was truncated by ${missing} bytes`)
   }
 
-  #failed(why: string): void {
+  #reportFailure(why: string): void {
     if (this.#hasFailed) return
     this.#hasFailed = true
     say(`could not write to --json-log ${this.#path} (${why}); the log is incomplete, but the run is not affected`)
@@ -79,15 +80,15 @@ export class Journal {
 }
 
 /** @throws CliError (exit 64) if the file cannot be opened for appending. */
-export async function openJournal(path: string): Promise<Journal> {
+export async function openJsonLog(path: string): Promise<JsonLog> {
   if (path === '' || path === '-') {
     throw usageError(`--json-log must be a file path, but got ${JSON.stringify(path)} (the command uses stdout)`)
   }
   const fd = await new Promise<number>((resolve, reject) =>
-    open(path, HOW, 0o600, (error, fd) => (error ? reject(refusal(path, error.code)) : resolve(fd))),
+    open(path, OPEN_FLAGS, 0o600, (error, fd) => (error ? reject(openError(path, error.code)) : resolve(fd))),
   )
-  return new Journal(path, fd)
+  return new JsonLog(path, fd)
 }
 
-const refusal = (path: string, code?: string): Error =>
+const openError = (path: string, code?: string): Error =>
   usageError(`--json-log must be a writable file, but got ${JSON.stringify(path)}: ${whyNotWritten(code)}`)

@@ -8,12 +8,12 @@
  */
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import type { Clock } from '../runtime/environment.js'
-import { Companion } from './companion.js'
-import { say } from './output/output.js'
-import { canSeeProcesses, readProcess } from './process/processes.js'
-import { WATCHDOG_PROGRAM } from './programs.js'
-import { ACTING, encodeOrders, type WatchdogOrders } from './watchdog-orders.js'
+import type { Clock } from '../../runtime/environment.js'
+import { say } from '../output/output.js'
+import { canSeeProcesses, readProcess } from '../process/processes.js'
+import { WATCHDOG_PROGRAM } from '../programs.js'
+import { HelperProcess } from './helper-process.js'
+import { ACTING, encodeOrders, type WatchdogOrders } from './protocol.js'
 
 const MAIN = fileURLToPath(WATCHDOG_PROGRAM)
 /**
@@ -21,7 +21,7 @@ const MAIN = fileURLToPath(WATCHDOG_PROGRAM)
  * command's process group, so that nothing runs while a new watchdog starts. If that fails, for example because an
  * upgrade removed the Node.js binary, it kills the group itself.
  */
-const SENTINEL = [
+const BACKUP_SCRIPT = [
   "trap '' HUP INT QUIT TERM TSTP TTIN TTOU USR1 USR2 PIPE ALRM",
   'last=',
   'while IFS= read -r line; do last=$line; case $line in -*) exit 0 ;; esac; done',
@@ -32,14 +32,14 @@ const SENTINEL = [
 ].join('\n')
 
 /** A watchdog that has not replied for this long is presumed stopped or starved, and is replaced. */
-const PATIENCE_MS = 3_000
+const REPLY_TIMEOUT_MS = 3_000
 
 export class Watchdog {
-  readonly #sentinel: Companion
-  readonly #watchdog: Companion
+  readonly #backup: HelperProcess
+  readonly #watchdog: HelperProcess
   readonly #clock: Clock
   readonly #carrier: () => number | null
-  #unansweredSince: number | null = null
+  #awaitingReplySince: number | null = null
   #hasActed = false
   #hasFailed = false
   /** Called when the watchdog begins to terminate the command because holdfast did not. */
@@ -54,34 +54,38 @@ export class Watchdog {
   constructor(clock: Clock, carrier: () => number | null) {
     this.#clock = clock
     this.#carrier = carrier
-    const said = (line: string) => this.#said(line)
-    const failed = (error: NodeJS.ErrnoException) => this.#failed(error)
+    const onLine = (line: string) => this.#handleReply(line)
+    const onSpawnError = (error: NodeJS.ErrnoException) => this.#reportSpawnError(error)
     // The watchdog holds the old backup's pipe, so replacing the backup requires a new watchdog too.
-    const renewed = () => {
-      if (this.#sentinel.pid !== undefined) this.#watchdog.replace()
+    const replaceWatchdog = () => {
+      if (this.#backup.pid !== undefined) this.#watchdog.replace()
     }
-    this.#sentinel = new Companion(() => this.#spawnSentinel(), clock, { said, failed, replaced: renewed })
-    this.#watchdog = new Companion(() => this.#spawnWatchdog(), clock, {
-      said,
-      failed,
-      replaced: () => this.onReplaced(),
+    this.#backup = new HelperProcess(() => this.#spawnBackup(), clock, {
+      onLine,
+      onSpawnError,
+      onReplaced: replaceWatchdog,
+    })
+    this.#watchdog = new HelperProcess(() => this.#spawnWatchdog(), clock, {
+      onLine,
+      onSpawnError,
+      onReplaced: () => this.onReplaced(),
     })
   }
 
-  tell(orders: WatchdogOrders): void {
+  send(orders: WatchdogOrders): void {
     const line = encodeOrders(orders)
-    this.#sentinel.tell(line)
-    this.#watchdog.tell(line)
-    this.#unansweredSince ??= this.#clock.now()
+    this.#backup.send(line)
+    this.#watchdog.send(line)
+    this.#awaitingReplySince ??= this.#clock.now()
   }
 
   /** Replaces a helper that is stopped or unresponsive. Such a process emits no exit event. */
-  look(): void {
+  checkHealth(): void {
     const now = this.#clock.now()
-    const { pid } = this.#sentinel
-    if (pid !== undefined && canSeeProcesses() && readProcess(pid)?.state === 'T') this.#sentinel.replace()
-    else if (this.#unansweredSince !== null && now - this.#unansweredSince >= PATIENCE_MS) {
-      this.#unansweredSince = now
+    const { pid } = this.#backup
+    if (pid !== undefined && canSeeProcesses() && readProcess(pid)?.state === 'T') this.#backup.replace()
+    else if (this.#awaitingReplySince !== null && now - this.#awaitingReplySince >= REPLY_TIMEOUT_MS) {
+      this.#awaitingReplySince = now
       this.#watchdog.replace()
     }
   }
@@ -92,41 +96,44 @@ export class Watchdog {
 
   /** The IDs of the helper processes that are currently running. */
   get pids(): readonly number[] {
-    return [this.#sentinel.pid, this.#watchdog.pid].filter((pid) => pid !== undefined)
+    return [this.#backup.pid, this.#watchdog.pid].filter((pid) => pid !== undefined)
   }
 
   /** Kills both helpers. The backup goes first, so that it cannot react to the watchdog's exit. */
   async stop(): Promise<void> {
-    const sentinelGone = this.#sentinel.stop()
+    const backupExited = this.#backup.stop()
     await this.#watchdog.stop()
-    await sentinelGone
+    await backupExited
   }
 
-  #said(line: string): void {
-    this.#unansweredSince = null
+  #handleReply(line: string): void {
+    this.#awaitingReplySince = null
     if (line !== ACTING || this.#hasActed) return
     this.#hasActed = true
-    this.#sentinel.leave()
-    this.#watchdog.leave()
+    this.#backup.disableRestart()
+    this.#watchdog.disableRestart()
     this.onActing()
   }
 
-  #failed(error: NodeJS.ErrnoException): void {
+  #reportSpawnError(error: NodeJS.ErrnoException): void {
     if (!this.#hasFailed)
       say(`could not start the watchdog that stops the command if holdfast is killed (${error.code}); retrying`)
     this.#hasFailed = true
   }
 
-  #spawnSentinel() {
-    const args = ['-c', SENTINEL, process.execPath, MAIN]
-    return spawn('/bin/sh', args, { ...common(), stdio: ['pipe', 'ignore', 'inherit', 'ignore', this.#copy()] })
+  #spawnBackup() {
+    const args = ['-c', BACKUP_SCRIPT, process.execPath, MAIN]
+    return spawn('/bin/sh', args, {
+      ...spawnOptions(),
+      stdio: ['pipe', 'ignore', 'inherit', 'ignore', this.#connectionDescriptor()],
+    })
   }
 
   #spawnWatchdog() {
-    const { pipe } = this.#sentinel
+    const { pipe } = this.#backup
     return spawn(process.execPath, [MAIN], {
-      ...common(),
-      stdio: ['pipe', 'pipe', 'inherit', pipe ?? 'ignore', this.#copy()],
+      ...spawnOptions(),
+      stdio: ['pipe', 'pipe', 'inherit', pipe ?? 'ignore', this.#connectionDescriptor()],
     })
   }
 
@@ -134,7 +141,7 @@ export class Watchdog {
    * The helpers only keep this descriptor open. It is passed as descriptor 4 to both, because a watchdog started by the
    * backup inherits the backup's descriptors and writes to descriptor 3.
    */
-  #copy(): number | 'ignore' {
+  #connectionDescriptor(): number | 'ignore' {
     return this.#carrier() ?? 'ignore'
   }
 }
@@ -143,7 +150,7 @@ export class Watchdog {
  * Helpers run in their own session, out of reach of Ctrl-C, Ctrl-Z and hangups. They inherit neither the working
  * directory, which may be unmounted, nor Node.js start-up variables that are meant for other programs.
  */
-function common() {
+function spawnOptions() {
   const { NODE_OPTIONS, NODE_V8_COVERAGE, NODE_EXTRA_CA_CERTS, ...env } = process.env
   return { cwd: '/', detached: true, env }
 }

@@ -1,40 +1,40 @@
 import type { ChildProcess } from 'node:child_process'
-import type { Clock, Timer } from '../runtime/environment.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 
 /** A process that exits sooner than this is presumed to be crashing, and is restarted with exponential backoff. */
-const SHORT_LIFE_MS = 1_000
-const PAUSE_MS = 250
-const LONGEST_PAUSE_MS = 5_000
+const MIN_UPTIME_MS = 1_000
+const MIN_BACKOFF_MS = 250
+const MAX_BACKOFF_MS = 5_000
 
-export interface CompanionEvents {
+export interface HelperEvents {
   /** Called for each line that the process writes to stdout. */
-  said(line: string): void
+  onLine(line: string): void
   /** Called after a replacement process has been started. */
-  replaced(): void
+  onReplaced(): void
   /** Called when spawning fails. The spawn is retried. */
-  failed(error: NodeJS.ErrnoException): void
+  onSpawnError(error: NodeJS.ErrnoException): void
 }
 
 /** A child process that is restarted whenever it exits. Each replacement receives the last line that was sent. */
-export class Companion {
+export class HelperProcess {
   readonly #spawn: () => ChildProcess
   readonly #clock: Clock
-  readonly #events: CompanionEvents
+  readonly #events: HelperEvents
   #child: ChildProcess
-  #bornAt: number
-  #line = ''
-  #pauseMs = 0
-  #isLeft = false
-  #next: Timer | undefined
+  #startedAt: number
+  #lastLine = ''
+  #backoffMs = 0
+  #restartDisabled = false
+  #restartTimer: Timer | undefined
   #stopped: Promise<void> | null = null
   /** Resolves when the current process exits. */
-  #gone: Promise<void> = Promise.resolve()
+  #exited: Promise<void> = Promise.resolve()
 
-  constructor(spawn: () => ChildProcess, clock: Clock, events: CompanionEvents) {
+  constructor(spawn: () => ChildProcess, clock: Clock, events: HelperEvents) {
     this.#spawn = spawn
     this.#clock = clock
     this.#events = events
-    this.#bornAt = clock.now()
+    this.#startedAt = clock.now()
     this.#child = this.#start()
   }
 
@@ -49,77 +49,77 @@ export class Companion {
     return stdin && !stdin.destroyed && this.pid !== undefined ? stdin : null
   }
 
-  tell(line: string): void {
-    this.#line = line
+  send(line: string): void {
+    this.#lastLine = line
     this.#child.stdin?.write(line)
   }
 
   /** Starts a replacement, then kills the current process. */
   replace(): void {
-    if (!this.#isLeft) this.#begin()
+    if (!this.#restartDisabled) this.#restart()
   }
 
-  leave(): void {
-    this.#isLeft = true
-    this.#next?.cancel()
+  disableRestart(): void {
+    this.#restartDisabled = true
+    this.#restartTimer?.cancel()
   }
 
   /** Kills the process and resolves when it has exited. */
   stop(): Promise<void> {
-    this.leave()
-    this.#stopped ??= this.#gone
+    this.disableRestart()
+    this.#stopped ??= this.#exited
     this.#child.kill('SIGKILL')
     return this.#stopped
   }
 
   #start(): ChildProcess {
     const child = this.#spawn()
-    this.#bornAt = this.#clock.now()
+    this.#startedAt = this.#clock.now()
     // A write fails if the process has just died, which the exit handler deals with.
     child.stdin?.on('error', () => {})
     let text = ''
-    child.stdout?.setEncoding('utf8').on('data', (piece: string) => {
-      const lines = (text + piece).split('\n')
+    child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
+      const lines = (text + chunk).split('\n')
       text = lines.pop() ?? ''
-      for (const line of lines) this.#events.said(line)
+      for (const line of lines) this.#events.onLine(line)
     })
-    this.#gone = new Promise((resolve) => {
-      const gone = () => {
+    this.#exited = new Promise((resolve) => {
+      const onExit = () => {
         resolve()
-        if (child === this.#child) this.#beginAgain()
+        if (child === this.#child) this.#scheduleRestart()
       }
-      child.once('exit', gone)
+      child.once('exit', onExit)
       // A process that failed to spawn emits no exit event.
       child.once('error', (error) => {
         if (child.pid !== undefined) return
-        this.#events.failed(error)
-        gone()
+        this.#events.onSpawnError(error)
+        onExit()
       })
     })
     return child
   }
 
-  #beginAgain(): void {
-    if (this.#isLeft) return
-    const wasShort = this.#clock.now() - this.#bornAt < SHORT_LIFE_MS
-    const pauseMs = wasShort ? this.#pauseMs : 0
-    this.#pauseMs = wasShort ? Math.min(Math.max(2 * pauseMs, PAUSE_MS), LONGEST_PAUSE_MS) : 0
-    this.#next?.cancel()
-    this.#next = this.#clock.timer(pauseMs, () => this.#begin())
+  #scheduleRestart(): void {
+    if (this.#restartDisabled) return
+    const exitedEarly = this.#clock.now() - this.#startedAt < MIN_UPTIME_MS
+    const delayMs = exitedEarly ? this.#backoffMs : 0
+    this.#backoffMs = exitedEarly ? Math.min(Math.max(2 * delayMs, MIN_BACKOFF_MS), MAX_BACKOFF_MS) : 0
+    this.#restartTimer?.cancel()
+    this.#restartTimer = this.#clock.timer(delayMs, () => this.#restart())
   }
 
   /** Starts a new process and kills the previous one, which would otherwise act on outdated orders. */
-  #begin(): void {
-    this.#next?.cancel()
+  #restart(): void {
+    this.#restartTimer?.cancel()
     const old = this.#child
     try {
       this.#child = this.#start()
     } catch (error) {
-      this.#events.failed(error as NodeJS.ErrnoException)
-      return this.#beginAgain()
+      this.#events.onSpawnError(error as NodeJS.ErrnoException)
+      return this.#scheduleRestart()
     }
     old.kill('SIGKILL')
-    this.tell(this.#line)
-    this.#events.replaced()
+    this.send(this.#lastLine)
+    this.#events.onReplaced()
   }
 }

@@ -1,8 +1,8 @@
 import type { Metric } from '../../metrics/table.js'
-import { type Family, type Labels, seriesOf, type Values } from './textfile.js'
+import { type Family, formatSeries, type Labels, type Values } from './textfile.js'
 
 /** Accumulates counters and histograms, and adds them to the values from previous runs. */
-export class Tally {
+export class Counters {
   readonly #labels: Labels
   readonly #added = new Map<string, number>()
 
@@ -22,9 +22,9 @@ export class Tally {
   }
 
   /** Returns all series of the metric, including zeros: `rate()` misses the first event if a counter appears at 1. */
-  family(metric: Metric, before: Values): Family {
-    const names = this.#seriesOfAll(metric)
-    const old = metric.type === 'histogram' && !this.#isWhole(metric, before) ? new Map() : before
+  family(metric: Metric, previous: Values): Family {
+    const names = this.#allSeries(metric)
+    const old = metric.type === 'histogram' && !this.#isComplete(metric, previous) ? new Map() : previous
     return { metric, values: new Map(names.map((name) => [name, amount(old, name) + amount(this.#added, name)])) }
   }
 
@@ -33,10 +33,10 @@ export class Tally {
   }
 
   #series({ name, label }: Metric, value?: string): string {
-    return seriesOf(name, { ...this.#labels, ...(label && value !== undefined && { [label.name]: value }) })
+    return formatSeries(name, { ...this.#labels, ...(label && value !== undefined && { [label.name]: value }) })
   }
 
-  #seriesOfAll(metric: Metric): string[] {
+  #allSeries(metric: Metric): string[] {
     if (metric.type !== 'histogram') {
       return metric.label ? metric.label.values.map((value) => this.#series(metric, value)) : [this.#series(metric)]
     }
@@ -48,14 +48,16 @@ export class Tally {
     const bounds = [...buckets, Number.POSITIVE_INFINITY]
     const le = (bound: number) => (bound === Number.POSITIVE_INFINITY ? '+Inf' : String(bound))
     return {
-      buckets: bounds.map((bound) => [bound, seriesOf(`${name}_bucket`, { ...this.#labels, le: le(bound) })] as const),
-      sum: seriesOf(`${name}_sum`, this.#labels),
-      count: seriesOf(`${name}_count`, this.#labels),
+      buckets: bounds.map(
+        (bound) => [bound, formatSeries(`${name}_bucket`, { ...this.#labels, le: le(bound) })] as const,
+      ),
+      sum: formatSeries(`${name}_sum`, this.#labels),
+      count: formatSeries(`${name}_count`, this.#labels),
     }
   }
 
   /** Whether a stored histogram is complete and consistent. Another version may have written different buckets. */
-  #isWhole(metric: Metric, values: Values): boolean {
+  #isComplete(metric: Metric, values: Values): boolean {
     const { buckets, sum, count } = this.#histogram(metric)
     const counts = [...buckets.map(([, series]) => series), count].map((series) => values.get(series))
     const grows = counts.every((each, index) => each !== undefined && each >= (counts[index - 1] ?? 0))

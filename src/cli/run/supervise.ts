@@ -1,26 +1,26 @@
 import { CallTimeoutError } from '../../core/attempt.js'
 import type { Lease, ReleaseResult } from '../../core/lease.js'
-import { errorMessage } from '../../util/error-message.js'
 import { LeaseLostError } from '../../errors.js'
 import { type Environment, nextEventLoopTurn, sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import { LockedError } from '../../stores/sqlite/errors.js'
+import { errorMessage } from '../../util/error-message.js'
 import { EXIT } from '../exit.js'
 import { formatDuration } from '../output/duration.js'
 import { say } from '../output/output.js'
 import type { Cgroup } from '../process/cgroup.js'
-import { type Ended, start } from '../process/child.js'
-import { sayNotEnded } from '../process/ending.js'
-import { nameOf, type ProcessInfo } from '../process/processes.js'
+import { type CommandResult, startCommand } from '../process/child.js'
+import { formatProcess, type ProcessInfo } from '../process/processes.js'
 import type { Signals } from '../process/signals.js'
-import { QUIET_LOOKS, type Tree } from '../process/tree.js'
-import { WatchdogLink } from '../watchdog-link.js'
+import { reportSurvivors } from '../process/terminate.js'
+import { type ProcessTree, QUIET_SCANS } from '../process/tree.js'
+import { WatchdogLink } from '../watchdog/link.js'
 import { Guard } from './guard.js'
 import type { Plan } from './plan.js'
 import type { Progress } from './progress.js'
 import type { Report } from './report.js'
 
-export interface Hold {
+export interface RunContext {
   readonly lease: Lease
   readonly command: readonly string[]
   readonly env: Readonly<Record<string, string>>
@@ -40,11 +40,11 @@ export interface Hold {
 }
 
 /** The running commands, which must be killed if holdfast crashes. */
-const running = new Map<Tree, WatchdogLink>()
+const running = new Map<ProcessTree, WatchdogLink>()
 let isCrashing = false
 /** How long to keep scanning for the command's processes after a crash. */
-const CRASH_MS = 1_000
-const CRASH_LOOK_MS = 5
+const CRASH_CLEANUP_MS = 1_000
+const CRASH_POLL_MS = 5
 
 /** Kills all running commands after an internal error. Their runs never resolve afterwards; the caller must exit. */
 export async function killEverything(): Promise<void> {
@@ -52,18 +52,18 @@ export async function killEverything(): Promise<void> {
   const trees = [...running.keys()]
   for (const tree of trees) tree.kill()
   const { clock } = systemEnvironment()
-  const until = clock.now() + CRASH_MS
-  let left: readonly ProcessInfo[] = []
+  const until = clock.now() + CRASH_CLEANUP_MS
+  let survivors: readonly ProcessInfo[] = []
   let isGone = false
-  for (let quiet = 0; trees.length > 0 && quiet < QUIET_LOOKS && clock.now() < until; ) {
-    await sleep(clock, CRASH_LOOK_MS, { keepAlive: true })
-    const looks = trees.map((tree) => tree.look())
-    left = looks.flatMap(({ seen }) => seen)
-    isGone = looks.every((look) => look.isGone)
+  for (let quiet = 0; trees.length > 0 && quiet < QUIET_SCANS && clock.now() < until; ) {
+    await sleep(clock, CRASH_POLL_MS, { keepAlive: true })
+    const scans = trees.map((tree) => tree.scan())
+    survivors = scans.flatMap(({ seen }) => seen)
+    isGone = scans.every((scan) => scan.isGone)
     quiet = isGone ? quiet + 1 : 0
     if (!isGone) for (const tree of trees) tree.kill()
   }
-  sayNotEnded(left)
+  reportSurvivors(survivors)
   // If any process survives, leave the watchdog running to deal with it.
   if (isGone) await Promise.all([...running.values()].map((watchdog) => watchdog.stop()))
 }
@@ -71,23 +71,23 @@ export async function killEverything(): Promise<void> {
 /**
  * Runs the command and returns the exit code. The lease is released only after the command has exited or been killed.
  */
-export async function hold(hold: Hold): Promise<number> {
-  const { lease, plan, cgroup, environment } = hold
+export async function superviseCommand(context: RunContext): Promise<number> {
+  const { lease, plan, cgroup, environment } = context
   const cookie = environment.random.id()
-  const watchdog = watchdogOf(lease, plan, cookie, cgroup?.folder ?? null, environment, hold.carrier)
-  if (!watchdog) return notStarted(hold, null, NO_WATCHDOG)
+  const watchdog = tryStartWatchdog(lease, plan, cookie, cgroup?.directory ?? null, environment, context.carrier)
+  if (!watchdog) return reportNotStarted(context, null, NO_WATCHDOG)
   // The lease may have expired if this process was paused after acquiring it.
   if (!lease.held) {
     await watchdog.stop()
-    return lost(hold, null, [], await lease.release())
+    return reportLoss(context, null, [], await lease.release())
   }
-  const started = start(hold.command, { ...process.env, ...hold.env }, cookie, cgroup)
+  const started = startCommand(context.command, { ...process.env, ...context.env }, cookie, cgroup)
   const { tree } = started
-  if (!tree) return notStarted(hold, watchdog, await started.ended)
+  if (!tree) return reportNotStarted(context, watchdog, await started.ended)
 
   running.set(tree, watchdog)
   try {
-    return await guarded(hold, started.ended, tree, watchdog)
+    return await guardCommand(context, started.ended, tree, watchdog)
   } catch (error) {
     // After an internal error, kill the command before the lease is released.
     await killEverything()
@@ -95,9 +95,14 @@ export async function hold(hold: Hold): Promise<number> {
   }
 }
 
-async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, watchdog: WatchdogLink): Promise<number> {
-  const { lease, plan, signals, progress, report, environment } = hold
-  watchdog.begin(tree)
+async function guardCommand(
+  context: RunContext,
+  commandEnded: Promise<CommandResult>,
+  tree: ProcessTree,
+  watchdog: WatchdogLink,
+): Promise<number> {
+  const { lease, plan, signals, progress, report, environment } = context
+  watchdog.attach(tree)
   report.started(tree.root.pid)
   const name = JSON.stringify(lease.key)
   const guard = new Guard(
@@ -106,17 +111,17 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
     plan,
     tree,
     {
-      deadlineMoved: () => watchdog.renewed(),
+      deadlineMoved: () => watchdog.updateDeadline(),
       terminating: (killInMs) => {
-        watchdog.ending(killInMs)
+        watchdog.announceTermination(killInMs)
         report.terminating(killInMs)
         const why = lease.signal.aborted
           ? ''
-          : `the lease on ${name} could not be renewed in time${because(progress)}; `
+          : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}; `
         say(`${why}sent SIGTERM to the command, SIGKILL follows in ${formatDuration(killInMs)}`)
       },
       killing: () => {
-        watchdog.ending(0)
+        watchdog.announceTermination(0)
         report.killing()
         say('sent SIGKILL to the command and all descendants that were found')
       },
@@ -125,43 +130,44 @@ async function guarded(hold: Hold, commandEnded: Promise<Ended>, tree: Tree, wat
   )
   watchdog.onActing = () => {
     // Do not log this if the watchdog merely joins a termination that holdfast began.
-    if (guard.isWatching) report.overtaken()
+    if (guard.isWatching) report.watchdogActing()
     guard.finish()
   }
-  signals.forwardTo(tree, () => guard.look())
-  progress.onRenewed = () => guard.look()
+  signals.forwardTo(tree, () => guard.check())
+  progress.onRenewed = () => guard.check()
 
-  const over = commandEnded.then(async (ended) => {
+  const exited = commandEnded.then(async (ended) => {
     // If the watchdog killed the command, its notification is already in the pipe. Read that first.
     await nextEventLoopTurn()
     report.ended(ended)
     return { ended, wasProtected: guard.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.
-  const end = await Promise.race([over, guard.allDead.then(() => null)])
+  const end = await Promise.race([exited, guard.terminated.then(() => null)])
   if (isCrashing) return new Promise(() => {})
-  const left = end?.wasProtected ? tree.leftBehind() : await guard.allDead
+  const survivors = end?.wasProtected ? tree.leftBehind() : await guard.terminated
   signals.stop()
   running.delete(tree)
   const watchdogStopped = watchdog.stop()
   const outcome = await lease.release()
-  await Promise.all([watchdogStopped, hold.close()])
-  if (!end?.wasProtected) return lost(hold, end?.ended ?? null, left, outcome)
+  await Promise.all([watchdogStopped, context.close()])
+  if (!end?.wasProtected) return reportLoss(context, end?.ended ?? null, survivors, outcome)
 
-  if (left.length > 0)
+  if (survivors.length > 0)
     say(
-      `the command left processes running without the lease: ${left.map(nameOf).join(', ')}; make it wait for them`,
+      `the command left processes running without the lease: ${survivors.map(formatProcess).join(', ')}; ` +
+        'make it wait for them',
     )
-  if (outcome === 'lost') return lost(hold, end.ended, [], outcome)
+  if (outcome === 'lost') return reportLoss(context, end.ended, [], outcome)
   if (outcome === 'unknown') {
     const until =
-      hold.expiry === 'session' ? 'until the server ends the session' : `for up to ${formatDuration(lease.ttlMs)}`
+      context.expiry === 'session' ? 'until the server ends the session' : `for up to ${formatDuration(lease.ttlMs)}`
     say(`the store did not confirm the release of ${name}; the key may remain held ${until}`)
   }
   return end.ended.exitCode
 }
 
-const NO_WATCHDOG: Ended = {
+const NO_WATCHDOG: CommandResult = {
   kind: 'not-started',
   exitCode: EXIT.notExecutable,
   why:
@@ -169,7 +175,7 @@ const NO_WATCHDOG: Ended = {
     'check the process limit and the size of the environment',
 }
 
-function watchdogOf(...args: ConstructorParameters<typeof WatchdogLink>): WatchdogLink | null {
+function tryStartWatchdog(...args: ConstructorParameters<typeof WatchdogLink>): WatchdogLink | null {
   try {
     return new WatchdogLink(...args)
   } catch {
@@ -177,17 +183,21 @@ function watchdogOf(...args: ConstructorParameters<typeof WatchdogLink>): Watchd
   }
 }
 
-async function notStarted({ lease, report }: Hold, watchdog: WatchdogLink | null, ended: Ended): Promise<number> {
+async function reportNotStarted(
+  { lease, report }: RunContext,
+  watchdog: WatchdogLink | null,
+  ended: CommandResult,
+): Promise<number> {
   report.ended(ended)
   await Promise.all([watchdog?.stop(), lease.release()])
   if (ended.kind === 'not-started') say(ended.why)
   return ended.exitCode
 }
 
-function lost(
-  { lease, progress, report }: Hold,
-  ended: Ended | null,
-  left: readonly ProcessInfo[],
+function reportLoss(
+  { lease, progress, report }: RunContext,
+  ended: CommandResult | null,
+  survivors: readonly ProcessInfo[],
   outcome: ReleaseResult,
 ): number {
   const reason: unknown = lease.signal.reason
@@ -197,17 +207,17 @@ function lost(
       ? reason.message
       : outcome === 'lost'
         ? `the lease on ${name} was lost before the command exited`
-        : `the lease on ${name} could not be renewed in time${because(progress)}`
-  const how = ended?.kind === 'ended' ? `; the command ${ended.how}` : ''
+        : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}`
+  const how = ended?.kind === 'ended' ? `; the command ${ended.description}` : ''
   report.lost(reason instanceof LeaseLostError ? reason.reason : outcome === 'lost' ? 'missing' : 'expired', what)
-  say(`${what}${how}; exit ${EXIT.lost}: ${advice(reason, progress.renewalError)}`)
-  sayNotEnded(left)
+  say(`${what}${how}; exit ${EXIT.lost}: ${lossAdvice(reason, progress.renewalError)}`)
+  reportSurvivors(survivors)
   return EXIT.lost
 }
 
 const isTimeout = (error: unknown): boolean => error instanceof CallTimeoutError || error instanceof LockedError
 
-function advice(reason: unknown, renewalError: unknown): string {
+function lossAdvice(reason: unknown, renewalError: unknown): string {
   const why = reason instanceof LeaseLostError ? reason.reason : 'expired'
   if (why === 'revoked') return 'find out who revoked the lease before you run the command again'
   if (why === 'expired' && renewalError !== null && !isTimeout(renewalError))
@@ -215,10 +225,10 @@ function advice(reason: unknown, renewalError: unknown): string {
   if (why === 'expired')
     return 'check the store and whether this host was paused or overloaded, then retry, possibly with a longer --ttl'
   if (why === 'missing')
-    return 'check whether the lease was revoked with --force or the store\'s data was deleted or replaced, then retry'
+    return "check whether the lease was revoked with --force or the store's data was deleted or replaced, then retry"
   if (why === 'taken') return 'the lease may have been revoked with --force; check who holds it now, then retry'
-  return 'the command\'s work may be incomplete; run it again'
+  return "the command's work may be incomplete; run it again"
 }
 
-const because = (progress: Progress): string =>
+const formatRenewalError = (progress: Progress): string =>
   progress.renewalError === null ? '' : ` (${errorMessage(progress.renewalError)})`
