@@ -1,98 +1,116 @@
 import { FenceScopeError, StaleFenceError } from '../errors.js'
 import * as check from '../util/validate.js'
 
-/** A lease, or its facts received from elsewhere: see {@link fencedFrom}. */
+/** The part of a lease that a guard needs. Pass a `Lease`, or the result of {@link fencedFrom}. */
 export interface Fenced {
   readonly key: string
   readonly fence: bigint
-  /** Which store the fence comes from (`fenceScope` of the leases): those of different stores do not compare. Default `''`. */
+  /** The `fenceScope` of the issuing store. Tokens from different scopes cannot be compared. Default: `''`. */
   readonly scope?: string
 }
 
-/** What all guards can be told. */
+/** The options common to the guards. */
 export interface GuardOptions {
-  /** What is protected. Default: the lease's key. */
+  /** The name of the protected resource. Default: the lease's key. */
   readonly resource?: string
-  /** Higher fences are refused with a RangeError: one that is absurd would lock everybody else out for ever. Default: 2^53 - 1. */
+  /**
+   * The highest accepted fencing token. Higher ones throw a RangeError, because one bogus token would lock out all
+   * later holders. Default: 2^53 - 1.
+   */
   readonly ceiling?: bigint
 }
 
-/** What a resource has seen. */
-export interface Mark {
+/** The highest fencing token that a resource has accepted. */
+export interface StoredFence {
   readonly fence: bigint
   readonly scope: string
 }
 
-/** A fence that was checked, with what it is for. */
-export interface Presented extends Mark {
+/** A validated fencing token and the resource it is presented to. */
+export interface PresentedFence extends StoredFence {
   readonly resource: string
 }
 
-/** Signed 64 bits: what every database has a column for. */
+/** The largest signed 64-bit integer, which every supported database can store. */
 export const MAX_FENCE = 2n ** 63n - 1n
 /**
- * What is higher is no fence of this package's stores, but nonsense: they count on from a clock in microseconds, which gets there in 2255. It is no
- * moment near the present, since a store whose clock was ahead once, or that was promoted often, has good reasons to be ahead for ever.
+ * The default ceiling. Tokens derived from the time in microseconds reach it in the year 2255. It is not relative to
+ * the current time, because a clock error or repeated failovers can put a store's tokens ahead permanently.
  */
 export const CEILING = 2n ** 53n - 1n
 const MAX_RESOURCE_BYTES = 1_024
 
-export function checkedGuardOptions(where: string, options: GuardOptions, more: readonly string[] = []): void {
-  check.knownOptions(where, options, ['resource', 'ceiling', ...more])
+export function validateGuardOptions(
+  caller: string,
+  options: GuardOptions,
+  extraOptions: readonly string[] = [],
+): void {
+  check.knownOptions(caller, options, ['resource', 'ceiling', ...extraOptions])
   if (options.resource !== undefined) checkName('resource', options.resource)
   if (options.ceiling !== undefined) check.fence('ceiling', options.ceiling, MAX_FENCE)
 }
 
-/** Databases take no NUL in a text. */
+/** Validates a name that is stored in a database. NUL is rejected because not all databases can store it. */
 export function checkName(option: string, value: unknown): asserts value is string {
   check.text(option, value, MAX_RESOURCE_BYTES)
-  if (value.includes('\0')) throw new RangeError(`${option} must have no NUL character`)
+  if (value.includes('\0')) throw new RangeError(`${option} must not contain a NUL character`)
 }
 
-/** @throws {TypeError} {@link RangeError} for what is no fence, or an absurd one. */
-export function presentedBy(lease: Fenced, { resource, ceiling = CEILING }: GuardOptions): Presented {
+/** Validates a lease and determines its resource. Throws a TypeError or RangeError if the lease is invalid. */
+export function resolveFence(lease: Fenced, { resource, ceiling = CEILING }: GuardOptions): PresentedFence {
   const { key, fence, scope = '' } = typeof lease === 'object' && lease !== null ? lease : ({} as Partial<Fenced>)
   if (typeof fence !== 'bigint' || typeof key !== 'string' || typeof scope !== 'string') {
-    const [what, value] =
+    const [field, value] =
       typeof fence !== 'bigint' ? ['fence', fence] : typeof key !== 'string' ? ['key', key] : ['scope', scope]
-    throw new TypeError(`lease must be a lease, or { key, fence } with a bigint, but its ${what} is ${typeof value}`)
+    throw new TypeError(
+      `lease must be a Lease or { key: string, fence: bigint }, but got a ${field} of type ${typeof value}`,
+    )
   }
-  checkName('the key of the lease', key)
+  checkName('lease.key', key)
   if (fence === 0n)
     throw new RangeError(
-      'the fence of this lease is 0: it comes from a store without fences, and nobody could be told from a later holder by it',
+      'lease.fence is 0 because its store does not issue fencing tokens; use a store that supports fencing',
     )
   if (fence < 0n || fence > ceiling)
     throw new RangeError(
-      `fence must lie between 1n and the ceiling of ${ceiling}n, but got ${fence}n${fence > ceiling ? '; where your fences are that high, set the option ceiling' : ''}`,
+      `fence must be between 1n and the ceiling of ${ceiling}n, but got ${fence}n` +
+        (fence > ceiling ? '; if this token is valid, raise the ceiling option' : ''),
     )
   return { resource: resource ?? key, fence, scope }
 }
 
-/** @throws {StaleFenceError} {@link FenceScopeError} unless the fence is at least as high as the one that was seen. */
-export function judge({ resource, fence, scope }: Presented, seen: Mark): void {
-  if (scope !== seen.scope) throw new FenceScopeError({ resource, presented: scope, current: seen.scope })
-  if (fence < seen.fence) throw new StaleFenceError({ resource, presented: fence, current: seen.fence })
+/** Throws a FenceScopeError if the scopes differ, or a StaleFenceError if the token is below the stored one. */
+export function assertAccepted({ resource, fence, scope }: PresentedFence, stored: StoredFence): void {
+  if (scope !== stored.scope) throw new FenceScopeError({ resource, presented: scope, current: stored.scope })
+  if (fence < stored.fence) throw new StaleFenceError({ resource, presented: fence, current: stored.fence })
 }
 
 /**
- * What `JSON.stringify(lease)` has written, for guards in another process: the fence is text there, since numbers in JSON are not exact beyond 2^53.
- * Takes the text, or what `JSON.parse` made of it.
- * @throws TypeError for anything else; a fence that is a number may have been rounded on its way, and is refused.
+ * Parses the output of `JSON.stringify(lease)`, for use with a guard in another process.
+ *
+ * @param json The JSON text or the parsed object.
+ * @throws {TypeError} If the input has another shape. `fence` must be a string, since a number may have been rounded.
+ * @example
+ * ```ts
+ * import { fencedFrom } from 'holdfast/fencing'
+ *
+ * const lease = fencedFrom('{"key":"billing","fence":"34"}')
+ * console.log(lease.fence) // 34n
+ * ```
  */
 export function fencedFrom(json: unknown): Fenced {
-  const value = typeof json === 'string' ? parsed(json) : json
+  const value = typeof json === 'string' ? parseJson(json) : json
   const {
     key,
     fence,
     scope = '',
   } = typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}
   if (typeof key !== 'string' || typeof scope !== 'string' || typeof fence !== 'string' || !isDecimal(fence))
-    throw new TypeError('expected what JSON.stringify(lease) gives: { "key": text, "fence": digits as text }')
+    throw new TypeError('fencedFrom: expected the output of JSON.stringify(lease), such as {"key":"k","fence":"34"}')
   return { key, fence: BigInt(fence), scope }
 }
 
-function parsed(text: string): unknown {
+function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
@@ -100,5 +118,5 @@ function parsed(text: string): unknown {
   }
 }
 
-/** At most 19 digits, and only one way to write each number. */
+/** Whether the text is a decimal number of at most 19 digits, without leading zeros. */
 export const isDecimal = (text: string): boolean => /^(?:0|[1-9]\d{0,18})$/.test(text)

@@ -8,26 +8,36 @@ import { type GuardedDatabase, sqliteGuard } from './sql/sqlite.js'
 
 export interface FileGuard {
   /**
-   * Raises the file's fence to that of the lease. Call it before you read the file: otherwise an older holder's write that is still on
-   * its way can land between your read and your write, and its acknowledged update is lost.
-   * @throws {StaleFenceError} when a later holder has been here.
+   * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
+   * between your read and your write, and be overwritten.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   advance(lease: Fenced): void
   /**
-   * Puts `data` in the file's place, whole or not at all, and on the disk before it resolves.
-   * @throws {StaleFenceError} with the file as it was, when a later holder has been here.
+   * Replaces the file atomically, and resolves once the new content is on disk.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   write(lease: Fenced, data: string | Uint8Array): Promise<void>
 }
 
 /**
- * A guard for one file, which everybody reads as any other: writers put a new one in its place while they have the database locked in which its
- * highest fence stands. For processes of one machine, as SQLite itself; not for network file systems. Where its folder has another path for some of
- * them (a volume), give all the same `resource`; by default that is the real path.
+ * Creates a guard for one file on a local disk. A write renames a temporary file while it holds the lock of a SQLite
+ * database that stores the highest token. Readers need no guard.
  *
- * A process that is killed while it writes leaves a file `NAME.….tmp` behind, which anybody may remove.
+ * `resource` defaults to the real path. Set it if writers see the file under different paths, as with a container
+ * volume. A writer that is killed may leave a `NAME.*.tmp` file, which can be deleted.
  *
- * @param database an open `better-sqlite3` or `node:sqlite` database, the same for all writers of the file; the caller keeps and closes it.
+ * @param database An open `better-sqlite3` or `node:sqlite` database that all writers share. The caller closes it.
+ * @example
+ * ```ts
+ * import Database from 'better-sqlite3'
+ * import type { Lease } from 'holdfast'
+ * import { fileGuard } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * const guard = fileGuard(new Database('fences.db'), 'report.txt')
+ * await guard.write(lease, 'new content')
+ * ```
  */
 export function fileGuard(database: GuardedDatabase, path: string, options: SqlGuardOptions = {}): FileGuard {
   checkName('path', path)
@@ -36,15 +46,15 @@ export function fileGuard(database: GuardedDatabase, path: string, options: SqlG
   return {
     advance: (lease) => guard.advance(lease),
     async write(lease, data) {
-      // Before the work, and so that the fence stands even if this process dies between the file and the database.
+      // Commit the token first, so that it is recorded even if the process dies between the rename and its commit.
       guard.advance(lease)
-      // Others may have the same process number, and even the same memory.
+      // A PID or a counter would not be unique across containers and worker threads.
       const temporary = `${file}.${systemEnvironment().random.id()}.tmp`
       try {
-        await writeWhole(temporary, data, await modeOf(file))
+        await writeAndSync(temporary, data, await readMode(file))
         guard.write(lease, () => {
           renameSync(temporary, file)
-          syncFolder(dirname(file))
+          syncDirectory(dirname(file))
         })
       } catch (error) {
         await unlink(temporary).catch(() => {})
@@ -54,30 +64,30 @@ export function fileGuard(database: GuardedDatabase, path: string, options: SqlG
   }
 }
 
-/** What is behind links, also while there is no such file yet. */
+/** Resolves symbolic links, even if the file does not exist yet. */
 function realPath(path: string): string {
-  const [folder, name] = [dirname(resolve(path)), basename(resolve(path))]
-  for (const find of [() => realpathSync(path), () => join(realpathSync(folder), name)]) {
+  const [directory, name] = [dirname(resolve(path)), basename(resolve(path))]
+  for (const find of [() => realpathSync(path), () => join(realpathSync(directory), name)]) {
     try {
       return find()
     } catch {
-      // Told when it is written.
+      // An unusable path is reported by the first write.
     }
   }
-  return join(folder, name)
+  return join(directory, name)
 }
 
-/** Who may read it stays as it is. */
-const modeOf = (path: string): Promise<number | undefined> =>
+/** Returns the file's permission bits, so that its replacement can keep them. */
+const readMode = (path: string): Promise<number | undefined> =>
   stat(path).then(
     ({ mode }) => mode & 0o7777,
     () => undefined,
   )
 
-async function writeWhole(path: string, data: string | Uint8Array, mode: number | undefined): Promise<void> {
+async function writeAndSync(path: string, data: string | Uint8Array, mode: number | undefined): Promise<void> {
   const file = await open(path, 'wx', mode)
   try {
-    // What the process leaves out of all modes is not left out of this one.
+    // open() applies the umask; chmod() does not.
     if (mode !== undefined) await file.chmod(mode)
     await file.writeFile(data)
     await file.sync()
@@ -86,13 +96,13 @@ async function writeWhole(path: string, data: string | Uint8Array, mode: number 
   }
 }
 
-/** The new name must be on the disk too. Windows cannot open a folder, and needs none of it. */
-function syncFolder(path: string): void {
+/** Flushes a rename to disk. Windows cannot open a directory and does not need this. */
+function syncDirectory(path: string): void {
   if (process.platform === 'win32') return
-  const folder = openSync(path, 'r')
+  const directory = openSync(path, 'r')
   try {
-    fsyncSync(folder)
+    fsyncSync(directory)
   } finally {
-    closeSync(folder)
+    closeSync(directory)
   }
 }

@@ -1,15 +1,25 @@
 import { createHash } from 'node:crypto'
-import { checkName, type Fenced, presentedBy } from './fenced.js'
+import { checkName, type Fenced, resolveFence } from './fenced.js'
 
 /**
- * For what cannot compare fences but remembers keys (payments, mail, queues): the same for the same holder and step, so that its repetition does
- * nothing, and another for every other holder. 53 characters of letters, digits, `-` and `_`.
+ * Derives an idempotency key from a lease and a step name, for services that deduplicate requests but cannot compare
+ * fencing tokens. The key has 52 characters: letters, digits, `-` and `_`.
  *
- * The dangerous case: the next holder does the step again, with a key of its own. What may happen only once, whoever does it, needs a key made
- * of what it is (`invoice 2031`), and no fence.
+ * The next holder gets a different key and repeats the step. If an action must happen only once across all holders,
+ * derive its key from the action instead (`invoice-2031`).
+ *
+ * @example
+ * ```ts
+ * import type { Lease } from 'holdfast'
+ * import { idempotencyKey } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * const headers = { 'Idempotency-Key': idempotencyKey(lease, 'send-report') }
+ * await fetch('https://mail.example.com/send', { method: 'POST', headers })
+ * ```
  */
 export function idempotencyKey(lease: Fenced, step: string): string {
-  const { resource, fence, scope } = presentedBy(lease, {})
+  const { resource, fence, scope } = resolveFence(lease, {})
   checkName('step', step)
   return `holdfast-${createHash('sha256')
     .update(JSON.stringify([scope, resource, String(fence), step]))

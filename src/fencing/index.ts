@@ -7,7 +7,7 @@ export { idempotencyKey } from './idempotency.js'
 export { type AzureContainerLike, azureObjects } from './objects/azure.js'
 export { type GcsBucketLike, gcsObjects } from './objects/gcs.js'
 export { type ObjectGuard, type ObjectGuardOptions, objectGuard } from './objects/guard.js'
-export type { Objects } from './objects/port.js'
+export type { Objects } from './objects/objects.js'
 export { type S3Like, s3Objects } from './objects/s3.js'
 export {
   type RedisCommand,
@@ -17,7 +17,8 @@ export {
   redisGuard,
 } from './redis.js'
 export { type CheckFenceOptions, checkFence, type Run } from './sql/check-fence.js'
-export { fenceMigration, type Migration, type MigrationOptions } from './sql/migration.js'
+export type { Migration } from './sql/migration/common.js'
+export { fenceMigration, type MigrationOptions } from './sql/migration/migration.js'
 export { type MysqlConnection, type MysqlGuardOptions, type MysqlPool, mysqlGuard } from './sql/mysql.js'
 export type { SqlGuard, SqlGuardOptions } from './sql/pooled.js'
 export { type PgPool, type PgPoolClient, type PostgresGuardOptions, postgresGuard } from './sql/postgres.js'

@@ -1,14 +1,24 @@
-import { checkedGuardOptions, checkName, type Fenced, type GuardOptions, judge, presentedBy } from './fenced.js'
+import {
+  assertAccepted,
+  checkName,
+  type Fenced,
+  type GuardOptions,
+  resolveFence,
+  validateGuardOptions,
+} from './fenced.js'
 
 export interface RedisGuardOptions extends GuardOptions {
-  /** The key with the resource's fence. In a Cluster it must lie in the slot of the data. Default `holdfast:guard:{RESOURCE}`. */
+  /**
+   * The key that stores the highest token. In Redis Cluster it must be in the same hash slot as the data. Default:
+   * `holdfast:guard:{RESOURCE}`.
+   */
   readonly fenceKey?: string
 }
 
 /** A command with its arguments: `['SET', 'report', text]`. */
 export type RedisCommand = readonly (string | number | bigint | Buffer)[]
 
-/** What is used of a client of ioredis, or of node-redis. */
+/** The part of an ioredis or node-redis client that the guard uses. */
 export interface RedisGuardClient {
   // biome-ignore lint/suspicious/noExplicitAny: the libraries' own types differ in every version
   eval(...args: any[]): any
@@ -16,24 +26,25 @@ export interface RedisGuardClient {
 
 export interface RedisGuard {
   /**
-   * Raises the resource's fence to that of the lease. Call it before the first read of what the lease protects: otherwise an older holder's
-   * write that is still on its way can land between your read and your write, and its acknowledged update is lost.
-   * @throws {StaleFenceError} when a later holder has been here.
+   * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
+   * between your read and your write, and be overwritten.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   advance(lease: Fenced): Promise<void>
   /**
-   * Runs the commands at once, with nothing in between, if the lease's fence is not below one that was seen. Resolves with their replies.
-   * The dangerous case: when a command fails, Redis keeps what those before it have written. When the connection breaks, ioredis sends all
-   * of it again, unless its `autoResendUnfulfilledCommands` is false: use commands that may run twice.
-   * @throws {StaleFenceError} with nothing written, when a later holder has been here.
+   * Checks the token and runs the commands in one script. Resolves with their replies.
+   *
+   * If a command fails, Redis does not undo the earlier ones. After a lost connection, ioredis resends the script
+   * unless `autoResendUnfulfilledCommands` is false, so use idempotent commands.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   write(lease: Fenced, ...commands: readonly RedisCommand[]): Promise<unknown[]>
 }
 
-/** What Lua hands over at once is about 8,000. */
+/** Lua's `unpack` is limited to about 8,000 values. */
 const MAX_ARGUMENTS = 7_000
 
-/** Fences are compared as text, by length and then by digits: Lua's numbers are exact up to 2^53 only. */
+/** Tokens are compared as strings, by length and then by digits, because Lua numbers are exact only to 2^53. */
 const SCRIPT = `
 local seen = redis.call('HMGET', KEYS[1], 'fence', 'scope')
 if seen[1] then
@@ -50,52 +61,66 @@ end
 return replies`
 
 /**
- * A guard for keys of a Redis server: the highest fence seen stands in a key beside them, and each write is one script that looks at it first.
- * It protects as long as that key lasts: a server that evicts, or restarts without its data, has forgotten it.
+ * Creates a guard for data in Redis. The highest token is stored in a separate key, so protection is lost if the server
+ * evicts that key or restarts without its data.
  *
- * @param client of ioredis (5 or newer) or node-redis (4 or newer), connected; the caller keeps and closes it.
+ * @param client A connected ioredis (5 or later) or node-redis (4 or later) client. The caller closes it.
+ * @example
+ * ```ts
+ * import { Redis } from 'ioredis'
+ * import type { Lease } from 'holdfast'
+ * import { redisGuard } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * const guard = redisGuard(new Redis())
+ * await guard.write(lease, ['SET', 'report', 'done'], ['EXPIRE', 'report', 3600])
+ * ```
  */
 export function redisGuard(client: RedisGuardClient, options: RedisGuardOptions = {}): RedisGuard {
-  if (typeof client?.eval !== 'function') throw new TypeError('redisGuard takes a client of ioredis or node-redis')
-  checkedGuardOptions('redisGuard', options, ['fenceKey'])
+  if (typeof client?.eval !== 'function')
+    throw new TypeError('redisGuard: client must be an ioredis or node-redis client')
+  validateGuardOptions('redisGuard', options, ['fenceKey'])
   if (options.fenceKey !== undefined) checkName('fenceKey', options.fenceKey)
-  // Both have eval(); only ioredis has call().
+  // Both libraries have eval(), but only ioredis has call().
   const isIoredis = 'call' in client
   const { keyPrefix } = (client as { options?: { keyPrefix?: string } }).options ?? {}
   if (isIoredis && keyPrefix)
     throw new TypeError(
-      `redisGuard: the client puts ${JSON.stringify(keyPrefix)} before the key of the fence, and not before those of your commands; give client.duplicate({ keyPrefix: '' }), and whole keys`,
+      `redisGuard: keyPrefix ${JSON.stringify(keyPrefix)} would apply to the fence key but not to your commands; ` +
+        "pass client.duplicate({ keyPrefix: '' }) and use full key names",
     )
 
   async function write(lease: Fenced, ...commands: readonly RedisCommand[]): Promise<unknown[]> {
-    const presented = presentedBy(lease, options)
+    const presented = resolveFence(lease, options)
     const { fence, scope, resource } = presented
     const key = options.fenceKey ?? `holdfast:guard:{${resource}}`
     const args: (string | Buffer)[] = [String(fence), scope]
     for (const command of commands) {
       if (!Array.isArray(command) || command.length === 0)
-        throw new TypeError("each command must be a list, such as ['SET', key, value]")
+        throw new TypeError("each command must be a non-empty array, such as ['SET', key, value]")
       if (command.length > MAX_ARGUMENTS)
         throw new RangeError(
-          `a command may have ${MAX_ARGUMENTS} arguments here, but got ${command.length}: use several`,
+          `a command must have at most ${MAX_ARGUMENTS} arguments, but got ${command.length}; split it into several`,
         )
-      args.push(String(command.length), ...command.map(argumentOf))
+      args.push(String(command.length), ...command.map(encodeArgument))
     }
-    const answer = await (isIoredis
+    const reply = await (isIoredis
       ? client.eval(SCRIPT, 1, key, ...args)
       : client.eval(SCRIPT, { keys: [key], arguments: args }))
-    const [isAccepted, ...rest] = answer as [number | string, ...unknown[]]
-    if (Number(isAccepted) === 0) judge(presented, { fence: BigInt(String(rest[0])), scope: String(rest[1] ?? '') })
+    const [isAccepted, ...rest] = reply as [number | string, ...unknown[]]
+    if (Number(isAccepted) === 0)
+      assertAccepted(presented, { fence: BigInt(String(rest[0])), scope: String(rest[1] ?? '') })
     return rest
   }
 
   return { advance: async (lease) => void (await write(lease)), write }
 }
 
-function argumentOf(value: unknown): string | Buffer {
+function encodeArgument(value: unknown): string | Buffer {
   if (typeof value === 'string' || Buffer.isBuffer(value)) return value
   if (typeof value === 'bigint' || Number.isFinite(value)) return String(value)
   throw new TypeError(
-    `an argument of a Redis command must be text, a number or a Buffer, but got ${value === null ? 'null' : typeof value}`,
+    'a Redis command argument must be a string, a finite number, a bigint or a Buffer, ' +
+      `but got ${value === null ? 'null' : typeof value}`,
   )
 }

@@ -1,13 +1,21 @@
 import { StaleFenceError } from '../../errors.js'
-import { type Fenced, presentedBy } from '../fenced.js'
+import { type Fenced, resolveFence } from '../fenced.js'
 import { fencingToken, HEADER } from './header.js'
 
 /**
- * A `fetch` whose requests carry the lease's fence as `Fencing-Token`, for services behind {@link httpGuard}, or any that read it.
+ * Wraps `fetch` so that every request carries the lease's `Fencing-Token` header. This protects only services that
+ * check the header, for example with {@link httpGuard}.
  *
- * The dangerous case: a service that does not look at the header takes everything.
- * @returns a function that rejects with {@link StaleFenceError} where a later holder has been there (409), and otherwise does what `fetch` does: a fence
- * of another store or key is refused with a response like any other.
+ * @returns A function that rejects with {@link StaleFenceError} if the service reports a higher token. All other
+ * responses, including those for a wrong key or scope, are returned as usual.
+ * @example
+ * ```ts
+ * import type { Lease } from 'holdfast'
+ * import { fencedFetch } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * await fencedFetch(lease)('https://example.com/report', { method: 'PUT', body: 'done' })
+ * ```
  */
 export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = globalThis.fetch): typeof globalThis.fetch {
   const token = fencingToken(lease)
@@ -19,7 +27,7 @@ export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = glob
       response.status === 409 ? /^(\d{1,19})(?:;|$)/.exec(response.headers.get(HEADER) ?? '')?.[1] : undefined
     if (current === undefined) return response
     await response.body?.cancel()
-    const { resource, fence } = presentedBy(lease, {})
+    const { resource, fence } = resolveFence(lease, {})
     throw new StaleFenceError({ resource, presented: fence, current: BigInt(current) })
   }
 }

@@ -3,20 +3,20 @@ import * as check from '../../util/validate.js'
 import type { Fenced } from '../fenced.js'
 import { HEADER, readFencingToken } from './header.js'
 
-/** What remembers the highest fence: every guard of this package does, and a service that restarts needs one that lasts. */
+/** Records the highest fencing token, as the SQL, Redis, file and object guards do. */
 export interface FenceKeeper {
   advance(lease: Fenced): unknown
 }
 
 export interface HttpGuardOptions {
   /**
-   * The lease that a request must come from: its key, or what names it for each request. Otherwise refused with 400. Default: whatever key the
-   * header names, so that clients are trusted to name the right one.
+   * The lease key that requests must present, or a function that returns it. Other keys get status 400. By default any
+   * key is accepted, so clients are trusted to use the right one.
    */
   readonly key?: string | ((request: { readonly method: string; readonly url: string }) => string)
-  /** Requests that need no fence. Default `GET`, `HEAD`, `OPTIONS`. */
+  /** The methods that need no token. Default: `GET`, `HEAD` and `OPTIONS`. */
   readonly exempt?: readonly string[]
-  /** Told when `node` could not look at the fences, and has answered 503. The others hand errors to their framework. */
+  /** Receives the error when `node` responds with 503. The other adapters pass errors to their framework. */
   readonly onError?: (error: unknown) => void
 }
 
@@ -39,7 +39,7 @@ interface HonoContext {
 }
 
 export interface HttpGuard {
-  /** For `node:http`: resolves with false after it has answered the request itself. */
+  /** Checks a `node:http` request. Resolves with false if it was rejected, in which case the response has been sent. */
   node(request: NodeRequest, response: NodeResponse): Promise<boolean>
   /** Middleware: `app.use(guard.express)`. */
   readonly express: (request: NodeRequest, response: NodeResponse, next: (error?: unknown) => void) => void
@@ -47,57 +47,79 @@ export interface HttpGuard {
   readonly fastify: (request: NodeRequest, reply: FastifyReply) => Promise<unknown>
   /** Middleware: `app.use(guard.hono)`. */
   readonly hono: (context: HonoContext, next: () => Promise<void>) => Promise<Response | undefined>
-  /** What an accepted request carries, for a guard around its writes; `null` for those that need none. */
+  /** Returns the token of an accepted request, so that its writes can be guarded. Null for exempt requests. */
   fencedOf(request: object): Fenced | null
 }
 
-interface Refusal {
+interface ErrorResponse {
   readonly status: number
   readonly headers: Record<string, string>
   readonly body: string
 }
 
 /**
- * Refuses requests of former holders: 409 with the current fence, and 400 for a header that is missing or makes no sense. A request that is sent
- * again later, by whatever proxy, still carries its old fence.
+ * Creates middleware that checks the `Fencing-Token` header. It responds with 409 and the current token if the
+ * request's token is stale, and with 400 if the header is missing or malformed.
  *
- * The dangerous case: a request that was accepted and is then slow. It may still write after a later one. Where that matters, let its writes carry
- * the fence too: `guard.write(http.fencedOf(request), …)`.
- * @param keeper such as `postgresGuard(pool)`: it must outlive restarts, and be the same for all servers.
+ * An accepted request that runs slowly can still write after a newer one. To prevent that, pass `fencedOf(request)` to
+ * a guard around its writes.
+ *
+ * @param keeper A guard such as `postgresGuard(pool)`. Its data must survive restarts and be shared by all servers.
+ * @example
+ * ```ts
+ * import { createServer } from 'node:http'
+ * import Database from 'better-sqlite3'
+ * import { httpGuard, sqliteGuard } from 'holdfast/fencing'
+ *
+ * const guard = httpGuard(sqliteGuard(new Database('fences.db')), { key: 'billing' })
+ * createServer(async (request, response) => {
+ *   if (await guard.node(request, response)) response.end('done')
+ * }).listen(8080)
+ * ```
  */
 export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): HttpGuard {
-  if (typeof keeper?.advance !== 'function') throw new TypeError('httpGuard takes a guard, such as postgresGuard(pool)')
+  if (typeof keeper?.advance !== 'function')
+    throw new TypeError('httpGuard: the first argument must be a guard, such as postgresGuard(pool)')
   check.knownOptions('httpGuard', options, ['key', 'exempt', 'onError'])
   const { key, exempt = ['GET', 'HEAD', 'OPTIONS'], onError } = options
   if (typeof key !== 'function' && key !== undefined) check.key(key)
   const accepted = new WeakMap<object, Fenced>()
 
-  /** `null`: it may go on. */
-  async function judge(request: object, method: string, url: string, value: unknown): Promise<Refusal | null> {
+  /** Returns the error response, or null if the request may proceed. */
+  async function checkRequest(
+    request: object,
+    method: string,
+    url: string,
+    value: unknown,
+  ): Promise<ErrorResponse | null> {
     if (exempt.includes(method)) return null
-    if (value === undefined || value === null) return refusal(400, 'this request needs the header Fencing-Token')
+    if (value === undefined || value === null) return errorResponse(400, 'missing Fencing-Token header')
     const fenced = typeof value === 'string' ? readFencingToken(value) : null
-    if (!fenced) return refusal(400, 'the header Fencing-Token must be one, such as: 1766000000000000; key=nightly')
+    if (!fenced)
+      return errorResponse(
+        400,
+        'invalid Fencing-Token header; expected one value such as "1766000000000000; key=nightly"',
+      )
     const expected = typeof key === 'function' ? key({ method, url }) : key
     if (expected !== undefined && fenced.key !== expected)
-      return refusal(400, `this request needs a fence of the lease ${JSON.stringify(expected)}`)
+      return errorResponse(400, `the Fencing-Token header must be for the key ${JSON.stringify(expected)}`)
     try {
       await keeper.advance(fenced)
     } catch (error) {
-      if (error instanceof StaleFenceError) return refusal(409, error, { [HEADER]: String(error.current) })
-      if (error instanceof FenceScopeError) return refusal(409, error)
-      if (error instanceof RangeError) return refusal(400, error.message)
+      if (error instanceof StaleFenceError) return errorResponse(409, error, { [HEADER]: String(error.current) })
+      if (error instanceof FenceScopeError) return errorResponse(409, error)
+      if (error instanceof RangeError) return errorResponse(400, error.message)
       throw error
     }
     accepted.set(request, fenced)
     return null
   }
 
-  const ofNode = (request: NodeRequest) =>
-    judge(request, request.method ?? '', request.url ?? '', request.headers[HEADER])
+  const checkNodeRequest = (request: NodeRequest) =>
+    checkRequest(request, request.method ?? '', request.url ?? '', request.headers[HEADER])
 
-  async function answer(request: NodeRequest, response: NodeResponse): Promise<boolean> {
-    const refused = await ofNode(request)
+  async function handleNodeRequest(request: NodeRequest, response: NodeResponse): Promise<boolean> {
+    const refused = await checkNodeRequest(request)
     if (!refused) return true
     response.writeHead(refused.status, refused.headers)
     response.end(refused.body)
@@ -106,22 +128,23 @@ export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): 
 
   return {
     node: (request, response) =>
-      answer(request, response).catch((error) => {
+      handleNodeRequest(request, response).catch((error) => {
         onError?.(error)
-        // A listener of node:http that rejects would end the process.
-        const { status, headers, body } = refusal(503, 'the fences cannot be looked at now')
+        // An unhandled rejection in a node:http listener would terminate the process.
+        const { status, headers, body } = errorResponse(503, 'could not verify the fencing token; retry later')
         response.writeHead(status, headers)
         response.end(body)
         return false
       }),
-    express: (request, response, next) => void answer(request, response).then((goesOn) => goesOn && next(), next),
+    express: (request, response, next) =>
+      void handleNodeRequest(request, response).then((proceed) => proceed && next(), next),
     async fastify(request, reply) {
-      const refused = await ofNode(request)
+      const refused = await checkNodeRequest(request)
       return refused ? reply.code(refused.status).headers(refused.headers).send(refused.body) : undefined
     },
     async hono(context, next) {
       const { raw } = context.req
-      const refused = await judge(raw, raw.method, raw.url, raw.headers.get(HEADER))
+      const refused = await checkRequest(raw, raw.method, raw.url, raw.headers.get(HEADER))
       if (refused) return new Response(refused.body, refused)
       await next()
       return undefined
@@ -130,7 +153,11 @@ export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): 
   }
 }
 
-function refusal(status: number, why: string | LeaseError, headers: Record<string, string> = {}): Refusal {
-  const body = why instanceof LeaseError ? why : { message: why }
+function errorResponse(
+  status: number,
+  reason: string | LeaseError,
+  headers: Record<string, string> = {},
+): ErrorResponse {
+  const body = reason instanceof LeaseError ? reason : { message: reason }
   return { status, headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) }
 }

@@ -1,24 +1,40 @@
-import { type Fenced, isDecimal, presentedBy } from '../fenced.js'
+import { type Fenced, isDecimal, resolveFence } from '../fenced.js'
 
-/** As Node gives them: in lower case. */
+/** In lower case, as Node.js reports header names. */
 export const HEADER = 'fencing-token'
 
-/** What `encodeURIComponent` leaves, and its escapes. */
-const PART = "[\\w.!~*'()-]|%[0-9A-F]{2}"
-const SHAPE = new RegExp(`^(\\d+); key=((?:${PART})+)(?:; scope=((?:${PART})*))?$`)
+/** One character or escape sequence of `encodeURIComponent` output. */
+const ENCODED_CHAR = "[\\w.!~*'()-]|%[0-9A-F]{2}"
+const HEADER_PATTERN = new RegExp(`^(\\d+); key=((?:${ENCODED_CHAR})+)(?:; scope=((?:${ENCODED_CHAR})*))?$`)
 
 /**
- * The value of `Fencing-Token`: `1766000000000000; key=nightly%20report; scope=eu`. The fence in decimal digits, key and scope as
- * `encodeURIComponent` writes them, the scope left out where it is empty.
+ * Formats the value of the `Fencing-Token` header. The key and scope are percent-encoded, and an empty scope is
+ * omitted.
+ *
+ * @example
+ * ```ts
+ * import { fencingToken } from 'holdfast/fencing'
+ *
+ * fencingToken({ key: 'nightly report', fence: 34n, scope: 'eu' }) // '34; key=nightly%20report; scope=eu'
+ * ```
  */
 export function fencingToken(lease: Fenced): string {
-  const { fence, scope } = presentedBy(lease, {})
+  const { fence, scope } = resolveFence(lease, {})
   return `${fence}; key=${encodeURIComponent(lease.key)}${scope === '' ? '' : `; scope=${encodeURIComponent(scope)}`}`
 }
 
-/** `null` for everything that is not exactly that: also for two headers, which arrive as one with a comma. */
+/**
+ * Parses a `Fencing-Token` header. Returns null if it is malformed or repeated (joined by a comma).
+ *
+ * @example
+ * ```ts
+ * import { readFencingToken } from 'holdfast/fencing'
+ *
+ * readFencingToken('34; key=billing') // { key: 'billing', fence: 34n, scope: '' }
+ * ```
+ */
 export function readFencingToken(value: string): Fenced | null {
-  const [, digits = '', key = '', scope = ''] = SHAPE.exec(value) ?? []
+  const [, digits = '', key = '', scope = ''] = HEADER_PATTERN.exec(value) ?? []
   if (!isDecimal(digits)) return null
   try {
     return { key: decodeURIComponent(key), fence: BigInt(digits), scope: decodeURIComponent(scope) }

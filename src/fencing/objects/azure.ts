@@ -1,5 +1,5 @@
 import { waitToRetry } from '../retry.js'
-import type { Objects } from './port.js'
+import type { Objects } from './objects.js'
 
 interface BlobLike {
   download(): Promise<{
@@ -14,18 +14,25 @@ interface BlobLike {
   deleteIfExists(): Promise<unknown>
 }
 
-/** The members used of a `ContainerClient` of `@azure/storage-blob`. */
+/** The part of an `@azure/storage-blob` `ContainerClient` that the adapter uses. */
 export interface AzureContainerLike {
   getBlockBlobClient(name: string): BlobLike
 }
 
 /**
- * A container of Azure Blob Storage, for {@link objectGuard}: writes by `ifMatch`.
- * @param container a `ContainerClient` of `@azure/storage-blob`.
+ * Adapts an Azure Blob Storage container for {@link objectGuard}. Writes are conditional on `ifMatch`.
+ *
+ * @example
+ * ```ts
+ * import { type AzureContainerLike, azureObjects, objectGuard } from 'holdfast/fencing'
+ *
+ * declare const container: AzureContainerLike // blobServiceClient.getContainerClient('reports')
+ * await objectGuard(azureObjects(container), 'report').read()
+ * ```
  */
 export function azureObjects(container: AzureContainerLike): Objects {
   if (typeof container?.getBlockBlobClient !== 'function')
-    throw new TypeError('azureObjects takes a ContainerClient of @azure/storage-blob')
+    throw new TypeError('azureObjects: container must be a ContainerClient from @azure/storage-blob')
   return {
     async get(name) {
       for (let attempt = 1; ; attempt++) {

@@ -1,5 +1,5 @@
 import { waitToRetry } from '../retry.js'
-import type { Objects } from './port.js'
+import type { Objects } from './objects.js'
 
 interface FileLike {
   getMetadata(): Promise<readonly [{ readonly generation?: string | number | undefined }, ...unknown[]]>
@@ -11,17 +11,25 @@ interface FileLike {
   delete(options: { ignoreNotFound: boolean }): Promise<unknown>
 }
 
-/** The members used of a `Bucket` of `@google-cloud/storage`. */
+/** The part of a `@google-cloud/storage` `Bucket` that the adapter uses. */
 export interface GcsBucketLike {
   file(name: string, options?: { generation: string | number }): FileLike
 }
 
 /**
- * A bucket of Google Cloud Storage, for {@link objectGuard}: writes by `ifGenerationMatch`.
- * @param bucket of `@google-cloud/storage`: `new Storage().bucket(name)`.
+ * Adapts a Google Cloud Storage bucket for {@link objectGuard}. Writes are conditional on `ifGenerationMatch`.
+ *
+ * @example
+ * ```ts
+ * import { type GcsBucketLike, gcsObjects, objectGuard } from 'holdfast/fencing'
+ *
+ * declare const bucket: GcsBucketLike // new Storage().bucket('reports')
+ * await objectGuard(gcsObjects(bucket), 'report').read()
+ * ```
  */
 export function gcsObjects(bucket: GcsBucketLike): Objects {
-  if (typeof bucket?.file !== 'function') throw new TypeError('gcsObjects takes a Bucket of @google-cloud/storage')
+  if (typeof bucket?.file !== 'function')
+    throw new TypeError('gcsObjects: bucket must be a Bucket from @google-cloud/storage')
   return {
     async get(name) {
       for (let attempt = 1; ; attempt++) {
@@ -35,7 +43,7 @@ export function gcsObjects(bucket: GcsBucketLike): Objects {
           // A 404 here only says that this generation is gone: a concurrent write may have replaced it.
           if (codeOf(error) !== 404) throw error
           if (!(await waitToRetry(attempt))) {
-            throw new Error(`Could not read ${JSON.stringify(name)}: it was replaced during all ${attempt} attempts.`, {
+            throw new Error(`could not read ${JSON.stringify(name)}: it was replaced during all ${attempt} attempts`, {
               cause: error,
             })
           }

@@ -1,7 +1,7 @@
 import { waitToRetry } from '../retry.js'
-import type { Objects } from './port.js'
+import type { Objects } from './objects.js'
 
-/** The members used of an `S3` of `@aws-sdk/client-s3`. */
+/** The part of an `@aws-sdk/client-s3` `S3` client that the adapter uses. */
 export interface S3Like {
   getObject(input: { Bucket: string; Key: string }): Promise<{
     readonly Body?: { transformToByteArray(): Promise<Uint8Array> } | undefined
@@ -18,25 +18,36 @@ export interface S3Like {
 }
 
 /**
- * A bucket, for {@link objectGuard}. The service must honour `If-Match` and `If-None-Match` on writes, as S3 does since 2024; some that speak its
- * protocol ignore them and answer 200, and guard nothing.
+ * Adapts an S3 bucket for {@link objectGuard}. The service must honour `If-Match` and `If-None-Match` on writes. Some
+ * S3-compatible services ignore them and therefore give no protection.
  *
- * @param client an `S3` of `@aws-sdk/client-s3` (the client with a method for each command); the caller keeps and closes it.
+ * @param client An `S3` instance, not an `S3Client`. The caller closes it.
+ * @example
+ * ```ts
+ * import { S3 } from '@aws-sdk/client-s3'
+ * import { objectGuard, s3Objects } from 'holdfast/fencing'
+ *
+ * await objectGuard(s3Objects(new S3({ region: 'eu-central-1' }), 'my-bucket'), 'report').read()
+ * ```
  */
 export function s3Objects(client: S3Like, bucket: string): Objects {
   if (typeof client?.putObject !== 'function')
-    throw new TypeError('s3Objects takes an S3 of @aws-sdk/client-s3, not an S3Client: new S3({ region })')
-  const at = (name: string) => ({ Bucket: bucket, Key: name })
+    throw new TypeError(
+      's3Objects: client must be an S3 from @aws-sdk/client-s3, not an S3Client; use new S3({ region })',
+    )
+  const locate = (name: string) => ({ Bucket: bucket, Key: name })
   return {
     async get(name) {
       try {
-        const { Body, ETag = '' } = await client.getObject(at(name))
+        const { Body, ETag = '' } = await client.getObject(locate(name))
         return { body: (await Body?.transformToByteArray()) ?? new Uint8Array(), version: ETag }
       } catch (error) {
         if (statusOf(error) === 404 && !isNoBucket(error)) return null
         // The object may exist, so this is not null. Keep the SDK's error, whose name and status callers may test.
         if (error instanceof Error && error.name === 'AccessDenied') {
-          error.message += ` (reading ${JSON.stringify(name)} needs s3:GetObject and s3:ListBucket; without s3:ListBucket, S3 reports a missing object as access denied)`
+          error.message +=
+            ` (reading ${JSON.stringify(name)} needs s3:GetObject and s3:ListBucket; ` +
+            'without s3:ListBucket, S3 reports a missing object as access denied)'
         }
         throw error
       }
@@ -45,19 +56,19 @@ export function s3Objects(client: S3Like, bucket: string): Objects {
       const condition = version === null ? { IfNoneMatch: '*' } : { IfMatch: version }
       for (let attempt = 1; ; attempt++) {
         try {
-          await client.putObject({ ...at(name), Body: body, ...condition })
+          await client.putObject({ ...locate(name), Body: body, ...condition })
           return true
         } catch (error) {
           const status = statusOf(error)
-          // The condition does not hold, or the object was deleted meanwhile.
+          // The precondition failed, or the object has been deleted.
           if (status === 412 || (status === 404 && !isNoBucket(error))) return false
-          // Another write came at the same time, and nobody says which of the two was first: to be sent again.
+          // 409 means that a concurrent write interfered. S3 expects the client to retry.
           if (status !== 409 || !(await waitToRetry(attempt))) throw error
         }
       }
     },
     async delete(name) {
-      await client.deleteObject(at(name))
+      await client.deleteObject(locate(name))
     },
   }
 }

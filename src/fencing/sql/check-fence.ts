@@ -1,53 +1,67 @@
 import * as check from '../../util/validate.js'
 import {
-  checkedGuardOptions,
   checkName,
   type Fenced,
   type GuardOptions,
-  type Presented,
-  presentedBy,
+  type PresentedFence,
+  resolveFence,
+  validateGuardOptions,
 } from '../fenced.js'
-import { FENCE_TABLE, type FencePlace, judgeAnswer, questions } from './fence-table.js'
+import { assertResultAccepted, FENCE_TABLE, type FenceTableName, fenceStatements } from './fence-table.js'
 import { checkDialect, type SqlDialect, type Statement } from './statement.js'
 
-/** Sends one statement with your client, and gives what the client gives. */
+/** Executes one statement with your database client and returns the client's result unchanged. */
 export type Run = (statement: Statement) => unknown
 
 export interface CheckFenceOptions extends GuardOptions {
   readonly dialect: SqlDialect
   /** Runs a statement **inside the transaction** of your writes. */
   readonly run: Run
-  /** Where the fences are kept: `holdfast fence sql` prints it. Default `holdfast_fences`. */
+  /** The fence table, which `holdfast fence sql` defines. Default: `holdfast_fences`. */
   readonly table?: string
-  /** Of the table. Default: `public` in PostgreSQL, the connection's database in MySQL. All writers must meet at the same one. */
+  /**
+   * The schema of the fence table, which must be the same for all writers. Default: `public` in PostgreSQL, the
+   * connection's database in MySQL.
+   */
   readonly schema?: string
 }
 
 /**
- * For a transaction of your own, whatever client or query builder it is made with: the first thing in it. Until the transaction ends,
- * nobody with another fence gets by.
+ * Checks and records a fencing token in your own transaction, with any client or query builder. Call it first in the
+ * transaction. Other holders are blocked until the transaction ends.
  *
- * The dangerous case: `run` outside of the transaction. Then a later holder may write between this check and your writes.
- * @throws {StaleFenceError} when a later holder has been here: let the transaction fail.
+ * If `run` executes outside the transaction, a newer holder can write between the check and your writes.
+ *
+ * @throws {StaleFenceError} If a higher token has been recorded. Roll the transaction back.
+ * @example
+ * ```ts
+ * import type { Client } from 'pg'
+ * import type { Lease } from 'holdfast'
+ * import { checkFence } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * declare const client: Client // after BEGIN
+ * await checkFence(lease, { dialect: 'postgres', run: ({ sql, params }) => client.query(sql, params) })
+ * ```
  */
 export async function checkFence(lease: Fenced, options: CheckFenceOptions): Promise<void> {
-  checkedGuardOptions('checkFence', options, ['dialect', 'run', 'table', 'schema'])
+  validateGuardOptions('checkFence', options, ['dialect', 'run', 'table', 'schema'])
   const { dialect, run, table = FENCE_TABLE } = options
   checkDialect(dialect)
   const { schema = dialect === 'postgres' ? 'public' : undefined } = options
   if (schema !== undefined) checkName('schema', schema)
   check.callable('run', run)
   checkName('table', table)
-  await raiseFence(dialect, run, { table, schema }, presentedBy(lease, options))
+  await raiseFence(dialect, run, { table, schema }, resolveFence(lease, options))
 }
 
 export async function raiseFence(
   dialect: SqlDialect,
   run: Run,
-  place: FencePlace,
-  presented: Presented,
+  tableName: FenceTableName,
+  presented: PresentedFence,
 ): Promise<void> {
-  const { raise, read } = questions(dialect, place, presented)
-  const answer = await run(raise)
-  judgeAnswer(dialect, presented, read ? await run(read) : answer)
+  const { raise, read } = fenceStatements(dialect, tableName, presented)
+  const result = await run(raise)
+  assertResultAccepted(dialect, presented, read ? await run(read) : result)
 }

@@ -1,73 +1,83 @@
-/** The table with the highest fence seen of each resource, and the statements that ask and raise it. */
-import { judge, type Mark, type Presented } from '../fenced.js'
-import { rowsOf } from './results.js'
-import { quoted, type SqlDialect, type Statement, sql, statementOf, text } from './statement.js'
+/** The table that stores the highest fencing token of each resource, and the statements that use it. */
+import { assertAccepted, type PresentedFence, type StoredFence } from '../fenced.js'
+import { extractRows } from './results.js'
+import { list, quoteName, type SqlDialect, type Statement, sql, text, toStatement } from './statement.js'
 
 export const FENCE_TABLE = 'holdfast_fences'
 
-/** Where it is; without a schema, where the connection looks. */
-export interface FencePlace {
+/** The name of the fence table. Without a schema, the connection's default applies. */
+export interface FenceTableName {
   readonly table: string
   readonly schema?: string | undefined
 }
 
-const nameOf = (dialect: SqlDialect, { table, schema }: FencePlace): string =>
-  `${schema === undefined ? '' : `${quoted(dialect, schema)}.`}${quoted(dialect, table)}`
+const qualifiedName = (dialect: SqlDialect, { table, schema }: FenceTableName): string =>
+  `${schema === undefined ? '' : `${quoteName(dialect, schema)}.`}${quoteName(dialect, table)}`
 
-export function createTable(dialect: SqlDialect, place: FencePlace): string {
-  const name = nameOf(dialect, place)
-  // Bytes in MySQL: its texts take "a" for "a " in comparisons, and some of them "a" for "A".
+export function createTable(dialect: SqlDialect, tableName: FenceTableName): string {
+  const name = qualifiedName(dialect, tableName)
+  // MySQL needs binary columns: its collations can ignore trailing spaces and case.
   const [key, scope] = dialect === 'mysql' ? ['VARBINARY(1024)', 'VARBINARY(255)'] : ['TEXT', 'TEXT']
   const end = { postgres: '', mysql: ' ENGINE = InnoDB', sqlite: ' WITHOUT ROWID' }[dialect]
-  return `CREATE TABLE IF NOT EXISTS ${name} (resource ${key} NOT NULL PRIMARY KEY, scope ${scope} NOT NULL, fence BIGINT NOT NULL)${end}`
+  return (
+    `CREATE TABLE IF NOT EXISTS ${name} (resource ${key} NOT NULL PRIMARY KEY, scope ${scope} NOT NULL, ` +
+    `fence BIGINT NOT NULL)${end}`
+  )
 }
 
-export interface Questions {
-  /** Raises the mark where it is lower and of the same scope. Its row stays locked until the transaction ends. */
+export interface FenceStatements {
+  /** Raises the stored token if it is lower and has the same scope. Locks the row until the transaction ends. */
   readonly raise: Statement
-  /** Reads it, where `raise` does not give it back itself. */
+  /** Reads the stored token. Null if `raise` already returns it. */
   readonly read: Statement | null
 }
 
-/** Fences are passed and read as text: few clients have exact 64-bit integers. */
-export function questions(dialect: SqlDialect, place: FencePlace, { resource, fence, scope }: Presented): Questions {
-  const name = text(nameOf(dialect, place))
-  const row = text(quoted(dialect, place.table))
+/** Tokens are passed and read as text, because few clients handle 64-bit integers exactly. */
+export function fenceStatements(
+  dialect: SqlDialect,
+  tableName: FenceTableName,
+  { resource, fence, scope }: PresentedFence,
+): FenceStatements {
+  const name = text(qualifiedName(dialect, tableName))
+  const row = text(quoteName(dialect, tableName.table))
   const digits = String(fence)
+  const insert = sql`INSERT INTO ${name} (resource, scope, fence)`
   if (dialect === 'mysql') {
-    // As bytes of UTF-8, whatever characters the connection speaks.
+    // Send UTF-8 bytes, so that the connection's character set does not matter.
     const [key, from] = [resource, scope].map((each) => sql`UNHEX(${Buffer.from(each).toString('hex')})`)
+    const raised = sql`IF(scope = VALUES(scope) AND fence < VALUES(fence), VALUES(fence), fence)`
     return {
-      raise: statementOf(
+      raise: toStatement(
         dialect,
-        sql`INSERT INTO ${name} (resource, scope, fence) VALUES (${key}, ${from}, CAST(${digits} AS SIGNED)) ON DUPLICATE KEY UPDATE fence = IF(scope = VALUES(scope) AND fence < VALUES(fence), VALUES(fence), fence)`,
+        sql`${insert} VALUES (${key}, ${from}, CAST(${digits} AS SIGNED)) ON DUPLICATE KEY UPDATE fence = ${raised}`,
       ),
-      // For update: it must be what is there now, not when the transaction began.
-      read: statementOf(
+      // FOR UPDATE reads the latest row instead of the transaction's snapshot.
+      read: toStatement(
         dialect,
         sql`SELECT HEX(scope) AS scope, CAST(fence AS CHAR) AS fence FROM ${name} WHERE resource = ${key} FOR UPDATE`,
       ),
     }
   }
-  const raised = sql`CASE WHEN ${row}.scope = excluded.scope AND ${row}.fence < excluded.fence THEN excluded.fence ELSE ${row}.fence END`
-  return {
-    raise: statementOf(
-      dialect,
-      sql`INSERT INTO ${name} (resource, scope, fence) VALUES (${resource}, ${scope}, CAST(${digits} AS BIGINT)) ON CONFLICT (resource) DO UPDATE SET fence = ${raised} RETURNING scope, CAST(fence AS TEXT) AS fence`,
-    ),
-    read: null,
-  }
+  const isHigher = sql`${row}.scope = excluded.scope AND ${row}.fence < excluded.fence`
+  const clauses = [
+    sql`${insert} VALUES (${resource}, ${scope}, CAST(${digits} AS BIGINT))`,
+    sql`ON CONFLICT (resource) DO UPDATE SET fence = CASE WHEN ${isHigher} THEN excluded.fence ELSE ${row}.fence END`,
+    sql`RETURNING scope, CAST(fence AS TEXT) AS fence`,
+  ]
+  return { raise: toStatement(dialect, list(clauses, ' ')), read: null }
 }
 
-/** @throws {StaleFenceError} {@link FenceScopeError} */
-export function judgeAnswer(dialect: SqlDialect, presented: Presented, answer: unknown): void {
-  const { scope, fence } = markIn(rowsOf(answer))
-  judge(presented, { fence, scope: dialect === 'mysql' ? Buffer.from(scope, 'hex').toString() : scope })
+/** Compares the presented token with the row that the database returned, and throws unless it is accepted. */
+export function assertResultAccepted(dialect: SqlDialect, presented: PresentedFence, result: unknown): void {
+  const { scope, fence } = parseStoredFence(extractRows(result))
+  assertAccepted(presented, { fence, scope: dialect === 'mysql' ? Buffer.from(scope, 'hex').toString() : scope })
 }
 
-function markIn([row]: readonly Record<string, unknown>[]): Mark {
+function parseStoredFence([row]: readonly Record<string, unknown>[]): StoredFence {
   const { scope, fence } = row ?? {}
   if (typeof scope !== 'string' || typeof fence !== 'string')
-    throw new TypeError('run must resolve with the rows of the statement: one with scope and fence as text')
+    throw new TypeError(
+      "run must resolve with the statement's rows, but got no row with string columns scope and fence",
+    )
   return { scope, fence: BigInt(fence) }
 }

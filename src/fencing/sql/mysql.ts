@@ -1,119 +1,135 @@
 import * as check from '../../util/validate.js'
 import {
-  breaksOf,
-  endedBefore,
+  endedEarlyError,
   type Listenable,
   pooledGuard,
   type Session,
   type SqlGuard,
   type SqlGuardOptions,
+  watchErrors,
 } from './pooled.js'
 
-/** Whatever the pool's own settings are. */
-interface MysqlQuestion {
+// https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html
+const ER_NO_SUCH_TABLE = 1146
+const ER_LOCK_DEADLOCK = 1213
+/** Also reported for a missing savepoint. */
+const ER_SP_DOES_NOT_EXIST = 1305
+
+/** Query options that override the pool's result format. */
+interface MysqlQuery {
   sql: string
   rowsAsArray: false
   nestTables: false
   typeCast: true
 }
-const question = (sql: string): MysqlQuestion => ({ sql, rowsAsArray: false, nestTables: false, typeCast: true })
+const toQuery = (sql: string): MysqlQuery => ({ sql, rowsAsArray: false, nestTables: false, typeCast: true })
 
-/** The members used of a connection out of a pool of `mysql2/promise`. */
+/** The part of a pooled `mysql2/promise` connection that the guard uses. */
 export interface MysqlConnection extends Listenable {
-  query(asked: MysqlQuestion): Promise<unknown>
-  execute(asked: MysqlQuestion, params: string[]): Promise<unknown>
+  query(query: MysqlQuery): Promise<unknown>
+  execute(query: MysqlQuery, params: string[]): Promise<unknown>
   release(): unknown
   destroy(): void
 }
 
-/** The members used of a pool of `mysql2/promise`. */
+/** The part of a `mysql2/promise` pool that the guard uses. */
 export interface MysqlPool<Connection extends MysqlConnection> {
   getConnection(): Promise<Connection>
 }
 
 export interface MysqlGuardOptions extends SqlGuardOptions {
-  /** The database in which the table is. Default: the connection's. All writers must meet at the same one. */
+  /** The database of the fence table, which must be the same for all writers. Default: the connection's. */
   readonly schema?: string
   /**
-   * The longest that a write may do nothing at the database, in ms, rounded up to seconds: then the server ends it, so that a holder that was paused in
-   * the midst of it does not keep the next one waiting. Default 10,000.
+   * How long a write's transaction may be idle before the server ends it, so that a paused holder cannot block the next
+   * one. Rounded up to whole seconds. Default: 10,000.
    */
   readonly idleMs?: number
 }
 
 /**
- * A guard for what lives in one MySQL or MariaDB database: a table with the highest fence seen of each resource, checked in the transaction
- * of the write. A holder that was paused past its TTL comes back with a lower fence and is refused.
+ * Creates a guard for a MySQL or MariaDB database. Each write checks the token in its own transaction.
  *
- * The dangerous case: a table without transactions (MyISAM) keeps what a failed `write` has written. A statement that changes the schema (`CREATE`,
- * `ALTER` …) ends the transaction: `write` then rejects, and what came before it stays.
- * @param pool of `mysql2/promise`; the caller keeps and closes it. With another client: {@link checkFence}.
+ * Non-transactional tables (MyISAM) keep the changes of a failed write. DDL commits implicitly: `write` then rejects,
+ * but the earlier statements stay committed.
+ *
+ * @param pool A `mysql2/promise` pool. The caller closes it. For other clients, use {@link checkFence}.
+ * @example
+ * ```ts
+ * import { createPool } from 'mysql2/promise'
+ * import type { Lease } from 'holdfast'
+ * import { mysqlGuard } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * const guard = mysqlGuard(createPool('mysql://app@localhost/app'))
+ * await guard.write(lease, (connection) => connection.query('UPDATE invoices SET total = 5'))
+ * ```
  */
 export function mysqlGuard<Connection extends MysqlConnection>(
   pool: MysqlPool<Connection>,
   options: MysqlGuardOptions = {},
 ): SqlGuard<Connection> {
-  // The pool of `mysql2` itself calls back, and has a promise() that gives the right one.
+  // Only the callback-style pool of mysql2 has a promise() method.
   if (typeof pool?.getConnection !== 'function' || typeof (pool as { promise?: unknown }).promise === 'function')
-    throw new TypeError('mysqlGuard takes a pool of mysql2/promise; inside a transaction of your own, call checkFence')
+    throw new TypeError('mysqlGuard: pool must be a mysql2/promise pool; in your own transaction, use checkFence')
   const { schema, idleMs = 10_000, ...rest } = options
   check.positiveDuration('idleMs', idleMs, 2 ** 31 - 1)
-  const connect = async () => sessionOf(await pool.getConnection(), Math.ceil(idleMs / 1000))
-  return pooledGuard({ dialect: 'mysql', pool, schema, connect, reasonOf }, 'mysqlGuard', rest)
+  const connect = async () => createSession(await pool.getConnection(), Math.ceil(idleMs / 1000))
+  return pooledGuard({ dialect: 'mysql', pool, schema, connect, classifyError }, 'mysqlGuard', rest)
 }
 
-const changed = (idleSeconds: number) =>
-  `SET @holdfast_wait = @@SESSION.wait_timeout, @holdfast_autocommit = @@SESSION.autocommit, SESSION wait_timeout = ${idleSeconds}, SESSION autocommit = 0`
-/** As it was when the pool lent it. */
-const AS_IT_WAS = 'SET SESSION wait_timeout = @holdfast_wait, SESSION autocommit = @holdfast_autocommit'
+const configureSession = (idleSeconds: number) =>
+  'SET @holdfast_wait = @@SESSION.wait_timeout, @holdfast_autocommit = @@SESSION.autocommit, ' +
+  `SESSION wait_timeout = ${idleSeconds}, SESSION autocommit = 0`
+/** Restores the session settings before the connection returns to the pool. */
+const RESTORE_SESSION = 'SET SESSION wait_timeout = @holdfast_wait, SESSION autocommit = @holdfast_autocommit'
 
-function sessionOf<Connection extends MysqlConnection>(
+function createSession<Connection extends MysqlConnection>(
   connection: Connection,
   idleSeconds: number,
 ): Session<Connection> {
-  const { broken, forget } = breaksOf(connection)
-  let isChanged = false
+  const { broken, unwatch } = watchErrors(connection)
+  let isConfigured = false
   return {
     client: connection,
     broken,
-    // Not every statement can be prepared; those with params can, and then no setting of the server changes what they mean.
+    // Not every statement can be prepared. Those with parameters can, which makes them independent of the SQL mode.
     run: ({ sql, params }) =>
-      params.length > 0 ? connection.execute(question(sql), params.map(String)) : connection.query(question(sql)),
+      params.length > 0 ? connection.execute(toQuery(sql), params.map(String)) : connection.query(toQuery(sql)),
     async begin() {
-      // Where the server takes the transaction back in the midst of the work (a deadlock), what follows is in another one, and taken back too.
-      if (!isChanged) await connection.query(question(changed(idleSeconds)))
-      isChanged = true
-      await connection.query(question('SAVEPOINT holdfast'))
+      // With autocommit off, statements after a deadlock rollback start a new transaction, which is also rolled back.
+      if (!isConfigured) await connection.query(toQuery(configureSession(idleSeconds)))
+      isConfigured = true
+      await connection.query(toQuery('SAVEPOINT holdfast'))
     },
     async commit() {
       try {
-        await connection.query(question('RELEASE SAVEPOINT holdfast'))
+        await connection.query(toQuery('RELEASE SAVEPOINT holdfast'))
       } catch (cause) {
-        throw numberOf(cause) === 1305
-          ? endedBefore('by a deadlock, or by a statement that changes the schema', 'the rest was taken back', cause)
+        throw errnoOf(cause) === ER_SP_DOES_NOT_EXIST
+          ? endedEarlyError('a deadlock or a DDL statement', 'were rolled back', cause)
           : cause
       }
-      await connection.query(question('COMMIT'))
+      await connection.query(toQuery('COMMIT'))
     },
     async end(isBroken) {
-      const restored = () =>
-        connection.query(question(AS_IT_WAS)).then(
+      const restore = () =>
+        connection.query(toQuery(RESTORE_SESSION)).then(
           () => true,
           () => false,
         )
-      const isSound = !isBroken && (await restored())
-      forget()
-      if (isSound) void connection.release()
+      const isReusable = !isBroken && (await restore())
+      unwatch()
+      if (isReusable) void connection.release()
       else connection.destroy()
     },
   }
 }
 
-/** https://dev.mysql.com/doc/mysql-errors/8.0/en/server-error-reference.html */
-function reasonOf(error: unknown): 'missing' | 'again' | null {
-  const number = numberOf(error)
-  if (number === 1146) return 'missing'
-  return number === 1213 ? 'again' : null
+function classifyError(error: unknown): 'missing-table' | 'conflict' | null {
+  const errno = errnoOf(error)
+  if (errno === ER_NO_SUCH_TABLE) return 'missing-table'
+  return errno === ER_LOCK_DEADLOCK ? 'conflict' : null
 }
 
-const numberOf = (error: unknown): unknown => (error as { errno?: unknown } | null)?.errno
+const errnoOf = (error: unknown): unknown => (error as { errno?: unknown } | null)?.errno

@@ -1,13 +1,14 @@
-/** Guards for clients that have a pool: each write is a transaction on a connection of its own. */
+/** The logic shared by the PostgreSQL and MySQL guards. Each write is a transaction on one pooled connection. */
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { errorMessage } from '../../util/error-message.js'
 import * as check from '../../util/validate.js'
 import {
-  checkedGuardOptions,
   checkName,
   type Fenced,
   type GuardOptions,
-  type Presented,
-  presentedBy,
+  type PresentedFence,
+  resolveFence,
+  validateGuardOptions,
 } from '../fenced.js'
 import { waitToRetry } from '../retry.js'
 import { raiseFence } from './check-fence.js'
@@ -15,38 +16,37 @@ import { createTable, FENCE_TABLE } from './fence-table.js'
 import type { SqlDialect, Statement } from './statement.js'
 
 export interface SqlGuardOptions extends GuardOptions {
-  /** Where the fences are kept; made at the first use. Default `holdfast_fences`. */
+  /** The fence table, which is created if it is missing. Default: `holdfast_fences`. */
   readonly table?: string
 }
 
 export interface SqlGuard<Client> {
   /**
-   * Raises the resource's fence to that of the lease. Call it before the first read of what the lease protects: otherwise an older
-   * holder's write that is still on its way can land between your read and your write, and its acknowledged update is lost.
-   * @throws {StaleFenceError} when a later holder has been here.
+   * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
+   * between your read and your write, and be overwritten.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   advance(lease: Fenced): Promise<void>
   /**
-   * Runs `write` in a transaction that first checks the lease's fence: an equal or higher one is accepted, a lower one never. Resolves
-   * with what `write` resolved with, once that is committed. When it rejects, nothing is written, unless the connection broke in the
-   * moment of the commit.
-   * The dangerous case: writes that do not go through the client that `write` is given, or that it does not await, are not in the
-   * transaction, and not guarded.
-   * @throws {StaleFenceError} with nothing written, when a later holder has been here.
+   * Checks the token and runs `write` in one transaction. Resolves with its result after the commit. On failure the
+   * transaction is rolled back, but the outcome is unknown if the connection was lost during the commit.
+   *
+   * Only statements that `write` sends through `client` and awaits are protected.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   write<T>(lease: Fenced, write: (client: Client) => Promise<T> | T): Promise<T>
 }
 
-/** One connection out of the pool. */
+/** A connection borrowed from the pool. */
 export interface Session<Client> {
   readonly client: Client
   /** Rejects when the connection breaks, or the server ends it. */
   readonly broken: Promise<never>
   run(statement: Pick<Statement, 'sql' | 'params'>): Promise<unknown>
   begin(): Promise<void>
-  /** @throws where the transaction had ended before, and took its writes along or left them unguarded. */
+  /** Commits. Throws if the transaction that `begin` started has already ended. */
   commit(): Promise<void>
-  /** Gives it back, or ends it where it is of no use any more. */
+  /** Returns the connection to the pool, or destroys it if it is broken. */
   end(isBroken: boolean): Promise<void> | void
 }
 
@@ -56,43 +56,48 @@ export interface Listenable {
   off(event: 'error', listener: Listener): unknown
 }
 
-/** Without a listener, what a broken connection says would end the process. */
-export function breaksOf(client: Listenable): { readonly broken: Promise<never>; readonly forget: () => void } {
-  let hear: Listener = () => {}
+/** Exposes a connection's `error` event as a promise. Without a listener, the event would terminate the process. */
+export function watchErrors(client: Listenable): { readonly broken: Promise<never>; readonly unwatch: () => void } {
+  let onError: Listener = () => {}
   const broken = new Promise<never>((_, reject) => {
-    hear = reject
+    onError = reject
   })
   broken.catch(() => {})
-  client.on('error', hear)
-  return { broken, forget: () => void client.off('error', hear) }
+  client.on('error', onError)
+  return { broken, unwatch: () => void client.off('error', onError) }
 }
 
-export interface Port<Client> {
+export interface PoolAdapter<Client> {
   readonly dialect: SqlDialect
   readonly pool: object
   readonly schema: string | undefined
   connect(): Promise<Session<Client>>
-  /** `missing`: there is no table of fences yet · `again`: the server gave up on one of several transactions. */
-  reasonOf(error: unknown): 'missing' | 'again' | null
+  /** Recognises a missing fence table and a retryable conflict between transactions. Null for other errors. */
+  classifyError(error: unknown): 'missing-table' | 'conflict' | null
 }
 
-/** For who finds at the end that the transaction is another one, or none. */
-export const endedBefore = (how: string, rest: string, cause: unknown): Error =>
-  new Error(`the transaction ended before its time, ${how}: what came before that may stay, and ${rest}`, {
-    cause,
-  })
+/** Creates the error for a transaction that ended before the guard could commit it. */
+export const endedEarlyError = (endedBy: string, laterOutcome: string, cause: unknown): Error =>
+  new Error(
+    `the transaction was ended early by ${endedBy}: ` +
+      `earlier statements may have been committed, and later ones ${laterOutcome}`,
+    {
+      cause,
+    },
+  )
 
-/** The writes around the present one: it would wait for them, and they for it. */
-const around = new AsyncLocalStorage<readonly Around[]>()
-interface Around {
+/** The writes that enclose the current call. A nested write to the same resource would deadlock. */
+const enclosingWrites = new AsyncLocalStorage<readonly EnclosingWrite[]>()
+interface EnclosingWrite {
   readonly pool: object
-  readonly mark: string
+  readonly resourceId: string
 }
 
-/** The work may wait for others who wait for this connection: it is not waited for. */
-const endedMeanwhile = (cause: Error): never => {
+/** Fails the write without awaiting its callback, which could be blocked until this connection is released. */
+const throwConnectionLost = (cause: Error): never => {
   throw new Error(
-    `the connection ended in the midst of the write, and nothing was written: ${cause.message} (the server ends it after idleMs without a statement)`,
+    'connection lost during the write, so nothing was written: ' +
+      `${cause.message} (the server closes a connection that is idle for idleMs)`,
     { cause },
   )
 }
@@ -100,57 +105,64 @@ const endedMeanwhile = (cause: Error): never => {
 const ATTEMPTS = 5
 const ROLLBACK = { sql: 'ROLLBACK', params: [] }
 
-export function pooledGuard<Client>(port: Port<Client>, where: string, options: SqlGuardOptions): SqlGuard<Client> {
-  checkedGuardOptions(where, options, ['table', 'schema', 'idleMs'])
+export function pooledGuard<Client>(
+  adapter: PoolAdapter<Client>,
+  caller: string,
+  options: SqlGuardOptions,
+): SqlGuard<Client> {
+  validateGuardOptions(caller, options, ['table', 'schema', 'idleMs'])
   const { table = FENCE_TABLE } = options
   checkName('table', table)
-  const { dialect, pool, schema } = port
-  const place = { table, schema }
+  const { dialect, pool, schema } = adapter
+  const tableName = { table, schema }
 
   async function create(session: Session<Client>): Promise<void> {
     try {
-      await session.run({ sql: createTable(dialect, place), params: [] })
+      await session.run({ sql: createTable(dialect, tableName), params: [] })
     } catch (error) {
-      // Two at once: the other one has made it.
-      if (port.reasonOf(error) === 'again') return
+      // Another connection created the table concurrently.
+      if (adapter.classifyError(error) === 'conflict') return
       throw new Error(
-        `there is no table ${table} for the fences, and it could not be made: ${error instanceof Error ? error.message : error}; npx holdfast fence sql --dialect ${dialect} prints what an administrator has to run, and this user needs SELECT, INSERT and UPDATE on it`,
+        `the fence table ${table} does not exist and could not be created: ${errorMessage(error)}; ` +
+          `have an administrator run the output of "npx holdfast fence sql --dialect ${dialect}" and grant this ` +
+          'user SELECT, INSERT and UPDATE on the table',
         { cause: error },
       )
     }
   }
 
-  /** Begins a transaction in which the fence was accepted. */
-  async function begin(session: Session<Client>, presented: Presented): Promise<void> {
+  /** Begins a transaction and checks the token in it, creating the fence table if necessary. */
+  async function begin(session: Session<Client>, presented: PresentedFence): Promise<void> {
     for (let attempt = 1; ; attempt++) {
       try {
         await session.begin()
-        return await raiseFence(dialect, (statement) => session.run(statement), place, presented)
+        return await raiseFence(dialect, (statement) => session.run(statement), tableName, presented)
       } catch (error) {
-        const reason = port.reasonOf(error)
+        const reason = adapter.classifyError(error)
         if (reason === null) throw error
         await session.run(ROLLBACK)
         if (!(await waitToRetry(attempt, ATTEMPTS))) throw error
-        if (reason === 'missing') await create(session)
+        if (reason === 'missing-table') await create(session)
       }
     }
   }
 
   async function write<T>(lease: Fenced, work: (client: Client) => Promise<T> | T): Promise<T> {
-    const presented = presentedBy(lease, options)
+    const presented = resolveFence(lease, options)
     check.callable('write', work)
-    const mark = JSON.stringify([schema, table, presented.resource])
-    const outer = around.getStore() ?? []
-    if (outer.some((each) => each.pool === pool && each.mark === mark))
+    const resourceId = JSON.stringify([schema, table, presented.resource])
+    const outer = enclosingWrites.getStore() ?? []
+    if (outer.some((each) => each.pool === pool && each.resourceId === resourceId))
       throw new Error(
-        `inside a write to ${JSON.stringify(presented.resource)} the guard is not needed, and would wait for itself: use the client that write was given`,
+        `a nested write to ${JSON.stringify(presented.resource)} would deadlock; ` +
+          'use the client passed to the outer write',
       )
-    const session = await port.connect()
+    const session = await adapter.connect()
     let isBroken = false
     try {
       await begin(session, presented)
-      const working = around.run([...outer, { pool, mark }], async () => work(session.client))
-      const result = await Promise.race([working, session.broken.catch(endedMeanwhile)])
+      const working = enclosingWrites.run([...outer, { pool, resourceId }], async () => work(session.client))
+      const result = await Promise.race([working, session.broken.catch(throwConnectionLost)])
       await session.commit()
       return result
     } catch (error) {

@@ -1,6 +1,6 @@
 import { FENCE_TABLE } from './fence-table.js'
-import type { MigrationOptions } from './migration.js'
-import { quoted } from './statement.js'
+import type { MigrationOptions } from './migration/migration.js'
+import { quoteName } from './statement.js'
 
 /** Returns an SQL comment with the GRANT statements that a migration needs. Empty for SQLite, which has no users. */
 export function privilegesComment(options: MigrationOptions): string {
@@ -11,7 +11,7 @@ export function privilegesComment(options: MigrationOptions): string {
 }
 
 function privileges({ dialect, table, schema }: MigrationOptions): string[] {
-  const onSchema = `  GRANT USAGE, CREATE ON SCHEMA ${quoted(dialect, schema ?? 'public')} TO migration_user;`
+  const onSchema = `  GRANT USAGE, CREATE ON SCHEMA ${quoteName(dialect, schema ?? 'public')} TO migration_user;`
   if (table === undefined) {
     const fences = dialect === 'postgres' ? `public.${FENCE_TABLE}` : FENCE_TABLE
     return [
@@ -20,7 +20,7 @@ function privileges({ dialect, table, schema }: MigrationOptions): string[] {
       `  GRANT SELECT, INSERT, UPDATE ON ${fences} TO application_user;`,
     ]
   }
-  const target = `${schema === undefined ? '' : `${quoted(dialect, schema)}.`}${quoted(dialect, table)}`
+  const target = `${schema === undefined ? '' : `${quoteName(dialect, schema)}.`}${quoteName(dialect, table)}`
   if (dialect === 'postgres') {
     return [onSchema, `  GRANT TRIGGER ON ${target} TO migration_user;`, 'The user must also own the table.']
   }

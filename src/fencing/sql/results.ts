@@ -1,30 +1,32 @@
-/** What clients make of the answer to a statement: pg, mysql2, mariadb, both SQLite drivers, Knex, Kysely, Drizzle, Prisma. */
+/** Reads the result formats of pg, mysql2, mariadb, the SQLite drivers, Knex, Kysely, Drizzle and Prisma. */
 
-/** @throws TypeError where there is no list of rows. */
-export function rowsOf(result: unknown): readonly Record<string, unknown>[] {
+/** Extracts the rows from a result. Throws a TypeError if the format is not recognised. */
+export function extractRows(result: unknown): readonly Record<string, unknown>[] {
   if (Array.isArray(result)) return Array.isArray(result[0]) ? result[0] : result
   if (isObject(result) && Array.isArray(result.rows)) return result.rows
-  throw unknownAnswer('rows', result)
+  throw unrecognisedResultError('rows', result)
 }
 
-const COUNTS = ['rowCount', 'affectedRows', 'changes', 'numAffectedRows', 'rowsAffected']
+const COUNT_FIELDS = ['rowCount', 'affectedRows', 'changes', 'numAffectedRows', 'rowsAffected']
 
-/** How many rows the `UPDATE` has found, also where it changed nothing in them. */
-export function matchedBy(result: unknown): number {
+/** Returns the number of rows that an UPDATE matched, including those it left unchanged. */
+export function countMatchedRows(result: unknown): number {
   if (typeof result === 'number' || typeof result === 'bigint') return Number(result)
-  // Of mysql2, with what describes the columns behind it.
-  const facts = Array.isArray(result) ? result[0] : result
-  if (!isObject(facts)) throw unknownAnswer('a count of rows', result)
-  // MySQL counts what it changed, unless the client asked otherwise when it connected. Here it says both.
-  const info = typeof facts.info === 'string' ? /Rows matched: (\d+)/.exec(facts.info)?.[1] : undefined
-  const count = info ?? facts[COUNTS.find((name) => facts[name] !== undefined && facts[name] !== null) ?? '']
-  if (count === undefined) throw unknownAnswer('a count of rows', result)
+  // mysql2 returns [result, fields].
+  const summary = Array.isArray(result) ? result[0] : result
+  if (!isObject(summary)) throw unrecognisedResultError('row count', result)
+  // Without the FOUND_ROWS flag, MySQL counts only changed rows. The info string always has the matched count.
+  const info = typeof summary.info === 'string' ? /Rows matched: (\d+)/.exec(summary.info)?.[1] : undefined
+  const count =
+    info ?? summary[COUNT_FIELDS.find((name) => summary[name] !== undefined && summary[name] !== null) ?? '']
+  if (count === undefined) throw unrecognisedResultError('row count', result)
   return Number(count)
 }
 
-const unknownAnswer = (what: string, result: unknown) =>
+const unrecognisedResultError = (what: string, result: unknown) =>
   new TypeError(
-    `run must resolve with what your database client gives for the statement, but ${what} cannot be found in ${isObject(result) ? `{ ${Object.keys(result).join(', ')} }` : typeof result}`,
+    "run must resolve with your database client's result, " +
+      `but found no ${what} in ${isObject(result) ? `{ ${Object.keys(result).join(', ')} }` : typeof result}`,
   )
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === 'object' && value !== null

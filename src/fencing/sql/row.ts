@@ -1,97 +1,119 @@
 import { StaleFenceError } from '../../errors.js'
 import * as check from '../../util/validate.js'
-import { checkedGuardOptions, checkName, type Fenced, type GuardOptions, presentedBy } from '../fenced.js'
+import { checkName, type Fenced, type GuardOptions, resolveFence, validateGuardOptions } from '../fenced.js'
 import type { Run } from './check-fence.js'
-import { matchedBy, rowsOf } from './results.js'
-import { checkDialect, list, type Part, quoted, type SqlDialect, sql, statementOf, text } from './statement.js'
+import { countMatchedRows, extractRows } from './results.js'
+import { checkDialect, type Fragment, list, quoteName, type SqlDialect, sql, text, toStatement } from './statement.js'
 
 export interface RowGuardOptions extends Omit<GuardOptions, 'resource'> {
   readonly dialect: SqlDialect
-  /** Sends one statement with your client, in or outside of a transaction. */
+  /** Executes one statement with your client. A transaction is optional. */
   readonly run: Run
   readonly table: string
-  /** Where the row's fence is kept, as a `BIGINT NOT NULL DEFAULT 0`. Default `lock_version`. */
+  /** The `BIGINT NOT NULL DEFAULT 0` column that stores each row's token. Default: `lock_version`. */
   readonly column?: string
 }
 
-/** Inside of a transaction MySQL reads what was there when it began, though it writes to what is there now. */
+/** In a MySQL transaction, UPDATE sees the latest row but a plain SELECT sees a snapshot. */
 const LATEST = { postgres: '', mysql: ' FOR UPDATE', sqlite: '' }
 
-/** Columns with their values. */
+/** Maps column names to values. */
 export type Columns = Readonly<Record<string, unknown>>
 
 export interface RowGuard {
   /**
-   * Raises the row's fence to that of the lease. Call it before you read the row: see {@link SqlGuard.advance}.
-   * @returns false where there is no such row.
-   * @throws {StaleFenceError} when a later holder has been here.
+   * Records the lease's token in the row. Call it before reading the row; see {@link SqlGuard.advance}.
+   * @returns False if the row does not exist.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   advance(lease: Fenced, key: Columns): Promise<boolean>
   /**
-   * Writes `values` into the row with this `key`, in one statement with the check of the fence.
-   * The dangerous case: a `key` that fits several rows, of which only those are written whose fence allows it. Give all columns of a
-   * unique key. For many rows at once there are {@link SqlGuard} and {@link checkFence}.
-   * @returns false where there is no such row.
-   * @throws {StaleFenceError} with nothing written, when a later holder has been here.
+   * Checks the token and updates the row in one statement.
+   *
+   * `key` must be a complete unique key. If it matches several rows, those with a higher token are skipped without an
+   * error. To write several rows, use {@link SqlGuard} or {@link checkFence}.
+   * @returns False if the row does not exist.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   update(lease: Fenced, key: Columns, values: Columns): Promise<boolean>
 }
 
 /**
- * A guard for single rows: each carries the fence of its last write, in a column of its own. The column keeps no scope: whoever writes to the
- * table needs leases of one and the same store.
+ * Creates a guard for individual rows, each of which stores the token of its last write. The scope is not stored, so
+ * all writers must get their leases from the same store.
+ *
+ * @example
+ * ```ts
+ * import pg from 'pg'
+ * import type { Lease } from 'holdfast'
+ * import { rowGuard } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * const pool = new pg.Pool()
+ * const guard = rowGuard({ dialect: 'postgres', table: 'jobs', run: ({ sql, params }) => pool.query(sql, params) })
+ * await guard.update(lease, { id: 7 }, { state: 'done' })
+ * ```
  */
 export function rowGuard(options: RowGuardOptions): RowGuard {
-  checkedGuardOptions('rowGuard', options, ['dialect', 'run', 'table', 'column'])
+  validateGuardOptions('rowGuard', options, ['dialect', 'run', 'table', 'column'])
   const { dialect, run, table, column = 'lock_version' } = options
   checkDialect(dialect)
   check.callable('run', run)
   checkName('table', table)
   checkName('column', column)
-  const name = (identifier: string) => text(quoted(dialect, identifier))
-  const [rows, mark] = [name(table), name(column)]
-  const columns = (what: string, given: Columns, part: (column: Part, value: unknown) => Part, between: string) => {
+  const name = (identifier: string) => text(quoteName(dialect, identifier))
+  const [target, fenceColumn] = [name(table), name(column)]
+  const columns = (
+    what: string,
+    given: Columns,
+    part: (column: Fragment, value: unknown) => Fragment,
+    separator: string,
+  ) => {
     if (typeof given !== 'object' || given === null) throw new TypeError(`${what} must be an object of columns`)
     const parts = Object.entries(given).map(([column, value]) => {
-      // Most clients write NULL for it, or say something that is hard to understand.
+      // For undefined, most clients write NULL or throw an obscure error.
       if (value === undefined) throw new TypeError(`${what}: ${column} is undefined`)
       return part(name(column), value)
     })
-    return list(parts, between)
+    return list(parts, separator)
   }
 
-  async function write(lease: Fenced, key: Columns, values: Columns, isSecond = false): Promise<boolean> {
-    const { fence } = presentedBy(lease, options)
+  async function write(lease: Fenced, key: Columns, values: Columns, isRetry = false): Promise<boolean> {
+    const { fence } = resolveFence(lease, options)
     if (typeof values !== 'object' || values === null) throw new TypeError('values must be an object of columns')
-    if (Object.keys(key ?? {}).length === 0) throw new TypeError('key must name the row, by the columns of its key')
-    if (column in values) throw new TypeError(`values: ${column} is the fence, which the guard writes itself`)
+    if (Object.keys(key ?? {}).length === 0)
+      throw new TypeError('key must have at least one column to identify the row')
+    if (column in values)
+      throw new TypeError(`values must not include ${column}, which the guard sets to the fencing token`)
     const type = text(dialect === 'mysql' ? 'SIGNED' : 'BIGINT')
     const digits = sql`CAST(${String(fence)} AS ${type})`
-    const isIt = columns(
+    const matchesKey = columns(
       'key',
       key,
       (each, value) => (value === null ? sql`${each} IS NULL` : sql`${each} = ${value}`),
       ' AND ',
     )
-    const fenced = sql`${mark} = ${digits}`
+    const fenced = sql`${fenceColumn} = ${digits}`
     const changes =
       Object.keys(values).length === 0
         ? fenced
         : sql`${columns('values', values, (each, value) => sql`${each} = ${value}`, ', ')}, ${fenced}`
-    const update = sql`UPDATE ${rows} SET ${changes} WHERE ${isIt} AND ${mark} <= ${digits}`
-    if (matchedBy(await run(statementOf(dialect, update))) > 0) return true
-    const seen = sql`SELECT CAST(${mark} AS ${text(dialect === 'mysql' ? 'CHAR' : 'TEXT')}) AS fence FROM ${rows} WHERE ${isIt}${text(LATEST[dialect])}`
-    const [row] = rowsOf(await run(statementOf(dialect, seen)))
+    const update = sql`UPDATE ${target} SET ${changes} WHERE ${matchesKey} AND ${fenceColumn} <= ${digits}`
+    if (countMatchedRows(await run(toStatement(dialect, update))) > 0) return true
+    const asText = sql`CAST(${fenceColumn} AS ${text(dialect === 'mysql' ? 'CHAR' : 'TEXT')})`
+    const select = sql`SELECT ${asText} AS fence FROM ${target} WHERE ${matchesKey}${text(LATEST[dialect])}`
+    const [row] = extractRows(await run(toStatement(dialect, select)))
     if (!row) return false
     const current = BigInt(String(row.fence))
     const resource = `${table} ${Object.entries(key)
       .map(([column, value]) => `${column} = ${value}`)
       .join(', ')}`
     if (current > fence) throw new StaleFenceError({ resource, presented: fence, current })
-    // MySQL counts what it changed, where the client has not asked otherwise: the same values, by the same holder, once more.
+    // Without FOUND_ROWS, MySQL reports no rows when the same holder writes the same values again.
     if (dialect === 'mysql' && current === fence) return true
-    if (isSecond) throw new Error(`${resource} is there, and the database does not write it: a trigger, or a policy?`)
-    // It came into being between the two statements.
+    if (isRetry)
+      throw new Error(`the row ${resource} exists but was not updated; check for a trigger or row security policy`)
+    // The row was inserted between the UPDATE and the SELECT.
     return write(lease, key, values, true)
   }
 

@@ -1,32 +1,31 @@
 import * as check from '../../util/validate.js'
-import { checkedGuardOptions, checkName, type Fenced, presentedBy } from '../fenced.js'
-import { createTable, FENCE_TABLE, judgeAnswer, questions } from './fence-table.js'
+import { checkName, type Fenced, resolveFence, validateGuardOptions } from '../fenced.js'
+import { assertResultAccepted, createTable, FENCE_TABLE, fenceStatements } from './fence-table.js'
 import type { SqlGuardOptions } from './pooled.js'
 
-/** The members used of a `better-sqlite3` or `node:sqlite` database. */
+/** The part of a `better-sqlite3` or `node:sqlite` database that the guard uses. */
 export interface GuardedDatabase {
   exec(sql: string): unknown
   prepare(sql: string): { get(...params: unknown[]): unknown; run(...params: unknown[]): unknown }
 }
 
-/** A function that works at once: what a promise would do later, nothing would guard. */
+/** A callback that does not return a promise. Asynchronous work would run after the transaction has ended. */
 export type SynchronousWrite<T> = (() => T) &
   ([T] extends [never] ? unknown : T extends PromiseLike<unknown> ? never : unknown)
 
 export interface SqliteGuard {
   /**
-   * Raises the resource's fence to that of the lease. Call it before the first read of what the lease protects:
-   * otherwise an older holder's write that is still on its way can land between your read and your write, and its
-   * acknowledged update is lost.
-   * @throws {StaleFenceError} when a later holder has been here.
+   * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
+   * between your read and your write, and be overwritten.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   advance(lease: Fenced): void
   /**
-   * Runs `write` in a transaction of its own that first checks the lease's fence: an equal or higher one is accepted, a
-   * lower one never. Returns what `write` returns. When it throws, nothing is written.
-   * The dangerous case: `write` must be synchronous. An async function is refused, and so is whatever returns a
-   * thenable (a lazy query), but what such a function does after its first `await` cannot be taken back.
-   * @throws {StaleFenceError} with nothing written, when a later holder has been here.
+   * Checks the token and runs `write` in one transaction. Returns its result, or rolls back if it throws.
+   *
+   * `write` must be synchronous. Async functions are rejected, as are functions that return a thenable, but
+   * asynchronous work that has already started cannot be undone.
+   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
    */
   write<T>(lease: Fenced, write: SynchronousWrite<T>): T
 }
@@ -34,33 +33,44 @@ export interface SqliteGuard {
 const AsyncFunction = (async () => {}).constructor
 
 /**
- * A guard for what lives in one SQLite database: a table with the highest fence seen of each resource, checked in the
- * same transaction as the write. A holder that was paused past its TTL comes back with a lower fence and is refused.
+ * Creates a synchronous guard for a SQLite database. Each write checks the token in its own transaction.
  *
- * @param database an open `better-sqlite3` or `node:sqlite` database; the caller keeps and closes it. It must not be in
- * a transaction when the guard is used.
+ * @param database An open `better-sqlite3` or `node:sqlite` database, which must not be in a transaction when the guard
+ * is called. The caller closes it.
+ * @example
+ * ```ts
+ * import Database from 'better-sqlite3'
+ * import type { Lease } from 'holdfast'
+ * import { sqliteGuard } from 'holdfast/fencing'
+ *
+ * declare const lease: Lease
+ * const database = new Database('app.db')
+ * sqliteGuard(database).write(lease, () => database.exec('UPDATE invoices SET total = 5'))
+ * ```
  */
 export function sqliteGuard(database: GuardedDatabase, options: SqlGuardOptions = {}): SqliteGuard {
   if (typeof database?.exec !== 'function' || typeof database.prepare !== 'function')
-    throw new TypeError('database must be an open database of better-sqlite3 or node:sqlite')
-  checkedGuardOptions('sqliteGuard', options, ['table'])
+    throw new TypeError('database must be an open better-sqlite3 or node:sqlite database')
+  validateGuardOptions('sqliteGuard', options, ['table'])
   const { table = FENCE_TABLE } = options
   checkName('table', table)
   database.exec(createTable('sqlite', { table }))
-  // The text is the same for every lease.
-  const { sql } = questions('sqlite', { table }, { resource: '', scope: '', fence: 0n }).raise
+  // The SQL is the same for every lease, so prepare it once.
+  const { sql } = fenceStatements('sqlite', { table }, { resource: '', scope: '', fence: 0n }).raise
   const raise = database.prepare(sql)
 
   const guarded = <T>(lease: Fenced, write: () => T): T => {
-    const presented = presentedBy(lease, options)
+    const presented = resolveFence(lease, options)
     check.callable('write', write)
-    if (write instanceof AsyncFunction) throw notSynchronous()
+    if (write instanceof AsyncFunction) throw notSynchronousError()
     begin(database)
     try {
-      judgeAnswer('sqlite', presented, [raise.get(...questions('sqlite', { table }, presented).raise.params)])
+      assertResultAccepted('sqlite', presented, [
+        raise.get(...fenceStatements('sqlite', { table }, presented).raise.params),
+      ])
       const result = write()
-      if (isThenable(result)) throw notSynchronous()
-      // It fails where the transaction is another one, or none.
+      if (isThenable(result)) throw notSynchronousError()
+      // RELEASE fails if the callback ended the transaction.
       database.exec('RELEASE holdfast; COMMIT')
       return result
     } catch (error) {
@@ -73,15 +83,15 @@ export function sqliteGuard(database: GuardedDatabase, options: SqlGuardOptions 
 }
 
 function begin(database: GuardedDatabase): void {
-  // Their names differ: better-sqlite3, node:sqlite.
+  // better-sqlite3 has inTransaction; node:sqlite has isTransaction.
   const { inTransaction, isTransaction } = database as { inTransaction?: boolean; isTransaction?: boolean }
   if (inTransaction || isTransaction) {
-    throw new Error('the guard needs a transaction of its own, and the database is in one: write inside guard.write')
+    throw new Error('the database is already in a transaction; move its statements into guard.write, which starts one')
   }
   database.exec('BEGIN IMMEDIATE; SAVEPOINT holdfast')
 }
 
-/** A full disk ends the transaction by itself; a second failure must not hide the first. */
+/** Ignores errors so that they do not hide the original one. SQLite rolls back by itself when the disk is full. */
 function rollback(database: GuardedDatabase): void {
   try {
     database.exec('ROLLBACK')
@@ -92,4 +102,4 @@ function rollback(database: GuardedDatabase): void {
 
 const isThenable = (value: unknown): boolean =>
   typeof value === 'object' && value !== null && 'then' in value && typeof value.then === 'function'
-const notSynchronous = () => new TypeError('write must be synchronous: the transaction ends when it returns')
+const notSynchronousError = () => new TypeError('write must be synchronous: the transaction ends when it returns')

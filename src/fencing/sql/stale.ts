@@ -1,12 +1,25 @@
 import { StaleFenceError } from '../../errors.js'
 
-/** How the triggers of `holdfast fence sql` begin what they say. */
-export const STALE = 'holdfast: stale fence'
+/** The prefix of the triggers' error message. Installed triggers contain it, so it must not change. */
+export const STALE_PREFIX = 'holdfast: stale fence'
 
-/** Whether a write was refused for its fence: by a guard, or by a trigger, whose error comes as your client makes it. */
+/**
+ * Returns whether a guard or a trigger rejected a write because its token was stale. Also examines the error's causes.
+ *
+ * @example
+ * ```ts
+ * import { isStaleFence } from 'holdfast/fencing'
+ *
+ * declare function saveInvoice(): Promise<void>
+ * await saveInvoice().catch((error) => {
+ *   if (!isStaleFence(error)) throw error
+ *   console.warn('a newer holder has taken over')
+ * })
+ * ```
+ */
 export function isStaleFence(error: unknown): boolean {
-  for (let each = error, depth = 0; isError(each) && depth < 5; each = each.cause, depth++) {
-    if (each instanceof StaleFenceError || each.message.includes(STALE)) return true
+  for (let current = error, depth = 0; isError(current) && depth < 5; current = current.cause, depth++) {
+    if (current instanceof StaleFenceError || current.message.includes(STALE_PREFIX)) return true
   }
   return false
 }

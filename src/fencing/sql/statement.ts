@@ -1,20 +1,20 @@
-/** Statements as text and params that are never mixed, for any client. */
+/** Builds parameterised SQL statements for any client. */
 
 export type SqlDialect = 'postgres' | 'mysql' | 'sqlite'
 const DIALECTS: readonly SqlDialect[] = ['postgres', 'mysql', 'sqlite']
 
-/** One statement, for whatever client you have. */
+/** A parameterised statement. */
 export interface Statement {
-  /** With `$1`, `$2` … for PostgreSQL and `?` for the others; each param once, in order. */
+  /** The SQL text. Placeholders are `$1`, `$2`, ... for PostgreSQL and `?` otherwise, each used once and in order. */
   readonly sql: string
-  // biome-ignore lint/suspicious/noExplicitAny: each client has a type of its own for what it takes
+  // biome-ignore lint/suspicious/noExplicitAny: every client has its own parameter type
   readonly params: any[]
   /** The text around the params, for clients that take a tagged template: ``sql(strings, ...params)``. */
   readonly strings: readonly string[]
 }
 
-/** A part of a statement. */
-class Part {
+/** A piece of SQL with its parameters. */
+class Fragment {
   readonly strings: readonly string[]
   readonly params: readonly unknown[]
   constructor(strings: readonly string[], params: readonly unknown[]) {
@@ -23,33 +23,33 @@ class Part {
   }
 }
 
-export type { Part }
+export type { Fragment }
 
-/** A tag for templates: other parts are put in as they are, and everything else becomes a param. */
-export function sql(texts: TemplateStringsArray, ...values: unknown[]): Part {
+/** A template tag that inlines fragments and turns all other values into parameters. */
+export function sql(texts: TemplateStringsArray, ...values: unknown[]): Fragment {
   const strings = [texts[0] ?? '']
   const params: unknown[] = []
   for (const [index, value] of values.entries()) {
-    const [first = '', ...rest] = value instanceof Part ? value.strings : ['', '']
+    const [first = '', ...rest] = value instanceof Fragment ? value.strings : ['', '']
     strings.push(strings.pop() + first, ...rest)
     strings.push(strings.pop() + (texts[index + 1] ?? ''))
-    params.push(...(value instanceof Part ? value.params : [value]))
+    params.push(...(value instanceof Fragment ? value.params : [value]))
   }
-  return new Part(strings, params)
+  return new Fragment(strings, params)
 }
 
-export const text = (words: string): Part => new Part([words], [])
+export const text = (source: string): Fragment => new Fragment([source], [])
 
-export const list = (parts: readonly Part[], between: string): Part =>
-  parts.reduce((all, part) => sql`${all}${text(between)}${part}`)
+export const list = (parts: readonly Fragment[], separator: string): Fragment =>
+  parts.reduce((all, part) => sql`${all}${text(separator)}${part}`)
 
-/** An identifier, whatever is in it. */
-export function quoted(dialect: SqlDialect, name: string): string {
-  const mark = dialect === 'mysql' ? '`' : '"'
-  return `${mark}${name.replaceAll(mark, mark + mark)}${mark}`
+/** Quotes and escapes an identifier. */
+export function quoteName(dialect: SqlDialect, name: string): string {
+  const quote = dialect === 'mysql' ? '`' : '"'
+  return `${quote}${name.replaceAll(quote, quote + quote)}${quote}`
 }
 
-export function statementOf(dialect: SqlDialect, { strings, params }: Part): Statement {
+export function toStatement(dialect: SqlDialect, { strings, params }: Fragment): Statement {
   const placeholder = (number: number) => (dialect === 'postgres' ? `$${number}` : '?')
   const sql = strings.reduce((all, next, number) => `${all}${placeholder(number)}${next}`)
   return { sql, params: [...params], strings }

@@ -1,12 +1,11 @@
-/** What a driver's error means here: one line for people, and what may have happened. */
+/** Translates driver errors into store errors, and defines how long a call retries while the file is locked. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { markPermanent } from '../../util/permanent-error.js'
-import { obstacle } from './paths.js'
 import { formatMs } from '../../util/message-style.js'
+import { markPermanent } from '../../util/permanent-error.js'
+import { diagnoseAccess } from './file/file.js'
 
-
-/** Primary result codes of SQLite, by number, as far as they are told apart. */
-const NAMES: Record<number, string> = {
+/** The primary result codes that the store distinguishes: https://sqlite.org/rescode.html */
+const RESULT_CODE_NAMES: Record<number, string> = {
   3: 'PERM',
   5: 'BUSY',
   6: 'LOCKED',
@@ -19,27 +18,34 @@ const NAMES: Record<number, string> = {
   26: 'NOTADB',
 }
 
-/** `BUSY` for `better-sqlite3`'s `SQLITE_BUSY_SNAPSHOT` and for `node:sqlite`'s number 517; `null` for what is not SQLite's. */
+/**
+ * Returns the name of the primary result code, or null if the error is not from SQLite. For example, both
+ * `SQLITE_BUSY_SNAPSHOT` (better-sqlite3) and 517 (node:sqlite) give `BUSY`.
+ */
 export function sqliteCode(error: unknown): string | null {
   // Not instanceof: under Jest, the errors of native modules come from another realm.
   if (typeof error !== 'object' || error === null) return null
   const { code, errcode } = error as { code?: unknown; errcode?: unknown }
-  if (typeof errcode === 'number') return NAMES[errcode & 0xff] ?? String(errcode)
+  if (typeof errcode === 'number') return RESULT_CODE_NAMES[errcode & 0xff] ?? String(errcode)
   if (typeof code === 'string' && code.startsWith('SQLITE_')) return code.split('_')[1] ?? code
   return null
 }
 
-/** Certainly not executed, and likely to work in a moment. `PROTOCOL`: many processes open or recover at once. */
+/**
+ * Whether the statement did not run and can be retried. `PROTOCOL` occurs when many processes open or recover the file
+ * at once.
+ */
 export function isBusy(error: unknown): boolean {
   const code = sqliteCode(error)
   return code === 'BUSY' || code === 'LOCKED' || code === 'PROTOCOL'
 }
 
 /**
- * `committing`: a commit whose last write or flush failed may still be found by whoever recovers the file after a
- * crash. A full disk is no such case: the commit mark itself was not written.
+ * Converts a SQLite error into a store error. Other errors are returned unchanged.
+ * @param committing If a commit fails in its last write or flush, crash recovery may still apply it, so its effect is
+ * unknown. A full disk is the exception, because the commit record was not written.
  */
-export function failure(error: unknown, path: string, committing: boolean): unknown {
+export function translateSqliteError(error: unknown, path: string, committing: boolean): unknown {
   const code = sqliteCode(error)
   if (code === null) return error
   const options = { cause: error }
@@ -52,7 +58,8 @@ export function failure(error: unknown, path: string, committing: boolean): unkn
     case 'CORRUPT':
       return markPermanent(
         new StoreUnsafeError(
-          `${path} is damaged (${detail}); stop what uses it, move it and its -wal and -shm away, and it is created anew`,
+          `${path} is corrupt (${detail}); stop the processes that use it and move it away with its -wal and ` +
+            '-shm files, so that it is created again',
           options,
         ),
       )
@@ -60,14 +67,15 @@ export function failure(error: unknown, path: string, committing: boolean): unkn
       return new StoreError(`no space left to write ${path}; nothing was changed`, 'none', options)
     case 'READONLY':
       return new StoreError(
-        `cannot write ${path}: ${obstacle(path) ?? 'the file, its folder or its mount is read-only for us'}`,
+        `cannot write ${path}: ${diagnoseAccess(path) ?? 'the file, its directory or its file system is read-only'}`,
         'none',
         options,
       )
     case 'PERM':
     case 'CANTOPEN': {
       const why =
-        obstacle(path) ?? `${detail}; it, its folder and its -wal and -shm must be readable and writable for us`
+        diagnoseAccess(path) ??
+        `${detail}; the file, its directory and its -wal and -shm files must be readable and writable`
       return new StoreError(`cannot open ${path}: ${why}`, 'none', options)
     }
     default: {
@@ -77,21 +85,19 @@ export function failure(error: unknown, path: string, committing: boolean): unkn
   }
 }
 
-/** How long one call tries at a file that others keep locked, and how it says that this was in vain. */
-
 /**
- * A part of the lease's TTL that leaves time to ask again, so that the caller learns that nothing was done rather than
- * give up not knowing. A process that hardly gets to run has not tried yet.
+ * How long one call retries while the file is locked. The budget is a fraction of the TTL, so that the call fails with
+ * a definite result before the caller's timeout. `minTries` protects a process that was starved of CPU time.
  */
-export const PATIENCE = { share: 1 / 8, leastMs: 100, mostMs: 4_000, leastTries: 20 }
+export const RETRY_BUDGET = { share: 1 / 8, minMs: 100, maxMs: 4_000, minTries: 20 }
 
-export const patienceOf = (ttlMs: number): number =>
-  Math.min(Math.max(ttlMs * PATIENCE.share, PATIENCE.leastMs), PATIENCE.mostMs)
+export const retryBudgetFor = (ttlMs: number): number =>
+  Math.min(Math.max(ttlMs * RETRY_BUDGET.share, RETRY_BUDGET.minMs), RETRY_BUDGET.maxMs)
 
-/** Certainly nothing was done. */
+/** The file stayed locked until the call gave up. The call had no effect. */
 export class LockedError extends StoreError {
   constructor(path: string, waitedMs: number, tries: number, cause?: unknown) {
-    const message = `${path} was locked by another process for ${formatMs(waitedMs)} (${tries} tries); nothing was changed`
+    const message = `${path} was locked by another process for ${formatMs(waitedMs)} (${tries} attempts); nothing was changed`
     super(message, 'none', { cause })
   }
 }

@@ -1,19 +1,20 @@
 /**
- * Reads and writes of the lease file: opened when first needed, tried again while it is busy, opened anew when it was
- * deleted or replaced. No call ever waits inside SQLite; waiting is done here, asynchronously.
+ * Runs reads and transactions on the lease file. Opens it lazily, and reopens it if it was deleted or replaced. While
+ * the file is locked, calls wait here asynchronously, never inside SQLite.
  */
 
 import { StoreError } from '../../errors.js'
 import { type Environment, nextEventLoopTurn, sleep } from '../../runtime/environment.js'
 import type { CallOptions } from '../../store.js'
-import { type Driver, loadDriver } from './driver.js'
-import { failure, isBusy, sqliteCode } from './errors.js'
-import { LockedError, PATIENCE } from './errors.js'
+import { closedError } from '../shared/outcomes.js'
+import type { Driver } from './driver.js'
+import { isBusy, LockedError, RETRY_BUDGET, sqliteCode, translateSqliteError } from './errors.js'
+import { loadDriver } from './load-driver.js'
 import type { Rows } from './rows.js'
-import { newerSchema, SCHEMA } from './schema.js'
+import { newerSchemaError, SCHEMA_VERSION } from './schema.js'
 import { type Durability, Session } from './session.js'
 
-/** What a transaction works with. */
+/** The context passed to the body of a write transaction. */
 export interface Transaction {
   readonly rows: Rows
   /** The fence counter of the file. */
@@ -21,15 +22,15 @@ export interface Transaction {
 }
 
 /**
- * Pauses between tries at a busy file, in ms. Beside a process that writes without a break the file is free for a tenth
- * of the time, so that many short pauses get through where few long ones starve; a try costs 10 µs.
+ * The pause between attempts on a locked file. A process that writes continuously leaves the file unlocked about a
+ * tenth of the time, so frequent attempts succeed where rare ones would starve. An attempt costs about 10 µs.
  */
-const PAUSE = { leastMs: 1, growsAfter: 50, growthMs: 0.25, mostMs: 4 }
-/** After so many reads, or an eighth as many writes, in one turn of the event loop (about 5 ms), others get a turn. */
-const BURST = { most: 128, read: 1, write: 8 }
+const PAUSE = { minMs: 1, growsAfter: 50, growthMs: 0.25, maxMs: 4 }
+/** Yield to the event loop once the weights of the calls in one iteration reach `max` (about 5 ms of work). */
+const BURST = { max: 128, read: 1, write: 8 }
 export interface FileCall extends CallOptions {
-  /** Default: 4 s. */
-  readonly patienceMs?: number
+  /** How long to retry while the file is locked. Default: 4 s. */
+  readonly retryBudgetMs?: number
   readonly isRenewal?: boolean
 }
 
@@ -39,11 +40,11 @@ interface LockWait {
   tries: number
 }
 
-/** What a call answers where its work cannot be done in the file that was open. */
-export interface Instead<T> {
-  /** There is no file, or none with our tables. Without this, one is made. */
+/** The results of a call if the file is missing or was replaced. */
+export interface Fallbacks<T> {
+  /** Used if the file or its tables do not exist. If omitted, they are created. */
   readonly absent?: () => T
-  /** The path no longer leads to the file that was open. Without this, the work is done in what is there now. */
+  /** Used if the open file was deleted or replaced. If omitted, the call is repeated on the new file. */
   readonly replaced?: () => T
 }
 
@@ -51,13 +52,13 @@ export class LeaseFile {
   readonly path: string
   readonly #environment: Environment
   readonly #observer: string
-  readonly #given: Driver | undefined
+  readonly #callerDriver: Driver | undefined
   #driver: Promise<Driver> | undefined
   #session: Session | undefined
   #closed = false
   /** The highest counter seen committed. */
   #counter = 0n
-  /** Until the next try at a busy file: one for all calls, so that a thousand of them try no more often than one. */
+  /** The pause before the next attempt on a locked file. Calls share it, so more calls do not mean more polling. */
   #pause: Promise<void> | undefined
   /**
    * The wait of the oldest blocked renewal, by retry budget. Later ones count from its start, so that all give up
@@ -69,7 +70,7 @@ export class LeaseFile {
 
   constructor(path: string, driver: Driver | undefined, environment: Environment, observer: string) {
     this.path = path
-    this.#given = driver
+    this.#callerDriver = driver
     this.#environment = environment
     this.#observer = observer
   }
@@ -79,91 +80,91 @@ export class LeaseFile {
     return this.#session
   }
 
-  /** Whether raising the counter to `floor` would be news to the file: news that must be on disk. */
+  /** Whether `floor` may be above the stored counter, in which case the commit must be flushed. */
   wouldRaise(floor: bigint): boolean {
     return floor > this.#counter
   }
 
-  /** Reads without a lock that anybody would have to wait for, and makes no file. */
+  /** Runs `work` without taking the write lock. Never creates the file. */
   read<T>(call: FileCall, work: (session: Session) => T, absent: () => T): Promise<T> {
-    return this.#attempts(call, absent, false, (session) => {
+    return this.#withRetries(call, absent, false, (session) => {
       if (session.isOutdated() || !session.isCurrent()) return this.#reopen()
-      this.#count(BURST.read)
+      this.#countCall(BURST.read)
       return { value: work(session) }
     })
   }
 
-  /** One transaction. */
+  /** Runs `work` in a write transaction. */
   write<T>(
     call: FileCall,
     durability: Durability,
     work: (transaction: Transaction) => T,
-    { absent, replaced }: Instead<T> = {},
+    { absent, replaced }: Fallbacks<T> = {},
   ): Promise<T> {
-    return this.#attempts(call, absent, true, (session) => {
+    return this.#withRetries(call, absent, true, (session) => {
       session.begin(durability)
       if (session.isOutdated()) return this.#reopen()
       if (!session.isCurrent()) return this.#reopen(replaced)
       const meta = session.rows.meta()
-      if (meta.schema > SCHEMA) throw newerSchema(this.path, meta.schema)
+      if (meta.schema > SCHEMA_VERSION) throw newerSchemaError(this.path, meta.schema)
       const value = work({ rows: session.rows, counter: meta.fence })
       try {
         session.commit()
       } catch (error) {
-        throw isBusy(error) ? error : failure(error, this.path, true)
+        throw isBusy(error) ? error : translateSqliteError(error, this.path, true)
       }
-      this.#count(BURST.write)
+      this.#countCall(BURST.write)
       if (meta.fence > this.#counter) this.#counter = meta.fence
-      // What was written to a file that nobody finds any more was not written.
+      // If the file was replaced during the commit, no other process will see the write.
       return this.#isReplaced() ? this.#reopen(replaced) : { value }
     })
   }
 
   async close(): Promise<void> {
     this.#closed = true
-    this.#drop()
+    this.#closeSession()
   }
 
-  async #attempts<T>(
-    { signal, patienceMs = PATIENCE.mostMs, isRenewal = false }: FileCall,
+  async #withRetries<T>(
+    { signal, retryBudgetMs = RETRY_BUDGET.maxMs, isRenewal = false }: FileCall,
     absent: (() => T) | undefined,
     writes: boolean,
-    attempt: (session: Session) => { value: T } | 'again',
+    attempt: (session: Session) => { value: T } | 'retry',
   ): Promise<T> {
     const { clock } = this.#environment
-    const driver = await this.#loadedDriver()
+    const driver = await this.#getDriver()
     const start = clock.now()
-    const wait: LockWait = { start, tries: 0, ...(isRenewal && this.#renewalWaits.get(patienceMs)) }
+    const wait: LockWait = { start, tries: 0, ...(isRenewal && this.#renewalWaits.get(retryBudgetMs)) }
     for (let tries = 0; ; tries++) {
-      while (this.#burst >= BURST.most) await nextEventLoopTurn()
-      if (this.#closed) throw new StoreError(`the store of ${this.path} is closed`, 'none')
-      if (signal.aborted) throw this.#gaveUp(tries, clock.now() - start, signal.reason)
-      // Those who asked first are the first to go on when the pause is over; if that fails, nobody else tries.
-      const done = writes && this.#pause ? 'again' : this.#try(driver, attempt, absent)
-      if (done !== 'again') {
+      while (this.#burst >= BURST.max) await nextEventLoopTurn()
+      if (this.#closed) throw closedError(this.path)
+      if (signal.aborted) throw this.#cancelledError(tries, clock.now() - start, signal.reason)
+      // Calls resume in FIFO order. If the first finds the file still locked, later writes join the new pause.
+      const done = writes && this.#pause ? 'retry' : this.#try(driver, attempt, absent)
+      if (done !== 'retry') {
         this.#failures = 0
         return done.value
       }
       const waitedMs = clock.now() - wait.start
-      if (++wait.tries >= PATIENCE.leastTries && waitedMs >= patienceMs)
+      if (++wait.tries >= RETRY_BUDGET.minTries && waitedMs >= retryBudgetMs)
         throw new LockedError(this.path, waitedMs, wait.tries)
-      if (isRenewal && !this.#renewalWaits.has(patienceMs)) this.#renewalWaits.set(patienceMs, wait)
-      this.#pause ??= this.#rest()
+      if (isRenewal && !this.#renewalWaits.has(retryBudgetMs)) this.#renewalWaits.set(retryBudgetMs, wait)
+      this.#pause ??= this.#sleepBeforeRetry()
       await this.#pause
     }
   }
 
-  async #rest(): Promise<void> {
+  async #sleepBeforeRetry(): Promise<void> {
     const { clock, random } = this.#environment
     const growth = PAUSE.growthMs * Math.max(this.#failures++ - PAUSE.growsAfter, 0)
-    const ms = Math.min(PAUSE.leastMs + growth, PAUSE.mostMs)
+    const ms = Math.min(PAUSE.minMs + growth, PAUSE.maxMs)
     await sleep(clock, ms * (0.5 + random.next()), { keepAlive: true })
     this.#pause = undefined
     this.#renewalWaits.clear()
   }
 
-  /** A thousand calls at once must not keep every timer of the process waiting. */
-  #count(weight: number): void {
+  /** Counts a call towards the burst limit, so that many simultaneous calls cannot starve the process's timers. */
+  #countCall(weight: number): void {
     const first = this.#burst === 0
     this.#burst += weight
     if (!first) return
@@ -174,23 +175,23 @@ export class LeaseFile {
 
   #try<T>(
     driver: Driver,
-    attempt: (session: Session) => { value: T } | 'again',
+    attempt: (session: Session) => { value: T } | 'retry',
     absent: (() => T) | undefined,
-  ): { value: T } | 'again' {
+  ): { value: T } | 'retry' {
     try {
       this.#session ??= this.#open(driver, absent === undefined)
       if (this.#session) return attempt(this.#session)
-      return absent ? { value: absent() } : 'again'
+      return absent ? { value: absent() } : 'retry'
     } catch (error) {
       this.#session?.rollback()
-      if (isBusy(error)) return 'again'
-      // A file that is gone fails in many ways; the next try finds the one that is there now.
+      if (isBusy(error)) return 'retry'
+      // A deleted file causes a variety of errors. Retry with the file that is now at the path.
       const code = sqliteCode(error) ?? sqliteCode((error as Error).cause)
       const unknown = error instanceof StoreError && error.effect === 'unknown'
       if (code !== null && !unknown && this.#isReplaced()) return this.#reopen()
-      // After a full disk the connection is sound; after anything else only a new one is known to be.
-      if (code !== null && code !== 'FULL') this.#drop()
-      throw failure(error, this.path, false)
+      // The connection remains usable after a full disk. After any other SQLite error, open a new one.
+      if (code !== null && code !== 'FULL') this.#closeSession()
+      throw translateSqliteError(error, this.path, false)
     } finally {
       this.#session?.rollback()
     }
@@ -198,8 +199,8 @@ export class LeaseFile {
 
   #open(driver: Driver, create: boolean): Session | undefined {
     const { path } = this
-    const known = { path, driver, environment: this.#environment, observer: this.#observer }
-    return Session.open({ ...known, keepJournalMode: this.#given !== undefined, create }) ?? undefined
+    const options = { path, driver, environment: this.#environment, observer: this.#observer }
+    return Session.open({ ...options, keepJournalMode: this.#callerDriver !== undefined, create }) ?? undefined
   }
 
   #isReplaced(): boolean {
@@ -210,12 +211,12 @@ export class LeaseFile {
     }
   }
 
-  #reopen<T>(replaced?: () => T): { value: T } | 'again' {
-    this.#drop()
-    return replaced ? { value: replaced() } : 'again'
+  #reopen<T>(replaced?: () => T): { value: T } | 'retry' {
+    this.#closeSession()
+    return replaced ? { value: replaced() } : 'retry'
   }
 
-  #drop(): void {
+  #closeSession(): void {
     const session = this.#session
     this.#session = undefined
     session?.rollback()
@@ -224,8 +225,8 @@ export class LeaseFile {
     } catch {}
   }
 
-  #loadedDriver(): Promise<Driver> {
-    if (this.#given) return Promise.resolve(this.#given)
+  #getDriver(): Promise<Driver> {
+    if (this.#callerDriver) return Promise.resolve(this.#callerDriver)
     this.#driver ??= loadDriver().catch((error: unknown) => {
       this.#driver = undefined
       throw error
@@ -233,7 +234,7 @@ export class LeaseFile {
     return this.#driver
   }
 
-  #gaveUp(tries: number, waitedMs: number, cause?: unknown): StoreError {
+  #cancelledError(tries: number, waitedMs: number, cause?: unknown): StoreError {
     if (tries === 0) return new StoreError('the call was cancelled before it began', 'none', { cause })
     return new LockedError(this.path, waitedMs, tries, cause)
   }

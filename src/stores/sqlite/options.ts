@@ -1,50 +1,73 @@
-/** What `sqliteStore` is given, checked on entry. */
 import { resolve } from 'node:path'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
+import type { StoreTraits } from '../../store.js'
+import { describeValue, knownOptions } from '../../util/validate.js'
 import { type Driver, driverFrom, type SqliteDatabase } from './driver.js'
 
+/** The capabilities and TTL limits of the SQLite store. */
+export const sqliteTraits: StoreTraits = {
+  fencing: 'durable',
+  fenceFloor: true,
+  expiry: 'host-clock',
+  revoke: 'refuses-renewal',
+  order: 'none',
+  wakeup: 'notify',
+  scope: 'host',
+  lockDelay: true,
+  detachable: true,
+  listsNames: true,
+  ttlMinMs: 50,
+  ttlMaxMs: 2 ** 31 - 1,
+  ttlGranularityMs: 1,
+}
+
+/** The options of {@link sqliteStore}. */
 export interface SqliteOptions {
   /**
-   * The lease file; its folder must exist. A file that is not there is created for its owner only (mode 0600). Must be
-   * on a local disk. Where the application opens the same file itself, hand over its database object instead: two
-   * copies of SQLite in one process undo each other's locks. Only an acquisition creates it.
+   * The lease file. It must be on a local disk, in an existing directory. The first acquisition creates it with mode
+   * 0600.
+   *
+   * If the application also opens this file, pass its database object instead: two copies of SQLite in one process
+   * release each other's locks.
    */
   readonly path: string
-  /** Clock and randomness. Default: the system's. */
+  /** The source of time and randomness. Default: the system's. */
   readonly environment?: Environment
 }
 
-export function checked(
-  from: SqliteOptions | SqliteDatabase,
-  options: { readonly environment?: Environment },
-): { path: string; driver: Driver | undefined; environment: Environment } {
-  if (typeof from !== 'object' || from === null) {
-    throw new TypeError(
-      `sqliteStore: expected { path } or a database of better-sqlite3 or node:sqlite, got ${shown(from)}`,
-    )
-  }
-  const given = 'prepare' in from && typeof from.prepare === 'function'
-  const rest: object = given ? options : from
-  for (const name of Object.keys(rest)) {
-    const known = name === 'environment' || (!given && name === 'path')
-    if (!known) throw new TypeError(`sqliteStore: unknown option ${JSON.stringify(name)}; expected path, environment`)
-  }
-  const { environment = systemEnvironment() } = rest as { environment?: Environment }
-  if (given) return { ...driverFrom(from as SqliteDatabase), environment }
-  return { path: checkedPath((from as SqliteOptions).path), driver: undefined, environment }
+export interface ResolvedOptions {
+  readonly path: string
+  /** Set if the caller passed a database object. */
+  readonly driver: Driver | undefined
+  readonly environment: Environment
 }
 
-function checkedPath(path: unknown): string {
+export function resolveOptions(
+  from: SqliteOptions | SqliteDatabase,
+  options: { readonly environment?: Environment },
+): ResolvedOptions {
+  if (typeof from !== 'object' || from === null) {
+    throw new TypeError(
+      'sqliteStore: the argument must be { path } or a better-sqlite3 or node:sqlite database, ' +
+        `but got ${describeValue(from)}`,
+    )
+  }
+  const isDatabase = 'prepare' in from && typeof from.prepare === 'function'
+  const rest: object = isDatabase ? options : from
+  knownOptions('sqliteStore', rest, isDatabase ? ['environment'] : ['path', 'environment'])
+  const { environment = systemEnvironment() } = rest as { environment?: Environment }
+  if (isDatabase) return { ...driverFrom(from as SqliteDatabase), environment }
+  return { path: resolvePath((from as SqliteOptions).path), driver: undefined, environment }
+}
+
+function resolvePath(path: unknown): string {
   if (typeof path !== 'string' || path === '' || path.includes('\0') || !path.isWellFormed() || /^file:/i.test(path)) {
-    throw new TypeError(`path: expected the path of a file, got ${shown(path)}`)
+    throw new TypeError(`path must be a file path, but got ${describeValue(path)}`)
   }
   if (path === ':memory:') {
     throw new TypeError(
-      'path: expected the path of a file, got ":memory:", which other processes cannot see; use memoryStore()',
+      'path must be a file path, but got ":memory:", which other processes cannot open; use memoryStore()',
     )
   }
   return resolve(path)
 }
-
-const shown = (value: unknown): string =>
-  typeof value === 'string' ? JSON.stringify(value) : value === null ? 'null' : typeof value

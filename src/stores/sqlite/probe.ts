@@ -2,7 +2,7 @@ import type { Environment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
 import type { Session } from './session.js'
 
-/** The id is in the file: a copy of it has the same, and counts as the same server, which errs on the safe side. */
+/** Describes the open file. A copy has the same ID and counts as the same server, which is the safe assumption. */
 export function probe(session: Session, traits: StoreTraits, environment: Environment): Probe {
   const { fileId } = session.rows.meta()
   return {
@@ -15,7 +15,7 @@ export function probe(session: Session, traits: StoreTraits, environment: Enviro
   }
 }
 
-/** There is no file, and asking about it makes none. */
+/** Describes a lease file that does not exist yet, without creating it. */
 export function absentProbe(path: string, traits: StoreTraits, environment: Environment): Probe {
   const message = `there is no lease file at ${path} yet; the first acquisition creates it`
   const id = `sqlite, no file yet: ${path}`
@@ -29,25 +29,30 @@ function findings({ identity: { mode }, journalMode, path }: Session, environmen
   if (mode & 0o022) {
     found.push({
       level: 'warning',
-      message: `${path} has mode ${octal}: others can free and take leases; unless they shall, chmod 600`,
+      message:
+        `${path} has mode ${octal}: other users can release and acquire leases; ` +
+        'if that is not intended, run chmod 600',
     })
   } else if (mode & 0o044) {
     found.push({
       level: 'info',
-      message: `${path} has mode ${octal}: others can read who holds what; unless they shall, chmod 600`,
+      message: `${path} has mode ${octal}: other users can read keys and holders; if that is not intended, run chmod 600`,
     })
   }
   if (journalMode !== 'wal') {
     found.push({
       level: 'info',
-      message: `${path} is in journal mode ${journalMode}: safe, but slower than wal, and readers make writers wait`,
+      message:
+        `${path} is in journal mode ${journalMode}, which is safe but slower than WAL, ` +
+        'and lets readers block writers',
     })
   }
   if (environment.host.identity === null) {
     found.push({
       level: 'info',
       message:
-        'this system has no clock that processes can share: what a dead process held is taken over only after watching it for its whole TTL',
+        'this system has no clock that processes can share, ' +
+        'so the lease of a dead holder is taken over only after it has been observed for a full TTL',
     })
   }
   return found

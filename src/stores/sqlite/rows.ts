@@ -1,8 +1,27 @@
-/** The statements, prepared once per connection. Fences go in and out as text: JavaScript numbers end at 2^53. */
+/** Prepared statements for one connection. Fencing tokens are passed as text, since numbers are exact only to 2^53. */
 import { TextDecoder } from 'node:util'
 import type { Key } from '../../store.js'
 import type { Connection, Statement } from './driver.js'
-import type { LeaseRow } from './verdict.js'
+
+/** A row of `holdfast_leases`. All times are in milliseconds. */
+export interface LeaseRow {
+  /** Null in a tombstone, so that no owner token matches. */
+  readonly owner: string | null
+  readonly fence: bigint
+  /** Incremented whenever the expiry changes. Together with `fence`, it is the version of the row. */
+  readonly renewals: number
+  readonly state: 'held' | 'revoked' | 'kept'
+  readonly label: string | null
+  /** The identity of the host clock that `expires` and `granted` refer to. */
+  readonly clock: string
+  readonly expires: number
+  /** The time from writing this version to its expiry. A process on another clock must observe it for this long. */
+  readonly term: number
+  readonly granted: number
+  readonly life: string | null
+  /** When this version was first seen on the observer's clock. Joined from `holdfast_sightings`. */
+  readonly since: number | null
+}
 
 export interface Meta {
   readonly schema: number
@@ -12,9 +31,10 @@ export interface Meta {
 
 export type NamedRow = LeaseRow & { readonly key: Key }
 
-// Text that may hold NUL comes back as bytes: node:sqlite of Node 22 would cut it there.
+// Text that may contain NUL is read as bytes, because node:sqlite in Node.js 22 would truncate it.
 const COLUMNS =
-  'CAST(l.namespace AS BLOB) AS namespace, CAST(l.name AS BLOB) AS name, l.owner, CAST(l.fence AS TEXT) AS fence, l.renewals, l.state, ' +
+  'CAST(l.namespace AS BLOB) AS namespace, CAST(l.name AS BLOB) AS name, l.owner, ' +
+  'CAST(l.fence AS TEXT) AS fence, l.renewals, l.state, ' +
   'CAST(l.label AS BLOB) AS label, l.clock, l.expires, l.term, l.granted, l.life, ' +
   '(SELECT s.since FROM holdfast_sightings s WHERE s.namespace = l.namespace AND s.name = l.name AND s.observer = ? ' +
   'AND s.fence = l.fence AND s.renewals = l.renewals) AS since'
@@ -24,16 +44,16 @@ export class Rows {
   readonly #decoder: TextDecoder
   readonly #meta: Statement
   readonly #setFence: Statement
-  readonly #one: Statement
-  readonly #from: Statement
-  readonly #after: Statement
+  readonly #selectOne: Statement
+  readonly #selectFrom: Statement
+  readonly #selectAfter: Statement
   readonly #put: Statement
   readonly #renew: Statement
   readonly #revoke: Statement
   readonly #remove: Statement
-  readonly #forget: Statement
-  readonly #forgetOld: Statement
-  readonly #sight: Statement
+  readonly #deleteObservations: Statement
+  readonly #deleteOldObservations: Statement
+  readonly #insertObservation: Statement
 
   constructor(connection: Connection, observer: string) {
     this.#observer = observer
@@ -43,32 +63,38 @@ export class Rows {
       'SELECT schema, file_id, CAST(fence AS TEXT) AS fence FROM holdfast_meta WHERE id = 1',
     )
     this.#setFence = connection.prepare('UPDATE holdfast_meta SET fence = CAST(? AS INTEGER) WHERE id = 1')
-    this.#one = connection.prepare(`SELECT ${COLUMNS} FROM holdfast_leases l WHERE l.namespace = ? AND l.name = ?`)
+    this.#selectOne = connection.prepare(
+      `SELECT ${COLUMNS} FROM holdfast_leases l WHERE l.namespace = ? AND l.name = ?`,
+    )
     const page = (condition: string) =>
       `SELECT ${COLUMNS} FROM holdfast_leases l WHERE ${condition} ORDER BY l.namespace, l.name LIMIT ?`
-    this.#from = connection.prepare(page('l.namespace = ? AND l.name >= ?'))
-    this.#after = connection.prepare(page('(l.namespace, l.name) > (?, ?)'))
+    this.#selectFrom = connection.prepare(page('l.namespace = ? AND l.name >= ?'))
+    this.#selectAfter = connection.prepare(page('(l.namespace, l.name) > (?, ?)'))
     this.#put = connection.prepare(
-      'INSERT OR REPLACE INTO holdfast_leases (namespace, name, owner, fence, renewals, state, label, clock, expires, term, granted, life) ' +
+      'INSERT OR REPLACE INTO holdfast_leases (namespace, name, owner, fence, renewals, state, label, clock, ' +
+        'expires, term, granted, life) ' +
         'VALUES (?, ?, ?, CAST(? AS INTEGER), ?, ?, ?, ?, ?, ?, ?, ?)',
     )
     this.#renew = connection.prepare(
-      'UPDATE holdfast_leases SET renewals = renewals + 1, clock = ?, expires = ?, term = ?, granted = ?, life = ? WHERE namespace = ? AND name = ?',
+      'UPDATE holdfast_leases SET renewals = renewals + 1, clock = ?, expires = ?, term = ?, granted = ?, ' +
+        'life = ? WHERE namespace = ? AND name = ?',
     )
     this.#revoke = connection.prepare("UPDATE holdfast_leases SET state = 'revoked' WHERE namespace = ? AND name = ?")
     this.#remove = connection.prepare('DELETE FROM holdfast_leases WHERE namespace = ? AND name = ?')
-    this.#forget = connection.prepare('DELETE FROM holdfast_sightings WHERE namespace = ? AND name = ?')
-    this.#forgetOld = connection.prepare(
-      'DELETE FROM holdfast_sightings WHERE namespace = ? AND name = ? AND (fence <> CAST(? AS INTEGER) OR renewals <> ?)',
+    this.#deleteObservations = connection.prepare('DELETE FROM holdfast_sightings WHERE namespace = ? AND name = ?')
+    this.#deleteOldObservations = connection.prepare(
+      'DELETE FROM holdfast_sightings WHERE namespace = ? AND name = ? AND (fence <> CAST(? AS ' +
+        'INTEGER) OR renewals <> ?)',
     )
-    this.#sight = connection.prepare(
-      'INSERT OR REPLACE INTO holdfast_sightings (namespace, name, observer, fence, renewals, since) VALUES (?, ?, ?, CAST(? AS INTEGER), ?, ?)',
+    this.#insertObservation = connection.prepare(
+      'INSERT OR REPLACE INTO holdfast_sightings (namespace, name, observer, fence, renewals, since) VALUES (?, ' +
+        '?, ?, CAST(? AS INTEGER), ?, ?)',
     )
   }
 
   meta(): Meta {
     const row = this.#meta.get() as { schema: number; file_id: string; fence: string } | undefined
-    if (!row) throw new Error('holdfast_meta has lost its row')
+    if (!row) throw new Error('the lease file is corrupt: the table holdfast_meta is empty')
     return { schema: row.schema, fileId: row.file_id, fence: BigInt(row.fence) }
   }
 
@@ -77,24 +103,24 @@ export class Rows {
   }
 
   read({ namespace, name }: Key): NamedRow | null {
-    const row = this.#one.get(this.#observer, namespace, name)
+    const row = this.#selectOne.get(this.#observer, namespace, name)
     return row ? this.#decode(row) : null
   }
 
-  /** In the order of names, from this one on; within one namespace. */
+  /** Returns up to `count` rows of one namespace in name order, starting at `from`. */
   page(from: Key, count: number): NamedRow[] {
-    return this.#from.all(this.#observer, from.namespace, from.name, count).map((row) => this.#decode(row))
+    return this.#selectFrom.all(this.#observer, from.namespace, from.name, count).map((row) => this.#decode(row))
   }
 
-  /** In the order of namespaces and names, after this one; over all namespaces. */
+  /** Returns up to `count` rows of all namespaces in key order, starting after `after`. */
   pageAfter(after: Key, count: number): NamedRow[] {
-    return this.#after.all(this.#observer, after.namespace, after.name, count).map((row) => this.#decode(row))
+    return this.#selectAfter.all(this.#observer, after.namespace, after.name, count).map((row) => this.#decode(row))
   }
 
   put({ namespace, name }: Key, row: Omit<LeaseRow, 'since'>): void {
     const { owner, fence, renewals, state, label, clock, expires, term, granted, life } = row
     this.#put.run(namespace, name, owner, String(fence), renewals, state, label, clock, expires, term, granted, life)
-    this.#forget.run(namespace, name)
+    this.#deleteObservations.run(namespace, name)
   }
 
   renew(
@@ -110,13 +136,13 @@ export class Rows {
 
   remove({ namespace, name }: Key): void {
     this.#remove.run(namespace, name)
-    this.#forget.run(namespace, name)
+    this.#deleteObservations.run(namespace, name)
   }
 
-  /** Sightings of earlier versions go, so that there are never more than observers of this one. */
-  sight({ namespace, name }: Key, row: LeaseRow, now: number): void {
-    this.#forgetOld.run(namespace, name, String(row.fence), row.renewals)
-    this.#sight.run(namespace, name, this.#observer, String(row.fence), row.renewals, now)
+  /** Records an observation and deletes those of older versions, so that they do not accumulate. */
+  recordObservation({ namespace, name }: Key, row: LeaseRow, now: number): void {
+    this.#deleteOldObservations.run(namespace, name, String(row.fence), row.renewals)
+    this.#insertObservation.run(namespace, name, this.#observer, String(row.fence), row.renewals, now)
   }
 
   #decode(row: unknown): NamedRow {

@@ -1,15 +1,11 @@
-/** The tables: a wire contract between releases. A change of meaning takes a new number. */
+/** The stored format, which different releases share. An incompatible change needs a new schema version. */
 import { StoreUnsafeError } from '../../errors.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import type { Connection } from './driver.js'
 
-export const SCHEMA = 1
+export const SCHEMA_VERSION = 1
 
-/**
- * `holdfast_meta`: one row, with the one fence counter of the file. `holdfast_leases`: one row for each key taken; times
- * in ms, `expires` and `granted` on the host clock named by `clock`. `holdfast_sightings`: since when observers, who
- * cannot read the clock of a lease, have seen this version of it, each by their own clock.
- */
+/** See docs/internals/formats/sqlite.md for the meaning of each column. */
 const TABLES: Record<string, { columns: string; constraint: string }> = {
   holdfast_meta: {
     columns:
@@ -18,44 +14,48 @@ const TABLES: Record<string, { columns: string; constraint: string }> = {
   },
   holdfast_leases: {
     columns:
-      'namespace TEXT NOT NULL, name TEXT NOT NULL, owner TEXT, fence INTEGER NOT NULL, renewals INTEGER NOT NULL, state TEXT NOT NULL, ' +
-      'label TEXT, clock TEXT NOT NULL, expires REAL NOT NULL, term REAL NOT NULL, granted REAL NOT NULL, life TEXT, PRIMARY KEY (namespace, name)',
+      'namespace TEXT NOT NULL, name TEXT NOT NULL, owner TEXT, fence INTEGER NOT NULL, ' +
+      'renewals INTEGER NOT NULL, state TEXT NOT NULL, ' +
+      'label TEXT, clock TEXT NOT NULL, expires REAL NOT NULL, term REAL NOT NULL, granted REAL NOT NULL, ' +
+      'life TEXT, PRIMARY KEY (namespace, name)',
     constraint: 'STRICT, WITHOUT ROWID',
   },
   holdfast_sightings: {
     columns:
-      'namespace TEXT NOT NULL, name TEXT NOT NULL, observer TEXT NOT NULL, fence INTEGER NOT NULL, renewals INTEGER NOT NULL, ' +
+      'namespace TEXT NOT NULL, name TEXT NOT NULL, observer TEXT NOT NULL, fence INTEGER NOT NULL, ' +
+      'renewals INTEGER NOT NULL, ' +
       'since REAL NOT NULL, PRIMARY KEY (namespace, name, observer)',
     constraint: 'STRICT, WITHOUT ROWID',
   },
 }
 
-/** `fresh`: nothing in it at all · `foreign`: somebody else's tables only · `ready`: ours. */
+/** `fresh`: no tables. `foreign`: only another application's tables. `ready`: the store's tables exist. */
 export type Contents = 'fresh' | 'foreign' | 'ready'
 
-/** Reads what the file holds, and throws where the tables of our names are not ours. */
-export function contentsOf(connection: Connection, path: string): Contents {
+/** Classifies the file. Throws if it has tables with the store's names but an unsupported layout. */
+export function inspectContents(connection: Connection, path: string): Contents {
   const objects = connection.prepare('SELECT type, name FROM sqlite_schema').all() as { type: string; name: string }[]
-  const ours = objects.filter(({ name }) => name in TABLES)
-  if (ours.length === 0) return objects.length === 0 ? 'fresh' : 'foreign'
-  const meta = ours.some(({ name }) => name === 'holdfast_meta') ? readSchema(connection) : undefined
-  if (typeof meta === 'number' && meta > SCHEMA) throw newerSchema(path, meta)
-  const sound =
-    meta === SCHEMA &&
-    ours.length === Object.keys(TABLES).length &&
-    ours.every(({ name }) => hasColumns(connection, name))
-  if (!sound) {
+  const storeTables = objects.filter(({ name }) => name in TABLES)
+  if (storeTables.length === 0) return objects.length === 0 ? 'fresh' : 'foreign'
+  const meta = storeTables.some(({ name }) => name === 'holdfast_meta') ? readSchema(connection) : undefined
+  if (typeof meta === 'number' && meta > SCHEMA_VERSION) throw newerSchemaError(path, meta)
+  const isValid =
+    meta === SCHEMA_VERSION &&
+    storeTables.length === Object.keys(TABLES).length &&
+    storeTables.every(({ name }) => hasColumns(connection, name))
+  if (!isValid) {
     throw markPermanent(
-      new StoreUnsafeError(`${path} has tables named holdfast_… that are not those of this store; choose another file`),
+      new StoreUnsafeError(`${path} has holdfast_* tables with an unexpected layout; choose another file`),
     )
   }
   return 'ready'
 }
 
-export const newerSchema = (path: string, found: number): StoreUnsafeError =>
+export const newerSchemaError = (path: string, found: number): StoreUnsafeError =>
   markPermanent(
     new StoreUnsafeError(
-      `${path} has schema ${found}, written by a newer release of holdfast; this one knows ${SCHEMA}: update it`,
+      `${path} has schema ${found}, written by a newer release of holdfast; ` +
+        `this release supports schema ${SCHEMA_VERSION}, so upgrade holdfast`,
     ),
   )
 
@@ -66,7 +66,7 @@ function readSchema(connection: Connection): unknown {
       | undefined
     return row?.schema
   } catch (error) {
-    // Tables of our name with other columns.
+    // Another application's table has the same name.
     if (/no such column/.test(String(error))) return undefined
     throw error
   }
@@ -79,10 +79,12 @@ function hasColumns(connection: Connection, table: string): boolean {
   return expected.split(', ').every((column) => names.has(column.split(' ')[0] ?? ''))
 }
 
-/** Within a write transaction. */
+/** Creates the store's tables. Must be called in a write transaction. */
 export function createTables(connection: Connection, fileId: string): void {
   for (const [name, { columns, constraint }] of Object.entries(TABLES)) {
     connection.exec(`CREATE TABLE ${name} (${columns}) ${constraint}`)
   }
-  connection.prepare('INSERT INTO holdfast_meta (id, schema, file_id, fence) VALUES (1, ?, ?, 0)').run(SCHEMA, fileId)
+  connection
+    .prepare('INSERT INTO holdfast_meta (id, schema, file_id, fence) VALUES (1, ?, ?, 0)')
+    .run(SCHEMA_VERSION, fileId)
 }

@@ -1,40 +1,40 @@
-/** One open connection: opened step by step, and dropped whole when the file is no longer the one that was opened. */
+/** One connection to the lease file. It is discarded when the file is deleted or replaced. */
 
 import { StoreError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { Connection, Driver, Statement } from './driver.js'
 import { isBusy } from './errors.js'
-import { locate } from './file.js'
-import { type FileIdentity, idAt, identityOf, stillThere } from './identity.js'
+import { locate } from './file/file.js'
+import { type FileIdentity, idAt, isSameFile, readIdentity } from './file/identity.js'
 import { Rows } from './rows.js'
-import { contentsOf, createTables } from './schema.js'
+import { createTables, inspectContents } from './schema.js'
 
 /**
- * `full`: on disk before the call is answered. `normal`: in the operating system's hands; a power cut may undo it, but
- * nothing that came before a later `full` commit, and only together with the boot that it belonged to.
+ * `full`: the commit is flushed before the call returns. `normal`: the commit is handed to the operating system, and a
+ * power failure can undo it unless a `full` commit has followed.
  */
 export type Durability = 'full' | 'normal'
 
 /**
- * Without a WAL a commit waits for readers. New ones are kept out meanwhile, and a look lasts some microseconds, so a
- * few tries at once, for a millisecond or two, get through where one would starve.
+ * Without WAL, a commit must wait for readers. Its pending lock keeps new readers out and a read takes microseconds, so
+ * immediate retries succeed within a millisecond or two. Rolling back and pausing would starve the writer.
  */
 const COMMIT_TRIES = 100
 
-export interface Opening {
+export interface OpenOptions {
   readonly path: string
   readonly driver: Driver
   readonly environment: Environment
   readonly observer: string
-  /** An empty file keeps its journal mode, too: an application chose how it is journaled. */
+  /** Do not switch an empty file to WAL, because the application has chosen its journal mode. */
   readonly keepJournalMode: boolean
-  /** Makes the file and its tables where they are missing. */
+  /** Create the file and its tables if they are missing. */
   readonly create: boolean
 }
 
 export class Session {
   readonly path: string
-  /** Without symbolic links: what lies beside it are its companions. */
+  /** The path with symbolic links resolved. The sidecar files are beside it. */
   readonly real: string
   readonly rows: Rows
   readonly journalMode: string
@@ -49,23 +49,24 @@ export class Session {
   #inTransaction = false
 
   /**
-   * `null` where no lease can be, as there is no file or none with our tables, and none shall be made. Throws the
-   * driver's error when the file is busy; whoever called tries again. A file that holds anything keeps its journal mode.
+   * Opens the file. Returns null if it or its tables are missing and `create` is false. A non-empty file keeps its
+   * journal mode.
+   * @throws The driver's error if the file is locked. The caller retries.
    */
-  static open(opening: Opening): Session | null {
-    const { path, driver, create } = opening
+  static open(options: OpenOptions): Session | null {
+    const { path, driver, create } = options
     const real = locate(path, create)
     if (real === null) return null
-    const before = identityOf(path, real)
+    const before = readIdentity(path, real)
     const connection = driver(real)
     let session: Session | null = null
     try {
       connection.exec('PRAGMA busy_timeout = 0')
       connection.exec('PRAGMA synchronous = FULL')
-      refuseOtherFile(connection, before, path)
-      if (prepareTables(connection, opening)) {
-        session = new Session(path, real, connection, opening.observer)
-        if (session.identity.main !== before?.main) throw replacedMeanwhile(path)
+      assertOpenedFile(connection, before, path)
+      if (prepareTables(connection, options)) {
+        session = new Session(path, real, connection, options.observer)
+        if (session.identity.main !== before?.main) throw replacedError(path)
         session.isCurrent()
       }
       return session
@@ -89,31 +90,32 @@ export class Session {
     this.journalMode = (connection.prepare('PRAGMA journal_mode').get() as { journal_mode: string }).journal_mode
     this.sqliteVersion = (connection.prepare('SELECT sqlite_version() AS v').get() as { v: string }).v
     this.rows.meta()
-    // After a first read: SQLite makes the companions when it needs them.
-    const identity = identityOf(path, real)
-    if (!identity) throw new StoreError(`${path} was deleted while it was opened`, 'none')
+    // This must follow a read, because SQLite creates the sidecar files lazily.
+    const identity = readIdentity(path, real)
+    if (!identity) throw new StoreError(`${path} was deleted while it was being opened`, 'none')
     const wal = this.journalMode === 'wal'
-    // A connection of this process by the file's former name lends us its shared memory, which belongs to another log.
+    // If this process has the file open under a former path, SQLite reuses the shared memory of that path's log.
     if (wal && (identity.wal === null || identity.shm === null))
       throw new StoreError(
-        `${path} was opened without a -wal and -shm of its own: this process has it open by another name`,
+        `${path} has no -wal and -shm files because this process already has it open under another path; ` +
+          'close that connection and retry',
         'none',
       )
     this.identity = wal ? identity : { ...identity, wal: null, shm: null }
   }
 
-  /** False when the path leads to another file than the one that is open, or to none. */
+  /** Whether the path still refers to the open file. */
   isCurrent(): boolean {
-    return stillThere(this.identity, this.path, this.real)
+    return isSameFile(this.identity, this.path, this.real)
   }
 
-  /** Somebody has switched the file to a WAL since we opened it: what we know of its companions is no longer true. */
+  /** Whether another connection has switched the file to WAL, so that `identity` lacks the sidecar files. */
   isOutdated(): boolean {
     return this.journalMode !== 'wal' && idAt(`${this.real}-wal`, true) !== null
   }
 
   begin(durability: Durability): void {
-    // Without a WAL, anything less than FULL could damage the file in a power cut.
+    // Without WAL, a setting below FULL could corrupt the file in a power failure.
     const wanted = this.journalMode === 'wal' ? durability : 'full'
     if (wanted !== this.#durability) {
       this.#connection.exec(`PRAGMA synchronous = ${wanted}`)
@@ -134,7 +136,7 @@ export class Session {
     }
   }
 
-  /** Does nothing outside a transaction. SQLite may have rolled back by itself. */
+  /** Rolls back the open transaction, if any. Errors are ignored because SQLite may have rolled back already. */
   rollback(): void {
     if (!this.#inTransaction) return
     this.#inTransaction = false
@@ -143,7 +145,7 @@ export class Session {
     } catch {}
   }
 
-  /** Changes when another connection has committed; 2 µs. */
+  /** Returns a number that changes whenever another connection commits. */
   dataVersion(): number {
     return (this.#dataVersion.get() as { data_version: number }).data_version
   }
@@ -153,24 +155,24 @@ export class Session {
   }
 }
 
-const replacedMeanwhile = (path: string): StoreError =>
-  new StoreError(`${path} was replaced while it was opened`, 'none')
+const replacedError = (path: string): StoreError =>
+  new StoreError(`${path} was replaced while it was being opened`, 'none')
 
-/** The driver might spell a name in other bytes than we do, and so have opened, or made, another file. */
-function refuseOtherFile(connection: Connection, before: FileIdentity | null, path: string): void {
+/** Verifies which file the driver opened. It might encode the path differently, and so open or create another file. */
+function assertOpenedFile(connection: Connection, before: FileIdentity | null, path: string): void {
   const files = connection.prepare('PRAGMA database_list').all() as { name: string; file: string | null }[]
   const file = files.find(({ name }) => name === 'main')?.file
-  if (!file || !before || idAt(file, true) !== before.main) throw replacedMeanwhile(path)
+  if (!file || !before || idAt(file, true) !== before.main) throw replacedError(path)
 }
 
-/** Are our tables there? */
-function prepareTables(connection: Connection, { path, environment, keepJournalMode, create }: Opening): boolean {
-  const contents = contentsOf(connection, path)
+/** Creates the tables if necessary and allowed. Returns whether they exist. */
+function prepareTables(connection: Connection, { path, environment, keepJournalMode, create }: OpenOptions): boolean {
+  const contents = inspectContents(connection, path)
   if (contents === 'ready' || !create) return contents === 'ready'
   if (contents === 'fresh' && !keepJournalMode) connection.exec('PRAGMA journal_mode = WAL')
   connection.exec('BEGIN IMMEDIATE')
   try {
-    if (contentsOf(connection, path) !== 'ready') createTables(connection, environment.random.id())
+    if (inspectContents(connection, path) !== 'ready') createTables(connection, environment.random.id())
     connection.exec('COMMIT')
     return true
   } catch (error) {

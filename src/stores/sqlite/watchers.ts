@@ -1,61 +1,64 @@
 /**
- * Hints: is the key free, has the claim changed? A watch on the write-ahead log makes most changes known at once, and a
- * slow ticker finds the rest. Only where a holder's death can be seen does the ticker look at its processes often,
- * since nothing else tells. Speed, never correctness: what fails here is found by asking again.
+ * Notifies waiters when a key becomes free, and holders when their lease changes. Watching the write-ahead log detects
+ * most changes immediately, and slow polling finds the rest. A holder's death causes no write, so its processes are
+ * polled more often.
+ *
+ * Notifications only reduce latency. If one is missed, the next attempt or renewal finds the change.
  */
 import { type FSWatcher, watch as watchFile } from 'node:fs'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { ClaimRef, Key, Watch } from '../../store.js'
+import { keyId } from '../shared/key-id.js'
+import type { Observer, Snapshot } from './expiry.js'
 import type { LeaseFile } from './lease-file.js'
-import { idOf, type Look, type Observer } from './observer.js'
 import type { Session } from './session.js'
 
-/** With what follows, a death is answered within 100 ms. */
-const LIFE_TICK_MS = 50
-/** How often the file is read although nothing told of a change. */
-const FILE_TICK_MS = 200
-/** The log is written a moment before its content counts as committed: look once more. */
+/** The interval for checking a holder's processes. It allows a takeover within 100 ms of their death. */
+const LIVENESS_POLL_MS = 50
+/** The interval for reading the file when no change was reported. */
+const FILE_POLL_MS = 200
+/** The log is written just before the commit becomes visible, so the file is read again after this delay. */
 const COMMIT_MS = 2
-/** Looking takes at most about this part of our time, however often others write… */
-const SHARE = 0.05
-/** …and no more than so many leases of our own at once. */
-const OURS_AT_ONCE = 100
+/** The largest fraction of time spent reading the file, however often other processes write. */
+const MAX_TIME_SHARE = 0.05
+/** The maximum number of this store's own leases that one poll reads. */
+const OWN_LEASES_PER_POLL = 100
 
 interface Watcher {
   readonly owner: string
   readonly onHint: () => void
-  /** At the last look, the key was held by this very claim. */
-  mine: boolean
-  /** It was told that the key is free, and nobody has taken it since. */
-  told: boolean
+  /** Whether this watcher's owner held the key at the last check. */
+  isHolder: boolean
+  /** Whether this watcher has been notified since the key became free. */
+  notified: boolean
 }
 
-interface Watched {
+interface WatchedKey {
   readonly key: Key
   readonly watchers: Set<Watcher>
-  look: Look | null
-  /** The holder's death can be seen from here. */
-  mortal: boolean
-  /** How many have not been told yet that the key is free. */
-  untold: number
+  snapshot: Snapshot | null
+  /** Whether the holder's processes need to be polled. */
+  pollsHolder: boolean
+  /** The number of watchers that have not yet been notified that the key is free. */
+  unnotified: number
 }
 
 export class Watchers {
   readonly #file: LeaseFile
   readonly #observer: Observer
   readonly #clock: Clock
-  readonly #keys = new Map<string, Watched>()
-  /** Those of `#keys` that somebody waits for. */
-  readonly #waited = new Set<Watched>()
-  #round: Watched[] = []
+  readonly #keys = new Map<string, WatchedKey>()
+  /** The entries of `#keys` that have a waiter. */
+  readonly #waitedKeys = new Set<WatchedKey>()
+  #unreadKeys: WatchedKey[] = []
   #session: Session | undefined
   #dataVersion = 0
   #replaced = false
   #timer: Timer | undefined
   #log: FSWatcher | undefined
-  /** Something was written: read the file soon (and then once more), but not before this. */
-  #hurry = false
-  #again = false
+  /** After a write to the log, the file is read twice, but no earlier than `#notBefore`. */
+  #readSoon = false
+  #readAgain = false
   #notBefore = 0
   #readAt = Number.NEGATIVE_INFINITY
 
@@ -65,165 +68,172 @@ export class Watchers {
     this.#clock = clock
   }
 
-  /** `look`: what was just read. A key that is free then is told of at once. */
-  add({ key, owner }: ClaimRef, onHint: () => void, look: Look | null): Watch {
-    const id = idOf(key)
-    const watched: Watched = this.#keys.get(id) ?? { key, watchers: new Set(), look, mortal: false, untold: 0 }
-    watched.look = look
-    const watcher: Watcher = { owner, onHint, mine: false, told: false }
+  /** Starts a watch from a freshly read snapshot. If the key is already free, a waiter is notified immediately. */
+  add({ key, owner }: ClaimRef, onHint: () => void, snapshot: Snapshot | null): Watch {
+    const id = keyId(key)
+    const watched: WatchedKey = this.#keys.get(id) ?? {
+      key,
+      watchers: new Set(),
+      snapshot,
+      pollsHolder: false,
+      unnotified: 0,
+    }
+    watched.snapshot = snapshot
+    const watcher: Watcher = { owner, onHint, isHolder: false, notified: false }
     watched.watchers.add(watcher)
     this.#keys.set(id, watched)
-    if (this.#file.session) this.#follow(this.#file.session)
-    this.#judge(watched)
+    if (this.#file.session) this.#useSession(this.#file.session)
+    this.#evaluate(watched)
     this.#schedule()
     return {
       close: () => {
         watched.watchers.delete(watcher)
         if (watched.watchers.size > 0 || this.#keys.get(id) !== watched) return
         this.#keys.delete(id)
-        this.#waited.delete(watched)
+        this.#waitedKeys.delete(watched)
         if (this.#keys.size === 0) this.#stop()
       },
     }
   }
 
-  /** This process changed the key itself, which the file's version does not tell. */
+  /** Rereads a key after this connection changed it. `data_version` reflects only other connections' commits. */
   touch(key: Key): void {
-    const watched = this.#keys.get(idOf(key))
+    const watched = this.#keys.get(keyId(key))
     const session = this.#file.session
     if (!watched || !session) return
-    this.#quietly(() => this.#read(watched, session))
+    this.#ignoreErrors(() => this.#read(watched, session))
     this.#schedule()
   }
 
   close(): void {
     this.#keys.clear()
-    this.#waited.clear()
+    this.#waitedKeys.clear()
     this.#stop()
   }
 
   #tick(): void {
     const start = this.#clock.now()
-    const due = this.#hurry || start - this.#readAt >= FILE_TICK_MS || !this.#log
-    this.#hurry = this.#again
-    this.#again = false
-    this.#quietly(() => (due ? this.#readFile() : this.#judgeWaited(true)))
+    const due = this.#readSoon || start - this.#readAt >= FILE_POLL_MS || !this.#log
+    this.#readSoon = this.#readAgain
+    this.#readAgain = false
+    this.#ignoreErrors(() => (due ? this.#readFile() : this.#evaluateWaitedKeys(true)))
     if (due) {
       this.#readAt = this.#clock.now()
-      this.#notBefore = this.#readAt + (this.#readAt - start) / SHARE
+      this.#notBefore = this.#readAt + (this.#readAt - start) / MAX_TIME_SHARE
     }
     this.#schedule()
   }
 
   #logWritten(): void {
-    this.#hurry = true
-    this.#again = true
+    this.#readSoon = true
+    this.#readAgain = true
     if (this.#clock.now() >= this.#notBefore) this.#tick()
     else this.#schedule()
   }
 
   #readFile(): void {
     const session = this.#file.session
-    // Or another call found it replaced, and nobody has opened what is there now.
+    // If the session is gone, another call found the file replaced and the new file has not been opened yet.
     const replaced = session ? !session.isCurrent() : this.#session !== undefined
     if (replaced && !this.#replaced) this.#hintAll()
     this.#replaced = replaced
     if (!session || replaced) return
-    this.#follow(session)
+    this.#useSession(session)
     const before = this.#dataVersion
     this.#dataVersion = session.dataVersion()
-    if (this.#dataVersion === before) return this.#judgeWaited()
-    for (const watched of [...this.#waited]) this.#read(watched, session)
-    this.#readSomeOfOurs(session)
+    if (this.#dataVersion === before) return this.#evaluateWaitedKeys()
+    for (const watched of [...this.#waitedKeys]) this.#read(watched, session)
+    this.#readOwnLeases(session)
   }
 
-  /** `often`: as cheap as it can be. A key that is ours, and that nobody waits for, changes only with the file. */
-  #judgeWaited(often = false): void {
-    for (const watched of [...this.#waited]) this.#judge(watched, often)
+  /** Checks keys with waiters for expiry and dead holders. Other keys only need checking when the file changes. */
+  #evaluateWaitedKeys(quick = false): void {
+    for (const watched of [...this.#waitedKeys]) this.#evaluate(watched, quick)
   }
 
-  /** Of thousands of leases that this process holds some at a time, round and round: their heartbeats ask as well. */
-  #readSomeOfOurs(session: Session): void {
-    // Not an iterator that is kept: it would keep every table that the map has outgrown.
-    if (this.#round.length === 0) this.#round = [...this.#keys.values()]
-    for (const watched of this.#round.splice(0, OURS_AT_ONCE)) {
-      if (watched.watchers.size > 0 && !this.#waited.has(watched)) this.#read(watched, session)
+  /** Reads the next batch of this store's own leases, round-robin. Their heartbeats detect a loss as well. */
+  #readOwnLeases(session: Session): void {
+    // Copy the values: a long-lived Map iterator would retain every hash table that the map has outgrown.
+    if (this.#unreadKeys.length === 0) this.#unreadKeys = [...this.#keys.values()]
+    for (const watched of this.#unreadKeys.splice(0, OWN_LEASES_PER_POLL)) {
+      if (watched.watchers.size > 0 && !this.#waitedKeys.has(watched)) this.#read(watched, session)
     }
   }
 
-  #follow(session: Session): void {
+  #useSession(session: Session): void {
     if (session === this.#session) return
     this.#session = session
-    // No version that it can have: the next look reads everything.
+    // An impossible version forces the next poll to reread the rows.
     this.#dataVersion = -1
-    this.#followLog(session)
+    this.#watchLog(session)
   }
 
-  #read(watched: Watched, session: Session): void {
-    watched.look = this.#observer.look(session.rows, watched.key)
-    this.#judge(watched)
+  #read(watched: WatchedKey, session: Session): void {
+    watched.snapshot = this.#observer.read(session.rows, watched.key)
+    this.#evaluate(watched)
   }
 
-  #judge(watched: Watched, often = false): void {
-    const look = watched.look && this.#observer.judge(watched.look.row)
-    watched.look = look
-    watched.mortal = look !== null && this.#isMortal(watched, look)
-    const free = !look || look.verdict.expired || (watched.mortal && this.#observer.hasEnded(look, often))
-    // That it is free is told to one at a time, the longest waiting first: of many who run at once all but one run in
-    // vain. The next is told at the next look, should the key still be free.
-    watched.untold = 0
-    let telling = free
-    let waited = false
+  #evaluate(watched: WatchedKey, quick = false): void {
+    const snapshot = watched.snapshot && this.#observer.evaluate(watched.snapshot.row)
+    watched.snapshot = snapshot
+    watched.pollsHolder = snapshot !== null && this.#shouldPollHolder(watched, snapshot)
+    const free =
+      !snapshot || snapshot.status.expired || (watched.pollsHolder && this.#observer.isHolderDead(snapshot, quick))
+    // Notify only the oldest waiter, since only one can acquire the key. If it is still free at the next check, notify
+    // the next one.
+    watched.unnotified = 0
+    let mayNotify = free
+    let hasWaiter = false
     for (const watcher of watched.watchers) {
-      const mine = !free && look.row.owner === watcher.owner && look.row.state === 'held'
-      const tell = telling && !watcher.told
-      if (tell || (watcher.mine && !mine)) this.#hint(watched, watcher)
-      if (tell) telling = false
-      watcher.mine = mine
-      watcher.told = free && (watcher.told || tell)
-      if (free && !watcher.told) watched.untold++
-      waited ||= !mine
+      const isHolder = !free && snapshot.row.owner === watcher.owner && snapshot.row.state === 'held'
+      const notify = mayNotify && !watcher.notified
+      if (notify || (watcher.isHolder && !isHolder)) this.#hint(watched, watcher)
+      if (notify) mayNotify = false
+      watcher.isHolder = isHolder
+      watcher.notified = free && (watcher.notified || notify)
+      if (free && !watcher.notified) watched.unnotified++
+      hasWaiter ||= !isHolder
     }
-    this.#waited[waited ? 'add' : 'delete'](watched)
+    this.#waitedKeys[hasWaiter ? 'add' : 'delete'](watched)
   }
 
-  /** A death could be seen, and is news: whether our own processes live need not be asked. */
-  #isMortal({ watchers }: Watched, look: Look): boolean {
+  /** Polling is unnecessary if the only watcher is the holder, or if the holder's death cannot be detected. */
+  #shouldPollHolder({ watchers }: WatchedKey, snapshot: Snapshot): boolean {
     const [only] = watchers
-    if (watchers.size === 1 && only?.owner === look.row.owner) return false
-    return this.#observer.couldEnd(look)
+    if (watchers.size === 1 && only?.owner === snapshot.row.owner) return false
+    return this.#observer.canDetectDeath(snapshot)
   }
 
   #hintAll(): void {
     for (const watched of this.#keys.values()) for (const watcher of watched.watchers) this.#hint(watched, watcher)
   }
 
-  /** Never within the call that caused it, and not after the watch was closed. */
-  #hint({ watchers }: Watched, watcher: Watcher): void {
+  /** Calls the listener asynchronously, unless the watch has been closed by then. */
+  #hint({ watchers }: WatchedKey, watcher: Watcher): void {
     queueMicrotask(() => watchers.has(watcher) && watcher.onHint())
   }
 
-  /** The next look: after a tick, when the first lease ends, or a moment after the log was written. */
+  /** Schedules the next check for the earliest of: the poll interval, a lease's expiry, and a pending log write. */
   #schedule(): void {
     this.#timer?.cancel()
     this.#timer = undefined
     if (this.#keys.size === 0) return
-    let wait = this.#log ? FILE_TICK_MS : LIFE_TICK_MS
-    for (const { look, mortal, untold } of this.#waited) {
-      if (mortal || untold > 0) wait = Math.min(wait, LIFE_TICK_MS)
-      if (look && !look.verdict.expired) wait = Math.min(wait, look.verdict.remainingMs)
+    let wait = this.#log ? FILE_POLL_MS : LIVENESS_POLL_MS
+    for (const { snapshot, pollsHolder, unnotified } of this.#waitedKeys) {
+      if (pollsHolder || unnotified > 0) wait = Math.min(wait, LIVENESS_POLL_MS)
+      if (snapshot && !snapshot.status.expired) wait = Math.min(wait, snapshot.status.remainingMs)
     }
-    if (this.#hurry) wait = Math.min(wait, Math.max(COMMIT_MS, this.#notBefore - this.#clock.now()))
+    if (this.#readSoon) wait = Math.min(wait, Math.max(COMMIT_MS, this.#notBefore - this.#clock.now()))
     this.#timer = this.#clock.timer(Math.max(wait, 1), () => this.#tick())
   }
 
-  /** A folder that cannot be watched (too many watches, another system) leaves us with the ticker. */
-  #followLog({ journalMode, real }: Session): void {
+  /** Watches the write-ahead log. If that fails (at the inotify limit, for example), polling still finds changes. */
+  #watchLog({ journalMode, real }: Session): void {
     this.#log?.close()
     this.#log = undefined
-    // Never the database itself: on some systems a watch opens it, and closing that would drop SQLite's locks.
+    // Never watch the database itself: on some systems a watch opens the file, and closing it releases SQLite's locks.
     if (journalMode !== 'wal') return
-    this.#quietly(() => {
+    this.#ignoreErrors(() => {
       const log = watchFile(`${real}-wal`, { persistent: false }, () => this.#logWritten())
       log.on('error', () => {
         log.close()
@@ -239,10 +249,10 @@ export class Watchers {
     this.#log?.close()
     this.#log = undefined
     this.#session = undefined
-    this.#round = []
+    this.#unreadKeys = []
   }
 
-  #quietly(action: () => void): void {
+  #ignoreErrors(action: () => void): void {
     try {
       action()
     } catch {}

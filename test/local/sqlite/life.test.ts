@@ -3,12 +3,12 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { parseStat } from '../../../src/runtime/process-stat.js'
 import {
+  areAllDead,
   decodeLife,
   encodeLife,
-  hasEnded,
   type ProcessView,
   type RecordedLife,
-} from '../../../src/stores/sqlite/life.js'
+} from '../../../src/stores/sqlite/liveness.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { claim, stage } from '../../support/sqlite/actors.js'
 import { until } from '../../support/until.js'
@@ -31,17 +31,17 @@ test('a holder is dead only when every process of it certainly is', () => {
   ]
   for (const [what, view, ended] of cases) {
     assert.equal(
-      hasEnded(life(7), here, () => view),
+      areAllDead(life(7), here, () => view),
       ended,
       what,
     )
     assert.equal(
-      hasEnded(life(7, 8), here, (pid) => (pid === 7 ? view : running)),
+      areAllDead(life(7, 8), here, (pid) => (pid === 7 ? view : running)),
       false,
       `${what}, but another lives`,
     )
     assert.equal(
-      hasEnded(life(7, 8), here, (pid) => (pid === 7 ? view : 'gone')),
+      areAllDead(life(7, 8), here, (pid) => (pid === 7 ? view : 'gone')),
       ended,
       `${what}, and another is gone`,
     )
@@ -50,12 +50,12 @@ test('a holder is dead only when every process of it certainly is', () => {
 
 test('a death is not seen from another boot, time namespace or pid namespace, nor where nothing was recorded', () => {
   const gone = () => 'gone' as const
-  assert.equal(hasEnded(life(7), here, gone), true, 'the control')
-  assert.equal(hasEnded(life(7), { ...here, host: 'boot 2' }, gone), false)
-  assert.equal(hasEnded(life(7), { ...here, pidNamespace: 'pid:[2]' }, gone), false)
-  assert.equal(hasEnded(life(7), null, gone), false)
-  assert.equal(hasEnded(null, here, gone), false)
-  assert.equal(hasEnded(life(), here, gone), false, 'no process at all')
+  assert.equal(areAllDead(life(7), here, gone), true, 'the control')
+  assert.equal(areAllDead(life(7), { ...here, host: 'boot 2' }, gone), false)
+  assert.equal(areAllDead(life(7), { ...here, pidNamespace: 'pid:[2]' }, gone), false)
+  assert.equal(areAllDead(life(7), null, gone), false)
+  assert.equal(areAllDead(null, here, gone), false)
+  assert.equal(areAllDead(life(), here, gone), false, 'no process at all')
 })
 
 test('what was recorded is read again, and what cannot be understood says nothing', () => {
@@ -72,7 +72,7 @@ test('what was recorded is read again, and what cannot be understood says nothin
     'null',
   ]) {
     assert.equal(
-      hasEnded(decodeLife(text), { host: 'h', pidNamespace: 'n' }, () => 'gone'),
+      areAllDead(decodeLife(text), { host: 'h', pidNamespace: 'n' }, () => 'gone'),
       false,
       text,
     )

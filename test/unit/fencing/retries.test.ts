@@ -225,7 +225,7 @@ test('an SQL guard backs off between deadlocks, and gives up after five', async 
     end() {},
   }
   const guard = pooledGuard(
-    { dialect: 'mysql', pool: {}, schema: undefined, connect: async () => session, reasonOf: () => 'again' },
+    { dialect: 'mysql', pool: {}, schema: undefined, connect: async () => session, classifyError: () => 'conflict' },
     'test',
     {},
   )

@@ -1,8 +1,8 @@
-/** Which file system a path is on, and whether locks and shared memory on it can be trusted. Pure. */
+/** Identifies the file system of a path, and whether its locks and shared memory are reliable. Performs no I/O. */
 
 /**
- * File systems that several machines can reach: SQLite's locks and the shared memory of its WAL do not hold there, and
- * two machines share no clock. `9p`, `virtiofs` and the like share a folder of the host with a virtual machine.
+ * File systems that several machines can access. SQLite's locks and WAL shared memory are unreliable there, and the
+ * machines share no clock. This includes those that share a host directory with a virtual machine, such as `9p`.
  */
 const NETWORK = new Set([
   ...[
@@ -23,12 +23,15 @@ const NETWORK = new Set([
   ],
   ...['ceph', 'glusterfs', 'lustre', 'gpfs', 'beegfs', 'orangefs', 'pvfs2', 'gfs2', 'ocfs2', 'wekafs', 'panfs'],
 ])
-const NETWORK_FUSE =
-  /^fuse\.(sshfs|glusterfs|ceph|nfs|smb|cifs|davfs|rclone|s3fs|gcsfuse|goofys|geesefs|juicefs|mount-s3|blobfuse|curlftpfs|seaweedfs|moosefs|mfs|lizardfs|vmhgfs|portal)/
+const NETWORK_FUSE_PREFIXES = [
+  ...['sshfs', 'glusterfs', 'ceph', 'nfs', 'smb', 'cifs', 'davfs', 'rclone', 's3fs', 'gcsfuse', 'goofys', 'geesefs'],
+  ...['juicefs', 'mount-s3', 'blobfuse', 'curlftpfs', 'seaweedfs', 'moosefs', 'mfs', 'lizardfs', 'vmhgfs', 'portal'],
+]
 
-export const isNetwork = (type: string): boolean => NETWORK.has(type) || NETWORK_FUSE.test(type)
+export const isNetwork = (type: string): boolean =>
+  NETWORK.has(type) || NETWORK_FUSE_PREFIXES.some((prefix) => type.startsWith(`fuse.${prefix}`))
 
-/** Magic numbers of `statfs`, for where the list of mounts cannot be read. A FUSE file system does not tell its kind. */
+/** `statfs` magic numbers, in case the mount table is unreadable. They cannot distinguish FUSE file systems. */
 const MAGIC: Record<number, string> = {
   0x6969: 'nfs',
   0x517b: 'smbfs',
@@ -50,19 +53,19 @@ const MAGIC: Record<number, string> = {
 
 export const typeOfMagic = (magic: number): string | null => MAGIC[magic >>> 0] ?? null
 
-/** Spaces and the like are written as octal escapes. */
-const unescaped = (text: string): string =>
+/** Decodes the octal escapes that mountinfo uses for spaces and other special characters. */
+const decodeOctalEscapes = (text: string): string =>
   text.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)))
 
 export interface Mount {
-  /** Where it is mounted; the path itself when a single file is. */
+  /** The mount point, which can be a single file. */
   readonly point: string
   readonly type: string
 }
 
 /**
- * The mount that `path` (absolute, without symbolic links) is on: the one whose mount point is the longest prefix, and of
- * several at one point the last, which covers the others. `null` when the text does not tell.
+ * Finds the mount that contains `path`, which must be absolute and free of symbolic links. The longest matching mount
+ * point wins, and among equal ones the last, which hides the others. Returns null if none matches.
  */
 export function mountOf(path: string, mountinfo: string): Mount | null {
   let best: Mount | null = null
@@ -71,7 +74,7 @@ export function mountOf(path: string, mountinfo: string): Mount | null {
     const escaped = left?.split(' ')[4]
     const type = right?.split(' ')[0]
     if (!escaped || !type) continue
-    const point = unescaped(escaped)
+    const point = decodeOctalEscapes(escaped)
     const covers = point === '/' || path === point || path.startsWith(`${point}/`)
     if (covers && point.length >= (best?.point.length ?? 0)) best = { point, type }
   }

@@ -1,0 +1,73 @@
+import { CEILING } from '../../fenced.js'
+import { STALE_PREFIX } from '../stale.js'
+import { quoteName } from '../statement.js'
+import { COLUMN_COMMENT, type Migration, type MigrationTarget } from './common.js'
+
+export function postgres({ table, schema, column, trigger }: MigrationTarget): Migration {
+  const name = (identifier: string) => quoteName('postgres', identifier)
+  const inSchema = (identifier: string) =>
+    schema === undefined ? name(identifier) : `${name(schema)}.${name(identifier)}`
+  const [target, fence, routine] = [inSchema(table), name(column), inSchema(trigger)]
+  const children =
+    'SELECT FROM pg_inherits JOIN pg_class ON oid = inhparent WHERE inhparent = ' +
+    `${literal(target)}::regclass AND relkind = 'r'`
+  const inheritedMessage = `holdfast: other tables inherit from ${table}, and their rows would not be protected; nothing was changed`
+  const missingMessage = `holdfast: a write to ${table} needs a fence of 0 or more in ${column}`
+  const stalePrefix = literal(`${STALE_PREFIX} for ${table}: `)
+  const staleMessage = `${stalePrefix} || NEW.${fence} || ', and ' || OLD.${fence} || ' came after; nothing was written'`
+  const installedColumn =
+    `SELECT FROM pg_attribute WHERE attrelid = ${literal(target)}::regclass AND attname = ${literal(column)} AND ` +
+    `col_description(attrelid, attnum) = ${literal(COLUMN_COMMENT)}`
+  return {
+    up: atomically([
+      // A row trigger does not fire for the rows of a child table.
+      `IF EXISTS (${children}) THEN
+    RAISE EXCEPTION USING MESSAGE = ${literal(inheritedMessage)};
+  END IF`,
+      `IF NOT EXISTS (${installedColumn}) THEN
+    ALTER TABLE ${target} ADD COLUMN ${fence} BIGINT NOT NULL DEFAULT 0;
+    COMMENT ON COLUMN ${target}.${fence} IS ${literal(COLUMN_COMMENT)};
+  END IF`,
+      `CREATE OR REPLACE FUNCTION ${routine}() RETURNS trigger LANGUAGE plpgsql AS ${dollarQuote(`
+BEGIN
+  IF NEW.${fence} IS NULL OR NEW.${fence} < 0 THEN
+    RAISE EXCEPTION USING MESSAGE = ${literal(missingMessage)};
+  ELSIF NEW.${fence} > ${CEILING} THEN
+    RAISE EXCEPTION USING MESSAGE = ${literal(`holdfast: absurd fence for ${table}: `)} || NEW.${fence};
+  ELSIF TG_OP = 'UPDATE' THEN
+    IF NEW.${fence} < OLD.${fence} THEN
+      RAISE EXCEPTION USING MESSAGE = ${staleMessage};
+    END IF;
+  END IF;
+  RETURN NEW;
+END
+`)}`,
+      `DROP TRIGGER IF EXISTS ${name(trigger)} ON ${target}`,
+      `CREATE TRIGGER ${name(trigger)} BEFORE INSERT OR UPDATE ON ${target} FOR EACH ROW EXECUTE FUNCTION ${routine}()`,
+    ]),
+    down: atomically([
+      `DROP TRIGGER IF EXISTS ${name(trigger)} ON ${target}`,
+      `DROP FUNCTION IF EXISTS ${routine}()`,
+      `IF EXISTS (${installedColumn}) THEN
+    ALTER TABLE ${target} DROP COLUMN ${fence};
+  END IF`,
+    ]),
+  }
+}
+
+const literal = (text: string): string => {
+  const escaped = text.replaceAll("'", "''")
+  return text.includes('\\') ? `E'${escaped.replaceAll('\\', '\\\\')}'` : `'${escaped}'`
+}
+
+/** Joins the steps into one statement, so that they fail together even without a transaction around them. */
+const atomically = (steps: readonly string[]): string[] => [
+  `DO ${dollarQuote(`\nBEGIN\n  ${steps.join(';\n\n  ')};\nEND\n`)}`,
+]
+
+/** Dollar-quotes the text, with a tag that does not occur in it. */
+function dollarQuote(text: string): string {
+  let tag = '$holdfast$'
+  while (text.includes(tag)) tag = `${tag.slice(0, -1)}_$`
+  return `${tag}${text}${tag}`
+}

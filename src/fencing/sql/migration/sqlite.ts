@@ -1,0 +1,40 @@
+import { CEILING } from '../../fenced.js'
+import { STALE_PREFIX } from '../stale.js'
+import { quoteName } from '../statement.js'
+import type { Migration, MigrationTarget } from './common.js'
+
+export function sqlite({ table, column, trigger }: MigrationTarget): Migration {
+  const name = (identifier: string) => quoteName('sqlite', identifier)
+  const [target, fence] = [name(table), name(column)]
+  const refuse = (suffix: string, event: string, when: string, text: string) => ({
+    name: name(`${trigger}_${suffix}`),
+    sql: `BEFORE ${event} ON ${target} WHEN ${when}
+BEGIN
+  SELECT RAISE(ABORT, ${literal(text)});
+END`,
+  })
+  const isInvalid = `typeof(NEW.${fence}) <> 'integer' OR NEW.${fence} < 0 OR NEW.${fence} > ${CEILING}`
+  const invalidMessage = `holdfast: a write to ${table} needs a fence in ${column}, and this is none`
+  const triggers = [
+    refuse('insert', 'INSERT', isInvalid, invalidMessage),
+    refuse('update', 'UPDATE', isInvalid, invalidMessage),
+    refuse(
+      'stale',
+      `UPDATE OF ${fence}`,
+      `NEW.${fence} < OLD.${fence}`,
+      `${STALE_PREFIX} for ${table}: a later one came after; nothing was written`,
+    ),
+  ]
+  // No IF EXISTS: without the triggers, the column belongs to the application and `down` must fail.
+  const drops = triggers.map((each) => `DROP TRIGGER ${each.name}`)
+  return {
+    // SQLite has no ADD COLUMN IF NOT EXISTS, so a second run fails here without changing anything.
+    up: [
+      `ALTER TABLE ${target} ADD COLUMN ${fence} INTEGER NOT NULL DEFAULT 0`,
+      ...triggers.map((each) => `CREATE TRIGGER ${each.name} ${each.sql}`),
+    ],
+    down: [...drops, `ALTER TABLE ${target} DROP COLUMN ${fence}`],
+  }
+}
+
+const literal = (text: string): string => `'${text.replaceAll("'", "''")}'`

@@ -1,0 +1,45 @@
+import { StoreError } from '../../errors.js'
+import { loadOptionalModule } from '../../runtime/optional-module.js'
+import { type ConnectionClass, createDriver, type Driver } from './driver.js'
+import { loadPrebuiltDriver } from './prebuilt-driver.js'
+
+const NO_DRIVER =
+  'cannot load a SQLite driver: use Node.js 22.13 or later, reinstall holdfast with its optional dependencies, ' +
+  'or run "npm install better-sqlite3" (with --global if holdfast is global). Bundling does not include the driver: ' +
+  'install it beside the bundle'
+
+/** Loads `node:sqlite` if Node.js has it, and otherwise an installed driver. */
+export async function loadDriver(): Promise<Driver> {
+  let Connection: ConnectionClass | undefined
+  try {
+    Connection = loadBuiltIn() ?? loadInstalled()
+  } catch (cause) {
+    throw new StoreError(NO_DRIVER, 'none', { cause })
+  }
+  if (!Connection) throw new StoreError(NO_DRIVER, 'none')
+  return createDriver(Connection)
+}
+
+/**
+ * The application's better-sqlite3 comes first. POSIX locks belong to the process, so two copies of SQLite that open
+ * the same file in one process would release each other's locks.
+ */
+function loadInstalled(): ConnectionClass | undefined {
+  return (loadOptionalModule('better-sqlite3') as ConnectionClass | undefined) ?? loadPrebuiltDriver()
+}
+
+/** Loads `node:sqlite` without its ExperimentalWarning, on which the user could not act. */
+function loadBuiltIn(): ConnectionClass | null {
+  if (typeof process.getBuiltinModule !== 'function') return null
+  const { emitWarning } = process
+  process.emitWarning = (warning: string | Error, ...rest: unknown[]) => {
+    if (String(warning).includes('SQLite is an experimental feature')) return
+    Reflect.apply(emitWarning, process, [warning, ...rest])
+  }
+  try {
+    const module = process.getBuiltinModule('node:sqlite') as { DatabaseSync: ConnectionClass } | undefined
+    return module?.DatabaseSync ?? null
+  } finally {
+    process.emitWarning = emitWarning
+  }
+}

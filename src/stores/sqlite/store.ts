@@ -1,0 +1,174 @@
+import type { Environment } from '../../runtime/environment.js'
+import type {
+  AcquireOutcome,
+  Claim,
+  Holding,
+  Key,
+  ReleaseOutcome,
+  RenewOutcome,
+  RevokeOutcome,
+  Store,
+} from '../../store.js'
+import { ABSENT } from '../shared/outcomes.js'
+import { LockedError, retryBudgetFor } from './errors.js'
+import { Observer, type Snapshot } from './expiry.js'
+import { type FileCall, LeaseFile, type Transaction } from './lease-file.js'
+import { type ResolvedOptions, sqliteTraits } from './options.js'
+import { absentProbe, probe } from './probe.js'
+import type { Session } from './session.js'
+import * as transactions from './transactions.js'
+import { Watchers } from './watchers.js'
+
+/** The delay before the next acquire attempt on a locked file. It is short because the call has already retried. */
+const LOCKED_RETRY_MS = 50
+
+/** The outcomes if the file does not exist. Only an acquisition creates it. */
+const absent = () => ABSENT
+const missing = (): RenewOutcome => ({ kind: 'lost', reason: 'missing' })
+
+export class SqliteStore implements Store {
+  readonly name = 'sqlite'
+  readonly location: string
+  readonly traits = sqliteTraits
+  readonly #file: LeaseFile
+  readonly #observer: Observer
+  readonly #environment: Environment
+  readonly #watchers: Watchers
+  readonly #pruner = new transactions.Pruner()
+
+  constructor({ path, driver, environment }: ResolvedOptions) {
+    this.location = path
+    this.#environment = environment
+    this.#observer = new Observer(environment)
+    this.#file = new LeaseFile(path, driver, environment, this.#observer.id)
+    this.#watchers = new Watchers(this.#file, this.#observer, environment.clock)
+  }
+
+  acquire: Store['acquire'] = async (claim, { signal }) => {
+    try {
+      return await this.#acquire(claim, { signal, retryBudgetMs: retryBudgetFor(claim.ttlMs) })
+    } catch (error) {
+      // A locked file is a temporary condition, so a caller that is waiting for the key should keep waiting.
+      if (!(error instanceof LockedError) || signal.aborted) throw error
+      return { kind: 'not-ready', why: 'the lease file is locked by another process', retryAfterMs: LOCKED_RETRY_MS }
+    }
+  }
+
+  /**
+   * A renewal is not flushed to disk, because a power failure that undoes it also kills the holder. The exception is a
+   * renewal that raises the fence counter, on which later holders depend.
+   */
+  renew: Store['renew'] = (held, { signal }) => {
+    const durability = this.#file.wouldRaise(held.fenceFloor) ? 'full' : 'normal'
+    return this.#file.write(
+      { signal, retryBudgetMs: retryBudgetFor(held.ttlMs), isRenewal: true },
+      durability,
+      (transaction) => transactions.renew(transaction, this.#observer, held),
+      { absent: missing, replaced: missing },
+    )
+  }
+
+  release: Store['release'] = async ({ key, owner }, call) => {
+    const work = (transaction: Transaction): ReleaseOutcome => {
+      const outcome = transactions.release(transaction, this.#observer, key, owner, call.keepMs ?? 0)
+      this.#pruner.prune(transaction, this.#observer)
+      return outcome
+    }
+    const outcome = await this.#file.write(call, 'normal', work, { absent })
+    this.#watchers.touch(key)
+    return outcome
+  }
+
+  revoke: NonNullable<Store['revoke']> = async (key, { force }, call) => {
+    const work = (transaction: Transaction): RevokeOutcome =>
+      transactions.revoke(transaction, this.#observer, key, force)
+    const outcome = await this.#file.write(call, 'normal', work, { absent })
+    this.#watchers.touch(key)
+    return outcome
+  }
+
+  inspect: Store['inspect'] = async (key, call) => {
+    const snapshot = await this.#read(key, call)
+    return snapshot && this.#toHolding(snapshot)
+  }
+
+  async *list(namespace: string, prefix: string, call: { readonly signal: AbortSignal }): AsyncGenerator<Holding> {
+    const count = 100
+    for (let from: Key | null = { namespace, name: prefix }; from !== null; ) {
+      const start: Key = from
+      const page = await this.#file.read(
+        call,
+        ({ rows }) => rows.page(start, count + 1),
+        () => [],
+      )
+      from = page.length > count ? (page.pop()?.key ?? null) : null
+      for (const row of page) {
+        // Rows are sorted by name, so no later row can match.
+        if (!row.key.name.startsWith(prefix)) return
+        const holding = this.#toHolding(this.#observer.evaluate(row))
+        if (holding) yield holding
+      }
+    }
+  }
+
+  watch: NonNullable<Store['watch']> = async (ref, onHint, call) => {
+    const snapshot = await this.#read(ref.key, call)
+    return this.#watchers.add(ref, onHint, snapshot)
+  }
+
+  probe: Store['probe'] = (call) =>
+    this.#file.read(
+      call,
+      (session) => probe(session, this.traits, this.#environment),
+      () => absentProbe(this.location, this.traits, this.#environment),
+    )
+
+  async close(): Promise<void> {
+    this.#watchers.close()
+    await this.#file.close()
+  }
+
+  /** Reads before writing, so that an attempt on a held key normally takes no write lock. */
+  async #acquire(claim: Claim, call: FileCall): Promise<AcquireOutcome> {
+    const observer = this.#observer
+    const snapshot = await this.#read(claim.key, call)
+    let deadVersion: transactions.Version | null = null
+    if (snapshot && !snapshot.status.expired && !transactions.isOwn(snapshot, claim)) {
+      if (observer.isHolderDead(snapshot)) deadVersion = snapshot.row
+      else if (!observer.needsObservation(snapshot)) return transactions.heldOutcome(snapshot)
+    }
+    const outcome = await this.#file.write(call, 'full', (transaction) => {
+      const wall = this.#environment.clock.wall()
+      const outcome = transactions.acquire(transaction, observer, claim, deadVersion, wall)
+      if (outcome.kind === 'granted') this.#pruner.prune(transaction, observer)
+      return outcome
+    })
+    this.#watchers.touch(claim.key)
+    return outcome
+  }
+
+  #read(key: Key, call: FileCall): Promise<Snapshot | null> {
+    const work = ({ rows }: Session): Snapshot | null => {
+      const snapshot = this.#observer.read(rows, key)
+      if (snapshot && this.#observer.observesInMemory && this.#observer.needsObservation(snapshot))
+        this.#observer.recordObservation(rows, snapshot)
+      return snapshot && this.#observer.evaluate(snapshot.row)
+    }
+    return this.#file.read(call, work, () => null)
+  }
+
+  /** Returns null if the lease has expired or its holder is dead. */
+  #toHolding(snapshot: Snapshot): Holding | null {
+    const { row, status } = snapshot
+    if (status.expired || this.#observer.isHolderDead(snapshot)) return null
+    return {
+      namespace: row.key.namespace,
+      key: row.key.name,
+      fence: row.fence,
+      state: row.state,
+      ...(row.label !== null && { label: row.label }),
+      ...(!status.foreign && { heldForMs: this.#observer.now() - row.granted }),
+      remainingMs: status.remainingMs,
+    }
+  }
+}
