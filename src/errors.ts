@@ -19,7 +19,10 @@ function brand(errorClass: { readonly prototype: Error }, name: string): void {
   })
 }
 
-/** Base of every error of this package. `code` is stable; messages are for people and may change. */
+/**
+ * The base class of the errors that lease operations and fence guards report. `code` is stable; messages may change
+ * between releases. Invalid arguments throw `TypeError` or `RangeError` instead, and stores throw {@link StoreError}.
+ */
 export class LeaseError extends Error {
   static {
     brand(LeaseError, 'LeaseError')
@@ -32,26 +35,29 @@ export class LeaseError extends Error {
   }
 }
 
-/** The key is held by another, and the wait (if any) has ended. */
+/** `ERR_LEASE_HELD`: the key was still held when `waitMs` ran out. */
 export class AcquireTimeoutError extends LeaseError {
   static {
     brand(AcquireTimeoutError, 'AcquireTimeoutError')
   }
   readonly key: string
-  /** The label of the holder, where known. */
+  /** The holder's label, if the store reported it. */
   readonly holder: string | undefined
   readonly waitedMs: number
   readonly attempts: number
-  constructor(message: string, facts: { key: string; holder: string | undefined; waitedMs: number; attempts: number }) {
+  constructor(
+    message: string,
+    details: { key: string; holder: string | undefined; waitedMs: number; attempts: number },
+  ) {
     super('ERR_LEASE_HELD', message)
-    this.key = facts.key
-    this.holder = facts.holder
-    this.waitedMs = facts.waitedMs
-    this.attempts = facts.attempts
+    this.key = details.key
+    this.holder = details.holder
+    this.waitedMs = details.waitedMs
+    this.attempts = details.attempts
   }
 }
 
-/** The lease is no longer ours; work after this moment is not protected. */
+/** `ERR_LEASE_LOST`: the lease is no longer held, so further work is not protected. */
 export class LeaseLostError extends LeaseError {
   static {
     brand(LeaseLostError, 'LeaseLostError')
@@ -59,56 +65,60 @@ export class LeaseLostError extends LeaseError {
   readonly key: string
   readonly fence: bigint
   readonly reason: LossReason
-  /** How long it was held, in ms. */
+  /** How long the lease was held. */
   readonly heldForMs: number
-  /** How long after the deadline the loss was noticed, in ms; more than 0 means the process was blocked or paused. */
+  /** How long after the deadline the loss was detected. A large value means that the process was blocked or paused. */
   readonly lateByMs: number
-  /** From `run`: what the work returned although its lease was lost. */
+  /** Set by `run()`: the return value of work that completed although its lease was lost. */
   readonly result: unknown
   constructor(
     message: string,
-    facts: { key: string; fence: bigint; reason: LossReason; heldForMs: number; lateByMs: number; result?: unknown },
+    details: { key: string; fence: bigint; reason: LossReason; heldForMs: number; lateByMs: number; result?: unknown },
     options?: ErrorOptions,
   ) {
     super('ERR_LEASE_LOST', message, options)
-    this.key = facts.key
-    this.fence = facts.fence
-    this.reason = facts.reason
-    this.heldForMs = facts.heldForMs
-    this.lateByMs = facts.lateByMs
-    this.result = facts.result
+    this.key = details.key
+    this.fence = details.fence
+    this.reason = details.reason
+    this.heldForMs = details.heldForMs
+    this.lateByMs = details.lateByMs
+    this.result = details.result
   }
 
-  /** Fences as text: JSON has no integers beyond 2^53. */
+  /** Serializes the fencing token as a string, because JSON numbers lose precision above 2^53. */
   toJSON(): Record<string, unknown> {
     const { name, code, message, key, fence, reason, heldForMs, lateByMs } = this
     return { name, code, message, key, fence: String(fence), reason, heldForMs, lateByMs }
   }
 }
 
-/** The store gave no verdict. `ERR_LEASE_NOT_READY`: it answers, but must not grant yet. */
+/**
+ * `ERR_LEASE_UNAVAILABLE`: a store call failed or timed out, so the state of the key is unknown.
+ * `ERR_LEASE_NOT_READY`: the store responds but cannot grant leases yet, as during a restart grace period.
+ */
 export class StoreUnavailableError extends LeaseError {
   static {
     brand(StoreUnavailableError, 'StoreUnavailableError')
   }
-  /** Why the store is not ready, and for how long; only with `ERR_LEASE_NOT_READY`. */
+  /** With `ERR_LEASE_NOT_READY`: the reason why the store is not ready. */
   readonly why: string | undefined
+  /** With `ERR_LEASE_NOT_READY`: how long to wait before retrying. */
   readonly retryAfterMs: number | undefined
-  /** One error per part of the request, where there are several (members of a quorum, leases that were closed). */
+  /** The individual errors, if there are several: one per quorum member, or per lease that failed to release. */
   readonly errors: readonly unknown[]
   constructor(
     message: string,
-    facts: { notReady?: { why: string; retryAfterMs: number }; errors?: readonly unknown[] } = {},
+    details: { notReady?: { why: string; retryAfterMs: number }; errors?: readonly unknown[] } = {},
     options?: ErrorOptions,
   ) {
-    super(facts.notReady ? 'ERR_LEASE_NOT_READY' : 'ERR_LEASE_UNAVAILABLE', message, options)
-    this.why = facts.notReady?.why
-    this.retryAfterMs = facts.notReady?.retryAfterMs
-    this.errors = facts.errors ?? []
+    super(details.notReady ? 'ERR_LEASE_NOT_READY' : 'ERR_LEASE_UNAVAILABLE', message, options)
+    this.why = details.notReady?.why
+    this.retryAfterMs = details.notReady?.retryAfterMs
+    this.errors = details.errors ?? []
   }
 }
 
-/** A setting makes the promise impossible: which, seen how, what to do. */
+/** `ERR_LEASE_UNSAFE`: the store's configuration or state cannot guarantee mutual exclusion. */
 export class StoreUnsafeError extends LeaseError {
   static {
     brand(StoreUnsafeError, 'StoreUnsafeError')
@@ -118,7 +128,7 @@ export class StoreUnsafeError extends LeaseError {
   }
 }
 
-/** A write carried a fence below the one that the resource has seen. Nothing was written. */
+/** `ERR_LEASE_STALE_FENCE`: a write was rejected because the resource has seen a higher fencing token. */
 export class StaleFenceError extends LeaseError {
   static {
     brand(StaleFenceError, 'StaleFenceError')
@@ -126,14 +136,15 @@ export class StaleFenceError extends LeaseError {
   readonly resource: string
   readonly presented: bigint
   readonly current: bigint
-  constructor(facts: { resource: string; presented: bigint; current: bigint }) {
+  constructor(details: { resource: string; presented: bigint; current: bigint }) {
     super(
       'ERR_LEASE_STALE_FENCE',
-      `fence ${facts.presented} is stale for ${JSON.stringify(facts.resource)}: a holder with fence ${facts.current} came after; nothing was written`,
+      `fence ${details.presented} is stale for ${JSON.stringify(details.resource)}: ` +
+        `a later holder has used fence ${details.current}; nothing was written`,
     )
-    this.resource = facts.resource
-    this.presented = facts.presented
-    this.current = facts.current
+    this.resource = details.resource
+    this.presented = details.presented
+    this.current = details.current
   }
 
   toJSON(): Record<string, unknown> {
@@ -142,7 +153,10 @@ export class StaleFenceError extends LeaseError {
   }
 }
 
-/** The fence comes from another store than those that the resource has seen: they do not compare. Nothing was written. */
+/**
+ * `ERR_LEASE_FENCE_SCOPE`: a write was rejected because its fencing token comes from a different store than the
+ * resource's earlier tokens. Tokens from different stores are not comparable.
+ */
 export class FenceScopeError extends LeaseError {
   static {
     brand(FenceScopeError, 'FenceScopeError')
@@ -150,28 +164,32 @@ export class FenceScopeError extends LeaseError {
   readonly resource: string
   readonly presented: string
   readonly current: string
-  constructor(facts: { resource: string; presented: string; current: string }) {
-    const [presented, current] = [facts.presented, facts.current].map((scope) => JSON.stringify(scope))
+  constructor(details: { resource: string; presented: string; current: string }) {
+    const [presented, current] = [details.presented, details.current].map((scope) => JSON.stringify(scope))
     super(
       'ERR_LEASE_FENCE_SCOPE',
-      `${JSON.stringify(facts.resource)} is guarded by fences of the scope ${current}, and this one has the scope ${presented}: they do not compare; nothing was written`,
+      `fence scope mismatch for ${JSON.stringify(details.resource)}: the resource uses scope ${current}, but the ` +
+        `fencing token has scope ${presented}; nothing was written. Use the same store and fenceScope for all writers`,
     )
-    this.resource = facts.resource
-    this.presented = facts.presented
-    this.current = facts.current
+    this.resource = details.resource
+    this.presented = details.presented
+    this.current = details.current
   }
 }
 
 /**
- * How a {@link Store} says "no verdict". `none`: certainly not executed · `unknown`: may have been, or may still be ·
- * `released`: the store sent a release for this owner while answering, so the owner must never be used again.
+ * The error with which a {@link Store} method rejects. `effect` describes what happened to the request:
+ *
+ * - `none`: it was definitely not executed.
+ * - `unknown`: it may have been executed, or may be executed later.
+ * - `released`: the store has sent a release for the owner token, which must never be used again.
  */
 export class StoreError extends Error {
   static {
     brand(StoreError, 'StoreError')
   }
   readonly effect: 'none' | 'unknown' | 'released'
-  /** One for each part of the store that was asked, where it has several. */
+  /** The individual errors, if the request went to several servers. */
   readonly errors: readonly unknown[]
   constructor(
     message: string,

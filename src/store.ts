@@ -1,60 +1,62 @@
 /**
- * THE seam. A store makes one attempt and gives a verdict.
+ * The interface between the core and a storage backend.
  *
- * Durations in, verdicts out: a store never waits for its turn, retries a verdict, renews by itself or returns an
- * instant. The core reads its own clock before each call and derives every deadline from that. A store may repeat,
- * within one call, what certainly had no effect (a busy file, an unknown script).
+ * Each call makes one attempt and returns its result. A store never waits for a key, retries after a definite result,
+ * renews by itself or returns a deadline: the core reads its own clock before each call and derives deadlines from the
+ * returned durations. Within one call, a store may retry an operation that definitely had no effect, such as one that
+ * found the database file busy.
  *
- * Every call has three answers. Yes and no resolve; "no verdict" rejects with a {@link StoreError} that says what may
- * have happened. See `docs/internals/decisions/0001-store-interface.md` for why each member is here, store by store.
+ * A definite result, positive or negative, resolves the promise. A failure rejects it with a `StoreError` whose
+ * `effect` states what may have happened. The rationale is in `docs/internals/decisions/0001-store-interface.md`.
  */
 
-/** The namespace and the name are kept apart everywhere: `a` + `b:c` is not `a:b` + `c`. */
+/** Identifies a lease. Stores must keep the two parts distinct: (`a`, `b:c`) and (`a:b`, `c`) are different keys. */
 export interface Key {
   readonly namespace: string
   readonly name: string
 }
 
-/** One attempt to hold a key. `owner` is 160 random bits as text, fresh per acquisition, secret. */
+/** Identifies an acquire request. `owner` is a secret token of 160 random bits, new for each acquisition. */
 export interface ClaimRef {
   readonly key: Key
   readonly owner: string
 }
 
 /**
- * Whose death ends the lease. `pids`: a store that can see with certainty that all of them are dead may free the
- * lease at once. `outlives-process`: never freed before its time.
+ * The processes that a lease is tied to. A store that can prove that all of `pids` have exited may free the lease
+ * immediately. With `outlives-process`, the exit of a process never frees the lease early.
  */
 export type Life = { readonly pids: readonly number[] } | 'outlives-process'
 
+/** An acquire request. */
 export interface Claim extends ClaimRef {
-  /** How long the holder will believe, in ms. The store keeps the lease `ttlMs + lockDelayMs`. */
+  /** How long the holder considers the lease valid. The store keeps it for `ttlMs + lockDelayMs`. */
   readonly ttlMs: number
   readonly lockDelayMs: number
-  /** The store keeps the lease at least this long after the grant, whatever happens; 0 for no such wish. */
+  /** The lease must not expire earlier than this after the grant, even if the holder dies. 0 sets no minimum. */
   readonly minHoldMs: number
-  /** The granted fence is at least this. */
+  /** The lowest fencing token that the store may grant. */
   readonly fenceFloor: bigint
-  /** Leave a place in line when the key is held (stores with `order: 'fifo'`). */
+  /** Whether to join the wait queue if the key is held. Applies to stores with `order: 'fifo'`. */
   readonly queue: boolean
-  /** Who we are, for people. */
+  /** A human-readable name for the caller. */
   readonly label?: string
   readonly life: Life
 }
 
-/** A lease that was granted, as its holder names it when renewing. */
+/** Identifies a granted lease in a renewal. */
 export interface HeldRef extends ClaimRef {
   readonly ttlMs: number
   readonly lockDelayMs: number
-  /** The fence of the grant. A renewal never changes the fence stored for the lease. */
+  /** The fencing token of the grant. A renewal never changes the stored token. */
   readonly fence: bigint
-  /** Raises the store's counter for later grants; `0n` for no wish. */
+  /** Raises the store's fence counter to at least this value, for later grants. `0n` leaves it unchanged. */
   readonly fenceFloor: bigint
-  /** Takes the place of the claim's; left out, that one stays. For work that has moved to other processes since. */
+  /** If present, replaces `Claim.life`. Used when the work has moved to other processes. */
   readonly life?: Life
 }
 
-/** What a store needs of an AbortSignal (which is one). Calls back once, without an event. */
+/** The subset of `AbortSignal` that stores need. Listeners are called once and must not expect an event argument. */
 export interface Cancellation {
   readonly aborted: boolean
   readonly reason: unknown
@@ -62,21 +64,22 @@ export interface Cancellation {
   removeEventListener(type: 'abort', listener: () => void): void
 }
 
-/**
- * `signal` aborts when nobody wants the answer any more: do not send what has not been sent. What was sent may still be
- * answered, and a grant that comes so late is given back. The core times calls; a store need not.
- */
+/** Accompanies every store call. The core enforces timeouts, so a store does not have to. */
 export interface CallOptions {
+  /**
+   * Aborts when the caller no longer needs the result. The store must then drop a request that it has not sent. A
+   * request in flight may still complete; the core releases a grant that arrives too late.
+   */
   readonly signal: AbortSignal
   /**
-   * The same news, for stores so fast that the making of an AbortSignal (some µs) shows: the core makes `signal` when it
-   * is first read, and such a store reads `call.cancellation ?? call.signal`. Whoever else calls a store need not give it.
+   * A cheaper equivalent of `signal`. Creating an `AbortSignal` takes several microseconds, so the core creates
+   * `signal` on first access. A fast store avoids that cost by reading `call.cancellation ?? call.signal`.
    */
   readonly cancellation?: Cancellation
 }
 
 export interface ReleaseOptions extends CallOptions {
-  /** Keep the key taken this long: the owner is replaced by a tombstone that nothing ever matches. Default 0. */
+  /** Keeps the key locked for this long, by replacing the owner with a tombstone that matches no token. Default 0. */
   readonly keepMs?: number
 }
 
@@ -84,25 +87,31 @@ export type AcquireOutcome =
   | {
       readonly kind: 'granted'
       readonly fence: bigint
-      /** The TTL that the store granted, which may differ from the one asked for (whole seconds, negotiated bounds). */
+      /** The granted TTL. It can differ from the requested one if the server rounds or limits it. */
       readonly ttlMs: number
     }
   | {
       readonly kind: 'held'
-      /** A place in line was left: the owner must be asked again, or released. */
+      /** Whether the caller is in the wait queue. If so, it must either retry with this owner token or release it. */
       readonly queued: boolean
-      /** The label of the holder, where known. */
+      /** The holder's label, if known. */
       readonly holder?: string
-      /** When asking again is likely to succeed, where known. With a place in line: when to ask again to keep it, or sooner. */
+      /** When a retry is likely to succeed. A queued caller must retry within this time to keep its queue entry. */
       readonly retryAfterMs?: number
     }
-  /** The store answers, but must not grant yet (restarted without its memory a moment ago). */
+  /** The store responds but must not grant leases yet, for example because it has just lost its data in a restart. */
   | { readonly kind: 'not-ready'; readonly why: string; readonly retryAfterMs: number }
 
 /**
- * Why a lease is lost. `expired`: its deadline passed · `taken`: another owner has the key · `missing`: deleted,
- * flushed, restarted empty · `session`: the session that carried it ended · `revoked`: an operator asked for it back ·
- * `max-hold`: `maxHoldMs` passed · `closed`: its `Leases` was closed.
+ * Why a lease was lost.
+ *
+ * - `expired`: the deadline passed without a successful renewal.
+ * - `taken`: another owner holds the key.
+ * - `missing`: the record was deleted, flushed or lost in a restart.
+ * - `session`: the server session that held the lease ended.
+ * - `revoked`: the lease was revoked.
+ * - `max-hold`: `maxHoldMs` was reached.
+ * - `closed`: the `Leases` instance was closed, or the lease was used after `release()`.
  */
 export type LossReason = 'expired' | 'taken' | 'missing' | 'session' | 'revoked' | 'max-hold' | 'closed'
 
@@ -113,78 +122,88 @@ export type RenewOutcome =
 export type ReleaseOutcome = { readonly kind: 'released' } | { readonly kind: 'absent' }
 
 /**
- * `freed`: the key is free now (force) · `refusing`: its renewals are refused from now on · `asked`: the holder was
- * asked, nothing enforces it · `absent`: nobody held it.
+ * The result of a revocation.
+ *
+ * - `freed`: the key is now free (forced revocation).
+ * - `refusing`: the store rejects further renewals.
+ * - `asked`: the holder was requested to release the lease, but the store cannot enforce it.
+ * - `absent`: the key was not held.
  */
 export interface RevokeOutcome {
   readonly kind: 'freed' | 'refusing' | 'asked' | 'absent'
-  /** Other keys that went with it, where a store can only end a whole session. */
+  /** Other keys that were freed because the store had to end the holder's whole session. */
   readonly alsoFreed?: readonly string[]
 }
 
-/** What people see of a lease. Never carries the owner token; never for decisions. */
+/** Information about a lease, for display only: it may be out of date on arrival. Never includes the owner token. */
 export interface Holding {
   readonly namespace: string
   readonly key: string
   readonly fence: bigint
-  /** `held`; `revoked`: asked back, its renewals are refused; `kept`: released, kept taken for a while. */
+  /** `revoked` means that renewals are rejected. `kept` means released, but locked for a minimum hold or lock delay. */
   readonly state: 'held' | 'revoked' | 'kept'
   readonly label?: string
-  /** Milliseconds since the grant, by the store's knowledge. */
+  /** The time since the grant, as measured by the store. */
   readonly heldForMs?: number
-  /** Milliseconds until the store would free it, if it is not renewed. */
+  /** The time until the store frees the key, unless the lease is renewed. */
   readonly remainingMs?: number
-  /** Labels of those in line, in order, where the store knows them. */
+  /** The labels of the queued waiters in order, if the store knows them. */
   readonly waiters?: readonly string[]
 }
 
-/** A hint source: may fire falsely, late or never. Speed, never correctness. */
+/**
+ * A subscription to hints that a key may have changed. Hints can be spurious, late or lost, so they only reduce
+ * latency; correctness never depends on them.
+ */
 export interface Watch {
-  /** It has been armed since before its ref was last asked for, so nothing was missed, and nothing need be asked again. */
+  /** True if the subscription was active before the last acquire request, so the caller cannot have missed a hint. */
   readonly sinceAsked?: boolean
   close(): void
 }
 
-/** Declared by each store, shown in docs and by the CLI, checked by the conformance suite. */
+/** The capabilities of a store. The conformance suite verifies them. */
 export interface StoreTraits {
-  /** `durable`: fences grow through restarts; `volatile`: they grow as long as a clock does not go back; `none`. */
+  /** `durable`: fencing tokens increase across restarts. `volatile`: they do so unless a clock is set back. */
   readonly fencing: 'durable' | 'volatile' | 'none'
-  /** `Claim.fenceFloor` and `HeldRef.fenceFloor` are honoured. */
+  /** Whether the store supports `Claim.fenceFloor` and `HeldRef.fenceFloor`. */
   readonly fenceFloor: boolean
-  /** Who ends a lease that is not renewed. */
+  /** What ends a lease that is not renewed. */
   readonly expiry: 'server-clock' | 'host-clock' | 'session'
-  /** What a plain revoke does. */
+  /** The effect of a revocation without `force`. */
   readonly revoke: 'refuses-renewal' | 'asks' | 'force-only'
+  /** The order in which waiters get the lease. */
   readonly order: 'fifo' | 'none'
+  /** How waiters find out that the key is free. */
   readonly wakeup: 'notify' | 'poll'
-  /** Who can meet at this store. */
+  /** Which clients can share the store: those in one process, on one host, or on a network. */
   readonly scope: 'process' | 'host' | 'network'
-  /** `lockDelayMs`, `minHoldMs` and `keepMs` are honoured. */
+  /** Whether the store supports `lockDelayMs`, `minHoldMs` and `keepMs`. */
   readonly lockDelay: boolean
-  /** A lease may outlive the process that took it. */
+  /** Whether a lease can outlive the process that acquired it. */
   readonly detachable: boolean
-  /** `list` gives names; otherwise the store knows hashes only. */
+  /** Whether `list` returns key names. False if the store keeps only their hashes. */
   readonly listsNames: boolean
   readonly ttlMinMs: number
   readonly ttlMaxMs: number
   readonly ttlGranularityMs: number
 }
 
-/** A setting or a fact about the server that weakens or breaks the promise. */
+/** A diagnostic about a server setting or condition that affects the store's guarantees. */
 export interface Finding {
   readonly level: 'info' | 'warning' | 'unsafe'
-  /** What was seen, how, and what to do: one line. */
+  /** One line that describes the condition, how it was detected and how to fix it. */
   readonly message: string
 }
 
+/** The identity, capabilities and diagnostics of a running server. */
 export interface Probe {
-  /** Two stores with the same id are the same server. */
+  /** Identifies the server: stores with equal IDs use the same one. */
   readonly id: string
-  /** Changes when the server lost its memory or restarted. */
+  /** Changes when the server restarts or loses its data. */
   readonly incarnation: string
   readonly serverTimeMs?: number
   readonly version?: string
-  /** What is true now, after connecting; the static traits state the worst case. */
+  /** The capabilities of this particular server. `Store.traits` describes the worst case. */
   readonly traits: StoreTraits
   readonly findings: readonly Finding[]
 }
@@ -201,37 +220,41 @@ export interface LeaseWarning {
 export type WarningListener = (warning: LeaseWarning) => void
 
 export interface Store {
-  /** For people: `"redis"`, `"quorum(redis,redis,redis)"`. */
+  /** A human-readable name, such as `"redis"` or `"quorum(redis,redis,redis)"`. */
   readonly name: string
-  /** Where it is, for people: a path or a URL without its password. */
+  /** A path, or a URL without its password, for use in messages. */
   readonly location?: string
   readonly traits: StoreTraits
   /**
-   * One attempt, atomic, only if free. Asking again with the same owner is a grant with its TTL restored and its
-   * stored fence unchanged. A losing attempt changes nothing for the holder.
+   * Atomically acquires the key if it is free. Repeating a granted request with the same owner token resets the TTL and
+   * returns the same fencing token. An unsuccessful attempt does not affect the holder.
    */
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome>
-  /** Only the owner with this fence. Restores the TTL; never re-creates, never revives what has expired. */
+  /** Resets the TTL if the owner token and fencing token match. Never recreates a missing or expired lease. */
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome>
-  /** Only the owner. Idempotent. Gives up a place in line too. */
+  /** Removes the lease or queue entry that belongs to the owner token. Idempotent. */
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome>
+  /** Returns the current lease on the key, or `null` if the key is free. */
   inspect(key: Key, call: CallOptions): Promise<Holding | null>
-  /** Everything held in the namespace whose name starts with `prefix`, in the order of names. */
+  /** Lists the leases in the namespace whose names start with `prefix`, sorted by name. */
   list?(namespace: string, prefix: string, call: CallOptions): AsyncIterable<Holding>
+  /** Revokes the current lease without its owner token. With `force`, frees the key immediately. */
   revoke?(key: Key, how: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome>
   /**
-   * Resolves once armed. Fires when the key may have become free, or when the claim of `ref` may have changed. A HeldRef
-   * where the lease is held: its holder wants to hear of a revoke or a loss, not of the key becoming free.
+   * Subscribes to hints and resolves when the subscription is active. A waiter passes a `ClaimRef`, and gets a hint
+   * when the key may be free or its request may have changed state. A holder passes a `HeldRef`, and needs a hint only
+   * when its lease may have been revoked or lost.
    */
   watch?(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch>
+  /** Queries the server for its identity and checks its configuration. */
   probe(call: CallOptions): Promise<Probe>
   /**
-   * The file descriptor of the connection that carries the lease, for stores whose leases end with their session: as long as another process has a copy of it open, the
-   * death of this one does not end the lease. `null` where there is none (any more).
+   * For session-based stores: returns the file descriptor of the connection that holds the lease, or `null` if there is
+   * none. While another process keeps a copy of it open, the lease survives the exit of this process.
    */
   carrier?(ref: ClaimRef): number | null
   /** Subscribes to the store's warnings, including earlier ones. Returns a function that unsubscribes. */
   onWarning?(listener: WarningListener): () => void
-  /** Closes what the store opened, never what its caller opened. Idempotent. */
+  /** Closes the connections that the store opened, but not a client that was passed to it. Idempotent. */
   close(): Promise<void>
 }

@@ -1,69 +1,76 @@
 import { StoreUnsafeError } from '../errors.js'
 import type { AcquireOutcome, Cancellation, Key, Store, Watch } from '../store.js'
-import { backoff, POLL, POLL_BESIDE_HINTS, POLL_UNAVAILABLE } from '../util/backoff.js'
+import { backoff } from '../util/backoff.js'
 import { LazyAbortController } from '../util/cancellation.js'
 import { isPermanent } from '../util/permanent-error.js'
-import { type Attempt, attempt, CallTimeoutError, type Grant, Owner } from './attempt.js'
+import { type AttemptResult, attemptAcquire, type Grant, Owner } from './attempt.js'
 import { deadlineOf } from './deadline.js'
-import { emit, type LeaseEvent, type Observers } from './events.js'
+import { emit, type LeaseEvent } from './events.js'
 import { HintLimiter } from './hint-limiter.js'
 import { heldError, notReadyError, unavailableError } from './messages.js'
 import type { ResolvedAcquireOptions } from './options.js'
-import { listen } from './store-call.js'
+import { CallTimeoutError, subscribeToHints } from './store-call.js'
 
-/** Hints may come in storms; questions do not. Those for a place in line are for one waiter, and come once. */
+/** The backoff between attempts while the key is held and the store sends no hints. */
+const POLL = { baseMs: 20, capMs: 250 }
+/** While hints are active, polling is only a fallback for lost ones. */
+const POLL_WITH_HINTS = { baseMs: 500, capMs: 4000 }
+const POLL_UNAVAILABLE = { baseMs: 50, capMs: 1000 }
+
+/** The minimum gap between attempts in a burst of hints. Queued waiters are exempt: each is notified only once. */
 const MIN_GAP_MS = 2
 /** The average gap between attempts when hints keep arriving but the key is not granted. */
 const SUSTAINED_HINT_GAP_MS = 100
 
-/** A store that says nothing at all is given so long for its first answer, whatever the time-out of a call. */
-const FIRST_ANSWER_MS = 3_000
+/** How long timeouts are retried if the store has never responded, regardless of `callTimeoutMs`. */
+const FIRST_RESPONSE_MS = 3_000
 
-/** What an acquisition needs of its `Leases`. */
+/** What an acquisition needs from its `Leases`. */
 export interface Acquirer {
-  /** Gives an owner's claim back in the background. */
-  retire(owner: Owner, wish: ResolvedAcquireOptions): void
-  /** This process has the key. */
+  /** Marks the owner token as retired and releases it in the background. */
+  retire(owner: Owner, options: ResolvedAcquireOptions): void
+  /** Returns whether this `Leases` instance holds the key. */
   holds(name: string): boolean
-  /** The store has answered before: who waits then goes on waiting when it is away. */
-  reached: boolean
+  /** Whether the store has ever responded. If so, waiters keep retrying during an outage. */
+  storeHasResponded: boolean
 }
 
-type Answer = { kind: 'held' | 'not-ready'; outcome: AcquireOutcome } | { kind: 'unavailable'; error: unknown }
+/** The reason why an attempt did not yield a lease. */
+type Failure = { kind: 'held' | 'not-ready'; outcome: AcquireOutcome } | { kind: 'unavailable'; error: unknown }
 
-/** One acquisition from its first question to its grant, or to the error that ends it. */
+/** The wait loop of one `acquire()` call: makes attempts until the lease is granted or the wait ends. */
 export class Acquisition {
   readonly #store: Store
-  readonly #wish: ResolvedAcquireOptions
+  readonly #options: ResolvedAcquireOptions
   readonly #key: Key
   readonly #startedAt: number
   readonly #endsAt: number
   readonly #cancelled = new LazyAbortController()
   readonly #acquirer: Acquirer
   #owner: Owner
-  /** The present owner has a place in line. */
+  /** Whether the current owner token is in the store's wait queue. */
   #queued = false
   #attempts = 0
-  #askedAt = Number.NEGATIVE_INFINITY
+  #attemptedAt = Number.NEGATIVE_INFINITY
   #holder: string | undefined
   #hinted = false
   readonly #hintLimiter = new HintLimiter(SUSTAINED_HINT_GAP_MS)
   #wake: (() => void) | undefined
   #watch: Watch | undefined
-  #armed = false
+  #subscribed = false
   #polls = 0
 
-  constructor(store: Store, wish: ResolvedAcquireOptions, key: Key, acquirer: Acquirer) {
+  constructor(store: Store, options: ResolvedAcquireOptions, key: Key, acquirer: Acquirer) {
     this.#store = store
-    this.#wish = wish
+    this.#options = options
     this.#key = key
     this.#acquirer = acquirer
     this.#startedAt = this.#now()
-    this.#endsAt = this.#startedAt + wish.waitMs
-    this.#owner = this.#freshOwner()
+    this.#endsAt = this.#startedAt + options.waitMs
+    this.#owner = this.#createOwner()
   }
 
-  /** Ends it: `run` rejects with the reason. */
+  /** Makes `run()` reject with `reason`. */
   cancel(reason: unknown): void {
     this.#cancelled.abort(reason)
   }
@@ -72,144 +79,165 @@ export class Acquisition {
     return this.#cancelled
   }
 
-  /** @throws the reason of the cancelling, or the error that the last answer decides. */
+  /** Resolves with the grant. Rejects with the cancellation reason or an error that describes the last attempt. */
   async run(): Promise<{ readonly owner: Owner; readonly grant: Grant }> {
-    let settled = false
+    let isGranted = false
     try {
       for (;;) {
-        const result = await this.#ask()
-        if (!this.#cancelled.aborted) this.#report(result)
-        const answer = this.#judge(result)
-        if ('grant' in answer) {
-          settled = true
-          return { owner: this.#owner, grant: answer.grant }
+        const result = await this.#attempt()
+        if (!this.#cancelled.aborted) this.#emitAttempt(result)
+        const status = this.#handleResult(result)
+        if ('grant' in status) {
+          isGranted = true
+          return { owner: this.#owner, grant: status.grant }
         }
         if (this.#cancelled.aborted) throw this.#cancelled.reason
-        if (answer.kind === 'unavailable' && !this.#mayAnswerYet(answer.error)) throw this.#errorFor(answer)
-        if (this.#now() >= this.#endsAt) throw this.#errorFor(answer)
-        if (answer.kind === 'unavailable' && answer.error instanceof StoreUnsafeError) this.#warnUnsafe(answer.error)
-        await this.#pause(answer)
+        if (status.kind === 'unavailable' && !this.#isRetryable(status.error)) throw this.#errorFor(status)
+        if (this.#now() >= this.#endsAt) throw this.#errorFor(status)
+        if (status.kind === 'unavailable' && status.error instanceof StoreUnsafeError) this.#warnUnsafe(status.error)
+        await this.#pause(status)
         if (this.#cancelled.aborted) throw this.#cancelled.reason
       }
     } finally {
       this.#watch?.close()
-      if (!settled && !this.#owner.retired && (this.#queued || this.#owner.suspect)) this.#retire(this.#owner)
+      if (!isGranted && !this.#owner.retired && (this.#queued || this.#owner.needsRelease)) this.#retire(this.#owner)
     }
   }
 
-  /** A store that was never reached is more likely a wrong address; but silence may be our own, while a process starts. */
-  #mayAnswerYet(error: unknown): boolean {
-    if (error instanceof StoreUnsafeError) return this.#acquirer.reached && !isPermanent(error)
+  /**
+   * Decides whether to retry after an error. If the store has never responded, its address is probably wrong, so the
+   * wait fails early. Timeouts are tolerated briefly, because a starting process may itself be too busy to connect.
+   */
+  #isRetryable(error: unknown): boolean {
+    if (error instanceof StoreUnsafeError) return this.#acquirer.storeHasResponded && !isPermanent(error)
     return (
-      this.#acquirer.reached || (error instanceof CallTimeoutError && this.#now() < this.#startedAt + FIRST_ANSWER_MS)
+      this.#acquirer.storeHasResponded ||
+      (error instanceof CallTimeoutError && this.#now() < this.#startedAt + FIRST_RESPONSE_MS)
     )
   }
 
   /** The condition may pass, as in a failover. If it does not, an unlimited wait would otherwise hide it. */
   #warnUnsafe({ message }: StoreUnsafeError): void {
-    this.#wish.warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${message}`)
+    this.#options.warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${message}`)
   }
 
-  #ask(): Promise<Attempt> {
-    const { clock } = this.#wish.environment
-    const { ttlMs, lockDelayMs, minHoldMs, fenceFloor, label, life, callTimeoutMs } = this.#wish
+  #attempt(): Promise<AttemptResult> {
+    const { clock } = this.#options.environment
+    const { ttlMs, lockDelayMs, minHoldMs, fenceFloor, label, life, callTimeoutMs } = this.#options
     if (this.#owner.retired) {
-      this.#owner = this.#freshOwner()
-      if (this.#queued) this.#unlisten()
+      this.#owner = this.#createOwner()
+      if (this.#queued) this.#unsubscribe()
       this.#queued = false
     }
     const owner = this.#owner
-    const [key, queue] = [this.#key, this.#wish.waitMs > 0]
+    const key = this.#key
+    const queue = this.#options.waitMs > 0
     const claim = { key, owner: owner.owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue, label, life }
-    this.#askedAt = this.#attempts === 0 ? this.#startedAt : clock.now()
+    this.#attemptedAt = this.#attempts === 0 ? this.#startedAt : clock.now()
     this.#attempts++
-    const budgetMs = Math.max(this.#endsAt - this.#askedAt, 0) + callTimeoutMs
-    // A store that many ask at once, as they start, would never get done what is given up each time.
-    const patience = this.#acquirer.reached ? 1 : Math.min(this.#attempts, 3)
-    const limits = { callTimeoutMs: patience * callTimeoutMs, budgetMs, signal: this.#cancelled }
-    return attempt(this.#store, clock, claim, owner, limits, () => this.#retire(owner))
+    const budgetMs = Math.max(this.#endsAt - this.#attemptedAt, 0) + callTimeoutMs
+    // Extend the timeout until the store first responds. When many clients start at once, a store that is slower than
+    // the timeout would otherwise never complete a request.
+    const timeoutFactor = this.#acquirer.storeHasResponded ? 1 : Math.min(this.#attempts, 3)
+    return attemptAcquire({
+      store: this.#store,
+      clock,
+      claim,
+      owner,
+      callTimeoutMs: timeoutFactor * callTimeoutMs,
+      budgetMs,
+      signal: this.#cancelled,
+      onLateGrant: () => this.#retire(owner),
+    })
   }
 
   #retire(owner: Owner): void {
-    this.#acquirer.retire(owner, this.#wish)
+    this.#acquirer.retire(owner, this.#options)
   }
 
-  #judge(result: Attempt): { grant: Grant } | Answer {
+  #handleResult(result: AttemptResult): { grant: Grant } | Failure {
     if (result.kind === 'unavailable') {
       // A quorum that reports an unsafe condition has sent releases for this owner, which could free a later grant.
       const isUnsafe = result.error instanceof StoreUnsafeError
-      if (isUnsafe && this.#queued) this.#owner.suspect = true
-      if (result.suspect || isUnsafe) this.#letGo()
+      if (isUnsafe && this.#queued) this.#owner.needsRelease = true
+      if (result.needsRelease || isUnsafe) this.#discardOwner()
       return { kind: 'unavailable', error: result.error }
     }
-    this.#acquirer.reached = true
+    this.#acquirer.storeHasResponded = true
     const { outcome, sentAt } = result
     if (outcome.kind === 'granted') {
-      // Nobody is handed a lease whose deadline has passed, nor one after it was cancelled (B222).
-      const answeredAt = this.#now()
-      if (!this.#cancelled.aborted && answeredAt < deadlineOf(sentAt, outcome.ttlMs, this.#wish)) {
+      // Never return a lease that has already expired, or one whose acquisition was cancelled.
+      const receivedAt = this.#now()
+      if (!this.#cancelled.aborted && receivedAt < deadlineOf(sentAt, outcome.ttlMs, this.#options)) {
         const { ttlMs, fence } = outcome
         const waitedMs = sentAt - this.#startedAt
-        return { grant: { sentAt, answeredAt, ttlMs, fence, waitedMs, attempts: this.#attempts } }
+        return { grant: { sentAt, receivedAt, ttlMs, fence, waitedMs, attempts: this.#attempts } }
       }
       this.#retire(this.#owner)
-      return { kind: 'unavailable', error: new Error('the grant came too late to be used') }
+      return {
+        kind: 'unavailable',
+        error: new Error(
+          'the lease expired before the response arrived; check the latency of the store or increase the TTL',
+        ),
+      }
     }
     if (outcome.kind === 'held') {
       this.#holder = outcome.holder
-      // Who has a place is told otherwise than who has none.
-      if (outcome.queued && !this.#queued) this.#unlisten()
+      // Queued waiters are notified differently, so replace the watch after joining the queue.
+      if (outcome.queued && !this.#queued) this.#unsubscribe()
       this.#queued = outcome.queued
-      // The store may have released this owner while answering: never ask with it again (I4).
-      if (!outcome.queued) this.#letGo()
-      this.#listen()
-    } else if (this.#owner.suspect || !this.#queued) {
-      // A quorum that is not ready has given back what its ready members granted.
-      this.#letGo()
+      // The store may have sent a release for this token, so it must not be used again (invariant I4).
+      if (!outcome.queued) this.#discardOwner()
+      this.#subscribe()
+    } else if (this.#owner.needsRelease || !this.#queued) {
+      // A quorum that is not ready has released this token on the members that granted it.
+      this.#discardOwner()
     }
     return { kind: outcome.kind, outcome }
   }
 
-  /** Never asks with this owner again; what may stand for it in the store is given back (I11). */
-  #letGo(): void {
-    if (this.#owner.suspect || this.#cancelled.aborted) this.#retire(this.#owner)
+  /** Stops using the current owner token, and releases it if the store may have a record of it (invariant I11). */
+  #discardOwner(): void {
+    if (this.#owner.needsRelease || this.#cancelled.aborted) this.#retire(this.#owner)
     else this.#owner.retired = true
   }
 
-  /** A release between our question and our listening must not go unheard: once armed, ask again (B051). */
-  #listen(): void {
-    if (this.#watch || this.#wish.waitMs === 0) return
+  /** Subscribes to hints, then retries at once, in case the key was released before the subscription was active. */
+  #subscribe(): void {
+    if (this.#watch || this.#options.waitMs === 0) return
     const hint = () => {
       this.#hinted = true
       this.#wake?.()
     }
-    this.#watch = listen(this.#store, this.#owner, hint, (watch) => {
-      // Where it failed, it is tried again after the next question.
-      if (!watch) return this.#unlisten()
-      this.#armed = true
+    this.#watch = subscribeToHints(this.#store, this.#owner, hint, (watch) => {
+      // Subscribing failed. It is retried after the next attempt.
+      if (!watch) return this.#unsubscribe()
+      this.#subscribed = true
       if (!watch.sinceAsked) hint()
     })
   }
 
-  /** Also where the owner was given up: what watched its place tells nothing of the next one's. */
-  #unlisten(): void {
+  /** Closes the watch. A watch on a queue entry belongs to one owner token and cannot be reused for the next. */
+  #unsubscribe(): void {
     this.#watch?.close()
     this.#watch = undefined
-    this.#armed = false
+    this.#subscribed = false
   }
 
-  /** Until a hint, the time that the store named, a capped poll, or the end of the wait: whichever comes first. */
-  #pause(answer: Answer): Promise<void> {
-    const { clock } = this.#wish.environment
+  /** Waits for a hint, the store's `retryAfterMs`, the poll interval or the end of the wait, whichever comes first. */
+  #pause(failure: Failure): Promise<void> {
+    const { clock } = this.#options.environment
     const gapMs = this.#queued ? 0 : MIN_GAP_MS
-    const ms = this.#hinted ? Math.max(this.#askedAt + gapMs - this.#now(), this.#throttleMs()) : this.#pollMs(answer)
-    if (ms <= 0 && this.#hinted) return Promise.resolve(this.#forgetHint())
+    const ms = this.#hinted
+      ? Math.max(this.#attemptedAt + gapMs - this.#now(), this.#throttleMs())
+      : this.#pollMs(failure)
+    if (ms <= 0 && this.#hinted) return Promise.resolve(this.#consumeHint())
     return new Promise((resolve) => {
       const wake = () => {
         timer.cancel()
         this.#wake = undefined
         this.#cancelled.removeEventListener('abort', wake)
-        if (this.#hinted) this.#forgetHint()
+        if (this.#hinted) this.#consumeHint()
         resolve()
       }
       const wakeAfter = (delayMs: number) =>
@@ -232,69 +260,60 @@ export class Acquisition {
   #throttleMs(): number {
     const delayMs = this.#hintLimiter.allowedAt - this.#now()
     if (delayMs <= 0) return 0
-    return Math.min(delayMs, SUSTAINED_HINT_GAP_MS) * (0.5 + this.#wish.environment.random.next())
+    return Math.min(delayMs, SUSTAINED_HINT_GAP_MS) * (0.5 + this.#options.environment.random.next())
   }
 
-  #forgetHint(): void {
+  #consumeHint(): void {
     this.#hintLimiter.record(this.#now())
     this.#hinted = false
     this.#polls = 0
   }
 
-  #pollMs(answer: Answer): number {
-    const bounds = answer.kind === 'unavailable' ? POLL_UNAVAILABLE : this.#armed ? POLL_BESIDE_HINTS : POLL
-    const named = 'outcome' in answer && 'retryAfterMs' in answer.outcome ? answer.outcome.retryAfterMs : undefined
-    // Who has a place in line is told, and asks besides as often as the store says that the place needs.
-    if (named !== undefined && answer.kind === 'held' && this.#queued)
-      return Math.max(this.#askedAt + named - this.#now(), 1)
-    const poll = backoff(this.#polls++, this.#wish.environment.random.next(), bounds)
-    return named === undefined ? poll : Math.min(poll, Math.max(named, 0) + 1)
+  #pollMs(failure: Failure): number {
+    const bounds = failure.kind === 'unavailable' ? POLL_UNAVAILABLE : this.#subscribed ? POLL_WITH_HINTS : POLL
+    const retryAfterMs =
+      'outcome' in failure && 'retryAfterMs' in failure.outcome ? failure.outcome.retryAfterMs : undefined
+    // A queued waiter is notified, so it polls only as often as is needed to keep its queue entry.
+    if (retryAfterMs !== undefined && failure.kind === 'held' && this.#queued)
+      return Math.max(this.#attemptedAt + retryAfterMs - this.#now(), 1)
+    const poll = backoff(this.#polls++, this.#options.environment.random.next(), bounds)
+    return retryAfterMs === undefined ? poll : Math.min(poll, Math.max(retryAfterMs, 0) + 1)
   }
 
-  #errorFor(answer: Answer): Error {
-    if (answer.kind === 'unavailable') {
-      if (answer.error instanceof StoreUnsafeError) return answer.error
-      return unavailableError(this.#store, `acquire ${JSON.stringify(this.#key.name)}`, answer.error)
+  #errorFor(failure: Failure): Error {
+    if (failure.kind === 'unavailable') {
+      if (failure.error instanceof StoreUnsafeError) return failure.error
+      return unavailableError(this.#store, `acquire ${JSON.stringify(this.#key.name)}`, failure.error)
     }
-    const { outcome } = answer
+    const { outcome } = failure
     const { name } = this.#key
     if (outcome.kind === 'not-ready') return notReadyError(this.#store, name, outcome)
     const waitedMs = Math.round(this.#now() - this.#startedAt)
-    const facts = { key: name, holder: this.#holder, waitedMs, attempts: this.#attempts }
-    return heldError(facts, this.#acquirer.holds(name))
+    const details = { key: name, holder: this.#holder, waitedMs, attempts: this.#attempts }
+    return heldError(details, this.#acquirer.holds(name))
   }
 
-  #report(result: Attempt): void {
-    reportAttempt(this.#wish.observers, result, () => ({
-      namespace: this.#key.namespace,
-      key: this.#key.name,
-      store: this.#store.name,
-      durationMs: this.#now() - this.#askedAt,
-      attempt: this.#attempts,
-    }))
+  #emitAttempt(result: AttemptResult): void {
+    emit(this.#options.observers, 'attempt', (): Extract<LeaseEvent, { type: 'attempt' }> => {
+      const common = {
+        namespace: this.#key.namespace,
+        key: this.#key.name,
+        store: this.#store.name,
+        durationMs: this.#now() - this.#attemptedAt,
+        attempt: this.#attempts,
+      }
+      if (result.kind === 'unavailable')
+        return { type: 'attempt', ...common, outcome: 'unavailable', error: result.error }
+      const { kind, ...details } = result.outcome
+      return { type: 'attempt', ...common, ...details, outcome: kind }
+    })
   }
 
-  #freshOwner(): Owner {
-    return new Owner(this.#key, this.#wish.environment.random.id())
+  #createOwner(): Owner {
+    return new Owner(this.#key, this.#options.environment.random.id())
   }
 
   #now(): number {
-    return this.#wish.environment.clock.now()
+    return this.#options.environment.clock.now()
   }
-}
-
-type Told = Extract<LeaseEvent, { readonly type: 'attempt' }>
-
-/** One question to the store, with its answer, as an event. `about` is called only if somebody listens. */
-export function reportAttempt(
-  observers: Observers,
-  result: Attempt,
-  about: () => Pick<Told, 'namespace' | 'key' | 'store' | 'durationMs' | 'attempt'>,
-): void {
-  emit(observers, 'attempt', () => {
-    if (result.kind === 'unavailable')
-      return { type: 'attempt', ...about(), outcome: 'unavailable', error: result.error }
-    const { kind, ...facts } = result.outcome
-    return { type: 'attempt', ...about(), ...facts, outcome: kind }
-  })
 }

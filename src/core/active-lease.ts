@@ -10,7 +10,7 @@ import type { LeaseCore, ReleaseResult } from './lease.js'
 import { lostError, releasedError, unavailableError } from './messages.js'
 import { type ResolvedAcquireOptions, resolveLife } from './options.js'
 import { LeaseRenewer, type RenewerEvents } from './renewer.js'
-import { listen, releaseWithRetry, type UnconfirmedRelease } from './store-call.js'
+import { releaseWithRetry, subscribeToHints, type UnconfirmedRelease } from './store-call.js'
 
 /** What a lease needs from its `Leases`. */
 export interface LeaseRegistry {
@@ -22,7 +22,7 @@ export interface LeaseRegistry {
   isClosed(): boolean
 }
 
-/** The working part of a lease: from its grant to its loss or release, and the clean-up after either. */
+/** The state machine behind a `Lease`, from the grant through loss or release to cleanup. */
 export class ActiveLease implements LeaseCore, RenewerEvents {
   readonly key: string
   readonly owner: string
@@ -30,12 +30,12 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   readonly scope: string
   readonly ttlMs: number
   readonly #store: Store
-  readonly #wish: ResolvedAcquireOptions
+  readonly #options: ResolvedAcquireOptions
   readonly #owner: Owner
   readonly #grant: Grant
-  readonly #keeper: LeaseRenewer
-  /** Made when somebody asks for the signal. */
-  #scope: LazyAbortController | undefined
+  readonly #renewer: LeaseRenewer
+  /** Created on the first access to `signal`. */
+  #abortController: LazyAbortController | undefined
   readonly #registry: LeaseRegistry
   /** The acquirer's async context. Abort listeners and observers run in it, whatever triggered them. */
   readonly #context = new AsyncResource('HoldfastLease')
@@ -44,18 +44,18 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   #lastError: unknown
   #endedAt = 0
   #release: Promise<ReleaseResult> | null = null
-  /** Made when somebody waits for it. */
-  #settled: Deferred | undefined
+  /** Created on the first access to `releaseStarted`. */
+  #releaseStarted: Deferred | undefined
   #retry: Promise<ReleaseResult> | null = null
   #unconfirmed: UnconfirmedRelease | null = null
   #maxHoldAt: number | undefined
-  #maxHold: Timer | undefined
-  #cleanUp: Timer | undefined
+  #maxHoldTimer: Timer | undefined
+  #cleanupTimer: Timer | undefined
   readonly #watch: Watch | undefined
 
   constructor(
     store: Store,
-    wish: ResolvedAcquireOptions,
+    options: ResolvedAcquireOptions,
     owner: Owner,
     grant: Grant,
     keepAlive: boolean,
@@ -64,47 +64,47 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
     this.key = owner.key.name
     this.owner = owner.owner
     this.fence = grant.fence
-    this.scope = wish.fenceScope
+    this.scope = options.fenceScope
     this.ttlMs = grant.ttlMs
     this.#store = store
-    this.#wish = wish
+    this.#options = options
     this.#owner = owner
     this.#grant = grant
     this.#registry = registry
-    const { clock } = wish.environment
-    const { ttlMs, lockDelayMs, fenceFloor } = wish
+    const { clock } = options.environment
+    const { ttlMs, lockDelayMs, fenceFloor } = options
     const held = { key: owner.key, owner: owner.owner, ttlMs, lockDelayMs, fence: grant.fence, fenceFloor }
-    this.#keeper = new LeaseRenewer(store, clock, held, wish, grant, this, keepAlive)
-    if (wish.maxHoldMs !== undefined) {
-      this.#maxHoldAt = grant.sentAt + wish.maxHoldMs
-      const left = Math.max(this.#maxHoldAt - clock.now(), 0)
-      this.#maxHold = clock.timer(left, () => this.look(), { keepAlive, prompt: true })
+    this.#renewer = new LeaseRenewer(store, clock, held, options, grant, this, keepAlive)
+    if (options.maxHoldMs !== undefined) {
+      this.#maxHoldAt = grant.sentAt + options.maxHoldMs
+      const delayMs = Math.max(this.#maxHoldAt - clock.now(), 0)
+      this.#maxHoldTimer = clock.timer(delayMs, () => this.checkExpiry(), { keepAlive, prompt: true })
     }
-    if (wish.heartbeat)
-      this.#watch = listen(store, held, () => this.#context.runInAsyncScope(() => this.#keeper.hint()))
-    emit(wish.observers, 'acquired', () => {
+    if (options.heartbeat)
+      this.#watch = subscribeToHints(store, held, () => this.#context.runInAsyncScope(() => this.#renewer.onHint()))
+    emit(options.observers, 'acquired', () => {
       const { waitedMs, attempts } = grant
-      return { type: 'acquired', ...this.#about(), waitedMs, attempts }
+      return { type: 'acquired', ...this.#eventFields(), waitedMs, attempts }
     })
   }
 
   get signal(): AbortSignal {
-    if (!this.#scope) {
-      this.#scope = new LazyAbortController()
-      if (this.#lost) this.#scope.abort(this.#lost)
+    if (!this.#abortController) {
+      this.#abortController = new LazyAbortController()
+      if (this.#lost) this.#abortController.abort(this.#lost)
     }
-    return this.#scope.realSignal()
+    return this.#abortController.realSignal()
   }
 
   get deadline(): number {
-    return this.#keeper.deadline
+    return this.#renewer.deadline
   }
 
-  /** Resolves when its holder lets go: the release has begun. */
-  get settled(): Promise<void> {
-    this.#settled ??= deferred()
-    if (this.#release) this.#settled.resolve()
-    return this.#settled.promise
+  /** Resolves when the first release begins. */
+  get releaseStarted(): Promise<void> {
+    this.#releaseStarted ??= deferred()
+    if (this.#release) this.#releaseStarted.resolve()
+    return this.#releaseStarted.promise
   }
 
   /** Set if the store did not confirm the release: the key may stay taken until its TTL ends. */
@@ -117,19 +117,19 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   }
 
   remainingMs(): number {
-    return this.#state === 'held' ? Math.max(this.#keeper.deadline - this.#now(), 0) : 0
+    return this.#state === 'held' ? Math.max(this.#renewer.deadline - this.#now(), 0) : 0
   }
 
-  look(): void {
-    if (this.#state === 'held') this.#keeper.look()
+  checkExpiry(): void {
+    if (this.#state === 'held') this.#renewer.checkExpiry()
     if (this.#maxHoldAt !== undefined && this.#now() >= this.#maxHoldAt) this.end('max-hold')
   }
 
   async renew(): Promise<void> {
-    this.look()
+    this.checkExpiry()
     if (this.#state === 'held') {
-      const error = await this.#context.runInAsyncScope(() => this.#keeper.renew())
-      this.look()
+      const error = await this.#context.runInAsyncScope(() => this.#renewer.renew())
+      this.checkExpiry()
       if (error !== null && this.#state === 'held')
         throw unavailableError(this.#store, `renew ${JSON.stringify(this.key)}`, error)
     }
@@ -137,20 +137,20 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   }
 
   setLife(life: Life): Promise<void> {
-    this.#keeper.setLife(resolveLife(this.#store, this.#wish, life))
+    this.#renewer.setLife(resolveLife(this.#store, this.#options, life))
     return this.renew()
   }
 
-  /** What a release that found nothing means: it was gone before, and nobody told us. */
-  get missing(): LeaseLostError {
-    return lostError(this.#facts('missing', 0))
+  /** Creates the error for a loss that was detected only when the release found no lease in the store. */
+  missingError(): LeaseLostError {
+    return lostError(this.#lossDetails('missing', 0))
   }
 
-  /** Ends the lease from our side; the store learns of it when the work has settled. */
+  /** Marks the lease as lost locally. The key stays locked in the store, so that the work has time to stop. */
   end(reason: LossReason): void {
     if (this.#state !== 'held') return
-    this.#keeper.stop()
-    this.ended(reason)
+    this.#renewer.stop()
+    this.onLost(reason)
   }
 
   /** Releases the lease, or retries a release that ended as `unknown`. */
@@ -165,12 +165,12 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   /** Returns the result of the first release, starting it if necessary. */
   releaseOnce(): Promise<ReleaseResult> {
     // Before the check below: this can run an abort listener, which may itself release the lease.
-    this.look()
+    this.checkExpiry()
     this.#release ??= this.#context.runInAsyncScope(() => this.#doRelease())
     return this.#release
   }
 
-  /** Cleans up after a loss that the caller is told about anyway. `close()` waits for it, but reports no failure. */
+  /** Releases a lease whose loss is already being reported. `close()` waits for this, but ignores a failure. */
   releaseInBackground(): void {
     this.#registry.track(this.releaseOnce())
     this.#registry.remove(this)
@@ -178,20 +178,20 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
 
   /** Emits no event: observers count on one `released` event for each `acquired` event. */
   async #retryRelease(previous: UnconfirmedRelease): Promise<ReleaseResult> {
-    const answer = await this.#sendRelease(this.#now(), true)
-    if (answer.kind === 'unknown') {
-      this.#unconfirmed = { ...answer, mayHaveLanded: answer.mayHaveLanded || previous.mayHaveLanded }
+    const result = await this.#sendRelease(this.#now(), true)
+    if (result.kind === 'unknown') {
+      this.#unconfirmed = { ...result, mayHaveExecuted: result.mayHaveExecuted || previous.mayHaveExecuted }
       this.#retry = null
       return 'unknown'
     }
     this.#unconfirmed = null
-    return previous.mayHaveLanded ? 'released' : resultOf(answer)
+    return previous.mayHaveExecuted ? 'released' : toReleaseResult(result)
   }
 
   #sendRelease(startedAt: number, wasHeld: boolean): Promise<ReleaseOutcome | UnconfirmedRelease> {
-    const { clock } = this.#wish.environment
-    const until = startedAt + 2 * this.#wish.callTimeoutMs
-    return releaseWithRetry(this.#store, clock, this.#owner, until, this.#wish, () => this.#keepMs(wasHeld))
+    const { clock } = this.#options.environment
+    const deadline = startedAt + 2 * this.#options.callTimeoutMs
+    return releaseWithRetry(this.#store, clock, this.#owner, deadline, this.#options, () => this.#keepMs(wasHeld))
   }
 
   async #doRelease(): Promise<ReleaseResult> {
@@ -201,98 +201,108 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
       this.#state = 'releasing'
       this.#endedAt = now
     }
-    this.#keeper.stop()
-    this.#maxHold?.cancel()
-    this.#cleanUp?.cancel()
+    this.#renewer.stop()
+    this.#maxHoldTimer?.cancel()
+    this.#cleanupTimer?.cancel()
     this.#watch?.close()
     this.#owner.retired = true
-    this.#settled?.resolve()
-    // Within two call time-outs in all: a renewal in flight first, then the release, then once more if time is left.
-    const renewal = this.#keeper.waitForRenewal()
+    this.#releaseStarted?.resolve()
+    // Waiting for a renewal in flight, the release and its retries share a budget of two call timeouts.
+    const renewal = this.#renewer.waitForRenewal()
     if (renewal) await renewal
-    const answer = await this.#sendRelease(now, wasHeld)
-    if (answer.kind === 'unknown') this.#unconfirmed = answer
-    const outcome = wasHeld ? resultOf(answer) : 'lost'
-    this.#keeper.dispose()
-    // It was gone before, and this is how we learn of it.
-    if (wasHeld && outcome === 'lost') this.#tellLost('missing', 0)
-    emit(this.#wish.observers, 'released', () => ({
+    const result = await this.#sendRelease(now, wasHeld)
+    if (result.kind === 'unknown') this.#unconfirmed = result
+    const outcome = wasHeld ? toReleaseResult(result) : 'lost'
+    this.#renewer.dispose()
+    // The store no longer had the lease, and no renewal had detected that.
+    if (wasHeld && outcome === 'lost') this.#emitLost('missing', 0)
+    emit(this.#options.observers, 'released', () => ({
       type: 'released',
-      ...this.#about(),
+      ...this.#eventFields(),
       outcome,
       heldForMs: this.#heldForMs(),
-      ...(answer.kind === 'unknown' && { error: answer.error }),
+      ...(result.kind === 'unknown' && { error: result.error }),
     }))
     this.#registry.remove(this)
     return outcome
   }
 
-  /** What must stay taken: the rest of the minimal hold, and after a loss the rest of the lock delay. */
+  /** Returns how long the key must stay locked: the rest of the minimum hold or, after a loss, of the lock delay. */
   #keepMs(wasHeld: boolean): number {
     const now = this.#now()
-    const minHold = this.#grant.answeredAt + this.#wish.minHoldMs - now
-    const lockDelay = wasHeld ? 0 : this.#endedAt + this.#wish.lockDelayMs - now
+    const minHold = this.#grant.receivedAt + this.#options.minHoldMs - now
+    const lockDelay = wasHeld ? 0 : this.#endedAt + this.#options.lockDelayMs - now
     return Math.max(0, Math.ceil(minHold), Math.ceil(lockDelay))
   }
 
-  /** The keeper tells of the end, of a renewal, and of one without a verdict. */
-  ended(reason: LossReason): void {
+  onLost(reason: LossReason): void {
     this.#state = 'lost'
     const now = this.#now()
-    this.#endedAt = reason === 'expired' ? this.#keeper.deadline : now
-    const lateByMs = Math.max(now - this.#keeper.deadline, 0)
-    this.#lost = lostError(this.#facts(reason, lateByMs), this.#lastError)
-    this.#maxHold?.cancel()
+    this.#endedAt = reason === 'expired' ? this.#renewer.deadline : now
+    const lateByMs = Math.max(now - this.#renewer.deadline, 0)
+    this.#lost = lostError(this.#lossDetails(reason, lateByMs), this.#lastError)
+    this.#maxHoldTimer?.cancel()
     this.#watch?.close()
     this.#context.runInAsyncScope(() => {
-      this.#armCleanUp()
-      this.#tellLost(reason, lateByMs)
-      this.#scope?.abort(this.#lost)
+      this.#scheduleCleanup()
+      this.#emitLost(reason, lateByMs)
+      this.#abortController?.abort(this.#lost)
     })
   }
 
-  #tellLost(reason: LossReason, lateByMs: number): void {
-    emit(this.#wish.observers, 'lost', () => ({ type: 'lost', ...this.#about(), ...this.#facts(reason, lateByMs) }))
+  #emitLost(reason: LossReason, lateByMs: number): void {
+    emit(this.#options.observers, 'lost', () => ({
+      type: 'lost',
+      ...this.#eventFields(),
+      ...this.#lossDetails(reason, lateByMs),
+    }))
   }
 
-  /** On a shared session the record would live on: tell the store when a TTL store would have freed it by itself. */
-  #armCleanUp(): void {
-    const { clock } = this.#wish.environment
+  /**
+   * Schedules the release of a lost lease for the time at which its TTL and lock delay end. A session-based store would
+   * otherwise keep it for as long as the shared session lasts.
+   */
+  #scheduleCleanup(): void {
+    const { clock } = this.#options.environment
     const freedAt =
-      this.#keeper.deadline + this.ttlMs * this.#wish.driftRatio + this.#wish.marginMs + this.#wish.lockDelayMs
-    this.#cleanUp = clock.timer(Math.max(freedAt - clock.now(), 0), () => void this.release(), { prompt: true })
+      this.#renewer.deadline +
+      this.ttlMs * this.#options.driftRatio +
+      this.#options.marginMs +
+      this.#options.lockDelayMs
+    this.#cleanupTimer = clock.timer(Math.max(freedAt - clock.now(), 0), () => void this.release(), { prompt: true })
   }
 
-  renewed(latencyMs: number): void {
+  onRenewed(latencyMs: number): void {
     this.#lastError = undefined
-    emit(this.#wish.observers, 'renewed', () => ({ type: 'renewed', ...this.#about(), latencyMs }))
+    emit(this.#options.observers, 'renewed', () => ({ type: 'renewed', ...this.#eventFields(), latencyMs }))
   }
 
-  atRisk(error: unknown): void {
+  onAtRisk(error: unknown): void {
     this.#lastError = error
-    emit(this.#wish.observers, 'at-risk', () => ({
+    emit(this.#options.observers, 'at-risk', () => ({
       type: 'at-risk',
-      ...this.#about(),
+      ...this.#eventFields(),
       remainingMs: this.remainingMs(),
       error,
     }))
   }
 
   #now(): number {
-    return this.#wish.environment.clock.now()
+    return this.#options.environment.clock.now()
   }
 
   #heldForMs(): number {
     return (this.#endedAt || this.#now()) - this.#grant.sentAt
   }
 
-  #facts(reason: LossReason, lateByMs: number) {
+  #lossDetails(reason: LossReason, lateByMs: number) {
     return { key: this.key, fence: this.fence, reason, heldForMs: this.#heldForMs(), lateByMs }
   }
 
-  #about() {
-    return { namespace: this.#wish.namespace, key: this.key, store: this.#store.name, fence: this.fence }
+  #eventFields() {
+    return { namespace: this.#options.namespace, key: this.key, store: this.#store.name, fence: this.fence }
   }
 }
 
-const resultOf = ({ kind }: ReleaseOutcome | UnconfirmedRelease): ReleaseResult => (kind === 'absent' ? 'lost' : kind)
+const toReleaseResult = ({ kind }: ReleaseOutcome | UnconfirmedRelease): ReleaseResult =>
+  kind === 'absent' ? 'lost' : kind

@@ -1,15 +1,15 @@
-/** How far to trust a grant: the holder stops believing before the store can give the key to another. */
+/** Safety margins that make a lease expire for its holder before the store can grant the key again. */
 export interface Validity {
-  /** How far the store's clock rate and ours may differ; 0.01 is 10 times what real oscillators do. */
+  /** The largest relative difference between the store's clock rate and the local one. See `DEFAULTS.driftRatio`. */
   readonly driftRatio: number
-  /** Timer granularity, in ms. */
+  /** An allowance for timer granularity. */
   readonly marginMs: number
 }
 
 /**
- * The moment on our clock at which a grant ends: counted from before the request was sent, because the store may have
- * executed it at once and the answer may have taken long (I1). The arithmetic is that of the Redlock article's
- * MIN_VALIDITY, taken at the send instead of the receipt.
+ * Returns the local time at which a lease expires (invariant I1). The TTL counts from when the request was sent,
+ * because the store may have executed it immediately even if the response was slow. This is the Redlock article's
+ * MIN_VALIDITY, expressed as a point in time.
  */
 export function deadlineOf(sentAtMs: number, grantedTtlMs: number, validity: Validity): number {
   return sentAtMs + grantedTtlMs * (1 - validity.driftRatio) - validity.marginMs

@@ -1,15 +1,15 @@
 import { channel } from 'node:diagnostics_channel'
 import type { LossReason } from '../store.js'
-import { errorMessage } from './messages.js'
+import { errorMessage } from '../util/error-message.js'
 
-interface About {
+interface EventBase {
   readonly namespace: string
   readonly key: string
   readonly store: string
 }
 
-/** The facts that metrics and logs are made of. Durations in ms. The key is there for people; never make it a label. */
-export type LeaseEvent = About &
+/** A lease event for logs and metrics. Avoid `key` as a metric label: the number of keys is unbounded. */
+export type LeaseEvent = EventBase &
   (
     | {
         readonly type: 'attempt'
@@ -29,14 +29,14 @@ export type LeaseEvent = About &
       }
     | { readonly type: 'acquired'; readonly fence: bigint; readonly waitedMs: number; readonly attempts: number }
     | { readonly type: 'renewed'; readonly fence: bigint; readonly latencyMs: number }
-    /** A renewal gave no verdict: still held, at risk. */
+    /** A renewal failed or timed out. The lease is still valid for `remainingMs`. */
     | { readonly type: 'at-risk'; readonly fence: bigint; readonly remainingMs: number; readonly error: unknown }
     | {
         readonly type: 'lost'
         readonly fence: bigint
         readonly reason: LossReason
         readonly heldForMs: number
-        /** How long after its deadline the loss was noticed: the process was blocked, paused or asleep that long. */
+        /** How long after the deadline the loss was detected, because the process was blocked, paused or suspended. */
         readonly lateByMs: number
       }
     | {
@@ -51,10 +51,9 @@ export type LeaseEvent = About &
 
 export type LeaseEventType = LeaseEvent['type']
 export type Observe = (event: LeaseEvent) => void
-/** Those who listen now. */
 export type Observers = ReadonlySet<Observe>
 
-/** `node:diagnostics_channel` names: `holdfast:` and the event's type. */
+/** Each event is also published on the diagnostics channel `holdfast:<type>`. */
 const channels = {
   attempt: channel('holdfast:attempt'),
   acquired: channel('holdfast:acquired'),
@@ -65,22 +64,22 @@ const channels = {
 } as const satisfies Record<LeaseEventType, unknown>
 
 /**
- * Tells whoever listens; `make` is called only if someone does. An observer that throws or rejects changes nothing for
- * the lease: its error becomes a process warning.
+ * Publishes an event. `createEvent` is called only if there is a listener. An error in an observer becomes a process
+ * warning and does not affect the lease.
  */
 export function emit<T extends LeaseEventType>(
   observers: Observers,
   type: T,
-  make: () => LeaseEvent & { readonly type: T },
+  createEvent: () => LeaseEvent & { readonly type: T },
 ): void {
-  const listeners = channels[type]
-  if (observers.size === 0 && !listeners.hasSubscribers) return
-  const event = make()
-  listeners.publish(event)
-  // Who comes or goes meanwhile hears of the next event, or of no more.
+  const eventChannel = channels[type]
+  if (observers.size === 0 && !eventChannel.hasSubscribers) return
+  const event = createEvent()
+  eventChannel.publish(event)
+  // Iterate over a copy, so that adding or removing an observer takes effect with the next event.
   for (const observe of [...observers]) {
     try {
-      // Typed to return nothing, but an async function is accepted for that: its rejection must not end the process.
+      // TypeScript accepts an async function as an observer. Its rejection must not crash the process.
       const pending: unknown = observe(event)
       if (pending instanceof Promise) pending.catch(warn)
     } catch (error) {
@@ -89,4 +88,4 @@ export function emit<T extends LeaseEventType>(
   }
 }
 
-const warn = (error: unknown): void => process.emitWarning(`an observer of holdfast threw: ${errorMessage(error)}`)
+const warn = (error: unknown): void => process.emitWarning(`a holdfast observer threw: ${errorMessage(error)}`)

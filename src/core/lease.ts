@@ -3,7 +3,7 @@ import type { LeaseLostError } from '../errors.js'
 import type { Life } from '../store.js'
 import { releasedError } from './messages.js'
 
-/** What a lease needs from its `Leases`; see `active-lease.ts` for the working part. */
+/** The internal state behind a `Lease`, implemented by `ActiveLease`. */
 export interface LeaseCore {
   readonly key: string
   readonly owner: string
@@ -12,8 +12,8 @@ export interface LeaseCore {
   readonly ttlMs: number
   readonly signal: AbortSignal
   remainingMs(): number
-  /** Looks at the clock and ends the lease if its time is over. */
-  look(): void
+  /** Reads the clock and ends the lease if its deadline or maximum hold time has passed. */
+  checkExpiry(): void
   readonly lost: LeaseLostError | null
   renew(): Promise<void>
   setLife(life: Life): Promise<void>
@@ -21,24 +21,27 @@ export interface LeaseCore {
 }
 
 /**
- * `released`: the store freed it for us · `lost`: it was no longer ours · `unknown`: asked, no answer; it may linger up
- * to its TTL.
+ * The result of a release.
+ *
+ * - `released`: the store released the lease.
+ * - `lost`: the lease had already been lost.
+ * - `unknown`: the store did not confirm the release, so the key may stay locked until its TTL expires.
  */
 export type ReleaseResult = 'released' | 'lost' | 'unknown'
 
 /**
- * A lease that was granted. The work it protects must stop when `signal` aborts, and should look at `held` (or call
- * `assertHeld()`) right before each effect: after a pause, code runs before any timer can.
+ * A granted lease. The protected work must stop when `signal` aborts. It should also check `held` or call
+ * `assertHeld()` immediately before each side effect, because after a process pause, code resumes before timers fire.
  *
- * The dangerous case: between a check and the effect that follows it the process may be paused for any time. Where
- * that matters, give `fence` to the resource (`holdfast/fencing`).
+ * The process can still be paused between the check and the side effect. If that matters, have the resource verify
+ * `fence` (see `holdfast/fencing`).
  */
 export class Lease implements AsyncDisposable {
   /** The key, without its namespace. */
   readonly key: string
-  /** Greater than every earlier fence of this key in this store. */
+  /** The fencing token. It is greater than every earlier token for this key in this store. */
   readonly fence: bigint
-  /** Which store the fence comes from: `fenceScope` of the options. Fences of different stores do not compare. */
+  /** The `fenceScope` option, which names the store. Fencing tokens from different stores are not comparable. */
   readonly scope: string
   /** The TTL that the store granted, in ms. */
   readonly ttlMs: number
@@ -52,25 +55,25 @@ export class Lease implements AsyncDisposable {
     this.#core = core
   }
 
-  /** The secret that proves ownership to the store: fresh for each lease, hidden from `util.inspect` and JSON. */
+  /** The secret token that proves ownership to the store. It is omitted from `util.inspect` and JSON output. */
   get owner(): string {
     return this.#core.owner
   }
 
   /** Aborts once, when the lease is lost or its deadline passes; `reason` is a {@link LeaseLostError}. */
   get signal(): AbortSignal {
-    this.#core.look()
+    this.#core.checkExpiry()
     return this.#core.signal
   }
 
-  /** Reads the clock now, time in suspend included. False from the deadline on, and after a release. */
+  /** Whether the lease is still valid. Each access reads the clock, counting time in system suspend. */
   get held(): boolean {
     return this.remainingMs > 0
   }
 
-  /** Milliseconds until the deadline, as of now; 0 when it is not held. */
+  /** The time until the lease's deadline, or 0 if it was lost or released. */
   get remainingMs(): number {
-    this.#core.look()
+    this.#core.checkExpiry()
     return this.#core.remainingMs()
   }
 
@@ -81,27 +84,27 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * A manual heartbeat (with `heartbeat: false`): restores the whole TTL, counted from now.
-   * @throws {LeaseLostError} when it is lost · {@link StoreUnavailableError} when the store gave no verdict: the old
-   * deadline stands.
+   * Renews the lease for a full TTL from now. Needed only with `heartbeat: false`.
+   * @throws {LeaseLostError} if the lease was lost or released.
+   * @throws {StoreUnavailableError} if the renewal failed. The previous deadline still applies.
    */
   renew(): Promise<void> {
     return this.#core.renew()
   }
 
   /**
-   * Work has moved to other processes: from now on, whose death may free the lease early (`life` of the options). A
-   * manual heartbeat that says so; where it gets no answer, the next one does. With a `lockDelayMs` or a `minHoldMs` no
-   * death frees it, whatever is said here.
-   * @throws {LeaseLostError} · {@link StoreUnavailableError} as `renew`.
+   * Changes the processes whose exit may free the lease early (the `life` option). The change is sent with an immediate
+   * renewal and, if that fails, with the next one. It has no effect with `lockDelayMs` or `minHoldMs`, because such a
+   * lease is never freed early.
+   * @throws The same errors as {@link renew}.
    */
   async setLife(life: Life): Promise<void> {
     return this.#core.setLife(life)
   }
 
   /**
-   * Idempotent. Never throws because of loss. Settles within two call timeouts. If the result was `unknown`, another
-   * call sends the release again.
+   * Releases the lease and resolves within two call timeouts. Idempotent, and does not throw if the lease was lost. If
+   * the result was `unknown`, another call sends the release again.
    */
   release(): Promise<ReleaseResult> {
     return this.#core.release()
@@ -111,7 +114,7 @@ export class Lease implements AsyncDisposable {
     await this.release()
   }
 
-  /** Without the owner; the fence as text, because JSON has no integers beyond 2^53. */
+  /** Omits the owner token. The fencing token becomes a string, because JSON numbers lose precision above 2^53. */
   toJSON(): Record<string, unknown> {
     const { key, fence, scope, ttlMs, remainingMs } = this
     return { key, fence: String(fence), ...(scope !== '' && { scope }), ttlMs, remainingMs }

@@ -1,4 +1,4 @@
-import { AcquireTimeoutError, LeaseError, StoreUnavailableError, StoreUnsafeError } from '../errors.js'
+import { AcquireTimeoutError, LeaseError, StoreUnsafeError } from '../errors.js'
 import { inRootContext } from '../runtime/async-context.js'
 import { sleep } from '../runtime/environment.js'
 import type { Holding, Key, RevokeOutcome, Store } from '../store.js'
@@ -6,10 +6,16 @@ import { CallContext, LazyAbortController, onAbort } from '../util/cancellation.
 import * as check from '../util/validate.js'
 import { type Acquirer, Acquisition } from './acquisition.js'
 import { ActiveLease, type LeaseRegistry } from './active-lease.js'
-import { callWithTimeout, type Owner } from './attempt.js'
+import type { Owner } from './attempt.js'
 import type { Observe } from './events.js'
 import { Lease, type ReleaseResult } from './lease.js'
-import { lingeringError, listUnsupportedError, lostWithResult, unavailableError } from './messages.js'
+import {
+  listUnsupportedError,
+  lostWithResult,
+  unavailableError,
+  unconfirmedReleaseError,
+  unreleasedKeysError,
+} from './messages.js'
 import {
   type AcquireMode,
   type AcquireOptions,
@@ -20,23 +26,39 @@ import {
   type Settings,
   type TryAcquireOptions,
 } from './options.js'
-import { releaseWithRetry } from './store-call.js'
+import { callWithTimeout, releaseWithRetry } from './store-call.js'
 
-/** How many `Leases` use a store: the last one to close closes it. */
-const users = new WeakMap<Store, number>()
+/** The function that `run()` executes while it holds the lease. It should stop when `lease.signal` aborts. */
+export type Work<T> = (lease: Lease) => T | PromiseLike<T>
+
+/** The number of open `Leases` instances for each store. The last one to close also closes the store. */
+const storeRefCounts = new WeakMap<Store, number>()
 
 /**
- * Leases over a store. One `Leases` per store and process is enough; `close()` also closes the store, once the last
- * `Leases` made from it is closed (the store closes what it opened, never the client that it was given; a wrapper closes the store that it wraps).
+ * Creates a lease manager for a store. One instance per store and process is enough.
+ *
+ * Closing the last instance that uses a store also closes the store, and any store that it wraps. A client that you
+ * passed to the store stays open.
+ *
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { sqliteStore } from 'holdfast/sqlite'
+ *
+ * const leases = createLeases(sqliteStore({ path: 'leases.db' }), { ttlMs: 30_000 })
+ * await leases.run('report', (lease) => console.log(`fencing token: ${lease.fence}`))
+ * await leases.close()
+ * ```
  */
 export function createLeases(store: Store, options: LeasesOptions = {}): Leases {
   return new Leases(store, options)
 }
 
+/** Acquires, renews and inspects the leases of one namespace. Created by {@link createLeases}. */
 export class Leases implements AsyncDisposable {
   readonly #store: Store
   readonly #settings: Settings
-  readonly #wishes: OptionsResolver
+  readonly #optionsResolver: OptionsResolver
   readonly #observers = new Set<Observe>()
   readonly #active = new Set<ActiveLease>()
   /** The most recently granted lease of each key in `#active`. */
@@ -44,9 +66,9 @@ export class Leases implements AsyncDisposable {
   readonly #waiting = new Map<Acquisition, Promise<unknown>>()
   readonly #background = new Set<Promise<unknown>>()
   readonly #acquirer: Acquirer = {
-    retire: (owner, wish) => this.#retire(owner, wish),
+    retire: (owner, options) => this.#retire(owner, options),
     holds: (name) => (this.#latestByKey.get(name)?.remainingMs() ?? 0) > 0,
-    reached: false,
+    storeHasResponded: false,
   }
   readonly #registry: LeaseRegistry = {
     remove: (lease) => {
@@ -60,7 +82,7 @@ export class Leases implements AsyncDisposable {
     isClosed: () => this.#drained,
   }
   readonly #unsubscribeWarnings: (() => void) | undefined
-  #closing: LeaseError | null = null
+  #closedError: LeaseError | null = null
   #drained = false
   #closed: Promise<void> | null = null
 
@@ -68,35 +90,62 @@ export class Leases implements AsyncDisposable {
   constructor(store: Store, options: LeasesOptions) {
     this.#store = store
     this.#settings = resolveSettings(store, options, this.#observers)
-    this.#wishes = new OptionsResolver(store, this.#settings, options)
+    this.#optionsResolver = new OptionsResolver(store, this.#settings, options)
     if (options.observe) this.observe(options.observe)
     this.#unsubscribeWarnings = store.onWarning?.(({ code, message }) => this.#settings.warn(code, message, message))
-    users.set(store, (users.get(store) ?? 0) + 1)
+    storeRefCounts.set(store, (storeRefCounts.get(store) ?? 0) + 1)
   }
 
   /**
-   * One attempt: the lease, or `null` when another holds it or waits in line before us.
-   * @throws {StoreUnavailableError} when there is no verdict; it never means "free" or "held".
+   * Makes one attempt to acquire the key. Resolves with `null` if it is held or other waiters are queued for it.
+   * @throws {StoreUnavailableError} if the store call failed. The key may be either free or held.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await using lease = await leases.tryAcquire('report')
+   * console.log(lease ? 'acquired' : 'already running')
+   * ```
    */
   tryAcquire(key: string, options?: TryAcquireOptions): Promise<Lease | null> {
-    return this.#acquire(key, options, 'tries').then(asLease, nullWhenHeld)
+    return this.#acquire(key, options, 'try').then(asLease, nullWhenHeld)
   }
 
   /**
-   * Waits for its turn, `waitMs` at most (default `Infinity`); also for a store that has answered this `Leases` before and is away now. One that was
-   * never reached is an error at once, or within some seconds where it says nothing at all.
-   * @throws {AcquireTimeoutError} held to the end of the wait · {@link StoreUnavailableError} no verdict ·
-   * `signal.reason` when cancelled.
+   * Acquires the key, waiting up to `waitMs` (default `Infinity`). The wait continues through an outage if the store
+   * has responded to an earlier acquisition. Otherwise it fails immediately, or after a few seconds of timeouts.
+   * @throws {AcquireTimeoutError} if the key is still held when the wait ends.
+   * @throws {StoreUnavailableError} if the store is unavailable or not ready.
+   * @throws `signal.reason` if the acquisition is cancelled.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await using lease = await leases.acquire('report', { waitMs: 5_000 })
+   * lease.assertHeld()
+   * ```
    */
   acquire(key: string, options?: AcquireOptions): Promise<Lease> {
-    return this.#acquire(key, options, 'waits').then(asLease)
+    return this.#acquire(key, options, 'wait').then(asLease)
   }
 
   /**
-   * Acquires, works, releases; resolves with what `work` returns. If the work throws, its error is what you get,
-   * always (a failed release is attached to it as `releaseError`). Work that releases its lease itself and goes on is no
-   * longer protected, by its own choice.
-   * @throws {LeaseLostError} when the lease was lost, even if the work returned; its value is then `result`.
+   * Acquires the key, calls `work`, releases the lease and resolves with the result of `work`. If `work` throws, its
+   * error is rethrown, with any release failure attached as `releaseError`. If `work` releases the lease itself, the
+   * rest of it runs unprotected.
+   * @throws {LeaseLostError} if the lease was lost, even though `work` returned. The return value is in `result`.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.run('sync', { waitMs: 5_000 }, ({ signal }) => fetch('https://example.com/sync', { signal }))
+   * ```
    */
   run<T>(key: string, work: Work<T>): Promise<T>
   run<T>(key: string, options: AcquireOptions, work: Work<T>): Promise<T>
@@ -110,72 +159,70 @@ export class Leases implements AsyncDisposable {
         'run() ignores arguments after the work function. Pass the options first: run(key, options, work).',
       )
     }
-    return underLease(await this.#acquire(key, options, 'waits', true), work as Work<T>)
+    return runWithLease(await this.#acquire(key, options, 'wait', true), work as Work<T>)
   }
 
-  /** Who holds it, for people; never for decisions: the answer is old when it arrives. */
+  /** Returns the current lease on the key, or `null`. For display only: the result may already be out of date. */
   async inspect(key: string): Promise<Holding | null> {
-    const ref = this.#key(key)
+    const ref = this.#resolveKey(key)
     return this.#call(`inspect ${JSON.stringify(key)}`, (call) => this.#store.inspect(ref, call))
   }
 
-  /** Everything held in this namespace whose name starts with `prefix`. */
+  /** Lists the leases in this namespace whose keys start with `prefix`. */
   async *list(prefix = ''): AsyncGenerator<Holding, void, undefined> {
     if (typeof prefix !== 'string')
       throw new TypeError(`prefix must be a string, but got ${check.describeValue(prefix)}`)
-    this.#refuseWhenClosed()
-    const scope = new CallContext()
-    const holdings = inRootContext(() => this.#store.list?.(this.#settings.namespace, prefix, scope))
+    this.#assertOpen()
+    const call = new CallContext()
+    const holdings = inRootContext(() => this.#store.list?.(this.#settings.namespace, prefix, call))
     if (!holdings) throw listUnsupportedError(this.#store)
     const iterator = holdings[Symbol.asyncIterator]()
     try {
       for (;;) {
-        const step = await this.#call('list leases', () => iterator.next())
-        if (step.done) return
-        yield step.value
+        const item = await this.#call('list leases', () => iterator.next())
+        if (item.done) return
+        yield item.value
       }
     } finally {
-      scope.abort()
+      call.abort()
       inRootContext(() => iterator.return?.().catch(() => {}))
     }
   }
 
   /**
-   * An operator's hand. Plain: its holder is told and its renewals are refused; the key stays taken until it lets go
-   * or its TTL (and lock delay) ends. With `force` the key is free at once.
-   * The dangerous case: after `force` the old holder may still be working, and exclusion is the operator's risk.
+   * Revokes the current lease on the key. The holder is notified and its renewals are rejected, but the key stays
+   * locked until the holder releases it or its TTL and lock delay expire.
+   *
+   * `force` frees the key immediately. This can break mutual exclusion, because the holder may still be working.
    */
   async revoke(key: string, options: { readonly force?: boolean } = {}): Promise<RevokeOutcome> {
     check.knownOptions('revoke', options, ['force'])
     const { force = false } = options
     check.boolean('force', force)
-    const ref = this.#key(key)
+    const ref = this.#resolveKey(key)
     const revoke = this.#store.revoke?.bind(this.#store)
     if (!revoke) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot revoke leases`)
     return this.#call(`revoke ${JSON.stringify(key)}`, (call) => revoke(ref, { force }, call))
   }
 
-  /**
-   * Calls `listener` with every event from now on, as `createLeases({ observe })` does from the start. Gives a function
-   * that ends this.
-   */
+  /** Calls `listener` with every later event. Returns a function that unsubscribes. */
   observe(listener: Observe): () => void {
     check.callable('listener', listener)
-    // One function may be given twice, and each time is ended by itself.
+    // A wrapper keeps two subscriptions of the same function independent.
     const observer: Observe = (event) => listener(event)
     this.#observers.add(observer)
     return () => void this.#observers.delete(observer)
   }
 
-  /** The keys whose leases are held right now; reads the clock. */
+  /** Returns the keys on which this instance holds an unexpired lease. */
   heldKeys(): string[] {
     return [...this.#active].flatMap((lease) => (lease.remainingMs() > 0 ? [lease.key] : []))
   }
 
   /**
-   * Cancels waits, aborts the signals of held leases (reason `closed`), waits for their holders to release them, each
-   * at most until its deadline, releases what is left, and closes the store. Idempotent.
-   * @throws {StoreUnavailableError} listing the leases that could not be released; they may linger up to their TTL.
+   * Cancels pending acquisitions and aborts the signal of every held lease with reason `closed`. Waits for each lease
+   * to be released or to reach its deadline, releases the remaining ones, and closes the store. Idempotent.
+   * @throws {StoreUnavailableError} if some leases could not be released. They may stay locked until their TTL expires.
    */
   close(): Promise<void> {
     this.#closed ??= this.#doClose()
@@ -187,51 +234,54 @@ export class Leases implements AsyncDisposable {
   }
 
   async #doClose(): Promise<void> {
-    this.#closing = new LeaseError('ERR_LEASE_CLOSED', 'this Leases was closed')
-    for (const acquisition of [...this.#waiting.keys()]) acquisition.cancel(this.#closing)
+    this.#closedError = new LeaseError(
+      'ERR_LEASE_CLOSED',
+      'this Leases instance was closed; create a new one with createLeases()',
+    )
+    for (const acquisition of [...this.#waiting.keys()]) acquisition.cancel(this.#closedError)
     await Promise.allSettled(this.#waiting.values())
-    const unknown: string[] = []
+    const unreleased: string[] = []
     const { clock } = this.#settings.environment
     await Promise.all(
       [...this.#active].map(async (lease) => {
         lease.end('closed')
-        const settled = new LazyAbortController()
-        void lease.settled.then(() => settled.abort())
-        await sleep(clock, lease.deadline - clock.now(), { signal: settled, keepAlive: true })
+        const releaseStarted = new LazyAbortController()
+        void lease.releaseStarted.then(() => releaseStarted.abort())
+        await sleep(clock, lease.deadline - clock.now(), { signal: releaseStarted, keepAlive: true })
         await lease.releaseOnce()
-        if (lease.unconfirmed) unknown.push(lease.key)
+        if (lease.unconfirmed) unreleased.push(lease.key)
       }),
     )
     while (this.#background.size > 0) await Promise.all(this.#background)
     this.#drained = true
     this.#unsubscribeWarnings?.()
-    const left = (users.get(this.#store) ?? 1) - 1
-    users.set(this.#store, left)
-    if (left === 0) await inRootContext(() => this.#store.close())
-    if (unknown.length > 0) throw lingeringError(unknown)
+    const refCount = (storeRefCounts.get(this.#store) ?? 1) - 1
+    storeRefCounts.set(this.#store, refCount)
+    if (refCount === 0) await inRootContext(() => this.#store.close())
+    if (unreleased.length > 0) throw unreleasedKeysError(unreleased)
   }
 
   async #acquire(
     name: string,
-    options: AcquireOptions | undefined,
-    way: AcquireMode,
+    overrides: AcquireOptions | undefined,
+    mode: AcquireMode,
     keepAlive = false,
   ): Promise<ActiveLease> {
-    const wish = this.#wishes.of(options, way)
-    const key = this.#key(name)
-    wish.signal?.throwIfAborted()
-    const acquisition = new Acquisition(this.#store, wish, key, this.#acquirer)
-    const stop = wish.signal && onAbort(wish.signal, () => acquisition.cancel(wish.signal?.reason))
+    const options = this.#optionsResolver.resolve(overrides, mode)
+    const key = this.#resolveKey(name)
+    options.signal?.throwIfAborted()
+    const acquisition = new Acquisition(this.#store, options, key, this.#acquirer)
+    const stop = options.signal && onAbort(options.signal, () => acquisition.cancel(options.signal?.reason))
     const acquired = acquisition.run()
     this.#waiting.set(acquisition, acquired)
     try {
       const { owner, grant } = await acquired
-      // Cancelled between the grant and this line: as if it had never been granted.
+      // The acquisition may have been cancelled after the grant, but before this function resumed.
       if (acquisition.cancelled.aborted) {
-        this.#retire(owner, wish)
+        this.#retire(owner, options)
         throw acquisition.cancelled.reason
       }
-      const active = new ActiveLease(this.#store, wish, owner, grant, keepAlive, this.#registry)
+      const active = new ActiveLease(this.#store, options, owner, grant, keepAlive, this.#registry)
       this.#active.add(active)
       this.#latestByKey.set(name, active)
       return active
@@ -241,28 +291,28 @@ export class Leases implements AsyncDisposable {
     }
   }
 
-  /** Gives back, in the background, a claim that nobody will use. */
-  #retire(owner: Owner, wish: ResolvedAcquireOptions): void {
+  /** Marks the owner token as retired and releases it in the background. */
+  #retire(owner: Owner, options: ResolvedAcquireOptions): void {
     owner.retired = true
     const { clock } = this.#settings.environment
-    this.#registry.track(releaseWithRetry(this.#store, clock, owner, clock.now() + 2 * wish.callTimeoutMs, wish))
+    this.#registry.track(releaseWithRetry(this.#store, clock, owner, clock.now() + 2 * options.callTimeoutMs, options))
   }
 
-  #key(name: string): Key {
+  #resolveKey(name: string): Key {
     check.key(name)
-    this.#refuseWhenClosed()
+    this.#assertOpen()
     return { namespace: this.#settings.namespace, name }
   }
 
-  #refuseWhenClosed(): void {
-    if (this.#closing) throw this.#closing
+  #assertOpen(): void {
+    if (this.#closedError) throw this.#closedError
   }
 
-  async #call<T>(what: string, op: (call: CallContext) => Promise<T>): Promise<T> {
+  async #call<T>(action: string, operation: (call: CallContext) => Promise<T>): Promise<T> {
     const { environment, callTimeoutMs } = this.#settings
-    const answer = await callWithTimeout(environment.clock, callTimeoutMs, op)
-    if ('value' in answer) return answer.value
-    throw answer.error instanceof StoreUnsafeError ? answer.error : unavailableError(this.#store, what, answer.error)
+    const result = await callWithTimeout(environment.clock, callTimeoutMs, operation)
+    if ('value' in result) return result.value
+    throw result.error instanceof StoreUnsafeError ? result.error : unavailableError(this.#store, action, result.error)
   }
 }
 
@@ -273,42 +323,35 @@ function nullWhenHeld(error: unknown): null {
   throw error
 }
 
-/** What `run` protects. It should stop when `lease.signal` aborts. */
-export type Work<T> = (lease: Lease) => T | PromiseLike<T>
-
-/** Works, then releases. Success is never reported for work that was not protected to its end (I13). */
-export async function underLease<T>(active: ActiveLease, work: Work<T>): Promise<T> {
+/** Runs the work and releases the lease. Never reports success if the lease was lost meanwhile (invariant I13). */
+async function runWithLease<T>(active: ActiveLease, work: Work<T>): Promise<T> {
   let result: T
   try {
     result = await work(new Lease(active))
   } catch (error) {
-    attach(error, await finish(active), active)
+    attachReleaseError(error, await releaseAfterWork(active), active)
     throw error
   }
-  const outcome = await finish(active)
-  if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missing, result)
+  const outcome = await releaseAfterWork(active)
+  if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missingError(), result)
   return result
 }
 
 /** The store's reply cannot change the result for a lease that is already lost, so the caller does not wait for it. */
-function finish(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
-  active.look()
+function releaseAfterWork(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
+  active.checkExpiry()
   if (!active.lost) return active.releaseOnce()
   active.releaseInBackground()
   return 'lost'
 }
 
-/** The work's own error is what the caller gets; what happened to the lease is attached, never put in its place. */
-function attach(error: unknown, outcome: ReleaseResult, lease: ActiveLease): void {
+/** Records a lost lease or failed release on the work's error, which the caller must receive unreplaced. */
+function attachReleaseError(error: unknown, outcome: ReleaseResult, lease: ActiveLease): void {
   if (outcome === 'released' || typeof error !== 'object' || error === null || !Object.isExtensible(error)) return
-  const releaseError = outcome === 'lost' ? (lease.lost ?? lease.missing) : lingering(lease)
+  const releaseError =
+    outcome === 'lost'
+      ? (lease.lost ?? lease.missingError())
+      : unconfirmedReleaseError(lease.key, lease.unconfirmed?.error)
   if (error === releaseError || 'releaseError' in error) return
   Object.defineProperty(error, 'releaseError', { value: releaseError, configurable: true, writable: true })
 }
-
-const lingering = ({ key, unconfirmed }: ActiveLease) =>
-  new StoreUnavailableError(
-    `no answer to the release of ${JSON.stringify(key)}: it may linger up to its TTL`,
-    {},
-    { cause: unconfirmed?.error },
-  )

@@ -1,20 +1,22 @@
+/** Builds the errors that the core reports to its callers. */
 import { AcquireTimeoutError, LeaseError, LeaseLostError, StoreError, StoreUnavailableError } from '../errors.js'
 import type { LossReason, Store } from '../store.js'
+import { errorMessage, stripLocation } from '../util/error-message.js'
 import { forAudience, formatMs } from '../util/message-style.js'
 
-/** The words of errors that are made in more than one place. */
+export { errorMessage }
 
-export const errorMessage = (error: unknown): string => (error instanceof Error ? error.message : String(error))
+/** A loss that is detected less than this long after the deadline is ordinary timer jitter. */
+const MIN_REPORTED_DELAY_MS = 20
 
-/** Where a store is, for people. */
-export const storeLocation = (store: Store): string => store.location ?? store.name
+const storeLocation = (store: Store): string => store.location ?? store.name
 
-export function unavailableError(store: Store, what: string, error: unknown): StoreUnavailableError {
-  const [place, text] = [storeLocation(store), errorMessage(error)]
-  // Some stores say themselves where they are; once is enough.
-  const why = text.startsWith(place) ? text.slice(place.length).replace(/^:? /, '') : text
-  const { errors } = error instanceof StoreError ? error : { errors: [] }
-  return new StoreUnavailableError(`${place} could not ${what}: ${why}`, { errors }, { cause: error })
+/** Wraps the error of a failed store call. `action` completes the phrase "could not ...". */
+export function unavailableError(store: Store, action: string, cause: unknown): StoreUnavailableError {
+  const location = storeLocation(store)
+  const reason = stripLocation(errorMessage(cause), location)
+  const errors = cause instanceof StoreError ? cause.errors : []
+  return new StoreUnavailableError(`${location} could not ${action}: ${reason}`, { errors }, { cause })
 }
 
 export function notReadyError(
@@ -23,54 +25,58 @@ export function notReadyError(
   { why, retryAfterMs }: { readonly why: string; readonly retryAfterMs: number },
 ): StoreUnavailableError {
   const name = JSON.stringify(key)
-  const message = `${storeLocation(store)} is not ready to grant ${name}: ${why} (ask again in ${formatMs(retryAfterMs)})`
+  const message = `${storeLocation(store)} is not ready to grant ${name}: ${why} (retry in ${formatMs(retryAfterMs)})`
   return new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })
 }
 
-/** `byUs`: this process holds it itself. */
 export function heldError(
-  facts: {
+  details: {
     readonly key: string
     readonly holder: string | undefined
     readonly waitedMs: number
     readonly attempts: number
   },
-  byUs: boolean,
+  isHeldByCaller: boolean,
 ): AcquireTimeoutError {
-  const { key, holder, waitedMs, attempts } = facts
+  const { key, holder, waitedMs, attempts } = details
   const by = holder === undefined ? '' : ` by ${holder}`
-  const own = byUs ? '; this process holds it itself, and leases are not re-entrant' : ''
-  const message = `${JSON.stringify(key)} is held${by}; waited ${formatMs(waitedMs)}, asked ${attempts} times${own}`
-  return new AcquireTimeoutError(message, facts)
+  const effort = `waited ${formatMs(waitedMs)}, ${attempts} ${attempts === 1 ? 'attempt' : 'attempts'}`
+  const note = isHeldByCaller ? '; this process already holds the lease, and leases are not reentrant' : ''
+  const message = `could not acquire ${JSON.stringify(key)}: the lease is held${by} (${effort})${note}`
+  return new AcquireTimeoutError(message, details)
 }
 
-/** For `list`, of a store that could not say what is held. */
 export const listUnsupportedError = (store: Store): LeaseError =>
   new LeaseError(
     'ERR_LEASE_UNSUPPORTED',
-    `${storeLocation(store)} cannot list leases: it knows keys by their hashes only; ask for one by its name: ` +
+    `${storeLocation(store)} cannot list leases because it stores only hashes of keys; query a single key with ` +
       forAudience({ library: 'inspect(key)', cli: 'holdfast show KEY' }),
   )
 
-/** For `close`: these could not be released. */
-export function lingeringError(keys: readonly string[]): StoreUnavailableError {
-  const names = keys.map((key) => JSON.stringify(key))
-  const errors = names.map((name) => new LeaseError('ERR_LEASE_UNAVAILABLE', `no answer to the release of ${name}`))
-  const message = `could not release ${names.join(', ')}: they may linger up to their TTL`
+export const unconfirmedReleaseError = (key: string, cause: unknown): StoreUnavailableError =>
+  new StoreUnavailableError(`${unconfirmedRelease(key)}; the key may stay locked until its TTL expires`, {}, { cause })
+
+/** Creates the error with which `close()` reports the keys that it could not release. */
+export function unreleasedKeysError(keys: readonly string[]): StoreUnavailableError {
+  const names = keys.map((key) => JSON.stringify(key)).join(', ')
+  const errors = keys.map((key) => new LeaseError('ERR_LEASE_UNAVAILABLE', unconfirmedRelease(key)))
+  const message = `could not release ${names}: the store is unavailable; each key may stay locked until its TTL expires`
   return new StoreUnavailableError(message, { errors })
 }
 
-const BECAUSE: Record<LossReason, string> = {
-  expired: 'its deadline passed without a renewal',
-  taken: 'another owner holds the key (it may have been freed by force)',
-  missing: 'the store no longer has it (freed by force, deleted, flushed, or restarted without its memory)',
-  session: 'the session that carried it ended',
+const unconfirmedRelease = (key: string) => `the store did not confirm the release of ${JSON.stringify(key)}`
+
+const LOSS_DESCRIPTIONS: Record<LossReason, string> = {
+  expired: 'it expired before it could be renewed',
+  taken: 'another owner holds the key (the lease may have been revoked by force)',
+  missing: 'the store no longer has it (revoked by force, deleted, flushed, or lost in a restart)',
+  session: 'its session with the server ended',
   revoked: 'it was revoked',
-  'max-hold': 'maxHoldMs passed',
-  closed: 'its Leases was closed',
+  'max-hold': 'the maximum hold time (maxHoldMs) was reached',
+  closed: 'its Leases instance was closed',
 }
 
-export interface LossFacts {
+interface LossDetails {
   readonly key: string
   readonly fence: bigint
   readonly reason: LossReason
@@ -78,27 +84,30 @@ export interface LossFacts {
   readonly lateByMs: number
 }
 
-/** `lastError`: why the last renewal gave no verdict, where one did not. */
-export function lostError(facts: LossFacts, lastError?: unknown): LeaseLostError {
-  const { key, fence, reason, heldForMs, lateByMs } = facts
-  const late = lateByMs >= 20 ? `; noticed ${formatMs(lateByMs)} late: this process was blocked or paused` : ''
+/** Describes a lost lease. `lastError` is the error of the most recent renewal, if that renewal failed. */
+export function lostError(details: LossDetails, lastError?: unknown): LeaseLostError {
+  const { key, fence, reason, heldForMs, lateByMs } = details
+  const late =
+    lateByMs >= MIN_REPORTED_DELAY_MS
+      ? `; detected ${formatMs(lateByMs)} late because this process was blocked or paused`
+      : ''
   const failed =
     reason === 'expired' && lastError !== undefined ? `; the last renewal failed: ${errorMessage(lastError)}` : ''
   const lease = `the lease on ${JSON.stringify(key)} (fence ${fence})`
-  const message = `lost ${lease} after ${formatMs(heldForMs)}: ${BECAUSE[reason]}${late}${failed}`
-  return new LeaseLostError(message, facts, lastError === undefined ? {} : { cause: lastError })
+  const message = `lost ${lease} after ${formatMs(heldForMs)}: ${LOSS_DESCRIPTIONS[reason]}${late}${failed}`
+  return new LeaseLostError(message, details, lastError === undefined ? {} : { cause: lastError })
 }
 
-/** For who asks something of a lease that it has let go. */
+/** Creates the error for using a lease after `release()`. */
 export function releasedError({ key, fence }: { readonly key: string; readonly fence: bigint }): LeaseLostError {
   const message = `the lease on ${JSON.stringify(key)} (fence ${fence}) was released`
   return new LeaseLostError(message, { key, fence, reason: 'closed', heldForMs: 0, lateByMs: 0 })
 }
 
-/** What `run` rejects with when the work returned although its lease was lost. */
+/** Creates the error with which `run()` rejects if the work returned a value but the lease was lost. */
 export function lostWithResult(lost: LeaseLostError, result: unknown): LeaseLostError {
   return new LeaseLostError(
-    `${lost.message}; the work had returned a result all the same`,
+    `${lost.message}; the work still completed, and its return value is in error.result`,
     { ...lost, result },
     { cause: lost.cause },
   )

@@ -7,71 +7,76 @@ import { createWarn, type Warn } from '../util/warnings.js'
 import { deadlineOf } from './deadline.js'
 import type { Observe, Observers } from './events.js'
 
-/** Options of `createLeases`. Every one is checked on entry, with its relations; nothing is ever "fixed". */
+/** The options of `createLeases`. Invalid values and combinations throw; they are never adjusted. */
 export interface LeasesOptions {
-  /** Leases of one namespace see each other. Default `'default'`. */
+  /** Separates groups of keys: equal keys in different namespaces do not conflict. Default `'default'`. */
   readonly namespace?: string
-  /** Length of a lease in ms, within the store's bounds. Default 10,000. */
+  /** How long a lease lasts without renewal. Must be within the store's limits. Default 10,000. */
   readonly ttlMs?: number
-  /** Heartbeat in ms. Default a third of the TTL: two attempts fit before the deadline. */
+  /** The heartbeat interval. Default: a third of the TTL, so that two renewals fit before the deadline. */
   readonly renewEveryMs?: number
-  /** The longest that one call to the store may take, in ms. Default a sixth of the TTL, at most 5,000. */
+  /** The timeout of each store call. Default: a sixth of the TTL, at most 5,000. */
   readonly callTimeoutMs?: number
-  /** How far the store's clock rate and ours may differ. Default 0.01. */
+  /** The largest relative difference between the store's clock rate and the local one. Default 0.01. */
   readonly driftRatio?: number
-  /** Timer granularity in ms. Default 2. */
+  /** Subtracted from every deadline to allow for timer granularity. Default 2. */
   readonly marginMs?: number
   /**
-   * The store keeps the lease this much longer than the holder believes, in ms: covers writes in flight at resources
-   * that cannot check a fence. Default 0. A release while held frees at once all the same.
+   * How long the key stays locked after a lease is lost, so that in-flight writes can finish at resources that cannot
+   * check a fencing token. Releasing a valid lease still frees the key immediately. Default 0.
    */
   readonly lockDelayMs?: number
-  /** The first fence, when moving here from another kind of store. Default `0n`. */
+  /** The lowest fencing token to grant. Set it when migrating from another store. Default `0n`. */
   readonly fenceFloor?: bigint
-  /** A name for the store, which every lease carries as `scope`: guards refuse fences of another store. Default `''`. */
+  /** Names the store in `lease.scope`, so that guards can reject fencing tokens from another store. Default `''`. */
   readonly fenceScope?: string
-  /** Who we are, for people. Default `hostname:pid`. */
+  /** A human-readable name for the holder. Default `hostname:pid`. */
   readonly label?: string
-  /** Called with every event of these leases; `Leases.observe` adds others later. */
+  /** Receives every lease event. Use `Leases.observe` to add more observers. */
   readonly observe?: Observe
   /** Receives warnings, once per store and cause. By default they go to `process.emitWarning`. */
   readonly onWarning?: WarningListener
-  /** Clock and randomness. Default the real ones. */
+  /** Replaces the system's clocks and random numbers, for tests. */
   readonly environment?: Environment
 }
 
-/** What one acquisition may ask for. */
+/** The options of a single acquisition. */
 export interface TryAcquireOptions {
+  /** Overrides the `ttlMs` given to `createLeases`. */
   readonly ttlMs?: number
-  /** Cancels at once; the promise rejects with `signal.reason`. */
+  /** Cancels the acquisition, which then rejects with `signal.reason`. */
   readonly signal?: AbortSignal
+  /** Overrides the `label` given to `createLeases`. */
   readonly label?: string
-  /** `false`: no heartbeat of its own; call `renew()`. Default `true`. */
+  /** Whether to renew the lease automatically. If `false`, call `lease.renew()`. Default `true`. */
   readonly heartbeat?: boolean
-  /** The key stays taken at least this long in ms, even if released earlier or if the holder dies. Default 0. */
+  /** Keeps the key locked for at least this long, even if the holder releases it or dies earlier. Default 0. */
   readonly minHoldMs?: number
-  /** The lease is lost with reason `max-hold` after this long, in ms. Default: never. */
+  /** Ends the lease with reason `max-hold` after this long. Default: no limit. */
   readonly maxHoldMs?: number
   /**
-   * Whose death ends the lease early, on stores that can see it. Default this process. `outlives-process` for work
-   * that goes on without it. The dangerous case: children that go on working after this process has died.
+   * The processes whose exit frees the lease early, on stores that can detect it. Default: this process. If child
+   * processes can continue the work after this one dies, list them too or use `outlives-process`.
    */
   readonly life?: Life
 }
 
 export interface AcquireOptions extends TryAcquireOptions {
-  /** The longest wait for its turn in ms; `0` asks once. Default `Infinity`. */
+  /** How long to wait for the lease. `0` makes a single attempt. Default `Infinity`. */
   readonly waitMs?: number
 }
 
-/** Every default in one place, with its reason. */
+/** The default values of {@link LeasesOptions}. */
 export const DEFAULTS = {
   namespace: 'default',
-  /** Long against a garbage collection or a failover's hiccup, short against a person's patience. */
+  /** Long enough to outlast a garbage collection or a brief failover, yet a tolerable wait after a holder crashes. */
   ttlMs: 10_000,
   renewEveryMs: (ttlMs: number) => Math.max(Math.floor(ttlMs / 3), 1),
   callTimeoutMs: (ttlMs: number) => Math.min(Math.max(Math.floor(ttlMs / 6), 1), 5_000),
-  /** Oscillators err by 0.01 %, NTP slews by 0.05 %: this is 20 times as much, for both sides together. */
+  /**
+   * A clock drifts by about 0.01% and NTP slews it by up to 0.05%, so two clocks diverge by at most about 0.12%. The
+   * default allows roughly eight times that.
+   */
   driftRatio: 0.01,
   marginMs: 2,
   lockDelayMs: 0,
@@ -80,9 +85,9 @@ export const DEFAULTS = {
   label: () => `${hostname()}:${process.pid}`,
 } as const
 
-/** Node's timers fire at once beyond this. */
+/** The longest delay of a Node.js timer. Longer timers fire immediately. */
 export const MAX_MS = 2 ** 31 - 1
-/** Fences fit a signed 64-bit column everywhere; a floor leaves room above itself. */
+/** Fencing tokens must fit a signed 64-bit column, so the floor has to leave room for later tokens. */
 const MAX_FENCE_FLOOR = 2n ** 62n
 
 const LEASES_OPTIONS = [
@@ -102,8 +107,9 @@ const LEASES_OPTIONS = [
 ]
 const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
 const ACQUIRE_OPTIONS = [...TRY_OPTIONS, 'waitMs']
-const OWN_LIFE: Life = { pids: [process.pid] }
+const THIS_PROCESS: Life = { pids: [process.pid] }
 
+/** Validated {@link LeasesOptions} with the defaults applied. */
 export interface Settings {
   readonly namespace: string
   readonly ttlMs: number
@@ -120,7 +126,7 @@ export interface Settings {
   readonly environment: Environment
 }
 
-/** What one acquisition goes by: the settings with its own wishes in their place. */
+/** The settings of a `Leases`, combined with the options of one acquisition. */
 export interface ResolvedAcquireOptions extends Settings {
   readonly waitMs: number
   readonly signal: AbortSignal | undefined
@@ -130,26 +136,26 @@ export interface ResolvedAcquireOptions extends Settings {
   readonly life: Life
 }
 
-export function resolveSettings(store: Store, given: LeasesOptions, observers: Observers): Settings {
+export function resolveSettings(store: Store, options: LeasesOptions, observers: Observers): Settings {
   check.store('store', store)
-  check.knownOptions('createLeases', given, LEASES_OPTIONS)
-  const ttlMs = or(given.ttlMs, DEFAULTS.ttlMs)
+  check.knownOptions('createLeases', options, LEASES_OPTIONS)
+  const ttlMs = orDefault(options.ttlMs, DEFAULTS.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
-  if (given.onWarning !== undefined) check.callable('onWarning', given.onWarning)
+  if (options.onWarning !== undefined) check.callable('onWarning', options.onWarning)
   const settings: Settings = {
-    namespace: or(given.namespace, DEFAULTS.namespace),
+    namespace: orDefault(options.namespace, DEFAULTS.namespace),
     ttlMs,
-    renewEveryMs: or(given.renewEveryMs, DEFAULTS.renewEveryMs(ttlMs)),
-    callTimeoutMs: or(given.callTimeoutMs, DEFAULTS.callTimeoutMs(ttlMs)),
-    driftRatio: or(given.driftRatio, DEFAULTS.driftRatio),
-    marginMs: or(given.marginMs, DEFAULTS.marginMs),
-    lockDelayMs: or(given.lockDelayMs, DEFAULTS.lockDelayMs),
-    fenceFloor: or(given.fenceFloor, DEFAULTS.fenceFloor),
-    fenceScope: or(given.fenceScope, DEFAULTS.fenceScope),
-    label: or(given.label, DEFAULTS.label()),
+    renewEveryMs: orDefault(options.renewEveryMs, DEFAULTS.renewEveryMs(ttlMs)),
+    callTimeoutMs: orDefault(options.callTimeoutMs, DEFAULTS.callTimeoutMs(ttlMs)),
+    driftRatio: orDefault(options.driftRatio, DEFAULTS.driftRatio),
+    marginMs: orDefault(options.marginMs, DEFAULTS.marginMs),
+    lockDelayMs: orDefault(options.lockDelayMs, DEFAULTS.lockDelayMs),
+    fenceFloor: orDefault(options.fenceFloor, DEFAULTS.fenceFloor),
+    fenceScope: orDefault(options.fenceScope, DEFAULTS.fenceScope),
+    label: orDefault(options.label, DEFAULTS.label()),
     observers,
-    warn: createWarn(store, given.onWarning),
-    environment: or(given.environment, systemEnvironment()),
+    warn: createWarn(store, options.onWarning),
+    environment: orDefault(options.environment, systemEnvironment()),
   }
   check.text('namespace', settings.namespace, 255)
   check.text('label', settings.label, 255)
@@ -158,23 +164,23 @@ export function resolveSettings(store: Store, given: LeasesOptions, observers: O
   check.duration('lockDelayMs', settings.lockDelayMs, MAX_MS)
   check.fence('fenceFloor', settings.fenceFloor, MAX_FENCE_FLOOR)
   if (settings.fenceScope !== '') check.text('fenceScope', settings.fenceScope, 255)
-  if (given.observe !== undefined) check.callable('observe', given.observe)
+  if (options.observe !== undefined) check.callable('observe', options.observe)
   check.environment('environment', settings.environment)
   check.positiveDuration('renewEveryMs', settings.renewEveryMs, MAX_MS)
   check.positiveDuration('callTimeoutMs', settings.callTimeoutMs, MAX_MS)
-  checkRelations(settings, store)
+  checkCombinations(settings, store)
   return Object.freeze(settings)
 }
 
-/** A `tryAcquire`, or an `acquire` (or `run`). */
-export type AcquireMode = 'tries' | 'waits'
+/** `try` is used by `tryAcquire()`, and `wait` by `acquire()` and `run()`. */
+export type AcquireMode = 'try' | 'wait'
 
-/** The wishes of one `Leases`. Those without options of their own, which most are, are resolved once. */
+/** Resolves the options of each acquisition. The result for calls without options, the common case, is cached. */
 export class OptionsResolver {
   readonly #store: Store
   readonly #settings: Settings
   readonly #base: LeasesOptions
-  readonly #plain: { [way in AcquireMode]?: ResolvedAcquireOptions } = {}
+  readonly #defaults: { [mode in AcquireMode]?: ResolvedAcquireOptions } = {}
 
   constructor(store: Store, settings: Settings, base: LeasesOptions) {
     this.#store = store
@@ -182,49 +188,50 @@ export class OptionsResolver {
     this.#base = { ...base }
   }
 
-  of(given: AcquireOptions | undefined, way: AcquireMode): ResolvedAcquireOptions {
-    if (given !== undefined) return resolveWish(this.#store, this.#settings, given, this.#base, way)
-    this.#plain[way] ??= this.of({}, way)
-    return this.#plain[way]
+  resolve(options: AcquireOptions | undefined, mode: AcquireMode): ResolvedAcquireOptions {
+    if (options !== undefined) return resolveAcquireOptions(this.#store, this.#settings, options, this.#base, mode)
+    this.#defaults[mode] ??= this.resolve({}, mode)
+    return this.#defaults[mode]
   }
 }
 
-function resolveWish(
+function resolveAcquireOptions(
   store: Store,
   settings: Settings,
-  given: AcquireOptions,
+  options: AcquireOptions,
   base: LeasesOptions,
-  way: AcquireMode,
+  mode: AcquireMode,
 ): ResolvedAcquireOptions {
-  const waits = way === 'waits'
-  check.knownOptions(waits ? 'acquire' : 'tryAcquire', given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
-  const ttlMs = or(given.ttlMs, settings.ttlMs)
+  const waits = mode === 'wait'
+  check.knownOptions(waits ? 'acquire' : 'tryAcquire', options, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
+  const ttlMs = orDefault(options.ttlMs, settings.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
-  const wish: ResolvedAcquireOptions = {
+  const resolved: ResolvedAcquireOptions = {
     ...settings,
     ttlMs,
-    renewEveryMs: or(base.renewEveryMs, DEFAULTS.renewEveryMs(ttlMs)),
-    callTimeoutMs: or(base.callTimeoutMs, DEFAULTS.callTimeoutMs(ttlMs)),
-    label: or(given.label, settings.label),
-    waitMs: waits ? or(given.waitMs, Number.POSITIVE_INFINITY) : 0,
-    signal: given.signal,
-    heartbeat: or(given.heartbeat, true),
-    minHoldMs: or(given.minHoldMs, 0),
-    maxHoldMs: given.maxHoldMs,
-    life: or(given.life, OWN_LIFE),
+    renewEveryMs: orDefault(base.renewEveryMs, DEFAULTS.renewEveryMs(ttlMs)),
+    callTimeoutMs: orDefault(base.callTimeoutMs, DEFAULTS.callTimeoutMs(ttlMs)),
+    label: orDefault(options.label, settings.label),
+    waitMs: waits ? orDefault(options.waitMs, Number.POSITIVE_INFINITY) : 0,
+    signal: options.signal,
+    heartbeat: orDefault(options.heartbeat, true),
+    minHoldMs: orDefault(options.minHoldMs, 0),
+    maxHoldMs: options.maxHoldMs,
+    life: orDefault(options.life, THIS_PROCESS),
   }
-  check.text('label', wish.label, 255)
-  if (wish.waitMs !== Number.POSITIVE_INFINITY) check.duration('waitMs', wish.waitMs, MAX_MS, 0, ', or Infinity')
-  if (wish.signal !== undefined) check.abortSignal('signal', wish.signal)
-  check.boolean('heartbeat', wish.heartbeat)
-  check.duration('minHoldMs', wish.minHoldMs, MAX_MS)
-  if (wish.maxHoldMs !== undefined) check.positiveDuration('maxHoldMs', wish.maxHoldMs, MAX_MS)
-  checkRelations(wish, store)
-  if (wish.minHoldMs > 0) requireTrait(store, 'lockDelay', 'minHoldMs')
-  return { ...wish, life: resolveLife(store, wish, wish.life) }
+  check.text('label', resolved.label, 255)
+  if (resolved.waitMs !== Number.POSITIVE_INFINITY)
+    check.duration('waitMs', resolved.waitMs, MAX_MS, 0, ', or Infinity')
+  if (resolved.signal !== undefined) check.abortSignal('signal', resolved.signal)
+  check.boolean('heartbeat', resolved.heartbeat)
+  check.duration('minHoldMs', resolved.minHoldMs, MAX_MS)
+  if (resolved.maxHoldMs !== undefined) check.positiveDuration('maxHoldMs', resolved.maxHoldMs, MAX_MS)
+  checkCombinations(resolved, store)
+  if (resolved.minHoldMs > 0) requireTrait(store, 'lockDelay', 'minHoldMs')
+  return { ...resolved, life: resolveLife(store, resolved, resolved.life) }
 }
 
-/** What must stay taken after its holder's death is not freed because of that death. */
+/** Validates `life`. A lock delay or minimum hold overrides it, because both must outlast the holder's exit. */
 export function resolveLife(store: Store, { lockDelayMs, minHoldMs }: LifeLimits, life: Life): Life {
   check.life('life', life)
   if (life === 'outlives-process') requireTrait(store, 'detachable', 'life: "outlives-process"')
@@ -236,31 +243,31 @@ interface LifeLimits {
   readonly minHoldMs: number
 }
 
-/** Only what is left out has a default: `null` is a mistake, and told so. */
-const or = <T>(value: T | undefined, fallback: T): T => (value === undefined ? fallback : value)
+/** Unlike `??`, passes `null` through, so that validation rejects it. */
+const orDefault = <T>(value: T | undefined, fallback: T): T => (value === undefined ? fallback : value)
 
-function checkRelations(s: Settings, store: Store): void {
+function checkCombinations(settings: Settings, store: Store): void {
   const { ttlMinMs, ttlMaxMs } = store.traits
-  if (s.ttlMs < ttlMinMs || s.ttlMs + s.lockDelayMs > ttlMaxMs) {
+  if (settings.ttlMs < ttlMinMs || settings.ttlMs + settings.lockDelayMs > ttlMaxMs) {
     throw new RangeError(
-      `${optionName('ttlMs')} (with ${optionName('lockDelayMs')}) must lie between ${optionMs(ttlMinMs)} and ` +
-        `${optionMs(ttlMaxMs)} on ${store.name}, but got ${optionMs(s.ttlMs)}` +
-        (s.lockDelayMs > 0 ? ` + ${optionMs(s.lockDelayMs)}` : ''),
+      `${optionName('ttlMs')} (plus ${optionName('lockDelayMs')}) must be between ${optionMs(ttlMinMs)} and ` +
+        `${optionMs(ttlMaxMs)} on ${store.name}, but got ${optionMs(settings.ttlMs)}` +
+        (settings.lockDelayMs > 0 ? ` + ${optionMs(settings.lockDelayMs)}` : ''),
     )
   }
-  const span = deadlineOf(0, s.ttlMs, s)
-  if (s.renewEveryMs + s.callTimeoutMs >= span) {
+  const validityMs = deadlineOf(0, settings.ttlMs, settings)
+  if (settings.renewEveryMs + settings.callTimeoutMs >= validityMs) {
     throw new RangeError(
-      'renewEveryMs + callTimeoutMs must end before the deadline ' +
-        `(${formatMs(span)} for a ${optionName('ttlMs')} of ${optionMs(s.ttlMs)}), ` +
-        `but got ${optionMs(s.renewEveryMs)} + ${optionMs(s.callTimeoutMs)}`,
+      'renewEveryMs + callTimeoutMs must be less than the validity period of the lease ' +
+        `(${formatMs(validityMs)} for a ${optionName('ttlMs')} of ${optionMs(settings.ttlMs)}), ` +
+        `but got ${optionMs(settings.renewEveryMs)} + ${optionMs(settings.callTimeoutMs)}`,
     )
   }
-  if (s.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
-  if (s.fenceFloor > 0n) requireTrait(store, 'fenceFloor', 'fenceFloor')
+  if (settings.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
+  if (settings.fenceFloor > 0n) requireTrait(store, 'fenceFloor', 'fenceFloor')
 }
 
 function requireTrait(store: Store, trait: keyof StoreTraits, option: string): void {
   if (!store.traits[trait])
-    throw new RangeError(`${optionName(option)} is not possible on ${store.name} (its trait ${trait} is false)`)
+    throw new RangeError(`${optionName(option)} is not supported by ${store.name} (traits.${trait} is false)`)
 }

@@ -1,12 +1,12 @@
 import type { Clock, Timer, TimerOptions } from '../runtime/environment.js'
 import type { HeldRef, Life, LossReason, RenewOutcome, Store } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
-import { CallTimeoutError, call, invalidResponseError, isGrant } from './attempt.js'
 import { deadlineOf, type Validity } from './deadline.js'
 import { HintLimiter } from './hint-limiter.js'
 import { MAX_MS } from './options.js'
+import { CallTimeoutError, callStore, invalidResponseError, isValidGrant } from './store-call.js'
 
-/** Hints about our own claim are answered by at most one renewal in this time. */
+/** The minimum gap between renewals that are triggered by hints. */
 const HINT_GAP_MS = 100
 /** The gap when hints keep arriving. */
 const SUSTAINED_HINT_GAP_MS = 1_000
@@ -14,7 +14,7 @@ const SUSTAINED_HINT_GAP_MS = 1_000
 const PROMPT: TimerOptions = { prompt: true }
 const PROMPT_AND_ALIVE: TimerOptions = { prompt: true, keepAlive: true }
 
-/** What a keeper knows of its lease. Instants are on our clock. */
+/** The renewal schedule of a lease, as times on the local clock. */
 export interface RenewalState {
   readonly deadline: number
   /** When to send the next renewal; Infinity without a heartbeat. */
@@ -27,52 +27,60 @@ export interface RenewalPolicy extends Validity {
   readonly heartbeat: boolean
 }
 
-/** A grant, or a renewal sent at `sentAt`, succeeded. The deadline only ever moves forward. */
-export function granted(beat: RenewalState | null, sentAt: number, ttlMs: number, rhythm: RenewalPolicy): RenewalState {
-  const deadline = Math.max(beat?.deadline ?? Number.NEGATIVE_INFINITY, deadlineOf(sentAt, ttlMs, rhythm))
-  const due = sentAt + Math.min(rhythm.renewEveryMs, ttlMs / 3)
-  const renewAt = rhythm.heartbeat
-    ? Math.max(beat && beat.renewAt > sentAt ? beat.renewAt : 0, due)
+/** Returns the state after a successful grant or renewal that was sent at `sentAt`. The deadline never moves back. */
+export function stateAfterGrant(
+  state: RenewalState | null,
+  sentAt: number,
+  ttlMs: number,
+  policy: RenewalPolicy,
+): RenewalState {
+  const deadline = Math.max(state?.deadline ?? Number.NEGATIVE_INFINITY, deadlineOf(sentAt, ttlMs, policy))
+  const due = sentAt + Math.min(policy.renewEveryMs, ttlMs / 3)
+  const renewAt = policy.heartbeat
+    ? Math.max(state && state.renewAt > sentAt ? state.renewAt : 0, due)
     : Number.POSITIVE_INFINITY
   return { deadline, renewAt }
 }
 
-/** A renewal gave no verdict: ask again soon, several times before the deadline. The deadline stands. */
-export function unanswered(beat: RenewalState, now: number, rhythm: RenewalPolicy): RenewalState {
-  return { ...beat, renewAt: rhythm.heartbeat ? now + Math.max(1, Math.floor(rhythm.renewEveryMs / 4)) : beat.renewAt }
+/** Returns the state after a failed renewal: the same deadline, and a retry soon enough to fit several before it. */
+export function stateAfterFailure(state: RenewalState, now: number, policy: RenewalPolicy): RenewalState {
+  return {
+    ...state,
+    renewAt: policy.heartbeat ? now + Math.max(1, Math.floor(policy.renewEveryMs / 4)) : state.renewAt,
+  }
 }
 
-/** What to do now: the deadline comes first, whatever is in flight (I2). */
-export function next(beat: RenewalState, now: number, renewing: boolean): 'expire' | 'renew' | 'wait' {
-  if (now >= beat.deadline) return 'expire'
-  return !renewing && now >= beat.renewAt ? 'renew' : 'wait'
+/** Returns the action that is due. Expiry takes precedence, even over a renewal in flight (invariant I2). */
+export function nextAction(state: RenewalState, now: number, renewing: boolean): 'expire' | 'renew' | 'wait' {
+  if (now >= state.deadline) return 'expire'
+  return !renewing && now >= state.renewAt ? 'renew' : 'wait'
 }
 
 export interface RenewerEvents {
-  renewed(latencyMs: number): void
-  atRisk(error: unknown): void
-  ended(reason: LossReason): void
+  onRenewed(latencyMs: number): void
+  onAtRisk(error: unknown): void
+  onLost(reason: LossReason): void
 }
 
 /**
- * Keeps one lease: sends heartbeats, and ends the lease at its deadline with a timer of its own, so that a renewal
- * that hangs cannot hold it up. Stopping it is final.
+ * Renews one lease and ends it at its deadline. Expiry is driven by a timer, so a hung renewal cannot delay it. A
+ * stopped renewer cannot be restarted.
  */
 export class LeaseRenewer {
   readonly #store: Store
   readonly #clock: Clock
   readonly #held: HeldRef
-  readonly #rhythm: RenewalPolicy
+  readonly #policy: RenewalPolicy
   readonly #events: RenewerEvents
-  readonly #timing: TimerOptions
-  /** Of all renewals; made for the first. */
-  #scope: CallContext | undefined
-  #beat: RenewalState
+  readonly #timerOptions: TimerOptions
+  /** Shared by all renewals, and created for the first. */
+  #call: CallContext | undefined
+  #state: RenewalState
   #life: Life | null = null
   #stopped = false
   #renewing: Promise<void> | null = null
   #timer: Timer | undefined
-  #hintWaits = false
+  #hintPending = false
   #hintedAt: number | undefined
   #hintLimiter: HintLimiter | undefined
 
@@ -80,7 +88,7 @@ export class LeaseRenewer {
     store: Store,
     clock: Clock,
     held: HeldRef,
-    rhythm: RenewalPolicy,
+    policy: RenewalPolicy,
     grant: { readonly sentAt: number; readonly ttlMs: number },
     events: RenewerEvents,
     keepAlive: boolean,
@@ -88,15 +96,15 @@ export class LeaseRenewer {
     this.#store = store
     this.#clock = clock
     this.#held = held
-    this.#rhythm = rhythm
+    this.#policy = policy
     this.#events = events
-    this.#timing = keepAlive ? PROMPT_AND_ALIVE : PROMPT
-    this.#beat = granted(null, grant.sentAt, grant.ttlMs, rhythm)
-    this.#arm()
+    this.#timerOptions = keepAlive ? PROMPT_AND_ALIVE : PROMPT
+    this.#state = stateAfterGrant(null, grant.sentAt, grant.ttlMs, policy)
+    this.#schedule()
   }
 
   get deadline(): number {
-    return this.#beat.deadline
+    return this.#state.deadline
   }
 
   /** The renewal in flight, if any; settles within the call timeout, and keeps the process running until then. */
@@ -111,26 +119,27 @@ export class LeaseRenewer {
     return this.#clock.timer(MAX_MS, () => {}, { keepAlive: true })
   }
 
-  /** Ends the lease if its deadline has passed; cheap, and right even when no timer could run. */
-  look(): void {
-    if (!this.#stopped && next(this.#beat, this.#clock.now(), true) === 'expire') this.#end('expired')
+  /** Ends the lease if its deadline has passed. Works even if a blocked event loop has kept the timer from firing. */
+  checkExpiry(): void {
+    if (!this.#stopped && nextAction(this.#state, this.#clock.now(), true) === 'expire') this.#end('expired')
   }
 
-  /** Something may have happened to our claim: ask now, or a little later where hints come in storms. */
-  hint(): void {
-    if (this.#stopped || !this.#rhythm.heartbeat) return
-    // What is on its way may have been read before whatever happened.
-    this.#hintWaits = this.#renewing !== null
-    if (this.#hintWaits) return
-    const gap = Math.min(HINT_GAP_MS, this.#rhythm.renewEveryMs / 4)
+  /** Brings the next renewal forward, subject to rate limits, because the lease may have been revoked or lost. */
+  onHint(): void {
+    if (this.#stopped || !this.#policy.heartbeat) return
+    // A renewal in flight may have been executed before the change, so another one must follow it.
+    this.#hintPending = this.#renewing !== null
+    if (this.#hintPending) return
+    const gap = Math.min(HINT_GAP_MS, this.#policy.renewEveryMs / 4)
     const now = this.#clock.now()
-    this.#hintLimiter ??= new HintLimiter(Math.min(SUSTAINED_HINT_GAP_MS, this.#rhythm.renewEveryMs / 4))
-    const askAt = this.#hintedAt === undefined ? now : Math.max(now, this.#hintedAt + gap, this.#hintLimiter.allowedAt)
-    if (askAt >= this.#beat.renewAt) return
-    this.#hintedAt = askAt
-    this.#hintLimiter.record(askAt)
-    this.#beat = { ...this.#beat, renewAt: askAt }
-    this.#arm()
+    this.#hintLimiter ??= new HintLimiter(Math.min(SUSTAINED_HINT_GAP_MS, this.#policy.renewEveryMs / 4))
+    const renewAt =
+      this.#hintedAt === undefined ? now : Math.max(now, this.#hintedAt + gap, this.#hintLimiter.allowedAt)
+    if (renewAt >= this.#state.renewAt) return
+    this.#hintedAt = renewAt
+    this.#hintLimiter.record(renewAt)
+    this.#state = { ...this.#state, renewAt: renewAt }
+    this.#schedule()
   }
 
   stop(): void {
@@ -138,18 +147,18 @@ export class LeaseRenewer {
     this.#timer?.cancel()
   }
 
-  /** After this, calls still in flight can no longer matter. */
+  /** Stops renewing and cancels calls in flight. */
   dispose(): void {
     this.stop()
-    this.#scope?.abort()
+    this.#call?.abort()
   }
 
-  /** Told to the store with each renewal, until one has succeeded. */
+  /** Sends `life` with every renewal until one succeeds. */
   setLife(life: Life): void {
     this.#life = life
   }
 
-  /** A renewal after the one in flight, if any. Resolves with the store's error where it gave no verdict, else null. */
+  /** Renews after any renewal in flight. Resolves with the error if the store call failed, otherwise with `null`. */
   async renew(): Promise<unknown> {
     const keepAlive = this.#keepAlive()
     while (this.#renewing) await this.#renewing
@@ -159,88 +168,88 @@ export class LeaseRenewer {
   }
 
   #start(): Promise<unknown> {
-    const renewal = this.#ask()
+    const renewal = this.#send()
     this.#renewing = renewal.then(() => {
       this.#renewing = null
-      this.#arm()
-      if (this.#hintWaits) this.hint()
+      this.#schedule()
+      if (this.#hintPending) this.onHint()
     })
-    this.#arm()
+    this.#schedule()
     return renewal
   }
 
-  #ask(): Promise<unknown> {
+  #send(): Promise<unknown> {
     const sentAt = this.#clock.now()
     const life = this.#life
     const held = life ? { ...this.#held, life } : this.#held
-    this.#scope ??= new CallContext()
-    const scope = this.#scope
+    this.#call ??= new CallContext()
+    const call = this.#call
     return new Promise((resolve) => {
-      const noVerdict = (error: unknown) => {
+      const onFailure = (error: unknown) => {
         if (!this.#stopped) {
-          this.#beat = unanswered(this.#beat, this.#clock.now(), this.#rhythm)
-          this.#events.atRisk(error)
+          this.#state = stateAfterFailure(this.#state, this.#clock.now(), this.#policy)
+          this.#events.onAtRisk(error)
         }
         resolve(error)
       }
       let timedOut = false
       const timer = this.#clock.timer(
-        this.#rhythm.callTimeoutMs,
+        this.#policy.callTimeoutMs,
         () => {
           timedOut = true
-          noVerdict(new CallTimeoutError(this.#rhythm.callTimeoutMs))
+          onFailure(new CallTimeoutError(this.#policy.callTimeoutMs))
         },
-        { keepAlive: this.#timing === PROMPT_AND_ALIVE, afterIo: true },
+        { keepAlive: this.#timerOptions === PROMPT_AND_ALIVE, afterIo: true },
       )
-      call(() => this.#store.renew(held, scope)).then(
-        // An answer that comes after the time-out but before the deadline still counts, by its send time.
+      callStore(() => this.#store.renew(held, call)).then(
+        // A response that arrives after the timeout but before the deadline still extends the lease from `sentAt`.
         (outcome) => {
           timer.cancel()
-          if (outcome?.kind !== 'lost' && !(outcome?.kind === 'renewed' && isGrant(outcome))) {
-            return timedOut || noVerdict(invalidResponseError('renew', outcome))
+          if (outcome?.kind !== 'lost' && !(outcome?.kind === 'renewed' && isValidGrant(outcome))) {
+            return timedOut || onFailure(invalidResponseError('renew', outcome))
           }
-          this.#answered(sentAt, life, outcome)
+          this.#onResponse(sentAt, life, outcome)
           resolve(null)
         },
         (error) => {
           timer.cancel()
-          if (!timedOut) noVerdict(error)
+          if (!timedOut) onFailure(error)
         },
       )
     })
   }
 
-  #answered(sentAt: number, life: Life | null, outcome: RenewOutcome): void {
-    this.look()
+  #onResponse(sentAt: number, life: Life | null, outcome: RenewOutcome): void {
+    this.checkExpiry()
     if (this.#stopped) return
     if (outcome.kind === 'lost') return this.#end(outcome.reason)
-    // The same key with another fence is another grant: nothing says that nobody held it in between (I5).
+    // A different fencing token means a different grant, so another holder may have come between (invariant I5).
     if (outcome.fence !== this.#held.fence) return this.#end('taken')
     if (life === this.#life) this.#life = null
-    this.#beat = granted(this.#beat, sentAt, outcome.ttlMs, this.#rhythm)
-    this.#events.renewed(this.#clock.now() - sentAt)
-    this.#arm()
+    this.#state = stateAfterGrant(this.#state, sentAt, outcome.ttlMs, this.#policy)
+    this.#events.onRenewed(this.#clock.now() - sentAt)
+    this.#schedule()
   }
 
-  #step(): void {
+  #onTimer(): void {
     const now = this.#clock.now()
-    const action = this.#stopped ? 'wait' : next(this.#beat, now, this.#renewing !== null)
+    const action = this.#stopped ? 'wait' : nextAction(this.#state, now, this.#renewing !== null)
     if (action === 'expire') return this.#end('expired')
-    if (action === 'wait') return this.#arm()
+    if (action === 'wait') return this.#schedule()
     void this.#start()
   }
 
-  /** One timer for both. While a renewal is in flight it is the deadline's alone, and no call can hold it up (I2). */
-  #arm(): void {
+  /** Sets the timer for the next renewal or the deadline. During a renewal, only the deadline applies. */
+  #schedule(): void {
     this.#timer?.cancel()
     if (this.#stopped) return
-    const { deadline, renewAt } = this.#beat
+    const { deadline, renewAt } = this.#state
     const at = this.#renewing ? deadline : Math.min(renewAt, deadline)
-    this.#timer = this.#clock.timer(Math.max(at - this.#clock.now(), 0), () => this.#step(), this.#timing)
+    this.#timer = this.#clock.timer(Math.max(at - this.#clock.now(), 0), () => this.#onTimer(), this.#timerOptions)
   }
 
   #end(reason: LossReason): void {
     this.stop()
-    this.#events.ended(reason)
+    this.#events.onLost(reason)
   }
 }

@@ -1,10 +1,10 @@
-/** What is used of `prom-client`: by shape, since it is an optional peer that our declarations must not need. */
+/** Structural types for `prom-client`. It is an optional peer dependency, so the declarations must not import it. */
 import { LeaseError } from '../errors.js'
 import { loadOptionalModule } from '../runtime/optional-module.js'
 import requirePromClient from './require-prom-client.cjs'
 import type { Metric } from './table.js'
 
-/** A registry of `prom-client`. */
+/** A `prom-client` registry. */
 export interface PrometheusRegistry {
   getSingleMetric(name: string): unknown
   registerMetric(metric: never): void

@@ -4,49 +4,59 @@ import { RegistryMetrics } from './registry-metrics.js'
 
 export interface PrometheusOptions {
   /**
-   * Adds the label `key` to every metric, with what this makes of a key: best a group out of a few, such as
-   * `(key) => key.split(':')[0]`. Default: no such label. The dangerous case: each value costs about 60 time series, kept
-   * for the life of the process, so `(key) => key` over many keys fills the memory of this process and of Prometheus.
+   * Adds a `key` label to every metric, with the value that this function returns. Map keys to a few groups, as in
+   * `(key) => key.split(':')[0]`: each distinct value creates about 60 time series that last until the process exits.
+   * By default there is no `key` label.
    */
   readonly keyLabel?: (key: string) => string
 }
 
-const known = new WeakMap<PrometheusRegistry, RegistryMetrics>()
+const metricsByRegistry = new WeakMap<PrometheusRegistry, RegistryMetrics>()
 
 /**
- * Reports what happens to these leases, from now on, to a registry of `prom-client` (default: its default registry).
- * Several `Leases` may share a registry: their numbers add up. The same `Leases` again on the same registry changes
- * nothing. Gives a function that ends the reporting; what was counted stays.
- * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED`: prom-client is not installed, or the registry has metrics of these names
- * already that are not ours.
+ * Reports lease metrics to a `prom-client` registry, by default the global one. If several `Leases` share a registry,
+ * their values are summed. Registering the same instance twice has no effect.
+ * @returns A function that stops reporting. Recorded values are kept.
+ * @throws {LeaseError} `ERR_LEASE_UNSUPPORTED` if prom-client is not installed or the metric names are already in use.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ * import { prometheus } from 'holdfast/metrics'
+ * import { register } from 'prom-client'
+ *
+ * const leases = createLeases(memoryStore())
+ * prometheus(leases, register)
+ * console.log(await register.metrics())
+ * ```
  */
 export function prometheus(leases: Leases, register?: PrometheusRegistry, options: PrometheusOptions = {}): () => void {
   const { keyLabel } = options
-  check(leases, register, keyLabel)
+  validateArguments(leases, register, keyLabel)
   const client = loadPromClient()
   const registry = register ?? client.register
-  let metrics = known.get(registry)
-  if (!metrics?.isIn(registry)) {
+  let metrics = metricsByRegistry.get(registry)
+  if (!metrics?.isRegisteredIn(registry)) {
     metrics = new RegistryMetrics(client, registry, keyLabel !== undefined)
-    known.set(registry, metrics)
+    metricsByRegistry.set(registry, metrics)
   }
-  if (metrics.hasKeys !== (keyLabel !== undefined)) {
+  if (metrics.hasKeyLabel !== (keyLabel !== undefined)) {
     throw new TypeError(
-      'keyLabel must be given for all Leases of one registry or for none: a metric has one set of labels',
+      'keyLabel must be set for all Leases that share a registry or for none, because a metric has fixed label names',
     )
   }
   return metrics.attach(leases, keyLabel)
 }
 
-function check(leases: unknown, register: unknown, keyLabel: unknown): void {
+function validateArguments(leases: unknown, register: unknown, keyLabel: unknown): void {
   const { observe, heldKeys } = (leases ?? {}) as Partial<Leases>
   if (typeof observe !== 'function' || typeof heldKeys !== 'function') {
-    throw new TypeError(`leases must be what createLeases() gave, but got ${typeof leases}`)
+    throw new TypeError(`leases must be the result of createLeases(), but got ${typeof leases}`)
   }
   if (register !== undefined && !isRegistry(register)) {
-    throw new TypeError(`register must be a Registry of prom-client, but got ${typeof register}`)
+    throw new TypeError(`register must be a prom-client Registry, but got ${typeof register}`)
   }
   if (keyLabel !== undefined && typeof keyLabel !== 'function') {
-    throw new TypeError(`keyLabel must be a function from a key to text, but got ${typeof keyLabel}`)
+    throw new TypeError(`keyLabel must be a function that maps a key to a string, but got ${typeof keyLabel}`)
   }
 }

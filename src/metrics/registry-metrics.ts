@@ -4,33 +4,34 @@ import { LeaseError } from '../errors.js'
 import type { Counter, Gauge, Histogram, Labels, PromClient, PrometheusRegistry } from './prom-client.js'
 import { METRICS, type Metric, type Sample, samplesOf } from './table.js'
 
-type LabelOf = ((key: string) => string) | undefined
+type KeyLabel = ((key: string) => string) | undefined
 
 /** The metrics of one registry, and the `Leases` that report to them. */
 export class RegistryMetrics {
-  readonly hasKeys: boolean
+  readonly hasKeyLabel: boolean
   readonly #counters: Readonly<Record<'acquired' | 'lost' | 'attempts', Counter>>
   readonly #histograms: Readonly<Record<'heartbeat' | 'wait' | 'hold', Histogram>>
   readonly #held: Gauge
-  /** Weakly: a registry lives as long as the process, and must not keep `Leases` that are long gone. */
-  readonly #attached = new Map<WeakRef<Leases>, LabelOf>()
+  /** Weak references, because a registry lasts as long as the process and must not retain discarded `Leases`. */
+  readonly #attached = new Map<WeakRef<Leases>, KeyLabel>()
   readonly #stops = new WeakMap<Leases, () => void>()
 
-  constructor({ Counter, Gauge, Histogram }: PromClient, registry: PrometheusRegistry, hasKeys: boolean) {
-    this.hasKeys = hasKeys
-    refuseStrangers(registry)
+  constructor({ Counter, Gauge, Histogram }: PromClient, registry: PrometheusRegistry, hasKeyLabel: boolean) {
+    this.hasKeyLabel = hasKeyLabel
+    assertNamesUnused(registry)
     const settings = ({ name, help, label, buckets }: Metric) => ({
       name,
       help,
-      labelNames: [...(hasKeys ? ['key'] : []), ...(label ? [label.name] : [])],
+      labelNames: [...(hasKeyLabel ? ['key'] : []), ...(label ? [label.name] : [])],
       registers: [registry],
       ...(buckets && { buckets }),
     })
     const counter = (metric: Metric) => {
-      const made = new Counter(settings(metric))
-      // A rate over a counter that begins at 1 misses the first.
-      if (!hasKeys) for (const value of metric.label?.values ?? []) made.inc({ [metric.label?.name ?? '']: value }, 0)
-      return made
+      const instance = new Counter(settings(metric))
+      // Initialize each series to 0, or rate() would miss its first increment.
+      if (!hasKeyLabel)
+        for (const value of metric.label?.values ?? []) instance.inc({ [metric.label?.name ?? '']: value }, 0)
+      return instance
     }
     const histogram = (metric: Metric) => new Histogram(settings(metric))
     const { acquired, lost, attempts, heartbeat, wait, hold, held } = METRICS
@@ -39,28 +40,28 @@ export class RegistryMetrics {
     this.#histograms = { heartbeat: histogram(heartbeat), wait: histogram(wait), hold: histogram(hold) }
   }
 
-  /** Whether the registry still has them: it may have been cleared. */
-  isIn(registry: PrometheusRegistry): boolean {
+  /** Returns false if the registry has been cleared since these metrics were created. */
+  isRegisteredIn(registry: PrometheusRegistry): boolean {
     return registry.getSingleMetric(METRICS.held.name) === this.#held
   }
 
-  attach(leases: Leases, labelOf: LabelOf): () => void {
+  attach(leases: Leases, keyLabel: KeyLabel): () => void {
     const attached = this.#stops.get(leases)
     if (attached) return attached
     const ref = new WeakRef(leases)
-    const stopListening = leases.observe((event) => this.#add(event, labelOf))
+    const stopListening = leases.observe((event) => this.#add(event, keyLabel))
     const stop = () => {
       stopListening()
       this.#attached.delete(ref)
       this.#stops.delete(leases)
     }
-    this.#attached.set(ref, labelOf)
+    this.#attached.set(ref, keyLabel)
     this.#stops.set(leases, stop)
     return stop
   }
 
-  #add(event: LeaseEvent, labelOf: LabelOf): void {
-    const labels = keyLabels(event.key, labelOf)
+  #add(event: LeaseEvent, keyLabel: KeyLabel): void {
+    const labels = keyLabels(event.key, keyLabel)
     for (const sample of samplesOf(event)) this.#addSample(sample, labels)
   }
 
@@ -70,33 +71,34 @@ export class RegistryMetrics {
     else this.#counters[sample.metric].inc({ ...labels, [METRICS[sample.metric].label.name]: sample.label }, 1)
   }
 
-  /** Looked up, not added up: right for leases that were held before anybody listened. */
+  /** Counts leases at scrape time rather than from events, to include those acquired before reporting started. */
   #countHeld(): void {
     this.#held.reset()
-    for (const [ref, labelOf] of this.#attached) {
+    for (const [ref, keyLabel] of this.#attached) {
       const leases = ref.deref()
       if (!leases) this.#attached.delete(ref)
-      for (const key of leases?.heldKeys() ?? []) this.#held.inc(keyLabels(key, labelOf), 1)
+      for (const key of leases?.heldKeys() ?? []) this.#held.inc(keyLabels(key, keyLabel), 1)
     }
   }
 }
 
-/** Text in every case: a label that cannot be made must cost neither the count nor the scrape of all other metrics. */
-function keyLabels(key: string, labelOf: LabelOf): Labels {
-  if (!labelOf) return {}
+/** Returns the `key` label. A failing `keyLabel` function must not lose the sample or break the scrape. */
+function keyLabels(key: string, keyLabel: KeyLabel): Labels {
+  if (!keyLabel) return {}
   try {
-    return { key: String(labelOf(key)) }
+    return { key: String(keyLabel(key)) }
   } catch (error) {
     process.emitWarning(`keyLabel threw, so a lease is counted under an empty key: ${String(error)}`)
     return { key: '' }
   }
 }
 
-function refuseStrangers(registry: PrometheusRegistry): void {
+function assertNamesUnused(registry: PrometheusRegistry): void {
   const taken = Object.values(METRICS).find(({ name }) => registry.getSingleMetric(name) !== undefined)
   if (!taken) return
   throw new LeaseError(
     'ERR_LEASE_UNSUPPORTED',
-    `the registry has a metric ${taken.name} that is not ours (another copy of holdfast?); give prometheus() another registry`,
+    `the metric ${taken.name} is already registered, possibly by another copy of holdfast; ` +
+      'pass a different registry to prometheus()',
   )
 }

@@ -1,18 +1,18 @@
 import type { LeaseEvent } from '../core/events.js'
 import type { LossReason } from '../store.js'
 
-/** One metric, in base units. Names, labels and types are a contract with dashboards. */
+/** The definition of a metric, in base units. Names, labels and types are public API. */
 export interface Metric {
   readonly name: string
   readonly type: 'counter' | 'gauge' | 'histogram'
   readonly help: string
-  /** Its label, with every value that it can have. */
+  /** The metric's label and all its possible values. */
   readonly label?: { readonly name: string; readonly values: readonly string[] }
-  /** Upper bounds. */
+  /** The upper bounds of a histogram's buckets. */
   readonly buckets?: readonly number[]
 }
 
-// As records, so that a new reason or outcome does not compile until it is here.
+// These are records so that the compiler reports a missing reason or outcome.
 const REASONS: Record<LossReason, true> = {
   expired: true,
   taken: true,
@@ -29,7 +29,7 @@ const OUTCOMES: Record<(LeaseEvent & { readonly type: 'attempt' })['outcome'], t
   unavailable: true,
 }
 
-/** What programs and the command line report, under the same names. */
+/** The metrics that both the library and the CLI report. */
 export const METRICS = {
   acquired: {
     name: 'holdfast_lease_acquired_total',
@@ -45,42 +45,42 @@ export const METRICS = {
   attempts: {
     name: 'holdfast_acquire_attempts_total',
     type: 'counter',
-    help: 'Requests for a lease, by outcome. A wait is made of several.',
+    help: 'Acquire attempts, by outcome. One wait can make several attempts.',
     label: { name: 'outcome', values: Object.keys(OUTCOMES) },
   },
   held: {
     name: 'holdfast_leases_held',
     type: 'gauge',
-    help: 'Leases held now.',
+    help: 'Leases currently held.',
   },
-  // A call to a store may take 5 s at most.
+  // The largest bucket matches the longest default call timeout.
   heartbeat: {
     name: 'holdfast_heartbeat_latency_seconds',
     type: 'histogram',
-    help: 'Time from a renewal to its answer, for renewals that succeeded.',
+    help: 'Latency of successful renewals.',
     buckets: [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5],
   },
   wait: {
     name: 'holdfast_acquire_wait_seconds',
     type: 'histogram',
-    help: 'Time that was waited for a lease, for waits that ended with one.',
+    help: 'Time spent waiting for a lease, for successful acquisitions.',
     buckets: [0.001, 0.01, 0.1, 0.5, 1, 5, 15, 60, 300, 900, 3600, 14400],
   },
   hold: {
     name: 'holdfast_lease_hold_seconds',
     type: 'histogram',
-    help: 'Time that a lease was held, to its release or loss.',
+    help: 'Time from acquiring a lease to its release or loss.',
     buckets: [0.01, 0.1, 0.5, 1, 5, 15, 60, 300, 900, 3600, 14400, 86400],
   },
 } as const satisfies Record<string, Metric>
 
-/** One count or one measurement. */
+/** A counter increment or a histogram observation. */
 export type Sample =
   | { readonly metric: 'acquired' }
   | { readonly metric: 'lost' | 'attempts'; readonly label: string }
   | { readonly metric: 'heartbeat' | 'wait' | 'hold'; readonly seconds: number }
 
-/** What an event adds to the metrics. Each lease is acquired once, and its hold measured once. */
+/** Converts an event to samples. Each lease contributes one acquisition and one hold time. */
 export function samplesOf(event: LeaseEvent): readonly Sample[] {
   switch (event.type) {
     case 'attempt':
@@ -95,7 +95,7 @@ export function samplesOf(event: LeaseEvent): readonly Sample[] {
         { metric: 'hold', seconds: event.heldForMs / 1000 },
       ]
     case 'released':
-      // A lost lease is released too, to clean up; its hold ended with the loss.
+      // A lost lease is also released, but its `lost` event has already recorded the hold time.
       return event.outcome === 'lost' ? [] : [{ metric: 'hold', seconds: event.heldForMs / 1000 }]
     case 'at-risk':
       return []

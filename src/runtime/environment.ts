@@ -1,49 +1,20 @@
 /**
- * The second seam: time and randomness. This is the only file that may touch real clocks, timers and randomness
- * (`test/unit/repository/tidy.test.ts` says so); everything else takes an {@link Environment}.
+ * Time and randomness as an injectable dependency. Only modules in this directory use the system's clocks, timers and
+ * random numbers. All other code takes an {@link Environment}, so that it can run in a deterministic simulation.
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { uptime } from 'node:os'
 import type { Cancellation } from '../store.js'
+import type { Clock } from './clock.js'
 import { readStat } from './process-stat.js'
 import { randomBytes, randomText } from './random-bytes.js'
 import { monotonic, SuspendMeter, SystemClock } from './system-clock.js'
 
-export interface Timer {
-  cancel(): void
-}
-
-export interface Clock {
-  /**
-   * Milliseconds since some start. Never goes back, is not moved by steps of the wall clock, and includes the time
-   * that the machine was suspended, on every read.
-   */
-  now(): number
-  /** The wall clock in ms since 1970: for fences and for people, never for a deadline. */
-  wall(): number
-  /** Calls back once, never before `now()` has grown by `ms`. */
-  timer(ms: number, callback: () => void, options?: TimerOptions): Timer
-}
-
-export interface TimerOptions {
-  /** Keeps the process running. Default `false`. */
-  readonly keepAlive?: boolean
-  /**
-   * Counts time in suspend: at most 100 ms late after a resume, where another timer is late by the time that the
-   * machine slept. For deadlines; it costs a look at the clock ten times a second. Default `false`.
-   */
-  readonly prompt?: boolean
-  /**
-   * For timeouts on I/O, never for lease deadlines. Pending I/O is processed before the callback, so a reply that has
-   * arrived can still cancel the timer. If the event loop was blocked, the timer is first extended once, by at most
-   * half its duration. Default `false`.
-   */
-  readonly afterIo?: boolean
-}
+export type { Clock, Timer, TimerOptions } from './clock.js'
 
 /**
- * A clock that other processes of this host can read too. Two processes whose `identity` is the same read the same
- * clock; `null` means that nobody can be sure. It may stop while the machine is suspended.
+ * A clock that is shared by the processes of one host. Processes with the same `identity` read the same clock; `null`
+ * means that the clock cannot be identified. It may stop during system suspend.
  */
 export interface HostClock {
   readonly identity: string | null
@@ -51,9 +22,9 @@ export interface HostClock {
 }
 
 export interface Random {
-  /** Uniform in [0, 1): for jitter. */
+  /** Returns a uniformly distributed number in [0, 1), for jitter. */
   next(): number
-  /** 160 random bits as text, good enough to be a secret. */
+  /** Returns 160 random bits as a string that is suitable as a secret. */
   id(): string
 }
 
@@ -63,7 +34,16 @@ export interface Environment {
   readonly random: Random
 }
 
-/** Resolves after `ms`, or as soon as `signal` aborts; never rejects. */
+/**
+ * Resolves after `ms` on `clock`, or as soon as `signal` aborts. Never rejects. The timer keeps the process running
+ * only with `keepAlive`.
+ * @example
+ * ```ts
+ * import { sleep, systemEnvironment } from 'holdfast'
+ *
+ * await sleep(systemEnvironment().clock, 100, { keepAlive: true })
+ * ```
+ */
 export function sleep(
   clock: Clock,
   ms: number,
@@ -82,7 +62,7 @@ export function sleep(
   })
 }
 
-/** One turn of the event loop: what is settled already runs to its end. For simulators. */
+/** Resolves in the next event loop iteration, after all pending promise callbacks have run. */
 export function nextEventLoopTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }
@@ -98,14 +78,14 @@ const readText = (path: string): string | null => {
 }
 
 /**
- * Containers may show an invented `/proc/uptime` (lxcfs does). The kernel tells when the threads of this process were
- * started, on the boot clock and beyond anybody's invention; Node starts its workers within its first moments, which
- * we know on the monotonic clock. When the two disagree by more than a second, the file is not the clock.
+ * Checks that `/proc/uptime` shows the kernel's boot clock; containers that use lxcfs virtualize it. Thread start times
+ * always use the real boot clock, and Node.js starts its worker threads at startup. Their start time plus the process's
+ * uptime must therefore match the file, to within a second.
  */
-function bootClockIsOurs(): boolean {
+function isBootClockReliable(): boolean {
   if (process.platform !== 'linux') return false
   try {
-    // Not process.pid: /proc may show another pid namespace than ours.
+    // `process.pid` would be wrong if /proc belongs to a different PID namespace.
     const main = readlinkSync('/proc/self')
     const starts = readdirSync('/proc/self/task')
       .filter((task) => task !== main)
@@ -119,8 +99,8 @@ function bootClockIsOurs(): boolean {
 }
 
 /**
- * The host's monotonic clock (CLOCK_MONOTONIC), which all processes of one kernel and one time namespace share. Its
- * identity is the boot id and the namespace's offsets: inode numbers of namespaces are reused at once.
+ * Returns CLOCK_MONOTONIC, which is shared by all processes with the same kernel and time namespace. The boot ID and
+ * the namespace's offsets identify it. The namespace's inode number would not, because the kernel reuses those.
  */
 function systemHostClock(): HostClock {
   const boot = readText('/proc/sys/kernel/random/boot_id')?.trim()
@@ -136,9 +116,21 @@ const systemRandom: Random = {
 
 let shared: Environment | undefined
 
-/** Real time and randomness; made once per process. */
+/**
+ * Returns the shared environment that uses the system's clocks and random numbers.
+ * @example
+ * ```ts
+ * import { createLeases, systemEnvironment } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ *
+ * // Keep the real clocks and owner tokens, but remove the jitter from retries.
+ * const system = systemEnvironment()
+ * const environment = { ...system, random: { ...system.random, next: () => 0.5 } }
+ * await using leases = createLeases(memoryStore(), { environment })
+ * ```
+ */
 export function systemEnvironment(): Environment {
-  const meter = () => (bootClockIsOurs() ? new SuspendMeter(() => uptime() * 1000, monotonic) : null)
+  const meter = () => (isBootClockReliable() ? new SuspendMeter(() => uptime() * 1000, monotonic) : null)
   shared ??= { clock: new SystemClock(meter()), host: systemHostClock(), random: systemRandom }
   return shared
 }

@@ -1,4 +1,4 @@
-/** What `/proc/<pid>/stat` says (proc_pid_stat(5)). Nothing elsewhere than on Linux. */
+/** Reads `/proc/<pid>/stat`, which exists only on Linux. See proc_pid_stat(5). */
 import { closeSync, openSync, readSync } from 'node:fs'
 
 export interface ProcessStat {
@@ -7,35 +7,36 @@ export interface ProcessStat {
   readonly parent: number
   readonly group: number
   readonly session: number
-  /** The device number of its controlling terminal; 0 for none. */
+  /** The device number of the controlling terminal, or 0 if there is none. */
   readonly terminal: number
-  /** The process group in the foreground of that terminal; -1 for none. */
+  /** The foreground process group of that terminal, or -1 if there is none. */
   readonly foreground: number
   readonly threads: number
-  /** When it started, in 10 ms ticks since boot: with the pid, an identity that is never reused. */
+  /** The start time in 10 ms ticks since boot. Together with the PID, it identifies a process despite PID reuse. */
   readonly started: string
 }
 
-const EXHAUSTED = ['EMFILE', 'ENFILE', 'ENOMEM']
+const RESOURCE_ERRORS = ['EMFILE', 'ENFILE', 'ENOMEM']
 
-/** The line has some 300 bytes, and what is used of it stands in the first half. */
+/** The file is about 300 bytes long, and the fields used here are in its first half. */
 const buffer = Buffer.alloc(1_024)
 
 /**
- * `null` where there is no such process, or none that we may see. A quarter of the cost of `readFileSync`.
- * @throws where nothing can be looked at now (no descriptors are left): that says nothing of the process.
+ * Reads the `stat` file in `directory`, at a quarter of the cost of `readFileSync`. Returns `null` if the process does
+ * not exist or is not visible.
+ * @throws if file descriptors or memory are exhausted, which must not be mistaken for a process that has exited.
  */
-export function readStat(folder: string): ProcessStat | null {
+export function readStat(directory: string): ProcessStat | null {
   let text: string
   try {
-    const descriptor = openSync(`${folder}/stat`, 'r')
+    const descriptor = openSync(`${directory}/stat`, 'r')
     try {
       text = buffer.toString('latin1', 0, readSync(descriptor, buffer, 0, buffer.length, 0))
     } finally {
       closeSync(descriptor)
     }
   } catch (error) {
-    if (EXHAUSTED.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    if (RESOURCE_ERRORS.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
     return null
   }
   return parseStat(text)
@@ -61,6 +62,6 @@ export function parseStat(text: string): ProcessStat | null {
   }
 }
 
-/** A zombie has ended, and only its parent has not asked yet; unless other threads still run behind the first one. */
+/** Returns whether the process is dead or a zombie. A zombie main thread does not count while other threads run. */
 export const hasEnded = ({ state, threads }: Pick<ProcessStat, 'state' | 'threads'>): boolean =>
   /^[ZXx]$/.test(state) && threads <= 1

@@ -1,18 +1,42 @@
 import { AsyncResource } from 'node:async_hooks'
 import { performance as nodePerformance } from 'node:perf_hooks'
 import { inRootContext } from './async-context.js'
-import type { Clock, Timer, TimerOptions } from './environment.js'
+import type { Clock, Timer, TimerOptions } from './clock.js'
 import { type Entry, TimerHeap } from './timer-heap.js'
 
-/** `/proc/uptime` counts in steps of this. */
-const BOOT_STEP_MS = 10
+// Captured at load time, so that fake timers installed by the application's tests cannot affect lease deadlines.
+export const monotonic = performance.now.bind(performance)
+const wall = Date.now.bind(Date)
+const realTimeout = setTimeout
+const realInterval = setInterval
+const afterPoll = setImmediate
+const stopTimer = clearTimeout
+const { nodeTiming } = nodePerformance
+
+// All callers share these two timers.
+const startTimer = (callback: () => void, ms: number) => inRootContext(() => realTimeout(callback, ms))
+const startTicker = (callback: () => void, ms: number) => inRootContext(() => realInterval(callback, ms))
+
+/** The longest delay of a Node.js timer. Longer timers fire immediately. */
+const MAX_TIMER_MS = 2 ** 31 - 1
+/** How often to check for a resume from system suspend, after which Node.js timers are late by the time suspended. */
+const RESUME_CHECK_MS = 100
+/** A larger change in the offset between the wall clock and the monotonic clock indicates a suspend or clock step. */
+const WALL_TOLERANCE_MS = 2
+/** The longest time for which a reading of the boot clock is reused. */
+const BOOT_SAMPLE_MS = 250
+/** Shorter delays are ordinary timer jitter. */
+const MIN_STALL_MS = 5
+/** The resolution of `/proc/uptime`. */
+const BOOT_RESOLUTION_MS = 10
 
 /**
- * Notices suspend: the boot clock goes on while the monotonic clock stops, so their difference grows. `/proc/uptime`
- * is read between two monotonic reads; only growth beyond its resolution counts.
+ * Measures time spent in system suspend, during which the boot clock runs but the monotonic clock stops. Each sample
+ * reads the boot clock between two monotonic readings, which bounds the offset between the clocks. An offset that
+ * exceeds the previous bounds indicates a suspend.
  */
 export class SuspendMeter {
-  /** Milliseconds of suspend noticed so far; an upper bound, so that deadlines come early rather than late. */
+  /** The total suspend time in milliseconds. It is an upper bound, so that deadlines come early rather than late. */
   suspended = 0
   readonly #readBoot: () => number
   readonly #readMonotonic: () => number
@@ -24,14 +48,14 @@ export class SuspendMeter {
     this.#readMonotonic = readMonotonic
   }
 
-  look(): void {
+  sample(): void {
     for (let attempt = 0; attempt < 3; attempt++) {
       const before = this.#readMonotonic()
       const boot = this.#readBoot()
       const after = this.#readMonotonic()
       const low = boot - after
-      const high = boot + BOOT_STEP_MS - before
-      // A scheduler pause or a suspend between the reads makes the bounds wide: read again.
+      const high = boot + BOOT_RESOLUTION_MS - before
+      // A scheduler pause or a suspend between the readings widens the bounds, so try again.
       if (after - before > 2 && attempt < 2) continue
       if (low > this.#high) {
         this.suspended += high - this.#low
@@ -46,50 +70,26 @@ export class SuspendMeter {
   }
 }
 
-/** Part of the environment: the only other file that touches real clocks and timers. */
-
-// Taken once, so that a test framework's fake clocks in the user's process cannot reach a deadline.
-export const monotonic = performance.now.bind(performance)
-const wall = Date.now.bind(Date)
-const realTimeout = setTimeout
-const realInterval = setInterval
-const afterPoll = setImmediate
-const stopTimer = clearTimeout
-const { nodeTiming } = nodePerformance
-
-// All callers share these two timers.
-const startTimer = (callback: () => void, ms: number) => inRootContext(() => realTimeout(callback, ms))
-const startTicker = (callback: () => void, ms: number) => inRootContext(() => realInterval(callback, ms))
-
-/** Node's timers fire at once beyond this. */
-const MAX_TIMER_MS = 2 ** 31 - 1
-/** How often pending timers are compared with the clock: a resumed machine's timers are late by the time it slept. */
-const RESUME_LOOK_MS = 100
-/** The wall clock and the monotonic clock part by more than this only when something happened. */
-const WALL_TOLERANCE_MS = 2
-/** The longest time for which a look at the boot clock is trusted. */
-const BOOT_LOOK_MS = 250
-/** Shorter delays are ordinary timer jitter. */
-const MIN_STALL_MS = 5
-
 /**
- * `now()` counts suspend where the boot clock can be believed (`meter`). All its timers are one of
- * Node's, set for the earliest: most are cancelled long before their time, and then cost a tenth of what Node's own do.
+ * The real clock. Given a `SuspendMeter`, `now()` includes time in system suspend.
+ *
+ * All timers share one Node.js timer, which is set for the earliest. Most are cancelled long before they are due, and
+ * then cost about a tenth as much as a Node.js timer of their own.
  */
 export class SystemClock implements Clock {
   readonly #meter: SuspendMeter | null
-  readonly #agenda = new TimerHeap<SystemTimer>()
-  /** Node's timer, and what it is set for. That one may have been cancelled since: then it fires for nothing. */
+  readonly #timers = new TimerHeap<SystemTimer>()
+  /** The shared Node.js timer. It stays set when the earliest timer is cancelled, and then fires without effect. */
   #handle: NodeJS.Timeout | undefined
   #armedFor: number | null = null
-  /** Timers to come that keep the process running, and those that count suspend. */
-  #keptAliveBy = 0
-  #prompt = 0
+  /** The numbers of pending timers with the `keepAlive` and `prompt` options. */
+  #keepAliveCount = 0
+  #promptCount = 0
   #ticker: NodeJS.Timeout | undefined
-  /** The suspend that Node's timer allows for. */
-  #armedAfter = 0
+  /** The total suspend time when the Node.js timer was set. */
+  #suspendedWhenArmed = 0
   #lastWallAhead = 0
-  #lastLook = Number.NEGATIVE_INFINITY
+  #lastSampleAt = Number.NEGATIVE_INFINITY
 
   constructor(meter: SuspendMeter | null) {
     this.#meter = meter
@@ -99,13 +99,13 @@ export class SystemClock implements Clock {
     const mono = monotonic()
     const meter = this.#meter
     if (!meter) return mono
-    // Reading the boot clock costs 7 µs, the wall clock 40 ns. A resume moves the wall clock ahead of the monotonic
-    // one; so does an administrator, which then costs us one look.
+    // Reading the boot clock costs 7 µs and the wall clock 40 ns. A resume moves the wall clock ahead of the monotonic
+    // clock, so that serves as a cheap trigger. Setting the system time merely causes an extra sample.
     const wallAhead = wall() - mono
-    if (Math.abs(wallAhead - this.#lastWallAhead) > WALL_TOLERANCE_MS || mono - this.#lastLook > BOOT_LOOK_MS) {
-      meter.look()
+    if (Math.abs(wallAhead - this.#lastWallAhead) > WALL_TOLERANCE_MS || mono - this.#lastSampleAt > BOOT_SAMPLE_MS) {
+      meter.sample()
       this.#lastWallAhead = wallAhead
-      this.#lastLook = mono
+      this.#lastSampleAt = mono
     }
     return mono + meter.suspended
   }
@@ -116,14 +116,15 @@ export class SystemClock implements Clock {
 
   timer(ms: number, callback: () => void, { keepAlive = false, prompt = false, afterIo }: TimerOptions = {}): Timer {
     if (afterIo) return this.#ioTimer(ms, callback, { keepAlive, prompt })
-    // What is no number is due at once, as with Node's.
+    // NaN is due immediately, as with setTimeout.
     const timer = new SystemTimer(this, this.now() + Math.max(ms || 0, 0), callback, keepAlive, prompt)
-    this.#agenda.add(timer)
-    if (prompt) this.#prompt++
-    if (prompt && this.#meter) this.#ticker ??= startTicker(() => this.#tick(), RESUME_LOOK_MS).unref()
-    if (keepAlive && this.#keptAliveBy++ === 0) this.#handle?.ref()
-    // After a suspend, Node's timer is set for a time that is long past, and late: it must not hold up a new one.
-    if (this.#armedFor === null || timer.due < this.#armedFor || this.#suspended !== this.#armedAfter) this.#arm()
+    this.#timers.add(timer)
+    if (prompt) this.#promptCount++
+    if (prompt && this.#meter) this.#ticker ??= startTicker(() => this.#tick(), RESUME_CHECK_MS).unref()
+    if (keepAlive && this.#keepAliveCount++ === 0) this.#handle?.ref()
+    // After a suspend, the Node.js timer will fire late. Reset it so that it does not delay the new timer.
+    if (this.#armedFor === null || timer.due < this.#armedFor || this.#suspended !== this.#suspendedWhenArmed)
+      this.#arm()
     return timer
   }
 
@@ -149,49 +150,50 @@ export class SystemClock implements Clock {
   }
 
   cancel(timer: SystemTimer): void {
-    if (this.#agenda.cancel(timer)) this.#forget(timer)
+    if (this.#timers.cancel(timer)) this.#untrack(timer)
   }
 
   get #suspended(): number {
     return this.#meter?.suspended ?? 0
   }
 
-  #forget(timer: SystemTimer): void {
+  #untrack(timer: SystemTimer): void {
     const { keepAlive, prompt } = timer
     timer.context = null
-    if (prompt) this.#prompt--
-    if (keepAlive && --this.#keptAliveBy === 0) this.#handle?.unref()
+    if (prompt) this.#promptCount--
+    if (keepAlive && --this.#keepAliveCount === 0) this.#handle?.unref()
   }
 
   #arm(): void {
     stopTimer(this.#handle)
-    const due = this.#agenda.first?.due
+    const due = this.#timers.first?.due
     this.#armedFor = due ?? null
     this.#handle = undefined
     if (due === undefined) return
     const remaining = Math.min(Math.max(due - this.now(), 0), MAX_TIMER_MS)
-    // Node counts whole milliseconds from the start of a turn: without one more, most would fire early, and twice.
+    // Node.js counts whole milliseconds from the start of the loop iteration. Without the extra millisecond, most
+    // timers would fire early and have to be set again.
     this.#handle = startTimer(() => this.#fire(), Math.min(Math.ceil(remaining) + 1, MAX_TIMER_MS))
-    if (this.#keptAliveBy === 0) this.#handle.unref()
-    this.#armedAfter = this.#suspended
+    if (this.#keepAliveCount === 0) this.#handle.unref()
+    this.#suspendedWhenArmed = this.#suspended
   }
 
-  // Node's timers may fire up to a millisecond early, and a wait beyond 2^31-1 ms takes several of them.
+  // Rechecks the time, since a Node.js timer can fire a millisecond early and is limited to MAX_TIMER_MS.
   #fire(): void {
     this.#handle = undefined
-    // Nobody need arm until all that is due was called.
+    // Keeps callbacks that add timers from setting the Node.js timer. That is done once, below.
     this.#armedFor = Number.NEGATIVE_INFINITY
     const now = this.now()
-    // What is added meanwhile comes later, even if it is due: others want their turn of the loop.
-    const { added } = this.#agenda
+    // Timers added by these callbacks wait for the next round even if they are due, so that I/O is not starved.
+    const { added } = this.#timers
     try {
       for (;;) {
-        const timer = this.#agenda.first
+        const timer = this.#timers.first
         if (!timer || timer.due > now || timer.sequence >= added) return
-        const callback = this.#agenda.take()
+        const callback = this.#timers.take()
         const { context } = timer
-        this.#forget(timer)
-        // One that throws ends this; the rest are called in the next turn.
+        this.#untrack(timer)
+        // If a callback throws, the remaining ones run in the next round.
         if (callback) context?.runInAsyncScope(callback)
       }
     } finally {
@@ -200,14 +202,14 @@ export class SystemClock implements Clock {
   }
 
   #tick(): void {
-    if (this.#prompt === 0) {
+    if (this.#promptCount === 0) {
       stopTimer(this.#ticker)
       this.#ticker = undefined
       return
     }
     this.now()
-    // Not "grew in this call": whoever read the clock first after the resume has noticed it already.
-    if (this.#suspended !== this.#armedAfter) this.#arm()
+    // An earlier now() call may have detected the resume, so compare with the value from when the timer was set.
+    if (this.#suspended !== this.#suspendedWhenArmed) this.#arm()
   }
 }
 

@@ -1,30 +1,30 @@
-/** Cancelled entries are thrown out when there are this many and they are the larger half. */
-const PURGE_FROM = 256
+/** The heap is compacted when at least this many entries, and at least half of all entries, are cancelled. */
+const COMPACT_THRESHOLD = 256
 
-/** Something that happens once, when its time comes. */
+/** A one-shot timer. */
 export interface Entry {
   readonly due: number
-  /** Given by the agenda: of two that are due at the same time, the earlier one comes first. */
+  /** The insertion order, assigned by the heap. It breaks ties between entries that are due at the same time. */
   sequence: number
-  /** Null once it was cancelled or taken. */
+  /** `null` once the entry is cancelled or removed. */
   callback: (() => void) | null
 }
 
 /**
- * What is to happen, in the order of (time, sequence): a heap. What is cancelled stays in it, empty, until its turn
- * comes or too much of that has gathered: most deadlines are cancelled long before their time.
+ * A min-heap of timers, ordered by due time and then by insertion. Most timers are cancelled long before they are due,
+ * so cancelling only marks an entry. It is removed when it reaches the top or the heap is compacted.
  */
 export class TimerHeap<E extends Entry> {
   #heap: E[] = []
   #cancelled = 0
   #added = 0
 
-  /** How many are still to come. */
+  /** The number of pending entries. */
   get size(): number {
     return this.#heap.length - this.#cancelled
   }
 
-  /** How many were ever added; each entry's sequence is below what this is then. */
+  /** The number of entries ever added, which is also the next sequence number. */
   get added(): number {
     return this.#added
   }
@@ -43,7 +43,7 @@ export class TimerHeap<E extends Entry> {
     }
   }
 
-  /** Removes the first one; gives what it calls. */
+  /** Removes the earliest entry and returns its callback. */
   take(): (() => void) | null {
     const entry = this.first
     if (!entry) return null
@@ -53,54 +53,54 @@ export class TimerHeap<E extends Entry> {
     return callback
   }
 
-  /** False where it was taken or cancelled before. */
+  /** Cancels the entry. Returns false if it was already cancelled or removed. */
   cancel(entry: E): boolean {
     if (!entry.callback) return false
     entry.callback = null
     this.#cancelled++
-    if (this.#cancelled >= PURGE_FROM && this.#cancelled * 2 >= this.#heap.length) this.#purge()
+    if (this.#cancelled >= COMPACT_THRESHOLD && this.#cancelled * 2 >= this.#heap.length) this.#compact()
     return true
   }
 
-  #purge(): void {
-    const left = this.#heap.filter((entry) => entry.callback)
+  #compact(): void {
+    const pending = this.#heap.filter((entry) => entry.callback)
     this.#heap = []
-    for (const entry of left) push(this.#heap, entry)
+    for (const entry of pending) push(this.#heap, entry)
     this.#cancelled = 0
   }
 }
 
-const before = (a: Entry, b: Entry) => a.due < b.due || (a.due === b.due && a.sequence < b.sequence)
+const isEarlier = (a: Entry, b: Entry) => a.due < b.due || (a.due === b.due && a.sequence < b.sequence)
 
 function push<E extends Entry>(heap: E[], entry: E): void {
-  let at = heap.length
+  let index = heap.length
   heap.push(entry)
-  while (at > 0) {
-    const up = (at - 1) >> 1
-    const parent = heap[up]
-    if (!parent || before(parent, entry)) break
-    heap[at] = parent
-    at = up
+  while (index > 0) {
+    const parentIndex = (index - 1) >> 1
+    const parent = heap[parentIndex]
+    if (!parent || isEarlier(parent, entry)) break
+    heap[index] = parent
+    index = parentIndex
   }
-  heap[at] = entry
+  heap[index] = entry
 }
 
 function pop<E extends Entry>(heap: E[]): E | undefined {
   const first = heap[0]
   const last = heap.pop()
   if (!first || !last || heap.length === 0) return first
-  let at = 0
+  let index = 0
   for (;;) {
-    let down = 2 * at + 1
-    const left = heap[down]
-    const right = heap[down + 1]
+    let childIndex = 2 * index + 1
+    const left = heap[childIndex]
+    const right = heap[childIndex + 1]
     if (!left) break
-    if (right && before(right, left)) down++
-    const child = heap[down]
-    if (!child || before(last, child)) break
-    heap[at] = child
-    at = down
+    if (right && isEarlier(right, left)) childIndex++
+    const child = heap[childIndex]
+    if (!child || isEarlier(last, child)) break
+    heap[index] = child
+    index = childIndex
   }
-  heap[at] = last
+  heap[index] = last
   return first
 }

@@ -1,63 +1,97 @@
-import { StoreError } from '../errors.js'
 import { type Clock, type Environment, systemEnvironment } from '../runtime/environment.js'
-// biome-ignore format: a list
 import type {
-  AcquireOutcome, CallOptions, Claim, ClaimRef, HeldRef, Holding, Key, Probe, ReleaseOutcome, RenewOutcome, RevokeOutcome,
-  Store, StoreTraits,
+  AcquireOutcome,
+  CallOptions,
+  Claim,
+  ClaimRef,
+  HeldRef,
+  Holding,
+  Key,
+  Probe,
+  ReleaseOutcome,
+  RenewOutcome,
+  RevokeOutcome,
+  Store,
+  StoreTraits,
 } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
+import { keyId } from './shared/key-id.js'
+import { closedError } from './shared/outcomes.js'
 
 export interface MemoryOptions {
-  /** Whose `clock.now()` ends leases. Default: the system's. */
+  /** Provides the clock that expires leases. Default: the system environment. */
   readonly environment?: Environment
   /**
-   * What to declare. Default `'volatile'`: nothing survives the process, but the counter starts at the wall clock in
-   * microseconds, so fences grow from one process to the next as long as that clock does not go back. Declare
-   * `'durable'` only where the server object outlives what is called a restart, as in a simulation.
+   * The `fencing` trait to declare. Default `'volatile'`: the counter starts at the wall clock time in microseconds, so
+   * tokens increase across restarts unless that clock is set back. Use `'durable'` only in a simulation in which the
+   * server object survives restarts.
    */
   readonly fencing?: StoreTraits['fencing']
 }
 
-/** What the clients of one process meet at. */
+/** An in-memory lease table that several stores in one process can share. */
 export interface MemoryServer {
-  /** A client of its own: closing it closes no other, and frees nothing. */
+  /** Creates an independent client. Closing it neither affects other clients nor releases its leases. */
   connect(): Store
-  /** What the server acts on, for tests that ask it and not a client. It shows the owner token. */
+  /** Returns the server's record for a key, including the owner token, for assertions in tests. */
   truth(key: Key): { readonly owner: string | null; readonly fence: bigint } | null
-  /** Rows and watched keys, expired ones included. */
+  /** Returns the number of records and watched keys, including expired records that have not been removed yet. */
   size(): number
 }
 
 /**
- * Leases of one process, in its memory: the reference store, whose code below is the specification that every store
- * follows. Nobody outside the process can meet here, and everything is gone with it.
+ * Creates a store that keeps leases in the memory of this process. It is also the reference implementation of `Store`.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ *
+ * await using leases = createLeases(memoryStore())
+ * await leases.run('report', () => console.log('running'))
+ * ```
  */
 export function memoryStore(options: MemoryOptions = {}): Store {
   return memoryServer(options).connect()
 }
 
+/**
+ * Creates an in-memory server, for tests in which several clients compete for the same keys.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { memoryServer } from 'holdfast/memory'
+ *
+ * const server = memoryServer()
+ * await createLeases(server.connect()).acquire('report')
+ * console.log(await createLeases(server.connect()).tryAcquire('report')) // null
+ * ```
+ */
 export function memoryServer(options: MemoryOptions = {}): MemoryServer {
   const { environment = systemEnvironment(), fencing = memoryTraits.fencing } = options
-  const table = new Table(environment.clock)
+  const table = new LeaseTable(environment.clock)
   const traits: StoreTraits = { ...memoryTraits, fencing }
   const id = environment.random.id()
   const probe = (): Probe => {
     return { id: `memory ${id}`, incarnation: id, serverTimeMs: environment.clock.wall(), traits, findings: [] }
   }
-  return { connect: () => client(table, traits, probe), truth: (key) => table.row(key) ?? null, size: () => table.size }
+  return {
+    connect: () => createClient(table, traits, probe),
+    truth: (key) => table.row(key) ?? null,
+    size: () => table.size,
+  }
 }
 
 const memoryTraits: StoreTraits = {
   fencing: 'volatile',
   fenceFloor: true,
-  // Every party reads the one clock of this host; there is no server whose clock could differ.
+  // The store and its clients read the same clock.
   expiry: 'host-clock',
   revoke: 'refuses-renewal',
   order: 'none',
   wakeup: 'notify',
   scope: 'process',
   lockDelay: true,
-  // The lease ends with the process because the store does; the death of a pid needs no noticing.
+  // The store, and therefore every lease, ends with the process.
   detachable: false,
   listsNames: true,
   ttlMinMs: 1,
@@ -67,7 +101,7 @@ const memoryTraits: StoreTraits = {
 
 interface Row {
   readonly key: Key
-  /** `null` once released and kept: a tombstone, which no owner ever matches. */
+  /** `null` marks a tombstone: the lease was released with `keepMs`, and no owner token matches it. */
   owner: string | null
   readonly label: string | undefined
   readonly fence: bigint
@@ -76,16 +110,16 @@ interface Row {
   revoked: boolean
 }
 
-/** Rows are looked through for expired ones when there are this many, so that lost leases do not pile up. */
-const SWEEP_FROM = 1_024
+/** The smallest table size that triggers a sweep for expired rows, so that abandoned leases do not accumulate. */
+const SWEEP_THRESHOLD = 1_024
 
-class Table {
+class LeaseTable {
   readonly #clock: Clock
   readonly #rows = new Map<string, Row>()
   readonly #listeners = new Map<string, Set<() => void>>()
-  /** The highest fence given or asked for: one for all keys, so that a key that is gone needs no memory. */
+  /** The highest fencing token or floor so far. All keys share it, so a released key needs no row. */
   #counter: bigint
-  #sweepAt = SWEEP_FROM
+  #sweepAt = SWEEP_THRESHOLD
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -101,10 +135,10 @@ class Table {
       this.#counter = max(this.#counter + 1n, claim.fenceFloor)
       const { key, owner, label } = claim
       const fence = this.#counter
-      this.#rows.set(idOf(key), { key, owner, label, fence, grantedAt: now, expiresAt, revoked: false })
+      this.#rows.set(keyId(key), { key, owner, label, fence, grantedAt: now, expiresAt, revoked: false })
       return { kind: 'granted', fence, ttlMs: claim.ttlMs }
     }
-    // Our own claim whose answer was lost. The fence stays: a renewal that is still under way must go on matching.
+    // This is a retry after a lost response. Keep the fencing token, which a renewal in flight must still match.
     if (row.owner === claim.owner && !row.revoked) {
       row.expiresAt = Math.max(row.expiresAt, expiresAt)
       return { kind: 'granted', fence: row.fence, ttlMs: claim.ttlMs }
@@ -115,7 +149,7 @@ class Table {
 
   renew(held: HeldRef): RenewOutcome {
     const row = this.row(held.key)
-    // Nobody took it: deleted, expired, or given back by this very owner and kept.
+    // The lease was deleted, has expired, or was released and left a tombstone.
     if (!row || row.owner === null) return { kind: 'lost', reason: 'missing' }
     if (row.owner !== held.owner || row.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
     if (row.revoked) return { kind: 'lost', reason: 'revoked' }
@@ -125,56 +159,58 @@ class Table {
   }
 
   /**
-   * `keepMs` alone decides what stays, also before `minHoldMs` has passed: that one covers an owner who never comes
-   * back. The core passes the rest of it as `keepMs` when the work ran, and 0 when it never did.
+   * Keeps the key locked for `keepMs` only, regardless of `minHoldMs`, which covers a holder that never releases. The
+   * core passes the rest of the minimum hold as `keepMs`, or 0 if the lease was never used.
    */
   release(ref: ClaimRef, keepMs: number): ReleaseOutcome {
     const row = this.row(ref.key)
     if (row?.owner !== ref.owner) return { kind: 'absent' }
     row.owner = null
     row.expiresAt = this.#clock.now() + keepMs
-    if (keepMs <= 0) this.#rows.delete(idOf(ref.key))
-    this.#hint(ref.key)
+    if (keepMs <= 0) this.#rows.delete(keyId(ref.key))
+    this.#notify(ref.key)
     return { kind: 'released' }
   }
 
   revoke(key: Key, force: boolean): RevokeOutcome {
     const row = this.row(key)
     if (!row) return { kind: 'absent' }
-    if (force) this.#rows.delete(idOf(key))
+    if (force) this.#rows.delete(keyId(key))
     else row.revoked = true
-    this.#hint(key)
+    this.#notify(key)
     return { kind: force ? 'freed' : 'refusing' }
   }
 
   inspect(key: Key): Holding | null {
     const row = this.row(key)
-    return row ? this.#holding(row) : null
+    return row ? this.#toHolding(row) : null
   }
 
   list(namespace: string, prefix: string): Holding[] {
-    const asked = ({ key }: Row) => key.namespace === namespace && key.name.startsWith(prefix)
-    const live = [...this.#rows.values()].filter((row) => asked(row) && row.expiresAt > this.#clock.now())
-    return live.map((row) => this.#holding(row)).sort((a, b) => (a.key < b.key ? -1 : 1))
+    const matches = ({ key }: Row) => key.namespace === namespace && key.name.startsWith(prefix)
+    const live = [...this.#rows.values()].filter((row) => matches(row) && row.expiresAt > this.#clock.now())
+    return live.map((row) => this.#toHolding(row)).sort((a, b) => (a.key < b.key ? -1 : 1))
   }
 
-  /** Told of every way in which the key becomes free or a claim ends, except an expiry that nobody has looked at. */
-  listen(key: Key, onHint: () => void): () => void {
-    const id = idOf(key)
+  /**
+   * Calls `onHint` when a lease on the key is released, revoked or found to have expired. Expiry is detected lazily.
+   */
+  subscribe(key: Key, onHint: () => void): () => void {
+    const id = keyId(key)
     const listeners = this.#listeners.get(id) ?? new Set()
-    const listener = () => onHint() // of its own, so that two watches with one callback are two
+    const listener = () => onHint() // Keeps two watches with the same callback independent.
     this.#listeners.set(id, listeners.add(listener))
     return () => {
       if (listeners.delete(listener) && listeners.size === 0) this.#listeners.delete(id)
     }
   }
 
-  /** What is there now. What has expired is gone, for its owner too. */
+  /** Returns the key's row, or deletes it if it has expired. */
   row(key: Key): Row | undefined {
-    const row = this.#rows.get(idOf(key))
+    const row = this.#rows.get(keyId(key))
     if (!row || row.expiresAt > this.#clock.now()) return row
-    this.#rows.delete(idOf(key))
-    this.#hint(key)
+    this.#rows.delete(keyId(key))
+    this.#notify(key)
     return undefined
   }
 
@@ -185,18 +221,18 @@ class Table {
   #sweep(): void {
     if (this.#rows.size < this.#sweepAt) return
     for (const row of [...this.#rows.values()]) this.row(row.key)
-    this.#sweepAt = Math.max(SWEEP_FROM, this.#rows.size * 2)
+    this.#sweepAt = Math.max(SWEEP_THRESHOLD, this.#rows.size * 2)
   }
 
-  #hint(key: Key): void {
-    const listeners = this.#listeners.get(idOf(key))
+  #notify(key: Key): void {
+    const listeners = this.#listeners.get(keyId(key))
     for (const listener of listeners ?? []) {
-      // Never within the call that caused it, and not after the watch was closed.
+      // Deliver the hint asynchronously, and only if the watch is still open.
       queueMicrotask(() => listeners?.has(listener) && listener())
     }
   }
 
-  #holding(row: Row): Holding {
+  #toHolding(row: Row): Holding {
     const now = this.#clock.now()
     return {
       namespace: row.key.namespace,
@@ -210,41 +246,38 @@ class Table {
   }
 }
 
-function client(table: Table, traits: StoreTraits, probe: () => Probe): Store {
+function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe): Store {
   let open = true
-  const unlisten = new Set<() => void>()
-  const ask = async <T>(call: CallOptions, answer: () => T): Promise<T> => {
-    if (!open) throw new StoreError('the memory store is closed', 'none')
+  const subscriptions = new Set<() => void>()
+  const execute = async <T>(call: CallOptions, operation: () => T): Promise<T> => {
+    if (!open) throw closedError('memory')
     if (cancellationOf(call).aborted) throw cancelledError(cancellationOf(call))
-    return answer()
+    return operation()
   }
   return {
     name: 'memory',
     traits,
-    acquire: (claim, call) => ask(call, () => table.acquire(claim)),
-    renew: (held, call) => ask(call, () => table.renew(held)),
-    release: (ref, call) => ask(call, () => table.release(ref, call.keepMs ?? 0)),
-    inspect: (key, call) => ask(call, () => table.inspect(key)),
+    acquire: (claim, call) => execute(call, () => table.acquire(claim)),
+    renew: (held, call) => execute(call, () => table.renew(held)),
+    release: (ref, call) => execute(call, () => table.release(ref, call.keepMs ?? 0)),
+    inspect: (key, call) => execute(call, () => table.inspect(key)),
     async *list(namespace, prefix, call) {
-      yield* await ask(call, () => table.list(namespace, prefix))
+      yield* await execute(call, () => table.list(namespace, prefix))
     },
-    revoke: (key, { force }, call) => ask(call, () => table.revoke(key, force)),
+    revoke: (key, { force }, call) => execute(call, () => table.revoke(key, force)),
     watch: (ref, onHint, call) =>
-      ask(call, () => {
-        const stop = table.listen(ref.key, onHint)
-        unlisten.add(stop)
-        return { close: () => void (unlisten.delete(stop) && stop()) }
+      execute(call, () => {
+        const stop = table.subscribe(ref.key, onHint)
+        subscriptions.add(stop)
+        return { close: () => void (subscriptions.delete(stop) && stop()) }
       }),
-    probe: (call) => ask(call, probe),
+    probe: (call) => execute(call, probe),
     async close() {
       open = false
-      for (const stop of unlisten) stop()
-      unlisten.clear()
+      for (const stop of subscriptions) stop()
+      subscriptions.clear()
     },
   }
 }
-
-/** Injective: namespace `a` with name `b:c` is not namespace `a:b` with name `c`. */
-const idOf = ({ namespace, name }: Key): string => `${namespace.length}:${namespace}${name}`
 
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)

@@ -2,22 +2,31 @@ import { StoreError } from '../errors.js'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { Key, Store } from '../store.js'
 
-/** One call to a store, reported once it has ended. Never carries an owner token. */
+/** A completed store call. Never includes the owner token. */
 export interface StoreCall {
   readonly operation: 'acquire' | 'renew' | 'release' | 'inspect' | 'list' | 'revoke' | 'watch' | 'probe' | 'close'
-  /** Absent where the call is not about one key. */
+  /** Absent for `list`, `probe` and `close`. */
   readonly key?: Key
   readonly durationMs: number
-  /** The verdict: its `kind`, or what the call has in its place (`held` or `free` for `inspect`, `done` elsewhere). */
+  /** Set on success: the result's `kind`, `held` or `free` for `inspect`, and otherwise `done`. */
   readonly outcome?: string
-  /** In place of `outcome` when there was no verdict; an error that does not say counts as `unknown`. */
+  /** Set on failure: the `effect` of a `StoreError`, or `unknown` for any other error. */
   readonly effect?: StoreError['effect']
   readonly error?: unknown
 }
 
 /**
- * The same store, with every call reported to `observe`. An observer that throws or rejects changes no outcome; its error is
- * dropped. Optional members are there where the inner store has them.
+ * Wraps a store and reports every completed call to `observe`. Errors in the observer are ignored. The wrapper has the
+ * same optional methods as the wrapped store.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { memoryStore } from 'holdfast/memory'
+ * import { observedStore } from 'holdfast/observed'
+ *
+ * const store = observedStore(memoryStore(), (call) => console.log(call.operation, call.durationMs))
+ * await using leases = createLeases(store)
+ * ```
  */
 export function observedStore(
   store: Store,
@@ -28,40 +37,40 @@ export function observedStore(
   if (typeof observe !== 'function') throw new TypeError('observedStore: the second argument must be a function')
   const { clock } = options.environment ?? systemEnvironment()
   const begin = (operation: StoreCall['operation'], key?: Key) => {
-    const beganAt = clock.now()
+    const startedAt = clock.now()
     return (result: Pick<StoreCall, 'outcome' | 'effect' | 'error'>) => {
       try {
-        const call = { operation, ...(key && { key }), durationMs: clock.now() - beganAt, ...result }
+        const call = { operation, ...(key && { key }), durationMs: clock.now() - startedAt, ...result }
         const pending: unknown = observe(call)
         if (pending instanceof Promise) pending.catch(() => {})
       } catch {
-        // Watching must never become part of what is watched.
+        // A failing observer must not change the result of the call.
       }
     }
   }
   const report = async <T>(
     call: StoreCall['operation'],
     key: Key | undefined,
-    ask: () => Promise<T>,
-    name: (answer: T) => string,
+    invoke: () => Promise<T>,
+    describe: (result: T) => string,
   ) => {
     const end = begin(call, key)
     try {
-      const answer = await ask()
-      end({ outcome: name(answer) })
-      return answer
+      const result = await invoke()
+      end({ outcome: describe(result) })
+      return result
     } catch (error) {
-      end(failure(error))
+      end(describeFailure(error))
       throw error
     }
   }
-  const kind = (answer: { readonly kind: string }) => answer.kind
+  const kind = (result: { readonly kind: string }) => result.kind
   const done = () => 'done'
 
   const observed: Store = {
     name: store.name,
     ...(store.location !== undefined && { location: store.location }),
-    // Read through, since a store may learn its traits when it connects.
+    // A getter, because a store may update its traits when it connects.
     get traits() {
       return store.traits
     },
@@ -92,7 +101,7 @@ export function observedStore(
       try {
         yield* list.call(store, namespace, prefix, call)
       } catch (error) {
-        result = failure(error)
+        result = describeFailure(error)
         throw error
       } finally {
         end(result)
@@ -102,7 +111,7 @@ export function observedStore(
   return observed
 }
 
-const failure = (error: unknown) => ({
+const describeFailure = (error: unknown) => ({
   effect: error instanceof StoreError ? error.effect : ('unknown' as const),
   error,
 })

@@ -3,8 +3,8 @@ import { inRootContext } from '../runtime/async-context.js'
 import type { CallOptions, Cancellation, ReleaseOptions } from '../store.js'
 
 /**
- * An AbortController that costs nothing until somebody wants a real signal: Node takes several µs to make one and
- * several times that to abort it, more than all the rest of an acquisition.
+ * An abort controller that creates its `AbortSignal` only on demand. Node.js takes several microseconds to create a
+ * signal and several times that to abort it, which is more than the rest of an acquisition costs.
  */
 export class LazyAbortController implements Cancellation {
   #aborted = false
@@ -16,13 +16,13 @@ export class LazyAbortController implements Cancellation {
     return this.#aborted
   }
 
-  /** As with a real one, an AbortError where no reason was given. */
+  /** Defaults to an `AbortError`, like `AbortSignal.reason`. */
   get reason(): unknown {
     if (this.#aborted) this.#reason ??= new DOMException('This operation was aborted', 'AbortError')
     return this.#reason
   }
 
-  /** The real one, made now if nobody has asked before. */
+  /** Returns the native signal, creating it on first use. */
   realSignal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController()
@@ -37,8 +37,8 @@ export class LazyAbortController implements Cancellation {
   }
 
   removeEventListener(_type: 'abort', listener: () => void): void {
-    const at = this.#listeners?.indexOf(listener) ?? -1
-    if (at >= 0) this.#listeners?.splice(at, 1)
+    const index = this.#listeners?.indexOf(listener) ?? -1
+    if (index >= 0) this.#listeners?.splice(index, 1)
   }
 
   abort(reason?: unknown): void {
@@ -51,17 +51,17 @@ export class LazyAbortController implements Cancellation {
   }
 }
 
-/** What a store is called with; whoever called it may abort it. */
+/** The options object for a store call, combined with the controller that cancels the call. */
 export class CallContext extends LazyAbortController implements ReleaseOptions {
   readonly keepMs: number
   declare readonly signal: AbortSignal
 
-  /** `keepMs` is for releases. */
+  /** `keepMs` applies only to releases. */
   constructor(keepMs = 0) {
     super()
     this.keepMs = keepMs
-    // A property of its own, not of the class: a store may be called with a copy, `{ ...call, keepMs: 0 }`.
-    Object.defineProperty(this, 'signal', OWN_SIGNAL)
+    // `signal` must be an own property to survive a spread such as `{ ...call, keepMs: 0 }`.
+    Object.defineProperty(this, 'signal', SIGNAL_DESCRIPTOR)
   }
 
   /** The listeners belong to the store, which may react by opening a connection. */
@@ -74,17 +74,15 @@ export class CallContext extends LazyAbortController implements ReleaseOptions {
   }
 }
 
-/** One for all: a getter made anew for each object would cost as much as what it saves. */
-const OWN_SIGNAL = {
+/** Shared by all instances: creating a getter for each would cost as much as the lazy signal saves. */
+const SIGNAL_DESCRIPTOR = {
   enumerable: true,
   get(this: CallContext) {
     return this.realSignal()
   },
 }
 
-/** For stores: what a call comes to that nobody waits for any more. */
-
-/** For what nobody cancels. */
+/** A signal that never aborts. */
 export const NEVER_CANCELLED: Cancellation = {
   aborted: false,
   reason: undefined,
@@ -92,16 +90,18 @@ export const NEVER_CANCELLED: Cancellation = {
   removeEventListener() {},
 }
 
-/** Without making a real signal where nobody asks for one. */
+/** Returns the call's cancellation signal, without creating a native `AbortSignal` if possible. */
 export const cancellationOf = (call: CallOptions): Cancellation => call.cancellation ?? call.signal
 
 export const cancelledError = (signal: Cancellation): StoreError =>
-  new StoreError('cancelled before it was asked', 'none', { cause: signal.reason })
+  new StoreError('the request was cancelled before it was sent', 'none', { cause: signal.reason })
 
 export const cancelledInFlightError = ({ reason }: Cancellation): StoreError =>
-  new StoreError('cancelled on its way', 'unknown', { cause: reason })
+  new StoreError('the request was cancelled after it was sent; the server may have executed it', 'unknown', {
+    cause: reason,
+  })
 
-/** Rejects when `signal` aborts first, by default with `none`; the work goes on. */
+/** Waits for `work`, but rejects if `signal` aborts first, by default with effect `none`. Does not stop `work`. */
 export function unlessAborted<T>(work: Promise<T>, signal: Cancellation, error = cancelledError): Promise<T> {
   return new Promise((resolve, reject) => {
     const abort = () => reject(error(signal))
@@ -111,34 +111,37 @@ export function unlessAborted<T>(work: Promise<T>, signal: Cancellation, error =
   })
 }
 
-/** What was sent is of unknown fate when nobody waits for it any more. */
+/** Waits for the response to a request that was already sent. Cancellation rejects with effect `unknown`. */
 export const awaitResponse = <T>(work: Promise<T>, signal: Cancellation): Promise<T> =>
   unlessAborted(work, signal, cancelledInFlightError)
 
-/** Who waits on a signal, for each signal that somebody waits on. */
-const waiting = new WeakMap<AbortSignal, { readonly callbacks: Set<() => void>; readonly listener: () => void }>()
+/** The callbacks and shared listener of each signal passed to {@link onAbort}. */
+const abortSubscriptions = new WeakMap<
+  AbortSignal,
+  { readonly callbacks: Set<() => void>; readonly listener: () => void }
+>()
 
 /**
- * Calls back when the signal aborts, until the returned function is called. One listener for each signal, however many
- * wait on it: a signal for a whole service may cancel thousands of waits, and Node warns beyond ten listeners.
+ * Calls `callback` when the signal aborts, and returns a function that unsubscribes. All callbacks share one listener,
+ * because a service's shutdown signal may cancel thousands of waits and Node.js warns above ten listeners.
  */
 export function onAbort(signal: AbortSignal, callback: () => void): () => void {
-  let entry = waiting.get(signal)
+  let entry = abortSubscriptions.get(signal)
   if (!entry) {
     const callbacks = new Set<() => void>()
     const listener = () => {
       for (const each of [...callbacks]) each()
     }
     entry = { callbacks, listener }
-    waiting.set(signal, entry)
+    abortSubscriptions.set(signal, entry)
     signal.addEventListener('abort', listener)
   }
   const { callbacks, listener } = entry
   callbacks.add(callback)
   return () => {
     callbacks.delete(callback)
-    if (callbacks.size > 0 || waiting.get(signal)?.callbacks !== callbacks) return
-    waiting.delete(signal)
+    if (callbacks.size > 0 || abortSubscriptions.get(signal)?.callbacks !== callbacks) return
+    abortSubscriptions.delete(signal)
     signal.removeEventListener('abort', listener)
   }
 }

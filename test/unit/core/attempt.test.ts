@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type Attempt, attempt, Owner } from '../../../src/core/attempt.js'
+import { type AttemptResult, attemptAcquire, Owner } from '../../../src/core/attempt.js'
 import { type AcquireOutcome, type Claim, type Store, StoreError, StoreUnsafeError } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { plainClaim } from '../../support/claims.js'
@@ -9,10 +9,10 @@ const KEY = { namespace: 'default', name: 'k' }
 const CALL_MS = 50
 const GRANTED: AcquireOutcome = { kind: 'granted', fence: 7n, ttlMs: 1000 }
 
-const ANSWERS = {
+const RESPONSES = {
   granted: GRANTED,
   held: { kind: 'held', queued: false },
-  place: { kind: 'held', queued: true },
+  queued: { kind: 'held', queued: true },
   'not-ready': { kind: 'not-ready', why: 'restarted', retryAfterMs: 5 },
   none: new StoreError('refused', 'none'),
   unknown: new StoreError('reset', 'unknown'),
@@ -20,18 +20,18 @@ const ANSWERS = {
   unsafe: new StoreUnsafeError('eviction'),
   foreign: new TypeError('a bug in the store'),
 } as const
-type Name = keyof typeof ANSWERS
-/** What the store says to one question, and when; `never` where it does not. */
+type Name = keyof typeof RESPONSES
+/** The response to one request and its delay in milliseconds. */
 type Reply = readonly [Name, number] | 'never'
 
 interface Run {
-  readonly result: Attempt
+  readonly result: AttemptResult
   readonly sends: readonly number[]
   readonly settledAt: number
   readonly lateGrants: number
 }
 
-async function ask(replies: readonly Reply[], cancelAt = Number.NaN, budgetMs = 10_000): Promise<Run> {
+async function runAttempt(replies: readonly Reply[], cancelAt = Number.NaN, budgetMs = 10_000): Promise<Run> {
   const env = virtualEnvironment(1)
   const sends: number[] = []
   const acquire = () => {
@@ -39,8 +39,8 @@ async function ask(replies: readonly Reply[], cancelAt = Number.NaN, budgetMs = 
     const reply = replies[sends.length - 1] ?? 'never'
     return new Promise<AcquireOutcome>((resolve, reject) => {
       if (reply === 'never') return
-      const answer = ANSWERS[reply[0]]
-      env.clock.timer(reply[1], () => (answer instanceof Error ? reject(answer) : resolve(answer)))
+      const response = RESPONSES[reply[0]]
+      env.clock.timer(reply[1], () => (response instanceof Error ? reject(response) : resolve(response)))
     })
   }
   const owner = new Owner(KEY, env.random.id())
@@ -50,91 +50,115 @@ async function ask(replies: readonly Reply[], cancelAt = Number.NaN, budgetMs = 
   let lateGrants = 0
   const limits = { callTimeoutMs: CALL_MS, budgetMs, signal: cancel.signal }
   const result = await env.runUntil(
-    attempt({ acquire } as Partial<Store> as Store, env.clock, claim, owner, limits, () => lateGrants++),
+    attemptAcquire({
+      store: { acquire } as Partial<Store> as Store,
+      clock: env.clock,
+      claim,
+      owner,
+      ...limits,
+      onLateGrant: () => lateGrants++,
+    }),
   )
   const settledAt = env.clock.now()
-  // As its caller does with an owner whose claim may stand in the store.
-  if (result.kind === 'unavailable' && result.suspect) owner.retired = true
+  // The wait loop does the same with a token that needs releasing.
+  if (result.kind === 'unavailable' && result.needsRelease) owner.retired = true
   await env.advance(1000)
   return { result, sends, settledAt, lateGrants }
 }
 
-test('a verdict to the first question is the result, with the time of its send', async () => {
+test('returns the response to the first request, with its send time', async () => {
   for (const name of ['granted', 'held', 'not-ready'] as const) {
-    const { result, sends, settledAt } = await ask([[name, 10]])
-    assert.deepEqual([result, sends, settledAt], [{ kind: 'answered', sentAt: 0, outcome: ANSWERS[name] }, [0], 10])
+    const { result, sends, settledAt } = await runAttempt([[name, 10]])
+    assert.deepEqual([result, sends, settledAt], [{ kind: 'response', sentAt: 0, outcome: RESPONSES[name] }, [0], 10])
   }
 })
 
-test('certainly not executed: not asked again, and nothing is suspect', async () => {
+test('neither retries nor requires a release if the request was definitely not executed', async () => {
   for (const name of ['none', 'unsafe'] as const) {
-    const { result, sends } = await ask([[name, 10]])
-    assert.deepEqual([result, sends], [{ kind: 'unavailable', error: ANSWERS[name], suspect: false }, [0]])
+    const { result, sends } = await runAttempt([[name, 10]])
+    assert.deepEqual([result, sends], [{ kind: 'unavailable', error: RESPONSES[name], needsRelease: false }, [0]])
   }
 })
 
-test('released while answering: not asked again, and given back once more, since that release may be lost', async () => {
-  const { result, sends } = await ask([['released', 10]])
-  assert.deepEqual([result, sends], [{ kind: 'unavailable', error: ANSWERS.released, suspect: true }, [0]])
+test('after effect "released", does not retry but requires another release, since the first may be lost', async () => {
+  const { result, sends } = await runAttempt([['released', 10]])
+  assert.deepEqual([result, sends], [{ kind: 'unavailable', error: RESPONSES.released, needsRelease: true }, [0]])
 })
 
-test('an error that does not say what it did counts as unknown', async () => {
-  const { sends } = await ask([
+test('treats an error other than StoreError as an unknown outcome', async () => {
+  const { sends } = await runAttempt([
     ['foreign', 10],
     ['granted', 10],
   ])
   assert.deepEqual(sends, [0, 10])
 })
 
-test('a store that throws instead of rejecting is a store that rejects', async () => {
+test('treats a synchronous throw as a rejection', async () => {
   const env = virtualEnvironment(1)
   const store = { acquire: () => assert.fail('thrown') } as Partial<Store> as Store
   const limits = { callTimeoutMs: CALL_MS, budgetMs: 0, signal: new AbortController().signal }
-  const result = await env.runUntil(attempt(store, env.clock, {} as Claim, new Owner(KEY, 'o'), limits, () => {}))
+  const result = await env.runUntil(
+    attemptAcquire({
+      store,
+      clock: env.clock,
+      claim: {} as Claim,
+      owner: new Owner(KEY, 'o'),
+      ...limits,
+      onLateGrant() {},
+    }),
+  )
   assert.equal(result.kind, 'unavailable')
 })
 
-test('I1: a grant that answers the first question after the second was sent counts from the first', async () => {
-  const { result, sends } = await ask([['granted', 80], 'never'])
-  assert.deepEqual([result, sends], [{ kind: 'answered', sentAt: 0, outcome: GRANTED }, [0, 50]])
+test('I1: a late grant for the first request counts from when that request was sent', async () => {
+  const { result, sends } = await runAttempt([['granted', 80], 'never'])
+  assert.deepEqual([result, sends], [{ kind: 'response', sentAt: 0, outcome: GRANTED }, [0, 50]])
 })
 
-test('a late "held" to the first question says nothing about the second', async () => {
-  const { result } = await ask([
+test('ignores a late "held" response to the first request', async () => {
+  const { result } = await runAttempt([
     ['held', 60],
     ['granted', 30],
   ])
-  assert.deepEqual(result, { kind: 'answered', sentAt: 50, outcome: GRANTED })
+  assert.deepEqual(result, { kind: 'response', sentAt: 50, outcome: GRANTED })
 })
 
-test('no time left: an unknown outcome is not asked about again, and is suspect', async () => {
-  const { result, sends, settledAt } = await ask(['never'], Number.NaN, 30)
+test('does not retry an unknown outcome once the time budget is spent, and requires a release', async () => {
+  const { result, sends, settledAt } = await runAttempt(['never'], Number.NaN, 30)
   assert.deepEqual([sends, settledAt], [[0], 30])
-  assert.ok(result.kind === 'unavailable' && result.suspect)
+  assert.ok(result.kind === 'unavailable' && result.needsRelease)
 })
 
-test('cancelled before it began: the store is not asked', async () => {
+test('does not call the store if already cancelled', async () => {
   const env = virtualEnvironment(1)
   const cancel = new AbortController()
   cancel.abort('why')
-  const store = { acquire: () => assert.fail('asked') } as Partial<Store> as Store
+  const store = { acquire: () => assert.fail('the store was called') } as Partial<Store> as Store
   const limits = { callTimeoutMs: CALL_MS, budgetMs: 100, signal: cancel.signal }
-  const result = await env.runUntil(attempt(store, env.clock, {} as Claim, new Owner(KEY, 'o'), limits, () => {}))
+  const result = await env.runUntil(
+    attemptAcquire({
+      store,
+      clock: env.clock,
+      claim: {} as Claim,
+      owner: new Owner(KEY, 'o'),
+      ...limits,
+      onLateGrant() {},
+    }),
+  )
   assert.ok(result.kind === 'unavailable' && result.error === 'why')
 })
 
-/** Every way in which two questions can be answered, in every order around the time-outs, cancelled at every stage. */
-test('I1 I4: in all interleavings of two answers, two time-outs and a cancel', async () => {
+test('I1 I4: holds for every interleaving of two responses, two timeouts and a cancellation', async () => {
   const times = [5, 49, 60, 120]
   const replies: Reply[] = [
     'never',
-    ...(Object.keys(ANSWERS) as Name[]).flatMap((name) => times.map((ms): Reply => [name, ms])),
+    ...(Object.keys(RESPONSES) as Name[]).flatMap((name) => times.map((ms): Reply => [name, ms])),
   ]
   let runs = 0
   for (const first of replies) {
     for (const second of replies) {
       for (const cancelAt of [Number.NaN, 3, 57, 77]) {
-        const run = await ask([first, second], cancelAt)
+        const run = await runAttempt([first, second], cancelAt)
         check([first, second], cancelAt, run)
         runs++
       }
@@ -144,31 +168,31 @@ test('I1 I4: in all interleavings of two answers, two time-outs and a cancel', a
 })
 
 function check(replies: readonly Reply[], cancelAt: number, { result, sends, settledAt, lateGrants }: Run): void {
-  const what = JSON.stringify(
+  const scenario = JSON.stringify(
     { replies, cancelAt, result: { ...result, error: undefined }, sends, settledAt, lateGrants },
     (_, part) => (typeof part === 'bigint' ? String(part) : part),
   )
-  assert.ok(sends.length <= 2, `asked too often: ${what}`)
-  assert.ok(settledAt <= 2 * CALL_MS, `settled late: ${what}`)
+  assert.ok(sends.length <= 2, `too many requests: ${scenario}`)
+  assert.ok(settledAt <= 2 * CALL_MS, `settled late: ${scenario}`)
   const arrivals = sends.map((sentAt, i) => {
     const reply = replies[i]
     return reply === undefined || reply === 'never' ? null : { sentAt, name: reply[0], at: sentAt + reply[1] }
   })
-  if (result.kind === 'answered') {
+  if (result.kind === 'response') {
     const source = arrivals.find((each) => each && each.sentAt === result.sentAt && each.at === settledAt)
-    assert.ok(source && ANSWERS[source.name] === result.outcome, `the answer of another question: ${what}`)
+    assert.ok(source && RESPONSES[source.name] === result.outcome, `the result belongs to another request: ${scenario}`)
     return
   }
-  // A grant that came while it was listened for must not be thrown away.
-  const unheard = arrivals.find((each) => each?.name === 'granted' && each.at < settledAt)
-  assert.equal(unheard, undefined, `a grant was not taken: ${what}`)
-  const stands = (name: Name) => name === 'granted' || name === 'place'
-  const after = arrivals.filter((each) => each && stands(each.name) && each.at > settledAt).length
-  if (result.suspect) assert.equal(lateGrants, after, `what nobody will use was not given back: ${what}`)
-  // Not suspect means that no claim can stand: every question was answered, and none by a grant or an "unknown".
+  // A grant that arrived before the attempt ended must be used.
+  const ignored = arrivals.find((each) => each?.name === 'granted' && each.at < settledAt)
+  assert.equal(ignored, undefined, `a grant was ignored: ${scenario}`)
+  const leavesRecord = (name: Name) => name === 'granted' || name === 'queued'
+  const after = arrivals.filter((each) => each && leavesRecord(each.name) && each.at > settledAt).length
+  if (result.needsRelease) assert.equal(lateGrants, after, `a late grant or queue entry was not released: ${scenario}`)
+  // A release may be skipped only if every request completed, and none with a grant or an unknown outcome.
   else
     assert.ok(
       arrivals.every((each) => each && each.at <= settledAt && !['granted', 'unknown', 'foreign'].includes(each.name)),
-      `it is suspect: ${what}`,
+      `needsRelease should be set: ${scenario}`,
     )
 }

@@ -4,7 +4,7 @@ import { backoff } from '../../../src/util/backoff.js'
 
 const BOUNDS = { baseMs: 20, capMs: 250 }
 
-test('it doubles up to its cap, and is always between half and the whole of that', () => {
+test('the delay doubles up to the cap, with jitter between 50% and 100%', () => {
   for (let attempt = 0; attempt < 2000; attempt++) {
     const whole = Math.min(250, 20 * 2 ** attempt)
     assert.equal(backoff(attempt, 0, BOUNDS), whole / 2)

@@ -4,8 +4,8 @@ import { fixture } from '../../support/fixture.js'
 
 const DEADLINE_MS = 988
 
-/** Heartbeats and time-outs for which a renewal is in flight at the deadline, between two of them, or just sent. */
-const RHYTHMS = [
+/** With these settings, the deadline falls during a renewal, between two renewals, or just after one is sent. */
+const POLICIES = [
   {},
   { renewEveryMs: 100, callTimeoutMs: 800 },
   { renewEveryMs: 900, callTimeoutMs: 87 },
@@ -13,11 +13,11 @@ const RHYTHMS = [
   { renewEveryMs: 10, callTimeoutMs: 10 },
 ]
 
-for (const rhythm of RHYTHMS) {
+for (const policy of POLICIES) {
   for (const heartbeat of [true, false]) {
-    const what = `${JSON.stringify(rhythm)}, ${heartbeat ? 'with' : 'without'} a heartbeat`
-    test(`I2: a silent store: the signal aborts at the deadline, neither sooner nor later (${what})`, async () => {
-      const here = fixture(rhythm)
+    const variant = `${JSON.stringify(policy)}, ${heartbeat ? 'with' : 'without'} a heartbeat`
+    test(`I2: the signal aborts exactly at the deadline if the store hangs (${variant})`, async () => {
+      const here = fixture(policy)
       const lease = await here.runUntil(here.leases.acquire('k', { heartbeat }))
       here.store.hang()
       if (!heartbeat) void lease.renew().catch(() => {})

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { randomBytes, randomText } from '../../../src/runtime/random-bytes.js'
 
-test('bytes come in the number asked for, never twice, and of every value', () => {
+test('randomBytes returns the requested length, never repeats and covers all byte values', () => {
   const seen = new Set<string>()
   const values = new Set<number>()
   for (let i = 0; i < 5_000; i++) {
@@ -13,10 +13,10 @@ test('bytes come in the number asked for, never twice, and of every value', () =
   }
   assert.equal(seen.size, 5_000)
   assert.equal(values.size, 256)
-  assert.equal(randomBytes(5_000).length, 5_000, 'more than is read ahead')
+  assert.equal(randomBytes(5_000).length, 5_000, 'a request larger than the pool')
 })
 
-test('text has the bits of as many bytes, and shares none with what others were given', () => {
+test('randomText encodes the requested number of bytes and shares none with other calls', () => {
   const seen = new Set<string>()
   for (let i = 0; i < 2_000; i++) {
     const text = randomText(20)

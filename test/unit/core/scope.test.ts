@@ -5,50 +5,50 @@ import { type CallOptions, createLeases, type Store } from '../../../src/index.j
 import { memoryStore } from '../../../src/stores/memory.js'
 import { CallContext, LazyAbortController } from '../../../src/util/cancellation.js'
 
-test('a real signal, whether it is asked for before the abort or after, with the reason given', () => {
+test('the native signal has the abort reason, whether it is created before or after the abort', () => {
   const reason = new Error('cancelled')
   const early = new LazyAbortController()
   const signal = early.realSignal()
-  let heard = 0
-  signal.addEventListener('abort', () => heard++)
+  let notified = 0
+  signal.addEventListener('abort', () => notified++)
   early.abort(reason)
   early.abort(new Error('later'))
-  assert.deepEqual([heard, signal.aborted, signal.reason, early.realSignal() === signal], [1, true, reason, true])
+  assert.deepEqual([notified, signal.aborted, signal.reason, early.realSignal() === signal], [1, true, reason, true])
   const late = new LazyAbortController()
   late.abort(reason)
   assert.ok(late.realSignal() instanceof AbortSignal)
   assert.deepEqual([late.realSignal().aborted, late.realSignal().reason, late.reason], [true, reason, reason])
 })
 
-test('without a reason it is an AbortError, the same for everybody', () => {
-  const scope = new LazyAbortController()
-  assert.ok(!scope.reason)
-  scope.abort()
-  const { reason } = scope
+test('the reason defaults to a single AbortError', () => {
+  const controller = new LazyAbortController()
+  assert.ok(!controller.reason)
+  controller.abort()
+  const { reason } = controller
   assert.ok(reason instanceof DOMException && reason.name === 'AbortError')
-  assert.deepEqual([scope.reason === reason, scope.realSignal().reason === reason], [true, true])
+  assert.deepEqual([controller.reason === reason, controller.realSignal().reason === reason], [true, true])
 })
 
-test('listeners are called once; those removed, before or meanwhile, are not', () => {
-  const scope = new LazyAbortController()
-  const heard: string[] = []
-  const removed = () => heard.push('removed')
-  const removedMeanwhile = () => heard.push('removed meanwhile')
-  scope.addEventListener('abort', removed)
-  scope.removeEventListener('abort', removed)
-  scope.addEventListener('abort', () => {
-    heard.push('first')
-    scope.removeEventListener('abort', removedMeanwhile)
-    scope.abort()
+test('listeners are called once, unless removed before or during the abort', () => {
+  const controller = new LazyAbortController()
+  const notified: string[] = []
+  const removed = () => notified.push('removed')
+  const removedMeanwhile = () => notified.push('removed meanwhile')
+  controller.addEventListener('abort', removed)
+  controller.removeEventListener('abort', removed)
+  controller.addEventListener('abort', () => {
+    notified.push('first')
+    controller.removeEventListener('abort', removedMeanwhile)
+    controller.abort()
   })
-  scope.addEventListener('abort', removedMeanwhile)
-  scope.addEventListener('abort', () => heard.push('last'))
-  scope.removeEventListener('abort', () => {})
-  scope.abort()
-  assert.deepEqual(heard, ['first', 'last'])
+  controller.addEventListener('abort', removedMeanwhile)
+  controller.addEventListener('abort', () => notified.push('last'))
+  controller.removeEventListener('abort', () => {})
+  controller.abort()
+  assert.deepEqual(notified, ['first', 'last'])
 })
 
-test('a copy of what a store is called with has its signal too, and the wrapper that copies may put another in its place', () => {
+test('a spread copy of the call options keeps the signal, and a wrapper can replace it', () => {
   const call = new CallContext(7)
   const { keepMs, ...rest }: CallOptions & { keepMs?: number } = { ...call }
   assert.equal(keepMs, 7)
@@ -60,22 +60,22 @@ test('a copy of what a store is called with has its signal too, and the wrapper 
   assert.deepEqual([rest.signal.aborted, (other.cancellation ?? other.signal).aborted], [true, false])
 })
 
-test('the core calls a store with both, and they agree', async () => {
+test('the core passes a signal and a cancellation in the same state', async () => {
   const calls: [string, CallOptions][] = []
-  const right = memoryStore()
+  const inner = memoryStore()
   const store: Store = {
-    ...right,
+    ...inner,
     acquire: (claim, call) => {
       calls.push(['acquire', call])
-      return right.acquire(claim, call)
+      return inner.acquire(claim, call)
     },
     release: (ref, call) => {
       calls.push(['release', call])
-      return right.release(ref, call)
+      return inner.release(ref, call)
     },
     watch: async (ref, onHint, call) => {
       calls.push(['fence' in ref ? 'watch of a holder' : 'watch', call])
-      return (await right.watch?.(ref, onHint, call)) ?? { close() {} }
+      return (await inner.watch?.(ref, onHint, call)) ?? { close() {} }
     },
   }
   const leases = createLeases(store)

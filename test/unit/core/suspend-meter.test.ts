@@ -5,8 +5,8 @@ import { SeededRandom } from '../../../src/simulation/index.js'
 
 const HOUR_MS = 3_600_000
 
-/** A machine whose two clocks are as Linux shows them; reading takes time, and sometimes much. */
-function machine(seed = 1) {
+/** Simulates the boot and monotonic clocks of Linux. Each reading takes time and may stall. */
+function fakeMachine(seed = 1) {
   const random = new SeededRandom(seed)
   const state = { mono: 5_000, slept: 1_234.5, bootOffset: 0, stalls: 0, readsBoot: 0, fixedBoot: Number.NaN }
   const pass = () => {
@@ -20,7 +20,7 @@ function machine(seed = 1) {
     () => {
       pass()
       state.readsBoot++
-      // In steps of 10 ms, rounded down.
+      // /proc/uptime is rounded down to 10 ms.
       return Number.isNaN(state.fixedBoot)
         ? Math.floor((state.mono + state.slept + state.bootOffset) / 10) * 10
         : state.fixedBoot
@@ -30,23 +30,23 @@ function machine(seed = 1) {
       return state.mono
     },
   )
-  const look = (times = 1, gapMs = 37.7) => {
+  const sample = (times = 1, gapMs = 37.7) => {
     for (let i = 0; i < times; i++) {
       state.mono += gapMs * random.next() * 2
-      meter.look()
+      meter.sample()
     }
   }
-  return { state, meter, look }
+  return { state, meter, sample }
 }
 
-test('a suspend of an hour is noticed with the next look, and never underestimated', () => {
+test('the next sample detects a one-hour suspend and never underestimates it', () => {
   for (let seed = 1; seed <= 100; seed++) {
-    const { state, meter, look } = machine(seed)
-    look(seed % 7)
+    const { state, meter, sample } = fakeMachine(seed)
+    sample(seed % 7)
     const before = meter.suspended
-    look()
+    sample()
     state.slept += HOUR_MS
-    look()
+    sample()
     assert.ok(
       meter.suspended - before >= HOUR_MS && meter.suspended - before < HOUR_MS + 25,
       `seed ${seed}: ${meter.suspended}`,
@@ -54,68 +54,68 @@ test('a suspend of an hour is noticed with the next look, and never underestimat
   }
 })
 
-test('without suspend nothing is counted, however often one looks and however long the process is stalled', () => {
+test('frequent sampling and process stalls are not counted as suspend', () => {
   for (let seed = 1; seed <= 20; seed++) {
-    const { state, meter, look } = machine(seed)
-    look(2000)
+    const { state, meter, sample } = fakeMachine(seed)
+    sample(2000)
     state.stalls = 500
-    look(2000)
+    sample(2000)
     assert.equal(meter.suspended, 0, `seed ${seed}`)
   }
 })
 
-test('suspends add up; short ones are seen once they exceed the resolution of the file', () => {
-  const { state, meter, look } = machine()
-  look(50)
+test('suspends longer than the resolution of /proc/uptime accumulate', () => {
+  const { state, meter, sample } = fakeMachine()
+  sample(50)
   let slept = 0
   for (const ms of [500, 30, 60_000, 25, HOUR_MS]) {
     state.slept += ms
     slept += ms
-    look(20)
+    sample(20)
     assert.ok(meter.suspended >= slept, `${meter.suspended} of ${slept}`)
     assert.ok(meter.suspended < slept + 120, `${meter.suspended} of ${slept}`)
   }
 })
 
-test('a suspend below the resolution may be missed, by no more than that', () => {
-  const { state, meter, look } = machine()
-  look(50)
+test('a suspend shorter than the resolution is not greatly overestimated', () => {
+  const { state, meter, sample } = fakeMachine()
+  sample(50)
   state.slept += 9
-  look(50)
+  sample(50)
   assert.ok(meter.suspended <= 9 + 25)
 })
 
-test('/proc/uptime that stands still, or goes back, never makes time go back and never throws', () => {
-  const { state, meter, look } = machine()
-  look(10)
+test('a stopped or rewound /proc/uptime does not move time backwards', () => {
+  const { state, meter, sample } = fakeMachine()
+  sample(10)
   state.fixedBoot = 6_000
-  look(100)
+  sample(100)
   assert.equal(meter.suspended, 0)
   state.fixedBoot = Number.NaN
   state.slept += HOUR_MS
-  look(5)
+  sample(5)
   const counted = meter.suspended
   assert.ok(counted >= HOUR_MS)
   state.bootOffset = -2 * HOUR_MS
-  look(100)
+  sample(100)
   assert.equal(meter.suspended, counted)
 })
 
-test('/proc/uptime that is invented and jumps forward costs leases, it never prolongs one', () => {
-  const { state, meter, look } = machine()
-  look(10)
+test('a virtualized /proc/uptime that jumps forward shortens leases and never extends them', () => {
+  const { state, meter, sample } = fakeMachine()
+  sample(10)
   for (let i = 1; i <= 10; i++) {
     state.bootOffset += 1000
-    look()
+    sample()
     assert.ok(meter.suspended >= 1000 * i)
   }
 })
 
-test('a stall between the reads is read again, at most three times for one look', () => {
-  const { state, meter, look } = machine()
-  look()
+test('a stalled sample reads the boot clock at most three times', () => {
+  const { state, meter, sample } = fakeMachine()
+  sample()
   state.stalls = 1000
   const before = state.readsBoot
-  meter.look()
+  meter.sample()
   assert.ok(state.readsBoot - before <= 3)
 })
