@@ -1,4 +1,4 @@
-/** The command that ships: one file, made of the same modules that the other tests import one by one. */
+/** Tests the bundled CLI. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { cliFixture, MAIN } from '../support/cli/fixture.js'
 const root = fileURLToPath(new URL('../../..', import.meta.url))
 const at = cliFixture()
 
-/** Our files that a program ran code of, as V8 itself counts them. */
+/** Returns the project files that a program executed, according to V8 coverage. */
 function filesRun(main: string, args: readonly string[]): string[] {
   const counts = mkdtempSync(join(at.folder, 'counts-'))
   const env = at.env({ NODE_V8_COVERAGE: counts })
@@ -23,12 +23,12 @@ function filesRun(main: string, args: readonly string[]): string[] {
   return scripts.filter((file) => file.startsWith(root) && !file.includes('/node_modules/'))
 }
 
-describe('what `run` loads of ours', () => {
+describe('the project code that `run` loads', () => {
   test('is one file', () => {
     assert.deepEqual(filesRun(MAIN, ['run', 'k', '--', 'true']), [MAIN])
   })
 
-  test('control: as the compiler leaves it, it is many', () => {
+  test('control: is many files without bundling', () => {
     const files = filesRun(join(root, 'dist/src/cli/main.js'), ['run', 'k', '--', 'true'])
     assert.ok(files.length > 20, files.join('\n'))
   })
@@ -55,7 +55,7 @@ test('every program of the command is bundled, strict, and names no machine', ()
   }
 })
 
-test('a fault shows a stack with names and lines of the bundle', async () => {
+test('an internal error prints a readable stack trace', async () => {
   const breaking = join(at.folder, 'breaking.cjs')
   writeFileSync(breaking, "require('node:os').homedir = () => { throw new RangeError('broken on purpose'); }")
   const env = { HOLDFAST_DEBUG: '1', XDG_STATE_HOME: '', NODE_OPTIONS: `--require ${breaking}` }
@@ -64,7 +64,7 @@ test('a fault shows a stack with names and lines of the bundle', async () => {
   assert.match(stderr, /\n.* at homeFolder \(.*\/bundle\/cli\/main\.js:\d+:\d+\)/)
 })
 
-test('what can no longer come is a fault, not a success', async () => {
+test('an event loop that empties before the command completes is an internal error', async () => {
   const mute = join(at.folder, 'mute.cjs')
   writeFileSync(
     mute,

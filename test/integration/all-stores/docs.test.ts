@@ -1,14 +1,14 @@
 /**
- * The documentation is run. In README.md and every page of docs/, each block of code is, by its language:
+ * Runs the code blocks of the documentation, each in an empty directory, and type-checks the `@example` blocks in src/.
  *
- * - `sh`: run by `sh -eu` in an empty folder with a home of its own, with `holdfast` and `npx holdfast` being the built
- *   command. It has to succeed; after `<!-- exits: N -->` its last line has to end with N.
- * - `ts`: type-checked, then run in an empty folder. It has to succeed. `js`: run alike, not type-checked.
- * - anything else is not code of ours (`text`, `json`, `sql` …), and is left alone. Every block names its language, and
- *   other names for a shell (`bash`, `console` …) are refused, so that nothing gets by unseen.
+ * - `sh` runs under `sh -eu` with the built `holdfast` command. Other shell names are rejected, so none is missed.
+ * - `ts` is type-checked and run. `js` is only run. Other languages are ignored.
  *
- * Marks are comments before a block: `<!-- not run: why -->` (a `ts` block is then only type-checked) ·
- * `<!-- not checked: why -->` (neither) · `<!-- given: code -->` puts code before it that a reader does not need to see.
+ * An HTML comment before a block changes this:
+ *
+ * - `<!-- exits: N -->`: the last command must exit with N.
+ * - `<!-- not run: reason -->`: only type-check. `<!-- not checked: reason -->`: ignore the block.
+ * - `<!-- given: code -->`: prepend hidden setup code.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -35,8 +35,8 @@ import { zookeeperServer } from '../../support/servers/zookeeper.js'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
-/** Command lines that need no mark: these cannot be run here, for the reason given. */
-const ELSEWHERE: readonly (readonly [RegExp, string])[] = [
+/** Commands that are never run, with the reason. */
+const NEVER_RUN: readonly (readonly [RegExp, string])[] = [
   [/^npm (?:install|i|ci)\b[^&|;]*$/, 'installs packages'],
   [/^(?:npm install && )?npm (?:run \S+|test)(?: |$)/, 'is, or contains, the run that this test belongs to'],
   [/^(?:sudo )?apt(?:-get)? install\b[^&|;]*$/, 'installs packages'],
@@ -50,7 +50,7 @@ const pages = new Map(
     .sort()
     .map((path) => [path, readFileSync(join(root, path), 'utf8')] as const),
 )
-/** The servers of the pages, which are not at their usual ports here. */
+/** Test servers that replace the default addresses in the examples. */
 const SERVERS = [
   ['localhost:6379', await establishedRedis()],
   ['localhost:5432', await establishedPostgres()],
@@ -59,21 +59,23 @@ const SERVERS = [
   ['localhost:2181', await zookeeperServer()],
 ] as const
 after(() => Promise.all(SERVERS.map(([, server]) => server.end())))
-const here = (text: string): string =>
+const withTestServers = (text: string): string =>
   SERVERS.reduce((all, [name, server]) => all.replaceAll(name, `127.0.0.1:${server.port}`), text)
-const blocks = [...pages].flatMap(([page, text]) => codeBlocks(page, here(text)))
+const blocks = [...pages].flatMap(([page, text]) => codeBlocks(page, withTestServers(text)))
 
-let folder = ''
+let directory = ''
 before(() => {
-  folder = mkdtempSync(join(tmpdir(), 'holdfast-docs-'))
-  mkdirSync(join(folder, 'bin'))
+  directory = mkdtempSync(join(tmpdir(), 'holdfast-docs-'))
+  mkdirSync(join(directory, 'bin'))
   const command = join(root, 'dist/bundle/cli/main.js')
   const script = (text: string) => `#!/bin/sh\n${text}\n`
-  writeFileSync(join(folder, 'bin/holdfast'), script(`exec "${process.execPath}" "${command}" "$@"`), { mode: 0o755 })
+  writeFileSync(join(directory, 'bin/holdfast'), script(`exec "${process.execPath}" "${command}" "$@"`), {
+    mode: 0o755,
+  })
   const npx = `[ "$1" = holdfast ] || { echo "npx $1: only holdfast is here" >&2; exit 1; }\nshift\nexec holdfast "$@"`
-  writeFileSync(join(folder, 'bin/npx'), script(npx), { mode: 0o755 })
-  mkdirSync(join(folder, 'node_modules/@types'), { recursive: true })
-  symlinkSync(root, join(folder, 'node_modules/holdfast'))
+  writeFileSync(join(directory, 'bin/npx'), script(npx), { mode: 0o755 })
+  mkdirSync(join(directory, 'node_modules/@types'), { recursive: true })
+  symlinkSync(root, join(directory, 'node_modules/holdfast'))
   for (const name of [
     '@types/node',
     'undici-types',
@@ -85,17 +87,22 @@ before(() => {
     '@types/pg',
     '@aws-sdk',
     'mysql2',
+    'fastify',
+    'hono',
   ]) {
-    symlinkSync(join(root, 'node_modules', name), join(folder, 'node_modules', name))
+    symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
+  }
+  for (const name of ['redlock', 'redis-semaphore']) {
+    symlinkSync(join(root, 'tools/consumers/node_modules', name), join(directory, 'node_modules', name))
   }
 })
-after(() => rmSync(folder, { recursive: true, force: true }))
+after(() => rmSync(directory, { recursive: true, force: true }))
 
-/** Runs in an empty folder of its own; null when it went as promised, else what happened. */
+/** Runs a command in a new directory. Returns a description of the failure, or null. */
 function problemRunning(block: CodeBlock, command: string, args: string[]): string | null {
-  const cwd = mkdtempSync(join(folder, 'run-'))
+  const cwd = mkdtempSync(join(directory, 'run-'))
   const env: NodeJS.ProcessEnv = {
-    PATH: `${join(folder, 'bin')}${delimiter}${process.env.PATH}`,
+    PATH: `${join(directory, 'bin')}${delimiter}${process.env.PATH}`,
     HOME: cwd,
     TMPDIR: cwd,
   }
@@ -108,23 +115,23 @@ function problemRunning(block: CodeBlock, command: string, args: string[]): stri
 function problemInShell(block: CodeBlock): string | null {
   const lines = block.code.split('\n').map((line) => line.replace(/\s+#.*$/, '').trim())
   const commands = lines.filter((line) => line && !line.startsWith('#'))
-  if (commands.every((line) => ELSEWHERE.some(([pattern]) => pattern.test(line)))) return null
-  // Only the last line may end with the promised number: an earlier one that fails ends the script with another.
+  if (commands.every((line) => NEVER_RUN.some(([pattern]) => pattern.test(line)))) return null
+  // Only the last command may return the expected code. An earlier failure exits with 199.
   const last = block.code.trimEnd().lastIndexOf('\n') + 1
   const earlier = `${block.marks.get('given') ?? ''}\n${block.code.slice(0, last)}`
   const script = `trap '[ $? = 0 ] || exit 199' EXIT\n${earlier}\ntrap - EXIT\n${block.code.slice(last)}`
   return problemRunning(block, 'sh', ['-eu', '-c', script])
 }
 
-/** Compiles each block as a module of its own; the name of the source file leads to what is wrong with it. */
+/** Compiles each block as a separate module, named after its page and line. */
 function compile(programs: readonly CodeBlock[]): { outputOf(block: CodeBlock): string; errors: string[] } {
-  const project = mkdtempSync(join(folder, 'project-'))
+  const project = mkdtempSync(join(directory, 'project-'))
   const nameOf = (block: CodeBlock) => `${block.page.replace(/\W/g, '_')}_${block.line}`
   for (const block of programs) {
     const source = `${block.marks.get('given') ?? ''}\n${block.code}\nexport {}\n`
     writeFileSync(join(project, `${nameOf(block)}.m${block.language}`), source)
   }
-  // A reader who writes TypeScript has the driver's types installed; here it is enough that it exists.
+  // The examples only need this module to be declared.
   writeFileSync(join(project, 'drivers.d.ts'), "declare module 'better-sqlite3'\n")
   const options = {
     target: 'ES2022',
@@ -176,7 +183,16 @@ describe('every block of code in the documentation', () => {
   })
 })
 
-/** Links to files that do not exist, and to headings that do not. Addresses on the network are not followed. */
+test('the @example blocks in the source type-check', () => {
+  const examples = readdirSync(join(root, 'src'), { recursive: true, encoding: 'utf8' })
+    .filter((path) => path.endsWith('.ts'))
+    .flatMap((path) => codeBlocks(path, readFileSync(join(root, 'src', path), 'utf8').replace(/^ *\* ?/gm, '')))
+    .filter(isProgram)
+  assert.ok(examples.length > 30)
+  assert.deepEqual(compile(examples).errors, [])
+})
+
+/** Finds relative links to missing files or headings. */
 function brokenLinks(all: ReadonlyMap<string, string>): string[] {
   return [...all].flatMap(([page, text]) =>
     links(text).flatMap((link) => {
@@ -190,7 +206,7 @@ function brokenLinks(all: ReadonlyMap<string, string>): string[] {
   )
 }
 
-test('links between pages lead somewhere', () => {
+test('links between pages are valid', () => {
   assert.deepEqual(brokenLinks(pages), [])
 })
 
@@ -207,12 +223,12 @@ describe('controls: this test can fail', () => {
     )
     assert.match(problemInShell(only('```sh\nfalse\ntrue\n```\n')) ?? '', /ended with 199/)
   })
-  test('a command that is promised to fail and does not', () => {
+  test('a command that is expected to fail but succeeds', () => {
     assert.equal(problemInShell(only('<!-- exits: 3 -->\n```sh\nexit 3\n```\n')), null)
     assert.match(problemInShell(only('<!-- exits: 3 -->\n```sh\ntrue\n```\n')) ?? '', /ended with 0, not 3/)
     assert.match(problemInShell(only('<!-- exits: 1 -->\n```sh\nfalse\nfalse\n```\n')) ?? '', /ended with 199, not 1/)
   })
-  test('a program of wrong types, and one that throws', () => {
+  test('a program with type errors, and one that throws', () => {
     const wrong = only("```ts\nimport { createLeases } from 'holdfast'\ncreateLeases(1)\n```\n")
     assert.equal(compile([wrong]).errors.length, 1)
     const throwing = only("<!-- given: const why = 'meant' -->\n\n```ts\nthrow new Error(why)\n```\n")

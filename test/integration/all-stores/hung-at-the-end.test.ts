@@ -1,4 +1,4 @@
-/** A store that hangs keeps no process running that has closed its leases. */
+/** An unresponsive server must not keep a process running after `close()`. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -10,7 +10,7 @@ import { redisServer } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 
 const PROCESS = new URL('../../support/hung-process.js', import.meta.url)
-/** More than a busy machine needs to get around to it, and less than any server's own patience. */
+/** Long enough for a busy machine, and shorter than any server-side timeout. */
 const ENDS_WITHIN_MS = 5_000
 
 const SERVERS = [
@@ -21,11 +21,11 @@ const SERVERS = [
   { url: 'zookeeper://127.0.0.1', start: zookeeperServer },
 ]
 
-describe('the server hangs while a process has something to ask, and the process closes its leases', {
+describe('close() while requests to an unresponsive server are pending', {
   concurrency: 3,
 }, () => {
   for (const { url, start } of SERVERS) {
-    test(`${new URL(url).protocol.slice(0, -1)}: it ends`, async () => {
+    test(`${new URL(url).protocol.slice(0, -1)}: the process exits`, async () => {
       const server = await start()
       const proxy = await tcpProxy({ port: server.port })
       const at = new URL(url)

@@ -1,4 +1,4 @@
-/** Reads the pages of the documentation: their code blocks with the marks before them, their headings and links. */
+/** Parses the code blocks, headings and links of Markdown pages. */
 
 export interface CodeBlock {
   readonly page: string
@@ -34,7 +34,7 @@ export function links(text: string): string[] {
   return [...inline, ...references].map(([, target = '']) => target)
 }
 
-/** The names that a link can jump to, made from the headings as the usual viewers make them. */
+/** Returns the anchors that GitHub generates for the headings. */
 export function anchors(text: string): Set<string> {
   const found = new Set<string>()
   for (const [, heading = ''] of text.replace(FENCE, '').matchAll(/^#{1,6} +(.*?)\s*$/gm)) {

@@ -1,7 +1,4 @@
-/**
- * Just enough reading of TypeScript for rules about text: which characters are code, which are strings, which are
- * comments; and what a module imports. (The compiler that this project uses offers no interface for that.)
- */
+/** A minimal TypeScript scanner that separates code, strings and comments, and finds imports. */
 
 export interface SourceText {
   /** The text with comments and the insides of strings blanked out; same length, same lines. */
@@ -19,7 +16,7 @@ export function readSource(text: string): SourceText {
   let code = ''
   let withStrings = ''
   let at = 0
-  /** For each template literal that we are in the `${}` of: how many braces are open there. */
+  /** The number of open braces in each enclosing `${}` of a template literal. */
   const templates: number[] = []
 
   const comment = (length: number) => {
@@ -93,9 +90,9 @@ function regexpLength(text: string, at: number): number {
 }
 
 export interface Import {
-  /** What stands between the quotes; null where a dynamic import computes it. */
+  /** The module specifier, or null if a dynamic import computes it. */
   readonly specifier: string | null
-  /** `type`: gone after compilation. `dynamic`: `import(…)` or `require(…)` while running. */
+  /** `type` imports are erased by the compiler. `dynamic` means `import(…)` or `require(…)`. */
   readonly kind: 'value' | 'type' | 'dynamic'
   readonly line: number
 }

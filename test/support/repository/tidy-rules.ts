@@ -1,7 +1,4 @@
-/**
- * The rules that a machine can check, each a function from the files of this repository to what is wrong with them.
- * `test/unit/repository/tidy.test.ts` runs each on the real files and on planted violations, which it must find.
- */
+/** Repository rules. Each maps the files to a list of violations. `test/unit/repository/tidy.test.ts` runs them. */
 import { posix } from 'node:path'
 import { type Import, importsOf, lineAt, readSource } from './source-text.js'
 
@@ -9,12 +6,12 @@ import { type Import, importsOf, lineAt, readSource } from './source-text.js'
 export type Files = ReadonlyMap<string, string>
 export type Rule = (files: Files) => string[]
 
-const sourcesIn = (files: Files, folder: string) =>
-  [...files].filter(([path]) => path.startsWith(folder) && path.endsWith('.ts'))
+const sourcesIn = (files: Files, directory: string) =>
+  [...files].filter(([path]) => path.startsWith(directory) && path.endsWith('.ts'))
 
 // ---------------------------------------------------------------------------------------------- import directions
 
-/** For each part of `src/`: what it may import while running, and what it may import types from besides. */
+/** The layers that each layer may import, and those from which it may import only types. */
 const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly types?: readonly string[] }> = {
   base: { values: ['base'] },
   core: { values: ['base', 'core'] },
@@ -52,7 +49,7 @@ function ourImport(path: string, { specifier, kind }: Import, rule: (typeof DIRE
   return `imports ${target}${kind === 'type' ? ' (types)' : ''}; allowed: ${allowed.join(', ')}`
 }
 
-/** The package has no runtime dependency: drivers are loaded while running, by stores and by the command line only. */
+/** Only stores and the CLI may load packages, and only dynamically. */
 function foreignImport(part: string, { specifier, kind }: Import): string | null {
   if (specifier?.startsWith('node:') && specifier !== 'node:sqlite') return null
   if (part === 'cli' && specifier === 'string-width') return null // Bundled into the CLI.
@@ -62,12 +59,12 @@ function foreignImport(part: string, { specifier, kind }: Import): string | null
 
 // ---------------------------------------------------------------------------------------------- time and randomness
 
-/** The environment and its parts. */
+/** The files that may use real clocks and randomness. */
 const TIME_FILES = ['src/runtime/environment.ts', 'src/runtime/system-clock.ts', 'src/runtime/random-bytes.ts']
 const CLOCK_MODULES = ['timers', 'timers/promises', 'perf_hooks']
 const CLOCK_WORDS = [
   /\bDate\.now\b/,
-  // With an argument it is the date of a moment that somebody else has read.
+  // `new Date(value)` does not read the clock.
   /\bnew Date\b(?!\(\s*[\w])/,
   /(?<!\bnew )\bDate\(/,
   /\bperformance\b/,
@@ -80,7 +77,7 @@ const CLOCK_WORDS = [
   /\bMath\.random\b/,
   /\b(?:randomBytes|randomText|randomUUID|randomInt|randomFill|randomFillSync|getRandomValues)\b/,
 ]
-/** SQLite's ways to read the machine's wall clock. (A server's own clock is a different thing: it is the store's.) */
+/** SQLite functions that read the local wall clock. */
 const SQLITE_CLOCK = /\b(?:unixepoch|julianday|strftime)\(|\bCURRENT_(?:TIMESTAMP|TIME|DATE)\b/i
 
 export const timeOnlyInEnvironment: Rule = (files) =>
@@ -111,6 +108,10 @@ function linesMatching(files: Iterable<readonly [string, string]>, pattern: RegE
   )
 }
 
+/** The formatter does not wrap comments or strings. Lines with a URL are exempt. */
+export const maxLineLength: Rule = (files) =>
+  linesMatching(sourcesIn(files, ''), /^(?!.*https?:\/\/).{121}/u, 'longer than 120 columns')
+
 // The braces keep this line from matching itself.
 const LEFTOVER = /\b(?:TO{1}DO|FIX{1}ME|XX{1}X)\b/
 export const noLeftovers: Rule = (files) => linesMatching(files, LEFTOVER, 'a leftover note; do it or drop it')
@@ -128,13 +129,7 @@ export const noMachinePaths: Rule = (files) => linesMatching(files, MACHINE_PATH
 
 // ---------------------------------------------------------------------------------------------- stores are complete
 
-/**
- * A store is a name in `src/stores/`: a file `<name>.ts`, or a folder `<name>/` (a file beside it of the same name is the
- * same store). Each has a test `test/<tier>/<name>/conformance.test.ts`; a page in `docs/stores/`, either `<name>.md` or one whose
- * first heading names it; an export `holdfast/<name>`; and a row in a table of the README that names it as
- * `holdfast/<name>` or by its factory, `<name>Store`.
- */
-/** Code that several stores share. */
+/** Directories in `src/stores/` that are not stores. */
 const SHARED = ['sql-session', 'shared']
 
 export const storesComplete: Rule = (files) => {

@@ -5,13 +5,13 @@ import test from 'node:test'
 import { fileURLToPath } from 'node:url'
 
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
-/** Where cases are cited; this file names some that do not exist. */
-const FOLDERS = ['test', 'src']
+/** The directories that cite cases. This file is excluded, because its control cites invented ones. */
+const DIRECTORIES = ['test', 'src']
 const SELF = 'test/unit/repository/cases.test.ts'
 
 type Files = ReadonlyMap<string, string>
 
-/** What is wrong between the list of cases and the files that cite them. */
+/** Returns the mismatches between the list of cases and the files that cite them. */
 function problems(page: string, files: Files): string[] {
   const found: string[] = []
   const listed = new Set<string>()
@@ -21,7 +21,7 @@ function problems(page: string, files: Files): string[] {
     for (const [, path = ''] of where.matchAll(/`((?:test|src)\/[^`]+)`/g)) {
       const text = files.get(path)
       if (text === undefined) found.push(`${number}: there is no ${path}`)
-      // In a string: the name of a test or a check, not a remark.
+      // The number must be in a string, such as a test title. A comment does not count.
       else if (!new RegExp(`['"\`][^'"\`\\n]*${number}`).test(text)) found.push(`${number}: ${path} does not cite it`)
     }
   }
@@ -32,11 +32,11 @@ function problems(page: string, files: Files): string[] {
   return found
 }
 
-test('every case that docs/internals/regression-cases.md lists is cited where it says, and every one that is cited is listed', () => {
-  const paths = FOLDERS.flatMap((folder) =>
-    readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' })
+test('the list of regression cases matches the tests that cite them', () => {
+  const paths = DIRECTORIES.flatMap((directory) =>
+    readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' })
       .filter((path) => path.endsWith('.ts'))
-      .map((path) => `${folder}/${path}`),
+      .map((path) => `${directory}/${path}`),
   ).filter((path) => path !== SELF)
   const files = new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
   const page = readFileSync(join(root, 'docs/internals/regression-cases.md'), 'utf8')
@@ -44,7 +44,7 @@ test('every case that docs/internals/regression-cases.md lists is cited where it
   assert.ok((page.match(/^\| B\d{3} /gm) ?? []).length >= 110)
 })
 
-test('the check finds a missing file, a case that is not cited, one that is not listed and one that is listed twice', () => {
+test('the check finds missing files, and uncited, unlisted and duplicate cases', () => {
   const row = (number: string, path: string) => `| ${number} | x#1 | LOSS | \`${path}\` |\n`
   const page =
     row('B001', 'test/a.ts') + row('B002', 'test/gone.ts') + row('B003', 'test/a.ts') + row('B003', 'test/a.ts')

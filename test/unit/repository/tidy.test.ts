@@ -7,6 +7,7 @@ import { readSource } from '../../support/repository/source-text.js'
 import {
   type Files,
   importDirections,
+  maxLineLength,
   noConsole,
   noLeftovers,
   noMachinePaths,
@@ -20,9 +21,9 @@ const root = fileURLToPath(new URL('../../../..', import.meta.url))
 /** Every text file that belongs to the project. */
 function readFiles(): Files {
   const files = new Map<string, string>()
-  const visit = (folder: string) => {
-    for (const entry of readdirSync(join(root, folder), { withFileTypes: true })) {
-      const path = folder ? `${folder}/${entry.name}` : entry.name
+  const visit = (directory: string) => {
+    for (const entry of readdirSync(join(root, directory), { withFileTypes: true })) {
+      const path = directory ? `${directory}/${entry.name}` : entry.name
       if (['node_modules', 'dist', '.git'].includes(entry.name)) continue
       if (entry.isDirectory()) visit(path)
       if (entry.isFile() && !/\.(?:tgz|log|db|png)$/.test(path)) files.set(path, readFileSync(join(root, path), 'utf8'))
@@ -34,22 +35,22 @@ function readFiles(): Files {
 
 const files = readFiles()
 
-/** Checks the rule on what is there, then that it finds each planted violation, and leaves innocent text alone. */
+/** Tests a rule on the repository, on samples that violate it, and on samples that do not. */
 function rule(
   name: string,
   check: Rule,
-  plants: { guilty: [path: string, text: string][]; innocent?: [string, string][] },
+  plants: { invalid: [path: string, text: string][]; valid?: [string, string][] },
 ) {
   describe(name, () => {
     test('holds', () => {
       assert.deepEqual(check(files), [])
     })
-    for (const [path, text] of plants.guilty) {
+    for (const [path, text] of plants.invalid) {
       test(`control: finds ${JSON.stringify(text.slice(0, 60))} in ${path}`, () => {
         assert.notDeepEqual(check(new Map([[path, text]])), [])
       })
     }
-    for (const [path, text] of plants.innocent ?? []) {
+    for (const [path, text] of plants.valid ?? []) {
       test(`control: allows ${JSON.stringify(text.slice(0, 60))} in ${path}`, () => {
         assert.deepEqual(check(new Map([[path, text]])), [])
       })
@@ -70,101 +71,107 @@ test('control: the rules read every source file to its end, and lose no code on 
 })
 
 rule('imports go one way', importDirections, {
-  guilty: [
-    ['src/planted.ts', "import { memoryStore } from './stores/memory.js'"],
-    ['src/planted.ts', "import type { MemoryStore } from './stores/memory.js'"],
-    ['src/planted.ts', "export * from './stores/memory.js'"],
-    ['src/planted.ts', "export {\n  memoryStore,\n} from './stores/memory.js'"],
-    ['src/planted.ts', "import './stores/memory.js'"],
-    ['src/planted.ts', "const load = () => import('./stores/memory.js')"],
-    ['src/planted.ts', "const text = `${await import('./stores/memory.js')}`"],
-    ['src/planted.ts', 'const load = (name: string) => import(name)'],
-    ['src/planted.ts', "import { run } from './cli/main.js'"],
-    ['src/errors.ts', "import { createLeases } from './leases.js'"],
-    ['src/stores/planted.ts', "import { createLeases } from '../leases.js'"],
-    ['src/stores/planted/deep/er.ts', "import { createLeases } from '../../../leases.js'"],
+  invalid: [
+    ['src/core/planted.ts', "import { memoryStore } from '../stores/memory.js'"],
+    ['src/core/planted.ts', "import type { MemoryStore } from '../stores/memory.js'"],
+    ['src/core/planted.ts', "export * from '../stores/memory.js'"],
+    ['src/core/planted.ts', "export {\n  memoryStore,\n} from '../stores/memory.js'"],
+    ['src/core/planted.ts', "import '../stores/memory.js'"],
+    ['src/core/planted.ts', "const load = () => import('../stores/memory.js')"],
+    ['src/core/planted.ts', "const text = `${await import('../stores/memory.js')}`"],
+    ['src/core/planted.ts', 'const load = (name: string) => import(name)'],
+    ['src/core/planted.ts', "import { run } from '../cli/main.js'"],
+    ['src/errors.ts', "import { createLeases } from './core/leases.js'"],
+    ['src/stores/planted.ts', "import { createLeases } from '../core/leases.js'"],
+    ['src/stores/planted/deep/er.ts', "import { createLeases } from '../../../core/leases.js'"],
     ['src/faults/planted.ts', "import { memoryStore } from '../stores/memory.js'"],
     ['src/simulation/planted.ts', "import { main } from '../cli/main.js'"],
-    ['src/fencing/planted.ts', "import { createLeases } from '../leases.js'"],
+    ['src/fencing/planted.ts', "import { createLeases } from '../core/leases.js'"],
+    ['src/planted.ts', 'export const x = 1'],
     ['src/planted/x.ts', 'export const x = 1'],
-    ['src/planted.ts', "import Database from 'better-sqlite3'"],
+    ['src/core/planted.ts', "import Database from 'better-sqlite3'"],
     ['src/stores/planted.ts', "import type Database from 'better-sqlite3'"],
     ['src/stores/planted.ts', "import { DatabaseSync } from 'node:sqlite'"],
   ],
-  innocent: [
-    ['src/planted.ts', "import { sleep } from './environment.js'\nimport { join } from 'node:path'"],
-    ['src/planted.ts', "// import { memoryStore } from './stores/memory.js'"],
-    ['src/planted.ts', 'const help = "import { memoryStore } from \'./stores/memory.js\'"'],
-    ['src/planted.ts', "const help = `say ${1 + 1} import { memoryStore } from './stores/memory.js'`"],
-    ['src/planted.ts', "const odd = /['\"]/\n/* import './stores/memory.js' */"],
+  valid: [
+    ['src/core/planted.ts', "import { sleep } from '../runtime/environment.js'\nimport { join } from 'node:path'"],
+    ['src/core/planted.ts', "// import { memoryStore } from '../stores/memory.js'"],
+    ['src/core/planted.ts', 'const help = "import { memoryStore } from \'../stores/memory.js\'"'],
+    ['src/core/planted.ts', "const help = `say ${1 + 1} import { memoryStore } from '../stores/memory.js'`"],
+    ['src/core/planted.ts', "const odd = /['\"]/\n/* import '../stores/memory.js' */"],
     ['src/stores/planted.ts', "const load = () => import('better-sqlite3')"],
     [
       'src/fencing/planted.ts',
-      "import type { Lease } from '../lease.js'\nimport { StaleFenceError } from '../errors.js'",
+      "import type { Lease } from '../core/lease.js'\nimport { StaleFenceError } from '../errors.js'",
     ],
     ['src/cli/planted.ts', "import { memoryStore } from '../stores/memory.js'"],
   ],
 })
 
-rule('only src/runtime/environment.ts touches time, timers and randomness', timeOnlyInEnvironment, {
-  guilty: [
-    ['src/planted.ts', 'const now = Date.now()'],
-    ['src/planted.ts', 'const now = +new Date()'],
-    ['src/planted.ts', 'const now = +new Date( )'],
-    ['src/planted.ts', 'const now = new Date'],
-    ['src/planted.ts', 'const text = new Date(Date.now())'],
-    ['src/planted.ts', 'const now = Date()'],
-    ['src/planted.ts', 'const now = performance.now()'],
+rule('only src/runtime uses real time, timers and randomness', timeOnlyInEnvironment, {
+  invalid: [
+    ['src/core/planted.ts', 'const now = Date.now()'],
+    ['src/core/planted.ts', 'const now = +new Date()'],
+    ['src/core/planted.ts', 'const now = +new Date( )'],
+    ['src/core/planted.ts', 'const now = new Date'],
+    ['src/core/planted.ts', 'const text = new Date(Date.now())'],
+    ['src/core/planted.ts', 'const now = Date()'],
+    ['src/core/planted.ts', 'const now = performance.now()'],
     ['src/cli/planted.ts', 'setTimeout(() => {}, 10)'],
-    ['src/planted.ts', 'const text = `${setInterval(f, 1)}`'],
-    ['src/planted.ts', 'setImmediate(() => {})'],
-    ['src/planted.ts', 'globalThis.setTimeout(f)'],
-    ['src/planted.ts', 'const now = process.hrtime.bigint()'],
-    ['src/planted.ts', "import { uptime } from 'node:os'\nconst now = uptime()"],
-    ['src/planted.ts', 'const signal = AbortSignal.timeout(5)'],
-    ['src/planted.ts', 'Atomics.wait(cells, 0, 0, 5)'],
-    ['src/planted.ts', 'const jitter = Math.random()'],
-    ['src/planted.ts', "import { randomBytes } from 'node:crypto'"],
-    ['src/planted.ts', 'const id = crypto.randomUUID()'],
-    ['src/planted.ts', "import * as later from 'node:timers/promises'"],
-    ['src/planted.ts', "import * as later from 'timers'"],
-    ['src/planted.ts', "const clock = await import('node:perf_hooks')"],
+    ['src/core/planted.ts', 'const text = `${setInterval(f, 1)}`'],
+    ['src/core/planted.ts', 'setImmediate(() => {})'],
+    ['src/core/planted.ts', 'globalThis.setTimeout(f)'],
+    ['src/core/planted.ts', 'const now = process.hrtime.bigint()'],
+    ['src/core/planted.ts', "import { uptime } from 'node:os'\nconst now = uptime()"],
+    ['src/core/planted.ts', 'const signal = AbortSignal.timeout(5)'],
+    ['src/core/planted.ts', 'Atomics.wait(cells, 0, 0, 5)'],
+    ['src/core/planted.ts', 'const jitter = Math.random()'],
+    ['src/core/planted.ts', "import { randomBytes } from 'node:crypto'"],
+    ['src/core/planted.ts', 'const id = crypto.randomUUID()'],
+    ['src/core/planted.ts', "import * as later from 'node:timers/promises'"],
+    ['src/core/planted.ts', "import * as later from 'timers'"],
+    ['src/core/planted.ts', "const clock = await import('node:perf_hooks')"],
     ['src/stores/planted.ts', "const sql = `select unixepoch('now')`"],
   ],
-  innocent: [
-    ['src/planted.ts', '// Date.now() would be wrong here\nqueueMicrotask(f)'],
-    ['src/planted.ts', "const hint = 'setTimeout(f, 1)'"],
-    ['src/planted.ts', 'const seen = environment.clock.now()'],
-    ['src/planted.ts', 'const text = new Date(seen).toISOString()'],
+  valid: [
+    ['src/core/planted.ts', '// Date.now() would be wrong here\nqueueMicrotask(f)'],
+    ['src/core/planted.ts', "const hint = 'setTimeout(f, 1)'"],
+    ['src/core/planted.ts', 'const seen = environment.clock.now()'],
+    ['src/core/planted.ts', 'const text = new Date(seen).toISOString()'],
   ],
 })
 
+rule('lines have at most 120 columns', maxLineLength, {
+  invalid: [['src/core/planted.ts', `// ${'x'.repeat(118)}`]],
+  valid: [['src/core/planted.ts', `// https://example.com/${'x'.repeat(120)}`]],
+})
+
 rule('no note is left for later', noLeftovers, {
-  guilty: [
-    ['src/planted.ts', `// ${'TO'}${'DO'}: the rest`],
+  invalid: [
+    ['src/core/planted.ts', `// ${'TO'}${'DO'}: the rest`],
     ['docs/planted.md', `${'FIX'}${'ME'} later`],
   ],
 })
 
 rule('the library prints nothing', noConsole, {
-  guilty: [['src/planted.ts', "console.log('here')"]],
-  innocent: [
+  invalid: [['src/core/planted.ts', "console.log('here')"]],
+  valid: [
     ['src/cli/planted.ts', "console.log('data')"],
-    ['src/planted.ts', '/** `console.log(lease)` hides the owner. */'],
+    ['src/core/planted.ts', '/** `console.log(lease)` hides the owner. */'],
   ],
 })
 
-rule('nothing names the machine that it was made on', noMachinePaths, {
-  guilty: [
+rule('no file contains a machine-specific path', noMachinePaths, {
+  invalid: [
     ['docs/planted.md', `see /${'work'}/main`],
     ['.ci/planted', `cd /${'root'}/x`],
     ['package-lock.json', `"${'resolved'}": "https://example.org/x.tgz"`],
   ],
-  innocent: [['docs/planted.md', `see docs/${'work'}/main and ./${'root'}/x`]],
+  valid: [['docs/planted.md', `see docs/${'work'}/main and ./${'root'}/x`]],
 })
 
 rule('every store has its test, page, export and README row', storesComplete, {
-  guilty: [
+  invalid: [
     ['src/stores/planted.ts', 'export const plantedStore = 1'],
     ['src/stores/planted/index.ts', 'export const plantedStore = 1'],
   ],

@@ -1,0 +1,72 @@
+/** Checks that the reference documents the whole public API. */
+import assert from 'node:assert/strict'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+import ts from 'typescript-5'
+
+const root = fileURLToPath(new URL('../../../..', import.meta.url))
+const readAll = (directory: string) =>
+  readdirSync(join(root, directory), { recursive: true, encoding: 'utf8' })
+    .filter((path) => /\.(?:md|ts)$/.test(path))
+    .map((path) => readFileSync(join(root, directory, path), 'utf8'))
+    .join('\n')
+
+const code = `${readAll('docs/reference')}\n${readAll('docs/stores')}`.match(/```.*?```|`[^`]+`/gs) ?? []
+const documented = new Set(code.join(' ').match(/\w+/g))
+const undocumented = (names: string[]) => [...new Set(names)].filter((name) => !documented.has(name))
+
+const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+const entryPoints = Object.entries(exports).flatMap(([subpath, target]) => {
+  const module = /dist\/src\/[\w/]+(?=\.js)/.exec(JSON.stringify(target))
+  return module ? [{ name: `holdfast${subpath.slice(1)}`, file: join(root, `${module[0]}.d.ts`) }] : []
+})
+const program = ts.createProgram(
+  entryPoints.map(({ file }) => file),
+  { module: ts.ModuleKind.NodeNext, lib: ['lib.es2022.d.ts'], types: [] },
+)
+const checker = program.getTypeChecker()
+
+/** The members of these types must be documented as well. */
+const WITH_MEMBERS = /Options$|Error$|^(?:Leases?|LeaseEvent|Holding|Store|StoreTraits|Harness)$/
+
+function memberNames(symbol: ts.Symbol): string[] {
+  const type = checker.getDeclaredTypeOfSymbol(symbol)
+  return (type.isUnion() ? type.types : [type])
+    .flatMap((variant) => variant.getProperties().map((member) => member.name))
+    .filter((name) => /^[a-z]/.test(name) && name !== 'stack')
+}
+
+test('finds every entry point, and reports a name that is not documented', () => {
+  assert.equal(entryPoints.length, Object.keys(exports).length - 1)
+  assert.deepEqual(undocumented(['createLeases', 'noSuchExport']), ['noSuchExport'])
+})
+
+for (const { name, file } of entryPoints) {
+  const module = checker.getSymbolAtLocation(program.getSourceFile(file) ?? assert.fail(file)) ?? assert.fail(file)
+  const exported = checker.getExportsOfModule(module)
+  const symbols = exported.map((each) => (each.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(each) : each))
+
+  test(`${name}: every export, option and method is documented`, () => {
+    assert.ok(exported.length > 0)
+    const members = symbols.filter((symbol) => WITH_MEMBERS.test(symbol.name)).flatMap(memberNames)
+    assert.deepEqual(undocumented([...exported.map((symbol) => symbol.name), ...members]), [])
+  })
+
+  test(`${name}: every function has an @example`, () => {
+    const missing = symbols
+      .filter((symbol) => checker.getTypeOfSymbol(symbol).getCallSignatures().length > 0)
+      .filter((symbol) => !symbol.getJsDocTags(checker).some((tag) => tag.name === 'example'))
+    assert.deepEqual(
+      missing.map((symbol) => symbol.name),
+      [],
+    )
+  })
+}
+
+test('every error code, warning code and environment variable is documented', () => {
+  const names = readAll('src').match(/(?<=')(?:ERR_LEASE|HOLDFAST)_\w+(?=')/g) ?? []
+  assert.ok(names.length > 15)
+  assert.deepEqual(undocumented(names), [])
+})
