@@ -1,4 +1,4 @@
-/** The simulator in a thread of its own: the command starts one for each core, and loads nothing of it itself. */
+/** The entry point of the simulator's worker threads. By default the command starts one per core. */
 import { parentPort } from 'node:worker_threads'
 import { type Request, WORK } from './simulate/work.js'
 

@@ -2,18 +2,18 @@ import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
 import type { Work } from './simulate/work.js'
 
-/** A program of its own, beside this one: in the bundle, too. */
+/** The worker's entry point. */
 const MAIN = new URL('./simulate-main.js', import.meta.url)
 
-/** One thread with the simulator in it. One question at a time. */
+/** A worker thread that runs simulations. It handles one request at a time. */
 export class Simulator {
   readonly #worker = new Worker(MAIN)
 
-  async ask<Name extends keyof Work>(name: Name, ...args: Parameters<Work[Name]>): Promise<Answer<Name>> {
+  async ask<Name extends keyof Work>(name: Name, ...args: Parameters<Work[Name]>): Promise<Result<Name>> {
     this.#worker.postMessage({ name, args })
-    // Rejects with what the thread died of.
-    const [answer] = await once(this.#worker, 'message')
-    return answer
+    // `once` rejects if the worker emits an error.
+    const [result] = await once(this.#worker, 'message')
+    return result
   }
 
   close(): void {
@@ -21,9 +21,9 @@ export class Simulator {
   }
 }
 
-type Answer<Name extends keyof Work> = Awaited<ReturnType<Work[Name]>>
+type Result<Name extends keyof Work> = Awaited<ReturnType<Work[Name]>>
 
-/** Lends as many simulators as asked for, and takes them back whatever happens. */
+/** Starts `count` workers, runs `work`, and terminates the workers even if it fails. */
 export async function withSimulators<T>(
   count: number,
   work: (first: Simulator, all: readonly Simulator[]) => Promise<T>,

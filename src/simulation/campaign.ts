@@ -4,21 +4,21 @@ import type { Setting } from './setting.js'
 import { withoutStacks } from './without-stacks.js'
 import { type Outcome, play } from './world.js'
 
-/** What many schedules came to. Tallies of parts can be added up. */
+/** Totals over a number of schedules. Combine tallies with {@link sum}. */
 export interface Tally {
   readonly schedules: number
-  /** Leases that were granted. */
+  /** The number of leases granted. */
   readonly leases: number
   readonly writes: number
-  /** Writes of former holders that the resource refused for their fence. */
+  /** The number of writes that the resource rejected because of a stale fencing token. */
   readonly refused: number
   /**
-   * Schedules in which two believed at once; where holders are paused on purpose, in which a write came while another believed. Expected
-   * only where an assumption is broken on purpose.
+   * The number of schedules with two simultaneous holders or, with `breaks: 'pause'`, with a write during another
+   * client's lease. It should be 0 unless an assumption is deliberately broken.
    */
   readonly overlaps: number
   readonly failures: readonly Failure[]
-  /** The same for the same seeds, whoever plays them. */
+  /** A hash of all events. It depends only on the code, the setting and the set of seeds. */
   readonly fingerprint: number
 }
 
@@ -27,6 +27,7 @@ export interface Failure {
   readonly violations: readonly Violation[]
 }
 
+/** The empty tally. */
 export const NOTHING: Tally = {
   schedules: 0,
   leases: 0,
@@ -37,7 +38,16 @@ export const NOTHING: Tally = {
   fingerprint: 0,
 }
 
-/** Plays `count` schedules from `first` on. `onEach` may say that it is enough by giving `false`. */
+/**
+ * Runs `count` schedules, starting at seed `first`. `onEach` receives the running total and can return `false` to stop.
+ * @example
+ * ```ts
+ * import { campaign } from 'holdfast/simulation'
+ *
+ * const { leases, failures } = await campaign({ members: 3, memory: 'lost' }, 1, 100)
+ * console.log(leases, failures)
+ * ```
+ */
 export function campaign(
   setting: Setting,
   first: number,
@@ -47,13 +57,23 @@ export function campaign(
   return withoutStacks(async () => {
     let tally = NOTHING
     for (let seed = first; seed < first + count; seed++) {
-      tally = sum(tally, tallyOf(await play(scheduleOf(seed, setting))))
+      tally = sum(tally, toTally(await play(scheduleOf(seed, setting))))
       if (onEach(tally) === false) break
     }
     return tally
   })
 }
 
+/**
+ * Adds two tallies.
+ * @example
+ * ```ts
+ * import { campaign, sum } from 'holdfast/simulation'
+ *
+ * const setting = { members: 3, memory: 'lost' } as const
+ * console.log(sum(await campaign(setting, 1, 10), await campaign(setting, 11, 10)))
+ * ```
+ */
 export function sum(a: Tally, b: Tally): Tally {
   return {
     schedules: a.schedules + b.schedules,
@@ -66,30 +86,40 @@ export function sum(a: Tally, b: Tally): Tally {
   }
 }
 
-/** What is expected to break with an assumption. The fences and the resource must bear all of them. */
+/** The checks that may fail when an assumption is broken. Fencing must keep the resource safe even then. */
 const EXPECTED: readonly CheckName[] = ['exclusion']
 
+/**
+ * Returns the violations that a deliberately broken assumption does not explain.
+ * @example
+ * ```ts
+ * import { play, scheduleOf, unexpected } from 'holdfast/simulation'
+ *
+ * const outcome = await play(scheduleOf(7, { members: 3, memory: 'lost', breaks: 'failover' }))
+ * console.log(unexpected(outcome)) // []
+ * ```
+ */
 export function unexpected(outcome: Outcome, found = check(outcome)): readonly Violation[] {
   return outcome.schedule.breaks === undefined ? found : found.filter(({ check }) => !EXPECTED.includes(check))
 }
 
-function tallyOf(outcome: Outcome): Tally {
+function toTally(outcome: Outcome): Tally {
   const { history, schedule } = outcome
   const found = check(outcome)
   const violations = unexpected(outcome, found)
-  const believed = found.some(({ check }) => check === 'exclusion')
+  const hadTwoHolders = found.some(({ check }) => check === 'exclusion')
   return {
     schedules: 1,
     leases: history.holds.length,
     writes: history.writes.length,
     refused: history.writes.filter((write) => write.outcome === 'refused').length,
-    overlaps: (schedule.breaks === 'pause' ? actedAtOnce(outcome) : believed) ? 1 : 0,
+    overlaps: (schedule.breaks === 'pause' ? wroteDuringOtherLease(outcome) : hadTwoHolders) ? 1 : 0,
     failures: violations.length > 0 ? [{ seed: schedule.seed, violations }] : [],
-    // Of each seed its own, so that the order in which they are played is all the same.
+    // Each seed is hashed separately and combined with XOR, so the order of execution does not matter.
     fingerprint: Math.imul(history.fingerprint ^ schedule.seed, 0x9e3779b1) >>> 0,
   }
 }
 
-/** A write arrived from one while another believed that it held the key. */
-const actedAtOnce = ({ history: { holds, writes } }: Outcome): boolean =>
+/** Returns whether a write arrived while a different lease was valid. */
+const wroteDuringOtherLease = ({ history: { holds, writes } }: Outcome): boolean =>
   writes.some(({ at, fence }) => holds.some((hold) => hold.fence !== fence && hold.from <= at && at < hold.until))

@@ -1,7 +1,8 @@
-/** What must hold in every schedule, whatever happened in it. Each is a function from what happened to what was wrong. */
+/** The safety and liveness properties that every schedule must satisfy. */
 import type { Hold } from './history.js'
 import type { Outcome } from './world.js'
 
+/** The names and descriptions of the checks. The descriptions are literal types in the public API and cannot change. */
 export const CHECKS = {
   exclusion: 'two never believe at once that they hold the key',
   fences: 'fences differ, and a later one is larger',
@@ -19,7 +20,15 @@ export interface Violation {
   readonly message: string
 }
 
-/** Everything that was wrong with a schedule. */
+/**
+ * Runs every check on an outcome and returns the first violation of each.
+ * @example
+ * ```ts
+ * import { check, play, scheduleOf } from 'holdfast/simulation'
+ *
+ * console.log(check(await play(scheduleOf(7, { members: 3, memory: 'kept' })))) // []
+ * ```
+ */
 export function check(outcome: Outcome): Violation[] {
   return (Object.keys(checks) as CheckName[]).flatMap((name) => {
     const message = checks[name](outcome)
@@ -29,14 +38,14 @@ export function check(outcome: Outcome): Violation[] {
 
 const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
   exclusion: ({ history }) => {
-    // What an operator has freed by force is the operator's risk from then on.
-    const believedUntil = (hold: Hold) => Math.min(hold.until, history.taken.get(hold.owner)?.freedAt ?? Infinity)
+    // A forced revocation waives mutual exclusion for the rest of that lease.
+    const validUntil = (hold: Hold) => Math.min(hold.until, history.taken.get(hold.owner)?.freedAt ?? Infinity)
     const holds = [...history.holds].sort((a, b) => a.from - b.from)
     let last: Hold | undefined
     for (const hold of holds) {
-      if (last && believedUntil(last) > hold.from + ROUNDING_MS && believedUntil(hold) > hold.from)
-        return `${name(last)} believed until ${ms(believedUntil(last))}, and ${name(hold)} from ${ms(hold.from)}`
-      if (!last || believedUntil(hold) > believedUntil(last)) last = hold
+      if (last && validUntil(last) > hold.from + ROUNDING_MS && validUntil(hold) > hold.from)
+        return `${name(last)} held the key until ${ms(validUntil(last))}, and ${name(hold)} from ${ms(hold.from)}`
+      if (!last || validUntil(hold) > validUntil(last)) last = hold
     }
     return null
   },
@@ -47,7 +56,8 @@ const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
         (hold) =>
           hold !== later && (hold.fence === later.fence || (hold.from <= later.askedAt && hold.fence > later.fence)),
       )
-      if (wrong) return `${name(later)} asked at ${ms(later.askedAt)}, and ${name(wrong)} had it from ${ms(wrong.from)}`
+      if (!wrong) continue
+      return `${name(later)} began acquiring at ${ms(later.askedAt)}, but ${name(wrong)} acquired at ${ms(wrong.from)}`
     }
     return null
   },
@@ -57,39 +67,40 @@ const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
     for (const { fence, outcome, at, who } of history.writes) {
       if (outcome !== 'accepted') continue
       if (fence < highest)
-        return `at ${ms(at)} a write of ${who} with fence ${fence} was accepted after one with ${highest}`
+        return `at ${ms(at)} a write by ${who} with fence ${fence} was accepted after one with fence ${highest}`
       highest = fence
     }
     const lost = history.writes.find(({ id, outcome }) => outcome === 'accepted' && !resource.value.includes(id))
-    return lost ? `write ${lost.id} of ${lost.who} was accepted at ${ms(lost.at)}, and is lost` : null
+    return lost ? `write ${lost.id} by ${lost.who} was accepted at ${ms(lost.at)} and later lost` : null
   },
 
   revoked: ({ history, schedule }) => {
     for (const hold of history.holds) {
       if (history.grantedUnknown.has(hold.owner)) continue
       const times = [...(history.taken.get(hold.owner)?.at.values() ?? [])].filter((at) => at >= hold.from)
-      // A majority has been told within a TTL: no renewal that is sent later may succeed. What was lost longer ago has been mended.
-      const isTaken = (at: number) =>
+      // Once a majority has revoked the lease within one TTL, later renewals must fail. Older revocations do not count,
+      // because the holder may have reacquired the lease at those members.
+      const isRevoked = (at: number) =>
         times.filter((each) => each <= at && each > at - schedule.ttlMs).length > schedule.members / 2
-      const takenAt = Math.min(...times.filter(isTaken))
-      const renewal = hold.renewals.find(({ sentAt }) => sentAt > takenAt)
-      if (renewal) return `${name(hold)} was taken away at ${ms(takenAt)}, and renewed at ${ms(renewal.at)}`
+      const revokedAt = Math.min(...times.filter(isRevoked))
+      const renewal = hold.renewals.find(({ sentAt }) => sentAt > revokedAt)
+      if (renewal) return `${name(hold)} was revoked at ${ms(revokedAt)} but renewed at ${ms(renewal.at)}`
     }
     return null
   },
 
   liveness: ({ waitedMs, mayWaitMs, crash }) => {
-    if (waitedMs === null) return crash === null ? 'nobody gets the key any more' : null
+    if (waitedMs === null) return crash === null ? 'the key could not be acquired after all faults ended' : null
     const isLate = waitedMs > mayWaitMs
-    return isLate ? `the key was had ${ms(waitedMs)} after everybody had gone; at most ${ms(mayWaitMs)}` : null
+    return isLate ? `acquiring the key took ${ms(waitedMs)} after all faults ended (limit ${ms(mayWaitMs)})` : null
   },
 
   'false-loss': ({ schedule, history }) => {
     const { incidents, weather } = schedule
-    const isQuiet = incidents.length === 0 && weather.loss === 0 && weather.duplicates === 0
-    // Who never lets go, or is stopped in the midst of its work, lets its lease expire, or has it when it ends.
+    const isFaultFree = incidents.length === 0 && weather.loss === 0 && weather.duplicates === 0
+    // Even without faults, a client that pauses or never releases loses its lease to expiry or shutdown.
     const lost = history.losses.find(({ reason }) => reason !== 'expired' && reason !== 'closed')
-    return isQuiet && lost ? `${lost.who} lost its lease at ${ms(lost.at)}: ${lost.reason}` : null
+    return isFaultFree && lost ? `${lost.who} lost its lease at ${ms(lost.at)}: ${lost.reason}` : null
   },
 
   'clean-up': ({ left }) => (left.length > 0 ? left.join('; ') : null),
@@ -97,7 +108,7 @@ const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
   errors: ({ crash }) => (crash === null ? null : `${crash instanceof Error ? crash.stack : String(crash)}`),
 }
 
-/** Instants go from one clock to the other and back. */
+/** The tolerance for floating-point error when times are converted between clocks. */
 const ROUNDING_MS = 1e-6
 
 const ms = (value: number): string => `${Math.round(value * 1000) / 1000} ms`

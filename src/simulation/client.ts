@@ -12,14 +12,14 @@ import type { VirtualEnvironment } from './virtual-environment.js'
 
 export const KEY = 'k'
 
-/** What a client of the simulation tells, by the number under which it is in the fingerprint. */
-const CODES = { attempt: 1, acquired: 2, renewed: 3, 'at-risk': 4, lost: 5, released: 6 } as const
-/** How often a client is held up between looking whether it still holds and writing. */
-const LATE_WRITES = 0.1
+/** The number that represents each event in the fingerprint. */
+const CODES = { attempt: 1, acquired: 2, renewed: 3, 'at-risk': 4, lost: 5, released: 6, write: 7, pause: 8 } as const
+/** The probability that a client pauses between checking its lease and writing. */
+const PAUSE_PROBABILITY = 0.1
 
 /**
- * A process that uses the library as its users do: it waits for the key, works on the resource while it holds it, and lets go. The
- * core and the store that it runs on are the shipped ones.
+ * A simulated application process. It repeatedly acquires the key, updates the resource and releases the key, using the
+ * production core and quorum store.
  */
 export class Client {
   readonly name: string
@@ -27,59 +27,59 @@ export class Client {
   readonly #leases: Leases
   readonly #history: History
   readonly #schedule: Schedule
-  readonly #habits: Schedule['clients'][number]
+  readonly #profile: Schedule['clients'][number]
   readonly #resource: Resource
   #hold: Hold | null = null
   #lease: Lease | null = null
   #lost: LazyAbortController | undefined
   #isEnding = false
   isDead = false
-  #hurry: (() => void) | undefined
+  #wake: (() => void) | undefined
 
   constructor(
     name: string,
     store: Store,
     environment: VirtualEnvironment,
     schedule: Schedule,
-    habits: Schedule['clients'][number],
+    profile: Schedule['clients'][number],
     history: History,
     resource: Resource,
   ) {
     this.name = name
     this.environment = environment
     this.#schedule = schedule
-    this.#habits = habits
+    this.#profile = profile
     this.#history = history
     this.#resource = resource
-    const observe = (event: LeaseEvent) => this.#heard(event)
+    const observe = (event: LeaseEvent) => this.#onEvent(event)
     this.#leases = createLeases(store, { ttlMs: schedule.ttlMs, environment, observe, label: name })
   }
 
-  /** The lease that it has or had last. */
+  /** The client's current or most recent lease. */
   get hold(): Hold | null {
     return this.#hold
   }
 
-  /** Comes back for the key until it is told to end. */
+  /** Competes for the key until `end` is called. */
   async run(): Promise<void> {
     const { clock, random } = this.environment
     await sleep(clock, random.next() * 100)
     while (!this.#isEnding) {
-      await this.#once()
-      await Promise.race([sleep(clock, random.next() * 200), new Promise<void>((resolve) => (this.#hurry = resolve))])
+      await this.#runOnce()
+      await Promise.race([sleep(clock, random.next() * 200), new Promise<void>((resolve) => (this.#wake = resolve))])
     }
-    await this.#leases.close().catch(ignoreOurs)
+    await this.#leases.close().catch(ignoreLeaseError)
   }
 
-  /** Ends after the present round. */
+  /** Stops the client after its current iteration. */
   end(): void {
     this.#isEnding = true
-    this.hurry()
+    this.wake()
   }
 
-  /** Asks now, if it does not already. */
-  hurry(): void {
-    this.environment.clock.arrive(() => this.#hurry?.())
+  /** Skips the delay before the next acquisition, if the client is idle. */
+  wake(): void {
+    this.environment.clock.arrive(() => this.#wake?.())
   }
 
   kill(): void {
@@ -88,9 +88,9 @@ export class Client {
     if (this.#hold) this.#hold.until = Math.min(this.#hold.until, this.#now())
   }
 
-  async #once(): Promise<void> {
+  async #runOnce(): Promise<void> {
     const askedAt = this.#now()
-    const lease = await this.#acquire().catch(ignoreOurs)
+    const lease = await this.#acquire().catch(ignoreLeaseError)
     if (!lease) return
     const hold: Hold = {
       who: this.name,
@@ -105,69 +105,70 @@ export class Client {
     this.#lost = lost
     this.#lease = lease
     this.#hold = hold
-    this.#believe()
+    this.#recordValidity()
     this.#history.holds.push(hold)
     this.#onHold?.(hold)
-    await this.#work(lease).catch(ignoreOurs)
-    await sleep(this.environment.clock, this.environment.random.next() * this.#habits.holdMs, { signal: lost })
-    this.#look()
+    await this.#work(lease).catch(ignoreLeaseError)
+    await sleep(this.environment.clock, this.environment.random.next() * this.#profile.holdMs, { signal: lost })
+    this.#checkHeld()
     this.#lease = null
-    // Who never lets go has no heartbeat either, and believes until its time is over.
-    if (!this.#habits.releases) return
+    // A client that never releases also has no heartbeat, so its lease stays valid until the deadline.
+    if (!this.#profile.releases) return
     hold.until = Math.min(hold.until, this.#now())
     await lease.release()
   }
 
   #acquire(): Promise<Lease | null> {
-    const { releases: heartbeat, tries } = this.#habits
+    const { releases: heartbeat, tries } = this.#profile
     if (tries) return this.#leases.tryAcquire(KEY, { heartbeat })
     return this.#leases.acquire(KEY, { heartbeat, waitMs: 2 * this.#schedule.ttlMs })
   }
 
-  /** Adds to the list: fence first, then read, then write, each a message. */
+  /** Appends to the resource: advances its fencing token, reads it, and writes it back, with network delays. */
   async #work(lease: Lease): Promise<void> {
     const { clock, random, scheduler } = this.environment
-    const travel = () => sleep(clock, 0.1 + random.next() * 5)
-    await travel()
+    const networkDelay = () => sleep(clock, 0.1 + random.next() * 5)
+    await networkDelay()
     this.#resource.advance(lease.fence)
     const value = this.#resource.read()
-    await travel()
-    if (!this.#look()) return
-    // Nothing can keep a process from being stopped right here.
-    const isLate = random.chance(this.#schedule.breaks === 'pause' ? 0.5 : LATE_WRITES)
-    if (isLate) this.#stop(this.#schedule.ttlMs * 1.6)
-    await travel()
+    await networkDelay()
+    if (!this.#checkHeld()) return
+    // A real process can always be paused between the check and the write.
+    const isLate = random.chance(this.#schedule.breaks === 'pause' ? 0.5 : PAUSE_PROBABILITY)
+    if (isLate) this.#pause(this.#schedule.ttlMs * 1.6)
+    await networkDelay()
     const id = this.#history.writes.length + 1
     const write = this.#resource.write(scheduler.now, this.name, lease.fence, [...value, id], id)
-    this.#history.note(write.at, this.name, 7, () => `write ${id} with fence ${lease.fence}: ${write.outcome}`)
-    await travel()
+    const describe = () => `write ${id} with fence ${lease.fence}: ${write.outcome}`
+    this.#history.note(write.at, this.name, CODES.write, describe)
+    await networkDelay()
   }
 
-  #stop(forMs: number): void {
+  #pause(forMs: number): void {
     const what = { kind: 'pause', client: this.name.charCodeAt(0) - 65, forMs } as const
-    this.#history.note(this.#now(), this.name, 8, () => `is paused for ${forMs} ms before it writes`, { what })
+    this.#history.note(this.#now(), this.name, CODES.pause, () => `is paused for ${forMs} ms before writing`, { what })
     this.environment.clock.pause(forMs)
   }
 
-  /** Whether it holds the lease, by what the library says now; a yes is a belief. */
-  #look(): boolean {
+  /** Returns `lease.held`. If it is true, records the lease as valid at this time. */
+  #checkHeld(): boolean {
     const isHeld = this.#lease?.held ?? false
-    if (isHeld) this.#believe()
+    if (isHeld) this.#recordValidity()
     return isHeld
   }
 
-  /** Until when it will say so, if nothing more happens. */
-  #believe(): void {
+  /** Extends the recorded validity period to the lease's current deadline. */
+  #recordValidity(): void {
     const [lease, hold] = [this.#lease, this.#hold]
     if (lease && hold) hold.until = Math.max(hold.until, this.#now() + lease.remainingMs / this.environment.clock.rate)
   }
 
-  #heard(event: LeaseEvent): void {
+  #onEvent(event: LeaseEvent): void {
     const now = this.#now()
-    this.#history.note(now, this.name, CODES[event.type], () => tell(event))
+    this.#history.note(now, this.name, CODES[event.type], () => describeEvent(event))
     if (event.type === 'renewed' && this.#hold?.fence === event.fence) {
       this.#hold.renewals.push({ sentAt: now - event.latencyMs / this.environment.clock.rate, at: now })
-      this.#believe()
+      this.#recordValidity()
     }
     if (event.type === 'lost') {
       if (this.#hold?.fence === event.fence) {
@@ -181,7 +182,7 @@ export class Client {
   #onHold: ((hold: Hold) => void) | undefined
   #onLoss: ((reason: string) => void) | undefined
 
-  /** Who wants to know at once. */
+  /** Sets the listeners that are called synchronously when a lease is acquired or lost. */
   watch(onHold: (hold: Hold) => void, onLoss: (reason: string) => void): void {
     this.#onHold = onHold
     this.#onLoss = onLoss
@@ -192,25 +193,25 @@ export class Client {
   }
 }
 
-/** Only what the library documents may come out of it. */
-function ignoreOurs(error: unknown): null {
+/** Ignores the library's documented errors. Any other error fails the `errors` check. */
+function ignoreLeaseError(error: unknown): null {
   if (error instanceof LeaseError) return null
   throw error
 }
 
-function tell(event: LeaseEvent): string {
+function describeEvent(event: LeaseEvent): string {
   switch (event.type) {
     case 'attempt':
-      return `asks: ${event.outcome}`
+      return `attempt: ${event.outcome}`
     case 'acquired':
       return `holds with fence ${event.fence}`
     case 'renewed':
       return 'renews'
     case 'at-risk':
-      return `no verdict on its renewal, ${Math.round(event.remainingMs)} ms left`
+      return `renewal unconfirmed, ${Math.round(event.remainingMs)} ms left`
     case 'lost':
-      return `has lost it: ${event.reason}`
+      return `loses the lease: ${event.reason}`
     case 'released':
-      return `lets go: ${event.outcome}`
+      return `release: ${event.outcome}`
   }
 }

@@ -2,20 +2,20 @@ import type { Clock, HostClock, Timer } from '../runtime/environment.js'
 import type { Scheduled, Scheduler } from './scheduler.js'
 
 export interface ClockOptions {
-  /** How fast it runs against true time. Default 1. */
+  /** The speed of the clock relative to scheduler time. Default 1. */
   readonly rate?: number
-  /** What it shows at the start, in ms. Default 0. */
+  /** The initial value of `now()`, in ms. Default 0. */
   readonly offsetMs?: number
-  /** What its wall clock shows at the start, in ms since 1970. */
+  /** The initial value of `wall()`, in ms since the Unix epoch. */
   readonly wallMs?: number
-  /** Machines with the same identity read the same host clock. Default: of its own. */
+  /** Machines with the same identity are treated as sharing a host clock. By default each machine has its own. */
   readonly identity?: string | null
 }
 
-/** A Sunday in 2001: far from every edge of a number. */
+/** September 2001: a realistic timestamp that is far from any numeric limit. */
 const WALL_START_MS = 1e12
 
-/** One machine's clock in simulated time: it may run fast or slow, sleep, and have its wall clock stepped. */
+/** One machine's simulated clock. It can drift, jump and be suspended. */
 export class VirtualClock implements Clock {
   readonly host: HostClock
   readonly #scheduler: Scheduler
@@ -23,14 +23,14 @@ export class VirtualClock implements Clock {
   #rate: number
   #localBase: number
   #trueBase: number
-  /** A timer that has fired proves that its time has come, whatever the rounding says. */
+  /** The due time of the last timer that fired. Rounding must not make `now()` earlier than this. */
   #floor = Number.NEGATIVE_INFINITY
   #wallAhead: number
   #pauses = 0
   #sleeps = 0
   #asleepSince = 0
   #sleptMs = 0
-  #held: (() => void)[] = []
+  #deferred: (() => void)[] = []
 
   constructor(scheduler: Scheduler, options: ClockOptions = {}) {
     const { rate = 1, offsetMs = 0, wallMs = WALL_START_MS, identity = 'virtual' } = options
@@ -66,12 +66,12 @@ export class VirtualClock implements Clock {
     return this.#timers.size
   }
 
-  /** Those of them that would keep a process running. */
+  /** The number of pending timers that would keep a process alive. */
   get keptAliveBy(): number {
     return [...this.#timers].filter((timer) => timer.keepAlive).length
   }
 
-  /** From now on it runs at another rate. */
+  /** Changes the speed of the clock and reschedules its timers. */
   setRate(rate: number): void {
     this.#localBase = this.now()
     this.#trueBase = this.#scheduler.now
@@ -79,28 +79,28 @@ export class VirtualClock implements Clock {
     for (const timer of this.#timers) this.#arm(timer)
   }
 
-  /** An administrator, or NTP, sets the wall clock. Moves nothing else. */
+  /** Steps the wall clock, as an administrator or NTP would. Monotonic time and timers are unaffected. */
   stepWall(ms: number): void {
     this.#wallAhead += ms
   }
 
-  /** Everything this clock shows leaps forward, as the wall clock of a server does that somebody sets. */
+  /** Moves both monotonic and wall time forward. Models a clock step on a server that expires keys by wall time. */
   jump(ms: number): void {
     this.#localBase = this.now() + ms
     this.#trueBase = this.#scheduler.now
     for (const timer of this.#timers) this.#arm(timer)
   }
 
-  /** A message has come for this process: `callback` runs now, or when the process can run again. */
+  /** Delivers a message: runs `callback` now or, if the process is paused, when it resumes. */
   arrive(callback: () => void): void {
-    if (this.#pauses > 0) this.#held.push(callback)
+    if (this.#pauses > 0) this.#deferred.push(callback)
     else callback()
   }
 
-  /** The process was ended: nothing of it ever runs again. */
+  /** Kills the process. None of its timers or callbacks run again. */
   stop(): void {
     this.#pauses = Number.POSITIVE_INFINITY
-    this.#held = []
+    this.#deferred = []
     for (const timer of this.#timers) timer.event?.cancel()
     this.#timers.clear()
   }
@@ -109,18 +109,18 @@ export class VirtualClock implements Clock {
     return this.#rate
   }
 
-  /** A busy loop in the process: time passes for everybody, and nothing at all runs until this returns. */
+  /** Simulates a busy loop: time advances on every machine, but no events run. */
   block(ms: number): void {
     this.#scheduler.block(ms / this.#rate)
   }
 
-  /** The process is stopped, or its loop blocked, for `ms` of true time: its callbacks are held, others go on. */
+  /** Pauses the process for `ms` of scheduler time. Its callbacks are deferred while other machines continue. */
   pause(ms: number): void {
     this.#pauses++
     this.#scheduler.at(this.#scheduler.now + ms, () => this.#resume())
   }
 
-  /** The machine sleeps for `ms` of true time: as `pause`, and its host clock stands still. */
+  /** Suspends the machine for `ms` of scheduler time. This is like `pause`, but the host clock also stops. */
   suspend(ms: number): void {
     if (this.#sleeps++ === 0) this.#asleepSince = this.now()
     this.#pauses++
@@ -132,18 +132,18 @@ export class VirtualClock implements Clock {
 
   #resume(): void {
     if (--this.#pauses > 0) return
-    for (const fire of this.#held.splice(0)) this.#scheduler.at(this.#scheduler.now, () => this.arrive(fire))
+    for (const fire of this.#deferred.splice(0)) this.#scheduler.at(this.#scheduler.now, () => this.arrive(fire))
   }
 
   #arm(timer: VirtualTimer): void {
     timer.event?.cancel()
     const inTrueMs = (timer.due - this.now()) / this.#rate
-    timer.event = this.#scheduler.at(this.#scheduler.now + inTrueMs, () => this.#come(timer))
+    timer.event = this.#scheduler.at(this.#scheduler.now + inTrueMs, () => this.#onDue(timer))
   }
 
-  #come(timer: VirtualTimer): void {
+  #onDue(timer: VirtualTimer): void {
     if (!this.#timers.has(timer)) return
-    if (this.#pauses > 0) this.#held.push(() => this.#come(timer))
+    if (this.#pauses > 0) this.#deferred.push(() => this.#onDue(timer))
     else timer.fire()
   }
 

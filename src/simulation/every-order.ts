@@ -1,8 +1,9 @@
 /**
- * Small worlds, explored to the end: two processes on three servers run the shipped core and quorum, and what happens next is chosen in every
- * way there is. What random schedules miss for being rare cannot hide here; what needs many events can (`schedule.ts`).
+ * Explores every interleaving of a few processes and servers running the production core and quorum store. This finds
+ * rare orderings that random schedules (`schedule.ts`) miss, but not bugs that need many events.
  *
- * Two ways in which every process and every server saw the same in the same order are one (Mazurkiewicz traces), and are followed once.
+ * Interleavings in which each process and server observes the same sequence of events are equivalent (Mazurkiewicz
+ * traces) and are explored once.
  */
 
 import type { Lease } from '../core/lease.js'
@@ -15,23 +16,25 @@ import { TTL_MS } from './setting.js'
 import { virtualEnvironment } from './virtual-environment.js'
 import { withoutStacks } from './without-stacks.js'
 
+/** The bounds of an exhaustive search. */
 export interface Scope {
   readonly processes: number
   readonly members: number
-  /** How often each process asks for the key. */
+  /** The number of acquire attempts per process. */
   readonly rounds: number
-  /** So many choices are free; afterwards the oldest message always comes first. */
+  /** The number of events whose order is varied. Later messages are delivered oldest first. */
   readonly depth: number
-  /** How many things may go wrong in one way: a message is lost, a server restarts without its memory, or a TTL passes. */
+  /** The maximum number of faults per run. A fault is a lost message, a restart with data loss, or a TTL passing. */
   readonly mishaps: number
 }
 
 export interface Explored {
+  /** The number of interleavings run. */
   readonly ways: number
   readonly states: number
-  /** Leases that were granted in all. */
+  /** The total number of leases granted. */
   readonly leases: number
-  /** What was wrong first, with the choices that lead there. */
+  /** The first violation found, with the choices and events that reproduce it. */
   readonly violation: {
     readonly message: string
     readonly choices: readonly number[]
@@ -39,7 +42,16 @@ export interface Explored {
   } | null
 }
 
-/** Plays every way within the scope, or until one is wrong, or `limit` ways. */
+/**
+ * Runs every interleaving within `scope`. Stops at the first violation or after `limit` runs.
+ * @example
+ * ```ts
+ * import { everyOrder } from 'holdfast/simulation'
+ *
+ * const { violation } = await everyOrder({ processes: 2, members: 3, rounds: 1, depth: 4, mishaps: 0 })
+ * console.log(violation) // null
+ * ```
+ */
 export function everyOrder(scope: Scope, limit = Number.POSITIVE_INFINITY): Promise<Explored> {
   return withoutStacks(() => explore(scope, limit))
 }
@@ -50,65 +62,65 @@ async function explore(scope: Scope, limit: number): Promise<Explored> {
   let ways = 0
   let leases = 0
   for (let choices = open.pop(); choices !== undefined && ways < limit; choices = open.pop()) {
-    const way = new Way(scope, choices)
-    const forks = await way.play(seen)
+    const run = new Interleaving(scope, choices)
+    const forks = await run.play(seen)
     open.push(...forks)
     ways++
-    leases += way.leases
-    if (way.violation !== null) {
-      const violation = { message: way.violation, choices: way.choices, steps: way.steps }
+    leases += run.leases
+    if (run.violation !== null) {
+      const violation = { message: run.violation, choices: run.choices, steps: run.steps }
       return { ways, states: seen.size, leases, violation }
     }
   }
   return { ways, states: seen.size, leases, violation: null }
 }
 
-const EVERYBODY = 'everybody'
+const ALL = 'all'
 
-/** A message on its way, or something else that may happen next. */
-interface Step {
+/** A possible next event: the delivery of a message, or a fault. */
+interface Transition {
   readonly name: string
-  /** Who sees it. */
+  /** The process or server that observes the event. */
   readonly at: string
   run(): void
 }
 
-interface Belief {
+interface Grant {
   readonly who: string
   readonly lease: Lease
-  readonly askedAt: number
-  readonly toldAt: number
-  isOver: boolean
+  readonly requestedAt: number
+  readonly grantedAt: number
+  isReleased: boolean
 }
 
-class Way {
+class Interleaving {
   readonly choices: number[] = []
   readonly steps: string[] = []
   leases = 0
   violation: string | null = null
   readonly #scope: Scope
-  readonly #given: readonly number[]
+  readonly #prefix: readonly number[]
   readonly #world = virtualEnvironment('every order')
   readonly #servers: readonly SimulatedServer[]
-  readonly #underWay: Step[] = []
-  /** What each process and server has seen, in order. */
-  readonly #saw = new Map<string, string>()
-  readonly #beliefs: Belief[] = []
-  #mishaps = 0
-  /** Processes that have not met the servers yet: before that nothing is chosen. */
-  #strangers: number
+  readonly #inFlight: Transition[] = []
+  /** The sequence of events that each process and server has observed. */
+  readonly #observed = new Map<string, string>()
+  readonly #grants: Grant[] = []
+  #faults = 0
+  /** The number of processes that are still probing the servers. The order is not varied until it is 0. */
+  #starting: number
 
-  constructor(scope: Scope, given: readonly number[]) {
+  constructor(scope: Scope, prefix: readonly number[]) {
     this.#scope = scope
-    this.#given = given
-    this.#strangers = scope.processes
+    this.#prefix = prefix
+    this.#starting = scope.processes
     this.#servers = Array.from({ length: scope.members }, (_, i) => {
       const environment = this.#world.machine(`server ${i + 1}`)
       return new SimulatedServer(`server ${i + 1}`, environment, { memory: 'lost', silenceMs: TTL_MS * 1.05 })
     })
   }
 
-  /** Gives the ways that fork off from this one and lead to something new. */
+  /** Runs this interleaving. Returns the choice sequences that branch from it into unexplored states. */
   async play(seen: Set<string>): Promise<number[][]> {
     const names = Array.from({ length: this.#scope.processes }, (_, i) => String.fromCharCode(65 + i))
     const forks: number[][] = []
@@ -122,29 +134,29 @@ class Way {
         continue
       }
       const depth = this.choices.length
-      const isChoice = this.#strangers === 0 && depth < this.#scope.depth
-      const choice = isChoice ? (this.#given[depth] ?? 0) : 0
-      if (isChoice && depth >= this.#given.length) {
+      const isChoice = this.#starting === 0 && depth < this.#scope.depth
+      const choice = isChoice ? (this.#prefix[depth] ?? 0) : 0
+      if (isChoice && depth >= this.#prefix.length) {
         for (let other = 1; other < next.length; other++) {
-          if (isNew(seen, this.#after(next[other] as Step))) forks.push([...this.choices, other])
+          if (isNew(seen, this.#stateAfter(next[other] as Transition))) forks.push([...this.choices, other])
         }
       }
       if (isChoice) this.choices.push(choice)
-      this.#take(next[choice] as Step)
+      this.#apply(next[choice] as Transition)
     }
     return forks
   }
 
-  /** Messages first, the oldest before the others; then what may go wrong. */
-  #next(): Step[] {
-    if (this.#strangers > 0 || this.#underWay.length === 0 || this.#mishaps >= this.#scope.mishaps)
-      return [...this.#underWay]
-    const lost = this.#underWay.map(
-      ({ name }, i): Step => ({ name: `lost: ${name}`, at: 'network', run: () => this.#underWay.splice(i, 1) }),
+  /** Lists the possible next events: messages, oldest first, and then faults. */
+  #next(): Transition[] {
+    if (this.#starting > 0 || this.#inFlight.length === 0 || this.#faults >= this.#scope.mishaps)
+      return [...this.#inFlight]
+    const lost = this.#inFlight.map(
+      ({ name }, i): Transition => ({ name: `lost: ${name}`, at: 'network', run: () => this.#inFlight.splice(i, 1) }),
     )
     const restarts = this.#servers.map(
-      (server): Step => ({
-        name: 'restarts without its memory',
+      (server): Transition => ({
+        name: 'restarts with data loss',
         at: server.name,
         run: () => {
           server.crash()
@@ -152,25 +164,25 @@ class Way {
         },
       }),
     )
-    const passes: Step = { name: 'a TTL passes', at: EVERYBODY, run: () => void this.#world.scheduler.block(TTL_MS) }
-    return [...this.#underWay, ...lost, ...restarts, passes]
+    const passes: Transition = { name: 'a TTL passes', at: ALL, run: () => void this.#world.scheduler.block(TTL_MS) }
+    return [...this.#inFlight, ...lost, ...restarts, passes]
   }
 
-  #take(step: Step): void {
-    const at = this.#underWay.indexOf(step)
-    if (at >= 0) this.#underWay.splice(at, 1)
-    else this.#mishaps++
-    if (this.#strangers === 0) {
-      this.steps.push(`${step.at}: ${step.name}`)
-      see(this.#saw, step)
+  #apply(transition: Transition): void {
+    const at = this.#inFlight.indexOf(transition)
+    if (at >= 0) this.#inFlight.splice(at, 1)
+    else this.#faults++
+    if (this.#starting === 0) {
+      this.steps.push(`${transition.at}: ${transition.name}`)
+      observe(this.#observed, transition)
     }
-    step.run()
+    transition.run()
   }
 
-  #after(step: Step): string {
-    const saw = new Map(this.#saw)
-    see(saw, step)
-    return [...saw].sort(([a], [b]) => (a < b ? -1 : 1)).join('\n')
+  #stateAfter(transition: Transition): string {
+    const observed = new Map(this.#observed)
+    observe(observed, transition)
+    return [...observed].sort(([a], [b]) => (a < b ? -1 : 1)).join('\n')
   }
 
   async #process(name: string): Promise<void> {
@@ -180,68 +192,68 @@ class Way {
       ttlMs: TTL_MS,
       environment,
     })
-    // Everybody has met before anything is chosen.
+    // Complete the initial probe first, so that it does not use up the search depth.
     await leases.inspect('k').catch(() => null)
-    this.#strangers--
+    this.#starting--
     for (let round = 0; round < this.#scope.rounds; round++) {
-      const askedAt = this.steps.length
+      const requestedAt = this.steps.length
       const lease = await leases.tryAcquire('k', { heartbeat: false }).catch((error) => {
         if (error instanceof LeaseError) return null
         throw error
       })
       if (!lease) continue
-      const belief: Belief = { who: name, lease, askedAt, toldAt: this.steps.length, isOver: false }
-      this.#judge(belief)
-      // Others go on while it holds the key.
-      await this.#message(name, 'has done its work')
-      belief.isOver = true
+      const grant: Grant = { who: name, lease, requestedAt, grantedAt: this.steps.length, isReleased: false }
+      this.#checkGrant(grant)
+      // Let other events happen while the key is held.
+      await this.#message(name, 'finishes its work')
+      grant.isReleased = true
       await lease.release()
     }
   }
 
-  #judge(belief: Belief): void {
+  #checkGrant(grant: Grant): void {
     this.leases++
-    for (const other of this.#beliefs) {
-      if (!other.isOver && other.lease.held) this.violation ??= `${belief.who} got the key while ${other.who} held it`
-      const isLater = belief.askedAt >= other.toldAt
-      if (belief.lease.fence === other.lease.fence || (isLater && belief.lease.fence < other.lease.fence))
-        this.violation ??= `fence ${belief.lease.fence} of ${belief.who} after ${other.lease.fence} of ${other.who}`
+    for (const other of this.#grants) {
+      if (!other.isReleased && other.lease.held) this.violation ??= `${grant.who} acquired the key while ${other.who} held it`
+      const isLater = grant.requestedAt >= other.grantedAt
+      if (grant.lease.fence === other.lease.fence || (isLater && grant.lease.fence < other.lease.fence))
+        this.violation ??= `${grant.who} got fence ${grant.lease.fence} after ${other.who} got ${other.lease.fence}`
     }
-    this.#beliefs.push(belief)
+    this.#grants.push(grant)
   }
 
   #message(at: string, name: string): Promise<void> {
-    return new Promise((resolve) => this.#underWay.push({ name, at, run: resolve }))
+    return new Promise((resolve) => this.#inFlight.push({ name, at, run: resolve }))
   }
 
-  /** Requests and replies are messages that arrive when they are chosen. */
+  /** Returns a store whose requests and replies are delivered only when the search selects them. */
   #connect(server: SimulatedServer, client: string): Store {
     const never = { signal: new AbortController().signal }
-    const ask = async <T>(what: string, execute: (store: Store) => Promise<T>): Promise<T> => {
+    const request = async <T>(method: string, execute: (store: Store) => Promise<T>): Promise<T> => {
       const { life } = server
-      const sent = `${what} of ${client}`
+      const sent = `${method} from ${client}`
       await this.#message(server.name, sent)
       if (server.life !== life) return new Promise(() => {})
-      const answer = await execute(server.store)
-      await this.#message(client, `${what} answered by ${server.name}`)
-      return answer
+      const reply = await execute(server.store)
+      await this.#message(client, `${method} reply from ${server.name}`)
+      return reply
     }
     return {
       name: server.name,
       traits: server.store.traits,
-      acquire: (claim) => ask('acquire', (store) => store.acquire(claim, never)),
-      renew: (held) => ask('renew', (store) => store.renew(held, never)),
-      release: (ref) => ask('release', (store) => store.release(ref, never)),
-      inspect: (key) => ask('inspect', (store) => store.inspect(key, never)),
-      probe: () => ask('probe', (store) => store.probe(never)),
+      acquire: (claim) => request('acquire', (store) => store.acquire(claim, never)),
+      renew: (held) => request('renew', (store) => store.renew(held, never)),
+      release: (ref) => request('release', (store) => store.release(ref, never)),
+      inspect: (key) => request('inspect', (store) => store.inspect(key, never)),
+      probe: () => request('probe', (store) => store.probe(never)),
       async close() {},
     }
   }
 }
 
-/** What everybody sees divides all that they see otherwise into before and after. */
-function see(saw: Map<string, string>, { at, name }: Step): void {
-  for (const each of at === EVERYBODY ? saw.keys() : [at]) saw.set(each, `${saw.get(each) ?? ''}|${name}`)
+/** Records an event. A global event goes into every sequence, because its order matters to every observer. */
+function observe(observed: Map<string, string>, { at, name }: Transition): void {
+  for (const each of at === ALL ? observed.keys() : [at]) observed.set(each, `${observed.get(each) ?? ''}|${name}`)
 }
 
 function isNew(seen: Set<string>, state: string): boolean {

@@ -1,24 +1,24 @@
-/** What happened in one schedule, in true time, for the checkers; and its fingerprint. */
+/** Records the events of one schedule, in scheduler time, and computes their fingerprint. */
 import type { Incident } from './incidents.js'
 
-/** A holder's belief, from the moment when it was told until it let go, was told of the loss, or its own clock ended it. */
+/** The period in which a client considered a lease valid: from acquisition until release, loss or expiry. */
 export interface Hold {
   readonly who: string
   readonly owner: string
   readonly fence: bigint
-  /** When its acquisition began: whatever was told before that came earlier. */
+  /** When the acquire call began. Every lease granted before then must have a lower fencing token. */
   readonly askedAt: number
   readonly from: number
   until: number
-  /** Renewals that succeeded: when each was sent, and when its answer had come. */
+  /** The send and completion times of each successful renewal. */
   readonly renewals: { readonly sentAt: number; readonly at: number }[]
 }
 
-/** What an operator took away, server by server. */
-export interface Taken {
-  /** When the first server freed the key by force: from then on two may hold it, at the operator's risk. */
+/** The progress of a revocation across the servers. */
+export interface Revocation {
+  /** When the first server force-released the key. Mutual exclusion is not guaranteed after this. */
   freedAt: number
-  /** When each server has last freed the lease or marked it as revoked. */
+  /** For each server, when it last force-released or revoked the lease. */
   readonly at: Map<string, number>
 }
 
@@ -27,29 +27,33 @@ export interface Write {
   readonly at: number
   readonly who: string
   readonly fence: bigint
-  /** What it adds; the resource's value is the list of all. */
+  /** The number that this write appends to the resource's list. */
   readonly id: number
   readonly outcome: 'accepted' | 'refused'
 }
 
+/** One timeline entry. */
 export interface Moment {
   readonly at: number
   readonly who: string
   readonly what: string
-  /** What went wrong, as data, where it was that. */
+  /** The injected fault, if this entry describes one. */
   readonly incident?: Pick<Incident, 'what' | 'number'>
 }
 
 export class History {
   readonly holds: Hold[] = []
   readonly writes: Write[] = []
-  /** Leases that ended otherwise than by their holder's will, with the reason told. */
+  /** The leases that were lost, with the reason reported to the holder. */
   readonly losses: { readonly at: number; readonly who: string; readonly reason: string; readonly fence: bigint }[] = []
-  /** By owner: what an operator took from it. */
-  readonly taken = new Map<string, Taken>()
-  /** Owners that were granted the key by a server after it had refused them: what is taken from them there they never had. */
+  /** Revocations, by owner token. */
+  readonly taken = new Map<string, Revocation>()
+  /**
+   * Owners that received a grant through a duplicated request, so that a server had a grant unknown to the client. The
+   * `revoked` check skips them, because a revocation may have removed only that grant.
+   */
   readonly grantedUnknown = new Set<string>()
-  /** Everything worth telling, in order; kept only where somebody will read it. */
+  /** The timeline. It is empty unless recording was requested. */
   readonly moments: Moment[] = []
   readonly #keepsMoments: boolean
   #hash = 0x811c9dc5
@@ -58,7 +62,7 @@ export class History {
     this.#keepsMoments = keepsMoments
   }
 
-  /** Notes a moment. `what` makes the text where it is kept. */
+  /** Adds an event to the fingerprint and, if recording, to the timeline. The text is not part of the fingerprint. */
   note(at: number, who: string, code: number, what: () => string, incident?: Moment['incident']): void {
     this.#mix(Math.round(at * 1000))
     this.#mix(code)
@@ -66,7 +70,7 @@ export class History {
     if (this.#keepsMoments) this.moments.push({ at, who, what: what(), ...(incident && { incident }) })
   }
 
-  /** Two runs of the same schedule have the same. */
+  /** A hash of the time, type and actor of every event. Runs of the same schedule have the same fingerprint. */
   get fingerprint(): number {
     return this.#hash >>> 0
   }

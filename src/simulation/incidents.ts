@@ -1,17 +1,19 @@
-/** What can go wrong in a schedule, as data, and how it is drawn from the seed. */
+/** Defines the faults that a schedule can contain and generates them from a seed. */
 import type { SeededRandom } from './random.js'
 import { CLIENTS, HEALS_AT, type Setting, TTL_MS } from './setting.js'
 
-/** Something that happens at a moment, or near the end of somebody's belief, where mistakes of a few ms show. */
+/** A fault, injected at a fixed time or near a lease deadline, where errors of a few milliseconds matter. */
 export interface Incident {
-  /** Ms after the start; or, with `onHold`, after the deadline that the hold of that number has at its beginning. */
+  /** The time in ms, relative to the start or, if `onHold` is set, to the initial deadline of that lease. */
   readonly at: number
+  /** The zero-based index of a lease, in order of acquisition. */
   readonly onHold?: number
   readonly what: What
-  /** Which one of its schedule it is, from 1 on. It keeps its number when others are left out. */
+  /** The position in the original schedule, starting at 1. It stays the same when other faults are removed. */
   readonly number?: number
 }
 
+/** The type and parameters of a fault. */
 export type What =
   | { readonly kind: 'crash'; readonly server: number; readonly forMs: number }
   | { readonly kind: 'hang'; readonly server: number; readonly forMs: number }
@@ -26,18 +28,18 @@ export type What =
   | { readonly kind: 'sleep'; readonly client: number; readonly forMs: number }
   | { readonly kind: 'kill'; readonly client: number }
   | { readonly kind: 'revoke'; readonly force: boolean }
-  /** Whoever waits tries now. */
+  /** An idle client starts its next acquisition immediately. */
   | { readonly kind: 'try'; readonly client: number }
-  /** The server's clock leaps forward: only where the assumption about clocks is broken on purpose. */
+  /** The server's clock jumps forward. Generated only with `breaks: 'clock-jump'`. */
   | { readonly kind: 'jump'; readonly server: number; readonly ms: number }
-  /** The server forgets, and nothing tells: only where the assumption about memory is broken on purpose. */
+  /** The server loses its data undetectably. Generated only with `breaks: 'failover'`. */
   | { readonly kind: 'forget'; readonly server: number }
 
-/** How close to a deadline. */
+/** The maximum distance between a lease deadline and a fault that targets it. */
 const NEAR_MS = 2
 
-/** Not everything at once: a schedule in which only two or three kinds of things go wrong finds more than one with a bit of each. */
-export function incidentsOf(random: SeededRandom, setting: Setting): Incident[] {
+/** Generates faults from a random subset of the fault types, which finds more bugs than mixing all types. */
+export function generateIncidents(random: SeededRandom, setting: Setting): Incident[] {
   const kinds = (['crash', 'hang', 'cut', 'clog', 'pause', 'sleep', 'kill', 'revoke', 'try'] as const).filter(() =>
     random.chance(0.35),
   )
@@ -76,10 +78,10 @@ export function incidentsOf(random: SeededRandom, setting: Setting): Incident[] 
       }
     }
   }
-  return [...incidents, ...broken(random, setting)].map((incident, index) => ({ ...incident, number: index + 1 }))
+  return [...incidents, ...breakAssumption(random, setting)].map((incident, index) => ({ ...incident, number: index + 1 }))
 }
 
-/** Swizzle-clogging (FoundationDB): the links of a few are cut one after the other, and healed in another order. */
+/** FoundationDB's swizzle-clogging: cuts several links one by one and restores them in a different order. */
 function clog(random: SeededRandom, members: number): Incident[] {
   const client = random.below(CLIENTS)
   const start = random.next() * HEALS_AT * 0.6
@@ -89,13 +91,13 @@ function clog(random: SeededRandom, members: number): Incident[] {
   }).filter(() => random.chance(0.7))
 }
 
-/** What must not happen, made to happen while the key is held. */
-function broken(random: SeededRandom, { breaks, members }: Setting): Incident[] {
+/** Generates the faults that deliberately violate an assumption while the key is held. */
+function breakAssumption(random: SeededRandom, { breaks, members }: Setting): Incident[] {
   const majority = Math.floor(members / 2) + 1
   const first = random.below(members)
   const chosen = Array.from({ length: majority }, (_, i) => (first + i) % members)
   const onHold = random.below(4)
-  // Some time before the holder's belief ends.
+  // Inject them well before the holder's deadline.
   const at = -TTL_MS * (0.3 + random.next() * 0.6)
   if (breaks === 'clock-jump')
     return chosen.map((server) => ({ at, onHold, what: { kind: 'jump', server, ms: TTL_MS * 1.5 } }))
@@ -104,8 +106,10 @@ function broken(random: SeededRandom, { breaks, members }: Setting): Incident[] 
   return []
 }
 
-/** For people. */
-export function tell(what: What): string {
+export const CUT_DIRECTIONS = { there: 'requests only', back: 'replies only', both: 'both directions' } as const
+
+/** Returns the timeline text for a fault. */
+export function describeFault(what: What): string {
   const forMs = 'forMs' in what ? ` for ${Math.round(what.forMs)} ms` : ''
   switch (what.kind) {
     case 'crash':
@@ -113,20 +117,20 @@ export function tell(what: What): string {
     case 'hang':
       return `hangs${forMs}`
     case 'cut':
-      return `cut off from server ${what.server + 1}${what.way === 'both' ? '' : `, one way (${what.way})`}${forMs}`
+      return `is cut off from server ${what.server + 1} (${CUT_DIRECTIONS[what.way]})${forMs}`
     case 'pause':
       return `is paused${forMs}`
     case 'sleep':
-      return `sleeps${forMs}`
+      return `is suspended${forMs}`
     case 'kill':
       return 'is killed'
     case 'try':
-      return 'tries now'
+      return 'retries immediately'
     case 'revoke':
-      return what.force ? 'frees the key by force' : 'revokes the lease'
+      return what.force ? 'force-releases the key' : 'revokes the lease'
     case 'jump':
-      return `its clock leaps ${what.ms} ms forward`
+      return `clock jumps ${what.ms} ms forward`
     case 'forget':
-      return 'is replaced by a copy that knows nothing'
+      return 'fails over to an empty replica'
   }
 }

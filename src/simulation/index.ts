@@ -1,4 +1,7 @@
-/** Simulated time and seeded randomness, in which the production code runs unchanged: `holdfast/simulation`. */
+/**
+ * `holdfast/simulation` runs the production code with simulated time, networks and seeded randomness.
+ * @experimental
+ */
 
 export { campaign, type Failure, NOTHING, sum, type Tally, unexpected } from './campaign.js'
 export { CHECKS, type CheckName, check, type Violation } from './checkers.js'

@@ -5,26 +5,26 @@ import type { SeededRandom } from './random.js'
 import type { SimulatedServer } from './server.js'
 import type { VirtualEnvironment } from './virtual-environment.js'
 
-/** What the way from a client to a server is like. */
+/** The network conditions between a client and a server. */
 export interface Weather {
-  /** One way, in ms of true time. Each message has its own, so they overtake one another. */
+  /** The range of one-way delays, in ms. Each message gets a random delay, so messages can be reordered. */
   readonly delayMs: readonly [min: number, max: number]
-  /** The part of messages that are lost. */
+  /** The fraction of messages that are lost. */
   readonly loss: number
-  /** The part of requests that arrive twice. */
+  /** The fraction of requests that are delivered twice. */
   readonly duplicates: number
 }
 
-/** What has been sent is on its way, whoever cancels it. One for all: a real signal takes long to make. */
-const NEVER: CallOptions = {
+/** A request that was sent cannot be cancelled on the server. Shared, because an AbortSignal is slow to create. */
+const SERVER_CALL: CallOptions = {
   signal: new AbortController().signal,
   cancellation: NEVER_CANCELLED,
 }
 
-/** What lay in some buffer. */
-const TWICE_WITHIN_MS = 100
+/** The maximum delay between a request and its duplicate. */
+const MAX_DUPLICATE_DELAY_MS = 100
 
-/** The way between one client and one server. Nothing tells the client of a cut: there is silence. */
+/** The network path between one client and one server. A cut link drops messages without reporting an error. */
 export class Link {
   requestsCut = false
   repliesCut = false
@@ -36,6 +36,7 @@ export class Link {
     this.#weather = weather
   }
 
+  /** Cuts or restores the link for requests (`there`), replies (`back`) or both. */
   cut(way: 'there' | 'back' | 'both', isCut: boolean): void {
     if (way !== 'back') this.requestsCut = isCut
     if (way !== 'there') this.repliesCut = isCut
@@ -45,7 +46,7 @@ export class Link {
     this.#weather = weather
   }
 
-  /** When the message arrives, in ms from now; `null`: never. */
+  /** Returns a random delay for one message, in ms, or `null` if the message is dropped. */
   delay(isCut: boolean): number | null {
     const { delayMs, loss } = this.#weather
     const [min, max] = delayMs
@@ -53,38 +54,48 @@ export class Link {
     return isCut || this.#random.chance(loss) ? null : ms
   }
 
-  /** How long after a request the same one arrives once more; `null`: it does not. */
+  /** Returns the delay of a request's duplicate, in ms, or `null` if it is not duplicated. */
   again(): number | null {
-    return this.#random.chance(this.#weather.duplicates) ? this.#random.next() * TWICE_WITHIN_MS : null
+    return this.#random.chance(this.#weather.duplicates) ? this.#random.next() * MAX_DUPLICATE_DELAY_MS : null
   }
 }
 
 /**
- * The server's store as a client has it, over the link. Requests and replies are messages of their own, and replies wait while the client is
- * paused. Who connects to a server that is down is refused; what is under way when it goes down is never answered.
+ * Returns a store that reaches `server` over `link`. Requests and replies travel separately, and replies are deferred
+ * while the client is paused. A server that is down refuses connections. Requests in flight during a crash get no
+ * reply.
+ * @example
+ * ```ts
+ * import { connect, Link, SimulatedServer, virtualEnvironment } from 'holdfast/simulation'
+ *
+ * const client = virtualEnvironment(1)
+ * const server = new SimulatedServer('db', client.machine('db'), { memory: 'kept', silenceMs: 0 })
+ * const store = connect(server, client, new Link(client.random, { delayMs: [1, 5], loss: 0.01, duplicates: 0 }))
+ * console.log(store.name)
+ * ```
  */
 export function connect(server: SimulatedServer, client: VirtualEnvironment, link: Link): Store {
   const { scheduler } = client
   let isClosed = false
   const send = (ms: number, message: () => void) => scheduler.at(scheduler.now + ms, message)
 
-  /** `read` is called with the answer that the client gets, where the same question may have been answered before. */
-  function ask<T>(call: CallOptions, execute: (store: Store) => Promise<T>, read?: (answer: T) => void): Promise<T> {
+  /** Sends a request. `onReceive` gets the first reply to arrive, which may be the reply to a duplicate. */
+  function request<T>(call: CallOptions, execute: (store: Store) => Promise<T>, onReceive?: (value: T) => void): Promise<T> {
     const cancellation = cancellationOf(call)
     if (isClosed) return Promise.reject(new StoreError(`the connection to ${server.name} is closed`, 'none'))
     if (cancellation.aborted) return Promise.reject(cancelledError(cancellation))
     const { life } = server
     let isRefused = false
-    let isRead = false
-    const answer = new Promise<T>((resolve, reject) => {
-      const there = link.delay(link.requestsCut)
-      if (there === null) return
+    let isReceived = false
+    const response = new Promise<T>((resolve, reject) => {
+      const requestDelay = link.delay(link.requestsCut)
+      if (requestDelay === null) return
       const reply = (settle: () => void) => {
-        const back = link.delay(link.repliesCut)
-        if (back !== null && server.life === life) send(back, () => client.clock.arrive(settle))
+        const replyDelay = link.delay(link.repliesCut)
+        if (replyDelay !== null && server.life === life) send(replyDelay, () => client.clock.arrive(settle))
       }
       const arrive = () => {
-        // What was refused a connection was never sent, and cannot arrive a second time either.
+        // A request whose connection was refused was never sent, so it cannot be duplicated.
         if (server.life !== life || isRefused) return
         if (server.isDown) {
           isRefused = true
@@ -95,19 +106,19 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
           execute(server.store).then(
             (value) =>
               reply(() => {
-                if (!isRead) read?.(value)
-                isRead = true
+                if (!isReceived) onReceive?.(value)
+                isReceived = true
                 resolve(value)
               }),
             (error) => reply(() => reject(error)),
           )
         })
       }
-      send(there, arrive)
+      send(requestDelay, arrive)
       const again = link.again()
-      if (again !== null) send(there + again, arrive)
+      if (again !== null) send(requestDelay + again, arrive)
     })
-    return awaitResponse(answer, cancellation)
+    return awaitResponse(response, cancellation)
   }
 
   return {
@@ -115,30 +126,30 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
     traits: server.store.traits,
     acquire(claim, call) {
       let first: AcquireOutcome | undefined
-      const answer = async (store: Store) => {
-        const outcome = await store.acquire(claim, NEVER)
-        // The client has read the first answer, and that was a no.
+      const execute = async (store: Store) => {
+        const outcome = await store.acquire(claim, SERVER_CALL)
+        // The original request was refused, so the client may never learn that the duplicate was granted.
         if (first && first.kind !== 'granted' && outcome.kind === 'granted') server.onUnknownGrant?.(claim.owner)
         first ??= outcome
         return outcome
       }
-      return ask(call, answer, (read) => {
-        // What it was granted first went unheard, and was taken away before this one.
-        if (first?.kind === 'granted' && read.kind === 'granted' && read.fence !== first.fence)
+      return request(call, execute, (received) => {
+        // The client missed the first grant, which was removed before the duplicate was granted.
+        if (first?.kind === 'granted' && received.kind === 'granted' && received.fence !== first.fence)
           server.onUnknownGrant?.(claim.owner)
       })
     },
-    renew: (held, call) => ask(call, (store) => store.renew(held, NEVER)),
-    release: (ref, call) => ask(call, (store) => store.release(ref, { ...NEVER, keepMs: call.keepMs ?? 0 })),
-    inspect: (key, call) => ask(call, (store) => store.inspect(key, NEVER)),
-    revoke: (key, how, call) => ask(call, (store) => store.revoke?.(key, how, NEVER) ?? Promise.reject()),
+    renew: (held, call) => request(call, (store) => store.renew(held, SERVER_CALL)),
+    release: (ref, call) => request(call, (store) => store.release(ref, { ...SERVER_CALL, keepMs: call.keepMs ?? 0 })),
+    inspect: (key, call) => request(call, (store) => store.inspect(key, SERVER_CALL)),
+    revoke: (key, mode, call) => request(call, (store) => store.revoke?.(key, mode, SERVER_CALL) ?? Promise.reject()),
     async *list(namespace, prefix, call) {
       const all = async (store: Store) => {
         const holdings = []
-        for await (const holding of store.list?.(namespace, prefix, NEVER) ?? []) holdings.push(holding)
+        for await (const holding of store.list?.(namespace, prefix, SERVER_CALL) ?? []) holdings.push(holding)
         return holdings
       }
-      yield* await ask(call, all)
+      yield* await request(call, all)
     },
     async watch(ref, onHint, call) {
       let isOpen = true
@@ -148,7 +159,7 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
         if (ms !== null && server.life === life)
           send(ms, () => client.clock.arrive(() => isOpen && !isClosed && onHint()))
       }
-      const watch = await ask(call, (store) => store.watch?.(ref, hint, NEVER) ?? Promise.reject())
+      const watch = await request(call, (store) => store.watch?.(ref, hint, SERVER_CALL) ?? Promise.reject())
       return {
         close() {
           isOpen = false
@@ -156,7 +167,7 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
         },
       }
     },
-    probe: (call) => ask(call, (store) => store.probe(NEVER)),
+    probe: (call) => request(call, (store) => store.probe(SERVER_CALL)),
     async close() {
       isClosed = true
     },

@@ -1,10 +1,10 @@
 import type { Random } from '../runtime/environment.js'
 
 const ID_ALPHABET = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
-/** As long as the text of 160 bits. */
+/** The length of a production owner token: 160 bits in base64url. */
 const ID_LENGTH = 27
 
-/** Randomness that comes again with its seed: for simulations, never for secrets. */
+/** A deterministic random number generator for simulations. It is not cryptographically secure. */
 export class SeededRandom implements Random {
   readonly seed: string
   #state: number
@@ -14,7 +14,7 @@ export class SeededRandom implements Random {
     this.#state = hash(this.seed)
   }
 
-  /** Mulberry32. */
+  /** Returns a number in [0, 1), using the Mulberry32 algorithm. */
   next(): number {
     this.#state = (this.#state + 0x6d2b79f5) | 0
     let mixed = Math.imul(this.#state ^ (this.#state >>> 15), 1 | this.#state)
@@ -25,14 +25,14 @@ export class SeededRandom implements Random {
   id(): string {
     let text = ''
     while (text.length < ID_LENGTH) {
-      // Five characters of six bits out of each draw.
+      // Each 30-bit value yields five characters.
       let bits = this.below(2 ** 30)
       for (let i = 0; i < 5; i++, bits >>>= 6) text += ID_ALPHABET[bits & 63]
     }
     return text.slice(0, ID_LENGTH)
   }
 
-  /** A whole number from 0 to `limit - 1`. */
+  /** Returns an integer from 0 to `limit - 1`. */
   below(limit: number): number {
     return Math.floor(this.next() * limit)
   }
@@ -45,13 +45,13 @@ export class SeededRandom implements Random {
     return items[this.below(items.length)] ?? items[0]
   }
 
-  /** Randomness of its own that depends on the seed and the name only, not on what was drawn before. */
+  /** Creates an independent generator that depends only on the seed and `name`, not on earlier calls. */
   fork(name: string): SeededRandom {
     return new SeededRandom(`${this.seed}/${name}`)
   }
 }
 
-/** FNV-1a, then mixed so that seeds that differ in one digit start far apart. */
+/** Computes FNV-1a with a final mixing step, so that similar seeds produce unrelated states. */
 function hash(text: string): number {
   let value = 0x811c9dc5
   for (let i = 0; i < text.length; i++) value = Math.imul(value ^ text.charCodeAt(i), 0x01000193)

@@ -2,8 +2,8 @@ import { StaleFenceError } from '../errors.js'
 import type { History } from './history.js'
 
 /**
- * What the leases protect: a list to which each holder adds, by reading all of it and writing all of it back. It refuses fences below
- * the highest that it has seen.
+ * The resource that the leases protect: a list that each holder appends to by read-modify-write. It rejects fencing
+ * tokens lower than the highest it has seen.
  */
 export class Resource {
   readonly #history: History
@@ -18,7 +18,10 @@ export class Resource {
     return this.#value
   }
 
-  /** @throws StaleFenceError */
+  /**
+   * Raises the resource's fencing token.
+   * @throws StaleFenceError if the resource has seen a higher token.
+   */
   advance(fence: bigint): void {
     this.#check(fence)
     this.#fence = fence
@@ -28,7 +31,7 @@ export class Resource {
     return this.#value
   }
 
-  /** Tells whether it was accepted, and notes it either way. */
+  /** Attempts a write, records whether it was accepted, and returns the record. */
   write(at: number, who: string, fence: bigint, value: readonly number[], id: number): History['writes'][number] {
     const isStale = fence < this.#fence
     const write = { at, who, fence, id, outcome: isStale ? 'refused' : 'accepted' } as const

@@ -1,9 +1,9 @@
-/** What can be varied from one schedule to the next, drawn from its seed, as data: so that it can be shown, replayed and cut down. */
-import { type Incident, incidentsOf } from './incidents.js'
+import { type Incident, generateIncidents } from './incidents.js'
 import type { Weather } from './network.js'
 import { SeededRandom } from './random.js'
 import { CLIENTS, HEALS_AT, type Setting, TTL_MS } from './setting.js'
 
+/** The inputs of one simulation run. A schedule is plain data, so it can be printed, replayed and shrunk. */
 export interface Schedule extends Setting {
   readonly seed: number
   readonly ttlMs: number
@@ -16,26 +16,35 @@ export interface Schedule extends Setting {
   readonly servers: readonly { readonly rate: number; readonly offsetMs: number }[]
   readonly weather: Weather
   readonly incidents: readonly Incident[]
-  /** From then on nothing goes wrong any more, and the key must be had soon. */
+  /** The time at which all faults end. The key must become available soon afterwards. */
   readonly healsAt: number
 }
 
-/** Half of what the core allows for between two clocks, on either side. */
+/** The maximum drift of one clock. Two clocks can differ by twice this, which is the default `driftRatio`. */
 const DRIFT = 0.005
-/** How far the wall clocks of the servers are apart. */
+/** The maximum offset of a server's wall clock, in either direction. */
 const OFFSET_MS = 100
-/** The schedule of a seed: always the same. */
+
+/**
+ * Generates a schedule. The same seed and setting always produce the same schedule.
+ * @example
+ * ```ts
+ * import { scheduleOf } from 'holdfast/simulation'
+ *
+ * console.log(scheduleOf(7, { members: 5, memory: 'lost' }).incidents)
+ * ```
+ */
 export function scheduleOf(seed: number, setting: Setting): Schedule {
   const random = new SeededRandom(`${seed} ${setting.members} ${setting.memory} ${setting.breaks ?? ''}`)
-  // The extremes are where mistakes show: half of all clocks stand there.
+  // Half of the clocks run at the drift limit, because that is what exposes a missing safety margin.
   const rate = () => 1 + DRIFT * (random.chance(0.5) ? random.pick([-1, 1]) : random.next() * 2 - 1)
-  const isQuiet = setting.breaks === undefined && random.chance(0.1)
-  const some = (part: number) => (isQuiet || random.chance(0.5) ? 0 : random.next() * part)
-  // One assumption at a time: without their memory, servers tell later fences from earlier ones by their clocks.
+  const isFaultFree = setting.breaks === undefined && random.chance(0.1)
+  const faultRate = (max: number) => (isFaultFree || random.chance(0.5) ? 0 : random.next() * max)
+  // Break only one assumption at a time: after data loss, the order of fencing tokens depends on the server clocks.
   const offsetMs = setting.breaks === undefined ? OFFSET_MS : 1
   const clients = Array.from({ length: CLIENTS }, () => ({
     rate: rate(),
-    releases: isQuiet || random.chance(0.8),
+    releases: isFaultFree || random.chance(0.8),
     holdMs: random.pick([0, 50, 300, 1_500]),
     tries: random.chance(0.3),
   }))
@@ -48,8 +57,8 @@ export function scheduleOf(seed: number, setting: Setting): Schedule {
       rate: rate(),
       offsetMs: (random.next() * 2 - 1) * offsetMs,
     })),
-    weather: { delayMs: [0.1, random.pick([1, 5, 20])], loss: some(0.08), duplicates: some(0.1) },
-    incidents: isQuiet ? [] : incidentsOf(random, setting),
+    weather: { delayMs: [0.1, random.pick([1, 5, 20])], loss: faultRate(0.08), duplicates: faultRate(0.1) },
+    incidents: isFaultFree ? [] : generateIncidents(random, setting),
     healsAt: HEALS_AT,
   }
 }

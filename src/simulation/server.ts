@@ -3,19 +3,16 @@ import { type MemoryServer, memoryServer } from '../stores/memory.js'
 import type { VirtualEnvironment } from './virtual-environment.js'
 
 export interface ServerOptions {
-  /** What a restart leaves of leases and counters. `kept`: everything, as on a disk written before each answer. */
+  /** Whether leases and counters survive a restart. `kept` models a server that syncs to disk before each reply. */
   readonly memory: 'kept' | 'lost'
   /**
-   * After a restart without its memory it grants nothing for so long, by its own clock: longer than any lease from before can last
-   * ("delayed restart"). 0: it grants at once.
+   * The restart grace period, on the server's clock: how long it grants nothing after a restart with data loss. To be
+   * safe it must exceed the longest lease. 0 disables it.
    */
   readonly silenceMs: number
 }
 
-/**
- * A server in simulated time: the memory store, and what can happen to a machine. It can be down, hang, and come back with or without
- * what it knew.
- */
+/** A simulated server backed by the memory store. It can crash, hang, and restart with or without its data. */
 export class SimulatedServer {
   readonly name: string
   readonly environment: VirtualEnvironment
@@ -23,55 +20,55 @@ export class SimulatedServer {
   #memory: MemoryServer
   #store: Store
   #readyAt = Number.NEGATIVE_INFINITY
-  /** Connections belong to one life of a server: what was sent in an earlier one never arrives. */
+  /** The incarnation number, incremented by each crash. Messages sent to an earlier incarnation are dropped. */
   life = 1
   isDown = false
   #hung: (() => void)[] | null = null
   readonly #holders = new Set<() => void>()
-  /** Told when an operator takes the key from an owner here. */
+  /** Called when a lease is revoked on this server. */
   onTaken: ((owner: string, force: boolean) => void) | undefined
-  /** Told when a claim that arrived twice was granted the second time, and its client does not know what became of it the first time. */
+  /** Called when a duplicated acquire request results in a grant that the client does not know about. */
   onUnknownGrant: ((owner: string) => void) | undefined
 
   constructor(name: string, environment: VirtualEnvironment, options: ServerOptions) {
     this.name = name
     this.environment = environment
     this.#options = options
-    this.#memory = this.#fresh()
-    this.#store = this.#served(this.#memory.connect())
+    this.#memory = this.#createMemory()
+    this.#store = this.#wrap(this.#memory.connect())
   }
 
-  /** What it acts on. */
+  /** The server's current data. */
   get memory(): MemoryServer {
     return this.#memory
   }
 
-  /** What a connection reaches. */
+  /** The store that handles incoming requests. */
   get store(): Store {
     return this.#store
   }
 
-  #served(store: Store): Store {
+  #wrap(store: Store): Store {
     return {
       ...store,
       name: this.name,
       acquire: async (claim, call) => {
         const retryAfterMs = this.#readyAt - this.environment.clock.now()
         if (retryAfterMs <= 0) return store.acquire(claim, call)
-        return { kind: 'not-ready', why: 'it restarted without its memory', retryAfterMs }
+        return { kind: 'not-ready', why: 'in its restart grace period after losing its data', retryAfterMs }
       },
-      revoke: async (key, how, call) => {
+      revoke: async (key, mode, call) => {
         const owner = this.#memory.truth(key)?.owner
-        if (owner) this.onTaken?.(owner, how.force)
-        for (const tell of this.#holders) tell()
-        return store.revoke?.(key, how, call) ?? Promise.reject()
+        if (owner) this.onTaken?.(owner, mode.force)
+        for (const notify of this.#holders) notify()
+        return store.revoke?.(key, mode, call) ?? Promise.reject()
       },
-      // As with Redis, a holder is told when its lease is revoked, and not when it ends here by itself.
+      // As on Redis, holders are notified of revocation but not of expiry.
       watch: async (ref, onHint, call) => {
         if (!('fence' in ref)) return store.watch?.(ref, onHint, call) ?? Promise.reject()
-        const tell = () => queueMicrotask(onHint)
-        this.#holders.add(tell)
-        return { close: () => void this.#holders.delete(tell) }
+        const notify = () => queueMicrotask(onHint)
+        this.#holders.add(notify)
+        return { close: () => void this.#holders.delete(notify) }
       },
       probe: async (call) => ({
         ...(await store.probe(call)),
@@ -96,13 +93,13 @@ export class SimulatedServer {
     this.#readyAt = this.environment.clock.now() + this.#options.silenceMs
   }
 
-  /** All that it knew is gone, and nothing tells: a replica took its place that had not heard of it. */
+  /** Discards all data without a restart or grace period, like a failover to an empty replica. */
   forget(): void {
-    this.#memory = this.#fresh()
-    this.#store = this.#served(this.#memory.connect())
+    this.#memory = this.#createMemory()
+    this.#store = this.#wrap(this.#memory.connect())
   }
 
-  /** It takes requests and does nothing with them, until `wake`. */
+  /** Queues incoming requests without processing them until `wake` is called. */
   hang(): void {
     this.#hung ??= []
   }
@@ -113,13 +110,13 @@ export class SimulatedServer {
     for (const serve of waiting) serve()
   }
 
-  /** Serves a request now, or when it can. */
+  /** Processes a request, or queues it if the server is hung. */
   serve(request: () => void): void {
     if (this.#hung) this.#hung.push(request)
     else request()
   }
 
-  #fresh(): MemoryServer {
+  #createMemory(): MemoryServer {
     return memoryServer({
       environment: this.environment,
       fencing: this.#options.memory === 'kept' ? 'durable' : 'volatile',

@@ -1,15 +1,16 @@
-/** What kind of world schedules are drawn for. */
+/** The names of the faults that leases cannot tolerate. */
 export const ASSUMPTIONS = ['clock-jump', 'failover', 'pause', 'restart'] as const
-/** What the promise rests on, and what may be broken on purpose to see what is left of it. */
+/** A safety assumption that can be broken deliberately, to test which guarantees remain. */
 export type Assumption = (typeof ASSUMPTIONS)[number]
 
+/** The configuration that schedules are generated for. */
 export interface Setting {
   readonly members: number
   readonly memory: 'kept' | 'lost'
   readonly breaks?: Assumption
 }
 
-/** All schedules have these in common: long enough for several holders, short enough for thousands. */
+// Every schedule is long enough for several holders, and short enough to run thousands of schedules.
 export const TTL_MS = 1_000
 export const HEALS_AT = 3_500
 export const CLIENTS = 3

@@ -5,20 +5,27 @@ import { withoutStacks } from './without-stacks.js'
 import { play } from './world.js'
 
 /**
- * The same schedule with as little in it as still breaks the same check: incidents are left out, half of them at a time, then fewer, then one by
- * one (delta debugging, Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input").
+ * Removes as many faults as possible from a schedule while the check `name` still fails. Uses delta debugging (Zeller
+ * and Hildebrandt, "Simplifying and isolating failure-inducing input").
+ * @example
+ * ```ts
+ * import { scheduleOf, shrink } from 'holdfast/simulation'
+ *
+ * const schedule = scheduleOf(18, { members: 3, memory: 'lost', breaks: 'failover' })
+ * console.log((await shrink(schedule, 'exclusion')).incidents)
+ * ```
  */
 export function shrink(schedule: Schedule, name: CheckName): Promise<Schedule> {
-  return withoutStacks(() => smallest(schedule, name))
+  return withoutStacks(() => minimize(schedule, name))
 }
 
-async function smallest(schedule: Schedule, name: CheckName): Promise<Schedule> {
+async function minimize(schedule: Schedule, name: CheckName): Promise<Schedule> {
   const stillFails = async (smaller: Schedule) =>
     check(await play(smaller)).some((violation) => violation.check === name)
   let best = schedule
   for (const weather of [{ loss: 0 }, { duplicates: 0 }]) {
-    const calmer = { ...best, weather: { ...best.weather, ...weather } }
-    if (await stillFails(calmer)) best = calmer
+    const candidate = { ...best, weather: { ...best.weather, ...weather } }
+    if (await stillFails(candidate)) best = candidate
   }
   let size = Math.ceil(best.incidents.length / 2)
   while (size >= 1) {

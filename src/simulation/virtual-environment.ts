@@ -3,32 +3,42 @@ import { type ClockOptions, VirtualClock } from './clock.js'
 import { SeededRandom } from './random.js'
 import { Scheduler } from './scheduler.js'
 
-/** An {@link Environment} that gives the same run for the same seed. */
+/** A deterministic {@link Environment}: the same seed produces the same run. */
 export interface VirtualEnvironment extends Environment {
   readonly clock: VirtualClock
   readonly random: SeededRandom
   readonly scheduler: Scheduler
-  /** Another machine in the same simulated time, with a clock and randomness of its own. */
+  /** Creates another machine on the same scheduler, with its own clock and random number generator. */
   machine(name: string, options?: ClockOptions): VirtualEnvironment
-  /** Lets `ms` of true time pass. */
+  /** Advances simulated time by `ms`. */
   advance(ms: number): Promise<void>
-  /** Lets time pass until `work` settles; see {@link Scheduler.runUntil}. */
+  /** Advances simulated time until `work` settles. See {@link Scheduler.runUntil}. */
   runUntil<T>(work: Promise<T>, limitMs?: number): Promise<T>
 }
 
-/** The first machine of a new simulated world. */
+/**
+ * Starts a simulation and returns the environment of its first machine.
+ * @example
+ * ```ts
+ * import { virtualEnvironment } from 'holdfast/simulation'
+ *
+ * const environment = virtualEnvironment('seed')
+ * environment.clock.timer(60_000, () => console.log('one simulated minute later'))
+ * await environment.advance(60_000)
+ * ```
+ */
 export function virtualEnvironment(seed: string | number, options: ClockOptions = {}): VirtualEnvironment {
-  return machineIn(new Scheduler(), new SeededRandom(seed), options)
+  return createMachine(new Scheduler(), new SeededRandom(seed), options)
 }
 
-function machineIn(scheduler: Scheduler, random: SeededRandom, options: ClockOptions): VirtualEnvironment {
+function createMachine(scheduler: Scheduler, random: SeededRandom, options: ClockOptions): VirtualEnvironment {
   const clock = new VirtualClock(scheduler, options)
   return {
     clock,
     host: clock.host,
     random,
     scheduler,
-    machine: (name, own = {}) => machineIn(scheduler, random.fork(name), { identity: name, ...own }),
+    machine: (name, overrides = {}) => createMachine(scheduler, random.fork(name), { identity: name, ...overrides }),
     advance: (ms) => scheduler.advance(ms),
     runUntil: (work, limitMs) => scheduler.runUntil(work, limitMs),
   }

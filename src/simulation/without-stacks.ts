@@ -1,4 +1,4 @@
-/** In thousands of schedules errors are made by the million, and nobody reads where: looking it up takes a third of the time. */
+/** Disables stack traces during `work`. Capturing them for expected errors takes a third of a simulation's time. */
 export async function withoutStacks<T>(work: () => Promise<T>): Promise<T> {
   const { stackTraceLimit } = Error
   Error.stackTraceLimit = 0

@@ -3,36 +3,48 @@ import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
 import { Client, KEY } from './client.js'
 import { History, type Hold } from './history.js'
-import { type Incident, tell, type What } from './incidents.js'
+import { type Incident, describeFault, type What } from './incidents.js'
 import { connect, Link, type Weather } from './network.js'
 import { Resource } from './resource.js'
 import type { Schedule } from './schedule.js'
 import { SimulatedServer } from './server.js'
 import { type VirtualEnvironment, virtualEnvironment } from './virtual-environment.js'
 
-const CALM: Weather = { delayMs: [0.1, 1], loss: 0, duplicates: 0 }
-const FAR: Weather = { delayMs: [1, 400], loss: 0, duplicates: 0 }
-/** What is left to do after the healing must be done within this. */
-const ENDS_WITHIN_MS = 30_000
-const NAME = { namespace: 'default', name: KEY }
+const RELIABLE_NETWORK: Weather = { delayMs: [0.1, 1], loss: 0, duplicates: 0 }
+const SLOW_NETWORK: Weather = { delayMs: [1, 400], loss: 0, duplicates: 0 }
+/** The time limit for each phase that follows the end of the faults. */
+const PHASE_LIMIT_MS = 30_000
+const STORE_KEY = { namespace: 'default', name: KEY }
+/** The number that represents an injected fault in the fingerprint. */
+const FAULT_CODE = 20
 
-/** What a schedule came to, for the checkers. */
+/** The result of running a schedule, which is the input to the checks. */
 export interface Outcome {
   readonly schedule: Schedule
   readonly history: History
   readonly resource: Resource
-  /** How long the first one after the healing waited for the key, and how long it may have taken; `null`: it never got it. */
+  /** How long a new client waited for the key after all faults ended, or `null` if it never acquired it. */
   readonly waitedMs: number | null
+  /** The highest acceptable `waitedMs`. */
   readonly mayWaitMs: number
-  /** What was still there when everybody had gone and every TTL had passed. */
+  /** The leases and timers that remained after all clients had stopped and all TTLs had passed. */
   readonly left: readonly string[]
-  /** Something that the library does not document came out of it. */
+  /** The first undocumented error that the library threw, or `null`. */
   readonly crash: unknown
 }
 
-/** One schedule, in a world of its own. `tells`: keeps what happened as text. */
-export async function play(schedule: Schedule, tells = false): Promise<Outcome> {
-  return new World(schedule, tells).play()
+/**
+ * Runs one schedule in a new simulation. If `recordTimeline` is true, `history.moments` lists the events.
+ * @example
+ * ```ts
+ * import { play, scheduleOf } from 'holdfast/simulation'
+ *
+ * const { history } = await play(scheduleOf(7, { members: 3, memory: 'lost' }), true)
+ * for (const { at, who, what } of history.moments) console.log(at, who, what)
+ * ```
+ */
+export async function play(schedule: Schedule, recordTimeline = false): Promise<Outcome> {
+  return new World(schedule, recordTimeline).play()
 }
 
 class World {
@@ -43,31 +55,31 @@ class World {
   readonly #history: History
   readonly #resource: Resource
   readonly #clients: Client[] = []
-  readonly #silenceMs: number
+  readonly #restartGraceMs: number
   #holds = 0
   #isHealed = false
   #crash: unknown = null
 
-  constructor(schedule: Schedule, tells: boolean) {
+  constructor(schedule: Schedule, recordTimeline: boolean) {
     this.#schedule = schedule
     this.#root = virtualEnvironment(schedule.seed)
-    this.#history = new History(tells)
+    this.#history = new History(recordTimeline)
     this.#resource = new Resource(this.#history)
-    // As long as a lease can last by the slowest clock that is allowed for.
-    this.#silenceMs = schedule.breaks === 'restart' ? 0 : schedule.ttlMs * 1.01 + 50
+    // The grace period covers the longest time that a lease can last at the maximum clock drift.
+    this.#restartGraceMs = schedule.breaks === 'restart' ? 0 : schedule.ttlMs * 1.01 + 50
     this.#servers = schedule.servers.map(({ rate, offsetMs }, i) => {
       const name = `server ${i + 1}`
       const environment = this.#root.machine(name, { rate, wallMs: 1e12 + offsetMs })
-      const server = new SimulatedServer(name, environment, { memory: schedule.memory, silenceMs: this.#silenceMs })
-      server.onTaken = (owner, force) => this.#onTaken(server, owner, force)
+      const server = new SimulatedServer(name, environment, { memory: schedule.memory, silenceMs: this.#restartGraceMs })
+      server.onTaken = (owner, force) => this.#onRevoked(server, owner, force)
       server.onUnknownGrant = (owner) => this.#history.grantedUnknown.add(owner)
       return server
     })
-    for (const [index, habits] of schedule.clients.entries()) {
+    for (const [index, profile] of schedule.clients.entries()) {
       const name = String.fromCharCode(65 + index)
-      const environment = this.#root.machine(name, { rate: habits.rate })
-      const store = this.#quorum(name, environment)
-      const client = new Client(name, store, environment, schedule, habits, this.#history, this.#resource)
+      const environment = this.#root.machine(name, { rate: profile.rate })
+      const store = this.#createQuorum(name, environment)
+      const client = new Client(name, store, environment, schedule, profile, this.#history, this.#resource)
       client.watch(
         (hold) => this.#onHold(hold, client),
         (reason) => this.#onLoss(client, reason),
@@ -78,21 +90,21 @@ class World {
 
   async play(): Promise<Outcome> {
     const { healsAt, incidents, ttlMs } = this.#schedule
-    for (const incident of incidents) if (incident.onHold === undefined) this.#at(incident.at, incident)
-    const running = this.#clients.map((client) => client.run().catch((error) => this.#failed(error)))
+    for (const incident of incidents) if (incident.onHold === undefined) this.#scheduleFault(incident.at, incident)
+    const running = this.#clients.map((client) => client.run().catch((error) => this.#recordCrash(error)))
     await this.#root.advance(healsAt)
     this.#heal()
-    const mayWaitMs = ttlMs * 1.02 + this.#silenceMs + 100
+    const mayWaitMs = ttlMs * 1.02 + this.#restartGraceMs + 100
     let waitedMs: number | null = null
     try {
       const alive = this.#clients.flatMap((client, i) => (client.isDead ? [] : [running[i]]))
-      await this.#root.runUntil(Promise.all(alive), ENDS_WITHIN_MS)
-      waitedMs = await this.#root.runUntil(this.#last(), ENDS_WITHIN_MS)
+      await this.#root.runUntil(Promise.all(alive), PHASE_LIMIT_MS)
+      waitedMs = await this.#root.runUntil(this.#measureRecovery(), PHASE_LIMIT_MS)
     } catch (error) {
-      this.#failed(error)
+      this.#recordCrash(error)
     }
     await this.#root.advance(ttlMs * 1.1)
-    const left = this.#left()
+    const left = this.#findLeaks()
     return {
       schedule: this.#schedule,
       history: this.#history,
@@ -104,11 +116,11 @@ class World {
     }
   }
 
-  /** When everybody has gone, the key is soon had by whoever comes. */
-  async #last(): Promise<number> {
-    const { schedule, environment, store } = this.#newcomer()
-    const habits = { rate: 1, releases: true, holdMs: 0, tries: false }
-    const client = new Client('Z', store, environment, schedule, habits, this.#history, this.#resource)
+  /** Measures how long a new client waits for the key once all other clients have stopped. */
+  async #measureRecovery(): Promise<number> {
+    const { schedule, environment, store } = this.#createLastMachine()
+    const profile = { rate: 1, releases: true, holdMs: 0, tries: false }
+    const client = new Client('Z', store, environment, schedule, profile, this.#history, this.#resource)
     const startedAt = this.#now()
     let heldAt: number | null = null
     client.watch(
@@ -122,33 +134,34 @@ class World {
     return (heldAt ?? Number.POSITIVE_INFINITY) - startedAt
   }
 
-  #newcomer() {
+  #createLastMachine() {
     const environment = this.#root.machine('Z')
-    return { schedule: this.#schedule, environment, store: this.#quorum('Z', environment) }
+    return { schedule: this.#schedule, environment, store: this.#createQuorum('Z', environment) }
   }
 
-  #quorum(name: string, environment: VirtualEnvironment, weather = this.#schedule.weather): Store {
+  #createQuorum(name: string, environment: VirtualEnvironment, weather = this.#schedule.weather): Store {
     const members = this.#servers.map((server, i) => {
-      const link = new Link(environment.random.fork(`way to ${i}`), this.#isHealed ? CALM : weather)
+      // The name seeds the generator, so changing it changes every fingerprint.
+      const link = new Link(environment.random.fork(`way to ${i}`), this.#isHealed ? RELIABLE_NETWORK : weather)
       this.#links.set(`${name}${i}`, link)
       return connect(server, environment, link)
     })
     return quorumStore(members, { allowLocalMembers: true, allowFewer: true, environment })
   }
 
-  #at(time: number, incident: Incident): void {
-    this.#root.scheduler.at(Math.max(time, this.#now()), () => this.#isHealed || this.#happen(incident))
+  #scheduleFault(time: number, incident: Incident): void {
+    this.#root.scheduler.at(Math.max(time, this.#now()), () => this.#isHealed || this.#inject(incident))
   }
 
-  #happen(incident: Incident, what: What = incident.what): void {
+  #inject(incident: Incident, what: What = incident.what): void {
     const { clients } = this.#schedule
-    const about =
+    const target =
       'client' in what
         ? String.fromCharCode(65 + (what.client % clients.length))
         : 'server' in what
           ? `server ${what.server + 1}`
           : 'operator'
-    this.#history.note(this.#now(), about, 20, () => tell(what), incident)
+    this.#history.note(this.#now(), target, FAULT_CODE, () => describeFault(what), incident)
     const client = 'client' in what ? this.#clients[what.client] : undefined
     const server = 'server' in what ? this.#servers[what.server] : undefined
     const later = (ms: number, run: () => void) => this.#root.scheduler.at(this.#now() + ms, run)
@@ -161,7 +174,7 @@ class World {
         server?.hang()
         return void later(what.forMs, () => server?.wake())
       case 'cut': {
-        const link = this.#links.get(`${about}${what.server}`)
+        const link = this.#links.get(`${target}${what.server}`)
         link?.cut(what.way, true)
         return void later(what.forMs, () => link?.cut(what.way, false))
       }
@@ -172,9 +185,9 @@ class World {
       case 'kill':
         return client?.kill()
       case 'try':
-        return client?.hurry()
+        return client?.wake()
       case 'revoke':
-        return void this.#revoke(what.force).catch((error) => this.#failed(error))
+        return void this.#revoke(what.force).catch((error) => this.#recordCrash(error))
       case 'jump':
         return server?.environment.clock.jump(what.ms)
       case 'forget':
@@ -182,21 +195,21 @@ class World {
     }
   }
 
-  /** From far away: it reaches one server after the other, and the holder hears of the first before the last has. */
+  /** Revokes over a slow network, so that the holder can react to one server's revocation before the others have it. */
   async #revoke(force: boolean): Promise<void> {
     const environment = this.#root.machine('operator')
-    const leases = createLeases(this.#quorum('operator', environment, FAR), { environment })
-    // No verdict is an answer too.
+    const leases = createLeases(this.#createQuorum('operator', environment, SLOW_NETWORK), { environment })
+    // The revocation may legitimately fail while faults are active.
     await leases.revoke(KEY, { force }).catch(() => null)
     await leases.close()
   }
 
-  #onTaken(server: SimulatedServer, owner: string, force: boolean): void {
+  #onRevoked(server: SimulatedServer, owner: string, force: boolean): void {
     const { taken } = this.#history
-    const its = taken.get(owner) ?? { freedAt: Infinity, at: new Map() }
-    taken.set(owner, its)
-    if (force) its.freedAt = Math.min(its.freedAt, this.#now())
-    its.at.set(server.name, this.#now())
+    const revocation = taken.get(owner) ?? { freedAt: Infinity, at: new Map() }
+    taken.set(owner, revocation)
+    if (force) revocation.freedAt = Math.min(revocation.freedAt, this.#now())
+    revocation.at.set(server.name, this.#now())
   }
 
   #onHold(hold: Hold, client: Client): void {
@@ -204,13 +217,13 @@ class World {
     for (const incident of this.#schedule.incidents) {
       if (incident.onHold !== number) continue
       const { what, at } = incident
-      // What happens to a client near a deadline happens to its holder.
-      const own = 'client' in what && what.kind !== 'try' ? { ...what, client: this.#clients.indexOf(client) } : what
-      this.#at(hold.until + at, { ...incident, what: own })
+      // A client fault that is timed by a lease deadline targets the holder of that lease.
+      const targeted = 'client' in what && what.kind !== 'try' ? { ...what, client: this.#clients.indexOf(client) } : what
+      this.#scheduleFault(hold.until + at, { ...incident, what: targeted })
     }
   }
 
-  /** What was told as a definite loss must be one: no majority may have the lease. */
+  /** Records a reported loss for the `false-loss` check. */
   #onLoss(client: Client, reason: string): void {
     const { fence = 0n } = client.hold ?? {}
     this.#history.losses.push({ at: this.#now(), who: client.name, reason, fence })
@@ -220,25 +233,25 @@ class World {
     this.#isHealed = true
     for (const link of this.#links.values()) {
       link.cut('both', false)
-      link.weather = CALM
+      link.weather = RELIABLE_NETWORK
     }
     for (const server of this.#servers) {
       server.restart()
       server.wake()
     }
-    // Of the dead nothing may move.
+    // Killed clients must not run any more code.
     for (const client of this.#clients) if (!client.isDead) client.end()
   }
 
-  #left(): string[] {
-    const rows = this.#servers.flatMap(({ name, memory }) => (memory.truth(NAME) ? [`${name} still has the key`] : []))
+  #findLeaks(): string[] {
+    const rows = this.#servers.flatMap(({ name, memory }) => (memory.truth(STORE_KEY) ? [`${name} still has the key`] : []))
     const timers = this.#clients.flatMap(({ name, environment }) =>
       environment.clock.pendingTimers > 0 ? [`${name} has ${environment.clock.pendingTimers} timers left`] : [],
     )
     return [...rows, ...timers]
   }
 
-  #failed(error: unknown): void {
+  #recordCrash(error: unknown): void {
     this.#crash ??= error
   }
 

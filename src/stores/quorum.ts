@@ -1,76 +1,88 @@
-import { StoreError } from '../errors.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, Store } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
-import { Bid } from './quorum/bid.js'
-import { Board } from './quorum/board.js'
-import { inspect, list, probe, revoke } from './quorum/looking.js'
+import { QuorumAcquire } from './quorum/acquire.js'
+import { inspect, list, probe, revoke } from './quorum/admin.js'
+import { QuorumContext } from './quorum/context.js'
 import { Members } from './quorum/members.js'
-import { checked, type QuorumOptions } from './quorum/options.js'
+import { combineTraits, type QuorumOptions, validateOptions } from './quorum/options.js'
 import { release } from './quorum/release.js'
-import { renew } from './quorum/renewal.js'
-import { traitsOf } from './quorum/traits.js'
+import { renew } from './quorum/renew.js'
 import { watch } from './quorum/watch.js'
+import { closedError } from './shared/outcomes.js'
 
 export type { QuorumOptions } from './quorum/options.js'
 
 /**
- * Redlock over any stores: a key is held by whoever is granted it by a majority of the members, so that a lease outlives the loss
- * of a minority. Each member must be a server of its own, sharing nothing with the others (no replicas of one another).
+ * Creates a store that runs Redlock, with fencing tokens, over 3 to 15 member stores. A caller holds a key when a
+ * majority of the members has granted it. Members must be independent servers, not replicas of each other. Closing
+ * the store closes the members.
  *
- * Exclusive unless clocks are moved, or memories lost, on more members than the holder has beyond a majority; fences grow through
- * both. See `docs/stores/quorum.md`. Closes the members when it is closed.
- * @throws TypeError for members that cannot form a quorum, and for unknown options.
+ * Mutual exclusion holds while a majority still has the lease. A member can drop it early if its clock jumps, or if
+ * it loses its data and skips the restart grace period. See `docs/stores/quorum.md`.
+ *
+ * @throws TypeError if the members cannot form a quorum or an option is unknown.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { quorumStore } from 'holdfast/quorum'
+ * import { redisStore } from 'holdfast/redis'
+ * import { Redis } from 'ioredis'
+ *
+ * const urls = ['redis://redis-1', 'redis://redis-2', 'redis://redis-3']
+ * const leases = createLeases(quorumStore(urls.map((url) => redisStore(new Redis(url)))))
+ * await leases.run('report', (lease) => console.log(lease.fence))
+ * ```
  */
 export function quorumStore(members: readonly Store[], options: QuorumOptions = {}): Store {
-  const { fencing, memberTimeoutMs, environment = systemEnvironment() } = checked(members, options)
+  const { fencing, memberTimeoutMs, environment = systemEnvironment() } = validateOptions(members, options)
   const isFenced = fencing !== 'none'
-  const traits = traitsOf(members, isFenced)
-  const board = new Board(new Members(members, environment), environment, isFenced, memberTimeoutMs)
+  const traits = combineTraits(members, isFenced)
+  const context = new QuorumContext(new Members(members, environment), environment, isFenced, memberTimeoutMs)
   const name = `quorum(${members.map((member) => member.name).join(',')})`
   let isClosed = false
 
-  const refusal = (call: CallOptions): Error | null => {
+  const preconditionError = (call: CallOptions): Error | null => {
     const cancellation = cancellationOf(call)
-    if (isClosed) return new StoreError(`${name}: the store is closed`, 'none')
+    if (isClosed) return closedError(name)
     if (cancellation.aborted) return cancelledError(cancellation)
-    return board.members.refusal
+    return context.members.duplicateError
   }
-  const ask = <T>(call: CallOptions, question: () => Promise<T>, ttlMs?: number): Promise<T> => {
-    const refused = refusal(call)
-    if (refused) return Promise.reject(refused)
-    return board.members.met(board.patienceMs(ttlMs) / 2)?.then(question) ?? question()
+  const run = <T>(call: CallOptions, operation: () => Promise<T>, ttlMs?: number): Promise<T> => {
+    const error = preconditionError(call)
+    if (error) return Promise.reject(error)
+    return context.members.ensureProbed(context.timeoutMs(ttlMs) / 2)?.then(operation) ?? operation()
   }
 
   const store: Store = {
     name,
     location: `the quorum of ${members.map((member) => member.location ?? member.name).join(', ')}`,
     traits,
-    acquire: (claim, call) => ask(call, () => new Bid(board, claim, call).run(), claim.ttlMs),
-    renew: (held, call) => ask(call, () => renew(board, held, call), held.ttlMs),
-    release: (ref, call) => ask(call, () => release(board, ref, call)),
-    inspect: (key, call) => ask(call, () => inspect(board, key, call)),
-    probe: (call) => ask(call, () => probe(board, traits)),
+    acquire: (claim, call) => run(call, () => new QuorumAcquire(context, claim, call).run(), claim.ttlMs),
+    renew: (held, call) => run(call, () => renew(context, held, call), held.ttlMs),
+    release: (ref, call) => run(call, () => release(context, ref, call)),
+    inspect: (key, call) => run(call, () => inspect(context, key, call)),
+    probe: (call) => run(call, () => probe(context, traits)),
     onWarning(listener) {
       const subscriptions = members.map((member) => member.onWarning?.(listener))
       return () => {
         for (const unsubscribe of subscriptions) unsubscribe?.()
       }
     },
-    /** What was lost is given back first, so that it does not stand in the way of others. */
     async close() {
       if (isClosed) return
       isClosed = true
-      await board.settled()
+      // Finish pending releases first, or their grants would block other callers until they expire.
+      await context.drain()
       await Promise.all(members.map((member) => member.close()))
     },
   }
-  const all = (member: 'list' | 'revoke' | 'watch') => members.every((each) => each[member] !== undefined)
-  if (all('revoke')) store.revoke = (key, how, call) => ask(call, () => revoke(board, key, how, call))
-  if (all('watch')) store.watch = (ref, onHint, call) => ask(call, () => watch(board, ref, onHint, call))
-  if (all('list')) {
+  const allSupport = (method: 'list' | 'revoke' | 'watch') => members.every((member) => member[method] !== undefined)
+  if (allSupport('revoke')) store.revoke = (key, mode, call) => run(call, () => revoke(context, key, mode, call))
+  if (allSupport('watch')) store.watch = (ref, onHint, call) => run(call, () => watch(context, ref, onHint, call))
+  if (allSupport('list')) {
     store.list = async function* (namespace, prefix, call) {
-      yield* await ask(call, async () => list(board, namespace, prefix, call))
+      yield* await run(call, async () => list(context, namespace, prefix, call))
     }
   }
   return store

@@ -1,15 +1,15 @@
 import type { Parsed } from '../parser/args.js'
 import { type Way, wayOf } from '../simulate/asked.js'
 
-/** Each is loaded when it is asked for. */
-const WAYS: Record<Way, () => Promise<(parsed: Parsed) => Promise<number>>> = {
+/** Each mode is loaded on demand. */
+const MODES: Record<Way, () => Promise<(parsed: Parsed) => Promise<number>>> = {
   seeds: async () => (await import('../simulate/many.js')).many,
   seed: async () => (await import('../simulate/one.js')).one,
   scenario: async () => (await import('../simulate/scenario.js')).scenario,
 }
 
-/** `holdfast simulate`: many schedules of faults, one of them, or a disputed claim. Exit 1 when something was not as promised. */
+/** Runs `holdfast simulate`. Returns exit code 1 if a check fails or a scenario has an unexpected outcome. */
 export async function simulate(parsed: Parsed): Promise<number> {
-  const way = await WAYS[wayOf(parsed)]()
-  return way(parsed)
+  const run = await MODES[wayOf(parsed)]()
+  return run(parsed)
 }

@@ -1,23 +1,27 @@
-/** The part of what goes wrong in a schedule that is kept: `--only 2,5,loss`. */
+/** Selects a subset of a schedule's faults, as in `--only 2,5,loss`. */
 import type { Schedule } from '../../simulation/index.js'
 import { usageError } from '../exit.js'
 
-/** Numbers of incidents, and what the network does to messages all the time. Nothing at all is a choice, too. */
-export type Culprits = readonly (number | Weather)[]
+/** The fault numbers and network faults to keep. An empty list disables all faults. */
+export type Culprits = readonly (number | NetworkFault)[]
 
-const WEATHER = ['loss', 'duplicates'] as const
-type Weather = (typeof WEATHER)[number]
+const NETWORK_FAULTS = ['loss', 'duplicates'] as const
+type NetworkFault = (typeof NETWORK_FAULTS)[number]
 const NONE = 'none'
 
-/** @throws CliError (exit 64) */
+/**
+ * Parses the value of `--only`.
+ * @throws CliError (exit 64) if it is invalid.
+ */
 export function culpritsOf(text: string): Culprits {
   if (text === NONE) return []
   return text.split(',').map((word) => {
-    const weather = WEATHER.find((each) => each === word)
+    const weather = NETWORK_FAULTS.find((each) => each === word)
     if (weather) return weather
     if (/^[1-9]\d{0,3}$/.test(word)) return Number(word)
     throw usageError(
-      `--only must be numbers of incidents as the timeline shows them, ${WEATHER.join(' or ')}, with commas between, or ${NONE}, but got ${JSON.stringify(text)}`,
+      `--only must be a comma-separated list of fault numbers from the timeline, ${NETWORK_FAULTS.join(' and ')}, ` +
+      `or "${NONE}", but got ${JSON.stringify(text)}`,
     )
   })
 }
@@ -26,7 +30,7 @@ export const textOfCulprits = (culprits: Culprits): string => culprits.join(',')
 
 export const culpritsIn = ({ incidents, weather }: Schedule): Culprits => [
   ...incidents.flatMap(({ number }) => number ?? []),
-  ...WEATHER.filter((name) => weather[name] > 0),
+  ...NETWORK_FAULTS.filter((name) => weather[name] > 0),
 ]
 
 export const only = (schedule: Schedule, culprits: Culprits): Schedule => ({
@@ -34,6 +38,6 @@ export const only = (schedule: Schedule, culprits: Culprits): Schedule => ({
   incidents: schedule.incidents.filter(({ number }) => number !== undefined && culprits.includes(number)),
   weather: {
     ...schedule.weather,
-    ...Object.fromEntries(WEATHER.filter((name) => !culprits.includes(name)).map((name) => [name, 0])),
+    ...Object.fromEntries(NETWORK_FAULTS.filter((name) => !culprits.includes(name)).map((name) => [name, 0])),
   },
 })

@@ -1,8 +1,8 @@
-/** `holdfast simulate --seeds N`: a row for each setting, and for each rule that was broken the line that shows it. */
+/** `holdfast simulate --seeds N` prints totals for each setting and a replay command for each failed check. */
 import { constants } from 'node:os'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { NOTHING, sum } from '../../simulation/campaign.js'
-import type { CheckName, Setting, Tally, Violation } from '../../simulation/index.js'
+import type { CheckName, Setting } from '../../simulation/index.js'
 import { has, type Parsed } from '../parser/args.js'
 import { EXIT, exitOfSignal } from '../exit.js'
 import { print } from '../output/output.js'
@@ -10,39 +10,25 @@ import { type Simulator, withSimulators } from '../simulators.js'
 import { again, seedsOf, settingsOf } from './asked.js'
 import { Progress } from './progress.js'
 import { fencesInOrder } from './replay.js'
-import { rowJson, tableOf } from './table.js'
+import { type Found, type Row, rowJson, tableOf } from './table.js'
 
-/** What one simulator plays before it asks for more: short enough that all end at about the same time. */
-const SHARE = 10
-
-export interface Row {
-  readonly setting: Setting
-  readonly first: number
-  readonly tally: Tally
-  readonly ms: number
-}
-
-/** The first schedule that broke a rule, with as little going wrong in it as it takes. */
-export interface Found extends Violation {
-  readonly seed: number
-  /** The command that shows it. */
-  readonly again: string
-}
+/** The number of schedules per worker request. Small batches let all workers finish at about the same time. */
+const BATCH_SIZE = 10
 
 export async function many(parsed: Parsed): Promise<number> {
   const settings = settingsOf(parsed, ['kept', 'lost'])
   const { count, first, jobs } = seedsOf(parsed)
   const progress = new Progress(settings.length * count)
-  const stop = signalled()
-  const { rows, found } = await withSimulators(Math.min(jobs, Math.ceil(count / SHARE)), async (one, all) => {
+  const stop = watchSignals()
+  const { rows, found } = await withSimulators(Math.min(jobs, Math.ceil(count / BATCH_SIZE)), async (one, all) => {
     const rows: Row[] = []
     try {
       for (const setting of settings)
-        if (stop.by === null) rows.push(await rowOf(setting, first, count, all, () => stop.by !== null, progress))
+        if (stop.by === null) rows.push(await runSetting(setting, first, count, all, () => stop.by !== null, progress))
     } finally {
       progress.close()
     }
-    return { rows, found: await foundIn(rows, one) }
+    return { rows, found: await shrinkFailures(rows, one) }
   })
   if (has(parsed, 'json'))
     await print(`${JSON.stringify({ settings: rows.map(rowJson), violations: found }, null, 2)}\n`)
@@ -51,7 +37,7 @@ export async function many(parsed: Parsed): Promise<number> {
   return found.length > 0 ? EXIT.no : EXIT.ok
 }
 
-async function rowOf(
+async function runSetting(
   setting: Setting,
   first: number,
   count: number,
@@ -60,27 +46,27 @@ async function rowOf(
   progress: Progress,
 ): Promise<Row> {
   const { clock } = systemEnvironment()
-  const began = clock.now()
+  const startedAt = clock.now()
   const end = first + count
   let next = first
   let tally = NOTHING
   const play = async (simulator: Simulator) => {
     while (next < end && !isStopped()) {
-      const share = Math.min(SHARE, end - next)
+      const size = Math.min(BATCH_SIZE, end - next)
       const from = next
-      next += share
-      const part = await simulator.ask('campaign', setting, from, share)
-      // Added only now: the others have gone on meanwhile.
+      next += size
+      const part = await simulator.ask('campaign', setting, from, size)
+      // Read `tally` only after the await, because other workers update it in the meantime.
       tally = sum(tally, part)
-      progress.add(share)
+      progress.add(size)
     }
   }
   await Promise.all(simulators.map(play))
-  return { setting, first, tally, ms: clock.now() - began }
+  return { setting, first, tally, ms: clock.now() - startedAt }
 }
 
-/** For each rule the smallest seed that broke it, whoever played it and whenever. */
-async function foundIn(rows: readonly Row[], simulator: Simulator): Promise<Found[]> {
+/** For each failed check, shrinks the schedule with the lowest seed, so the report does not depend on worker timing. */
+async function shrinkFailures(rows: readonly Row[], simulator: Simulator): Promise<Found[]> {
   const firsts = new Map<CheckName, { readonly seed: number; readonly setting: Setting }>()
   for (const { setting, tally } of rows) {
     const failures = [...tally.failures].sort((a, b) => a.seed - b.seed)
@@ -97,8 +83,8 @@ async function foundIn(rows: readonly Row[], simulator: Simulator): Promise<Foun
   return found
 }
 
-/** A long run may be ended, and tells what it has seen until then. A second signal ends it at once. */
-function signalled(): { readonly by: NodeJS.Signals | null } {
+/** Records a termination signal so that partial results can be printed. Repeating the signal kills the process. */
+function watchSignals(): { readonly by: NodeJS.Signals | null } {
   const stop: { by: NodeJS.Signals | null } = { by: null }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {

@@ -1,4 +1,4 @@
-/** `holdfast simulate --seed S`: what happened in one schedule. */
+/** `holdfast simulate --seed S` prints the timeline of one schedule. */
 import { writeFileSync } from 'node:fs'
 import type { Schedule } from '../../simulation/index.js'
 import { has, optionOf, type Parsed } from '../parser/args.js'
@@ -18,65 +18,65 @@ import { timeline } from './timeline.js'
 export async function one(parsed: Parsed): Promise<number> {
   const seed = seedOf(parsed)
   const [setting, another] = settingsOf(parsed, ['lost'])
-  if (!setting || another) throw usageError('--seed is for one number of --members; give one')
+  if (!setting || another) throw usageError('--seed requires a single value for --members')
   const given = optionOf(parsed, 'only')
   const culprits = given === undefined ? null : culpritsOf(given)
   const replay = await withSimulators(1, (simulator) => simulator.ask('replay', setting, seed, culprits))
-  const stranger = culprits?.find((each) => typeof each === 'number' && each > replay.incidents)
-  if (stranger !== undefined)
+  const unknown = culprits?.find((each) => typeof each === 'number' && each > replay.incidents)
+  if (unknown !== undefined)
     throw usageError(
-      `--only names incident ${stranger}, but this schedule has ${replay.incidents}: ${again(setting, seed)}`,
+      `--only: no fault ${unknown} in this schedule, which has ${replay.incidents}; see ${again(setting, seed)}`,
     )
   const svg = optionOf(parsed, 'svg')
-  if (svg !== undefined) draw(svg, replay, again(setting, seed, culprits))
+  if (svg !== undefined) writeSvg(svg, replay, again(setting, seed, culprits))
   if (has(parsed, 'json')) await print(`${JSON.stringify(replayJson(replay), null, 2)}\n`)
-  else await print(told(replay, culprits))
-  if (svg !== undefined) say(`drawn into ${svg}`)
+  else await print(formatReplay(replay, culprits))
+  if (svg !== undefined) say(`wrote ${svg}`)
   return replay.violations.length > 0 ? EXIT.no : EXIT.ok
 }
 
-function draw(path: string, replay: Replay, title: string): void {
+function writeSvg(path: string, replay: Replay, title: string): void {
   try {
     writeFileSync(path, picture(replay, title))
   } catch (error) {
-    throw usageError(
-      `--svg must be a file that can be written, but got ${JSON.stringify(path)}: ${whyNotWritten((error as NodeJS.ErrnoException).code)}`,
-    )
+    const reason = whyNotWritten((error as NodeJS.ErrnoException).code)
+    throw usageError(`--svg must be a writable file, but got ${JSON.stringify(path)}: ${reason}`)
   }
 }
 
-function told(replay: Replay, culprits: Culprits | null): string {
+function formatReplay(replay: Replay, culprits: Culprits | null): string {
   const { schedule, moments, writes, violations, expected } = replay
   const width = terminalSize()?.columns ?? null
-  const fitted = (text: string) => (width === null ? [text] : wrap(text, width))
+  const fit = (text: string) => (width === null ? [text] : wrap(text, width))
   const inOrder = fencesInOrder(replay)
   const named = moments.map((moment) => ({ ...moment, what: inOrder(moment.what) }))
-  const broken = (kind: string, all: Replay['violations']) =>
+  const formatViolations = (kind: string, all: Replay['violations']) =>
     all.flatMap(({ check, message }) => {
       const [first = '', ...stack] = message.split('\n').map(printable).map(inOrder)
-      return [...fitted(`${kind} (${check}): ${first}`), ...stack]
+      return [...fit(`${kind} (${check}): ${first}`), ...stack]
     })
   const refused = writes.filter(({ outcome }) => outcome === 'refused').length
-  const clean = `No violation. Writes: ${writes.length - refused} accepted, ${refused} that came too late refused for their fence.`
+  const clean = `No violation. Writes: ${writes.length - refused} accepted, ${refused} refused by fencing.`
   return [
-    ...head(schedule, culprits).flatMap(fitted),
+    ...formatHeader(schedule, culprits).flatMap(fit),
     '',
     ...timeline(named, width, lanesOf(replay)),
     '',
-    ...broken(`Expected with --break ${schedule.breaks}`, expected),
-    ...(violations.length > 0 ? broken('Violation', violations) : fitted(clean)),
+    ...formatViolations(`Expected with --break ${schedule.breaks}`, expected),
+    ...(violations.length > 0 ? formatViolations('Violation', violations) : fit(clean)),
     '',
   ].join('\n')
 }
 
-function head({ seed, members, memory, breaks, weather }: Schedule, culprits: Culprits | null): string[] {
-  const part = (value: number) => `${Math.round(value * 1_000) / 10} %`
-  const broken = breaks ? `, ${breaks} on purpose` : ''
-  const less = culprits ? ', and only a part of what goes wrong' : ''
+function formatHeader({ seed, members, memory, breaks, weather }: Schedule, culprits: Culprits | null): string[] {
+  const percent = (value: number) => `${Math.round(value * 1_000) / 10}%`
+  const assumption = breaks ? `, --break ${breaks}` : ''
+  const subset = culprits ? ', selected faults only' : ''
+  const { delayMs, loss, duplicates } = weather
   return [
-    `Seed ${seed}, ${members} members, memory ${memory} in a restart${broken}${less}.`,
-    `Messages take up to ${weather.delayMs[1]} ms; ${part(weather.loss)} are lost (loss), ${part(weather.duplicates)} arrive twice (duplicates).`,
-    'Z comes last, when nothing goes wrong any more. Fences are numbered in their order.',
+    `Seed ${seed}, ${members} members, data ${memory} on restart${assumption}${subset}.`,
+    `Network: delay up to ${delayMs[1]} ms, ${percent(loss)} loss, ${percent(duplicates)} duplicates.`,
+    'Client Z starts after all faults have ended. Fencing tokens are renumbered from 1.',
     LEGEND,
   ]
 }

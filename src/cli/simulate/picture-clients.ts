@@ -1,15 +1,16 @@
+import { CUT_DIRECTIONS } from '../../simulation/incidents.js'
 import type { Hold } from '../../simulation/index.js'
 import { bar, type Lane, line, numbered, type Scale, span, titled } from './picture-parts.js'
 import { type Replay, troublesOf } from './replay.js'
 
-/** From the top of a lane: a row of numbers, beliefs, writes, and a thin line for each server that is cut off. */
+// Offsets within a client's lane. From the top: fault numbers, leases, writes, and one thin line per cut link.
 const BAR_Y = 16
 const BAR_HEIGHT = 18
 const WRITES_Y = 43
 const CUTS_Y = 53
 const CUT_HEIGHT = 4
-/** A fence has room in a bar of so many pixels; in a shorter one it stands above. */
-const ROOM = 16
+/** The minimum bar width, in pixels, that fits a fencing token. Narrower bars are labelled above. */
+const MIN_LABEL_WIDTH = 16
 
 export function clientLane(replay: Replay, who: string, x: Scale, inOrder: (text: string) => string): Lane {
   const troubles = troublesOf(replay).filter((each) => each.who === who)
@@ -22,40 +23,42 @@ export function clientLane(replay: Replay, who: string, x: Scale, inOrder: (text
   const cuts = troubles.flatMap((trouble) => {
     if (trouble.what.kind !== 'cut') return []
     const { server, way } = trouble.what
-    const number = `<text class="small" text-anchor="end" x="${x(trouble.from) - 3}" y="${CUTS_Y + server * CUT_HEIGHT + 3}">${trouble.number ?? ''}</text>`
     const y = CUTS_Y + server * CUT_HEIGHT
+    const position = `x="${x(trouble.from) - 3}" y="${y + 3}"`
+    const number = `<text class="small" text-anchor="end" ${position}>${trouble.number ?? ''}</text>`
     const svg = `<path class="cut" d="M${x(trouble.from)} ${y}H${x(trouble.until)}"/>`
-    return titled(svg + number, `${who}: cut off from server ${server + 1} (${way}), ${span(trouble)}`)
+    const title = `${who}: cut off from server ${server + 1} (${CUT_DIRECTIONS[way]}), ${span(trouble)}`
+    return titled(svg + number, title)
   })
-  const beliefs = replay.holds.filter((hold) => hold.who === who).map((hold) => belief(hold, x, inOrder))
+  const leases = replay.holds.filter((hold) => hold.who === who).map((hold) => drawLease(hold, x, inOrder))
   const writes = replay.writes
     .filter((write) => write.who === who)
     .map(({ at, fence, outcome }) => {
-      const mark =
+      const symbol =
         outcome === 'accepted'
           ? `<circle class="accepted" cx="${x(at)}" cy="${WRITES_Y}" r="4"/>`
           : `<path class="refused" d="M${x(at) - 4} ${WRITES_Y - 4}l8 8m0 -8l-8 8"/>`
-      return titled(mark, `${who}: write with fence ${inOrder(String(fence))} ${outcome} at ${Math.round(at)} ms`)
+      return titled(symbol, `${who}: write with fence ${inOrder(String(fence))} ${outcome} at ${Math.round(at)} ms`)
     })
   const height = CUTS_Y + replay.schedule.members * CUT_HEIGHT + 4
-  return { height, svg: [line(who, WRITES_Y), ...stops, ...beliefs, ...cuts, ...writes].join('\n') }
+  return { height, svg: [line(who, WRITES_Y), ...stops, ...leases, ...cuts, ...writes].join('\n') }
 }
 
-function belief(hold: Hold, x: Scale, inOrder: (text: string) => string): string {
+function drawLease(hold: Hold, x: Scale, inOrder: (text: string) => string): string {
   const { who, from, until } = hold
   const fence = inOrder(String(hold.fence))
-  const isWide = x(until) - x(from) >= ROOM
-  // At its beginning: a later one of the same client may cover the rest.
-  const place = isWide
+  const isWide = x(until) - x(from) >= MIN_LABEL_WIDTH
+  // Label the start of the bar, because the client's next lease may cover the rest.
+  const attributes = isWide
     ? `class="fence" x="${x(from) + 4}" y="${BAR_Y + 13}"`
     : `class="fence above" x="${x(from)}" y="${BAR_Y - 3}"`
   return titled(
-    `${bar('belief', x, from, until, BAR_Y, BAR_HEIGHT)}<text ${place}>${fence}</text>`,
-    `${who} believes that it holds the key, with fence ${fence}, ${span(hold)}`,
+    `${bar('lease', x, from, until, BAR_Y, BAR_HEIGHT)}<text ${attributes}>${fence}</text>`,
+    `${who} holds the key with fence ${fence}, ${span(hold)}`,
   )
 }
 
-/** Where two believed at once, across all lanes. */
+/** Highlights, across all client lanes, the periods in which two leases overlapped. */
 export function overlaps({ holds }: Replay, x: Scale, height: number): string {
   return holds
     .flatMap((hold, index) =>

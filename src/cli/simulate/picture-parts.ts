@@ -1,10 +1,10 @@
 import type { Trouble } from './replay.js'
 
 export const WIDTH = 1_200
-/** Where time begins; names stand before it. */
+/** The x coordinate of time 0. Lane names are drawn to its left. */
 export const LEFT = 84
 
-/** From a moment to its place. */
+/** Converts a time to an x coordinate. */
 export type Scale = (ms: number) => number
 
 export interface Lane {
@@ -15,18 +15,18 @@ export interface Lane {
 export const escaped = (text: string): string =>
   text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;').replaceAll('"', '&quot;')
 
-/** With words for whoever points at it, or has it read out. */
+/** Adds a title, which serves as a tooltip and as text for screen readers. */
 export const titled = (svg: string, text: string): string => `<g><title>${escaped(text)}</title>${svg}</g>`
 
-/** Even a moment can be seen. */
-const LEAST = 3
+/** Keeps very short periods visible. */
+const MIN_BAR_WIDTH = 3
 
 export function bar(kind: string, x: Scale, from: number, until: number, y: number, height: number): string {
-  const width = Math.max(Math.round((x(until) - x(from)) * 10) / 10, LEAST)
+  const width = Math.max(Math.round((x(until) - x(from)) * 10) / 10, MIN_BAR_WIDTH)
   return `<rect class="${kind}" x="${x(from)}" y="${y}" width="${width}" height="${height}"/>`
 }
 
-/** The number that it has in the timeline. */
+/** Labels a fault with its number in the timeline. */
 export const numbered = ({ number, from }: Trouble, x: Scale, y: number): string =>
   number === undefined ? '' : `<text class="small" x="${x(from) + 2}" y="${y}">${number}</text>`
 

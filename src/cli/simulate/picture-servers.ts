@@ -2,39 +2,39 @@ import type { What } from '../../simulation/index.js'
 import { bar, type Lane, line, numbered, type Scale, span, titled } from './picture-parts.js'
 import { type Replay, type Trouble, troublesOf } from './replay.js'
 
-const HEIGHT = 26
-const MIDDLE = 15
+const SERVER_LANE_HEIGHT = 26
+const SERVER_Y = 15
 
 export function serverLane(replay: Replay, who: string, x: Scale): Lane {
   const troubles = troublesOf(replay).filter((each) => each.who === who)
   const svg = troubles.map((trouble) => {
     const { kind } = trouble.what
-    if (kind !== 'crash' && kind !== 'hang') return event(trouble, x)
-    const shape = bar(kind === 'crash' ? 'down' : 'paused', x, trouble.from, trouble.until, MIDDLE - 6, 12)
+    if (kind !== 'crash' && kind !== 'hang') return drawEvent(trouble, x)
+    const shape = bar(kind === 'crash' ? 'down' : 'paused', x, trouble.from, trouble.until, SERVER_Y - 6, 12)
     return titled(
-      shape + numbered(trouble, x, MIDDLE - 7),
+      shape + numbered(trouble, x, SERVER_Y - 7),
       `${who}: ${kind === 'crash' ? 'down' : 'hung'}, ${span(trouble)}`,
     )
   })
-  return { height: HEIGHT, svg: [line(who, MIDDLE), ...svg].join('\n') }
+  return { height: SERVER_LANE_HEIGHT, svg: [line(who, SERVER_Y), ...svg].join('\n') }
 }
 
-/** Who takes leases away. Nothing where nobody did. */
+/** Draws the revocations. The lane is omitted if there are none. */
 export function operatorLane(replay: Replay, x: Scale): Lane {
   const troubles = troublesOf(replay).filter(({ what }) => what.kind === 'revoke')
   if (troubles.length === 0) return { height: 0, svg: '' }
-  return { height: HEIGHT, svg: [line('operator', MIDDLE), ...troubles.map((each) => event(each, x))].join('\n') }
+  return { height: SERVER_LANE_HEIGHT, svg: [line('operator', SERVER_Y), ...troubles.map((each) => drawEvent(each, x))].join('\n') }
 }
 
 const EVENTS: Partial<Record<What['kind'], string>> = {
   revoke: 'revokes the lease',
-  jump: 'has its clock leap forward',
-  forget: 'is replaced by a copy that knows nothing',
+  jump: 'has a forward clock jump',
+  forget: 'fails over to an empty replica',
 }
 
-function event(trouble: Trouble, x: Scale): string {
+function drawEvent(trouble: Trouble, x: Scale): string {
   const { what, from, who } = trouble
-  const text = what.kind === 'revoke' && what.force ? 'frees the key by force' : EVENTS[what.kind]
-  const shape = `<path class="event" d="M${x(from)} ${MIDDLE - 6}l5 6l-5 6l-5 -6z"/>`
-  return titled(shape + numbered(trouble, x, MIDDLE - 7), `${who} ${text} at ${Math.round(from)} ms`)
+  const text = what.kind === 'revoke' && what.force ? 'force-releases the key' : EVENTS[what.kind]
+  const shape = `<path class="event" d="M${x(from)} ${SERVER_Y - 6}l5 6l-5 6l-5 -6z"/>`
+  return titled(shape + numbered(trouble, x, SERVER_Y - 7), `${who} ${text} at ${Math.round(from)} ms`)
 }

@@ -7,17 +7,17 @@ import { controllingTerminal } from '../process/terminal.js'
 import { counted } from './table.js'
 
 const REFRESH_MS = 250
-/** Where nothing can be updated in place, whoever waits so long is told once how much longer it takes. */
-const LONG_MS = 10_000
-const WIDEST_BAR = 24
-/** Beside it. The bar stays where it is, whatever the numbers become. */
-const WIDEST_TEXT = 68
+/** Without an interactive terminal, a single progress message is printed after this delay. */
+const NOTICE_DELAY_MS = 10_000
+const MAX_BAR_WIDTH = 24
+/** The width reserved for the text, so that the bar keeps its size as the numbers change. */
+const TEXT_WIDTH = 68
 
-/** How far a long run is, how fast, and what is left. */
+/** Displays the progress, speed and remaining time of a run. */
 export class Progress {
   readonly #total: number
   readonly #clock = systemEnvironment().clock
-  readonly #began = this.#clock.now()
+  readonly #startedAt = this.#clock.now()
   readonly #isLive = isLive(process.env)
   readonly #terminal = controllingTerminal()
   #done = 0
@@ -25,7 +25,7 @@ export class Progress {
 
   constructor(total: number) {
     this.#total = total
-    this.#timer = this.#clock.timer(this.#isLive ? REFRESH_MS : LONG_MS, () => this.#tell())
+    this.#timer = this.#clock.timer(this.#isLive ? REFRESH_MS : NOTICE_DELAY_MS, () => this.#report())
   }
 
   add(count: number): void {
@@ -37,24 +37,25 @@ export class Progress {
     showStatus(null)
   }
 
-  #tell(): void {
+  #report(): void {
     if (!this.#isLive) return say(this.#text())
-    this.#timer = this.#clock.timer(REFRESH_MS, () => this.#tell())
-    // A job in the background must not write into what is typed to another.
+    this.#timer = this.#clock.timer(REFRESH_MS, () => this.#report())
+    // A background job must not overwrite the foreground job's input.
     if (this.#terminal?.isForeground() === false) return
     const width = terminalWidth() - 1
-    const room = Math.min(WIDEST_BAR, width - WIDEST_TEXT)
+    const room = Math.min(MAX_BAR_WIDTH, width - TEXT_WIDTH)
     showStatus(
       beginning(`holdfast: ${room > 0 ? `${bar(this.#done / this.#total, room)} ` : ''}${this.#text()}`, width),
     )
   }
 
   #text(): string {
-    const ms = this.#clock.now() - this.#began
+    const ms = this.#clock.now() - this.#startedAt
     const played = `${counted(this.#done)} of ${counted(this.#total)} schedules`
     if (this.#done === 0) return played
     const leftMs = (ms / this.#done) * (this.#total - this.#done)
-    return `${played}, ${counted((this.#done / ms) * 1_000)} a second, ${formatDuration(Math.ceil(leftMs / 1_000) * 1_000)} left`
+    const remaining = formatDuration(Math.ceil(leftMs / 1_000) * 1_000)
+    return `${played}, ${counted((this.#done / ms) * 1_000)} per second, ${remaining} left`
   }
 }
 

@@ -1,19 +1,19 @@
-/** One schedule that was played, as data, and what can be read from it by a person. */
+/** The recorded result of one schedule, and helpers for displaying it. */
 import type { Hold, Moment, Schedule, Violation, What, Write } from '../../simulation/index.js'
 
 export interface Replay {
   readonly schedule: Schedule
-  /** How many it has when none is left out. */
+  /** The number of faults in the schedule before `--only` is applied. */
   readonly incidents: number
   readonly moments: readonly Moment[]
   readonly holds: readonly Hold[]
   readonly writes: readonly Write[]
   readonly violations: readonly Violation[]
-  /** What was broken because an assumption was, on purpose. */
+  /** The violations that `--break` is expected to cause. */
   readonly expected: readonly Violation[]
 }
 
-/** For how long something was wrong with somebody. */
+/** The period during which a fault affected a client or server. */
 export interface Trouble {
   readonly who: string
   readonly from: number
@@ -22,7 +22,7 @@ export interface Trouble {
   readonly number: number | undefined
 }
 
-/** Of clients, the last one included, which comes when all others have gone: the key must be had soon. */
+/** Returns the client names, including Z, which tests recovery after the other clients have stopped. */
 export const clientsOf = ({ schedule }: Replay): readonly string[] => [
   ...schedule.clients.map((_, index) => String.fromCharCode(65 + index)),
   'Z',
@@ -41,16 +41,16 @@ export function troublesOf({ moments, schedule: { healsAt } }: Replay): readonly
 }
 
 /**
- * Fences are numbers of sixteen digits, of which only the order counts: for people the lowest is 1, the next 2.
- * Gives a function that does so in any text.
+ * Returns a function that replaces each fencing token in a text with its rank, starting at 1. Tokens have sixteen
+ * digits, but only their order matters to a reader.
  */
 export function fencesInOrder({ holds, writes }: Pick<Replay, 'holds' | 'writes'>): (text: string) => string {
   const fences = [...new Set([...holds, ...writes].map(({ fence }) => fence))].sort((a, b) => (a < b ? -1 : 1))
-  const places = new Map(fences.map((fence, index) => [String(fence), String(index + 1)]))
-  return (text) => text.replace(/\d{8,}/g, (digits) => places.get(digits) ?? digits)
+  const ranks = new Map(fences.map((fence, index) => [String(fence), String(index + 1)]))
+  return (text) => text.replace(/\d{8,}/g, (digits) => ranks.get(digits) ?? digits)
 }
 
-/** Fences as text: JSON has no such integers. What owners keep secret is nobody's business here either. */
+/** Converts a replay to JSON. Fencing tokens become strings, since JSON has no bigint. Owner tokens are omitted. */
 export const replayJson = ({ schedule, moments, holds, writes, violations, expected }: Replay) => ({
   seed: schedule.seed,
   members: schedule.members,

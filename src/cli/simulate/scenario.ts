@@ -1,4 +1,4 @@
-/** `holdfast simulate --scenario NAME`: a disputed claim, tried out. */
+/** `holdfast simulate --scenario NAME` runs one Redlock safety experiment. */
 import { has, optionOf, type Parsed } from '../parser/args.js'
 import { EXIT, usageError } from '../exit.js'
 import { wrap } from '../parser/help.js'
@@ -8,8 +8,8 @@ import { terminalSize } from '../output/screen.js'
 import { type Simulator, withSimulators } from '../simulators.js'
 import { timeline } from './timeline.js'
 
-/** As many lines as can be taken in at a glance are shown without being asked for. */
-const SHORT = 25
+/** Timelines of up to this many lines are printed without `--timeline`. */
+const MAX_DEFAULT_LINES = 25
 const WIDTH = 100
 
 export const scenario = (parsed: Parsed): Promise<number> =>
@@ -19,16 +19,16 @@ export const scenario = (parsed: Parsed): Promise<number> =>
   })
 
 async function list(simulator: Simulator, json: boolean): Promise<number> {
-  const claims = await simulator.ask('claims')
-  const facts = claims.flatMap(({ name, claim }) => [name, ...wrapped(claim, 2), ''])
-  await print(json ? `${JSON.stringify(claims, null, 2)}\n` : facts.map((line) => `${line}\n`).join(''))
+  const scenarios = await simulator.ask('listScenarios')
+  const facts = scenarios.flatMap(({ name, claim }) => [name, ...wrapIndented(claim, 2), ''])
+  await print(json ? `${JSON.stringify(scenarios, null, 2)}\n` : facts.map((line) => `${line}\n`).join(''))
   return EXIT.ok
 }
 
 async function run(name: string, simulator: Simulator, parsed: Parsed): Promise<number> {
-  const found = await simulator.ask('scenario', name)
-  if (!found) throw await unknown(name, simulator)
-  const { claim, experiment, expected, outcome, moments } = found
+  const result = await simulator.ask('scenario', name)
+  if (!result) throw await unknownScenarioError(name, simulator)
+  const { claim, experiment, expected, outcome, moments } = result
   const asExpected = outcome === expected
   if (has(parsed, 'json')) {
     await print(`${JSON.stringify({ name, claim, experiment, expected, outcome, asExpected, moments }, null, 2)}\n`)
@@ -41,24 +41,24 @@ async function run(name: string, simulator: Simulator, parsed: Parsed): Promise<
     ['Expected', asExpected ? 'this outcome' : `another outcome: ${expected}`],
   ]
   const lines = timeline(moments, terminalSize()?.columns ?? null)
-  const isShown = moments.length > 0 && (has(parsed, 'timeline') || lines.length <= SHORT)
-  const hint = moments.length > 0 && !isShown ? ['', `What happened, in ${lines.length} lines: add --timeline`] : []
+  const isShown = moments.length > 0 && (has(parsed, 'timeline') || lines.length <= MAX_DEFAULT_LINES)
+  const hint = moments.length > 0 && !isShown ? ['', `Add --timeline to see all ${lines.length} lines.`] : []
   const text = facts.flatMap(([head = '', what = '']) => {
-    const [first = '', ...rest] = wrapped(what, 12)
+    const [first = '', ...rest] = wrapIndented(what, 12)
     return [head.padEnd(12) + first.trimStart(), ...rest]
   })
   await print([...text, ...(isShown ? ['', ...lines] : hint), ''].join('\n'))
   return asExpected ? EXIT.ok : EXIT.no
 }
 
-const wrapped = (text: string, indent: number): string[] =>
+const wrapIndented = (text: string, indent: number): string[] =>
   wrap(printable(text), Math.min(terminalSize()?.columns ?? WIDTH, WIDTH) - indent).map(
     (line) => ' '.repeat(indent) + line,
   )
 
-async function unknown(name: string, simulator: Simulator): Promise<Error> {
-  const names = (await simulator.ask('claims')).map((claim) => claim.name)
+async function unknownScenarioError(name: string, simulator: Simulator): Promise<Error> {
+  const names = (await simulator.ask('listScenarios')).map((claim) => claim.name)
   const near = nearest(name, names)
-  const hint = near ? `did you mean ${near}?` : 'holdfast simulate --scenario list shows all'
-  return usageError(`there is no scenario ${JSON.stringify(name)}; ${hint}`)
+  const hint = near ? `did you mean ${near}?` : 'see holdfast simulate --scenario list'
+  return usageError(`unknown scenario ${JSON.stringify(name)}; ${hint}`)
 }

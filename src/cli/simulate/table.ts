@@ -1,63 +1,78 @@
-/** What many schedules came to, for people and as data. */
-import type { Assumption } from '../../simulation/setting.js'
+/** Formats the totals of many schedules as a table or as JSON. */
+import type { Assumption, Setting, Tally, Violation } from '../../simulation/index.js'
 import { type Column, table } from '../output/layout.js'
 import { printable } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
-import type { Found, Row } from './many.js'
 
-/** `12,345` */
+export interface Row {
+  readonly setting: Setting
+  readonly first: number
+  readonly tally: Tally
+  readonly ms: number
+}
+
+/** The first violation of a check, after its schedule was shrunk. */
+export interface Found extends Violation {
+  readonly seed: number
+  /** The command that reproduces the violation. */
+  readonly again: string
+}
+
+/** Formats a number with thousands separators, such as `12,345`. */
 export const counted = (value: number): string => Math.round(value).toLocaleString('en-US')
 const hexadecimal = (fingerprint: number): string => fingerprint.toString(16).padStart(8, '0')
 const perSecond = ({ tally, ms }: Row): number => (tally.schedules / Math.max(ms, 1)) * 1_000
 
-/** What is done where an assumption is broken on purpose. */
+/** Describes the effect of each `--break` value. */
 const BROKEN: Record<Assumption, string> = {
-  'clock-jump': 'the clocks of a majority of servers leap forward while the key is held',
-  failover: 'a majority of servers is replaced by copies that know nothing, and nothing tells',
-  pause: 'every other holder is paused for longer than its lease lasts, right before it writes',
-  restart: 'a majority of servers restarts, and grants again at once',
+  'clock-jump': 'the clocks of a majority of servers jump forward while the key is held',
+  failover: 'a majority of servers fails over to empty replicas without being detected',
+  pause: 'half of the holders pause for longer than the TTL just before writing',
+  restart: 'a majority of servers restarts without a restart grace period',
 }
 
-interface Cells extends Column {
+interface ResultColumn extends Column {
   readonly of: (row: Row) => string
 }
 
-const COLUMNS: readonly Cells[] = [
+const COLUMNS: readonly ResultColumn[] = [
   { head: 'MEMBERS', of: ({ setting }) => String(setting.members) },
   { head: 'MEMORY', of: ({ setting }) => setting.memory },
   { head: 'SCHEDULES', of: ({ tally }) => counted(tally.schedules) },
   { head: 'LEASES', of: ({ tally }) => counted(tally.leases), leaveOut: 3 },
   { head: 'LATE WRITES REFUSED', of: ({ tally }) => counted(tally.refused), leaveOut: 4 },
   { head: 'VIOLATIONS', of: ({ tally }) => counted(tally.failures.length) },
-  { head: 'A SECOND', of: (row) => counted(perSecond(row)), leaveOut: 1 },
+  { head: 'PER SECOND', of: (row) => counted(perSecond(row)), leaveOut: 1 },
   { head: 'FINGERPRINT', of: ({ tally }) => hexadecimal(tally.fingerprint), leaveOut: 2 },
 ]
-const AT_ONCE: Cells = { head: 'TWO AT ONCE', of: ({ tally }) => counted(tally.overlaps) }
+const OVERLAPS: ResultColumn = { head: 'OVERLAPS', of: ({ tally }) => counted(tally.overlaps) }
 
 export function tableOf(rows: readonly Row[], found: readonly Found[]): string {
   const breaks = rows[0]?.setting.breaks
-  const columns = breaks ? COLUMNS.toSpliced(5, 0, AT_ONCE) : COLUMNS
+  const columns = breaks ? COLUMNS.toSpliced(5, 0, OVERLAPS) : COLUMNS
   const cells = columns.map(({ head, of }) => {
     const texts = rows.map(of)
     const width = Math.max(head.length, ...texts.map((text) => text.length))
-    // Numbers are compared by their ends.
+    // Right-align numbers.
     return texts.map((text) => (/^[\d,]+$/.test(text) && head !== 'FINGERPRINT' ? text.padStart(width) : text))
   })
   const lines = rows.map((_, row) => cells.map((column) => column[row] ?? ''))
-  return `${table(columns, lines, terminalSize()?.columns ?? null)}\n${verdict(rows, found)}\n`
+  return `${table(columns, lines, terminalSize()?.columns ?? null)}\n${summarize(rows, found)}\n`
 }
 
-function verdict(rows: readonly Row[], found: readonly Found[]): string {
+function summarize(rows: readonly Row[], found: readonly Found[]): string {
   const total = (of: (row: Row) => number) => counted(rows.reduce((sum, row) => sum + of(row), 0))
   const schedules = total(({ tally }) => tally.schedules)
   const breaks = rows[0]?.setting.breaks
+  const overlap = breaks === 'pause' ? 'A client wrote during another lease' : 'Leases overlapped'
   const expected = breaks && [
-    `Broken on purpose: ${BROKEN[breaks]}.`,
-    `Two ${breaks === 'pause' ? 'acted' : 'held the key'} at once in ${total(({ tally }) => tally.overlaps)} of ${schedules} schedules. That is expected: no lease can prevent it then.`,
+    `Deliberate fault: ${BROKEN[breaks]}.`,
+    `${overlap} in ${total(({ tally }) => tally.overlaps)} of ${schedules} schedules. Leases cannot prevent this.`,
   ]
-  const isRefused = !found.some(({ check }) => check === 'resource')
-  const fenced = `${isRefused ? 'Every' : 'Not every'} write that came too late was refused for its fence${isRefused ? `: ${total(({ tally }) => tally.refused)} of them` : ''}.`
-  const clean = `No violation in ${schedules} schedules: one holder at a time, fences that grow, no write lost.`
+  const fenced = found.some(({ check }) => check === 'resource')
+    ? 'Fencing did not refuse every stale write.'
+    : `Fencing refused every stale write (${total(({ tally }) => tally.refused)} in total).`
+  const clean = `No violation in ${schedules} schedules: one holder at a time, increasing fences, no lost writes.`
   const all = found.flatMap(({ check, message, again }) => [
     `Violation (${check}): ${firstLine(message)}`,
     `  ${again}`,

@@ -1,4 +1,4 @@
-/** What the command asks of a simulator. Questions and answers are plain data: they go from one thread to another. */
+/** The tasks that a simulator worker runs. Arguments and results must be plain data, since they cross threads. */
 import {
   type CheckName,
   campaign,
@@ -22,13 +22,13 @@ export interface Request {
   readonly args: readonly unknown[]
 }
 
-/** What is known of a scenario before it is run. */
-export type Claim = Omit<Scenario, 'run'>
+/** The description of a scenario. */
+export type ScenarioInfo = Omit<Scenario, 'run'>
 
 export const WORK = {
   campaign: (setting: Setting, first: number, count: number): Promise<Tally> => campaign(setting, first, count),
 
-  /** What is left of a schedule when everything is left out that the violation can do without. */
+  /** Returns a minimal set of faults with which the check still fails. */
   shrink: async (setting: Setting, seed: number, name: CheckName): Promise<Culprits> =>
     culpritsIn(await shrink(scheduleOf(seed, setting), name)),
 
@@ -43,12 +43,12 @@ export const WORK = {
     return { schedule, incidents: whole.incidents.length, moments, holds, writes, violations, expected }
   },
 
-  claims: async (): Promise<readonly Claim[]> => SCENARIOS.map(claimOf),
+  listScenarios: async (): Promise<readonly ScenarioInfo[]> => SCENARIOS.map(describeScenario),
 
-  scenario: async (name: string): Promise<(Claim & Finding) | null> => {
+  scenario: async (name: string): Promise<(ScenarioInfo & Finding) | null> => {
     const scenario = SCENARIOS.find((each) => each.name === name)
-    return scenario ? { ...claimOf(scenario), ...(await scenario.run()) } : null
+    return scenario ? { ...describeScenario(scenario), ...(await scenario.run()) } : null
   },
 }
 
-const claimOf = ({ name, claim, experiment, expected }: Scenario): Claim => ({ name, claim, experiment, expected })
+const describeScenario = ({ name, claim, experiment, expected }: Scenario): ScenarioInfo => ({ name, claim, experiment, expected })

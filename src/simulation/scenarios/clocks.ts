@@ -1,65 +1,65 @@
-/** Disputed: clocks that leap. */
+/** Scenarios about clock jumps. */
 import type { Finding, Scenario, Tampering } from './scenario.js'
 import { Stage, TTL_MS } from './stage.js'
 import { twoAtOnce } from './two-at-once.js'
 
-const LEAP_MS = 2 * TTL_MS
+const JUMP_MS = 2 * TTL_MS
 
-interface Leap {
+interface JumpOptions {
   readonly what?: 'clock' | 'wall clock'
   readonly aReaches?: readonly number[]
-  /** B has compared the servers' clocks before. */
-  readonly bHasLooked?: boolean
+  /** Whether B compared the server clocks before the jump, and therefore does not detect it. */
+  readonly bHasProbed?: boolean
 }
 
-/** Kleppmann's example: five servers, of which the third leaps, and a second client that reaches the last three. */
-async function leap(options: Leap, tampering?: Tampering): Promise<Finding> {
-  const { what = 'clock', aReaches = [1, 2, 3], bHasLooked = true } = options
+/** Runs Kleppmann's example: the clock of server 3 of 5 jumps, and a second client reaches servers 3 to 5. */
+async function runClockJump(options: JumpOptions, tampering?: Tampering): Promise<Finding> {
+  const { what = 'clock', aReaches = [1, 2, 3], bHasProbed = true } = options
   const stage = new Stage(tampering)
   const servers = stage.servers(5)
   const [a, b] = [stage.process('A', servers), stage.process('B', servers)]
-  if (bHasLooked) await b.looks()
+  if (bHasProbed) await b.looks()
   a.reaches(...aReaches)
   b.reaches(3, 4, 5)
   const lease = await a.gets()
-  stage.tell('server 3', `its ${what} leaps ${LEAP_MS} ms forward`)
+  stage.tell('server 3', `${what} jumps ${JUMP_MS} ms forward`)
   const clock = servers[2]?.environment.clock
-  if (what === 'clock') clock?.jump(LEAP_MS)
-  else clock?.stepWall(LEAP_MS)
+  if (what === 'clock') clock?.jump(JUMP_MS)
+  else clock?.stepWall(JUMP_MS)
   return { outcome: await twoAtOnce(stage, a, lease, b), moments: stage.moments }
 }
 
 export const clockJump: Scenario = {
   name: 'clock-jump',
-  claim: 'Kleppmann: when the clock of one server leaps forward, two clients can hold a Redlock at once.',
+  claim: 'Kleppmann: if one server\'s clock jumps forward, two clients can hold a Redlock at the same time.',
   experiment:
-    'A is granted the key by a bare majority, servers 1 to 3; the clock of server 3 leaps forward; B asks servers 3 to 5.',
-  expected: "Two held the key at once, until the first one's next heartbeat.",
-  run: (tampering) => leap({}, tampering),
+    'A acquires on servers 1 to 3 of 5. The clock of server 3 jumps forward. B tries servers 3 to 5.',
+  expected: "The leases overlapped until the first holder's next heartbeat.",
+  run: (tampering) => runClockJump({}, tampering),
 }
 
 export const clockJumpAllHeld: Scenario = {
   name: 'clock-jump-all-held',
   claim:
-    'Kleppmann: the same claim. His example gives the first client a bare majority; this one gives it all servers.',
-  experiment: 'As clock-jump, but all five servers have granted the key to A.',
-  expected: 'No two held the key at once.',
-  run: (tampering) => leap({ aReaches: [1, 2, 3, 4, 5] }, tampering),
+    'Kleppmann: a clock jump allows two holders. His example assumes that the first has a bare majority.',
+  experiment: 'Like clock-jump, but all five servers have granted the key to A.',
+  expected: 'The leases did not overlap.',
+  run: (tampering) => runClockJump({ aReaches: [1, 2, 3, 4, 5] }, tampering),
 }
 
 export const clockJumpNoticed: Scenario = {
   name: 'clock-jump-noticed',
   claim:
-    'Kleppmann: the same claim. In his example nobody compares the clocks of the servers; here the second client does.',
-  experiment: 'As clock-jump, but B is a new process, which asks all servers for the time first.',
-  expected: 'No two held the key at once.',
-  run: (tampering) => leap({ bHasLooked: false }, tampering),
+    'Kleppmann: a clock jump allows two holders. His example assumes that clients do not compare server clocks.',
+  experiment: 'Like clock-jump, but B starts after the jump and compares the server clocks first.',
+  expected: 'The leases did not overlap.',
+  run: (tampering) => runClockJump({ bHasProbed: false }, tampering),
 }
 
 export const clockJumpMonotonic: Scenario = {
   name: 'clock-jump-monotonic',
-  claim: 'Both: Redis should end keys by a monotonic clock, which nobody can set.',
-  experiment: 'As clock-jump, but the servers count by a monotonic clock, and only the wall clock leaps.',
-  expected: 'No two held the key at once.',
-  run: (tampering) => leap({ what: 'wall clock' }, tampering),
+  claim: 'Both authors: Redis should expire keys by a monotonic clock.',
+  experiment: 'Like clock-jump, but the servers use a monotonic clock, and only the wall clock jumps.',
+  expected: 'The leases did not overlap.',
+  run: (tampering) => runClockJump({ what: 'wall clock' }, tampering),
 }

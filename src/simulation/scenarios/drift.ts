@@ -1,4 +1,4 @@
-/** Disputed: clocks that run at different rates. */
+/** A scenario about clock drift. */
 import type { Scenario } from './scenario.js'
 import { type Process, Stage } from './stage.js'
 
@@ -6,14 +6,14 @@ import { type Process, Stage } from './stage.js'
 const TTL_MS = 10_000
 
 interface Drift {
-  /** How fast the clocks of all servers run. */
+  /** The speed of the server clocks. */
   readonly rate: number
-  /** What the holder allows for. */
+  /** The holder's allowance for drift. */
   readonly driftRatio: number
 }
 
-/** The holder is cut off, and believes until its deadline. Did the servers, whose clocks run fast, give the key away before? */
-async function isTooEarly(stage: Stage, names: readonly [string, string], { rate, driftRatio }: Drift) {
+/** Cuts off the holder and reports whether servers with fast clocks grant the key again before its deadline. */
+async function testOverlap(stage: Stage, names: readonly [string, string], { rate, driftRatio }: Drift) {
   const servers = stage.servers(3, { rate })
   const [a, b] = names.map((name) => stage.process(name, servers, { ttlMs: TTL_MS, driftRatio })) as [Process, Process]
   const lease = await a.gets()
@@ -25,16 +25,16 @@ async function isTooEarly(stage: Stage, names: readonly [string, string], { rate
 export const clockDrift: Scenario = {
   name: 'clock-drift',
   claim:
-    'Sanfilippo: Redlock needs no clocks that show the same time, only such as count seconds alike, and an error of ten percent can be allowed for.',
+    'Sanfilippo: Redlock needs similar clock rates, not synchronized clocks, and can allow for a 10% error.',
   experiment:
-    'The clocks of all servers run fast while the holder is cut off: by 0.9 %, by 8 %, and by 8 % where a driftRatio of 0.1 allows for it.',
-  expected: 'Did two hold the key at once? At 0.9 %: no. At 8 %: yes. At 8 %, allowed for: no.',
+    'The holder is cut off while the server clocks run fast: by 0.9%, by 8%, and by 8% with driftRatio 0.1.',
+  expected: 'Overlap at 0.9% drift: no. At 8%: yes. At 8% with driftRatio 0.1: no.',
   async run(tampering) {
     const stage = new Stage(tampering)
-    const small = await isTooEarly(stage, ['A', 'B'], { rate: 1.009, driftRatio: 0.01 })
-    const large = await isTooEarly(stage, ['C', 'D'], { rate: 1.08, driftRatio: 0.01 })
-    const allowed = await isTooEarly(stage, ['E', 'F'], { rate: 1.08, driftRatio: 0.1 })
-    const outcome = `Did two hold the key at once? At 0.9 %: ${small}. At 8 %: ${large}. At 8 %, allowed for: ${allowed}.`
+    const small = await testOverlap(stage, ['A', 'B'], { rate: 1.009, driftRatio: 0.01 })
+    const large = await testOverlap(stage, ['C', 'D'], { rate: 1.08, driftRatio: 0.01 })
+    const allowed = await testOverlap(stage, ['E', 'F'], { rate: 1.08, driftRatio: 0.1 })
+    const outcome = `Overlap at 0.9% drift: ${small}. At 8%: ${large}. At 8% with driftRatio 0.1: ${allowed}.`
     return { outcome, moments: stage.moments }
   },
 }

@@ -1,19 +1,20 @@
-/** Disputed: numbers that grow, from servers that do not agree on anything. */
+/** A scenario about generating fencing tokens without consensus. */
 import type { Scenario } from './scenario.js'
 import { Stage, TTL_MS } from './stage.js'
 
 const HOUR_MS = 3_600_000
 
-const grow = <T extends bigint | string>(values: readonly T[]): boolean =>
+const isIncreasing = <T extends bigint | string>(values: readonly T[]): boolean =>
   values.every((value, i) => i === 0 || value > (values[i - 1] as T))
 
 export const fencesWithoutConsensus: Scenario = {
   name: 'fences-without-consensus',
   claim:
-    'Kleppmann: Redlock has no number that grows with each holder, and to add one would probably take a consensus algorithm.',
+    'Kleppmann: Redlock has no fencing tokens, and generating them probably requires a consensus algorithm.',
   experiment:
-    'Five holders one after the other, each with another majority of three servers; one server gives fences an hour ahead, because its clock leapt and it restarted empty.',
-  expected: 'From holder to holder the fences grew; the random tokens of the published algorithm did not.',
+    'Five clients acquire the key in sequence, on varying majorities of three servers. ' +
+    "One server's tokens are an hour ahead, because its clock jumped and it restarted empty.",
+expected: "The fencing tokens increased; Redlock's random tokens did not increase.",
   async run(tampering) {
     const stage = new Stage(tampering)
     const servers = stage.servers(3, { memory: 'lost', silenceMs: 0 })
@@ -35,13 +36,13 @@ export const fencesWithoutConsensus: Scenario = {
       tokens.push(lease.owner)
       await stage.until(lease.release())
       if (i > 0) continue
-      stage.tell('server 1', 'its clock leaps an hour forward, and it restarts empty')
+      stage.tell('server 1', 'clock jumps an hour forward; restarts empty')
       servers[0]?.environment.clock.jump(HOUR_MS)
       servers[0]?.crash()
       servers[0]?.restart()
     }
-    const did = (values: readonly (bigint | string)[]) => (grow(values) ? 'grew' : 'did not')
-    const outcome = `From holder to holder the fences ${did(fences)}; the random tokens of the published algorithm ${did(tokens)}.`
+    const trend = (values: readonly (bigint | string)[]) => (isIncreasing(values) ? 'increased' : 'did not increase')
+    const outcome = `The fencing tokens ${trend(fences)}; Redlock's random tokens ${trend(tokens)}.`
     return { outcome, moments: stage.moments }
   },
 }

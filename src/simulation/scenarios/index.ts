@@ -11,7 +11,7 @@ import { randomToken, randomTokenLatecomer } from './tokens.js'
 
 export type { Finding, Scenario, Tampering } from './scenario.js'
 
-/** The debate about Redlock, claim by claim; `docs/concepts/redlock-safety.md` has a section for each. */
+/** The experiments for the Redlock debate. `docs/concepts/redlock-safety.md` discusses each one. */
 export const SCENARIOS: readonly Scenario[] = [
   pauseAfterCheck,
   pauseBeforeCheck,

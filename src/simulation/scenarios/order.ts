@@ -1,4 +1,4 @@
-/** Disputed: what the order of fences says about the order of use. */
+/** A scenario about writes that arrive out of fencing token order. */
 import { History } from '../history.js'
 import { Resource } from '../resource.js'
 import type { Scenario } from './scenario.js'
@@ -7,9 +7,10 @@ import { Stage, TTL_MS } from './stage.js'
 export const orderOfUse: Scenario = {
   name: 'order-of-use',
   claim:
-    'Sanfilippo: the order in which tokens are given need not be that in which their holders act. Kleppmann: a write can be under way for longer than the lock lasts.',
-  experiment: 'A writes, and all that it sends is held up until B has got the key and has written; nobody is paused.',
-  expected: 'The second holder wrote first; of the two writes the resource accepted that of the second holder only.',
+    'Sanfilippo: holders do not necessarily act in the order of their tokens. ' +
+    'Kleppmann: a write can be in flight for longer than the lock lasts.',
+  experiment: 'The network delays A\'s write until B has acquired the key and written. No process is paused.',
+  expected: 'The second holder wrote first; the resource accepted only the second holder\'s write.',
   async run(tampering) {
     const stage = new Stage(tampering)
     const servers = stage.servers(3)
@@ -25,10 +26,10 @@ export const orderOfUse: Scenario = {
     resource.write(stage.now, 'first', first.fence, [1], 1)
     const { writes } = history
     for (const { at, who, fence, outcome } of writes)
-      stage.moments.push({ at, who: 'resource', what: `the write of the ${who} holder, fence ${fence}: ${outcome}` })
+      stage.moments.push({ at, who: 'resource', what: `write by the ${who} holder, fence ${fence}: ${outcome}` })
     const accepted = writes.filter(({ outcome }) => outcome === 'accepted').map(({ who }) => who)
-    const which = accepted.length === 1 ? `that of the ${accepted[0]} holder only` : 'both'
-    const outcome = `The ${writes[0]?.who} holder wrote first; of the two writes the resource accepted ${which}.`
+    const which = accepted.length === 1 ? `only the ${accepted[0]} holder's write` : 'both writes'
+    const outcome = `The ${writes[0]?.who} holder wrote first; the resource accepted ${which}.`
     return { outcome, moments: stage.moments }
   },
 }

@@ -1,15 +1,15 @@
-/** Disputed: servers that forget. */
+/** Scenarios about server restarts. */
 import type { ServerOptions } from '../server.js'
 import type { Finding, Scenario, Tampering } from './scenario.js'
 import { Stage, TTL_MS } from './stage.js'
 import { twoAtOnce } from './two-at-once.js'
 
 interface Restart extends Partial<ServerOptions> {
-  readonly leapMs?: number
+  readonly jumpMs?: number
 }
 
-/** A has a bare majority, of which server 3 restarts; B asks servers 3 to 5. */
-async function restart({ leapMs = 0, ...options }: Restart, tampering?: Tampering): Promise<Finding> {
+/** A holds the key on servers 1 to 3 of 5. Server 3 restarts, and B tries servers 3 to 5. */
+async function restart({ jumpMs = 0, ...options }: Restart, tampering?: Tampering): Promise<Finding> {
   const stage = new Stage(tampering)
   const servers = stage.servers(5, { memory: 'lost', ...options })
   const [a, b] = [stage.process('A', servers), stage.process('B', servers)]
@@ -20,42 +20,42 @@ async function restart({ leapMs = 0, ...options }: Restart, tampering?: Tamperin
   servers[2]?.crash()
   servers[2]?.restart()
   stage.tell('server 3', 'restarts')
-  if (leapMs > 0) {
-    servers[2]?.environment.clock.jump(leapMs)
-    stage.tell('server 3', `its clock leaps ${leapMs} ms forward`)
+  if (jumpMs > 0) {
+    servers[2]?.environment.clock.jump(jumpMs)
+    stage.tell('server 3', `clock jumps ${jumpMs} ms forward`)
   }
   return { outcome: await twoAtOnce(stage, a, lease, b), moments: stage.moments }
 }
 
 export const restartAtOnce: Scenario = {
   name: 'restart-at-once',
-  claim: 'Kleppmann: a server that restarts without its memory can help a second client to a majority.',
+  claim: 'Kleppmann: a server that loses its data in a restart can give a second client a majority.',
   experiment:
-    'Server 3, one of the bare majority that A has, restarts empty and grants at once; B asks servers 3 to 5.',
-  expected: "Two held the key at once, until the first one's next heartbeat.",
+    'A acquires on servers 1 to 3 of 5. Server 3 restarts empty, with no grace period. B tries servers 3 to 5.',
+  expected: "The leases overlapped until the first holder's next heartbeat.",
   run: (tampering) => restart({ silenceMs: 0 }, tampering),
 }
 
 export const restartFromDisk: Scenario = {
   name: 'restart-from-disk',
-  claim: 'Undisputed: a server that writes every grant to its disk before it answers may restart at any time.',
-  experiment: 'As restart-at-once, but server 3 comes back with all that it had granted.',
-  expected: 'No two held the key at once.',
+  claim: 'Undisputed: a server that syncs every grant to disk before replying can restart at any time.',
+  experiment: 'Like restart-at-once, but server 3 keeps its data.',
+  expected: 'The leases did not overlap.',
   run: (tampering) => restart({ memory: 'kept' }, tampering),
 }
 
 export const restartDelayed: Scenario = {
   name: 'restart-delayed',
-  claim: 'Sanfilippo: a server that stays away for as long as any lease lasts needs no disk to be safe.',
-  experiment: 'As restart-at-once, but server 3 grants nothing until every lease from before must have ended.',
-  expected: 'No two held the key at once.',
+  claim: 'Sanfilippo: a server needs no persistence if its restart is delayed by the longest TTL.',
+  experiment: 'Like restart-at-once, but server 3 grants nothing until all earlier leases have expired.',
+  expected: 'The leases did not overlap.',
   run: (tampering) => restart({}, tampering),
 }
 
 export const restartDelayedClockJump: Scenario = {
   name: 'restart-delayed-clock-jump',
-  claim: 'Kleppmann: the delayed restart relies on a clock itself, and fails when that leaps.',
-  experiment: 'As restart-delayed, but the clock by which server 3 counts its delay leaps forward.',
-  expected: "Two held the key at once, until the first one's next heartbeat.",
-  run: (tampering) => restart({ leapMs: 2 * TTL_MS }, tampering),
+  claim: 'Kleppmann: a delayed restart also depends on a clock, and fails if that clock jumps.',
+  experiment: 'Like restart-delayed, but the clock that measures the delay jumps forward.',
+  expected: "The leases overlapped until the first holder's next heartbeat.",
+  run: (tampering) => restart({ jumpMs: 2 * TTL_MS }, tampering),
 }

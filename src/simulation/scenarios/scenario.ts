@@ -2,32 +2,32 @@ import type { LeasesOptions } from '../../core/options.js'
 import type { Store } from '../../store.js'
 import type { Moment } from '../history.js'
 
-/** One disputed claim as an experiment that anyone can run. */
+/** A reproducible experiment that tests one claim about Redlock. */
 export interface Scenario {
-  /** For `holdfast simulate --scenario`: words joined by hyphens. */
+  /** The name to pass to `holdfast simulate --scenario`. */
   readonly name: string
-  /** Who said it, and what, in one or two sentences of ours. */
+  /** A paraphrase of the claim, with its author. */
   readonly claim: string
-  /** What is done, in one sentence. */
+  /** A description of the experiment. */
   readonly experiment: string
-  /** What comes out of it, if we are right: the same words as in {@link Finding.outcome}. */
+  /** The expected value of {@link Finding.outcome}. */
   readonly expected: string
   run(tampering?: Tampering): Promise<Finding>
 }
 
 export interface Finding {
-  /** What came out, in one sentence that depends on what was measured. */
+  /** A description of the measured result. */
   readonly outcome: string
-  /** What happened, for a timeline. */
+  /** The timeline of the run. */
   readonly moments: readonly Moment[]
 }
 
-/** What a test puts in the place of a guard, to see that the outcome depends on it. */
+/** Overrides that disable a safeguard, so that a test can show that the outcome depends on it. */
 export interface Tampering {
-  /** For how long a server grants nothing after a restart without its memory. */
+  /** The restart grace period of every server, in ms. */
   readonly silenceMs?: number
-  /** Stands between each process and each server. */
+  /** Wraps each connection from a process to a server. */
   readonly member?: (store: Store) => Store
-  /** Options of all leases. */
+  /** Options that apply to every lease. */
   readonly leases?: LeasesOptions
 }

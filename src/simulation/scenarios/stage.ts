@@ -1,4 +1,4 @@
-/** What the scenarios share: servers, and processes that run the shipped core and quorum on them, step by step in simulated time. */
+/** The scenario harness: scripted servers and processes that run the production code in simulated time. */
 
 import type { LeaseEvent } from '../../core/events.js'
 import type { Lease } from '../../core/lease.js'
@@ -16,10 +16,10 @@ import type { Tampering } from './scenario.js'
 
 export { TTL_MS }
 
-/** Longer than a lease lasts by the slowest clock that is allowed for. */
-const SILENCE_MS = TTL_MS * 1.01 + 50
+/** Exceeds the longest time that a lease can last at the maximum clock drift. */
+const RESTART_GRACE_MS = TTL_MS * 1.01 + 50
 const KEY = 'the key'
-const WEATHER: Weather = { delayMs: [1, 1], loss: 0, duplicates: 0 }
+const NETWORK: Weather = { delayMs: [1, 1], loss: 0, duplicates: 0 }
 
 export class Stage {
   readonly moments: Moment[] = []
@@ -30,17 +30,17 @@ export class Stage {
     this.tampering = tampering
   }
 
-  /** New servers, numbered from 1. `rate`: how fast their clocks run. */
+  /** Creates servers, numbered from 1. `rate` is the speed of their clocks. */
   servers(count: number, options: Partial<ServerOptions> & { readonly rate?: number } = {}): SimulatedServer[] {
-    const { memory = 'kept', silenceMs = SILENCE_MS, rate = 1 } = options
+    const { memory = 'kept', silenceMs = RESTART_GRACE_MS, rate = 1 } = options
     return Array.from({ length: count }, (_, i) => {
       const name = `server ${i + 1}`
-      const silence = this.tampering.silenceMs ?? silenceMs
-      return new SimulatedServer(name, this.#root.machine(name, { rate }), { memory, silenceMs: silence })
+      const graceMs = this.tampering.silenceMs ?? silenceMs
+      return new SimulatedServer(name, this.#root.machine(name, { rate }), { memory, silenceMs: graceMs })
     })
   }
 
-  /** A process on a machine of its own. Several servers are a quorum to it, a single one is its store. */
+  /** Creates a process on its own machine. It uses a quorum store unless there is only one server. */
   process(name: string, servers: readonly SimulatedServer[], options: LeasesOptions = {}): Process {
     return new Process(this, name, this.#root.machine(name), servers, options)
   }
@@ -57,7 +57,7 @@ export class Stage {
     return this.#root.advance(ms)
   }
 
-  /** Time goes on until `work` is done. */
+  /** Advances simulated time until `work` settles. */
   until<T>(work: Promise<T>): Promise<T> {
     return this.#root.runUntil(work)
   }
@@ -69,9 +69,9 @@ export class Process {
   readonly leases: Leases
   readonly #stage: Stage
   readonly #links: readonly Link[]
-  /** Why it lost its last lease. */
+  /** The reason for the most recent lease loss. */
   loss: string | null = null
-  #told: string | null = null
+  #lastLogged: string | null = null
 
   constructor(
     stage: Stage,
@@ -83,33 +83,33 @@ export class Process {
     this.#stage = stage
     this.name = name
     this.environment = environment
-    this.#links = servers.map((_, i) => new Link(environment.random.fork(`way to ${i}`), WEATHER))
+    this.#links = servers.map((_, i) => new Link(environment.random.fork(`way to ${i}`), NETWORK))
     const { member = (store) => store, leases } = stage.tampering
     const stores = servers.map((server, i) => member(connect(server, environment, this.#links[i] as Link)))
     const [only] = stores
     const store = only && stores.length === 1 ? only : quorumStore(stores, { allowLocalMembers: true, environment })
-    const observe = (event: LeaseEvent) => this.#heard(event)
+    const observe = (event: LeaseEvent) => this.#onEvent(event)
     this.leases = createLeases(store, { ttlMs: TTL_MS, label: name, ...options, ...leases, environment, observe })
   }
 
-  /** From now on its messages reach only the servers of these numbers. */
+  /** Cuts the links to all servers except those with the given numbers. */
   reaches(...numbers: number[]): void {
     for (const [i, link] of this.#links.entries()) link.requestsCut = link.repliesCut = !numbers.includes(i + 1)
     this.#stage.tell(this.name, numbers.length > 0 ? `reaches only servers ${numbers.join(', ')}` : 'is cut off')
   }
 
-  /** From now on each message, replies to earlier ones included, takes so long. */
+  /** Sets the delay of all future messages, including replies to requests that are already in flight. */
   slow(ms: number): void {
-    for (const link of this.#links) link.weather = { ...WEATHER, delayMs: [ms, ms] }
+    for (const link of this.#links) link.weather = { ...NETWORK, delayMs: [ms, ms] }
     this.#stage.tell(this.name, `messages take ${ms} ms from now on`)
   }
 
-  /** Asks the members who they are and what time they have, as every process does first, and every ten seconds. */
+  /** Makes the store probe the members' identities and clocks, as it does on first use and every ten seconds. */
   async looks(): Promise<void> {
     await this.#stage.until(this.leases.inspect(KEY))
   }
 
-  /** Asks for the key, and waits for up to `waitMs`; `null`: it was refused, or there was no verdict. */
+  /** Waits up to `waitMs` for the key. Resolves to `null` if it is held or the store is unavailable. */
   asks(waitMs = 0, options: AcquireOptions = {}): Promise<Lease | null> {
     return this.leases.acquire(KEY, { ...options, waitMs }).catch((error) => {
       if (error instanceof LeaseError) return null
@@ -117,40 +117,40 @@ export class Process {
     })
   }
 
-  /** As `asks`, for when there must be a lease. */
+  /** Acquires the key, advancing simulated time as needed. Throws if that fails. */
   async gets(waitMs = 0, options: AcquireOptions = {}): Promise<Lease> {
     const lease = await this.#stage.until(this.asks(waitMs, options))
-    if (!lease) throw new Error(`${this.name} did not get the key, without which this scenario shows nothing`)
+    if (!lease) throw new Error(`scenario setup failed: ${this.name} could not acquire the key`)
     return lease
   }
 
-  /** Is stopped at this very line; resolves when it runs again. */
+  /** Pauses the process immediately, and resolves when it resumes. */
   async paused(ms: number): Promise<void> {
     this.#stage.tell(this.name, `is paused for ${ms} ms`)
     this.environment.clock.pause(ms)
     await sleep(this.environment.clock, 0)
-    this.#stage.tell(this.name, 'goes on')
+    this.#stage.tell(this.name, 'resumes')
   }
 
-  #heard(event: LeaseEvent): void {
+  #onEvent(event: LeaseEvent): void {
     if (event.type === 'lost') this.loss = event.reason
-    const text = tell(event)
-    // Who waits is refused again and again.
-    if (text && text !== this.#told) this.#stage.tell(this.name, text)
-    this.#told = text ?? this.#told
+    const text = describeEvent(event)
+    // Log a waiter's repeated failed attempts only once.
+    if (text && text !== this.#lastLogged) this.#stage.tell(this.name, text)
+    this.#lastLogged = text ?? this.#lastLogged
   }
 }
 
-function tell(event: LeaseEvent): string | null {
+function describeEvent(event: LeaseEvent): string | null {
   switch (event.type) {
     case 'attempt':
-      return event.outcome === 'granted' ? null : `does not get the key: ${event.why ?? event.outcome}`
+      return event.outcome === 'granted' ? null : `cannot acquire the key: ${event.why ?? event.outcome}`
     case 'acquired':
-      return `gets the key, with fence ${event.fence}`
+      return `acquires the key with fence ${event.fence}`
     case 'lost':
       return `loses the key: ${event.reason}`
     case 'released':
-      return 'lets go'
+      return 'releases the key'
     default:
       return null
   }

@@ -1,10 +1,10 @@
-/** Disputed: a random token, compared and set at the resource, in the place of a number that grows. */
+/** Scenarios that compare fencing tokens with compare-and-set on a random token. */
 import type { Lease } from '../../core/lease.js'
 import type { Finding, Scenario, Tampering } from './scenario.js'
 import { Stage, TTL_MS } from './stage.js'
 
-/** A resource that knows who claimed it last. With `isOlder` it refuses those who come after their successor. */
-class Claimed<Token> {
+/** A resource that stores the token of its latest claimant. It ignores a claim if `isOlder` says that it is stale. */
+class TokenResource<Token> {
   #token: Token | undefined
   readonly #isOlder: (token: Token, than: Token) => boolean
 
@@ -16,75 +16,77 @@ class Claimed<Token> {
     if (this.#token === undefined || !this.#isOlder(token, this.#token)) this.#token = token
   }
 
-  /** Check and set: taken only from who claimed it last. */
+  /** Accepts a write only from the latest claimant. */
   write(token: Token): string {
     return this.#token === token ? 'accepted' : 'refused'
   }
 }
 
-interface Steps {
+interface ClaimOrder {
   readonly olderClaims: 'before' | 'after'
   readonly newerClaims: boolean
 }
 
-/** A is paused until B has the key; what becomes of their writes, by the random token and by the fence. */
-async function play(stage: Stage, names: readonly [string, string], { olderClaims, newerClaims }: Steps) {
+/** Pauses A until B has the key, and returns the results of their writes under each kind of token. */
+async function play(stage: Stage, names: readonly [string, string], { olderClaims, newerClaims }: ClaimOrder) {
   const servers = stage.servers(3)
   const [a, b] = [stage.process(names[0], servers), stage.process(names[1], servers)]
-  const byToken = new Claimed<string>(() => false)
-  const byFence = new Claimed<bigint>((token, than) => token < than)
+  const byToken = new TokenResource<string>(() => false)
+  const byFence = new TokenResource<bigint>((token, than) => token < than)
   const claim = (who: string, { owner, fence }: Lease) => {
     byToken.claim(owner)
     byFence.claim(fence)
     stage.tell(who, 'claims the resource')
   }
   const write = (who: string, { owner, fence }: Lease) => {
-    const found = { token: byToken.write(owner), fence: byFence.write(fence) }
-    stage.tell(who, `writes; by token ${found.token}, by fence ${found.fence}`)
-    return found
+    const results = { token: byToken.write(owner), fence: byFence.write(fence) }
+    stage.tell(who, `writes; by token ${results.token}, by fence ${results.fence}`)
+    return results
   }
   const older = await a.gets()
   if (olderClaims === 'before') claim(a.name, older)
-  const goesOn = a.paused(1.2 * TTL_MS)
+  const resumed = a.paused(1.2 * TTL_MS)
   const newer = await b.gets(2 * TTL_MS)
   if (newerClaims) claim(b.name, newer)
-  await stage.until(goesOn)
+  await stage.until(resumed)
   if (olderClaims === 'after') claim(a.name, older)
-  return { late: write(a.name, older), rightful: newerClaims ? write(b.name, newer) : null }
+  return { late: write(a.name, older), current: newerClaims ? write(b.name, newer) : null }
 }
 
 export const randomToken: Scenario = {
   name: 'random-token',
   claim:
-    'Sanfilippo: no number that grows is needed; a resource that can compare can check the random token of the lock and set it.',
+    'Sanfilippo: tokens need not increase, because a resource can compare and set the lock\'s random token.',
   experiment:
-    'A claims the resource with its token, is paused until B has the key, and writes: once after B has claimed the resource, once before.',
+    'A claims the resource with its token, pauses until B has the key, and writes: ' +
+    'once after B has claimed the resource, and once before.',
   expected:
-    'After the new holder has claimed the resource, the late write is refused by token and refused by fence; before, it is accepted by token and accepted by fence.',
+    "Late write after the new holder's claim: refused by token, refused by fence. " +
+    'Before it: accepted by token, accepted by fence.',
   async run(tampering) {
     const stage = new Stage(tampering)
     const { late: after } = await play(stage, ['A', 'B'], { olderClaims: 'before', newerClaims: true })
     const { late: before } = await play(stage, ['C', 'D'], { olderClaims: 'before', newerClaims: false })
     const outcome =
-      `After the new holder has claimed the resource, the late write is ${after.token} by token and ${after.fence} by fence; ` +
-      `before, it is ${before.token} by token and ${before.fence} by fence.`
+      `Late write after the new holder's claim: ${after.token} by token, ${after.fence} by fence. ` +
+      `Before it: ${before.token} by token, ${before.fence} by fence.`
     return { outcome, moments: stage.moments }
   },
 }
 
 export const randomTokenLatecomer: Scenario = {
   name: 'random-token-latecomer',
-  claim: 'Sanfilippo: the same claim, where the old holder had not yet touched the resource when it was paused.',
+  claim: 'Sanfilippo: a random token is enough. In this variant the old holder pauses before claiming the resource.',
   experiment:
-    'A has the key and is paused; B gets it and claims the resource; then A goes on, claims it too, and both write.',
+    'A acquires and pauses. B acquires and claims the resource. A resumes and claims it too. Both write.',
   expected:
-    'By token the old holder is accepted and the new one refused; by fence the old holder is refused and the new one accepted.',
+    'Random token: old holder accepted, new holder refused. Fence: old holder refused, new holder accepted.',
   async run(tampering?: Tampering): Promise<Finding> {
     const stage = new Stage(tampering)
-    const { late, rightful } = await play(stage, ['A', 'B'], { olderClaims: 'after', newerClaims: true })
+    const { late, current } = await play(stage, ['A', 'B'], { olderClaims: 'after', newerClaims: true })
     const outcome =
-      `By token the old holder is ${late.token} and the new one ${rightful?.token}; ` +
-      `by fence the old holder is ${late.fence} and the new one ${rightful?.fence}.`
+      `Random token: old holder ${late.token}, new holder ${current?.token}. ` +
+      `Fence: old holder ${late.fence}, new holder ${current?.fence}.`
     return { outcome, moments: stage.moments }
   },
 }

@@ -3,94 +3,97 @@ import type { Clock } from '../../runtime/environment.js'
 import type { CallOptions, ClaimRef, Probe, Store } from '../../store.js'
 import { CallContext, cancellationOf } from '../../util/cancellation.js'
 
-/** What a member's server said of itself when it was last asked. */
-export interface Server extends Probe {
-  /** Its wall clock less our own clock, in ms; `null` where it does not tell the time. */
+/** The result of the latest probe of a member's server. */
+export interface ServerInfo extends Probe {
+  /** The server's wall clock minus the local monotonic clock, in ms, or `null` if the server reports no time. */
   readonly aheadMs: number | null
 }
 
-/** One store of the quorum, and what is known of its server. */
+/** A member and its result, which is an error or a description of its reply. Used to build error messages. */
+export type MemberReport = readonly [member: Member, result: unknown]
+
+/** One store in a quorum, with the identity and health of its server. */
 export class Member {
   readonly store: Store
   readonly index: number
-  /** In sets of members. */
+  /** This member's mask in a bit set of members. */
   readonly bit: number
-  /** For people. */
-  readonly place: string
+  /** The name used in messages. */
+  readonly location: string
   readonly #clock: Clock
-  /** `null` until it has answered once: before that it has no vote. */
-  server: Server | null = null
-  /** The last that was heard of it was an error, or nothing. */
-  isSilent = false
-  /** What came of the last question, where that was an error. */
+  /** `null` until the first successful probe. A member cannot vote before then. */
+  server: ServerInfo | null = null
+  /** The latest request failed or timed out. */
+  isUnresponsive = false
+  /** The error of the latest request, or `null` if it succeeded. */
   error: unknown = null
-  /** Why it has no vote, although it answers. */
-  excluded: string | null = null
-  #probing: Promise<Server> | null = null
+  /** Why the member's votes are not counted, or `null` if they are. */
+  exclusionReason: string | null = null
+  #probing: Promise<ServerInfo> | null = null
 
   constructor(store: Store, index: number, clock: Clock) {
     this.store = store
     this.index = index
     this.bit = 1 << index
-    this.place = store.location ?? store.name
+    this.location = store.location ?? store.name
     this.#clock = clock
   }
 
-  /** Asks who it is; whoever asks meanwhile gets the same answer. */
-  probe(): Promise<Server> {
+  /** Fetches the server's identity and time. Concurrent calls share one request. */
+  probe(): Promise<ServerInfo> {
     this.#probing ??= this.#probe().finally(() => {
       this.#probing = null
     })
     return this.#probing
   }
 
-  async #probe(): Promise<Server> {
+  async #probe(): Promise<ServerInfo> {
     const sentAt = this.#clock.now()
     const call = new CallContext()
-    const probe = await this.ask(call, (store) => store.probe(call))
+    const probe = await this.request(call, (store) => store.probe(call))
     const middle = (sentAt + this.#clock.now()) / 2
     this.server = { ...probe, aheadMs: probe.serverTimeMs === undefined ? null : probe.serverTimeMs - middle }
     return this.server
   }
 
-  /** Never throws but by rejecting, and remembers whether it answered. */
-  ask<T>(call: CallOptions, question: (store: Store) => Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => this.call(call, question, resolve, reject))
+  /** Runs an operation on the store and updates the member's health. It never throws synchronously. */
+  request<T>(call: CallOptions, operation: (store: Store) => Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => this.call(call, operation, resolve, reject))
   }
 
-  /** The same, calling back once. */
+  /** The callback form of `request`. Exactly one of the callbacks is called. */
   call<T>(
     call: CallOptions,
-    question: (store: Store) => Promise<T>,
-    answered: (value: T) => void,
-    failed: (error: unknown) => void,
+    operation: (store: Store) => Promise<T>,
+    onReply: (value: T) => void,
+    onError: (error: unknown) => void,
   ): void {
     const fail = (error: unknown) => {
-      // What was given up here says nothing of the member.
+      // A request that the caller cancelled does not indicate a failed member.
       if (!cancellationOf(call).aborted) {
-        this.isSilent = true
+        this.isUnresponsive = true
         this.error = error
       }
-      failed(error)
+      onError(error)
     }
     try {
-      question(this.store).then((value) => {
-        this.isSilent = false
+      operation(this.store).then((value) => {
+        this.isUnresponsive = false
         this.error = null
-        answered(value)
+        onReply(value)
       }, fail)
     } catch (error) {
       fail(error)
     }
   }
 
-  /** One release, which nobody waits for; what it misses ends with its TTL. */
-  letGo(ref: ClaimRef): Promise<unknown> {
+  /** Sends one release and ignores errors. If it fails, the grant expires with its TTL. */
+  releaseQuietly(ref: ClaimRef): Promise<unknown> {
     const { key, owner } = ref
     const call = new CallContext()
-    return this.ask(call, (store) => store.release({ key, owner }, call)).catch(() => {})
+    return this.request(call, (store) => store.release({ key, owner }, call)).catch(() => {})
   }
 }
 
-/** May a question that ended so have left something behind? */
-export const mayStand = (error: unknown): boolean => !(error instanceof StoreError) || error.effect === 'unknown'
+/** Returns whether a request that failed with `error` may still have changed the server's state. */
+export const mayHaveTakenEffect = (error: unknown): boolean => !(error instanceof StoreError) || error.effect === 'unknown'

@@ -3,84 +3,83 @@ import type { Environment } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { Member } from './member.js'
-import { hurried, poll } from './poll.js'
+import { untilMajority, fanOut } from './fan-out.js'
 
-/** How often the members are asked who they are and what time they have, while leases are taken or held. */
-const LOOK_EVERY_MS = 10_000
-/** A clock further than this from the others' is wrong: those of hosts that ask a time server differ by some ms. */
-const MAX_APART_MS = 500
+/** How often the members' identities and clocks are checked while the store is in use. */
+const PROBE_INTERVAL_MS = 10_000
+/** A member whose clock is further than this from the median is excluded. NTP keeps hosts within milliseconds. */
+const MAX_SKEW_MS = 500
 /**
- * How far above the members' clocks a fence is proposed, so that all of them grant the same number and nobody needs to be
- * asked twice. Less than the second by which each of them waits longer after a restart than any lease lasts.
+ * How far ahead of the members' clocks a proposed fencing token is, so that all members grant the same token and no
+ * write-back is needed. It must stay below the one-second margin of the restart grace period.
  */
 const PROPOSED_AHEAD_MS = 200
 
-/** Who votes. */
+/** The members of a quorum. Detects duplicate servers and clock skew, and selects each key's arbiter. */
 export class Members {
   readonly all: readonly Member[]
-  /** So many votes are a majority: any two majorities share a member. */
-  readonly need: number
+  /** The number of votes required. Any two majorities share a member. */
+  readonly majority: number
   readonly #environment: Environment
-  /** The first time that they were asked who they are. */
-  #first: ReadonlyMap<Member, Promise<void>> | null = null
-  #haveMet = false
-  #lookAt = Number.NEGATIVE_INFINITY
-  /** In an order that every process finds, however the members were named to it. */
+  #initialProbes: ReadonlyMap<Member, Promise<void>> | null = null
+  #isInitialized = false
+  #nextProbeAt = Number.NEGATIVE_INFINITY
+  /** The members sorted by server ID, so that all processes agree regardless of the configured order. */
   #ranked: readonly Member[]
   #aheadMs: number | null = null
   #proposed = 0n
-  #twins: string | null = null
+  #duplicateMessage: string | null = null
 
   constructor(stores: readonly Store[], environment: Environment) {
     this.all = stores.map((store, index) => new Member(store, index, environment.clock))
-    this.need = Math.floor(stores.length / 2) + 1
+    this.majority = Math.floor(stores.length / 2) + 1
     this.#environment = environment
     this.#ranked = this.all
   }
 
   /**
-   * Resolves when everybody has said who they are, or a moment after a majority has, or after `patienceMs`: who has not by then is asked
-   * again before it votes.
-   * `null` when that is long past.
+   * Starts a round of probes if one is due, and waits for the first round: until all members have responded, shortly
+   * after a majority has, or `timeoutMs`. A member that misses it is probed again before it votes. Returns `null` once
+   * the first round is over.
    */
-  met(patienceMs: number): Promise<void> | null {
+  ensureProbed(timeoutMs: number): Promise<void> | null {
     const now = this.#environment.clock.now()
-    if (now >= this.#lookAt) {
-      this.#lookAt = now + LOOK_EVERY_MS
-      const looks = new Map(this.all.map((member) => [member, this.introduce(member)]))
-      for (const look of looks.values()) look.catch(() => {})
-      this.#first ??= looks
+    if (now >= this.#nextProbeAt) {
+      this.#nextProbeAt = now + PROBE_INTERVAL_MS
+      const probes = new Map(this.all.map((member) => [member, this.refresh(member)]))
+      for (const probe of probes.values()) probe.catch(() => {})
+      this.#initialProbes ??= probes
     }
-    const looks = this.#first
-    if (this.#haveMet || !looks) return null
-    const asked = { environment: this.#environment, members: this }
-    const known = (member: Member) => looks.get(member) ?? Promise.resolve()
-    return poll(asked, this.all, patienceMs, known, ({ isLast }) => isLast || undefined, hurried).then(() => {
-      this.#haveMet = true
-      this.refuseTwins()
+    const probes = this.#initialProbes
+    if (this.#isInitialized || !probes) return null
+    const context = { environment: this.#environment, members: this }
+    const known = (member: Member) => probes.get(member) ?? Promise.resolve()
+    return fanOut(context, this.all, timeoutMs, known, ({ isFinal }) => isFinal || undefined, untilMajority).then(() => {
+      this.#isInitialized = true
+      this.assertNoDuplicates()
     })
   }
 
-  /** Why nothing may be asked of this quorum: two of them are the same server. */
-  get refusal(): StoreUnsafeError | null {
-    return this.#twins === null ? null : markPermanent(new StoreUnsafeError(this.#twins))
+  /** The error that every operation fails with while two members are the same server. */
+  get duplicateError(): StoreUnsafeError | null {
+    return this.#duplicateMessage === null ? null : markPermanent(new StoreUnsafeError(this.#duplicateMessage))
   }
 
-  refuseTwins(): void {
-    if (this.refusal) throw this.refusal
+  assertNoDuplicates(): void {
+    if (this.duplicateError) throw this.duplicateError
   }
 
   /**
-   * For who was not there when the others met, and is about to vote.
-   * @throws StoreUnsafeError when it is the same server as another.
+   * Probes a member that missed the first round, before it votes.
+   * @throws StoreUnsafeError if it is the same server as another member.
    */
   async admit(member: Member): Promise<void> {
-    await this.introduce(member)
-    this.refuseTwins()
+    await this.refresh(member)
+    this.assertNoDuplicates()
   }
 
-  /** Asks a member who it is, and what follows from that. */
-  async introduce(member: Member, isRepeat = false): Promise<void> {
+  /** Probes a member, then updates the ranking and the clock comparison. */
+  async refresh(member: Member, isRepeat = false): Promise<void> {
     const { clock } = this.#environment
     const sentAt = clock.now()
     const before = member.server?.id
@@ -89,26 +88,26 @@ export class Members {
     this.#compareClocks()
     // A slow round trip distorts the measured clock offset, which could cost a healthy member its vote until the next
     // periodic probe. Measure once more; any exclusion stands until then.
-    if (!isRepeat && clock.now() - sentAt > MAX_APART_MS) this.introduce(member, true).catch(() => {})
+    if (!isRepeat && clock.now() - sentAt > MAX_SKEW_MS) this.refresh(member, true).catch(() => {})
   }
 
   /**
-   * The member whose vote breaks a tie, and where those who wait for the key stand in line. Each key has its own, and all
-   * processes find the same, unless one of them cannot reach it.
+   * Returns the key's arbiter: the member that breaks ties and holds the wait queue. All processes that can reach the
+   * same members select the same arbiter.
    */
-  chairOf({ name }: Key): Member {
+  arbiterFor({ name }: Key): Member {
     const count = this.#ranked.length
     const start = hash(name) % count
-    const from = (step: number) => this.#ranked[(start + step) % count] as Member
-    for (let step = 0; step < count; step++) {
-      const member = from(step)
-      if (member.server && !member.isSilent && member.excluded === null) return member
+    const from = (offset: number) => this.#ranked[(start + offset) % count] as Member
+    for (let offset = 0; offset < count; offset++) {
+      const member = from(offset)
+      if (member.server && !member.isUnresponsive && member.exclusionReason === null) return member
     }
     return from(0)
   }
 
-  /** A fence that no member has reached yet, as far as their clocks tell; `0n` where they do not. */
-  propose(): bigint {
+  /** Returns a fencing token that should exceed every member's clock-based counter, or `0n` if no clock is known. */
+  proposeFence(): bigint {
     if (this.#aheadMs === null) return 0n
     const now = this.#environment.clock.now() + this.#aheadMs + PROPOSED_AHEAD_MS
     const fence = BigInt(Math.round(now * 1000))
@@ -118,15 +117,14 @@ export class Members {
 
   #rank(): void {
     const known = new Map<string, Member>()
-    this.#twins = null
+    this.#duplicateMessage = null
     for (const member of this.all) {
       const id = member.server?.id
       if (id === undefined) continue
-      const twin = known.get(id)
-      if (twin) {
-        const places =
-          twin.place === member.place ? `${member.place}, given twice,` : `${twin.place} and ${member.place}`
-        this.#twins = `${places} are one server, whose vote would count twice; give each member of the quorum a server of its own`
+      const duplicate = known.get(id)
+      if (duplicate) {
+        const problem = duplicate.location === member.location ? `${member.location} is listed twice` : `${duplicate.location} and ${member.location} are the same server`
+        this.#duplicateMessage = `${problem}, so its vote would count twice; use a separate server for each quorum member`
       }
       known.set(id, member)
     }
@@ -134,26 +132,26 @@ export class Members {
     this.#ranked = [...this.all].sort((a, b) => (idOf(a) < idOf(b) ? -1 : 1))
   }
 
-  /** A clock that is far from most is taken for wrong. Where there is no most, ours decides. */
+  /** Excludes members whose clock is far from the median. The local clock is included if the count is even. */
   #compareClocks(): void {
     const { clock } = this.#environment
-    const told = this.all.flatMap(({ server }) => (server?.aheadMs == null ? [] : [server.aheadMs]))
-    const ours = told.length % 2 === 0 ? [clock.wall() - clock.now()] : []
-    const sorted = [...told, ...ours].sort((a, b) => a - b)
-    const middle = sorted[Math.floor((sorted.length - 1) / 2)] ?? 0
+    const offsets = this.all.flatMap(({ server }) => (server?.aheadMs == null ? [] : [server.aheadMs]))
+    const local = offsets.length % 2 === 0 ? [clock.wall() - clock.now()] : []
+    const sorted = [...offsets, ...local].sort((a, b) => a - b)
+    const median = sorted[Math.floor((sorted.length - 1) / 2)] ?? 0
     for (const member of this.all) {
-      const apart = (member.server?.aheadMs ?? middle) - middle
-      const isOff = sorted.length > 2 && Math.abs(apart) > MAX_APART_MS
-      const how = `${Math.abs(apart / 1000).toFixed(1)} s ${apart > 0 ? 'ahead of' : 'behind'}`
-      member.excluded = isOff ? `its clock is ${how} the other members', so it has no vote; set it right` : null
+      const skewMs = (member.server?.aheadMs ?? median) - median
+      const isSkewed = sorted.length > 2 && Math.abs(skewMs) > MAX_SKEW_MS
+      const skew = `${Math.abs(skewMs / 1000).toFixed(1)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`
+      member.exclusionReason = isSkewed ? `its clock is ${skew} the other members, so it has no vote; synchronize its clock` : null
     }
-    const trusted = this.all.filter(({ excluded }) => excluded === null)
+    const trusted = this.all.filter(({ exclusionReason }) => exclusionReason === null)
     const ahead = trusted.flatMap(({ server }) => (server?.aheadMs == null ? [] : [server.aheadMs]))
     this.#aheadMs = ahead.length > 0 ? Math.max(...ahead) : null
   }
 }
 
-/** FNV-1a. */
+/** Computes the 32-bit FNV-1a hash. */
 function hash(text: string): number {
   let value = 0x811c9dc5
   for (let i = 0; i < text.length; i++) value = Math.imul(value ^ text.charCodeAt(i), 0x01000193)

@@ -1,70 +1,113 @@
-/** What `quorumStore` is given, checked on entry. */
+/** Validates the arguments of `quorumStore` and derives the quorum's traits from its members. */
 
 import type { Environment } from '../../runtime/environment.js'
-import type { Store } from '../../store.js'
+import type { Store, StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
 
 export interface QuorumOptions {
   /**
-   * Allow one or two members. Two lose their quorum with either of them, so they are worse than one; for tests and for a move from one
-   * server to three. Default `false`.
+   * Allows one or two members, for tests or for migrating from one server to three. Two members are less available than
+   * one, because both are required. Default `false`.
    */
   readonly allowFewer?: boolean
-  /** Allow members that only this host or this process can reach (SQLite, memory). For tests. Default `false`. */
+  /** Allows members that are local to a host or process (SQLite, memory). For tests. Default `false`. */
   readonly allowLocalMembers?: boolean
-  /** `'none'`: leases without fences, for members that cannot raise theirs to a given number. Every fence is then 0. */
+  /** `'none'` disables fencing, which allows members without the `fenceFloor` trait. Every fencing token is then 0. */
   readonly fencing?: 'none'
   /**
-   * For how long a member that says nothing is waited for, in ms, where the others do not decide without it; twice as long where
-   * most say nothing. Default: a twentieth of the TTL, from 5 to 1,500.
+   * How long to wait for a member whose vote is needed, in ms. The wait is doubled if no majority has responded.
+   * Default: TTL / 20, limited to between 5 and 1,500.
    */
   readonly memberTimeoutMs?: number
-  /** Clock and randomness. Default: the system's. */
+  /** The source of time and randomness. Default: the system environment. */
   readonly environment?: Environment
 }
 
-const NAMES = ['allowFewer', 'allowLocalMembers', 'fencing', 'memberTimeoutMs', 'environment']
+const OPTION_NAMES = ['allowFewer', 'allowLocalMembers', 'fencing', 'memberTimeoutMs', 'environment']
 const MAX_MEMBERS = 15
 const MAX_TIMEOUT_MS = 60_000
+/** A shorter TTL leaves no time to collect the votes. */
+const TTL_MIN_MS = 50
 
-/** @throws TypeError for what cannot form a quorum, RangeError for a value out of bounds. */
-export function checked(members: readonly Store[], options: QuorumOptions): QuorumOptions {
+/**
+ * Validates the members and options, and returns the options.
+ * @throws TypeError if the members cannot form a quorum, or RangeError if a value is out of range.
+ */
+export function validateOptions(members: readonly Store[], options: QuorumOptions): QuorumOptions {
   if (!Array.isArray(members)) throw new TypeError('quorumStore: the first argument must be an array of stores')
-  check.knownOptions('quorumStore', options, NAMES)
+  check.knownOptions('quorumStore', options, OPTION_NAMES)
   const { allowFewer = false, allowLocalMembers = false, fencing, memberTimeoutMs } = options
   check.boolean('allowFewer', allowFewer)
   check.boolean('allowLocalMembers', allowLocalMembers)
   if (fencing !== undefined && fencing !== 'none')
-    throw new TypeError(`fencing must be 'none' or left out, but got ${String(fencing)}`)
+    throw new TypeError(`fencing must be 'none' or undefined, but got ${String(fencing)}`)
   if (memberTimeoutMs !== undefined) check.positiveDuration('memberTimeoutMs', memberTimeoutMs, MAX_TIMEOUT_MS)
-  checkMembers(members, allowFewer)
+  validateMembers(members, allowFewer)
   for (const [index, member] of members.entries()) {
-    const who = `member ${index + 1} of the quorum (${member.name})`
+    const subject = `member ${index + 1} of the quorum (${member.name})`
     if (member.traits.scope !== 'network' && !allowLocalMembers) {
       throw new TypeError(
-        `${who} is not a server on the network: processes on other hosts would each have one of their own, and all of them a majority; ` +
-          'use stores such as redisStore, or allowLocalMembers in tests',
+        `${subject} is not a network store, so processes on different hosts could each reach a majority; ` +
+          'use a store such as redisStore, or set allowLocalMembers in tests',
       )
     }
     if (fencing !== 'none' && !(member.traits.fenceFloor && member.traits.fencing !== 'none')) {
       throw new TypeError(
-        `${who} cannot raise its fence to a given number, so those of the quorum would go back; leave it out, or give fencing: 'none'`,
+        `${subject} cannot raise its fencing token to a given value, so the quorum's tokens could decrease; ` +
+        "replace the member or set fencing: 'none'",
       )
     }
   }
   return options
 }
 
-function checkMembers(members: readonly Store[], allowFewer: boolean): void {
+function validateMembers(members: readonly Store[], allowFewer: boolean): void {
   const wrong = members.findIndex((member) => typeof member?.acquire !== 'function' || member.traits === undefined)
-  if (wrong >= 0) throw new TypeError(`quorumStore: member ${wrong + 1} is not a store, such as redisStore(client)`)
+  if (wrong >= 0) throw new TypeError(`quorumStore: member ${wrong + 1} must be a store, such as redisStore(client)`)
   if (new Set(members).size < members.length)
-    throw new TypeError('quorumStore: the same store was given twice, and its vote would count twice')
-  const least = allowFewer ? 1 : 3
-  if (members.length < least || members.length > MAX_MEMBERS) {
+    throw new TypeError('quorumStore: the same store is listed twice, so its vote would count twice')
+  const min = allowFewer ? 1 : 3
+  if (members.length < min || members.length > MAX_MEMBERS) {
     throw new TypeError(
-      `a quorum has ${least} to ${MAX_MEMBERS} members, but got ${members.length}` +
-        (members.length > 0 && members.length < 3 ? ': fewer than 3 bear no failure at all; allowFewer allows it' : ''),
+      `a quorum must have ${min} to ${MAX_MEMBERS} members, but got ${members.length}` +
+        (members.length > 0 && members.length < 3 ? '; fewer than 3 tolerate no failure (set allowFewer to accept this)' : ''),
     )
+  }
+}
+
+/** Returns the weakest value of each trait among the members, since any majority can decide a request. */
+export function combineTraits(members: readonly Store[], isFenced: boolean): StoreTraits {
+  const all = members.map(({ traits }) => traits)
+  const every = (is: (traits: StoreTraits) => boolean) => all.every(is)
+  const some = (is: (traits: StoreTraits) => boolean) => all.some(is)
+  return {
+    fencing: !isFenced ? 'none' : every(({ fencing }) => fencing === 'durable') ? 'durable' : 'volatile',
+    fenceFloor: isFenced,
+    expiry: some(({ expiry }) => expiry === 'session')
+      ? 'session'
+      : every(({ expiry }) => expiry === 'host-clock')
+        ? 'host-clock'
+        : 'server-clock',
+    // Revocation is enforced as long as the members that would still renew cannot form a majority.
+    revoke:
+      all.filter(({ revoke }) => revoke !== 'refuses-renewal').length <= (all.length - 1) / 2
+        ? 'refuses-renewal'
+        : some(({ revoke }) => revoke === 'force-only')
+          ? 'force-only'
+          : 'asks',
+    // The wait queue is on one member, and new callers can bypass it while that member is unreachable.
+    order: 'none',
+    wakeup: every(({ wakeup }) => wakeup === 'notify') ? 'notify' : 'poll',
+    scope: some(({ scope }) => scope === 'process')
+      ? 'process'
+      : some(({ scope }) => scope === 'host')
+        ? 'host'
+        : 'network',
+    lockDelay: every(({ lockDelay }) => lockDelay),
+    detachable: every(({ detachable }) => detachable),
+    listsNames: every(({ listsNames }) => listsNames),
+    ttlMinMs: Math.max(TTL_MIN_MS, ...all.map(({ ttlMinMs }) => ttlMinMs)),
+    ttlMaxMs: Math.min(...all.map(({ ttlMaxMs }) => ttlMaxMs)),
+    ttlGranularityMs: Math.max(...all.map(({ ttlGranularityMs }) => ttlGranularityMs)),
   }
 }

@@ -1,47 +1,46 @@
 import type { ClaimRef, ReleaseOptions, ReleaseOutcome } from '../../store.js'
-import type { Board } from './board.js'
+import { ABSENT, RELEASED } from '../shared/outcomes.js'
+import type { QuorumContext } from './context.js'
 import type { Member } from './member.js'
-import { type Answers, poll } from './poll.js'
-import { noMajority } from './verdict.js'
+import { type Replies, fanOut } from './fan-out.js'
+import { noMajorityError } from './votes.js'
 
 /**
- * Releases wherever a claim of the owner may stand. Released when so many do not have it any more that another can have a majority;
- * where the key is to be kept, when a majority keeps it. The chair is waited for a moment longer: who asks next would still be refused by it.
+ * Releases at every member that may have a claim from this owner. It succeeds once a majority no longer has the lease
+ * or, with `keepMs`, once a majority has confirmed. It waits slightly longer for the arbiter, which would otherwise
+ * refuse the next caller.
  */
-export function release(board: Board, ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
-  const { all, need } = board.members
-  const tenure = board.tenureOf(ref)
-  if (tenure) board.end(tenure)
-  const asked = tenure ? all.filter((member) => tenure.mayStandAt(member)) : all
+export function release(context: QuorumContext, ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+  const { all, majority } = context.members
+  const state = context.findState(ref)
+  if (state) context.retire(state)
+  const targets = state ? all.filter((member) => state.mayHaveClaimAt(member)) : all
   const keeps = (call.keepMs ?? 0) > 0
   const { key, owner } = ref
-  const letGo = (member: Member) => board.tell(member, call, (store) => store.release({ key, owner }, call))
-  const chair = board.members.chairOf(key)
-  // Twice the time of one member, as for a renewal; what is not known here was let go before, and is only made sure of.
-  const patienceMs = tenure ? 2 * board.patienceMs(tenure.claim.ttlMs) : board.patienceMs()
-  // Where nobody here knows of it, a member may still be about an earlier release: one alone says nothing.
-  const enough = tenure ? 1 : need
-  const count = ({ values }: Answers<ReleaseOutcome>) => {
+  const releaseMember = (member: Member) => context.requestTracked(member, call, (store) => store.release({ key, owner }, call))
+  const arbiter = context.members.arbiterFor(key)
+  // Allow two member timeouts, as a renewal does. Without local state the TTL is unknown, so use the default.
+  const timeoutMs = state ? 2 * context.timeoutMs(state.claim.ttlMs) : context.timeoutMs()
+  // Without local state this may be a repeated release, and a single member may merely have missed the first one.
+  const enough = state ? 1 : majority
+  const count = ({ values }: Replies<ReleaseOutcome>) => {
     let released = 0
     for (const { kind } of values) if (kind === 'released') released++
-    const without = all.length - asked.length + values.length
-    return { released, without, mayHave: released + asked.length - values.length }
+    const cleared = all.length - targets.length + values.length
+    return { released, cleared, mayHave: released + targets.length - values.length }
   }
-  const isEnough = (answers: Answers<ReleaseOutcome>) => {
-    const { released, without, mayHave } = count(answers)
-    const isClear = released >= enough || mayHave < enough
-    return without >= need && isClear && (!keeps || released >= need)
+  const isEnough = (replies: Replies<ReleaseOutcome>) => {
+    const { released, cleared, mayHave } = count(replies)
+    const isCertain = released >= enough || mayHave < enough
+    return cleared >= majority && isCertain && (!keeps || released >= majority)
   }
-  const judge = (answers: Answers<ReleaseOutcome>) => {
-    const isAwaited = asked.includes(chair) && !chair.isSilent && !answers.of(chair)
-    if (!answers.isLast && (isAwaited || !isEnough(answers))) return undefined
-    const { released, without, mayHave } = count(answers)
-    if (without >= need) return released > 0 && mayHave >= enough ? RELEASED : ABSENT
-    const told = answers.told(({ kind }) => kind)
-    throw noMajority(told, need, 'unknown')
+  const decide = (replies: Replies<ReleaseOutcome>) => {
+    const isAwaited = targets.includes(arbiter) && !arbiter.isUnresponsive && !replies.get(arbiter)
+    if (!replies.isFinal && (isAwaited || !isEnough(replies))) return undefined
+    const { released, cleared, mayHave } = count(replies)
+    if (cleared >= majority) return released > 0 && mayHave >= enough ? RELEASED : ABSENT
+    const reports = replies.reports(({ kind }) => kind)
+    throw noMajorityError(reports, majority, 'unknown')
   }
-  return poll(board, asked, patienceMs, letGo, judge, { isEnough })
+  return fanOut(context, targets, timeoutMs, releaseMember, decide, { isEnough })
 }
-
-const RELEASED: ReleaseOutcome = { kind: 'released' }
-const ABSENT: ReleaseOutcome = { kind: 'absent' }

@@ -1,37 +1,37 @@
 import { StoreError } from '../../errors.js'
 import type { CallOptions, ClaimRef, HeldRef, Store, Watch } from '../../store.js'
-import { type Board, ownGrant } from './board.js'
+import { type QuorumContext, toMemberRef } from './context.js'
 
-/** A waiter listens where the line is; a holder everywhere, since it may be told by any member that its lease was taken away. */
+/** Subscribes a waiter at the member that holds the wait queue, and a holder at all members, as any can revoke. */
 export async function watch(
-  board: Board,
+  context: QuorumContext,
   ref: ClaimRef | HeldRef,
   onHint: () => void,
   call: CallOptions,
 ): Promise<Watch> {
-  if ('fence' in ref) return watchAll(board, ref, onHint, call)
-  // From now on who claims the key here stands in line for it.
-  const leave = board.waitsFor(ref)
-  const member = board.tenureOf(ref)?.place ?? board.members.chairOf(ref.key)
+  if ('fence' in ref) return watchAll(context, ref, onHint, call)
+  // While this watch is open, local acquire requests for the key join the arbiter's queue.
+  const removeWaiter = context.addWaiter(ref)
+  const member = context.findState(ref)?.queuedAt ?? context.members.arbiterFor(ref.key)
   try {
-    const inner = await member.ask(call, listening(ref, onHint, call))
+    const inner = await member.request(call, subscribe(ref, onHint, call))
     return {
       ...(inner.sinceAsked !== undefined && { sinceAsked: inner.sinceAsked }),
       close() {
-        leave()
+        removeWaiter()
         inner.close()
       },
     }
   } catch (error) {
-    leave()
+    removeWaiter()
     throw error
   }
 }
 
-/** Armed with the first of them; the others follow. */
-function watchAll(board: Board, held: HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
-  const { all } = board.members
-  const tenure = board.tenureOf(held)
+/** Resolves once one member's watch is active. The others are added as they become ready. */
+function watchAll(context: QuorumContext, held: HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
+  const { all } = context.members
+  const state = context.findState(held)
   const open: Watch[] = []
   let isClosed = false
   const watch = {
@@ -42,22 +42,22 @@ function watchAll(board: Board, held: HeldRef, onHint: () => void, call: CallOpt
   }
   return new Promise((resolve, reject) => {
     let failures = 0
-    const armed = (inner: Watch) => {
+    const onActive = (inner: Watch) => {
       if (isClosed) return inner.close()
       open.push(inner)
       resolve(watch)
     }
-    const failed = (error: unknown) => {
+    const onError = (error: unknown) => {
       if (++failures === all.length) reject(error)
     }
     for (const member of all) {
-      const own = tenure?.fenceAt(member) ?? held.fence
-      member.call(call, listening(ownGrant(held, own, held.fenceFloor), onHint, call), armed, failed)
+      const memberFence = state?.fenceAt(member) ?? held.fence
+      member.call(call, subscribe(toMemberRef(held, memberFence, held.fenceFloor), onHint, call), onActive, onError)
     }
   })
 }
 
-const listening =
+const subscribe =
   (ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions) =>
   (store: Store): Promise<Watch> =>
-    store.watch?.(ref, onHint, call) ?? Promise.reject(new StoreError('it cannot notify', 'none'))
+    store.watch?.(ref, onHint, call) ?? Promise.reject(new StoreError('this member does not support watch', 'none'))

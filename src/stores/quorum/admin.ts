@@ -1,0 +1,177 @@
+/** The administrative operations of a quorum: inspect, list, revoke and probe. */
+import { StoreError } from '../../errors.js'
+import type { CallOptions, Finding, Holding, Key, Probe, RevokeOutcome, StoreTraits } from '../../store.js'
+import { errorMessage } from '../../util/error-message.js'
+import type { QuorumContext } from './context.js'
+import type { Member } from './member.js'
+import { type Replies, untilMajority, fanOut } from './fan-out.js'
+import { noMajorityError } from './votes.js'
+
+export function inspect(context: QuorumContext, key: Key, call: CallOptions): Promise<Holding | null> {
+  const inspectMember = (member: Member) => member.request(call, (store) => store.inspect(key, call))
+  const decide = (replies: Replies<Holding | null>) => {
+    if (!replies.isFinal) return undefined
+    requireMajority(replies, (holding) => (holding ? 'held' : 'free'))
+    return mergeHoldings(replies.values, context)
+  }
+  return fanOut(context, context.members.all, context.inspectTimeoutMs, inspectMember, decide, untilMajority)
+}
+
+/** Lists, sorted by name, the keys that are not free on a majority of members. */
+export async function* list(
+  context: QuorumContext,
+  namespace: string,
+  prefix: string,
+  call: CallOptions,
+): AsyncGenerator<Holding> {
+  // Detect an outage with the normal timeout first, because listing has a much longer one.
+  await probeMembers(context)
+  const read = (member: Member) =>
+    member.request(call, async (store) => {
+      const holdings = new Map<string, Holding>()
+      for await (const holding of store.list?.(namespace, prefix, call) ?? []) holdings.set(holding.key, holding)
+      return holdings
+    })
+  const decide = (replies: Replies<ReadonlyMap<string, Holding>>) => {
+    if (!replies.isFinal) return undefined
+    requireMajority(replies, () => 'listed')
+    return replies.values
+  }
+  const lists = await fanOut(context, context.members.all, context.timeoutMs() * LIST_TIMEOUT_FACTOR, read, decide, untilMajority)
+  const names = new Set(lists.flatMap((each) => [...each.keys()]))
+  for (const name of [...names].sort()) {
+    const holding = mergeHoldings(
+      lists.map((each) => each.get(name) ?? null),
+      context,
+    )
+    if (holding) yield holding
+  }
+}
+
+/** Listing gets this many member timeouts, since its duration grows with the number of keys. */
+const LIST_TIMEOUT_FACTOR = 10
+
+/**
+ * Merges the members' views of a key, for display only. Returns `null` if a majority reports it free or no member
+ * reports a lease; a member that did not respond may still have it. The highest fencing token is reported, which can
+ * exceed the lease's own if a member granted late.
+ */
+function mergeHoldings(holdings: readonly (Holding | null)[], { members: { all, majority } }: QuorumContext): Holding | null {
+  const present = holdings.filter((holding) => holding !== null)
+  const free = holdings.length - present.length
+  if (free >= majority || present.length === 0) return null
+  const state = (['revoked', 'kept'] as const).find(
+    (each) => present.filter((one) => one.state === each).length > all.length - majority,
+  )
+  const newest = present.reduce((a, b) => (b.fence > a.fence ? b : a))
+  // The key becomes available when it has expired on enough members to form a majority.
+  const ends = present.map(({ remainingMs }) => remainingMs ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
+  const remainingMs = ends[majority - free - 1]
+  const waiters = present.map((each) => each.waiters ?? []).reduce((a, b) => (b.length > a.length ? b : a))
+  const { remainingMs: _, waiters: __, ...rest } = newest
+  return {
+    ...rest,
+    state: state ?? 'held',
+    ...(remainingMs !== undefined && Number.isFinite(remainingMs) && { remainingMs }),
+    ...(waiters.length > 0 && { waiters }),
+  }
+}
+
+/** Revokes a lease. A majority is enough, because the holder cannot renew without at least one of those members. */
+export function revoke(
+  context: QuorumContext,
+  key: Key,
+  mode: { readonly force: boolean },
+  call: CallOptions,
+): Promise<RevokeOutcome> {
+  const { all } = context.members
+  const revokeMember = (member: Member) =>
+    context.requestTracked(member, call, async (store) => {
+      if (!store.revoke) throw new Error('this member does not support revoke')
+      return store.revoke(key, mode, call)
+    })
+  const decide = (replies: Replies<RevokeOutcome>) => {
+    if (!replies.isFinal) return undefined
+    const kinds = replies.values.map(({ kind }) => kind)
+    const done = kinds.find((kind) => kind !== 'absent')
+    if (kinds.length < replies.majority && done) {
+      // The holder's majority may have depended on one of the members that revoked.
+      const cause = noMajorityError(
+        replies.reports(({ kind }) => kind),
+        replies.majority,
+      )
+      throw new StoreError(
+        'only a minority of members confirmed the revocation, so the holder may or may not have lost the lease; ' +
+        `inspect the key or retry: ${cause.message}`,
+        'unknown',
+        { errors: 'errors' in cause ? cause.errors : [] },
+      )
+    }
+    requireMajority(replies, ({ kind }) => kind)
+    const alsoFreed = replies.values.flatMap((outcome) => outcome.alsoFreed ?? [])
+    return { kind: done ?? ('absent' as const), ...(alsoFreed.length > 0 && { alsoFreed: [...new Set(alsoFreed)] }) }
+  }
+  return fanOut(context, all, context.timeoutMs(), revokeMember, decide, untilMajority)
+}
+
+/**
+ * Probes all members and returns those whose server is known.
+ * @throws StoreError if fewer than a majority respond.
+ */
+function probeMembers(context: QuorumContext) {
+  const { members } = context
+  const decide = (replies: Replies<void>) => {
+    if (!replies.isFinal) return undefined
+    requireMajority(replies, () => 'responded')
+    return members.all.flatMap((member) => (member.server ? [{ member, server: member.server }] : []))
+  }
+  return fanOut(context, members.all, context.timeoutMs(), (member) => members.refresh(member), decide, untilMajority)
+}
+
+export async function probe(context: QuorumContext, traits: StoreTraits): Promise<Probe> {
+  const { members } = context
+  const known = await probeMembers(context)
+  members.assertNoDuplicates()
+  const ids = known.map(({ server }) => server.id).sort()
+  const incarnations = known.map(({ server }) => server.incarnation).sort()
+  const offsets = known.flatMap(({ server }) => (server.aheadMs === null ? [] : [server.aheadMs])).sort((a, b) => a - b)
+  const ahead = offsets[Math.floor((offsets.length - 1) / 2)]
+  const isDurable =
+    known.length === members.all.length && known.every(({ server }) => server.traits.fencing === 'durable')
+  return {
+    id: `quorum(${ids.join(', ')})`,
+    incarnation: incarnations.join(', '),
+    ...(ahead !== undefined && { serverTimeMs: context.environment.clock.now() + ahead }),
+    traits: { ...traits, ...(isDurable && context.isFenced && { fencing: 'durable' }) },
+    findings: [...collectFindings(members), describeTolerance(members)],
+  }
+}
+
+/** Collects the members' diagnostics. An unsafe member is only a warning while a safe majority remains. */
+function collectFindings({ all, majority }: QuorumContext['members']): Finding[] {
+  const unsafe = all.filter(({ server }) => server?.findings.some(({ level }) => level === 'unsafe')).length
+  return all.flatMap(({ location, server, exclusionReason, error }) => {
+    const withLocation = (message: string) => (message.startsWith(location) ? message : `${location}: ${message}`)
+    const reason = error === null ? 'no response' : errorMessage(error)
+    const found: Finding[] = (server?.findings ?? []).map(({ level, message }) => ({
+      level: level === 'unsafe' && unsafe <= all.length - majority ? 'warning' : level,
+      message: withLocation(message),
+    }))
+    if (!server) found.push({ level: 'warning', message: `${withLocation(reason)}; this member has no vote` })
+    if (exclusionReason !== null) found.push({ level: 'warning', message: withLocation(exclusionReason) })
+    return found
+  })
+}
+
+/** Reports how many failures the quorum tolerates, and warns if an even size adds no tolerance. */
+function describeTolerance({ all: { length }, majority }: QuorumContext['members']): Finding {
+  const tolerance = `${length - majority} of ${length} members may fail`
+  if (length % 2 === 1) return { level: 'info', message: tolerance }
+  const remedy =
+    length === 2 ? 'use one server or three' : 'add or remove a member'
+  return { level: 'warning', message: `${tolerance}, the same as with ${length - 1}; ${remedy}` }
+}
+
+function requireMajority<T>(replies: Replies<T>, text: (value: T) => string): void {
+  if (replies.values.length < replies.majority) throw noMajorityError(replies.reports(text), replies.majority)
+}

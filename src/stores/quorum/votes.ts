@@ -1,0 +1,197 @@
+/** Counts the members' votes and decides what they mean. Nothing in this module performs I/O. */
+
+import { StoreError, StoreUnsafeError } from '../../errors.js'
+import type { AcquireOutcome } from '../../store.js'
+import { errorMessage, stripLocation } from '../../util/error-message.js'
+import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+import { type Member, type MemberReport, mayHaveTakenEffect } from './member.js'
+import type { Members } from './members.js'
+
+/** A member's reply to an acquire request, or the error that the request failed with. */
+export type Vote = AcquireOutcome | { readonly kind: 'failed'; readonly error: unknown }
+type VoteEntry = readonly [Member, Vote | null]
+
+/** The votes of one attempt. `null` stands for a pending request. */
+export class Votes {
+  readonly #votes: (Vote | null)[] = []
+  /** The number of members contacted. */
+  requested = 0
+
+  /** Returns `undefined` if the member has not been contacted. */
+  get(member: Member): Vote | null | undefined {
+    return this.#votes[member.index]
+  }
+
+  set(member: Member, vote: Vote | null): void {
+    if (this.#votes[member.index] === undefined) this.requested++
+    this.#votes[member.index] = vote
+  }
+
+  count(kind: Vote['kind'] | null): number {
+    let count = 0
+    for (const vote of this.#votes) if (vote !== undefined && (vote?.kind ?? null) === kind) count++
+    return count
+  }
+
+  /** Counts the pending votes of members that are not known to be unresponsive. */
+  countExpected(all: readonly Member[]): number {
+    return all.filter((member) => !member.isUnresponsive && this.get(member) === null).length
+  }
+
+  /** Returns the members contacted, each with its vote. */
+  entries(all: readonly Member[]): VoteEntry[] {
+    return all.flatMap((member): VoteEntry[] => {
+      const vote = this.get(member)
+      return vote === undefined ? [] : [[member, vote]]
+    })
+  }
+}
+
+/** Converts a grant from an excluded member into a failure, so that it does not count towards the majority. */
+export const discountGrant = (vote: Vote, reason: string): Vote =>
+  vote.kind === 'granted' ? { kind: 'failed', error: new StoreError(reason, 'unknown') } : vote
+
+export interface AttemptState {
+  readonly members: Pick<Members, 'all' | 'majority'>
+  readonly votes: Votes
+  /** The member that breaks ties between concurrent contenders. */
+  readonly arbiter: Member
+  /** The member timeout has passed, so pending votes are no longer awaited. */
+  readonly isTimedOut: boolean
+  /** This attempt won the arbiter in a split vote and continues without the unresponsive members. */
+  readonly isSplit: boolean
+  /** The status of the conflicting lease, if the arbiter refused while a majority granted. */
+  readonly arbiterLease: 'checking' | 'live' | 'stale' | undefined
+}
+
+type Action =
+  | 'wait'
+  | 'request-remaining'
+  /** A majority has granted, but the arbiter's vote is pending. */
+  | 'wait-for-arbiter'
+  | 'commit'
+  /** Retry the members that reported `held`, because the other contenders are about to release them. */
+  | 'retry'
+  /** A majority has granted but the arbiter refused, so the arbiter's lease may be stale. */
+  | 'inspect-arbiter'
+  | 'timeout'
+  | 'lose'
+
+/** Selects an attempt's next action. The attempt ends as soon as no pending vote could change the result. */
+export function nextAction({ members, votes, arbiter, isTimedOut, isSplit, arbiterLease }: AttemptState): Action {
+  const { all, majority } = members
+  const arbiterVote = votes.get(arbiter)
+  const areAllRequested = votes.requested === all.length
+  const [granted, pending] = [votes.count('granted'), votes.count(null)]
+
+  if (arbiterVote?.kind === 'held' && arbiterLease !== 'stale') {
+    const mayWin = areAllRequested && granted + votes.countExpected(all) >= majority && arbiterLease !== 'live'
+    if (!mayWin || isTimedOut) return 'lose'
+    return granted < majority || arbiterLease ? 'wait' : 'inspect-arbiter'
+  }
+
+  const isArbiterPending = arbiterVote === null && !arbiter.isUnresponsive
+  if (!areAllRequested) return isArbiterPending ? 'wait' : 'request-remaining'
+  if (granted >= majority) return isArbiterPending ? 'wait-for-arbiter' : 'commit'
+  if (isTimedOut) return 'timeout'
+  const mayWin = granted + (isSplit ? votes.countExpected(all) : pending) >= majority
+  if (mayWin || isArbiterPending) return 'wait'
+  if (arbiterVote?.kind === 'granted' && votes.count('held') + granted >= majority) return 'retry'
+  // Wait for a majority of replies, or one failed member would cause a held key to be reported as an outage.
+  const replies = votes.requested - pending - votes.count('failed')
+  return pending === 0 || replies >= majority ? 'lose' : 'wait'
+}
+
+/**
+ * Returns the outcome of an attempt that lost: `held` if another owner's grants prevented a majority, or `not-ready`
+ * if members that cannot grant yet, together with those that were not awaited, would have completed one.
+ * @throws StoreError or StoreUnsafeError in every other case, listing each member's response.
+ */
+export function explainDefeat(
+  votes: readonly VoteEntry[],
+  majority: number,
+  arbiter: Member,
+  wasReleased: boolean,
+): AcquireOutcome {
+  const all = votes.map(([, vote]) => vote)
+  const select = <K extends Vote['kind']>(kind: K) =>
+    all.filter((vote): vote is Extract<Vote, { readonly kind: K }> => vote?.kind === kind)
+  const [granted, held, notReady] = [select('granted'), select('held'), select('not-ready')]
+  const arbiterVote = votes.find(([member]) => member === arbiter)?.[1]
+  const ready = granted.length + held.length
+  if (arbiterVote?.kind === 'held' || (held.length > 0 && ready >= majority) || held.length > votes.length - majority) {
+    const { holder, retryAfterMs } = arbiterVote?.kind === 'held' ? arbiterVote : (held[0] as (typeof held)[0])
+    return {
+      kind: 'held',
+      queued: false,
+      ...(holder !== undefined && { holder }),
+      ...(retryAfterMs !== undefined && { retryAfterMs }),
+    }
+  }
+  // These members may be healthy: the attempt stopped waiting once a majority was impossible.
+  const notAwaited = votes.filter(([member, vote]) => vote === null && !member.isUnresponsive).length
+  if (notReady.length > 0 && ready + notReady.length + notAwaited >= majority) {
+    // Retry when just enough members expect to be ready.
+    const delays = notReady.map(({ retryAfterMs }) => retryAfterMs).sort((a, b) => a - b)
+    const missing = Math.min(Math.max(majority - ready, 1), delays.length)
+    const unavailable = votes.filter(([member, vote]) => (vote ? !isReady(vote) : member.isUnresponsive))
+    const details = formatReports(unavailable.map(reportVote))
+    const why = `too few members are ready (${majority} of ${votes.length} are needed): ${details}`
+    return { kind: 'not-ready', why, retryAfterMs: delays[missing - 1] ?? 0 }
+  }
+  // An attempt can lose despite a majority of grants, for example if the fencing token write-back times out.
+  const summary = granted.length >= majority ? 'no majority in time' : undefined
+  throw noMajorityError(votes.map(reportVote), majority, wasReleased ? 'released' : undefined, summary)
+}
+
+const isReady = ({ kind }: Vote): boolean => kind === 'granted' || kind === 'held'
+
+function reportVote([member, vote]: VoteEntry): MemberReport {
+  if (vote === null) return [member, member.isUnresponsive ? 'no response' : 'response still pending']
+  switch (vote.kind) {
+    case 'failed':
+      return [member, vote.error]
+    case 'granted':
+      return [member, 'granted, then released']
+    case 'held':
+      return [member, vote.holder === undefined ? 'held' : `held by ${vote.holder}`]
+    default:
+      return [member, `not ready: ${vote.why}`]
+  }
+}
+
+const formatResult = ({ location }: Member, result: unknown): string => stripLocation(errorMessage(result), location)
+
+/** Lists the members' results, grouping members whose result is the same. */
+function formatReports(reports: readonly MemberReport[]): string {
+  const groups = new Map<string, string[]>()
+  for (const [member, result] of reports) {
+    const text = formatResult(member, result)
+    groups.set(text, [...(groups.get(text) ?? []), member.location])
+  }
+  return [...groups].map(([text, locations]) => `${locations.join(' and ')}: ${text}`).join('; ')
+}
+
+/**
+ * Creates the error for an operation that did not reach a majority, listing each member's result. It is a
+ * `StoreUnsafeError` if the unsafe members alone make a majority impossible.
+ */
+export function noMajorityError(
+  reports: readonly MemberReport[],
+  majority: number,
+  effect?: StoreError['effect'],
+  summary = 'no majority',
+): StoreError | StoreUnsafeError {
+  const errors = reports.map(
+    ([member, result]) =>
+      new Error(`${member.location}: ${formatResult(member, result)}`, result instanceof Error ? { cause: result } : {}),
+  )
+  const message = `${summary} (${majority} of ${reports.length} are needed): ${formatReports(reports)}`
+  const unsafe = reports.map(([, result]) => result).filter((result) => result instanceof StoreUnsafeError)
+  // A release may go to fewer members than a majority.
+  const spare = Math.max(reports.length - majority, 0)
+  if (unsafe.filter(isPermanent).length > spare) return markPermanent(new StoreUnsafeError(message))
+  if (unsafe.length > spare) return new StoreUnsafeError(message)
+  const isIndeterminate = reports.some(([, result]) => result instanceof Error && mayHaveTakenEffect(result))
+  return new StoreError(message, effect ?? (isIndeterminate ? 'unknown' : 'none'), { errors })
+}
