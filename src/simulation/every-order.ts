@@ -214,7 +214,8 @@ class Interleaving {
   #checkGrant(grant: Grant): void {
     this.leases++
     for (const other of this.#grants) {
-      if (!other.isReleased && other.lease.held) this.violation ??= `${grant.who} acquired the key while ${other.who} held it`
+      if (!other.isReleased && other.lease.held)
+        this.violation ??= `${grant.who} acquired the key while ${other.who} held it`
       const isLater = grant.requestedAt >= other.grantedAt
       if (grant.lease.fence === other.lease.fence || (isLater && grant.lease.fence < other.lease.fence))
         this.violation ??= `${grant.who} got fence ${grant.lease.fence} after ${other.who} got ${other.lease.fence}`

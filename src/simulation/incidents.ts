@@ -78,7 +78,10 @@ export function generateIncidents(random: SeededRandom, setting: Setting): Incid
       }
     }
   }
-  return [...incidents, ...breakAssumption(random, setting)].map((incident, index) => ({ ...incident, number: index + 1 }))
+  return [...incidents, ...breakAssumption(random, setting)].map((incident, index) => ({
+    ...incident,
+    number: index + 1,
+  }))
 }
 
 /** FoundationDB's swizzle-clogging: cuts several links one by one and restores them in a different order. */

@@ -80,7 +80,11 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
   const send = (ms: number, message: () => void) => scheduler.at(scheduler.now + ms, message)
 
   /** Sends a request. `onReceive` gets the first reply to arrive, which may be the reply to a duplicate. */
-  function request<T>(call: CallOptions, execute: (store: Store) => Promise<T>, onReceive?: (value: T) => void): Promise<T> {
+  function request<T>(
+    call: CallOptions,
+    execute: (store: Store) => Promise<T>,
+    onReceive?: (value: T) => void,
+  ): Promise<T> {
     const cancellation = cancellationOf(call)
     if (isClosed) return Promise.reject(new StoreError(`the connection to ${server.name} is closed`, 'none'))
     if (cancellation.aborted) return Promise.reject(cancelledError(cancellation))

@@ -1,4 +1,4 @@
-import { type Incident, generateIncidents } from './incidents.js'
+import { generateIncidents, type Incident } from './incidents.js'
 import type { Weather } from './network.js'
 import { SeededRandom } from './random.js'
 import { CLIENTS, HEALS_AT, type Setting, TTL_MS } from './setting.js'

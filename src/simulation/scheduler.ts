@@ -88,7 +88,8 @@ export class Scheduler {
 
   /** Waits for all pending microtasks. This needs an immediate that has not fired yet. */
   #settle(): Promise<void> {
-    if (this.#immediates.length === 0) this.#immediates = Array.from({ length: IMMEDIATE_BATCH }, nextEventLoopTurn).reverse()
+    if (this.#immediates.length === 0)
+      this.#immediates = Array.from({ length: IMMEDIATE_BATCH }, nextEventLoopTurn).reverse()
     return this.#immediates.pop() ?? nextEventLoopTurn()
   }
 }

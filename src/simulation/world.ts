@@ -3,7 +3,7 @@ import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
 import { Client, KEY } from './client.js'
 import { History, type Hold } from './history.js'
-import { type Incident, describeFault, type What } from './incidents.js'
+import { describeFault, type Incident, type What } from './incidents.js'
 import { connect, Link, type Weather } from './network.js'
 import { Resource } from './resource.js'
 import type { Schedule } from './schedule.js'
@@ -70,7 +70,10 @@ class World {
     this.#servers = schedule.servers.map(({ rate, offsetMs }, i) => {
       const name = `server ${i + 1}`
       const environment = this.#root.machine(name, { rate, wallMs: 1e12 + offsetMs })
-      const server = new SimulatedServer(name, environment, { memory: schedule.memory, silenceMs: this.#restartGraceMs })
+      const server = new SimulatedServer(name, environment, {
+        memory: schedule.memory,
+        silenceMs: this.#restartGraceMs,
+      })
       server.onTaken = (owner, force) => this.#onRevoked(server, owner, force)
       server.onUnknownGrant = (owner) => this.#history.grantedUnknown.add(owner)
       return server
@@ -218,7 +221,8 @@ class World {
       if (incident.onHold !== number) continue
       const { what, at } = incident
       // A client fault that is timed by a lease deadline targets the holder of that lease.
-      const targeted = 'client' in what && what.kind !== 'try' ? { ...what, client: this.#clients.indexOf(client) } : what
+      const targeted =
+        'client' in what && what.kind !== 'try' ? { ...what, client: this.#clients.indexOf(client) } : what
       this.#scheduleFault(hold.until + at, { ...incident, what: targeted })
     }
   }
@@ -244,7 +248,9 @@ class World {
   }
 
   #findLeaks(): string[] {
-    const rows = this.#servers.flatMap(({ name, memory }) => (memory.truth(STORE_KEY) ? [`${name} still has the key`] : []))
+    const rows = this.#servers.flatMap(({ name, memory }) =>
+      memory.truth(STORE_KEY) ? [`${name} still has the key`] : [],
+    )
     const timers = this.#clients.flatMap(({ name, environment }) =>
       environment.clock.pendingTimers > 0 ? [`${name} has ${environment.clock.pendingTimers} timers left`] : [],
     )

@@ -4,7 +4,7 @@ import { isLive, terminalWidth } from '../output/live-terminal.js'
 import { say, showStatus } from '../output/output.js'
 import { beginning } from '../output/width.js'
 import { controllingTerminal } from '../process/terminal.js'
-import { counted } from './table.js'
+import { formatCount } from './table.js'
 
 const REFRESH_MS = 250
 /** Without an interactive terminal, a single progress message is printed after this delay. */
@@ -51,11 +51,11 @@ export class Progress {
 
   #text(): string {
     const ms = this.#clock.now() - this.#startedAt
-    const played = `${counted(this.#done)} of ${counted(this.#total)} schedules`
+    const played = `${formatCount(this.#done)} of ${formatCount(this.#total)} schedules`
     if (this.#done === 0) return played
     const leftMs = (ms / this.#done) * (this.#total - this.#done)
     const remaining = formatDuration(Math.ceil(leftMs / 1_000) * 1_000)
-    return `${played}, ${counted((this.#done / ms) * 1_000)} per second, ${remaining} left`
+    return `${played}, ${formatCount((this.#done / ms) * 1_000)} per second, ${remaining} left`
   }
 }
 

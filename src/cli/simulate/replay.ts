@@ -14,7 +14,7 @@ export interface Replay {
 }
 
 /** The period during which a fault affected a client or server. */
-export interface Trouble {
+export interface FaultPeriod {
   readonly who: string
   readonly from: number
   readonly until: number
@@ -23,15 +23,15 @@ export interface Trouble {
 }
 
 /** Returns the client names, including Z, which tests recovery after the other clients have stopped. */
-export const clientsOf = ({ schedule }: Replay): readonly string[] => [
+export const clientNames = ({ schedule }: Replay): readonly string[] => [
   ...schedule.clients.map((_, index) => String.fromCharCode(65 + index)),
   'Z',
 ]
-export const serversOf = ({ schedule }: Replay): readonly string[] =>
+export const serverNames = ({ schedule }: Replay): readonly string[] =>
   schedule.servers.map((_, index) => `server ${index + 1}`)
 
-export function troublesOf({ moments, schedule: { healsAt } }: Replay): readonly Trouble[] {
-  return moments.flatMap(({ at, who, incident }): Trouble[] => {
+export function listFaultPeriods({ moments, schedule: { healsAt } }: Replay): readonly FaultPeriod[] {
+  return moments.flatMap(({ at, who, incident }): FaultPeriod[] => {
     if (!incident) return []
     const { what, number } = incident
     const forMs = 'forMs' in what ? what.forMs : what.kind === 'kill' ? Number.POSITIVE_INFINITY : 0
@@ -44,7 +44,7 @@ export function troublesOf({ moments, schedule: { healsAt } }: Replay): readonly
  * Returns a function that replaces each fencing token in a text with its rank, starting at 1. Tokens have sixteen
  * digits, but only their order matters to a reader.
  */
-export function fencesInOrder({ holds, writes }: Pick<Replay, 'holds' | 'writes'>): (text: string) => string {
+export function createFenceRenumberer({ holds, writes }: Pick<Replay, 'holds' | 'writes'>): (text: string) => string {
   const fences = [...new Set([...holds, ...writes].map(({ fence }) => fence))].sort((a, b) => (a < b ? -1 : 1))
   const ranks = new Map(fences.map((fence, index) => [String(fence), String(index + 1)]))
   return (text) => text.replace(/\d{8,}/g, (digits) => ranks.get(digits) ?? digits)

@@ -1,32 +1,33 @@
 /** `holdfast simulate --scenario NAME` runs one Redlock safety experiment. */
-import { has, optionOf, type Parsed } from '../parser/args.js'
+
 import { EXIT, usageError } from '../exit.js'
-import { wrap } from '../parser/help.js'
-import { nearest } from '../parser/nearest.js'
 import { print, printable } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
-import { type Simulator, withSimulators } from '../simulators.js'
-import { timeline } from './timeline.js'
+import { has, optionOf, type Parsed } from '../parser/args.js'
+import { wrap } from '../parser/help.js'
+import { nearest } from '../parser/nearest.js'
+import { formatTimeline } from './timeline.js'
+import { type Simulator, withSimulators } from './workers.js'
 
 /** Timelines of up to this many lines are printed without `--timeline`. */
 const MAX_DEFAULT_LINES = 25
 const WIDTH = 100
 
-export const scenario = (parsed: Parsed): Promise<number> =>
+export const runScenario = (parsed: Parsed): Promise<number> =>
   withSimulators(1, (simulator) => {
     const name = optionOf(parsed, 'scenario') ?? ''
     return name === 'list' ? list(simulator, has(parsed, 'json')) : run(name, simulator, parsed)
   })
 
 async function list(simulator: Simulator, json: boolean): Promise<number> {
-  const scenarios = await simulator.ask('listScenarios')
+  const scenarios = await simulator.run('listScenarios')
   const facts = scenarios.flatMap(({ name, claim }) => [name, ...wrapIndented(claim, 2), ''])
   await print(json ? `${JSON.stringify(scenarios, null, 2)}\n` : facts.map((line) => `${line}\n`).join(''))
   return EXIT.ok
 }
 
 async function run(name: string, simulator: Simulator, parsed: Parsed): Promise<number> {
-  const result = await simulator.ask('scenario', name)
+  const result = await simulator.run('scenario', name)
   if (!result) throw await unknownScenarioError(name, simulator)
   const { claim, experiment, expected, outcome, moments } = result
   const asExpected = outcome === expected
@@ -40,7 +41,7 @@ async function run(name: string, simulator: Simulator, parsed: Parsed): Promise<
     ['Outcome', outcome],
     ['Expected', asExpected ? 'this outcome' : `another outcome: ${expected}`],
   ]
-  const lines = timeline(moments, terminalSize()?.columns ?? null)
+  const lines = formatTimeline(moments, terminalSize()?.columns ?? null)
   const isShown = moments.length > 0 && (has(parsed, 'timeline') || lines.length <= MAX_DEFAULT_LINES)
   const hint = moments.length > 0 && !isShown ? ['', `Add --timeline to see all ${lines.length} lines.`] : []
   const text = facts.flatMap(([head = '', what = '']) => {
@@ -57,7 +58,7 @@ const wrapIndented = (text: string, indent: number): string[] =>
   )
 
 async function unknownScenarioError(name: string, simulator: Simulator): Promise<Error> {
-  const names = (await simulator.ask('listScenarios')).map((claim) => claim.name)
+  const names = (await simulator.run('listScenarios')).map((claim) => claim.name)
   const near = nearest(name, names)
   const hint = near ? `did you mean ${near}?` : 'see holdfast simulate --scenario list'
   return usageError(`unknown scenario ${JSON.stringify(name)}; ${hint}`)

@@ -12,14 +12,14 @@ export interface Row {
 }
 
 /** The first violation of a check, after its schedule was shrunk. */
-export interface Found extends Violation {
+export interface ReportedViolation extends Violation {
   readonly seed: number
   /** The command that reproduces the violation. */
   readonly again: string
 }
 
 /** Formats a number with thousands separators, such as `12,345`. */
-export const counted = (value: number): string => Math.round(value).toLocaleString('en-US')
+export const formatCount = (value: number): string => Math.round(value).toLocaleString('en-US')
 const hexadecimal = (fingerprint: number): string => fingerprint.toString(16).padStart(8, '0')
 const perSecond = ({ tally, ms }: Row): number => (tally.schedules / Math.max(ms, 1)) * 1_000
 
@@ -38,16 +38,16 @@ interface ResultColumn extends Column {
 const COLUMNS: readonly ResultColumn[] = [
   { head: 'MEMBERS', of: ({ setting }) => String(setting.members) },
   { head: 'MEMORY', of: ({ setting }) => setting.memory },
-  { head: 'SCHEDULES', of: ({ tally }) => counted(tally.schedules) },
-  { head: 'LEASES', of: ({ tally }) => counted(tally.leases), leaveOut: 3 },
-  { head: 'LATE WRITES REFUSED', of: ({ tally }) => counted(tally.refused), leaveOut: 4 },
-  { head: 'VIOLATIONS', of: ({ tally }) => counted(tally.failures.length) },
-  { head: 'PER SECOND', of: (row) => counted(perSecond(row)), leaveOut: 1 },
+  { head: 'SCHEDULES', of: ({ tally }) => formatCount(tally.schedules) },
+  { head: 'LEASES', of: ({ tally }) => formatCount(tally.leases), leaveOut: 3 },
+  { head: 'LATE WRITES REFUSED', of: ({ tally }) => formatCount(tally.refused), leaveOut: 4 },
+  { head: 'VIOLATIONS', of: ({ tally }) => formatCount(tally.failures.length) },
+  { head: 'PER SECOND', of: (row) => formatCount(perSecond(row)), leaveOut: 1 },
   { head: 'FINGERPRINT', of: ({ tally }) => hexadecimal(tally.fingerprint), leaveOut: 2 },
 ]
-const OVERLAPS: ResultColumn = { head: 'OVERLAPS', of: ({ tally }) => counted(tally.overlaps) }
+const OVERLAPS: ResultColumn = { head: 'OVERLAPS', of: ({ tally }) => formatCount(tally.overlaps) }
 
-export function tableOf(rows: readonly Row[], found: readonly Found[]): string {
+export function formatTable(rows: readonly Row[], found: readonly ReportedViolation[]): string {
   const breaks = rows[0]?.setting.breaks
   const columns = breaks ? COLUMNS.toSpliced(5, 0, OVERLAPS) : COLUMNS
   const cells = columns.map(({ head, of }) => {
@@ -60,8 +60,8 @@ export function tableOf(rows: readonly Row[], found: readonly Found[]): string {
   return `${table(columns, lines, terminalSize()?.columns ?? null)}\n${summarize(rows, found)}\n`
 }
 
-function summarize(rows: readonly Row[], found: readonly Found[]): string {
-  const total = (of: (row: Row) => number) => counted(rows.reduce((sum, row) => sum + of(row), 0))
+function summarize(rows: readonly Row[], found: readonly ReportedViolation[]): string {
+  const total = (of: (row: Row) => number) => formatCount(rows.reduce((sum, row) => sum + of(row), 0))
   const schedules = total(({ tally }) => tally.schedules)
   const breaks = rows[0]?.setting.breaks
   const overlap = breaks === 'pause' ? 'A client wrote during another lease' : 'Leases overlapped'

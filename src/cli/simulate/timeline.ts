@@ -1,8 +1,9 @@
 /** Formats simulation events as a text timeline. */
 import type { Moment } from '../../simulation/index.js'
-import { wrap } from '../parser/help.js'
 import { printable } from '../output/output.js'
 import { padded } from '../output/width.js'
+import { wrap } from '../parser/help.js'
+import { clientNames, listFaultPeriods, type Replay, serverNames } from './replay.js'
 
 /** A timeline row. Consecutive repetitions of an action by the same actor share a row. */
 interface TimelineRow extends Moment {
@@ -13,7 +14,7 @@ interface TimelineRow extends Moment {
 }
 
 /** The columns that show one state symbol per client and server. */
-export interface Lanes {
+interface Lanes {
   readonly head: string
   readonly at: (ms: number) => string
 }
@@ -23,7 +24,7 @@ const NO_LANES: Lanes = { head: '', at: () => '' }
 const MIN_TEXT_WIDTH = 24
 
 /** Returns the lines of the timeline, wrapped to `width` unless it is `null`. */
-export function timeline(moments: readonly Moment[], width: number | null, lanes: Lanes = NO_LANES): string[] {
+export function formatTimeline(moments: readonly Moment[], width: number | null, lanes: Lanes = NO_LANES): string[] {
   const lines = joinSimultaneous(foldRepeats(moments).map((line) => ({ ...line, what: formatRow(line) })))
   const shown = lines.map(({ at }) => at.toFixed(1))
   const time = Math.max(2, ...shown.map(({ length }) => length))
@@ -88,4 +89,23 @@ function splitResult(text: string): readonly [what: string, result: string | und
 function formatRow({ what, results, times, until }: TimelineRow): string {
   const suffix = results.size > 0 ? `: ${[...results].join(', ')}` : ''
   return printable(`${what}${suffix}${times > 1 ? ` (${times} times until ${until.toFixed(1)})` : ''}`)
+}
+
+export const LEGEND = '┃ holds the key, │ running, ╏ ╎ the same while paused or hung, · down or killed.'
+
+/** Draws the timeline columns that show the state of each client and server. */
+export function createLanes(replay: Replay): Lanes {
+  const faults = listFaultPeriods(replay)
+  const [clients, servers] = [clientNames(replay), serverNames(replay)]
+  const symbolFor = (who: string, ms: number): string => {
+    const now = faults.filter((each) => each.who === who && each.from <= ms && ms < each.until)
+    const is = (...kinds: string[]) => now.some(({ what }) => kinds.includes(what.kind))
+    if (is('kill', 'crash')) return '·'
+    const isStopped = is('pause', 'sleep', 'hang')
+    const isHolder = replay.holds.some((hold) => hold.who === who && hold.from <= ms && ms < hold.until)
+    return isHolder ? (isStopped ? '╏' : '┃') : isStopped ? '╎' : '│'
+  }
+  const row = (symbol: (who: string) => string) =>
+    [clients, servers].map((group) => group.map(symbol).join(' ')).join('   ')
+  return { head: row((who) => who.replace('server ', '')), at: (ms) => row((who) => symbolFor(who, ms)) }
 }

@@ -46,17 +46,14 @@ export const SIMULATE: CommandSpec = {
   ],
   notes: [
     'The production lease code runs against simulated servers, networks and clocks. No real store is contacted, ' +
-    'and the same seed always produces the same result.',
+      'and the same seed always produces the same result.',
     'Each violation is printed with a command that reproduces it with a minimal set of faults.',
   ],
   examples: [
     ['holdfast simulate', 'run 1,000 schedules per configuration on all cores'],
     ['holdfast simulate --seed 7', 'print the timeline of one schedule'],
     ['holdfast simulate --seed 7 --svg seven.svg', 'also save the timeline as an image'],
-    [
-      'holdfast simulate --break pause',
-      'pause holders past their TTL and check that fencing rejects late writes',
-    ],
+    ['holdfast simulate --break pause', 'pause holders past their TTL and check that fencing rejects late writes'],
     ['holdfast simulate --scenario list', 'list the Redlock safety experiments'],
   ],
 }

@@ -1,6 +1,6 @@
 import { clockJump, clockJumpAllHeld, clockJumpMonotonic, clockJumpNoticed } from './clocks.js'
 import { clockDrift } from './drift.js'
-import { noAutomaticRelease } from './endings.js'
+import { noAutomaticRelease } from './expiry.js'
 import { fencesWithoutConsensus } from './fences.js'
 import { orderOfUse } from './order.js'
 import { pauseAfterCheck, pauseBeforeCheck, slowReplies } from './pauses.js'

@@ -1,8 +1,8 @@
 /** Scenarios about server restarts. */
 import type { ServerOptions } from '../server.js'
+import { Harness, TTL_MS } from './harness.js'
+import { measureOverlap } from './overlap.js'
 import type { Finding, Scenario, Tampering } from './scenario.js'
-import { Stage, TTL_MS } from './stage.js'
-import { twoAtOnce } from './two-at-once.js'
 
 interface Restart extends Partial<ServerOptions> {
   readonly jumpMs?: number
@@ -10,21 +10,21 @@ interface Restart extends Partial<ServerOptions> {
 
 /** A holds the key on servers 1 to 3 of 5. Server 3 restarts, and B tries servers 3 to 5. */
 async function restart({ jumpMs = 0, ...options }: Restart, tampering?: Tampering): Promise<Finding> {
-  const stage = new Stage(tampering)
-  const servers = stage.servers(5, { memory: 'lost', ...options })
-  const [a, b] = [stage.process('A', servers), stage.process('B', servers)]
-  await b.looks()
-  a.reaches(1, 2, 3)
-  b.reaches(3, 4, 5)
-  const lease = await a.gets()
+  const harness = new Harness(tampering)
+  const servers = harness.servers(5, { memory: 'lost', ...options })
+  const [a, b] = [harness.process('A', servers), harness.process('B', servers)]
+  await b.probe()
+  a.connectOnly(1, 2, 3)
+  b.connectOnly(3, 4, 5)
+  const lease = await a.acquire()
   servers[2]?.crash()
   servers[2]?.restart()
-  stage.tell('server 3', 'restarts')
+  harness.log('server 3', 'restarts')
   if (jumpMs > 0) {
     servers[2]?.environment.clock.jump(jumpMs)
-    stage.tell('server 3', `clock jumps ${jumpMs} ms forward`)
+    harness.log('server 3', `clock jumps ${jumpMs} ms forward`)
   }
-  return { outcome: await twoAtOnce(stage, a, lease, b), moments: stage.moments }
+  return { outcome: await measureOverlap(harness, a, lease, b), moments: harness.moments }
 }
 
 export const restartAtOnce: Scenario = {

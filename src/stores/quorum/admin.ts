@@ -3,8 +3,8 @@ import { StoreError } from '../../errors.js'
 import type { CallOptions, Finding, Holding, Key, Probe, RevokeOutcome, StoreTraits } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import type { QuorumContext } from './context.js'
+import { fanOut, type Replies, untilMajority } from './fan-out.js'
 import type { Member } from './member.js'
-import { type Replies, untilMajority, fanOut } from './fan-out.js'
 import { noMajorityError } from './votes.js'
 
 export function inspect(context: QuorumContext, key: Key, call: CallOptions): Promise<Holding | null> {
@@ -37,7 +37,14 @@ export async function* list(
     requireMajority(replies, () => 'listed')
     return replies.values
   }
-  const lists = await fanOut(context, context.members.all, context.timeoutMs() * LIST_TIMEOUT_FACTOR, read, decide, untilMajority)
+  const lists = await fanOut(
+    context,
+    context.members.all,
+    context.timeoutMs() * LIST_TIMEOUT_FACTOR,
+    read,
+    decide,
+    untilMajority,
+  )
   const names = new Set(lists.flatMap((each) => [...each.keys()]))
   for (const name of [...names].sort()) {
     const holding = mergeHoldings(
@@ -56,7 +63,10 @@ const LIST_TIMEOUT_FACTOR = 10
  * reports a lease; a member that did not respond may still have it. The highest fencing token is reported, which can
  * exceed the lease's own if a member granted late.
  */
-function mergeHoldings(holdings: readonly (Holding | null)[], { members: { all, majority } }: QuorumContext): Holding | null {
+function mergeHoldings(
+  holdings: readonly (Holding | null)[],
+  { members: { all, majority } }: QuorumContext,
+): Holding | null {
   const present = holdings.filter((holding) => holding !== null)
   const free = holdings.length - present.length
   if (free >= majority || present.length === 0) return null
@@ -102,7 +112,7 @@ export function revoke(
       )
       throw new StoreError(
         'only a minority of members confirmed the revocation, so the holder may or may not have lost the lease; ' +
-        `inspect the key or retry: ${cause.message}`,
+          `inspect the key or retry: ${cause.message}`,
         'unknown',
         { errors: 'errors' in cause ? cause.errors : [] },
       )
@@ -167,8 +177,7 @@ function collectFindings({ all, majority }: QuorumContext['members']): Finding[]
 function describeTolerance({ all: { length }, majority }: QuorumContext['members']): Finding {
   const tolerance = `${length - majority} of ${length} members may fail`
   if (length % 2 === 1) return { level: 'info', message: tolerance }
-  const remedy =
-    length === 2 ? 'use one server or three' : 'add or remove a member'
+  const remedy = length === 2 ? 'use one server or three' : 'add or remove a member'
   return { level: 'warning', message: `${tolerance}, the same as with ${length - 1}; ${remedy}` }
 }
 

@@ -41,7 +41,9 @@ export class Replies<T> {
 const STRAGGLER_GRACE = { ms: 50, times: 2 }
 
 /** Options for a request that needs a majority of replies but benefits from having all of them. */
-export const untilMajority = { isEnough: ({ values, majority }: Replies<unknown>): boolean => values.length >= majority }
+export const untilMajority = {
+  isEnough: ({ values, majority }: Replies<unknown>): boolean => values.length >= majority,
+}
 
 /**
  * Sends a request to several members in parallel. `decide` is called after each reply and returns the result, or

@@ -96,4 +96,5 @@ export class Member {
 }
 
 /** Returns whether a request that failed with `error` may still have changed the server's state. */
-export const mayHaveTakenEffect = (error: unknown): boolean => !(error instanceof StoreError) || error.effect === 'unknown'
+export const mayHaveTakenEffect = (error: unknown): boolean =>
+  !(error instanceof StoreError) || error.effect === 'unknown'

@@ -2,8 +2,8 @@ import { StoreUnsafeError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
 import { markPermanent } from '../../util/permanent-error.js'
+import { fanOut, untilMajority } from './fan-out.js'
 import { Member } from './member.js'
-import { untilMajority, fanOut } from './fan-out.js'
 
 /** How often the members' identities and clocks are checked while the store is in use. */
 const PROBE_INTERVAL_MS = 10_000
@@ -54,10 +54,12 @@ export class Members {
     if (this.#isInitialized || !probes) return null
     const context = { environment: this.#environment, members: this }
     const known = (member: Member) => probes.get(member) ?? Promise.resolve()
-    return fanOut(context, this.all, timeoutMs, known, ({ isFinal }) => isFinal || undefined, untilMajority).then(() => {
-      this.#isInitialized = true
-      this.assertNoDuplicates()
-    })
+    return fanOut(context, this.all, timeoutMs, known, ({ isFinal }) => isFinal || undefined, untilMajority).then(
+      () => {
+        this.#isInitialized = true
+        this.assertNoDuplicates()
+      },
+    )
   }
 
   /** The error that every operation fails with while two members are the same server. */
@@ -123,8 +125,11 @@ export class Members {
       if (id === undefined) continue
       const duplicate = known.get(id)
       if (duplicate) {
-        const problem = duplicate.location === member.location ? `${member.location} is listed twice` : `${duplicate.location} and ${member.location} are the same server`
-        this.#duplicateMessage = `${problem}, so its vote would count twice; use a separate server for each quorum member`
+        const problem =
+          duplicate.location === member.location
+            ? `${member.location} is listed twice`
+            : `${duplicate.location} and ${member.location} are the same server`
+        this.#duplicateMessage = `${problem}, so its vote would count twice; use a separate server for each member`
       }
       known.set(id, member)
     }
@@ -143,7 +148,9 @@ export class Members {
       const skewMs = (member.server?.aheadMs ?? median) - median
       const isSkewed = sorted.length > 2 && Math.abs(skewMs) > MAX_SKEW_MS
       const skew = `${Math.abs(skewMs / 1000).toFixed(1)} s ${skewMs > 0 ? 'ahead of' : 'behind'}`
-      member.exclusionReason = isSkewed ? `its clock is ${skew} the other members, so it has no vote; synchronize its clock` : null
+      member.exclusionReason = isSkewed
+        ? `its clock is ${skew} the other members, so it has no vote; synchronize its clock`
+        : null
     }
     const trusted = this.all.filter(({ exclusionReason }) => exclusionReason === null)
     const ahead = trusted.flatMap(({ server }) => (server?.aheadMs == null ? [] : [server.aheadMs]))

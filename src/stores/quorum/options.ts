@@ -54,7 +54,7 @@ export function validateOptions(members: readonly Store[], options: QuorumOption
     if (fencing !== 'none' && !(member.traits.fenceFloor && member.traits.fencing !== 'none')) {
       throw new TypeError(
         `${subject} cannot raise its fencing token to a given value, so the quorum's tokens could decrease; ` +
-        "replace the member or set fencing: 'none'",
+          "replace the member or set fencing: 'none'",
       )
     }
   }
@@ -70,7 +70,9 @@ function validateMembers(members: readonly Store[], allowFewer: boolean): void {
   if (members.length < min || members.length > MAX_MEMBERS) {
     throw new TypeError(
       `a quorum must have ${min} to ${MAX_MEMBERS} members, but got ${members.length}` +
-        (members.length > 0 && members.length < 3 ? '; fewer than 3 tolerate no failure (set allowFewer to accept this)' : ''),
+        (members.length > 0 && members.length < 3
+          ? '; fewer than 3 tolerate no failure (set allowFewer to accept this)'
+          : ''),
     )
   }
 }

@@ -1,8 +1,8 @@
 import type { ClaimRef, ReleaseOptions, ReleaseOutcome } from '../../store.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import type { QuorumContext } from './context.js'
+import { fanOut, type Replies } from './fan-out.js'
 import type { Member } from './member.js'
-import { type Replies, fanOut } from './fan-out.js'
 import { noMajorityError } from './votes.js'
 
 /**
@@ -17,7 +17,8 @@ export function release(context: QuorumContext, ref: ClaimRef, call: ReleaseOpti
   const targets = state ? all.filter((member) => state.mayHaveClaimAt(member)) : all
   const keeps = (call.keepMs ?? 0) > 0
   const { key, owner } = ref
-  const releaseMember = (member: Member) => context.requestTracked(member, call, (store) => store.release({ key, owner }, call))
+  const releaseMember = (member: Member) =>
+    context.requestTracked(member, call, (store) => store.release({ key, owner }, call))
   const arbiter = context.members.arbiterFor(key)
   // Allow two member timeouts, as a renewal does. Without local state the TTL is unknown, so use the default.
   const timeoutMs = state ? 2 * context.timeoutMs(state.claim.ttlMs) : context.timeoutMs()

@@ -1,9 +1,9 @@
 import { StoreError } from '../../errors.js'
 import type { CallOptions, HeldRef, LossReason, RenewOutcome } from '../../store.js'
 import { CallContext } from '../../util/cancellation.js'
-import { type QuorumContext, toMemberRef, QuorumLeaseState } from './context.js'
+import { type QuorumContext, QuorumLeaseState, toMemberRef } from './context.js'
+import { fanOut, type Replies } from './fan-out.js'
 import type { Member } from './member.js'
-import { type Replies, fanOut } from './fan-out.js'
 import { noMajorityError } from './votes.js'
 
 /** If members report different reasons for a loss, the first one in this list is used. */
@@ -64,7 +64,9 @@ function decide(replies: Replies<RenewOutcome>, all: readonly Member[]): RenewOu
   }
   if (!replies.isFinal) return undefined
   const reports = new Map(replies.reports(({ kind }) => kind))
-  const known = all.map((member) => [member, reports.has(member) ? reports.get(member) : 'does not have the lease'] as const)
+  const known = all.map(
+    (member) => [member, reports.has(member) ? reports.get(member) : 'does not have the lease'] as const,
+  )
   throw noMajorityError(known, majority, 'unknown')
 }
 
@@ -87,7 +89,12 @@ function repair(context: QuorumContext, state: QuorumLeaseState, held: HeldRef):
   }
 }
 
-async function repairMember(context: QuorumContext, state: QuorumLeaseState, held: HeldRef, member: Member): Promise<void> {
+async function repairMember(
+  context: QuorumContext,
+  state: QuorumLeaseState,
+  held: HeldRef,
+  member: Member,
+): Promise<void> {
   if (!member.server) await context.members.admit(member)
   const { ttlMs, lockDelayMs, fence: fenceFloor, life = state.claim.life } = held
   const claim = { ...state.claim, ttlMs, lockDelayMs, minHoldMs: 0, fenceFloor, queue: false, life }
@@ -130,7 +137,11 @@ async function recoverState(context: QuorumContext, held: HeldRef, call: CallOpt
     }
     const failed = replies.members.length - replies.values.length
     if (known < replies.majority && known + failed >= replies.majority)
-      throw noMajorityError(replies.reports((holding) => (holding ? 'held' : 'free')), replies.majority, 'none')
+      throw noMajorityError(
+        replies.reports((holding) => (holding ? 'held' : 'free')),
+        replies.majority,
+        'none',
+      )
     return true
   })
   state.fence = fence

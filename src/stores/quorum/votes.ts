@@ -184,7 +184,10 @@ export function noMajorityError(
 ): StoreError | StoreUnsafeError {
   const errors = reports.map(
     ([member, result]) =>
-      new Error(`${member.location}: ${formatResult(member, result)}`, result instanceof Error ? { cause: result } : {}),
+      new Error(
+        `${member.location}: ${formatResult(member, result)}`,
+        result instanceof Error ? { cause: result } : {},
+      ),
   )
   const message = `${summary} (${majority} of ${reports.length} are needed): ${formatReports(reports)}`
   const unsafe = reports.map(([, result]) => result).filter((result) => result instanceof StoreUnsafeError)

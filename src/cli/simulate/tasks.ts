@@ -13,28 +13,28 @@ import {
   type Tally,
   unexpected,
 } from '../../simulation/index.js'
-import { type Culprits, culpritsIn, only } from './culprits.js'
+import { applyFaultFilter, type FaultFilter, listFaults } from './fault-filter.js'
 import type { Replay } from './replay.js'
 
-export type Work = typeof WORK
+export type Tasks = typeof TASKS
 export interface Request {
-  readonly name: keyof Work
+  readonly name: keyof Tasks
   readonly args: readonly unknown[]
 }
 
 /** The description of a scenario. */
 export type ScenarioInfo = Omit<Scenario, 'run'>
 
-export const WORK = {
+export const TASKS = {
   campaign: (setting: Setting, first: number, count: number): Promise<Tally> => campaign(setting, first, count),
 
   /** Returns a minimal set of faults with which the check still fails. */
-  shrink: async (setting: Setting, seed: number, name: CheckName): Promise<Culprits> =>
-    culpritsIn(await shrink(scheduleOf(seed, setting), name)),
+  shrink: async (setting: Setting, seed: number, name: CheckName): Promise<FaultFilter> =>
+    listFaults(await shrink(scheduleOf(seed, setting), name)),
 
-  replay: async (setting: Setting, seed: number, culprits: Culprits | null): Promise<Replay> => {
+  replay: async (setting: Setting, seed: number, filter: FaultFilter | null): Promise<Replay> => {
     const whole = scheduleOf(seed, setting)
-    const outcome = await play(culprits ? only(whole, culprits) : whole, true)
+    const outcome = await play(filter ? applyFaultFilter(whole, filter) : whole, true)
     const { schedule, history } = outcome
     const { moments, holds, writes } = history
     const violations = unexpected(outcome)
@@ -51,4 +51,9 @@ export const WORK = {
   },
 }
 
-const describeScenario = ({ name, claim, experiment, expected }: Scenario): ScenarioInfo => ({ name, claim, experiment, expected })
+const describeScenario = ({ name, claim, experiment, expected }: Scenario): ScenarioInfo => ({
+  name,
+  claim,
+  experiment,
+  expected,
+})

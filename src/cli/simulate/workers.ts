@@ -1,15 +1,13 @@
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
-import type { Work } from './simulate/work.js'
-
-/** The worker's entry point. */
-const MAIN = new URL('./simulate-main.js', import.meta.url)
+import { SIMULATOR_PROGRAM } from '../programs.js'
+import type { Tasks } from './tasks.js'
 
 /** A worker thread that runs simulations. It handles one request at a time. */
 export class Simulator {
-  readonly #worker = new Worker(MAIN)
+  readonly #worker = new Worker(SIMULATOR_PROGRAM)
 
-  async ask<Name extends keyof Work>(name: Name, ...args: Parameters<Work[Name]>): Promise<Result<Name>> {
+  async run<Name extends keyof Tasks>(name: Name, ...args: Parameters<Tasks[Name]>): Promise<Result<Name>> {
     this.#worker.postMessage({ name, args })
     // `once` rejects if the worker emits an error.
     const [result] = await once(this.#worker, 'message')
@@ -21,7 +19,7 @@ export class Simulator {
   }
 }
 
-type Result<Name extends keyof Work> = Awaited<ReturnType<Work[Name]>>
+type Result<Name extends keyof Tasks> = Awaited<ReturnType<Tasks[Name]>>
 
 /** Starts `count` workers, runs `work`, and terminates the workers even if it fails. */
 export async function withSimulators<T>(

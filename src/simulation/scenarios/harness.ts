@@ -21,7 +21,7 @@ const RESTART_GRACE_MS = TTL_MS * 1.01 + 50
 const KEY = 'the key'
 const NETWORK: Weather = { delayMs: [1, 1], loss: 0, duplicates: 0 }
 
-export class Stage {
+export class Harness {
   readonly moments: Moment[] = []
   readonly tampering: Tampering
   readonly #root = virtualEnvironment('the debate')
@@ -49,16 +49,16 @@ export class Stage {
     return this.#root.scheduler.now
   }
 
-  tell(who: string, what: string): void {
+  log(who: string, what: string): void {
     this.moments.push({ at: this.now, who, what })
   }
 
-  pass(ms: number): Promise<void> {
+  advance(ms: number): Promise<void> {
     return this.#root.advance(ms)
   }
 
   /** Advances simulated time until `work` settles. */
-  until<T>(work: Promise<T>): Promise<T> {
+  runUntil<T>(work: Promise<T>): Promise<T> {
     return this.#root.runUntil(work)
   }
 }
@@ -67,24 +67,24 @@ export class Process {
   readonly name: string
   readonly environment: VirtualEnvironment
   readonly leases: Leases
-  readonly #stage: Stage
+  readonly #harness: Harness
   readonly #links: readonly Link[]
   /** The reason for the most recent lease loss. */
   loss: string | null = null
   #lastLogged: string | null = null
 
   constructor(
-    stage: Stage,
+    harness: Harness,
     name: string,
     environment: VirtualEnvironment,
     servers: readonly SimulatedServer[],
     options: LeasesOptions,
   ) {
-    this.#stage = stage
+    this.#harness = harness
     this.name = name
     this.environment = environment
     this.#links = servers.map((_, i) => new Link(environment.random.fork(`way to ${i}`), NETWORK))
-    const { member = (store) => store, leases } = stage.tampering
+    const { member = (store) => store, leases } = harness.tampering
     const stores = servers.map((server, i) => member(connect(server, environment, this.#links[i] as Link)))
     const [only] = stores
     const store = only && stores.length === 1 ? only : quorumStore(stores, { allowLocalMembers: true, environment })
@@ -93,24 +93,24 @@ export class Process {
   }
 
   /** Cuts the links to all servers except those with the given numbers. */
-  reaches(...numbers: number[]): void {
+  connectOnly(...numbers: number[]): void {
     for (const [i, link] of this.#links.entries()) link.requestsCut = link.repliesCut = !numbers.includes(i + 1)
-    this.#stage.tell(this.name, numbers.length > 0 ? `reaches only servers ${numbers.join(', ')}` : 'is cut off')
+    this.#harness.log(this.name, numbers.length > 0 ? `reaches only servers ${numbers.join(', ')}` : 'is cut off')
   }
 
   /** Sets the delay of all future messages, including replies to requests that are already in flight. */
-  slow(ms: number): void {
+  setDelay(ms: number): void {
     for (const link of this.#links) link.weather = { ...NETWORK, delayMs: [ms, ms] }
-    this.#stage.tell(this.name, `messages take ${ms} ms from now on`)
+    this.#harness.log(this.name, `messages take ${ms} ms from now on`)
   }
 
   /** Makes the store probe the members' identities and clocks, as it does on first use and every ten seconds. */
-  async looks(): Promise<void> {
-    await this.#stage.until(this.leases.inspect(KEY))
+  async probe(): Promise<void> {
+    await this.#harness.runUntil(this.leases.inspect(KEY))
   }
 
   /** Waits up to `waitMs` for the key. Resolves to `null` if it is held or the store is unavailable. */
-  asks(waitMs = 0, options: AcquireOptions = {}): Promise<Lease | null> {
+  tryAcquire(waitMs = 0, options: AcquireOptions = {}): Promise<Lease | null> {
     return this.leases.acquire(KEY, { ...options, waitMs }).catch((error) => {
       if (error instanceof LeaseError) return null
       throw error
@@ -118,25 +118,25 @@ export class Process {
   }
 
   /** Acquires the key, advancing simulated time as needed. Throws if that fails. */
-  async gets(waitMs = 0, options: AcquireOptions = {}): Promise<Lease> {
-    const lease = await this.#stage.until(this.asks(waitMs, options))
+  async acquire(waitMs = 0, options: AcquireOptions = {}): Promise<Lease> {
+    const lease = await this.#harness.runUntil(this.tryAcquire(waitMs, options))
     if (!lease) throw new Error(`scenario setup failed: ${this.name} could not acquire the key`)
     return lease
   }
 
   /** Pauses the process immediately, and resolves when it resumes. */
-  async paused(ms: number): Promise<void> {
-    this.#stage.tell(this.name, `is paused for ${ms} ms`)
+  async pause(ms: number): Promise<void> {
+    this.#harness.log(this.name, `is paused for ${ms} ms`)
     this.environment.clock.pause(ms)
     await sleep(this.environment.clock, 0)
-    this.#stage.tell(this.name, 'resumes')
+    this.#harness.log(this.name, 'resumes')
   }
 
   #onEvent(event: LeaseEvent): void {
     if (event.type === 'lost') this.loss = event.reason
     const text = describeEvent(event)
     // Log a waiter's repeated failed attempts only once.
-    if (text && text !== this.#lastLogged) this.#stage.tell(this.name, text)
+    if (text && text !== this.#lastLogged) this.#harness.log(this.name, text)
     this.#lastLogged = text ?? this.#lastLogged
   }
 }

@@ -1,10 +1,10 @@
 /** Parses and validates the options of `holdfast simulate`. */
 import { availableParallelism } from 'node:os'
 import { ASSUMPTIONS, type Setting } from '../../simulation/setting.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
 import { usageError } from '../exit.js'
+import { has, optionOf, type Parsed } from '../parser/args.js'
 import { MEMORIES } from '../specs/simulate.js'
-import { type Culprits, textOfCulprits } from './culprits.js'
+import { type FaultFilter, formatFaultFilter } from './fault-filter.js'
 
 const DEFAULT_SEEDS = 1_000
 const DEFAULT_MEMBERS = 3
@@ -19,14 +19,14 @@ const MODE_OPTIONS = {
   seed: ['seed', 'only', 'svg', 'members', 'memory', 'break'],
   scenario: ['scenario', 'timeline'],
 } as const
-export type Way = keyof typeof MODE_OPTIONS
+export type Mode = keyof typeof MODE_OPTIONS
 const COMMON_OPTIONS = ['json', 'help']
 
 /**
  * Selects the mode from the options.
  * @throws CliError (exit 64) if the options conflict.
  */
-export function wayOf(parsed: Parsed): Way {
+export function selectMode(parsed: Parsed): Mode {
   const mode = has(parsed, 'scenario') ? 'scenario' : has(parsed, 'seed') ? 'seed' : 'seeds'
   const allowed: readonly string[] = [...MODE_OPTIONS[mode], ...COMMON_OPTIONS]
   const conflicting = [...parsed.options.keys()].find((name) => !allowed.includes(name))
@@ -35,7 +35,7 @@ export function wayOf(parsed: Parsed): Way {
   throw usageError(`--${conflicting} requires ${conflicting === 'timeline' ? '--scenario NAME' : '--seed S'}`)
 }
 
-export function seedsOf(parsed: Parsed) {
+export function parseSeedRange(parsed: Parsed) {
   return {
     count: parseInteger('--seeds', optionOf(parsed, 'seeds'), MAX_SEEDS) ?? DEFAULT_SEEDS,
     first: parseInteger('--first', optionOf(parsed, 'first'), MAX_SEEDS) ?? 1,
@@ -43,10 +43,11 @@ export function seedsOf(parsed: Parsed) {
   }
 }
 
-export const seedOf = (parsed: Parsed): number => parseInteger('--seed', optionOf(parsed, 'seed'), 2 * MAX_SEEDS) ?? 1
+export const parseSeed = (parsed: Parsed): number =>
+  parseInteger('--seed', optionOf(parsed, 'seed'), 2 * MAX_SEEDS) ?? 1
 
 /** Returns one setting for each row of the result. `memories` is the default for `--memory`. */
-export function settingsOf(parsed: Parsed, memories: readonly Setting['memory'][]): readonly Setting[] {
+export function parseSettings(parsed: Parsed, memories: readonly Setting['memory'][]): readonly Setting[] {
   const given = (parsed.options.get('members') ?? []).flatMap((list) => list.split(','))
   const members = given.map((text) => parseInteger('--members', text, MAX_MEMBERS) ?? DEFAULT_MEMBERS)
   const memory = parseChoice('memory', MEMORIES, parsed)
@@ -70,8 +71,12 @@ function parseChoice<T extends string>(name: string, words: readonly T[], parsed
 }
 
 /** Formats the command that replays a schedule. */
-export function again({ members, memory, breaks }: Setting, seed: number, culprits: Culprits | null = null): string {
+export function replayCommand(
+  { members, memory, breaks }: Setting,
+  seed: number,
+  filter: FaultFilter | null = null,
+): string {
   const breakOption = breaks ? ` --break ${breaks}` : ''
-  const onlyOption = culprits ? ` --only ${textOfCulprits(culprits)}` : ''
+  const onlyOption = filter ? ` --only ${formatFaultFilter(filter)}` : ''
   return `holdfast simulate --seed ${seed} --members ${members} --memory ${memory}${breakOption}${onlyOption}`
 }

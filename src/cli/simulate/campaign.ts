@@ -3,21 +3,21 @@ import { constants } from 'node:os'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { NOTHING, sum } from '../../simulation/campaign.js'
 import type { CheckName, Setting } from '../../simulation/index.js'
-import { has, type Parsed } from '../parser/args.js'
 import { EXIT, exitOfSignal } from '../exit.js'
 import { print } from '../output/output.js'
-import { type Simulator, withSimulators } from '../simulators.js'
-import { again, seedsOf, settingsOf } from './asked.js'
+import { has, type Parsed } from '../parser/args.js'
+import { parseSeedRange, parseSettings, replayCommand } from './options.js'
 import { Progress } from './progress.js'
-import { fencesInOrder } from './replay.js'
-import { type Found, type Row, rowJson, tableOf } from './table.js'
+import { createFenceRenumberer } from './replay.js'
+import { formatTable, type ReportedViolation, type Row, rowJson } from './table.js'
+import { type Simulator, withSimulators } from './workers.js'
 
 /** The number of schedules per worker request. Small batches let all workers finish at about the same time. */
 const BATCH_SIZE = 10
 
-export async function many(parsed: Parsed): Promise<number> {
-  const settings = settingsOf(parsed, ['kept', 'lost'])
-  const { count, first, jobs } = seedsOf(parsed)
+export async function runCampaign(parsed: Parsed): Promise<number> {
+  const settings = parseSettings(parsed, ['kept', 'lost'])
+  const { count, first, jobs } = parseSeedRange(parsed)
   const progress = new Progress(settings.length * count)
   const stop = watchSignals()
   const { rows, found } = await withSimulators(Math.min(jobs, Math.ceil(count / BATCH_SIZE)), async (one, all) => {
@@ -32,7 +32,7 @@ export async function many(parsed: Parsed): Promise<number> {
   })
   if (has(parsed, 'json'))
     await print(`${JSON.stringify({ settings: rows.map(rowJson), violations: found }, null, 2)}\n`)
-  else await print(tableOf(rows, found))
+  else await print(formatTable(rows, found))
   if (stop.by !== null) return exitOfSignal(constants.signals[stop.by])
   return found.length > 0 ? EXIT.no : EXIT.ok
 }
@@ -55,7 +55,7 @@ async function runSetting(
       const size = Math.min(BATCH_SIZE, end - next)
       const from = next
       next += size
-      const part = await simulator.ask('campaign', setting, from, size)
+      const part = await simulator.run('campaign', setting, from, size)
       // Read `tally` only after the await, because other workers update it in the meantime.
       tally = sum(tally, part)
       progress.add(size)
@@ -66,19 +66,24 @@ async function runSetting(
 }
 
 /** For each failed check, shrinks the schedule with the lowest seed, so the report does not depend on worker timing. */
-async function shrinkFailures(rows: readonly Row[], simulator: Simulator): Promise<Found[]> {
+async function shrinkFailures(rows: readonly Row[], simulator: Simulator): Promise<ReportedViolation[]> {
   const firsts = new Map<CheckName, { readonly seed: number; readonly setting: Setting }>()
   for (const { setting, tally } of rows) {
     const failures = [...tally.failures].sort((a, b) => a.seed - b.seed)
     for (const { seed, violations } of failures)
       for (const { check } of violations) if (!firsts.has(check)) firsts.set(check, { seed, setting })
   }
-  const found: Found[] = []
+  const found: ReportedViolation[] = []
   for (const [check, { seed, setting }] of firsts) {
-    const culprits = await simulator.ask('shrink', setting, seed, check)
-    const replay = await simulator.ask('replay', setting, seed, culprits)
+    const filter = await simulator.run('shrink', setting, seed, check)
+    const replay = await simulator.run('replay', setting, seed, filter)
     const message = replay.violations.find((violation) => violation.check === check)?.message ?? ''
-    found.push({ check, message: fencesInOrder(replay)(message), seed, again: again(setting, seed, culprits) })
+    found.push({
+      check,
+      message: createFenceRenumberer(replay)(message),
+      seed,
+      again: replayCommand(setting, seed, filter),
+    })
   }
   return found
 }

@@ -3,7 +3,7 @@ import type { Schedule } from '../../simulation/index.js'
 import { usageError } from '../exit.js'
 
 /** The fault numbers and network faults to keep. An empty list disables all faults. */
-export type Culprits = readonly (number | NetworkFault)[]
+export type FaultFilter = readonly (number | NetworkFault)[]
 
 const NETWORK_FAULTS = ['loss', 'duplicates'] as const
 type NetworkFault = (typeof NETWORK_FAULTS)[number]
@@ -13,7 +13,7 @@ const NONE = 'none'
  * Parses the value of `--only`.
  * @throws CliError (exit 64) if it is invalid.
  */
-export function culpritsOf(text: string): Culprits {
+export function parseFaultFilter(text: string): FaultFilter {
   if (text === NONE) return []
   return text.split(',').map((word) => {
     const weather = NETWORK_FAULTS.find((each) => each === word)
@@ -21,23 +21,23 @@ export function culpritsOf(text: string): Culprits {
     if (/^[1-9]\d{0,3}$/.test(word)) return Number(word)
     throw usageError(
       `--only must be a comma-separated list of fault numbers from the timeline, ${NETWORK_FAULTS.join(' and ')}, ` +
-      `or "${NONE}", but got ${JSON.stringify(text)}`,
+        `or "${NONE}", but got ${JSON.stringify(text)}`,
     )
   })
 }
 
-export const textOfCulprits = (culprits: Culprits): string => culprits.join(',') || NONE
+export const formatFaultFilter = (filter: FaultFilter): string => filter.join(',') || NONE
 
-export const culpritsIn = ({ incidents, weather }: Schedule): Culprits => [
+export const listFaults = ({ incidents, weather }: Schedule): FaultFilter => [
   ...incidents.flatMap(({ number }) => number ?? []),
   ...NETWORK_FAULTS.filter((name) => weather[name] > 0),
 ]
 
-export const only = (schedule: Schedule, culprits: Culprits): Schedule => ({
+export const applyFaultFilter = (schedule: Schedule, filter: FaultFilter): Schedule => ({
   ...schedule,
-  incidents: schedule.incidents.filter(({ number }) => number !== undefined && culprits.includes(number)),
+  incidents: schedule.incidents.filter(({ number }) => number !== undefined && filter.includes(number)),
   weather: {
     ...schedule.weather,
-    ...Object.fromEntries(NETWORK_FAULTS.filter((name) => !culprits.includes(name)).map((name) => [name, 0])),
+    ...Object.fromEntries(NETWORK_FAULTS.filter((name) => !filter.includes(name)).map((name) => [name, 0])),
   },
 })
