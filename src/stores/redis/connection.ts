@@ -1,52 +1,80 @@
 import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
-import type { Asker, RedisClient, Wire } from './client.js'
-import { endText, isDemoted, isLoggedOut, storeError, withoutSecrets } from './replies.js'
-import { Sent } from './sent.js'
-import type { ServerLife } from './server-life.js'
+import type { CallOptions } from '../../store.js'
+import { NEVER_CANCELLED } from '../../util/cancellation.js'
+import type { DriverConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
+import { describeDisconnect, isDemoted, isLoggedOut, redactError, toStoreError } from './errors.js'
+import type { ServerInfo } from './server-info.js'
 
-/** Who gives up sooner says nothing about the connection: a caller may cancel at any time. */
-const HASTE_MS = 50
-/** How long a replaced connection is kept for answers that may still count. */
-const LATE_MS = 30_000
+/** Options for calls that are never cancelled. `cancellation` avoids listener leak warnings on the shared signal. */
+export const BACKGROUND_CALL: CallOptions = { signal: new AbortController().signal, cancellation: NEVER_CANCELLED }
+
+/** A command that has been sent and has no reply yet. */
+class PendingCommand implements ReplyHandler {
+  readonly sentAt: number
+  stallsAt: number
+  readonly handler: ReplyHandler
+  readonly #connection: Connection
+
+  constructor(connection: Connection, handler: ReplyHandler, sentAt: number, stallMs: number) {
+    this.#connection = connection
+    this.handler = handler
+    this.sentAt = sentAt
+    this.stallsAt = sentAt + stallMs
+  }
+
+  onReply(reply: unknown): void {
+    this.#connection.onReply(this, reply)
+  }
+
+  onError(error: unknown): void {
+    this.#connection.onError(this, error)
+  }
+}
+
+/** A caller can cancel at any time, so a cancellation sooner than this does not indicate a stalled connection. */
+const MIN_STALL_MS = 50
+/** How long a replaced connection stays open for late replies. */
+const RETIRED_TIMEOUT_MS = 30_000
 /** How often a connection with pending requests is checked for a stall. */
 const STALL_CHECK_MS = 2_500
 
-/** A server whose settings forbid it to grant is looked at anew this long after it was last. */
-const LOOK_AGAIN_MS = 1_000
+/** How long to cache the finding that a server's configuration is unsafe. */
+const REINSPECT_MS = 1_000
 
-/** Nothing was done here: it may be asked again, on a new connection. */
-export class OtherLifeError extends StoreError {}
+/** The request was not executed and can be retried on a new connection. */
+export class StaleConnectionError extends StoreError {}
 
-/** No script has told its mark yet. */
-export const UNKNOWN_MARK = '-'
+/** Sent as the incarnation marker until a script has returned the real one. */
+const UNKNOWN_MARKER = '-'
 
 /**
- * One connection to one server life. It is never mended: what was asked of it and not answered when it ends is of unknown
- * fate, at once, whatever the client library makes of it (B099).
+ * One connection to one server process. It never reconnects. When it closes, all pending commands fail immediately with
+ * effect `unknown`, even if the driver never settles their promises (B099).
  */
 export class Connection {
-  readonly place: string
+  readonly location: string
   readonly #clock: Clock
-  readonly #wire: Wire
+  readonly #driver: DriverConnection
   readonly #ready: Promise<unknown>
   readonly #onEnd: () => void
-  /** In the order of sending, which is the order of replies. */
-  readonly #pending = new Set<Sent>()
+  /** In send order, which is also reply order. */
+  readonly #pending = new Set<PendingCommand>()
   #inspectedAt = 0
   #ended: StoreError | null = null
-  #tellOpener: (error: StoreError) => void = () => {}
+  #rejectReady: (error: StoreError) => void = () => {}
   #stallCheck: Timer | undefined
   #retired = false
-  #heard = false
-  #life: ServerLife | undefined
-  /** By which scripts know that they run in the server life that was looked at; learnt from their first answer. */
-  mark = UNKNOWN_MARK
-  /** Server time in µs minus our clock in ms x 1000. Learnt anew when a step of the server's clock shows. */
-  aheadUs = 0
+  #hasReplied = false
+  #server: ServerInfo | undefined
+  /** Lets scripts detect a server restart cheaply; see `lua/scripts.ts`. Taken from the first script reply. */
+  marker = UNKNOWN_MARKER
+  /** Server time minus local monotonic time, in µs. Updated when a server clock jump is detected. */
+  clockOffsetUs = 0
 
-  /** Looks at the server as it is now. */
-  look: () => Promise<ServerLife> = () => Promise.reject(new Error('this connection only listens'))
+  /** Refreshes `server`. Assigned by `ConnectionManager`. */
+  inspect: () => Promise<ServerInfo> = () =>
+    Promise.reject(new Error('cannot inspect the server on a Pub/Sub connection'))
 
   /** `onEnd` is called once. */
   constructor(
@@ -55,138 +83,145 @@ export class Connection {
     onEnd: () => void,
     onMessage: (channel: string, text: string) => void = () => {},
   ) {
-    this.place = client.place
+    this.location = client.location
     this.#clock = clock
     this.#onEnd = onEnd
-    const { wire, ready } = client.connect({ ended: (error) => this.end(error), message: onMessage }, clock)
-    this.#wire = wire
+    const { driver, ready } = client.connect({ ended: (error) => this.end(error), message: onMessage }, clock)
+    this.#driver = driver
     this.#ready = ready
     ready.catch((error) => this.end(error))
   }
 
-  /** Resolves when it may be used. @throws StoreError `none`: nothing was asked yet. */
+  /** Resolves when connected and authenticated. Rejects with a StoreError with effect `none`. */
   async ready(): Promise<void> {
     await new Promise<unknown>((resolve, reject) => {
-      this.#tellOpener = reject
+      this.#rejectReady = reject
       if (this.#ended) reject(this.#ended)
       this.#ready.then(resolve, () => {})
     })
     if (this.#ended) throw this.#ended
-    // A lease that is merely held does not keep a process running; a question that was asked does.
-    this.#wire.hold(false)
+    // Only pending commands keep the process alive; holding a lease does not.
+    this.#driver.keepProcessAlive(false)
   }
 
-  set life(life: ServerLife) {
-    this.#life = life
+  set server(server: ServerInfo) {
+    this.#server = server
     this.#inspectedAt = this.#clock.now()
-    this.#wire.shorten?.()
-    this.aheadUs = life.aheadUs
+    this.#driver.useDirectSocket?.()
+    this.clockOffsetUs = server.clockOffsetUs
   }
 
-  get life(): ServerLife {
-    if (!this.#life) throw new Error('the server was not looked at yet')
-    return this.#life
+  get server(): ServerInfo {
+    if (!this.#server) throw new Error('internal error: the connection was used before the server was inspected')
+    return this.#server
   }
 
-  /** May be used for what is asked now. */
+  /** Whether new requests may use this connection. */
   get usable(): boolean {
     return this.#ended === null && !this.#retired && !this.#isStalled()
   }
 
   /**
-   * `patienceMs`: without an answer for longer than this, others are better asked on a new connection.
-   * The error is a StoreError: `none` when it had ended before.
+   * Sends a command. The connection counts as stalled if the reply takes longer than `stallMs`. Failures are reported
+   * as a StoreError, with effect `none` if the connection was already closed.
    */
-  send(args: readonly string[], patienceMs: number, asker: Asker): void {
-    const sent = this.#begin(patienceMs, asker)
-    if (!sent) return
+  send(args: readonly string[], stallMs: number, handler: ReplyHandler): void {
+    const command = this.#begin(stallMs, handler)
+    if (!command) return
     try {
-      this.#wire.send(args, sent)
+      this.#driver.send(args, command)
     } catch (error) {
-      sent.failed(error)
+      command.onError(error)
     }
   }
 
-  request(args: readonly string[], patienceMs: number): Promise<unknown> {
-    return new Promise((answered, failed) => this.send(args, patienceMs, { answered, failed }))
+  request(args: readonly string[], stallMs: number): Promise<unknown> {
+    return new Promise((onReply, onError) => this.send(args, stallMs, { onReply, onError }))
   }
 
-  subscribe(channel: string, patienceMs: number): Promise<unknown> {
-    return this.#listen(() => this.#wire.subscribe(channel), patienceMs)
+  subscribe(channel: string, stallMs: number): Promise<unknown> {
+    return this.#track(() => this.#driver.subscribe(channel), stallMs)
   }
 
-  unsubscribe(channel: string, patienceMs: number): Promise<unknown> {
-    return this.#listen(() => this.#wire.unsubscribe(channel), patienceMs)
+  unsubscribe(channel: string, stallMs: number): Promise<unknown> {
+    return this.#track(() => this.#driver.unsubscribe(channel), stallMs)
   }
 
-  /** Nothing is under way. */
+  /** Whether no commands are pending. */
   get idle(): boolean {
     return this.#pending.size === 0
   }
 
-  /** Nothing more is asked of it; it goes once all it was asked is answered, so that late grants still count. */
+  /** Stops using the connection, but keeps it open for pending replies so that late grants are not lost. */
   retire(): void {
     this.#retired = true
-    if (this.#pending.size === 0) this.end(new Error('it was replaced'))
-    else this.#clock.timer(LATE_MS, () => this.end(new Error('it was replaced, and never answered')))
+    if (this.#pending.size === 0) this.end(new Error('the connection was replaced'))
+    else this.#clock.timer(RETIRED_TIMEOUT_MS, () => this.end(new Error('the connection stalled and was replaced')))
   }
 
-  /** Where the server was looked at a while ago: somebody may have mended its settings. Retires it then. */
-  outdated(): OtherLifeError | null {
-    if (this.#clock.now() - this.#inspectedAt < LOOK_AGAIN_MS) return null
+  /** Retires the connection if its server information is old, because the configuration may have been fixed. */
+  retireIfOutdated(): StaleConnectionError | null {
+    if (this.#clock.now() - this.#inspectedAt < REINSPECT_MS) return null
     this.retire()
-    return this.#elsewhere('the server is looked at anew')
+    return this.#staleError('reconnecting to check the server configuration again')
   }
 
-  /** The server at its other end is not the one that was looked at. Ends it. */
-  replaced(cause?: unknown): OtherLifeError {
-    const error = this.#elsewhere('the server was restarted behind this connection (by a proxy?)', cause)
+  /** Closes the connection after detecting that it now leads to a different server process. */
+  endAfterRestart(cause?: unknown): StaleConnectionError {
+    const error = this.#staleError(
+      'the server restarted while the connection stayed open, probably behind a proxy',
+      cause,
+    )
     this.end(error)
     return error
   }
 
-  #elsewhere(why: string, cause?: unknown): OtherLifeError {
-    return new OtherLifeError(`${this.place}: ${why}`, 'none', { cause })
+  #staleError(reason: string, cause?: unknown): StaleConnectionError {
+    return new StaleConnectionError(`${this.location}: ${reason}`, 'none', { cause })
   }
 
-  /** A caller waits no longer for its answer: whoever asks next should not be behind it, nor the process kept for it. */
-  givenUp(): void {
+  /** Treats the connection as stalled after a caller gives up, so that it delays neither new requests nor exit. */
+  abandonRequest(): void {
     const now = this.#clock.now()
     for (const oldest of this.#pending) {
-      if (now - oldest.sentAt < HASTE_MS) return
+      if (now - oldest.sentAt < MIN_STALL_MS) return
       oldest.stallsAt = Math.min(oldest.stallsAt, now)
-      return this.#wire.hold(false)
+      return this.#driver.keepProcessAlive(false)
     }
   }
 
-  later(ms: number, callback: () => void): void {
+  schedule(ms: number, callback: () => void): void {
     this.#clock.timer(ms, callback)
   }
 
   end(error: unknown): void {
     if (this.#ended) return
-    const why = endText(error, this.#heard)
-    const cause = { cause: withoutSecrets(error) }
-    this.#ended = new StoreError(`${this.place}: ${why}`, 'none', cause)
-    const lost = new StoreError(`${this.place}: the connection ended before the answer: ${why}`, 'unknown', cause)
-    for (const { asker } of this.#pending) asker.failed(lost)
+    const reason = describeDisconnect(error, this.#hasReplied)
+    const cause = { cause: redactError(error) }
+    this.#ended = new StoreError(`${this.location}: ${reason}`, 'none', cause)
+    const lost = new StoreError(
+      `${this.location}: connection lost before the reply arrived: ${reason}`,
+      'unknown',
+      cause,
+    )
+    for (const { handler } of this.#pending) handler.onError(lost)
     this.#pending.clear()
     this.#stallCheck?.cancel()
-    this.#wire.destroy()
-    this.#tellOpener(this.#ended)
+    this.#driver.destroy()
+    this.#rejectReady(this.#ended)
     this.#onEnd()
   }
 
-  #begin(patienceMs: number, asker: Asker): Sent | null {
+  #begin(stallMs: number, handler: ReplyHandler): PendingCommand | null {
     if (this.#ended) {
-      asker.failed(this.#retired ? this.#elsewhere('the connection was replaced') : this.#ended)
+      handler.onError(this.#retired ? this.#staleError('the connection was replaced') : this.#ended)
       return null
     }
-    const sent = new Sent(this, asker, this.#clock.now(), patienceMs)
-    if (this.#pending.size === 0) this.#wire.hold(true)
-    this.#pending.add(sent)
+    const command = new PendingCommand(this, handler, this.#clock.now(), stallMs)
+    if (this.#pending.size === 0) this.#driver.keepProcessAlive(true)
+    this.#pending.add(command)
     this.#stallCheck ??= this.#scheduleStallCheck()
-    return sent
+    return command
   }
 
   /**
@@ -197,41 +232,43 @@ export class Connection {
     const [oldest] = this.#pending
     return this.#clock.timer(STALL_CHECK_MS, () => {
       this.#stallCheck = undefined
-      if (oldest && this.#pending.has(oldest) && this.#isStalled()) this.#wire.hold(false)
+      if (oldest && this.#pending.has(oldest) && this.#isStalled()) this.#driver.keepProcessAlive(false)
       else if (!this.idle) this.#stallCheck = this.#scheduleStallCheck()
     })
   }
 
-  #listen(ask: () => Promise<unknown>, patienceMs: number): Promise<unknown> {
-    return new Promise((answered, failed) => {
-      const sent = this.#begin(patienceMs, { answered, failed })
-      if (sent)
-        ask().then(
-          (reply) => sent.answered(reply),
-          (error) => sent.failed(error),
+  #track(send: () => Promise<unknown>, stallMs: number): Promise<unknown> {
+    return new Promise((onReply, onError) => {
+      const command = this.#begin(stallMs, { onReply, onError })
+      if (command)
+        send().then(
+          (reply) => command.onReply(reply),
+          (error) => command.onError(error),
         )
     })
   }
 
-  /** What a question of this connection has come to; its own business. */
-  answered(sent: Sent, reply: unknown): void {
-    this.#heard = true
-    if (this.#settle(sent)) sent.asker.answered(reply)
+  /** Called only by `PendingCommand`. */
+  onReply(command: PendingCommand, reply: unknown): void {
+    this.#hasReplied = true
+    if (this.#settle(command)) command.handler.onReply(reply)
   }
 
-  failed(sent: Sent, error: unknown): void {
-    if (!this.#settle(sent)) return
-    if (this.#life && isDemoted(error)) this.retire()
-    // It was logged in once.
-    sent.asker.failed(this.#life && isLoggedOut(error) ? this.replaced(error) : storeError(error, this.place))
+  onError(command: PendingCommand, error: unknown): void {
+    if (!this.#settle(command)) return
+    if (this.#server && isDemoted(error)) this.retire()
+    // This connection has already authenticated, so NOAUTH means that a proxy reconnected it.
+    command.handler.onError(
+      this.#server && isLoggedOut(error) ? this.endAfterRestart(error) : toStoreError(error, this.location),
+    )
   }
 
-  /** Whether it is settled now, and not before. */
-  #settle(sent: Sent): boolean {
-    if (!this.#pending.delete(sent)) return false
+  /** Removes a pending command. Returns `false` if it was already settled. */
+  #settle(command: PendingCommand): boolean {
+    if (!this.#pending.delete(command)) return false
     if (this.#pending.size === 0) {
-      if (this.#retired) this.end(new Error('it was replaced'))
-      else this.#wire.hold(false)
+      if (this.#retired) this.end(new Error('the connection was replaced'))
+      else this.#driver.keepProcessAlive(false)
     }
     return true
   }

@@ -1,88 +1,89 @@
-/** How names become Redis keys. A wire contract: other versions and other clients meet at these keys. */
+/** Builds Redis key and channel names. They are part of the stored format, which all versions must agree on. */
 import type { Key } from '../../store.js'
 
 /**
- * Injective, and close to what was given. Braces are escaped so that no name chooses a hash slot; the colon only in a
- * namespace, so that the first one behind it ends it (B017, B159, B184).
+ * Escapes reversibly while keeping names readable. Braces are escaped so that a name cannot select a hash slot. Colons
+ * are escaped only in the namespace, so that the first colon ends it (B017, B159, B184).
  */
-const escapeName = (text: string): string => text.replace(/[%{}]/g, percent)
-const escapeNamespace = (text: string): string => text.replace(/[%{}:]/g, percent)
-const percent = (character: string): string => `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')}`
-const unescaped = (text: string): string =>
+const escapeName = (text: string): string => text.replace(/[%{}]/g, percentEncode)
+const escapeNamespace = (text: string): string => text.replace(/[%{}:]/g, percentEncode)
+const percentEncode = (character: string): string =>
+  `%${character.charCodeAt(0).toString(16).toUpperCase().padStart(2, '0')}`
+const percentDecode = (text: string): string =>
   text.replace(/%([0-9A-F]{2})/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
 const SPECIAL = /[%{}]/
 const SPECIAL_IN_NAMESPACE = /[%{}:]/
 
 export interface Counter {
   readonly value: string
-  readonly born: string
+  readonly durableSince: string
 }
 
-const literally = (text: string): string => text.replace(/[\\*?[\]]/g, '\\$&')
+const escapeGlob = (text: string): string => text.replace(/[\\*?[\]]/g, '\\$&')
 
 export class KeySpace {
-  /** The one counter of fences, and the `run_id` of the server life since which nothing acknowledged can have been forgotten. */
+  /** The keys of the fence counter and of the persistence marker (the `run_id` since which the server is durable). */
   readonly counter: Counter
-  /** The channel on which revocations are told; the message is the key of the lease. */
+  /** The channel for revocations. The payload is the lease key. */
   readonly revoked: string
-  readonly #leases: string
-  readonly #lines: string
-  readonly #turns: string
+  readonly #leasePrefix: string
+  readonly #queuePrefix: string
+  readonly #handoffPrefix: string
 
-  /** `tag`: the hash tag of a bucket of a cluster, which puts all that one script touches into one slot. */
+  /** `tag` is the hash tag of a Cluster bucket, which puts all keys of a script into one slot. */
   constructor(prefix: string, tag?: string) {
     const base = tag === undefined ? prefix : `${prefix}:{${tag}}`
-    this.counter = { value: `${base}:fence`, born: `${base}:born` }
+    this.counter = { value: `${base}:fence`, durableSince: `${base}:born` }
     this.revoked = `${prefix}:revoked`
-    this.#leases = `${base}:lease:`
-    this.#lines = `${base}:line:`
-    this.#turns = `${base}:turns:`
+    this.#leasePrefix = `${base}:lease:`
+    this.#queuePrefix = `${base}:line:`
+    this.#handoffPrefix = `${base}:turns:`
   }
 
-  /** The channel on which the waiters of one process are told that it is their turn; the message is the owner. */
-  turns(process: string): string {
-    return `${this.#turns}${process}`
+  /** Returns the channel that notifies one store's queued waiters. The payload is the waiter's owner token. */
+  handoffChannel(storeId: string): string {
+    return `${this.#handoffPrefix}${storeId}`
   }
 
-  /** The key of a lease, and the channel on which those are told who listen without a place in its line. */
+  /** Returns the key of a lease. The same name is the channel that notifies waiters that are not queued. */
   lease({ namespace, name }: Key): string {
-    return this.#of(namespace) + (SPECIAL.test(name) ? escapeName(name) : name)
+    return this.#namespacePrefix(namespace) + (SPECIAL.test(name) ? escapeName(name) : name)
   }
 
-  /** The key of the line of those who wait for a lease, by the key of that. */
-  line(lease: string): string {
-    return this.#lines + lease.slice(this.#leases.length)
+  /** Returns the wait queue key for a lease key. */
+  queue(lease: string): string {
+    return this.#queuePrefix + lease.slice(this.#leasePrefix.length)
   }
 
-  /** A pattern for SCAN that finds the leases of a namespace whose name starts with `prefix`, and no others. */
+  /** Returns a SCAN pattern that matches exactly the leases in `namespace` whose names start with `prefix`. */
   pattern(namespace: string, prefix: string): string {
-    return `${literally(this.#of(namespace) + escapeName(prefix))}*`
+    return `${escapeGlob(this.#namespacePrefix(namespace) + escapeName(prefix))}*`
   }
 
-  /** The same, in all buckets of a cluster: for stores with this prefix. */
-  static patternOfAll(prefix: string, namespace: string, name: string): string {
-    const [start = '', end = ''] = new KeySpace(prefix, '').#of(namespace).split('{}')
-    return `${literally(start)}{*}${literally(end + escapeName(name))}*`
+  /** Like `pattern`, but matches every bucket of a Cluster. Here `prefix` is the store's key prefix. */
+  static clusterPattern(prefix: string, namespace: string, name: string): string {
+    const [start = '', end = ''] = new KeySpace(prefix, '').#namespacePrefix(namespace).split('{}')
+    return `${escapeGlob(start)}{*}${escapeGlob(end + escapeName(name))}*`
   }
 
-  /** The name in a key that the pattern of this namespace has found. */
-  nameIn(namespace: string, lease: string): string {
-    return unescaped(lease.slice(this.#of(namespace).length))
+  /** Extracts the lease name from a key in `namespace`. */
+  decodeName(namespace: string, lease: string): string {
+    return percentDecode(lease.slice(this.#namespacePrefix(namespace).length))
   }
 
-  #of(namespace: string): string {
-    return `${this.#leases}${SPECIAL_IN_NAMESPACE.test(namespace) ? escapeNamespace(namespace) : namespace}:`
+  #namespacePrefix(namespace: string): string {
+    return `${this.#leasePrefix}${SPECIAL_IN_NAMESPACE.test(namespace) ? escapeNamespace(namespace) : namespace}:`
   }
 }
 
-/** Owners are told apart by their text up to the next blank. What this makes is never the `%` of a tombstone. */
-export const ownerField = (owner: string): string => (/^[\w-]+$/.test(owner) ? owner : encodeURIComponent(owner))
+/** Encodes an owner token without spaces. The result is never a lone `%`, which denotes a tombstone. */
+export const encodeOwner = (owner: string): string => (/^[\w-]+$/.test(owner) ? owner : encodeURIComponent(owner))
 
-/** Labels stand last in the value and may hold anything but what ends a line of an answer. */
-export const labelField = (label: string | undefined): string =>
-  label === undefined ? '-' : `=${/[%\n]/.test(label) ? label.replace(/[%\n]/g, percent) : label}`
-export const labelIn = (field: string): string | undefined =>
-  field.startsWith('=') ? unescaped(field.slice(1)) : undefined
+/** Encodes a label. As the last field it may contain spaces, but not the newline that separates replies. */
+export const encodeLabel = (label: string | undefined): string =>
+  label === undefined ? '-' : `=${/[%\n]/.test(label) ? label.replace(/[%\n]/g, percentEncode) : label}`
+export const decodeLabel = (field: string): string | undefined =>
+  field.startsWith('=') ? percentDecode(field.slice(1)) : undefined
 
-/** In a cluster: heard on the node that serves its slot, and only there. No channel has a brace but for the hash tag of a bucket. */
+/** Whether a channel uses sharded Pub/Sub. Only the hash tag of a Cluster bucket puts a brace in a name. */
 export const isSharded = (channel: string): boolean => channel.includes('{')

@@ -1,30 +1,31 @@
-/** What `redisStore` is given, checked on entry. */
-
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
+import type { StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
+import { MAX_TTL_MS } from '../shared/options.js'
 
+/** Options of `redisStore()`. */
 export interface RedisOptions {
   /**
-   * What all keys and channels of this store begin with, up to 64 bytes. Stores with different prefixes do not see
-   * each other. Default `'holdfast'`. The `keyPrefix` of a client plays no part.
+   * The prefix of all keys and channels, up to 64 bytes. Stores with different prefixes do not exclude each other. The
+   * client's `keyPrefix` is ignored. Default `'holdfast'`.
    */
   readonly prefix?: string
   /**
-   * The longest TTL with its lock delay, in ms: **one number for the whole fleet**, since it is also how long a server that came back
-   * without its memory grants nothing. Default 30,000; from 1,000 to 86,400,000.
+   * The maximum TTL plus lock delay, in ms. **Use the same value in every process**, because it also determines the
+   * restart grace period. Default 30,000; from 1,000 to 86,400,000.
    */
   readonly maxTtlMs?: number
   /**
-   * Grant at once after a restart, even if the server may have lost its leases: a holder from before may still be at
-   * work, so two may hold. For development. Default `false`.
+   * Skips the restart grace period. If a restart loses a lease, the key can then have two holders. For development
+   * only. Default `false`.
    */
   readonly trustRestart?: boolean
-  /** Grant although the server's eviction policy may throw leases away before their time. Default `false`. */
+  /** Grants leases even if the server's eviction policy can delete them early. Default `false`. */
   readonly allowEviction?: boolean
   /**
-   * How many replicas must have an acquisition or a renewal before it counts (Redis: WAIT), 0 to 10. Makes it rarer that a
-   * failover loses a lease, and cannot exclude it: see `docs/stores/redis.md`. Default 0.
+   * The number of replicas that must acknowledge each acquisition and renewal (WAIT). This reduces, but does not
+   * remove, the risk that a failover loses a lease. Default 0; at most 10.
    */
   readonly waitReplicas?: number
   /**
@@ -66,10 +67,9 @@ const NAMES = [
 const MAX_REPLICAS = 10
 const MAX_DATABASE = 2 ** 31 - 1
 export const CONNECT_TIMEOUT_MS = { default: 2_000, min: 100, max: 60_000 }
-export const MAX_TTL_MS = { default: 30_000, min: 1_000, max: 86_400_000 }
 
-/** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
-export function checked(options: RedisOptions): Settings {
+/** Applies defaults. Throws a TypeError for an unknown option or wrong type, and a RangeError for a bad value. */
+export function validateOptions(options: RedisOptions): Settings {
   check.knownOptions('redisStore', options, NAMES)
   const { environment = systemEnvironment() } = options
   const {
@@ -110,3 +110,22 @@ function checkPrefix(prefix: unknown): void {
     throw new RangeError(`${expected}, but got ${JSON.stringify(prefix)}`)
   }
 }
+
+export const createTraits = ({ maxTtlMs }: { readonly maxTtlMs: number }): StoreTraits => ({
+  fencing: 'volatile',
+  fenceFloor: true,
+  expiry: 'server-clock',
+  revoke: 'refuses-renewal',
+  order: 'fifo',
+  wakeup: 'notify',
+  scope: 'network',
+  lockDelay: true,
+  detachable: true,
+  listsNames: true,
+  ttlMinMs: 50,
+  ttlMaxMs: maxTtlMs,
+  ttlGranularityMs: 1,
+})
+
+/** The capabilities of a Redis store with default options. */
+export const redisTraits: StoreTraits = createTraits({ maxTtlMs: MAX_TTL_MS.default })

@@ -167,9 +167,9 @@ test('B132: 20,000 names in odd alphabets: no two keys are equal, and no key is 
   assert.ok(different.length > 19_000)
   const lease = different.map(([namespace, name]) => space.lease({ namespace, name }))
   assert.equal(new Set(lease).size, different.length)
-  for (const key of [space.counter.value, space.counter.born, space.revoked]) assert.ok(!lease.includes(key))
+  for (const key of [space.counter.value, space.counter.durableSince, space.revoked]) assert.ok(!lease.includes(key))
   for (const [i, [namespace, name]] of different.entries())
-    assert.equal(space.nameIn(namespace, lease[i] as string), name)
+    assert.equal(space.decodeName(namespace, lease[i] as string), name)
 })
 
 /** Gives what releases them. Every key must be free although all before it are held, and be the one that the store then names. */

@@ -1,7 +1,7 @@
 /** Slots and buckets: a contract with the server, and between releases. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { BUCKET_SLOTS, BUCKETS, bucketOf, crc16, SLOTS, TAGS } from '../../../src/stores/redis/slots.js'
+import { BUCKET_SLOTS, BUCKETS, bucketOf, crc16, SLOTS, TAGS } from '../../../src/stores/redis/cluster/slots.js'
 import { freePort } from '../../support/servers/launched.js'
 import { redisServer } from '../../support/servers/redis.js'
 

@@ -2,18 +2,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  answerIn,
   isSettled,
-  judge,
-  neededOf,
-  type Said,
+  parseMasterReport,
+  requiredReports,
+  type SentinelResult,
+  selectMaster,
   UnknownMasterError,
-} from '../../../src/stores/redis/sentinel-answers.js'
+} from '../../../src/stores/redis/sentinel/discovery.js'
 
 const sentinels = [1, 2, 3].map((port) => ({ host: 's', port }))
-const named = (port: number, epoch: number): Said => ({ address: { host: 'm', port }, epoch, others: 2 })
+const named = (port: number, epoch: number): SentinelResult => ({ address: { host: 'm', port }, epoch, others: 2 })
 const silent = new Error('no answer')
-const judged = (...said: Said[]) => judge(sentinels.slice(0, said.length), said, 'x').port
+const judged = (...said: SentinelResult[]) => selectMaster(sentinels.slice(0, said.length), said, 'x').port
 
 test('the highest epoch decides, however many are behind', () => {
   assert.equal(judged(named(1, 4), named(1, 4), named(2, 5)), 2)
@@ -29,7 +29,7 @@ test('of one epoch, the address that more of them name; a tie is no answer', () 
 })
 
 test('at least half must answer', () => {
-  assert.deepEqual([1, 2, 3, 4, 5].map(neededOf), [1, 1, 2, 2, 3])
+  assert.deepEqual([1, 2, 3, 4, 5].map(requiredReports), [1, 1, 2, 2, 3])
   assert.equal(judged(named(1, 4), silent), 1)
   assert.throws(
     () => judged(named(1, 4), silent, silent),
@@ -53,8 +53,8 @@ test('answers of every protocol version; who carries a failover out is ahead of 
   const flat = ['name', 'x', 'ip', 'm', 'port', '1', 'config-epoch', '7', 'num-other-sentinels', '2']
   const map = new Map(flat.flatMap((name, i) => (i % 2 === 0 ? [[name, flat[i + 1]] as const] : [])))
   for (const reply of [flat, map, Object.fromEntries(map)]) {
-    assert.deepEqual(answerIn(['m', '1'], reply), named(1, 7))
-    assert.deepEqual(answerIn(['m', '2'], reply), named(2, 8))
+    assert.deepEqual(parseMasterReport(['m', '1'], reply), named(1, 7))
+    assert.deepEqual(parseMasterReport(['m', '2'], reply), named(2, 8))
   }
-  assert.equal(answerIn(null, flat), null)
+  assert.equal(parseMasterReport(null, flat), null)
 })

@@ -1,11 +1,16 @@
-import { formatAddress } from '../../util/address.js'
-import type { Opened, RedisClient, Wire, WireEvents } from './client.js'
-import type { ReadSelectedDatabase } from './database.js'
-import { isSharded } from './keys.js'
-import { Resp, type Stream } from './resp.js'
-import { serverNameOption } from './server-name.js'
+import { formatAddress } from '../../../util/address.js'
+import { isSharded } from '../keys.js'
+import {
+  type DriverConnection,
+  type DriverEvents,
+  type OpeningConnection,
+  type ReadSelectedDatabase,
+  type RedisClient,
+  serverNameOption,
+} from './driver.js'
+import { RespClient, type Stream } from './resp.js'
 
-/** The members of an ioredis client that are used (5 and 6, and iovalkey). */
+/** The parts of a client that the store uses (ioredis 5 and 6, and iovalkey). */
 export interface Ioredis {
   readonly options: {
     readonly host?: string
@@ -25,7 +30,7 @@ export interface Ioredis {
     destroy?(): void
     removeAllListeners?(event: string): unknown
   }
-  /** What was sent and not answered; not in its types. */
+  /** Private to the driver: commands that await a reply. */
   readonly commandQueue?: { readonly length: number }
   duplicate(overrides: object): Ioredis
   connect(): Promise<unknown>
@@ -39,10 +44,10 @@ export interface Ioredis {
 }
 
 /**
- * Set against the library's own habits: it would resend what may have run already, queue while offline and send that a
- * minute later, and put a prefix before our keys (which would keep two applications from meeting).
+ * Disables driver features that are unsafe for leases: resending commands that may have run, queueing commands while
+ * offline, and key prefixes, which would stop two applications from excluding each other.
  */
-export const OURS = {
+export const OVERRIDES = {
   lazyConnect: true,
   keyPrefix: '',
   retryStrategy: () => null,
@@ -66,37 +71,37 @@ export const OURS = {
   disconnectTimeout: 0,
 }
 
-export const isIoredis = (given: object): given is Ioredis =>
-  'call' in given &&
-  typeof given.call === 'function' &&
-  'status' in given &&
-  typeof given.status === 'string' &&
-  'options' in given
+export const isIoredis = (client: object): client is Ioredis =>
+  'call' in client &&
+  typeof client.call === 'function' &&
+  'status' in client &&
+  typeof client.status === 'string' &&
+  'options' in client
 
-export function selectedDatabaseReader(given: Ioredis): ReadSelectedDatabase {
+export function selectedDatabaseReader(client: Ioredis): ReadSelectedDatabase {
   return (report) => {
-    const selected = given.condition?.select
+    const selected = client.condition?.select
     if (selected !== undefined) report(Number(selected))
   }
 }
 
-export function ioredis(given: Ioredis, database?: number): RedisClient {
-  const { path, host = 'localhost', port = 6379 } = given.options
-  const db = database ?? Number(given.options.db ?? 0)
-  const overrides = database === undefined ? OURS : { ...OURS, db }
+export function ioredis(client: Ioredis, database?: number): RedisClient {
+  const { path, host = 'localhost', port = 6379 } = client.options
+  const db = database ?? Number(client.options.db ?? 0)
+  const overrides = database === undefined ? OVERRIDES : { ...OVERRIDES, db }
   return {
-    place: `redis at ${path || formatAddress({ host, port })}${db ? `, database ${db}` : ''}`,
+    location: `redis at ${path || formatAddress({ host, port })}${db ? `, database ${db}` : ''}`,
     database: db,
-    readSelectedDatabase: selectedDatabaseReader(given),
-    connect: (events) => openIoredis(given.duplicate(overrides), events),
+    readSelectedDatabase: selectedDatabaseReader(client),
+    connect: (events) => openIoredis(client.duplicate(overrides), events),
   }
 }
 
-/** Connects a client of our own, made with `OURS`. */
-export function openIoredis(redis: Ioredis, events: WireEvents): Opened {
+/** Connects a client that was duplicated with `OVERRIDES`. */
+export function openIoredis(redis: Ioredis, events: DriverEvents): OpeningConnection {
   const { tls, host } = redis.options
   if (tls) redis.options.tls = { ...serverNameOption(tls.host ?? host), ...tls }
-  // What went wrong is told by an event; the promise only says that it is over.
+  // The 'error' event carries the cause; `connect()` rejects only with a generic error.
   let failure: unknown
   redis.on('error', (error: unknown) => {
     failure ??= error
@@ -116,34 +121,34 @@ export function openIoredis(redis: Ioredis, events: WireEvents): Opened {
     }
     throw new Error('this version of ioredis does not support sharded Pub/Sub')
   }
-  let short: Resp | undefined
-  const wire: Wire = {
-    send(args, asker) {
-      if (short) return short.send(args, asker)
+  let direct: RespClient | undefined
+  const driver: DriverConnection = {
+    send(args, handler) {
+      if (direct) return direct.send(args, handler)
       redis.call(...(args as [string])).then(
-        (reply) => asker.answered(reply),
-        (error) => asker.failed(error),
+        (reply) => handler.onReply(reply),
+        (error) => handler.onError(error),
       )
     },
-    shorten() {
+    useDirectSocket() {
       const { stream, commandQueue } = redis
-      if (short || !stream?.removeAllListeners || commandQueue?.length !== 0) return
-      // As the library itself does where it only listens (MONITOR).
+      if (direct || !stream?.removeAllListeners || commandQueue?.length !== 0) return
+      // Detach the driver's reply parser.
       stream.removeAllListeners('data')
-      short = new Resp(stream, events.ended)
+      direct = new RespClient(stream, events.ended)
     },
     subscribe: (channel) => (isSharded(channel) ? subscribeSharded(channel) : redis.subscribe(channel)),
     unsubscribe: (channel) => (isSharded(channel) ? redis.sunsubscribe(channel) : redis.unsubscribe(channel)),
-    hold: (keepsRunning) => (keepsRunning ? redis.stream?.ref?.() : redis.stream?.unref?.()),
+    keepProcessAlive: (enabled) => (enabled ? redis.stream?.ref?.() : redis.stream?.unref?.()),
     destroy() {
       const { stream } = redis
       redis.disconnect()
-      // Its own way ends politely, which a server that hangs never answers.
+      // `disconnect()` waits for the server to close its side, which a hung server never does.
       stream?.destroy?.()
     },
   }
   const ready = redis.connect().catch((error: unknown) => {
     throw failure ?? error
   })
-  return { wire, ready }
+  return { driver, ready }
 }

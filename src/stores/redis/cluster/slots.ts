@@ -1,12 +1,12 @@
 /**
- * Which of a cluster's hash slots a lease lies in. All that one script touches must lie in one slot, so leases are dealt out to a
- * fixed number of buckets, each with its own hash tag, its own counter of fences and its own slot. A wire contract.
- * Slots: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/#key-distribution-model
+ * Maps leases to hash slots. All keys of a script must share a slot, so leases are hashed into a fixed number of
+ * buckets, each with its own hash tag and fence counter. This mapping is part of the stored format.
+ * See https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/#key-distribution-model
  */
-import type { Key } from '../../store.js'
+import type { Key } from '../../../store.js'
 
 export const SLOTS = 16_384
-/** Enough that leases spread over every node of a large cluster; few enough that a small one batches what is asked together. */
+/** Large enough to spread leases across a big cluster, and small enough for concurrent requests to share batches. */
 export const BUCKETS = 64
 
 const TABLE = Uint16Array.from({ length: 256 }, (_, byte) => {
@@ -15,7 +15,7 @@ const TABLE = Uint16Array.from({ length: 256 }, (_, byte) => {
   return crc
 })
 
-/** CRC-16/XMODEM of the text's UTF-8. */
+/** Computes CRC-16/XMODEM over the UTF-8 encoding of `text`. */
 export function crc16(text: string): number {
   let crc = 0
   for (const byte of Buffer.from(text)) crc = ((crc << 8) ^ (TABLE[(crc >> 8) ^ byte] as number)) & 0xff_ff
@@ -23,8 +23,8 @@ export function crc16(text: string): number {
 }
 
 /**
- * The tag of bucket b is the smallest decimal number whose slot lies in the b-th of 64 equal ranges: nodes have ranges of slots, so
- * buckets spread over them as slots do.
+ * The hash tag of bucket b is the smallest decimal number whose slot is in the b-th of 64 equal slot ranges. Nodes
+ * usually serve contiguous ranges, so this distributes buckets in proportion to slots.
  */
 export const TAGS: readonly string[] = (() => {
   const tags: string[] = []
@@ -40,5 +40,5 @@ export const TAGS: readonly string[] = (() => {
 /** The slot of each bucket. */
 export const BUCKET_SLOTS: readonly number[] = TAGS.map((tag) => crc16(tag) % SLOTS)
 
-/** Not by range of the CRC, but by its last bits: that spreads names as well, and is told in one line. */
+/** Returns the index of the bucket that stores a key. */
 export const bucketOf = ({ namespace, name }: Key): number => crc16(`${namespace}:${name}`) % BUCKETS

@@ -1,12 +1,17 @@
-import { formatAddress } from '../../util/address.js'
-import type { Opened, RedisClient, Wire, WireEvents } from './client.js'
-import type { ReadSelectedDatabase } from './database.js'
-import { isSharded } from './keys.js'
-import { CONNECT_TIMEOUT_MS } from './options.js'
-import { codeOf } from './replies.js'
-import { serverNameOption } from './server-name.js'
+import { formatAddress } from '../../../util/address.js'
+import { serverErrorCode } from '../errors.js'
+import { isSharded } from '../keys.js'
+import { CONNECT_TIMEOUT_MS } from '../options.js'
+import {
+  type DriverConnection,
+  type DriverEvents,
+  type OpeningConnection,
+  type ReadSelectedDatabase,
+  type RedisClient,
+  serverNameOption,
+} from './driver.js'
 
-/** The members of a node-redis client that are used (4, 5 and 6). */
+/** The parts of a client that the store uses (node-redis 4, 5 and 6). */
 export interface NodeRedis {
   readonly options?: {
     readonly socket?: { readonly host?: string; readonly port?: number; readonly path?: string }
@@ -23,10 +28,10 @@ export interface NodeRedis {
   sendCommand(args: readonly string[]): Promise<unknown>
   subscribe(channel: string, listener: (text: string, channel: string) => void): Promise<unknown>
   unsubscribe(channel: string): Promise<unknown>
-  /** 5 and newer. */
+  /** Available from version 5. */
   sSubscribe?(channel: string, listener: (text: string, channel: string) => void): Promise<unknown>
   sUnsubscribe?(channel: string): Promise<unknown>
-  /** 5 and newer; `disconnect` before. */
+  /** Replaces `disconnect` from version 5. */
   destroy?(): void
   disconnect?(): Promise<unknown>
   ref(): void
@@ -34,8 +39,8 @@ export interface NodeRedis {
   on(event: string, listener: (...args: never[]) => void): unknown
 }
 
-/** Set against habits that would change replies, keep commands for later, or move a connection to another server. */
-const OURS = {
+/** Disables driver features that transform replies, queue commands or move a connection to another server. */
+const OVERRIDES = {
   disableOfflineQueue: true,
   legacyMode: false,
   readonly: false,
@@ -48,44 +53,44 @@ const OURS = {
   keyPrefix: undefined,
 }
 
-export const isNodeRedis = (given: object): given is NodeRedis =>
-  'sendCommand' in given &&
-  typeof given.sendCommand === 'function' &&
-  'isReady' in given &&
-  typeof given.isReady === 'boolean' &&
-  'isOpen' in given &&
-  'connect' in given &&
-  'options' in given
+export const isNodeRedis = (source: object): source is NodeRedis =>
+  'sendCommand' in source &&
+  typeof source.sendCommand === 'function' &&
+  'isReady' in source &&
+  typeof source.isReady === 'boolean' &&
+  'isOpen' in source &&
+  'connect' in source &&
+  'options' in source
 
-export function nodeRedis(given: NodeRedis, pinned?: number): RedisClient {
-  const { socket = {} } = given.options ?? {}
-  const database = pinned ?? Number(given.options?.database ?? 0)
+export function nodeRedis(source: NodeRedis, pinned?: number): RedisClient {
+  const { socket = {} } = source.options ?? {}
+  const database = pinned ?? Number(source.options?.database ?? 0)
   // A database in the URL would take precedence. The driver has already copied the URL's parts into the options.
   const overrides = pinned === undefined ? {} : { url: undefined, database }
   const { path, host = 'localhost', port = 6379 } = socket
   return {
-    place: `redis at ${path ?? formatAddress({ host, port })}${database ? `, database ${database}` : ''}`,
+    location: `redis at ${path ?? formatAddress({ host, port })}${database ? `, database ${database}` : ''}`,
     database,
-    readSelectedDatabase: selectedDatabaseReader(given),
-    connect: (events) => openNodeRedis(given, { ...overrides, socket }, events),
+    readSelectedDatabase: selectedDatabaseReader(source),
+    connect: (events) => openNodeRedis(source, { ...overrides, socket }, events),
   }
 }
 
 const DATABASE_CHECK_INTERVAL_MS = 60_000
 
 /** node-redis keeps the selected database private, so this queries the server on the application's connection. */
-function selectedDatabaseReader(given: NodeRedis): ReadSelectedDatabase {
+function selectedDatabaseReader(source: NodeRedis): ReadSelectedDatabase {
   let nextCheckAt = Number.NEGATIVE_INFINITY
   return async (report, now) => {
-    if (now < nextCheckAt || !given.isReady || given.isPubSubActive) return
+    if (now < nextCheckAt || !source.isReady || source.isPubSubActive) return
     nextCheckAt = Number.POSITIVE_INFINITY
     try {
-      const client = (given.options?.legacyMode && given.v4) || given
+      const client = (source.options?.legacyMode && source.v4) || source
       const selected = / db=(\d+)/.exec(String(await client.sendCommand(['CLIENT', 'INFO'])))?.[1]
       if (selected !== undefined) report(Number(selected))
     } catch (error) {
       // Do not repeat a command that the server forbids or does not implement.
-      if (codeOf(error) === 'NOPERM' || codeOf(error) === 'ERR') return
+      if (serverErrorCode(error) === 'NOPERM' || serverErrorCode(error) === 'ERR') return
     }
     nextCheckAt = now + DATABASE_CHECK_INTERVAL_MS
   }
@@ -95,8 +100,8 @@ function selectedDatabaseReader(given: NodeRedis): ReadSelectedDatabase {
 export function openNodeRedis(
   template: NodeRedis,
   options: { readonly socket: { readonly host?: string; readonly tls?: boolean } },
-  events: WireEvents,
-): Opened {
+  events: DriverEvents,
+): OpeningConnection {
   const connecting = new AbortController()
   const socket = {
     ...(options.socket.tls && serverNameOption(options.socket.host)),
@@ -107,7 +112,7 @@ export function openNodeRedis(
     socketTimeout: undefined,
     signal: connecting.signal,
   }
-  const redis = template.duplicate({ ...options, ...OURS, socket })
+  const redis = template.duplicate({ ...options, ...OVERRIDES, socket })
   // Without this listener an error would end the process (B103).
   redis.on('error', (error: unknown) => events.ended(error))
   redis.on('end', () => events.ended(new Error('the connection was closed')))
@@ -120,30 +125,30 @@ export function openNodeRedis(
       if (redis.destroy) redis.destroy()
       else redis.disconnect?.().catch(() => {})
     } catch {
-      // It is closed already, which is what was asked for.
+      // The client is already closed.
     }
   }
-  const wire: Wire = {
-    send: (args, asker) =>
+  const driver: DriverConnection = {
+    send: (args, handler) =>
       void redis.sendCommand(args).then(
-        (reply) => asker.answered(reply),
-        (error) => asker.failed(error),
+        (reply) => handler.onReply(reply),
+        (error) => handler.onError(error),
       ),
     subscribe(channel) {
-      const heard = (text: string, from: string) => events.message(from, text)
-      const sharded = isSharded(channel) && redis.sSubscribe?.(channel, heard)
-      return sharded || redis.subscribe(channel, heard)
+      const onMessage = (text: string, from: string) => events.message(from, text)
+      const sharded = isSharded(channel) && redis.sSubscribe?.(channel, onMessage)
+      return sharded || redis.subscribe(channel, onMessage)
     },
     unsubscribe: (channel) => (isSharded(channel) && redis.sUnsubscribe?.(channel)) || redis.unsubscribe(channel),
-    hold: (keepsRunning) => (keepsRunning ? redis.ref() : redis.unref()),
+    keepProcessAlive: (enabled) => (enabled ? redis.ref() : redis.unref()),
     destroy() {
       if (hasSocket) return kill()
-      // It forgets a socket that is still connecting, which would stay open then and keep the process running. And it
-      // leaves rejections to nobody where it is ended before it has begun to log in.
+      // The driver does not close a socket that is still connecting, which would keep the process alive. It also causes
+      // unhandled rejections if it is destroyed before its handshake starts.
       connecting.abort()
       redis.unref()
       redis.on('connect', () => queueMicrotask(kill))
     },
   }
-  return { wire, ready: redis.connect() }
+  return { driver, ready: redis.connect() }
 }

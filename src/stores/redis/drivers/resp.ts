@@ -1,41 +1,41 @@
 /**
- * Commands and replies on a connection that a client library has made: logged in, encrypted, on the right database.
- * The library's own way of a command costs more than all else that the store does for a lease (docs/decisions/0005).
- * Protocol: RESP, https://redis.io/docs/latest/develop/reference/protocol-spec/
+ * Sends commands and parses replies directly on a socket that the driver has connected and authenticated. The driver's
+ * command path costs more CPU than the rest of the store (docs/internals/decisions/0005-redis.md).
+ * See https://redis.io/docs/latest/develop/reference/protocol-spec/
  */
 
-import type { Asker } from './client.js'
+import type { ReplyHandler } from './driver.js'
 
-/** The members of a socket that are used. */
+/** The socket methods that `RespClient` uses. */
 export interface Stream {
   write(text: string): unknown
   on(event: 'data', listener: (chunk: Buffer) => void): unknown
 }
 
-export class Resp {
+export class RespClient {
   readonly #stream: Stream
-  readonly #onNonsense: (error: Error) => void
-  /** In the order of sending, which is the order of replies. */
-  #asked: Asker[] = []
-  /** How many of them are answered. */
-  #answered = 0
+  readonly #onProtocolError: (error: Error) => void
+  /** In send order, which is also reply order. */
+  #handlers: ReplyHandler[] = []
+  /** The number of handlers that have received their reply. */
+  #replyCount = 0
   #out = ''
-  #rest: Buffer | null = null
+  #partial: Buffer | null = null
 
-  /** `onNonsense`: what came is no protocol, and nothing after it can be understood. */
-  constructor(stream: Stream, onNonsense: (error: Error) => void) {
+  /** `onProtocolError` is called on invalid input, after which the stream cannot be parsed. */
+  constructor(stream: Stream, onProtocolError: (error: Error) => void) {
     this.#stream = stream
-    this.#onNonsense = onNonsense
+    this.#onProtocolError = onProtocolError
     stream.on('data', (chunk) => this.#read(chunk))
   }
 
-  /** A lone question is written at once; what is asked while others are under way, together with the rest of its tick. */
-  send(args: readonly string[], asker: Asker): void {
+  /** Writes immediately if no command is pending; otherwise buffers until the end of the tick. */
+  send(args: readonly string[], handler: ReplyHandler): void {
     let command = `*${args.length}\r\n`
     for (const arg of args) command += `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`
-    const isLone = this.#asked.length === 0
-    this.#asked.push(asker)
-    if (isLone) {
+    const isIdle = this.#handlers.length === 0
+    this.#handlers.push(handler)
+    if (isIdle) {
       this.#stream.write(command)
       return
     }
@@ -50,60 +50,60 @@ export class Resp {
   }
 
   #read(chunk: Buffer): void {
-    const reader = new Reader(this.#rest ? Buffer.concat([this.#rest, chunk]) : chunk)
-    this.#rest = null
+    const reader = new Reader(this.#partial ? Buffer.concat([this.#partial, chunk]) : chunk)
+    this.#partial = null
     try {
-      while (reader.at < reader.bytes.length) {
-        const start = reader.at
+      while (reader.offset < reader.bytes.length) {
+        const start = reader.offset
         const reply = reader.reply()
         if (reply === INCOMPLETE) {
-          this.#rest = reader.bytes.subarray(start)
+          this.#partial = reader.bytes.subarray(start)
           return
         }
-        if (reply !== PUSHED) this.#answer(reply)
+        if (reply !== PUSHED) this.#deliver(reply)
       }
     } catch (error) {
-      this.#onNonsense(error as Error)
+      this.#onProtocolError(error as Error)
     }
   }
 
-  #answer(reply: unknown): void {
-    const asked = this.#asked[this.#answered++]
-    if (!asked) throw new Error('Protocol error: a reply that nobody asked for')
-    if (this.#answered === this.#asked.length) {
-      this.#asked = []
-      this.#answered = 0
+  #deliver(reply: unknown): void {
+    const handler = this.#handlers[this.#replyCount++]
+    if (!handler) throw new Error('Protocol error: received a reply with no pending command')
+    if (this.#replyCount === this.#handlers.length) {
+      this.#handlers = []
+      this.#replyCount = 0
     }
-    if (reply instanceof Error) asked.failed(reply)
-    else asked.answered(reply)
+    if (reply instanceof Error) handler.onError(reply)
+    else handler.onReply(reply)
   }
 }
 
 const INCOMPLETE = Symbol('incomplete')
-/** Out of band, of no use here. */
+/** An out-of-band push message, which is ignored. */
 const PUSHED = Symbol('pushed')
 
 const CR = 13
 const MINUS = 45
 const ZERO = 48
 
-/** Reads replies from one piece of what came, as far as it goes. */
+/** Parses replies from a buffer that may end in the middle of one. */
 class Reader {
   readonly bytes: Buffer
-  at = 0
+  offset = 0
 
   constructor(bytes: Buffer) {
     this.bytes = bytes
   }
 
-  /** The next reply: text, number, null, an array of these, or an Error. */
+  /** Reads the next reply: a string, number, null, array or Error. */
   reply(): unknown {
-    const type = this.bytes[this.at++]
-    const end = this.bytes.indexOf(CR, this.at)
-    // The line feed behind it must be there too.
+    const type = this.bytes[this.offset++]
+    const end = this.bytes.indexOf(CR, this.offset)
+    // The line feed after the carriage return must have arrived too.
     if (end === -1 || end + 1 >= this.bytes.length) return INCOMPLETE
-    const start = this.at
-    this.at = end + 2
+    const start = this.offset
+    this.offset = end + 2
     switch (type) {
       case 0x24: // $ bulk string
         return this.#bulk(this.#number(start, end))
@@ -117,7 +117,7 @@ class Reader {
         return typeof text === 'string' ? text.slice(4) : text
       }
       case 0x21: {
-        // ! error of any length
+        // ! bulk error
         const text = this.#bulk(this.#number(start, end))
         return typeof text === 'string' ? replyError(text) : text
       }
@@ -127,7 +127,7 @@ class Reader {
         return this.#list(this.#number(start, end))
       case 0x7e: // ~ set
         return this.#list(this.#number(start, end))
-      case 0x25: // % map: names and values in turn
+      case 0x25: // % map: alternating keys and values
         return this.#list(2 * this.#number(start, end))
       case 0x5f: // _ null
         return null
@@ -137,16 +137,16 @@ class Reader {
         return list === INCOMPLETE ? INCOMPLETE : PUSHED
       }
       default:
-        throw new Error(`Protocol error: a reply of the unknown type ${type}`)
+        throw new Error(`Protocol error: unknown reply type ${type}`)
     }
   }
 
   #bulk(length: number): string | null | typeof INCOMPLETE {
     if (length < 0) return null
-    const end = this.at + length
+    const end = this.offset + length
     if (end + 2 > this.bytes.length) return INCOMPLETE
-    const text = this.bytes.toString('utf8', this.at, end)
-    this.at = end + 2
+    const text = this.bytes.toString('utf8', this.offset, end)
+    this.offset = end + 2
     return text
   }
 
@@ -154,7 +154,7 @@ class Reader {
     if (length < 0) return null
     const list: unknown[] = []
     for (let i = 0; i < length; i++) {
-      const each = this.at < this.bytes.length ? this.reply() : INCOMPLETE
+      const each = this.offset < this.bytes.length ? this.reply() : INCOMPLETE
       if (each === INCOMPLETE) return INCOMPLETE
       list.push(each)
     }

@@ -1,0 +1,144 @@
+import { createHash } from 'node:crypto'
+import type {
+  AcquireOutcome,
+  CallOptions,
+  Claim,
+  ClaimRef,
+  Finding,
+  HeldRef,
+  Holding,
+  Key,
+  Probe,
+  ReleaseOptions,
+  ReleaseOutcome,
+  RenewOutcome,
+  RevokeOutcome,
+  Store,
+  StoreTraits,
+  Watch,
+} from '../../../store.js'
+import { formatAddress } from '../../../util/address.js'
+import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
+import { KeySpace } from '../keys.js'
+import type { Settings } from '../options.js'
+import { createTraits } from '../options.js'
+import { DEFAULT_STALL_MS, RedisStore, readHoldings, scanKeys } from '../store.js'
+import type { ClusterSource } from './drivers.js'
+import { BucketRouter, BucketSubscriber } from './router.js'
+import { bucketOf, TAGS } from './slots.js'
+import { ClusterTopology } from './topology.js'
+
+/** Stores leases on a Redis Cluster by delegating each key to the `RedisStore` of its bucket. */
+export class ClusterStore implements Store {
+  readonly name = 'redis'
+  readonly location: string
+  readonly traits: StoreTraits
+  readonly onWarning: NonNullable<Store['onWarning']>
+  readonly #prefix: string
+  readonly #topology: ClusterTopology
+  readonly #keys: readonly KeySpace[]
+  readonly #buckets: readonly RedisStore[]
+
+  constructor(source: ClusterSource, settings: Settings) {
+    if (settings.database) throw new RangeError(`database must be 0 on a Redis Cluster, but got ${settings.database}`)
+    const topology = new ClusterTopology(source, settings)
+    this.location = topology.location
+    this.traits = createTraits(settings)
+    this.onWarning = settings.warnings.subscribe
+    this.#prefix = settings.prefix
+    this.#topology = topology
+    this.#keys = TAGS.map((tag) => new KeySpace(settings.prefix, tag))
+    this.#buckets = this.#keys.map(
+      (keys, bucket) =>
+        new RedisStore(
+          { location: topology.location },
+          settings,
+          keys,
+          new BucketRouter(topology, bucket),
+          new BucketSubscriber(topology, bucket),
+        ),
+    )
+  }
+
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#bucketFor(claim.key).acquire(claim, call)
+  }
+
+  renew(ref: HeldRef, call: CallOptions): Promise<RenewOutcome> {
+    return this.#bucketFor(ref.key).renew(ref, call)
+  }
+
+  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+    return this.#bucketFor(ref.key).release(ref, call)
+  }
+
+  revoke(key: Key, options: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#bucketFor(key).revoke(key, options, call)
+  }
+
+  inspect(key: Key, call: CallOptions): Promise<Holding | null> {
+    return this.#bucketFor(key).inspect(key, call)
+  }
+
+  watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
+    return this.#bucketFor(ref.key).watch(ref, onHint, call)
+  }
+
+  /** Scans every master. Fails if one is unreachable, because a partial list would appear complete. */
+  async *list(namespace: string, prefix: string, call: CallOptions): AsyncGenerator<Holding> {
+    const signal = cancellationOf(call)
+    const start = `${this.#prefix}:{`
+    const pattern = KeySpace.clusterPattern(this.#prefix, namespace, prefix)
+    const names = new Set<string>()
+    const masters = await this.#topology.masters(signal)
+    const scanned = masters.map(async ({ connections }) => {
+      const connection = await connections.use(signal)
+      return scanKeys(pattern, (command) => unlessAborted(connection.request(command, DEFAULT_STALL_MS), signal))
+    })
+    for (const key of (await Promise.all(scanned)).flat()) {
+      const keys = this.#keys[TAGS.indexOf(key.slice(start.length, key.indexOf('}')))]
+      const name = keys?.decodeName(namespace, key)
+      // Skip keys that have the wrong hash tag for their name: the store did not write them.
+      if (name !== undefined && this.#keys[bucketOf({ namespace, name })] === keys) names.add(name)
+    }
+    yield* readHoldings(namespace, names, (key) => this.#bucketFor(key).readLease(key, call))
+  }
+
+  async probe(call: CallOptions): Promise<Probe> {
+    const signal = cancellationOf(call)
+    const masters = await this.#topology.masters(signal)
+    const servers = await Promise.all(
+      masters.map(async ({ connections }) => unlessAborted((await connections.use(signal)).inspect(), signal)),
+    )
+    const [first] = servers
+    const runIds = servers.map(({ runId }) => runId).sort()
+    const versions = new Set(servers.map(({ version }) => version))
+    return {
+      id: `redis cluster ${this.#topology.id}`,
+      incarnation: createHash('sha1').update(runIds.join(' ')).digest('hex'),
+      ...(first && { serverTimeMs: first.serverTimeMs }),
+      version: [...versions].sort().join(', '),
+      traits: { ...this.traits, fencing: 'volatile' },
+      findings: [
+        ...servers.flatMap(({ findings }) => findings),
+        this.#failoverWarning(masters.map(({ address }) => formatAddress(address))),
+      ],
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const bucket of this.#buckets) void bucket.close()
+    this.#topology.close()
+  }
+
+  #failoverWarning(masters: readonly string[]): Finding {
+    const message =
+      `${this.location}: ${masters.length} masters (${masters.join(', ')}). ` +
+      'A failover can lose recent leases; use the fencing token to protect writes'
+    return { level: 'warning', message }
+  }
+
+  #bucketFor(key: Key): RedisStore {
+    return this.#buckets[bucketOf(key)] as RedisStore
+  }
+}

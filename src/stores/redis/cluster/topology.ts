@@ -1,0 +1,325 @@
+import { StoreError } from '../../../errors.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import { unlessAborted } from '../../../util/cancellation.js'
+import { formatMs } from '../../../util/message-style.js'
+import { closedError } from '../../shared/outcomes.js'
+import { ConnectionManager } from '../connection-manager.js'
+import type { RedisClient, ReplyHandler } from '../drivers/driver.js'
+import { replyToList, replyToText } from '../errors.js'
+import type { Settings } from '../options.js'
+import { Subscriber } from '../subscriber.js'
+import { type ClusterSource, parseNodeAddress } from './drivers.js'
+import { BUCKET_SLOTS } from './slots.js'
+
+const SLOT_MAP_TIMEOUT_MS = 1_000
+/** If a node has not returned the slot map after this long, the next node is queried in parallel. */
+const STAGGER_MS = 100
+/** How often the slot map is refreshed while the store is in use. */
+const REFRESH_INTERVAL_MS = 1_000
+/** A map with a lower epoch is accepted after this long without a newer one: the cluster may have been recreated. */
+const STALE_MS = 5_000
+
+const ignore = (): void => {}
+
+/** One server of the cluster. Each has its own connections and its own restart grace period. */
+export interface ClusterNode {
+  readonly address: Address
+  readonly connections: ConnectionManager
+  /** Connections for ASK redirections to a slot that this node is importing. */
+  readonly asking: ConnectionManager
+  /** Receives this node's sharded Pub/Sub messages. */
+  readonly subscriber: Subscriber
+}
+
+/** Tracks the nodes of a cluster and which node serves each bucket. */
+export class ClusterTopology {
+  readonly location: string
+  /** Receives messages that are broadcast to the whole cluster. */
+  readonly subscriber: Subscriber
+  readonly #source: ClusterSource
+  readonly #settings: Settings
+  readonly #nodes = new Map<string, ClusterNode>()
+  #map: SlotMap | null = null
+  #id: string | undefined
+  /** The node of each bucket, from the slot map and later MOVED replies. */
+  #owners: (Address | undefined)[] = []
+  #acceptedAt = Number.NEGATIVE_INFINITY
+  #refreshedAt = Number.NEGATIVE_INFINITY
+  #refreshing: { readonly map: Promise<SlotMap>; readonly unreachable: ClusterNode | undefined } | null = null
+  #rotation = 0
+  #closed = false
+
+  constructor(source: ClusterSource, settings: Settings) {
+    this.#source = source
+    this.#settings = settings
+    this.location = `redis cluster at ${source.seeds.map(formatAddress).join(',')}`
+    this.subscriber = new Subscriber(
+      { location: this.location, connect: (...args) => this.#nextClient().connect(...args) },
+      settings,
+    )
+  }
+
+  get clock(): Clock {
+    return this.#settings.environment.clock
+  }
+
+  /** Returns the node that serves a bucket, if it is known. */
+  owner(bucket: number): ClusterNode | undefined {
+    const address = this.#owners[bucket]
+    return address && this.#node(address)
+  }
+
+  /** Refreshes an old map in the background. A partitioned master cannot report that it has been replaced. */
+  refreshIfStale(bucket: number): void {
+    if (this.clock.now() - this.#refreshedAt >= REFRESH_INTERVAL_MS) this.refresh(this.owner(bucket)).catch(() => {})
+  }
+
+  /** Returns the node named in a MOVED or ASK error, or `null` if the error has no valid address. */
+  redirectTarget(message: string, sender: ClusterNode | undefined): ClusterNode | null {
+    const text = /^\S+ \d+ (\S+)/.exec(message)?.[1]
+    const address = text === undefined ? null : parseNodeAddress(text, sender?.address.host ?? '')
+    return address && this.#node(this.#source.translate(address))
+  }
+
+  setOwner(bucket: number, node: ClusterNode): void {
+    this.#owners[bucket] = node.address
+  }
+
+  /**
+   * Fetches the slot map, querying `suspect` last. If `isUnreachable` is set, a map that still lists `suspect` as a
+   * master may be outdated, so the remaining nodes are queried too. Concurrent callers share one refresh.
+   * @throws StoreError with effect `none` if no node returns a map.
+   */
+  refresh(suspect?: ClusterNode, isUnreachable = false): Promise<SlotMap> {
+    if (this.#closed) return Promise.reject(closedError(this.location))
+    const unreachable = isUnreachable ? suspect : undefined
+    if (this.#refreshing && (!unreachable || this.#refreshing.unreachable === unreachable)) return this.#refreshing.map
+    if (this.#refreshing)
+      return this.#refreshing.map.then(ignore, ignore).then(() => this.refresh(suspect, isUnreachable))
+    const map = this.#queryNodes(suspect, unreachable).finally(() => {
+      this.#refreshing = null
+      this.#refreshedAt = this.clock.now()
+    })
+    this.#refreshing = { map, unreachable }
+    return map
+  }
+
+  async masters(signal: Cancellation): Promise<readonly ClusterNode[]> {
+    const { masters } = await unlessAborted(this.refresh(), signal)
+    if (masters.length === 0)
+      throw new StoreError(`${this.location}: no slots are assigned. Run redis-cli --cluster check`, 'none')
+    return masters.map((address) => this.#node(address))
+  }
+
+  /** Identifies the cluster by its smallest node ID, which does not change in a failover. */
+  get id(): string {
+    return this.#id ?? 'unknown'
+  }
+
+  close(): void {
+    this.#closed = true
+    this.subscriber.close()
+    for (const { connections, asking, subscriber } of this.#nodes.values()) {
+      connections.close()
+      asking.close()
+      subscriber.close()
+    }
+  }
+
+  /** Selects a node in round-robin order. */
+  #nextClient(): RedisClient {
+    const known = this.#map?.masters ?? []
+    const all = known.length > 0 ? known : this.#source.seeds
+    return this.#source.node(all[this.#rotation++ % all.length] as Address)
+  }
+
+  #node(address: Address): ClusterNode {
+    const name = formatAddress(address)
+    let node = this.#nodes.get(name)
+    if (!node) {
+      const client = this.#source.node(address)
+      node = {
+        address,
+        connections: new ConnectionManager(client, this.#settings, null),
+        asking: new ConnectionManager(withAsking(client), this.#settings, null),
+        subscriber: new Subscriber(client, this.#settings),
+      }
+      this.#nodes.set(name, node)
+    }
+    return node
+  }
+
+  /** Queries nodes at staggered intervals and returns the first map that is at least as new as the current one. */
+  #queryNodes(suspect: ClusterNode | undefined, unreachable: ClusterNode | undefined): Promise<SlotMap> {
+    const nodes = this.#candidates(suspect)
+    return new Promise((resolve, reject) => {
+      const errors: unknown[] = []
+      let timer: Timer | undefined
+      let [next, completed] = [0, 0]
+      let known: SlotMap | null = null
+      const queryNext = () => {
+        timer?.cancel()
+        const node = nodes[next++]
+        if (!node) return
+        timer = this.clock.timer(STAGGER_MS, queryNext)
+        this.#fetchMap(node).then(
+          (map) => {
+            completed++
+            known = map
+            const mayLag = unreachable && map.masters.some((address) => this.#node(address) === unreachable)
+            if (mayLag && completed < nodes.length) return queryNext()
+            timer?.cancel()
+            next = nodes.length
+            resolve(map)
+          },
+          (error) => {
+            errors.push(error)
+            if (++completed < nodes.length) queryNext()
+            else if (known) resolve(known)
+            else reject(this.#refreshError(errors))
+          },
+        )
+      }
+      queryNext()
+    })
+  }
+
+  #candidates(suspect: ClusterNode | undefined): readonly ClusterNode[] {
+    const { masters = [], replicas = [] } = this.#map ?? {}
+    const rotated = [...masters, ...replicas].map((_, i, all) => all[(i + this.#rotation) % all.length] as Address)
+    this.#rotation++
+    const all = new Set([...rotated, ...this.#source.seeds].map((address) => this.#node(address)))
+    if (suspect && all.delete(suspect)) all.add(suspect)
+    return [...all]
+  }
+
+  async #fetchMap(node: ClusterNode): Promise<SlotMap> {
+    const timeout = new AbortController()
+    // The first request to a node includes connecting to it.
+    const timeoutMs = node.connections.usable ? SLOT_MAP_TIMEOUT_MS : this.#settings.connectTimeoutMs
+    const timer = this.clock.timer(
+      timeoutMs,
+      () => timeout.abort(new Error(`no response within ${formatMs(timeoutMs)}`)),
+      { afterIo: true },
+    )
+    try {
+      const connection = await node.connections.use(timeout.signal)
+      if (!connection.server.isClusterNode && connection.server.unsafeError)
+        throw connection.retireIfOutdated() ?? connection.server.unsafeError
+      const query = (subcommand: string) => connection.request(['CLUSTER', subcommand], SLOT_MAP_TIMEOUT_MS)
+      const both = Promise.all([query('SLOTS'), query('INFO')])
+      timeout.signal.addEventListener('abort', () => connection.abandonRequest())
+      const [slots, info] = await unlessAborted(both, timeout.signal)
+      return this.#accept(parseSlotMap(slots, info, node.address, this.#source.translate))
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  #accept(map: SlotMap): SlotMap {
+    const now = this.clock.now()
+    if (this.#map && map.epoch < this.#map.epoch && now - this.#acceptedAt < STALE_MS)
+      throw new StoreError(`${this.location}: a node returned an outdated slot map (epoch ${map.epoch})`, 'none')
+    this.#map = map
+    // Include the previous ID, because a failed node disappears from the map and may return.
+    this.#id = [...map.ids, ...(this.#id ? [this.#id] : [])].sort()[0]
+    this.#acceptedAt = now
+    this.#owners = [...map.owners]
+    this.#removeDepartedNodes(map)
+    return map
+  }
+
+  #removeDepartedNodes({ masters, replicas }: SlotMap): void {
+    const known = new Set([...masters, ...replicas, ...this.#source.seeds].map(formatAddress))
+    for (const [name, { connections, asking, subscriber }] of this.#nodes) {
+      if (known.has(name)) continue
+      connections.leave()
+      asking.leave()
+      subscriber.close()
+      this.#nodes.delete(name)
+    }
+  }
+
+  #refreshError(errors: readonly unknown[]): unknown {
+    const [first] = errors
+    if (!(first instanceof StoreError)) return first
+    const more = errors.length > 1 ? ` (and ${errors.length - 1} more)` : ''
+    const message = `${this.location}: could not fetch the slot map from any cluster node: ${first.message}${more}`
+    return new StoreError(message, 'none', {
+      cause: first.cause,
+    })
+  }
+}
+
+/** The assignment of buckets to nodes, as reported by one node. */
+interface SlotMap {
+  /** Increases with failovers and slot migrations, so a higher epoch means a newer map. */
+  readonly epoch: number
+  /** The master of each bucket, or `undefined` if its slot is unassigned. */
+  readonly owners: readonly (Address | undefined)[]
+  /** Masters that serve at least one slot. */
+  readonly masters: readonly Address[]
+  readonly replicas: readonly Address[]
+  /** The sorted node IDs of masters and replicas. */
+  readonly ids: readonly string[]
+}
+
+/** Parses the replies to CLUSTER SLOTS and CLUSTER INFO. An empty or unknown host refers to the queried node. */
+function parseSlotMap(
+  slots: unknown,
+  info: unknown,
+  queried: Address,
+  translate: (address: Address) => Address,
+): SlotMap {
+  const owners: (Address | undefined)[] = BUCKET_SLOTS.map(() => undefined)
+  const masters = new Map<string, Address>()
+  const replicas = new Map<string, Address>()
+  const ids = new Set<string>()
+  for (const range of replyToList(slots)) {
+    const [first, last, ...nodes] = replyToList(range)
+    const addresses = nodes.map((node) => {
+      const [host, port, id] = replyToList(node)
+      ids.add(replyToText(id))
+      const announced = host === null ? '' : replyToText(host)
+      return translate({
+        host: announced === '' || announced === '?' ? queried.host : announced,
+        port: Number(replyToText(port)),
+      })
+    })
+    const [master, ...others] = addresses
+    if (!master) continue
+    masters.set(formatAddress(master), master)
+    for (const other of others) replicas.set(formatAddress(other), other)
+    BUCKET_SLOTS.forEach((slot, bucket) => {
+      if (slot >= Number(replyToText(first)) && slot <= Number(replyToText(last))) owners[bucket] = master
+    })
+  }
+  return {
+    epoch: Number(/cluster_current_epoch:(\d+)/.exec(replyToText(info))?.[1] ?? 0),
+    owners,
+    masters: [...masters.values()],
+    replicas: [...replicas.values()],
+    ids: [...ids].sort(),
+  }
+}
+
+const IGNORE_REPLY: ReplyHandler = { onReply() {}, onError() {} }
+
+/** Sends ASKING before every command, so that a node accepts commands for a slot that it is still importing. */
+function withAsking(client: RedisClient): RedisClient {
+  return {
+    ...client,
+    location: client.location,
+    connect(...args) {
+      const opened = client.connect(...args)
+      const { driver } = opened
+      const send: typeof driver.send = (args, handler) => {
+        driver.send(['ASKING'], IGNORE_REPLY)
+        driver.send(args, handler)
+      }
+      return { ...opened, driver: { ...driver, send } }
+    },
+  }
+}

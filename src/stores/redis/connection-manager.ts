@@ -1,0 +1,182 @@
+import { StoreError } from '../../errors.js'
+import type { Cancellation } from '../../store.js'
+import { cancelledError, unlessAborted } from '../../util/cancellation.js'
+import { errorMessage } from '../../util/error-message.js'
+import { formatMs } from '../../util/message-style.js'
+import { closedError } from '../shared/outcomes.js'
+import { Connection, StaleConnectionError } from './connection.js'
+import type { RedisClient } from './drivers/driver.js'
+import { redactError } from './errors.js'
+import type { Counter } from './keys.js'
+import type { Settings } from './options.js'
+import { allowEvictionName, FirstSeen, inspectServer, type ServerInfo } from './server-info.js'
+
+/** While connecting stalls, this many attempts start within one connect timeout, in case packets were lost. */
+const ATTEMPTS_PER_TIMEOUT = 5
+/** After a connection attempt fails, calls receive the same error for this long instead of reconnecting. */
+const FAILURE_CACHE_MS = 25
+/** The maximum number of replaced connections that stay open for late replies. */
+const MAX_RETIRED = 4
+
+interface Failure {
+  readonly error: unknown
+  readonly until: number
+}
+
+/** Counts the retries of one request, by reason. */
+export class RetryCounts {
+  redirects = 0
+  pauses = 0
+}
+
+/** Supplies connections to the server that stores a set of leases. */
+export interface ConnectionProvider {
+  /** The current connection, if it can be used immediately. */
+  readonly usable: Connection | null
+  /**
+   * Returns a usable connection, opening one if necessary.
+   * @throws StoreError with effect `none` if connecting fails, the store is closed, or `signal` aborts.
+   */
+  use(signal: Cancellation): Promise<Connection>
+  /** Returns the connection on which to retry a failed request. Rethrows `error` if it must not be retried. */
+  reroute(error: unknown, retries: RetryCounts, signal: Cancellation): Promise<Connection>
+  close(): void
+}
+
+/** Opens a connection to one server on first use, and replaces it when it closes or stalls. */
+export class ConnectionManager implements ConnectionProvider {
+  readonly #client: RedisClient
+  readonly #settings: Settings
+  readonly #counter: Counter | null
+  readonly #firstSeen = new FirstSeen()
+  #current: Connection | null = null
+  /** The latest connection attempt. */
+  #opening: { readonly connection: Promise<Connection>; readonly since: number } | null = null
+  #recentFailure: Failure | null = null
+  /** All open connections, including retired ones. */
+  readonly #open = new Set<Connection>()
+  #closed = false
+
+  /** `counter` is `null` for a Cluster node, which has one fence counter for each bucket. */
+  constructor(client: RedisClient, settings: Settings, counter: Counter | null) {
+    this.#client = client
+    this.#settings = settings
+    this.#counter = counter
+  }
+
+  get usable(): Connection | null {
+    return !this.#closed && this.#current?.usable ? this.#current : null
+  }
+
+  async use(signal: Cancellation): Promise<Connection> {
+    this.#throwIfClosedOrAborted(signal)
+    const usable = this.usable
+    if (usable) return usable
+    const now = this.#settings.environment.clock.now()
+    if (this.#recentFailure && now < this.#recentFailure.until) throw this.#recentFailure.error
+    const isFresh = this.#opening && now < this.#opening.since + this.#settings.connectTimeoutMs / ATTEMPTS_PER_TIMEOUT
+    const { connection } = this.#opening && isFresh ? this.#opening : this.#openAnother(now)
+    return unlessAborted(connection, signal)
+  }
+
+  /** Allows one retry after a stale connection. The new connection inspects the server again first. */
+  async reroute(error: unknown, retries: RetryCounts, signal: Cancellation): Promise<Connection> {
+    if (!(error instanceof StaleConnectionError) || retries.redirects++ > 0) throw error
+    return this.use(signal)
+  }
+
+  #openAnother(now: number): { readonly connection: Promise<Connection> } {
+    const opening = { connection: raceAttempts(this.#opening?.connection, this.#connect()), since: now }
+    this.#opening = opening
+    const finish = (failure: Failure | null) => {
+      if (this.#opening !== opening) return
+      this.#opening = null
+      this.#recentFailure = failure
+    }
+    opening.connection.then(
+      () => finish(null),
+      (error) => finish({ error, until: this.#settings.environment.clock.now() + FAILURE_CACHE_MS }),
+    )
+    return opening
+  }
+
+  #throwIfClosedOrAborted(signal: Cancellation): void {
+    if (this.#closed) throw closedError(this.#client.location)
+    if (signal.aborted) throw cancelledError(signal)
+  }
+
+  /** Stops accepting requests, and closes each connection once its pending replies have arrived. */
+  leave(): void {
+    this.#closed = true
+    for (const connection of this.#open) connection.retire()
+  }
+
+  close(): void {
+    this.#closed = true
+    for (const connection of this.#open) connection.end(new Error('the store is closed'))
+  }
+
+  /** Refreshes the server information of a connection. */
+  async inspect(connection: Connection): Promise<ServerInfo> {
+    const send = (...args: string[]) => connection.request(args, this.#settings.connectTimeoutMs)
+    const server = await inspectServer(send, this.#client.location, this.#counter, this.#settings, this.#firstSeen)
+    connection.server = server
+    if (server.hidesEvictionPolicy && !this.#settings.allowEviction) {
+      this.#settings.warnings.warn(
+        'HOLDFAST_REDIS_EVICTION_UNKNOWN',
+        `${this.#client.location} does not report its eviction policy. Any policy other than noeviction can delete a ` +
+          "lease while it is held. Check maxmemory-policy in the server's or provider's settings, then set " +
+          `${allowEvictionName()} to turn off this warning.`,
+      )
+    }
+    return server
+  }
+
+  async #connect(): Promise<Connection> {
+    const { clock } = this.#settings.environment
+    const connection: Connection = new Connection(this.#client, clock, () => this.#open.delete(connection))
+    connection.inspect = () => this.inspect(connection)
+    this.#open.add(connection)
+    const { connectTimeoutMs } = this.#settings
+    let failure = `timed out: could not connect and authenticate within ${formatMs(connectTimeoutMs)}`
+    const timer = clock.timer(connectTimeoutMs, () => connection.end(new Error(failure)), { afterIo: true })
+    try {
+      await connection.ready()
+      failure = `timed out: no response within ${formatMs(connectTimeoutMs)} of connecting`
+      await this.inspect(connection)
+    } catch (error) {
+      connection.end(error)
+      // No lease operation has been sent yet, so the effect is 'none'.
+      throw new StoreError(errorMessage(error), 'none', {
+        cause: redactError(error),
+      })
+    } finally {
+      timer.cancel()
+    }
+    // Another attempt connected first.
+    if (this.#current?.usable) {
+      connection.retire()
+      return this.#current
+    }
+    this.#current?.retire()
+    this.#current = connection
+    this.#limitRetired()
+    return connection
+  }
+
+  #limitRetired(): void {
+    for (const connection of this.#open) {
+      if (this.#open.size <= MAX_RETIRED + 1) return
+      if (connection !== this.#current) connection.end(new Error('the connection stalled and was replaced'))
+    }
+  }
+}
+
+/** Resolves with whichever attempt connects first. Only a failure of the later attempt rejects. */
+async function raceAttempts(earlier: Promise<Connection> | undefined, later: Promise<Connection>): Promise<Connection> {
+  if (!earlier) return later
+  return new Promise((resolve, reject) => {
+    earlier.then(resolve, () => {})
+    later.then(resolve, reject)
+  })
+}

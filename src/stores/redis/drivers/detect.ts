@@ -1,0 +1,50 @@
+import {
+  type ClusterSource,
+  ioredisCluster,
+  isIoredisCluster,
+  isNodeRedisCluster,
+  nodeRedisCluster,
+} from '../cluster/drivers.js'
+import { sentinelClient } from '../sentinel/connection.js'
+import { ioredisSentinel, SentinelDescription } from '../sentinel/drivers.js'
+import type { RedisClient } from './driver.js'
+import { ioredis, isIoredis } from './ioredis.js'
+import { isNodeRedis, nodeRedis } from './node-redis.js'
+
+const unsupported = (description: string): TypeError =>
+  new TypeError(
+    `redisStore: client must be an ioredis (5 or later) or node-redis (4 or later) client, but got ${description}`,
+  )
+
+/**
+ * Identifies the driver and topology of the application's client and returns an adapter for it.
+ * @throws TypeError for an unsupported client, so that the mistake is not reported later as an outage (B016).
+ */
+export function detectClient(client: unknown, database?: number): RedisClient | ClusterSource {
+  if (typeof client !== 'object' || client === null) throw unsupported(client === null ? 'null' : typeof client)
+  const members = client as Record<string, unknown>
+  if (client instanceof SentinelDescription) return sentinelClient(client.source(database))
+  if (typeof members.then === 'function') throw unsupported('a promise; await it first')
+  if (isIoredisCluster(members)) return ioredisCluster(members)
+  if (isNodeRedisCluster(members)) return nodeRedisCluster(members)
+  if (members.isCluster === true || 'slots' in members || typeof members.nodes === 'function')
+    throw unsupported(
+      'a Redis Cluster client that does not expose its options. ' +
+        'Use Cluster from ioredis, or createCluster from node-redis 5 or later',
+    )
+  if (typeof members.getMasterNode === 'function')
+    throw unsupported(
+      'a createSentinel() client, which does not expose its options. ' +
+        'Pass the same options to redisStore(redisSentinel(createClient, options))',
+    )
+  if (typeof members.duplicate !== 'function') throw unsupported('an object without duplicate()')
+  if (isIoredis(members)) {
+    // Version 5 removed this option. Earlier versions are rejected because they are untested.
+    if ('dropBufferSupport' in members.options) throw unsupported('a client from ioredis 4 or older')
+    if (members.options.role === 'slave')
+      throw unsupported(`a client for replicas (role: 'slave'). Only a master can grant leases; remove that option`)
+    return members.options.sentinels ? sentinelClient(ioredisSentinel(members, database)) : ioredis(members, database)
+  }
+  if (isNodeRedis(members)) return nodeRedis(members, database)
+  throw unsupported('an unrecognized object (node-redis 3 and older are not supported)')
+}

@@ -1,0 +1,64 @@
+/**
+ * The interface between the store and a Redis driver. The store duplicates the application's client, so its commands
+ * are unaffected by that client's key prefix, offline queue, resending, type mappings and pending commands.
+ */
+
+import { isIP } from 'node:net'
+import type { Clock } from '../../../runtime/environment.js'
+import type { Finding } from '../../../store.js'
+
+/** Reports the database that the application's client has selected: at once, later, or never if it is unknown. */
+export type ReadSelectedDatabase = (report: (selected: number) => void, now: number) => void
+
+/** Receives the result of a command. One of the two methods is called, once. */
+export interface ReplyHandler {
+  onReply(reply: unknown): void
+  onError(error: unknown): void
+}
+
+/** One TCP connection, with the driver's reconnection disabled. */
+export interface DriverConnection {
+  /** Sends a command. May throw synchronously instead of calling the handler. */
+  send(args: readonly string[], handler: ReplyHandler): void
+  subscribe(channel: string): Promise<unknown>
+  unsubscribe(channel: string): Promise<unknown>
+  /** Bypasses the driver for later commands. The connection must be idle and must not be used for Pub/Sub. */
+  useDirectSocket?(): void
+  /** Calls `ref()` or `unref()` on the socket. */
+  keepProcessAlive(enabled: boolean): void
+  /** Closes the socket without waiting for pending replies. */
+  destroy(): void
+}
+
+export interface DriverEvents {
+  /** Called when the connection fails or closes, possibly more than once or before it is ready. */
+  ended(error: unknown): void
+  message(channel: string, text: string): void
+}
+
+export interface RedisClient {
+  /** A human-readable location without credentials, such as `redis at host:port`. */
+  readonly location: string
+  /** The database of the store's connections. Default 0. */
+  readonly database?: number
+  readonly readSelectedDatabase?: ReadSelectedDatabase | undefined
+  /** Opens a connection. `ready` rejects if connecting or authentication fails. */
+  connect(events: DriverEvents, clock: Clock): OpeningConnection
+  /** Returns diagnostics about the topology, in addition to those about the server. */
+  findings?(): readonly Finding[]
+}
+
+export interface OpeningConnection {
+  readonly driver: DriverConnection
+  readonly ready: Promise<unknown>
+}
+
+/** An ioredis (5 or later) or node-redis (4 or later) client, or the result of `redisSentinel()`. */
+export interface RedisClientLike {
+  // biome-ignore lint/suspicious/noExplicitAny: the libraries' own types differ in every version
+  duplicate(overrides?: any): any
+}
+
+/** Returns the TLS option for SNI, which neither driver sets. SNI does not allow IP addresses. */
+export const serverNameOption = (host: string | undefined): { readonly servername?: string } =>
+  host && isIP(host) === 0 ? { servername: host } : {}

@@ -1,0 +1,134 @@
+/** Normalizes replies and errors across drivers and protocol versions (B107). */
+import { StoreError } from '../../errors.js'
+import { errorMessage } from '../../util/error-message.js'
+
+/** Converts a reply to a string. Depending on the driver, it arrives as a string, a buffer or a number. */
+export function replyToText(reply: unknown): string {
+  if (typeof reply === 'string') return reply
+  if (typeof reply === 'number' || typeof reply === 'bigint') return String(reply)
+  if (reply instanceof Uint8Array) return Buffer.from(reply.buffer, reply.byteOffset, reply.byteLength).toString()
+  // Verbatim strings and type mappings produce String objects.
+  if (reply instanceof String) return String(reply)
+  throw invalidResponseError(reply)
+}
+
+export function replyToList(reply: unknown): readonly unknown[] {
+  if (Array.isArray(reply)) return reply
+  if (reply instanceof Map) return [...reply].flat()
+  if (reply instanceof Set) return [...reply]
+  if (typeof reply === 'object' && reply !== null && !(reply instanceof Error)) return Object.entries(reply).flat()
+  throw invalidResponseError(reply)
+}
+
+/** Creates the error for a malformed reply. The command may or may not have been executed. */
+export function invalidResponseError(reply: unknown): StoreError {
+  const shown = typeof reply === 'string' ? JSON.stringify(reply.slice(0, 60)) : typeof reply
+  return new StoreError(
+    `invalid response from the server (${shown}). Check that it is Redis and that no proxy alters replies`,
+    'unknown',
+  )
+}
+
+/** Returns the code of a Redis error reply, such as NOAUTH, or `null` for a network or driver error. */
+export function serverErrorCode(error: unknown): string | null {
+  if (error instanceof StoreError) return serverErrorCode(error.cause)
+  return error instanceof Error ? (/^-?([A-Z][A-Z0-9_]+)(?: |$)/.exec(error.message)?.[1] ?? null) : null
+}
+
+export function redactedMessage(error: unknown): string {
+  if (error instanceof AggregateError && error.message === '') return error.errors.map(redactedMessage).join('; ')
+  const message = errorMessage(error)
+  // Replace parser errors, which misleadingly suggest reporting a driver bug.
+  if (/^(?:Unknown RESP type|Protocol error)/.test(message))
+    return 'invalid response: the endpoint is not a Redis server. Check the host and port'
+  // Redis echoes the arguments of an unknown command, which can include owner tokens and passwords.
+  return message.replace(/, with args beginning with:.*/s, '')
+}
+
+/** Copies a driver error without its attached command, which can contain owner tokens and passwords. */
+export function redactError(error: unknown): Error {
+  if (error instanceof StoreError) return error
+  const name = error instanceof Error ? error.name : 'Error'
+  const redacted = Object.assign(new Error(redactedMessage(error)), { name })
+  const code = typeof error === 'object' && error !== null && 'code' in error ? error.code : undefined
+  return code === undefined ? redacted : Object.assign(redacted, { code })
+}
+
+const DEMOTED: ReadonlySet<string> = new Set(['READONLY', 'MASTERDOWN'])
+
+/** Whether the error shows that the server has become a replica and must be inspected again. */
+export const isDemoted = (error: unknown): boolean => DEMOTED.has(serverErrorCode(error) ?? '')
+
+/** Whether a command was rejected as unauthenticated. Long commands get a protocol error instead of NOAUTH. */
+export const isLoggedOut = (error: unknown): boolean =>
+  serverErrorCode(error) === 'NOAUTH' ||
+  (error instanceof Error && error.message.includes('Protocol error: unauthenticated'))
+
+/** Errors that Redis returns without executing the command. Others may come from a proxy or follow a write. */
+const REJECTIONS: Readonly<Record<string, string>> = {
+  LOADING: 'the server is still loading its data; retry later',
+  BUSY: 'the server is busy running another script; retry later',
+  READONLY: 'the server is a read-only replica; connect to the master',
+  OOM: 'the server is out of memory; free memory or raise maxmemory',
+  MISCONF: 'the server cannot save to disk and rejects writes; check its log',
+  NOREPLICAS: 'fewer replicas are connected than min-replicas-to-write requires',
+  MASTERDOWN: 'the server is a replica that has lost its master',
+  CLUSTERDOWN: 'the cluster is down; run redis-cli --cluster check',
+  MOVED: 'the key belongs to another cluster node',
+  ASK: 'the key is migrating to another cluster node',
+  TRYAGAIN: 'the slot of this lease is migrating between cluster nodes; retry later',
+  CROSSSLOT: 'the server is a cluster node; use a cluster client',
+  NOAUTH: 'authentication failed: the server requires a password',
+  WRONGPASS: 'authentication failed: check the username and password',
+  NOPERM: 'permission denied; see the required ACL rules in docs/stores/redis.md',
+  NOSCRIPT: "the script is not in the server's script cache",
+  WRONGTYPE: 'the key contains a value of another type',
+}
+
+/** Explains why a connection closed. `hasReplied` is whether the server had ever replied on it. */
+export function describeDisconnect(error: unknown, hasReplied: boolean): string {
+  const message = redactedMessage(error)
+  const meaning = REJECTIONS[serverErrorCode(error) ?? '']
+  if (meaning) return `${meaning} (${message})`
+  if (hasReplied || !/^(?:read|write) E|closed/.test(message)) return message
+  return (
+    `connection closed before the first reply (${message}). ` +
+    'Check the port, the TLS settings and the maxclients limit of the server'
+  )
+}
+
+/**
+ * Converts the failure of a command to a StoreError. The effect is `none` only for a known rejection. A script error
+ * may follow a write, and a network error or a proxy's ERR leaves the outcome unknown (B054, B099).
+ */
+export function toStoreError(error: unknown, location: string): StoreError {
+  if (error instanceof StoreError) return error
+  const message = redactedMessage(error)
+  const code = serverErrorCode(error)
+  if (code === null) return new StoreError(`${location}: ${message}`, 'unknown', { cause: redactError(error) })
+  const options = { cause: redactError(error) }
+  if (code === 'NOPERM')
+    return new StoreError(`${location}: ${describePermissionError(null, message)}`, 'none', options)
+  const meaning = REJECTIONS[code]
+  const effect = meaning === undefined || message.includes('script:') ? 'unknown' : 'none'
+  return new StoreError(`${location}: ${meaning ?? 'the command failed'} (${message})`, effect, options)
+}
+
+/** Creates the error for a command that failed inside a script. The lease is written last, so the effect is `none`. */
+export function scriptCommandError(command: string, message: string, location: string): StoreError {
+  const cause = new Error(message)
+  const denied = /NOPERM|can't run this command|can't access at least one of the keys/.test(message)
+  const meaning = REJECTIONS[serverErrorCode(cause) ?? '']
+  const text = denied
+    ? describePermissionError(command, message)
+    : `${command} failed${meaning ? `: ${meaning}` : ''} (${message})`
+  return new StoreError(`${location}: ${text}`, 'none', { cause })
+}
+
+/** Names the missing permission. `command` is needed because errors inside scripts do not always include it. */
+function describePermissionError(command: string | null, message: string): string {
+  const named = command ?? /the '([^']+)' command/.exec(message)?.[1]?.toUpperCase() ?? null
+  const action = named ?? 'a command'
+  const target = /\bkeys?\b/.test(message) ? " on the store's keys" : ''
+  return `permission denied for ${action}${target} (${message}). See the required ACL rules in docs/stores/redis.md`
+}

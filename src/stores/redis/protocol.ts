@@ -1,0 +1,194 @@
+/** Encodes the arguments of the scripts in `lua/` and decodes their replies. */
+import { StoreError } from '../../errors.js'
+import type { AcquireOutcome, Claim, HeldRef, Holding } from '../../store.js'
+import { invalidResponseError } from './errors.js'
+import { decodeLabel, encodeLabel, encodeOwner, type KeySpace } from './keys.js'
+import type { Operation } from './lua/scripts.js'
+
+/** The channel argument of a waiter that is not subscribed and therefore polls. */
+export const NO_CHANNEL = '-'
+
+export interface QueueRequest {
+  /** 0 if the caller does not want to join the wait queue. */
+  readonly queueEntryTtlMs: number
+  readonly channel: string
+}
+
+/** The server rejects the request if it arrives after `notAfterUs` on the server's clock. */
+export function encodeAcquire(claim: Claim, notAfterUs: number, { queueEntryTtlMs, channel }: QueueRequest): string {
+  const expiryMs = Math.ceil(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs))
+  const owner = encodeOwner(claim.owner)
+  const label = encodeLabel(claim.label)
+  return `${owner} ${expiryMs} ${notAfterUs} ${claim.fenceFloor} ${queueEntryTtlMs} ${channel} ${label}`
+}
+
+export const encodeRenew = ({ owner, fence, ttlMs, lockDelayMs, fenceFloor }: HeldRef): string =>
+  `${encodeOwner(owner)} ${fence} ${Math.ceil(ttlMs + lockDelayMs)} ${fenceFloor}`
+
+export const encodeRelease = (owner: string, keepMs: number, channel: string): string =>
+  `${encodeOwner(owner)} ${Math.max(0, Math.ceil(keepMs))} ${channel}`
+
+export const encodeRevoke = (force: boolean, channel: string): string => `${force ? 1 : 0} ${channel}`
+
+/** Extracts the encoded owner token from an acquire or release argument. */
+export const extractOwner = (arg: string): string => arg.slice(0, arg.indexOf(' '))
+
+/** Redis rejected a command that the script ran. */
+export interface CommandFailure {
+  readonly kind: 'command-failed'
+  readonly command: string
+  readonly message: string
+}
+
+/** A key contains data that this version did not write, or the reply is malformed. */
+export interface UnusableReply {
+  readonly kind: 'unusable'
+  readonly foreignKey: 'counter' | 'lease' | 'queue' | undefined
+  readonly text: string
+}
+
+type HeldOutcome = Extract<AcquireOutcome, { kind: 'held' }>
+
+interface Replies {
+  readonly acquire:
+    | { readonly kind: 'granted'; readonly fence: bigint }
+    | { readonly kind: 'held'; readonly outcome: HeldOutcome; readonly missedNotification: boolean }
+    | { readonly kind: 'too-late'; readonly serverTimeUs: number }
+  readonly renew:
+    | { readonly kind: 'renewed' }
+    | { readonly kind: 'lost'; readonly reason: 'missing' | 'taken' | 'revoked' }
+  readonly release:
+    | { readonly kind: 'released' | 'absent' }
+    // Released. The next waiter is in this process, so the server published nothing.
+    | { readonly kind: 'local-handoff'; readonly owner: string }
+    // Released. The server notified the waiter that has this queue entry number.
+    | { readonly kind: 'remote-handoff'; readonly entry: string }
+  readonly overdue: { readonly kind: 'remote-handoff'; readonly entry: string } | { readonly kind: 'no-handoff' }
+  readonly revoke: { readonly kind: 'freed' | 'refusing' | 'absent' }
+  readonly inspect:
+    | { readonly kind: 'absent' }
+    | { readonly kind: 'found'; readonly lease: Omit<Holding, 'namespace' | 'key'> }
+}
+
+/** The reply for one key. */
+export type Reply<O extends Operation = Operation> = Replies[O] | UnusableReply
+
+type BatchReply =
+  // `marker` is present if the request did not carry the server's incarnation marker.
+  | { readonly kind: 'ok'; readonly marker: string | undefined; readonly replies: readonly (Reply | CommandFailure)[] }
+  | { readonly kind: 'restarted' }
+  | CommandFailure
+
+/**
+ * Decodes a script's reply: a status line, then one line for each of `count` requests.
+ * @throws StoreError if the reply does not have that form.
+ */
+export function decodeBatch(operation: Operation, text: string, count: number): BatchReply {
+  const end = text.indexOf('\n')
+  const status = end < 0 ? text : text.slice(0, end)
+  if (status !== 'ok') {
+    if (status.startsWith('? ')) return { kind: 'restarted' }
+    if (status.startsWith('e ')) return decodeFailure(status)
+    if (!status.startsWith('ok ')) throw invalidResponseError(text)
+  }
+  const lines = end < 0 ? [] : text.slice(end + 1).split('\n')
+  if (lines.length !== count) throw invalidResponseError(text)
+  const decode = DECODERS[operation]
+  const replies = lines.map((line) => (line.startsWith('e ') ? decodeFailure(line) : decode(line)))
+  return { kind: 'ok', marker: status === 'ok' ? undefined : status.slice(3), replies }
+}
+
+const DECODERS: { readonly [O in Operation]: (text: string) => Reply<O> } = {
+  acquire(text) {
+    if (/^g \d+$/.test(text)) return { kind: 'granted', fence: BigInt(text.slice(2)) }
+    if (/^[hqd] /.test(text))
+      return { kind: 'held', outcome: decodeHeld(text.slice(2), text[0] !== 'h'), missedNotification: text[0] === 'd' }
+    if (text.startsWith('l ')) return { kind: 'too-late', serverTimeUs: Number(text.slice(2)) }
+    return decodeUnusable(text)
+  },
+  renew(text) {
+    if (text === 'y') return { kind: 'renewed' }
+    if (text === 'm') return { kind: 'lost', reason: 'missing' }
+    if (text === 't') return { kind: 'lost', reason: 'taken' }
+    if (text === 'r') return { kind: 'lost', reason: 'revoked' }
+    return decodeUnusable(text)
+  },
+  release(text) {
+    if (text === 'y') return { kind: 'released' }
+    if (text.startsWith('y ')) return { kind: 'local-handoff', owner: text.slice(2) }
+    if (text.startsWith('t ')) return { kind: 'remote-handoff', entry: text.slice(2) }
+    if (text === 'n') return { kind: 'absent' }
+    return decodeUnusable(text)
+  },
+  overdue(text) {
+    return text.startsWith('t ') ? { kind: 'remote-handoff', entry: text.slice(2) } : { kind: 'no-handoff' }
+  },
+  revoke(text) {
+    if (text === 'd') return { kind: 'freed' }
+    if (text === 'r') return { kind: 'refusing' }
+    if (text === 'n') return { kind: 'absent' }
+    return decodeUnusable(text)
+  },
+  inspect(text) {
+    return text === 'n' ? { kind: 'absent' } : decodeLease(text)
+  },
+}
+
+function decodeFailure(text: string): CommandFailure {
+  const [, command = '', message = ''] = /^e (\S+) (.*)$/s.exec(text) ?? []
+  return { kind: 'command-failed', command, message }
+}
+
+const FOREIGN_KEYS = new Map<string, UnusableReply['foreignKey']>([
+  ['c', 'counter'],
+  ['f', 'lease'],
+  ['w', 'queue'],
+])
+
+const decodeUnusable = (text: string): UnusableReply => ({ kind: 'unusable', foreignKey: FOREIGN_KEYS.get(text), text })
+
+/** Decodes `<retry delay> <label>`. The label is the holder's, or that of the waiter the key is reserved for. */
+function decodeHeld(text: string, queued: boolean): HeldOutcome {
+  const [, ms = '', label = ''] = /^(-?\d+) (.*)$/s.exec(text) ?? []
+  const holder = decodeLabel(label)
+  const retryAfterMs = Number(ms)
+  return {
+    kind: 'held',
+    queued,
+    ...(holder !== undefined && { holder }),
+    ...(retryAfterMs >= 0 && { retryAfterMs }),
+  }
+}
+
+const STATES = { h: 'held', r: 'revoked', k: 'kept' } as const
+
+function decodeLease(text: string): Reply<'inspect'> {
+  const match = /^v (-?\d+) (\d+) hf1 \S+ (\d+) ([hrk]) (\d+) (.*)$/s.exec(text)
+  if (!match) return { kind: 'unusable', foreignKey: 'lease', text }
+  const [, remainingMs, nowUs, fence = '', state, grantedUs, labels = ''] = match
+  const [holder = '', ...waiters] = labels.split('%|')
+  const label = decodeLabel(holder)
+  const lease = {
+    fence: BigInt(fence),
+    state: STATES[state as keyof typeof STATES],
+    ...(label !== undefined && { label }),
+    heldForMs: Math.max(0, (Number(nowUs) - Number(grantedUs)) / 1000),
+    ...(Number(remainingMs) >= 0 && { remainingMs: Number(remainingMs) }),
+    waiters: waiters.map((waiter) => decodeLabel(waiter) ?? '?'),
+  }
+  return { kind: 'found', lease }
+}
+
+export function unusableReplyError(reply: UnusableReply, lease: string, keys: KeySpace, location: string): StoreError {
+  if (!reply.foreignKey) return invalidResponseError(reply.text)
+  const [key, expected] = {
+    counter: [keys.counter.value, 'fence counter'],
+    lease: [lease, 'lease'],
+    queue: [keys.queue(lease), 'wait queue'],
+  }[reply.foreignKey]
+  return new StoreError(
+    `${location}: key ${JSON.stringify(key)} does not contain a valid ${expected} and was left unchanged. ` +
+      'Another program or holdfast version may have written it. Use a different prefix, or delete the key',
+    'none',
+  )
+}

@@ -1,0 +1,210 @@
+/**
+ * Presents the master of a Sentinel deployment as a single server. Connections close when the sentinels report another
+ * master. The drivers' Sentinel clients are not used, because they resend commands that may already have run.
+ * See https://redis.io/docs/latest/develop/reference/sentinel-clients/
+ */
+
+import type { Clock } from '../../../runtime/environment.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import type { DriverConnection, DriverEvents, OpeningConnection, RedisClient, ReplyHandler } from '../drivers/driver.js'
+import { redactError, redactedMessage } from '../errors.js'
+import { formatSentinelLocation, MasterDiscovery } from './discovery.js'
+import type { SentinelSource } from './drivers.js'
+
+/** How long the master's address is trusted. After that, commands wait until the sentinels confirm it again. */
+const CONFIRMATION_TTL_MS = 1_000
+/** A master that replies more slowly than this may have been replaced, so it is confirmed before the reply is used. */
+const SLOW_REPLY_MS = 200
+/** One failed discovery is tolerated. After two in a row, the master is no longer trusted. */
+const DISCOVERY_ATTEMPTS = 2
+
+const FAILOVER_WARNING =
+  'a failover can lose a recent lease, leaving two holders until the first one next renews. ' +
+  'Use the fencing token to protect writes; waitReplicas reduces the risk'
+
+export function sentinelClient(source: SentinelSource): RedisClient {
+  const tracker = new MasterTracker(source)
+  const location = formatSentinelLocation(source)
+  return {
+    location,
+    database: source.database,
+    readSelectedDatabase: source.readSelectedDatabase,
+    connect: (events, clock) => tracker.connect(events, clock),
+    findings: () => [
+      { level: 'warning', message: `${location}: ${FAILOVER_WARNING}` },
+      ...tracker.discovery.findings().map((each) => ({ ...each, message: `${location}: ${each.message}` })),
+    ],
+  }
+}
+
+/** Shares master discovery and its latest result among the connections of one store. */
+class MasterTracker {
+  readonly source: SentinelSource
+  readonly discovery: MasterDiscovery
+  readonly #connections = new Set<MasterConnection>()
+  #confirmedUntil = Number.NEGATIVE_INFINITY
+  #checking: Promise<void> | null = null
+
+  constructor(source: SentinelSource) {
+    this.source = source
+    this.discovery = new MasterDiscovery(source)
+  }
+
+  connect(events: DriverEvents, clock: Clock): OpeningConnection {
+    const driver = new MasterConnection(this, events, clock)
+    this.#connections.add(driver)
+    return { driver, ready: driver.open() }
+  }
+
+  async master(clock: Clock): Promise<Address> {
+    const sentAt = clock.now()
+    const address = await this.discovery.findMaster(clock)
+    this.#confirmedUntil = Math.max(this.#confirmedUntil, sentAt + CONFIRMATION_TTL_MS)
+    return address
+  }
+
+  isConfirmed(clock: Clock): boolean {
+    return clock.now() < this.#confirmedUntil
+  }
+
+  expireConfirmation(): void {
+    this.#confirmedUntil = Number.NEGATIVE_INFINITY
+  }
+
+  /** Closes connections to a former master, or all connections if the master cannot be determined. */
+  check(clock: Clock): Promise<void> {
+    this.#checking ??= this.#check(clock).finally(() => {
+      this.#checking = null
+    })
+    return this.#checking
+  }
+
+  async #check(clock: Clock): Promise<void> {
+    for (let attempts = 1; ; attempts++) {
+      try {
+        const address = await this.master(clock)
+        for (const driver of [...this.#connections]) driver.confirm(address)
+        return
+      } catch (error) {
+        if (attempts < DISCOVERY_ATTEMPTS) continue
+        for (const driver of [...this.#connections]) driver.invalidate(error)
+        return
+      }
+    }
+  }
+
+  remove(driver: MasterConnection): void {
+    if (this.#connections.delete(driver) && this.#connections.size === 0) this.discovery.close()
+  }
+}
+
+class MasterConnection implements DriverConnection {
+  readonly #tracker: MasterTracker
+  readonly #events: DriverEvents
+  readonly #clock: Clock
+  #address: Address | null = null
+  #driver: DriverConnection | null = null
+  #destroyed = false
+  /** Commands that wait for the master to be confirmed, in order. */
+  readonly #waiting: { readonly args: readonly string[]; readonly handler: ReplyHandler }[] = []
+
+  constructor(tracker: MasterTracker, events: DriverEvents, clock: Clock) {
+    this.#tracker = tracker
+    this.#events = events
+    this.#clock = clock
+  }
+
+  async open(): Promise<void> {
+    const address = await this.#tracker.master(this.#clock)
+    if (this.#destroyed) throw new Error('the connection was closed')
+    this.#address = address
+    const { source } = this.#tracker
+    const { driver, ready } = source.open(source.translate(address), 'server', {
+      ended: (error) => this.#events.ended(this.#withMasterAddress(error)),
+      message: this.#events.message,
+    })
+    this.#driver = driver
+    await ready.catch((error) => {
+      throw this.#withMasterAddress(error)
+    })
+  }
+
+  send(args: readonly string[], handler: ReplyHandler): void {
+    if (this.#waiting.length === 0 && this.#tracker.isConfirmed(this.#clock)) return this.#send(args, handler)
+    this.#waiting.push({ args, handler })
+    if (this.#waiting.length === 1) void this.#tracker.check(this.#clock).then(() => this.#flush())
+  }
+
+  #send(args: readonly string[], handler: ReplyHandler): void {
+    const sentAt = this.#clock.now()
+    this.#driver?.send(args, {
+      onReply: (reply) => {
+        if (this.#clock.now() - sentAt > SLOW_REPLY_MS) this.#tracker.expireConfirmation()
+        if (this.#tracker.isConfirmed(this.#clock)) return handler.onReply(reply)
+        // If the master has changed, the check closes the connection, which fails this command.
+        void this.#tracker.check(this.#clock).then(() => {
+          if (!this.#destroyed) handler.onReply(reply)
+        })
+      },
+      onError: (error) => handler.onError(error),
+    })
+  }
+
+  #flush(): void {
+    if (this.#destroyed) return
+    for (const { args, handler } of this.#waiting.splice(0)) {
+      try {
+        this.#send(args, handler)
+      } catch (error) {
+        handler.onError(error)
+      }
+    }
+  }
+
+  confirm(address: Address): void {
+    if (!this.#address || formatAddress(address) === formatAddress(this.#address)) return
+    this.#events.ended(
+      new Error(
+        `Sentinel failover: the master changed from ${formatAddress(this.#address)} to ${formatAddress(address)}`,
+      ),
+    )
+  }
+
+  invalidate(error: unknown): void {
+    if (this.#address) this.#events.ended(error)
+  }
+
+  subscribe(channel: string): Promise<unknown> {
+    return this.#opened.subscribe(channel)
+  }
+
+  unsubscribe(channel: string): Promise<unknown> {
+    return this.#opened.unsubscribe(channel)
+  }
+
+  useDirectSocket(): void {
+    this.#driver?.useDirectSocket?.()
+  }
+
+  keepProcessAlive(enabled: boolean): void {
+    this.#driver?.keepProcessAlive(enabled)
+  }
+
+  destroy(): void {
+    this.#destroyed = true
+    this.#driver?.destroy()
+    this.#tracker.remove(this)
+  }
+
+  get #opened(): DriverConnection {
+    if (!this.#driver) throw new Error('the connection is not open')
+    return this.#driver
+  }
+
+  /** Adds the master's address to an error. It goes last, because the Redis error code is parsed from the start. */
+  #withMasterAddress(error: unknown): Error {
+    const redacted = redactError(error)
+    const address = this.#address ? formatAddress(this.#tracker.source.translate(this.#address)) : 'an unknown address'
+    return Object.assign(new Error(`${redactedMessage(error)}, at the master ${address}`), { name: redacted.name })
+  }
+}

@@ -1,0 +1,241 @@
+import type { Timer } from '../../runtime/environment.js'
+import type { CallOptions, Watch } from '../../store.js'
+import { backoff } from '../../util/backoff.js'
+import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
+import { formatMs } from '../../util/message-style.js'
+import { closedError } from '../shared/outcomes.js'
+import { Connection } from './connection.js'
+import type { RedisClient } from './drivers/driver.js'
+import type { Settings } from './options.js'
+
+const SUBSCRIBE_TIMEOUT_MS = 2_000
+const REOPEN_MS = { baseMs: 50, capMs: 2_000 }
+/** Only a connection that lasts this long resets the backoff: a proxy may accept connections and then drop them. */
+const STABLE_MS = 1_000
+/** This many channels stay subscribed without listeners, so that a repeated wait needs no new subscription. */
+const MAX_IDLE_CHANNELS = 64
+
+/** This many messages without a listener are kept, because a notification can overtake the acquire reply. */
+const MAX_EARLY_MESSAGES = 256
+
+export interface Subscription {
+  readonly channel: string
+  readonly message: string
+  /** Whether the channel was already subscribed when the last acquire request was sent. Default `false`. */
+  readonly sinceAsked?: boolean
+}
+
+/** Wraps a callback, so that two watches with the same callback can be closed separately. */
+class Listener implements Watch {
+  readonly hint: () => void
+  readonly sinceAsked: boolean
+  readonly #group: Set<Listener>
+  readonly #onLast: () => void
+
+  constructor(hint: () => void, sinceAsked: boolean, group: Set<Listener>, onLast: () => void) {
+    this.hint = hint
+    this.sinceAsked = sinceAsked
+    this.#group = group
+    this.#onLast = onLast
+    group.add(this)
+  }
+
+  close(): void {
+    if (this.#group.delete(this) && this.#group.size === 0) this.#onLast()
+  }
+}
+
+/** The notification interface that a single server and a Cluster bucket have in common. */
+export type Notifications = Pick<Subscriber, 'isSubscribed' | 'listen' | 'dispatch' | 'resubscribe' | 'close'>
+
+/**
+ * Receives Pub/Sub notifications on one dedicated connection. A failure here only slows waiters down and never affects
+ * mutual exclusion. After reconnecting, all listeners are woken in case they missed a message.
+ */
+export class Subscriber {
+  readonly #client: RedisClient
+  readonly #settings: Settings
+  /** Listeners by channel, then by the payload that they wait for. */
+  readonly #listeners = new Map<string, Map<string, Set<Listener>>>()
+  readonly #earlyMessages = new Set<string>()
+  readonly #subscriptions = new Map<string, Promise<unknown>>()
+  /** Channels whose subscription the server has confirmed. */
+  readonly #confirmed = new Set<string>()
+  /** Subscribed channels without listeners, oldest first. */
+  readonly #idle = new Set<string>()
+  /** Pending UNSUBSCRIBE commands. Until one completes, a driver may drop a new SUBSCRIBE as redundant. */
+  readonly #unsubscribing = new Map<string, Promise<unknown>>()
+  #connection: Connection | null = null
+  #opening: Promise<Connection> | null = null
+  #reopen: Timer | undefined
+  #failures = 0
+  #stableAt = Number.POSITIVE_INFINITY
+  #closed = false
+
+  constructor(client: RedisClient, settings: Settings) {
+    this.#client = client
+    this.#settings = settings
+  }
+
+  isSubscribed(channel: string): boolean {
+    return this.#confirmed.has(channel)
+  }
+
+  /** Calls `onHint` for each matching message. Resolves once the channel is subscribed. */
+  listen({ channel, message, sinceAsked }: Subscription, onHint: () => void, call: CallOptions): Promise<Watch> {
+    if (this.#closed) return Promise.reject(closedError(this.#client.location))
+    const signal = cancellationOf(call)
+    if (signal.aborted) return Promise.reject(cancelledError(signal))
+    const messages = getOrCreate(this.#listeners, channel, () => new Map<string, Set<Listener>>())
+    const watch = new Listener(
+      onHint,
+      sinceAsked ?? false,
+      getOrCreate(messages, message, () => new Set<Listener>()),
+      () => {
+        messages.delete(message)
+        if (messages.size > 0) return
+        this.#listeners.delete(channel)
+        this.#markIdle(channel)
+      },
+    )
+    if (this.#earlyMessages.delete(`${channel} ${message}`)) queueMicrotask(onHint)
+    this.#idle.delete(channel)
+    if (this.#confirmed.has(channel)) return Promise.resolve(watch)
+    return unlessAborted(this.#ensureSubscribed(channel), signal).then(
+      () => watch,
+      (error) => {
+        watch.close()
+        throw error
+      },
+    )
+  }
+
+  /**
+   * Reconnects after a missed notification. The server may have dropped the subscription, as it does when a slot moves,
+   * or the connection may lead to a former master.
+   */
+  resubscribe(channel: string): void {
+    if (this.#confirmed.has(channel)) this.#connection?.end(new Error('reconnecting after a missed notification'))
+  }
+
+  close(): void {
+    this.#closed = true
+    this.#reopen?.cancel()
+    this.#listeners.clear()
+    this.#connection?.end(new Error('the store is closed'))
+  }
+
+  #ensureSubscribed(channel: string): Promise<unknown> {
+    const existing = this.#subscriptions.get(channel)
+    if (existing) return existing
+    const subscribing = this.#use().then((connection) => this.#subscribe(connection, channel))
+    this.#subscriptions.set(channel, subscribing)
+    subscribing.then(
+      () => this.#subscriptions.get(channel) === subscribing && this.#confirmed.add(channel),
+      () => this.#subscriptions.get(channel) === subscribing && this.#subscriptions.delete(channel),
+    )
+    return subscribing
+  }
+
+  async #subscribe(connection: Connection, channel: string): Promise<unknown> {
+    await this.#unsubscribing.get(channel)
+    // This may be the last command on the connection, so it needs its own timeout to detect a stall.
+    const timer = this.#settings.environment.clock.timer(
+      SUBSCRIBE_TIMEOUT_MS,
+      () => connection.end(new Error(`no response within ${formatMs(SUBSCRIBE_TIMEOUT_MS)}`)),
+      { afterIo: true },
+    )
+    return connection.subscribe(channel, SUBSCRIBE_TIMEOUT_MS).finally(() => timer.cancel())
+  }
+
+  #use(): Promise<Connection> {
+    // A connection reports `usable` before it is ready, so check `#opening` first.
+    if (!this.#opening && this.#connection?.usable) return Promise.resolve(this.#connection)
+    this.#opening ??= this.#open().finally(() => {
+      this.#opening = null
+    })
+    return this.#opening
+  }
+
+  async #open(): Promise<Connection> {
+    this.#connection?.end(new Error('the connection stalled and was replaced'))
+    const ended = () => this.#connection === connection && this.#onDisconnect()
+    const connection: Connection = new Connection(
+      this.#client,
+      this.#settings.environment.clock,
+      ended,
+      (channel, text) => this.dispatch(channel, text),
+    )
+    this.#connection = connection
+    const { connectTimeoutMs, environment } = this.#settings
+    const timer = environment.clock.timer(
+      connectTimeoutMs,
+      () =>
+        connection.end(new Error(`timed out: could not connect and authenticate within ${formatMs(connectTimeoutMs)}`)),
+      { afterIo: true },
+    )
+    await connection.ready().finally(() => timer.cancel())
+    this.#stableAt = environment.clock.now() + STABLE_MS
+    return connection
+  }
+
+  /** Delivers a message to its listeners or, if there are none, keeps it for one that registers shortly. */
+  dispatch(channel: string, message: string): void {
+    const group = this.#listeners.get(channel)?.get(message)
+    for (const { hint } of group ?? []) hint()
+    if (group) return
+    if (this.#earlyMessages.size >= MAX_EARLY_MESSAGES)
+      this.#earlyMessages.delete(this.#earlyMessages.keys().next().value as string)
+    this.#earlyMessages.add(`${channel} ${message}`)
+  }
+
+  /** Clears the subscriptions, and schedules a reconnect if any listeners remain. */
+  #onDisconnect(): void {
+    this.#connection = null
+    this.#subscriptions.clear()
+    this.#confirmed.clear()
+    this.#idle.clear()
+    const { clock, random } = this.#settings.environment
+    if (clock.now() >= this.#stableAt) this.#failures = 0
+    this.#stableAt = Number.POSITIVE_INFINITY
+    if (this.#closed || this.#listeners.size === 0) return
+    const ms = backoff(this.#failures++, random.next(), REOPEN_MS)
+    this.#reopen?.cancel()
+    this.#reopen = clock.timer(ms, () => void this.#resume())
+  }
+
+  async #resume(): Promise<void> {
+    try {
+      await Promise.all([...this.#listeners.keys()].map((channel) => this.#ensureSubscribed(channel)))
+    } catch {
+      // If the connection closed again, `#onDisconnect` has scheduled the next attempt.
+      return
+    }
+    const groups = [...this.#listeners.values()].flatMap((messages) => [...messages.values()])
+    for (const { hint } of groups.flatMap((group) => [...group])) hint()
+  }
+
+  #markIdle(channel: string): void {
+    if (!this.#subscriptions.has(channel)) return
+    this.#idle.add(channel)
+    if (this.#idle.size <= MAX_IDLE_CHANNELS) return
+    const [oldest = ''] = this.#idle
+    const existing = this.#subscriptions.get(oldest)
+    this.#idle.delete(oldest)
+    this.#subscriptions.delete(oldest)
+    this.#confirmed.delete(oldest)
+    const unsubscribing = Promise.resolve(existing)
+      .then(() => this.#connection?.unsubscribe(oldest, SUBSCRIBE_TIMEOUT_MS))
+      .catch(() => {})
+      .finally(() => this.#unsubscribing.get(oldest) === unsubscribing && this.#unsubscribing.delete(oldest))
+    this.#unsubscribing.set(oldest, unsubscribing)
+  }
+}
+
+function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
+  const known = map.get(key)
+  if (known !== undefined) return known
+  const made = make()
+  map.set(key, made)
+  return made
+}

@@ -1,0 +1,115 @@
+/** The client side of the wait queue. The server side is in `lua/wait-queue.ts`. */
+import type { Clock, Environment, Timer } from '../../runtime/environment.js'
+import type { Claim, ClaimRef, HeldRef } from '../../store.js'
+import { queueEntryTtl } from '../shared/options.js'
+import { encodeOwner, type KeySpace } from './keys.js'
+import { RESERVATION_MS } from './lua/wait-queue.js'
+import { NO_CHANNEL, type QueueRequest, type Reply } from './protocol.js'
+import type { Notifications, Subscription } from './subscriber.js'
+
+/** Makes the server skip a queue entry if its waiter has not acquired the key, and notify the next waiter. */
+type SkipEntry = (lease: string, entry: string) => Promise<Reply<'overdue'>>
+
+/** Tracks which of this store's callers are queued and how each is notified. */
+export class Waiters {
+  /** The channel on which all queued waiters of this store are notified. */
+  readonly channel: string
+  readonly #subscriber: Notifications
+  readonly #keys: KeySpace
+  /** For each queued owner token, whether the channel was subscribed when its last request was sent. */
+  readonly #queued = new Map<string, boolean>()
+  readonly #handoffs: HandoffMonitor
+
+  constructor(subscriber: Notifications, keys: KeySpace, { clock, random }: Environment, skipEntry: SkipEntry) {
+    this.#subscriber = subscriber
+    this.#keys = keys
+    this.channel = keys.handoffChannel(random.id())
+    this.#handoffs = new HandoffMonitor(clock, skipEntry)
+  }
+
+  queueRequestFor({ queue, ttlMs }: Claim): QueueRequest {
+    if (!queue) return { queueEntryTtlMs: 0, channel: NO_CHANNEL }
+    const queueEntryTtlMs = queueEntryTtl(ttlMs)
+    return { queueEntryTtlMs, channel: this.#subscriber.isSubscribed(this.channel) ? this.channel : NO_CHANNEL }
+  }
+
+  onAcquireReply(owner: string, channel: string, reply: Reply<'acquire'>): void {
+    if (reply.kind !== 'held' || !reply.outcome.queued) return this.leave(owner)
+    this.#queued.set(owner, channel !== NO_CHANNEL && !reply.missedNotification)
+    if (reply.missedNotification) this.#subscriber.resubscribe(channel)
+  }
+
+  leave(owner: string): void {
+    this.#queued.delete(owner)
+  }
+
+  onReleaseReply(lease: string, reply: Reply<'release'>): void {
+    if (reply.kind === 'local-handoff') this.#subscriber.dispatch(this.channel, reply.owner)
+    if (reply.kind === 'remote-handoff') this.#handoffs.track(lease, reply.entry)
+  }
+
+  close(): void {
+    this.#handoffs.close()
+  }
+
+  /** A holder subscribes to its revocation, a queued waiter to its handoff, and any other waiter to releases. */
+  subscriptionFor(ref: ClaimRef | HeldRef): Subscription {
+    const lease = this.#keys.lease(ref.key)
+    if ('fence' in ref) return { channel: this.#keys.revoked, message: lease }
+    const sinceAsked = this.#queued.get(ref.owner)
+    if (sinceAsked === undefined) return { channel: lease, message: '' }
+    return { channel: this.channel, message: encodeOwner(ref.owner), sinceAsked }
+  }
+}
+
+interface Handoff {
+  entry: string
+  notifiedAt: number
+  timer: Timer
+}
+
+/**
+ * Checks after a release that the notified waiter acquired the key. A paused process stays subscribed but does not act,
+ * and other waiters would notice only at their next poll. Only the latest handoff of each key is checked.
+ */
+class HandoffMonitor {
+  readonly #clock: Clock
+  readonly #skipEntry: SkipEntry
+  readonly #pending = new Map<string, Handoff>()
+
+  constructor(clock: Clock, skipEntry: SkipEntry) {
+    this.#clock = clock
+    this.#skipEntry = skipEntry
+  }
+
+  track(lease: string, entry: string): void {
+    const notifiedAt = this.#clock.now()
+    const handoff = this.#pending.get(lease)
+    if (handoff) Object.assign(handoff, { entry, notifiedAt })
+    else this.#pending.set(lease, { entry, notifiedAt, timer: this.#scheduleCheck(lease, RESERVATION_MS) })
+  }
+
+  close(): void {
+    for (const { timer } of this.#pending.values()) timer.cancel()
+    this.#pending.clear()
+  }
+
+  #scheduleCheck(lease: string, ms: number): Timer {
+    return this.#clock.timer(ms, () => this.#check(lease))
+  }
+
+  #check(lease: string): void {
+    const handoff = this.#pending.get(lease)
+    if (!handoff) return
+    const remainingMs = handoff.notifiedAt + RESERVATION_MS - this.#clock.now()
+    if (remainingMs > 0) {
+      handoff.timer = this.#scheduleCheck(lease, remainingMs)
+      return
+    }
+    this.#pending.delete(lease)
+    this.#skipEntry(lease, handoff.entry).then(
+      (reply) => reply.kind === 'remote-handoff' && this.track(lease, reply.entry),
+      () => {},
+    )
+  }
+}
