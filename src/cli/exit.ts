@@ -1,19 +1,18 @@
 import { constants } from 'node:os'
 import { LeaseError, StoreError, StoreUnsafeError } from '../errors.js'
 
-
-/** Exit codes: sysexits where one fits, shell customs for commands and signals. `docs/reference/cli.md` explains each. */
+/** Exit codes follow sysexits.h and shell conventions. `specs/exit-codes.ts` describes each one. */
 export const EXIT = {
   ok: 0,
-  /** A definite no: the key is free, a promise was broken. */
+  /** A negative result: the key is free, the user declined, or the simulator found a violation. */
   no: 1,
   usage: 64,
   unavailable: 69,
-  /** A fault of holdfast itself. */
+  /** A bug in holdfast. */
   software: 70,
   /** Data could not be written to stdout. */
   output: 74,
-  /** Held by another, or the store is not ready in time. */
+  /** The key is still held, or the store is still not ready, when the wait ends. */
   held: 75,
   lost: 76,
   unsafe: 78,
@@ -21,14 +20,14 @@ export const EXIT = {
   notFound: 127,
 } as const
 
-/** What a shell reports for a process that signal `number` ended. */
+/** Returns the exit code that a shell reports for a process killed by the given signal. */
 export const exitOfSignal = (number: number): number => 128 + number
 
-/** `SIGTERM` for 15. */
+/** Returns a signal's name, such as `SIGTERM` for 15. */
 export const nameOfSignal = (number: number): string =>
   Object.entries(constants.signals).find(([, each]) => each === number)?.[0] ?? `signal ${number}`
 
-/** An error that already knows its exit code; its message is one line that says what to do next. */
+/** An error with an exit code. The message is a single line and includes the remedy. */
 export class CliError extends Error {
   readonly exitCode: number
   constructor(message: string, options: ErrorOptions & { readonly exitCode: number }) {
@@ -50,19 +49,18 @@ const BY_CODE: Record<string, number> = {
   ERR_LEASE_UNSUPPORTED: EXIT.usage,
 }
 
-/** Our working folder was removed under us: every relative path has lost its meaning. */
-export const isAdrift = (error: unknown): boolean =>
+/** Detects the error that Node.js throws when resolving a relative path after the working directory was deleted. */
+export const isMissingCwdError = (error: unknown): boolean =>
   error instanceof Error && (error as NodeJS.ErrnoException).syscall === 'uv_cwd'
 
-/** The one place where errors become exit codes; `null` for what nobody expected. */
+/** Maps an error to its exit code. Returns `null` for an unexpected error. */
 export function exitCodeOf(error: unknown): number | null {
   if (error instanceof CliError) return error.exitCode
-  if (isAdrift(error)) return EXIT.usage
+  if (isMissingCwdError(error)) return EXIT.usage
   if (error instanceof StoreUnsafeError) return EXIT.unsafe
   if (error instanceof StoreError) return EXIT.unavailable
   return error instanceof LeaseError ? (BY_CODE[error.code] ?? null) : null
 }
-
 
 /** Reports the library's validation errors as usage errors. */
 export function asUsage<T>(check: () => T): T {

@@ -1,20 +1,21 @@
 #!/usr/bin/env node
 import { readFileSync } from 'node:fs'
+import { errorMessage } from '../util/error-message.js'
 import { setMessageStyle } from '../util/message-style.js'
-import { has, type Parsed, parse } from './parser/args.js'
-import { commandNamed } from './parser/commands.js'
-import { EXIT, exitCodeOf, isAdrift } from './exit.js'
+import { EXIT, exitCodeOf, isMissingCwdError } from './exit.js'
 import { CLI_STYLE } from './output/cli-style.js'
 import { flushed, print, printError, say } from './output/output.js'
+import { has, type Parsed, parse } from './parser/args.js'
+import { commandNamed } from './parser/commands.js'
 
-/** How long the end of holdfast waits for a reader of its messages. */
-const FLUSH_MS = 2_000
+/** How long to wait at exit for pending messages to be written to stderr. */
+const FLUSH_TIMEOUT_MS = 2_000
 
 setMessageStyle(CLI_STYLE)
 
 const debug = process.env.HOLDFAST_DEBUG === '1'
 
-/** Each command is loaded when it is asked for: start-up time is part of every cron job. */
+/** Commands are loaded on demand to keep startup fast. */
 const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>>> = {
   run: async () => (await import('./commands/run.js')).run,
   ls: async () => (await import('./commands/ls.js')).ls,
@@ -33,17 +34,17 @@ async function main(argv: readonly string[]): Promise<number> {
     await printError((await import('./parser/help.js')).overview())
     return EXIT.usage
   }
-  if (first === '--version') return shown(`${version()}\n`)
-  if (first === '--help' || first === '-h') return shown((await import('./parser/help.js')).overview())
+  if (first === '--version') return printResult(`${version()}\n`)
+  if (first === '--help' || first === '-h') return printResult((await import('./parser/help.js')).overview())
   const spec = commandNamed(first)
   const parsed = parse(spec, rest)
-  if (has(parsed, 'help')) return shown((await import('./parser/help.js')).helpOf(spec))
+  if (has(parsed, 'help')) return printResult((await import('./parser/help.js')).helpOf(spec))
   const handler = await HANDLERS[spec.name]?.()
-  if (!handler) throw new Error(`no handler for ${spec.name}`)
+  if (!handler) throw new Error(`no handler for command ${spec.name}`)
   return handler(parsed)
 }
 
-async function shown(text: string): Promise<number> {
+async function printResult(text: string): Promise<number> {
   await print(text)
   return EXIT.ok
 }
@@ -53,19 +54,19 @@ function version(): string {
   return String((manifest as { version: unknown }).version)
 }
 
-const ADRIFT = 'the current folder does not exist any more; go to another one, or give absolute paths'
+const MISSING_CWD_MESSAGE = 'the working directory no longer exists; change to another directory, or use absolute paths'
 
-/** One line and an exit code for whatever went wrong. */
-function failed(error: unknown): number {
+/** Prints an error on one line and returns its exit code. */
+function reportError(error: unknown): number {
   const exitCode = exitCodeOf(error)
-  const text = isAdrift(error) ? ADRIFT : error instanceof Error ? error.message : String(error)
-  say(exitCode === null ? `unexpected: ${text}; please report it, with what HOLDFAST_DEBUG=1 prints` : text)
+  const text = isMissingCwdError(error) ? MISSING_CWD_MESSAGE : errorMessage(error)
+  say(exitCode === null ? `unexpected error: ${text}; rerun with HOLDFAST_DEBUG=1 and report the output` : text)
   if (debug && error instanceof Error) for (const line of (error.stack ?? '').split('\n')) say(line)
   return exitCode ?? EXIT.software
 }
 
 async function exit(code: number): Promise<never> {
-  await flushed(FLUSH_MS)
+  await flushed(FLUSH_TIMEOUT_MS)
   const { leaveTerminal } = await import('./process/terminal.js')
   leaveTerminal(code)
   process.exit(code)
@@ -73,27 +74,29 @@ async function exit(code: number): Promise<never> {
 
 let hasCrashed = false
 
-/** Nothing may run on without its lease because of a fault of ours. The first fault decides how holdfast ends. */
-async function crashed(error: unknown): Promise<void> {
+/**
+ * Kills the command after an internal error, so that it cannot run without its lease. Only the first error is reported.
+ */
+async function handleCrash(error: unknown): Promise<void> {
   if (hasCrashed) return
   hasCrashed = true
   const { killEverything } = await import('./run/supervise.js')
   try {
     await killEverything()
   } finally {
-    await exit(failed(error))
+    await exit(reportError(error))
   }
 }
 
-// Node's own warnings are for developers, not for whoever reads the mail of a cron job.
+// Node.js warnings are meant for developers and would clutter the output of cron jobs.
 process.removeAllListeners('warning')
 if (debug) process.on('warning', (warning) => say(`${warning.name}: ${warning.message}`))
-process.on('uncaughtException', (error) => void crashed(error))
-process.on('unhandledRejection', (error) => void crashed(error))
+process.on('uncaughtException', (error) => void handleCrash(error))
+process.on('unhandledRejection', (error) => void handleCrash(error))
 
-// A promise of ours that nobody can keep any more would otherwise end holdfast as if all were well.
-process.once('beforeExit', () => void crashed(new Error('holdfast waits for something that can no longer come')))
+// Without this handler, a promise that never settles would make the process exit with code 0.
+process.once('beforeExit', () => void handleCrash(new Error('the event loop emptied while an operation was pending')))
 
 void main(process.argv.slice(2))
-  .catch(failed)
+  .catch(reportError)
   .then((code) => (hasCrashed ? undefined : exit(code)))

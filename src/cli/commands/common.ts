@@ -3,8 +3,8 @@ import { DEFAULTS } from '../../core/options.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store } from '../../store.js'
 import * as check from '../../util/validate.js'
-import type { Parsed } from '../parser/args.js'
 import { asUsage } from '../exit.js'
+import type { Parsed } from '../parser/args.js'
 import { openStore, type Target } from '../stores/target.js'
 import { checkNestedNamespace, printWarning } from '../warnings.js'
 
@@ -14,19 +14,22 @@ export function keyOf(parsed: Parsed): string {
   return key
 }
 
-/** For giving back what was asked for in vain: where the store is away, that ends by itself. */
-const GIVEN_BACK_MS = 1_000
+/** Time allowed for releasing abandoned acquisitions. If the store is unreachable, they expire instead. */
+const CLOSE_TIMEOUT_MS = 1_000
 
-/** Whoever waits for an answer gets it soon, whatever the store does. */
+/** Closes `leases`, ignoring errors. The wait is limited, so that an unresponsive store cannot delay the exit. */
 export const closedSoon = (leases: Leases): Promise<void> =>
-  Promise.race([leases.close().catch(() => {}), sleep(systemEnvironment().clock, GIVEN_BACK_MS, { keepAlive: true })])
+  Promise.race([
+    leases.close().catch(() => {}),
+    sleep(systemEnvironment().clock, CLOSE_TIMEOUT_MS, { keepAlive: true }),
+  ])
 
-/** For commands that hold nothing themselves. */
+/** Opens the target, runs `work`, and closes it again. Used by the commands that do not keep a lease. */
 export async function withLeases<T>(target: Target, work: (leases: Leases, store: Store) => Promise<T>): Promise<T> {
   const { namespace } = target
   checkNestedNamespace(namespace, printWarning)
   const store = await openStore(target)
-  // Nothing depends on it; a store may know none so long.
+  // The TTL is irrelevant here, but must not exceed the store's maximum.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
   const callTimeoutMs = Math.min(DEFAULTS.callTimeoutMs(DEFAULTS.ttlMs), Math.floor(ttlMs / 2))
   const options = { ttlMs, callTimeoutMs, onWarning: printWarning, ...(namespace !== undefined && { namespace }) }
@@ -34,7 +37,7 @@ export async function withLeases<T>(target: Target, work: (leases: Leases, store
   try {
     return await work(leases, store)
   } finally {
-    // Nothing is held here, so nothing can be left behind; the error of the work is the one that counts.
+    // No lease is held at this point, and an error from closing must not hide an error from `work`.
     await closedSoon(leases)
   }
 }

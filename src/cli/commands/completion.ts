@@ -1,10 +1,9 @@
-import type { Parsed } from '../parser/args.js'
 import { EXIT, usageError } from '../exit.js'
 import { print } from '../output/output.js'
-import { shellWord } from '../output/shell.js'
+import type { Parsed } from '../parser/args.js'
 import { SHELLS } from '../specs/completion.js'
 
-/** Each shell's script is loaded when it is asked for. */
+/** Scripts are loaded on demand. */
 const SCRIPTS: Record<(typeof SHELLS)[number], () => Promise<string>> = {
   bash: async () => (await import('../parser/completion/bash.js')).bash(),
   zsh: async () => (await import('../parser/completion/zsh.js')).zsh(),
@@ -15,7 +14,7 @@ const SCRIPTS: Record<(typeof SHELLS)[number], () => Promise<string>> = {
 export async function completion(parsed: Parsed): Promise<number> {
   const word = parsed.positionals[0] ?? ''
   const shell = SHELLS.find((each) => each === word)
-  if (!shell) throw usageError(`there is no completion for ${shellWord(word)}; there is one for ${SHELLS.join(', ')}`)
+  if (!shell) throw usageError(`unsupported shell ${JSON.stringify(word)}; supported shells: ${SHELLS.join(', ')}`)
   await print(await SCRIPTS[shell]())
   return EXIT.ok
 }

@@ -1,16 +1,29 @@
+import { existsSync } from 'node:fs'
+import type { Leases } from '../../core/leases.js'
+import { StoreUnavailableError, StoreUnsafeError } from '../../errors.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
-import { has, type Parsed } from '../parser/args.js'
 import { EXIT } from '../exit.js'
 import { formatDuration } from '../output/duration.js'
+import { promiseOf } from '../output/guarantees.js'
 import { print, printable } from '../output/output.js'
-import { promiseOf } from '../output/promise.js'
 import { clockTime } from '../output/wall-time.js'
-import { type Target, targetOf } from '../stores/target.js'
-import { examine, type Trial } from './examination.js'
+import { has, type Parsed } from '../parser/args.js'
+import { leaseFilePath, type Target, targetOf } from '../stores/target.js'
+import { withLeases } from './common.js'
 
-/** `unavailable`: it grants nothing, and nobody knows for how long. */
-interface Found extends Omit<Finding, 'level'> {
+/** The result of acquiring a trial lease. */
+interface Trial {
+  /** `none` means that the trial was skipped. */
+  readonly kind: 'granted' | 'not-ready' | 'unavailable' | 'unsafe' | 'none'
+  /** The store's error message, if the trial failed. */
+  readonly message?: string
+  /** Set only for `not-ready`. */
+  readonly retryAfterMs?: number
+}
+
+/** A finding with one extra level: `unavailable` means that the store rejects acquisitions indefinitely. */
+interface DoctorFinding extends Omit<Finding, 'level'> {
   readonly level: Finding['level'] | 'unavailable'
 }
 
@@ -18,71 +31,102 @@ interface Report {
   readonly target: Target
   readonly probe: Probe
   readonly trial: Trial
-  readonly found: readonly Found[]
+  readonly findings: readonly DoctorFinding[]
 }
 
-/** `holdfast doctor`: what the store promises, what breaks that, and whether it grants: 78 or 69 when it does not. */
+/**
+ * `holdfast doctor`: prints the store's guarantees and findings. Exits with 78 if it is unsafe, or 69 if unavailable.
+ */
 export async function doctor(parsed: Parsed): Promise<number> {
   const target = targetOf(parsed)
   const { probe, trial } = await examine(target)
-  const found = [...probe.findings, ...(await refusals(target, trial))]
-  const report = { target, probe, trial, found }
-  await print(has(parsed, 'json') ? `${JSON.stringify(asJson(report), null, 2)}\n` : asText(report))
+  const findings = [...probe.findings, ...(await collectTrialFindings(target, trial))]
+  const report = { target, probe, trial, findings }
+  await print(has(parsed, 'json') ? `${JSON.stringify(toJson(report), null, 2)}\n` : formatReport(report))
   return trial.kind === 'unsafe' ? EXIT.unsafe : trial.kind === 'unavailable' ? EXIT.unavailable : EXIT.ok
 }
 
-/** Who does not grant. Where a quorum does, a minority may not, which nobody would hear of before the next failure. */
-async function refusals(target: Target, { kind, message }: Trial): Promise<readonly Found[]> {
-  // That of a quorum has what each member said.
+/** Probes the store and tries to acquire a lease. Rejects if the store does not respond. */
+function examine(target: Target): Promise<Pick<Report, 'probe' | 'trial'>> {
+  return withLeases(target, async (leases, store) => {
+    const probe = await store.probe({ signal: new AbortController().signal })
+    if (probe.findings.some(({ level }) => level === 'unsafe')) return { probe, trial: { kind: 'unsafe' } }
+    // Never create a lease file: if root ran doctor, the jobs' user could not write to it.
+    const path = leaseFilePath(target)
+    if (path !== null && !existsSync(path)) return { probe, trial: { kind: 'none' } }
+    return { probe, trial: await runTrial(leases) }
+  })
+}
+
+/** Detects problems that a probe misses, such as full memory, missing privileges or exhausted fencing tokens. */
+async function runTrial(leases: Leases): Promise<Trial> {
+  // A random key cannot conflict with jobs or with a concurrent doctor.
+  const key = `doctor-trial-${systemEnvironment().random.id().slice(0, 8)}`
+  try {
+    const lease = await leases.tryAcquire(key, { heartbeat: false })
+    // `withLeases` waits for the release, with a timeout in case the store hangs.
+    void lease?.release()
+    return { kind: 'granted' }
+  } catch (error) {
+    if (error instanceof StoreUnsafeError) return { kind: 'unsafe', message: error.message }
+    if (!(error instanceof StoreUnavailableError)) throw error
+    const { message, retryAfterMs } = error
+    return retryAfterMs === undefined ? { kind: 'unavailable', message } : { kind: 'not-ready', message, retryAfterMs }
+  }
+}
+
+/** Reports failed trials. Quorum members are also tried separately, since a working majority hides their failures. */
+async function collectTrialFindings(target: Target, { kind, message }: Trial): Promise<readonly DoctorFinding[]> {
+  // A quorum's error already includes the error of each member.
   if (kind === 'unsafe' || kind === 'unavailable') return message === undefined ? [] : [{ level: kind, message }]
   if (target.members.length === 1) return []
   const trials = target.members.map(async (member) => {
-    // Of one that does not answer, or says itself that it is unsafe, the quorum has told.
+    // The quorum's probe has already reported members that are unreachable or unsafe.
     const examined = await examine({ ...target, members: [member] }).catch(() => null)
     const { kind, message } = examined?.trial ?? {}
     if (message === undefined || kind === 'not-ready') return []
-    return [{ level: 'warning', message: `${message}; so it has no vote` } as const]
+    return [{ level: 'warning', message: `${message}; this member has no vote` } as const]
   })
   return (await Promise.all(trials)).flat()
 }
 
-/** What stands behind several servers ends with a session of each, which only this process can hold. */
-const promised = ({ members }: Target, traits: StoreTraits): string[] =>
+/** `run` cannot use a quorum of session-based stores, because its watchdog cannot keep several sessions open. */
+const listGuarantees = ({ members }: Target, traits: StoreTraits): string[] =>
   promiseOf(traits, traits.detachable || members.length === 1)
 
-const asJson = ({ target, probe: { traits, version }, trial: { kind, retryAfterMs }, found }: Report) => ({
+const toJson = ({ target, probe: { traits, version }, trial: { kind, retryAfterMs }, findings }: Report) => ({
   store: target.place,
   version,
   safe: kind !== 'unsafe',
   trial: kind,
   retryAfterMs,
-  promise: promised(target, traits),
-  findings: found,
+  promise: listGuarantees(target, traits),
+  findings,
   traits,
 })
 
-const ORDER: readonly Found['level'][] = ['unsafe', 'unavailable', 'warning', 'info']
+const ORDER: readonly DoctorFinding['level'][] = ['unsafe', 'unavailable', 'warning', 'info']
 
-function asText({ target, probe: { traits, version }, trial, found }: Report): string {
-  const about = version === undefined ? target.place : `${target.place}, version ${version}`
-  const promise = promised(target, traits).map((line) => `  ${line}`)
-  const sorted = [...found].sort((a, b) => ORDER.indexOf(a.level) - ORDER.indexOf(b.level))
+function formatReport({ target, probe: { traits, version }, trial, findings }: Report): string {
+  const title = version === undefined ? target.place : `${target.place}, version ${version}`
+  const promise = listGuarantees(target, traits).map((line) => `  ${line}`)
+  const sorted = [...findings].sort((a, b) => ORDER.indexOf(a.level) - ORDER.indexOf(b.level))
   const lines = sorted.map(({ level, message }) => `  ${level}: ${message}`)
-  return [about, '', `${opening(trial)}:`, ...promise, '', verdict(trial, lines.length > 0), ...lines]
+  return [title, '', `${guaranteesHeading(trial)}:`, ...promise, '', findingsHeading(trial, lines.length > 0), ...lines]
     .map((line) => `${printable(line)}\n`)
     .join('')
 }
 
-function opening({ kind, retryAfterMs = 0 }: Trial): string {
+function guaranteesHeading({ kind, retryAfterMs = 0 }: Trial): string {
   if (kind === 'not-ready') {
     const readyAt = clockTime(systemEnvironment().clock.wall() + retryAfterMs)
-    return `it grants nothing until ${readyAt}, for another ${formatDuration(retryAfterMs)}; from then on it promises`
+    return `not ready until ${readyAt}, for another ${formatDuration(retryAfterMs)}; guarantees after that`
   }
-  return kind === 'unsafe' || kind === 'unavailable' ? 'it would promise' : 'it promises'
+  return kind === 'unsafe' || kind === 'unavailable' ? 'guarantees once the problems are fixed' : 'guarantees'
 }
 
-function verdict({ kind }: Trial, hasFound: boolean): string {
-  if (kind === 'unsafe') return 'must not be used for leases as it is:'
-  if (kind === 'unavailable') return 'grants nothing as it is:'
-  return hasFound ? 'found:' : 'nothing found that weakens it'
+function findingsHeading({ kind }: Trial, hasFindings: boolean): string {
+  if (kind === 'unsafe') return 'this store is unsafe for leases:'
+  if (kind === 'unavailable') return 'this store cannot grant leases:'
+  return hasFindings ? 'findings:' : 'no problems found'
 }

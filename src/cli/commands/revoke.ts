@@ -2,30 +2,28 @@ import { createInterface } from 'node:readline'
 import { isatty } from 'node:tty'
 import type { Leases } from '../../core/leases.js'
 import type { Holding, RevokeOutcome, Store, StoreTraits } from '../../store.js'
-import { has, type Parsed } from '../parser/args.js'
 import { EXIT, usageError } from '../exit.js'
 import { holdingLine } from '../output/holdings.js'
 import { print, printable, printError, say } from '../output/output.js'
-import { suggest, type Target, targetOf } from '../stores/target.js'
+import { has, type Parsed } from '../parser/args.js'
+import { forceRevokeAdvice, suggest, type Target, targetOf } from '../stores/target.js'
 import { keyOf, withLeases } from './common.js'
 
-/** `holdfast revoke`: an operator's hand. Exit 1 when there is nothing to take back. */
+/** `holdfast revoke`: revokes a lease, or frees its key by force. Exits with 1 if the key is not held. */
 export async function revoke(parsed: Parsed): Promise<number> {
   const key = keyOf(parsed)
   const target = targetOf(parsed)
   const force = has(parsed, 'force')
   let kept: Holding | null = null
   let traits: Partial<StoreTraits> = {}
-  const ask = async (leases: Leases, store: Store): Promise<RevokeOutcome | 'declined'> => {
+  const attemptRevoke = async (leases: Leases, store: Store): Promise<RevokeOutcome | 'declined'> => {
     traits = store.traits
     if (traits.revoke === 'force-only' && !force) {
-      // To nobody it need not be said.
+      // If the key is free, report that instead of the missing --force.
       if (!(await leases.inspect(key))) return { kind: 'absent' }
-      throw usageError(
-        `${target.place} cannot ask for a lease back; free it by force: ${suggest(target, 'revoke', key, '--force')}`,
-      )
+      throw usageError(`${target.place} cannot revoke a lease without --force; ${forceRevokeAdvice(target, key)}`)
     }
-    if (force && !has(parsed, 'yes') && !(await isMeant(leases, key))) return 'declined'
+    if (force && !has(parsed, 'yes') && !(await confirmForce(leases, key))) return 'declined'
     const outcome = await leases.revoke(key, { force })
     if (outcome.kind !== 'refusing') return outcome
     const holding = await leases.inspect(key).catch(() => null)
@@ -33,48 +31,44 @@ export async function revoke(parsed: Parsed): Promise<number> {
     kept = holding
     return { kind: 'absent' }
   }
-  const outcome = await withLeases(target, ask)
+  const outcome = await withLeases(target, attemptRevoke)
   if (outcome === 'declined') {
-    say(`nothing was changed; to ask its holder instead: ${suggest(target, 'revoke', key)}`)
+    say(`nothing was changed; to revoke the lease safely: ${suggest(target, 'revoke', key)}`)
     return EXIT.no
   }
-  if (has(parsed, 'json'))
-    await print(
-      `${JSON.stringify({ key, outcome: outcome.kind, ...('alsoFreed' in outcome && { alsoFreed: outcome.alsoFreed }) })}\n`,
-    )
-  else if (kept)
-    say(
-      `${holdingLine(kept)}; nobody holds it, who could be asked; free it at your risk: ${suggest(target, 'revoke', key, '--force')}`,
-    )
-  else say(describe(outcome, key, target, traits))
+  if (has(parsed, 'json')) {
+    const result = { key, outcome: outcome.kind, ...('alsoFreed' in outcome && { alsoFreed: outcome.alsoFreed }) }
+    await print(`${JSON.stringify(result)}\n`)
+  } else if (kept) say(`${holdingLine(kept)}; there is no holder to notify; ${forceRevokeAdvice(target, key)}`)
+  else say(describeOutcome(outcome, key, target, traits))
   return outcome.kind === 'absent' ? EXIT.no : EXIT.ok
 }
 
-/** Asks a person, again if another holder has the key by the time of the answer: that one was not spoken of. */
-async function isMeant(leases: Leases, key: string): Promise<boolean> {
+/** Prompts for confirmation, and prompts again if the key changed holders in the meantime. */
+async function confirmForce(leases: Leases, key: string): Promise<boolean> {
   if (!isatty(0) || !isatty(2))
-    throw usageError('--force frees the key while its holder may be working; say --yes if that is meant')
-  for (let spokenOf: bigint | null = null; ; ) {
+    throw usageError('--force frees the key while its holder may still be running; pass --yes to confirm')
+  for (let confirmedFence: bigint | null = null; ; ) {
     const holding = await leases.inspect(key)
-    if (!holding || holding.fence === spokenOf) return true
-    const again = spokenOf === null ? '' : 'meanwhile '
-    const who = holding.label === undefined ? 'its holder' : holding.label
-    const harm =
+    if (!holding || holding.fence === confirmedFence) return true
+    const prefix = confirmedFence === null ? '' : 'the holder has changed: '
+    const holder = holding.label === undefined ? 'its holder' : holding.label
+    const risk =
       holding.state === 'kept'
-        ? 'What its last holder wrote may still be on its way'
-        : `${who} may still be working, and another could begin beside it`
-    const question = `${again}${holdingLine(holding)}. ${harm}. Free it now? [y/N] `
-    if (!/^y(es)?$/i.test((await answerTo(`holdfast: ${printable(question)}`)).trim())) return false
-    spokenOf = holding.fence
+        ? 'Writes from its last holder may still be in flight'
+        : `${holder} may still be running when the next holder starts`
+    const prompt = `${prefix}${holdingLine(holding)}. ${risk}. Free it now? [y/N] `
+    if (!/^y(es)?$/i.test((await readLine(`holdfast: ${printable(prompt)}`)).trim())) return false
+    confirmedFence = holding.fence
   }
 }
 
 /**
- * A line from the terminal, which edits it: in Node's own editing mode Ctrl-C would end the reading, not the command. No
- * line (Ctrl-D) is an empty one.
+ * Reads a line from the terminal, or '' at end of input. Line editing is left to the terminal, because in readline's
+ * terminal mode Ctrl-C would end only the prompt and not the process.
  */
-async function answerTo(question: string): Promise<string> {
-  await printError(question)
+async function readLine(prompt: string): Promise<string> {
+  await printError(prompt)
   const lines = createInterface({ input: process.stdin, terminal: false })
   try {
     for await (const line of lines) return line
@@ -85,28 +79,34 @@ async function answerTo(question: string): Promise<string> {
   }
 }
 
-function describe(
+function describeOutcome(
   outcome: RevokeOutcome,
   key: string,
   target: Target,
   { expiry, listsNames }: Partial<StoreTraits>,
 ): string {
   const name = JSON.stringify(key)
-  // Where the store knows no names, these are words.
+  // A store that cannot list key names returns descriptions instead, which must not be quoted.
   const freed = outcome.alsoFreed?.map((each) => (listsNames ? JSON.stringify(each) : each)) ?? []
-  const also = freed.length > 0 ? `; freed with it: ${freed.join(', ')}` : ''
-  const told =
+  const also = freed.length > 0 ? `; also freed: ${freed.join(', ')}` : ''
+  const timing =
     expiry === 'session'
-      ? 'at once, if it can be reached, and may work until it has stopped'
-      : 'at the next heartbeat, and may work until then'
+      ? 'immediately if it is reachable, but may take time to stop'
+      : 'at its next heartbeat and may keep running until then'
   switch (outcome.kind) {
     case 'freed':
-      return `${name} is free now${also}; whoever held it is told ${told}`
+      return `${name} is free now${also}; the previous holder is notified ${timing}`
     case 'refusing':
-      return `asked for ${name} back: its holder is told, its renewals are refused; see when it is free: ${suggest(target, 'show', key)}`
+      return (
+        `revoked ${name}: the holder is notified and cannot renew; ` +
+        `to check whether the key is free: ${suggest(target, 'show', key)}`
+      )
     case 'asked':
-      return `asked for ${name} back; its holder has not answered, and nothing makes it let go; free it at your risk: ${suggest(target, 'revoke', key, '--force')}`
+      return (
+        `requested the release of ${name}, but the holder has not responded and may keep it; ` +
+        forceRevokeAdvice(target, key)
+      )
     case 'absent':
-      return `nobody holds ${name} (asked ${target.place})`
+      return `${name} is not held (store: ${target.place})`
   }
 }

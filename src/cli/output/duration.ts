@@ -1,6 +1,6 @@
 import { usageError } from '../exit.js'
 
-/** Node's timers fire at once beyond this: almost 25 days. */
+/** The longest delay that Node.js timers support, almost 25 days. Longer timers fire immediately. */
 const MAX_MS = 2 ** 31 - 1
 const UNITS = [
   ['d', 86_400_000],
@@ -11,46 +11,47 @@ const UNITS = [
 ] as const
 const UNIT_NAMES = 'ms, s, m, h or d'
 const EXAMPLES = 'such as 500ms, 10s, 5m, 1h30m or 2d'
-const TEXT = /^(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?(?:(\d+)ms)?$/
+const COMPOUND = /^(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?(?:(\d+)ms)?$/
 const DECIMAL = /^(\d+)\.(\d{1,9})(d|h|m|s)$/
 
 /**
- * A length of time as text, in ms. Each unit at most once, from the greatest down; a unit is required, since a bare
- * number is read as seconds by one half of the world and as milliseconds by the other.
+ * Parses a duration into milliseconds. Each unit may appear once, in descending order. A unit is required, because a
+ * bare number could mean seconds or milliseconds.
  */
 export function parseDuration(option: string, text: string): number {
   return parse(option, text, '')
 }
 
-/** A duration, or `forever`. */
+/** Like {@link parseDuration}, but also accepts `forever`. */
 export function parseDurationOrForever(option: string, text: string): number {
   return text === 'forever' ? Number.POSITIVE_INFINITY : parse(option, text, ', or forever')
 }
 
-function parse(option: string, text: string, or: string): number {
+function parse(option: string, text: string, alternative: string): number {
   const ms = fromDecimal(text) ?? fromParts(text)
   if (ms === null) {
-    const bare = /^\d+$/.test(text) ? ` (for seconds write ${text}s)` : ''
+    const hint = /^\d+$/.test(text) ? ` (for seconds write ${text}s)` : ''
     throw usageError(
-      `${option} must be a duration with its unit (${UNIT_NAMES}), ${EXAMPLES}${or}, but got ${JSON.stringify(text)}${bare}`,
+      `${option} must be a duration with a unit (${UNIT_NAMES}), ${EXAMPLES}${alternative}, ` +
+        `but got ${JSON.stringify(text)}${hint}`,
     )
   }
   if (!Number.isInteger(ms)) throw usageError(`${option} must be whole milliseconds, but got ${JSON.stringify(text)}`)
   if (ms > MAX_MS) {
     throw usageError(
-      `${option} must be at most ${writtenDuration(MAX_MS)} (2^31-1 ms)${or}, but got ${JSON.stringify(text)}`,
+      `${option} must be at most ${writtenDuration(MAX_MS)} (2^31-1 ms)${alternative}, but got ${JSON.stringify(text)}`,
     )
   }
   return ms
 }
 
 function fromParts(text: string): number | null {
-  const match = TEXT.exec(text)
+  const match = COMPOUND.exec(text)
   if (!match || text === '') return null
   return UNITS.reduce((sum, [, length], index) => sum + Number(match[index + 1] ?? 0) * length, 0)
 }
 
-/** `1.5s`. In whole numbers throughout: 4.35 * 1000 is not 4350 in floating point. */
+/** Parses a decimal such as `1.5s`. Integer arithmetic avoids floating-point rounding errors. */
 function fromDecimal(text: string): number | null {
   const match = DECIMAL.exec(text)
   if (!match) return null
@@ -61,7 +62,7 @@ function fromDecimal(text: string): number | null {
   return scaled % scale === 0n ? Number(whole) * length + Number(scaled / scale) : Number.NaN
 }
 
-/** The same length as one would give it to an option: `1m30s500ms`, `24d20h31m23s647ms`, `0s`. */
+/** Formats a duration exactly, in the syntax that options accept: `1m30s500ms`, `0s`. */
 export function writtenDuration(ms: number): string {
   let rest = ms
   const parts = UNITS.map(([unit, length]) => {
@@ -72,7 +73,7 @@ export function writtenDuration(ms: number): string {
   return parts.join('') || '0s'
 }
 
-/** For people: `850ms`, `12s`, `3m 5s`, `2h 4m`, `6d 3h`. */
+/** Formats an approximate duration for display: `850ms`, `12s`, `3m 5s`, `2h 4m`, `6d 3h`. */
 export function formatDuration(ms: number): string {
   if (ms === Number.POSITIVE_INFINITY) return 'forever'
   if (Math.round(ms) < 1_000) return `${Math.max(0, Math.round(ms))}ms`

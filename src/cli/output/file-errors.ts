@@ -1,13 +1,13 @@
-const WHY: Record<string, string> = {
-  ENOENT: 'its folder does not exist; make it first',
-  ENOTDIR: 'what should be its folder is a file',
-  EISDIR: 'it is a folder; name a file in it',
-  EACCES: 'you have no permission to write it, or to make it in its folder',
-  EROFS: 'it lies on a read-only file system',
-  ENXIO: 'nobody reads this FIFO; start its reader first',
-  ENAMETOOLONG: 'its name is too long',
-  ELOOP: 'its symbolic links lead nowhere',
+const REASONS: Record<string, string> = {
+  ENOENT: 'its directory does not exist; create it first',
+  ENOTDIR: 'a component of the path is not a directory',
+  EISDIR: 'it is a directory; specify a file',
+  EACCES: 'permission denied; check the permissions of the file and its directory',
+  EROFS: 'it is on a read-only file system',
+  ENXIO: 'the FIFO has no reader; start the reader first',
+  ENAMETOOLONG: 'the file name is too long',
+  ELOOP: 'too many levels of symbolic links',
 }
 
-/** Why a file that somebody named could not be opened, and what to do. */
-export const whyNotWritten = (code = 'unknown'): string => WHY[code] ?? `it could not be opened (${code})`
+/** Explains the error code from a failed attempt to open a file for writing. */
+export const whyNotWritten = (code = 'unknown'): string => REASONS[code] ?? `it could not be opened (${code})`

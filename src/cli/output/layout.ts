@@ -3,51 +3,51 @@ import { beginning, cells, padded, shortened } from './width.js'
 
 export interface Column {
   readonly head: string
-  /** May be cut in its middle where the terminal is too narrow. */
+  /** Whether values may be truncated in the middle to fit the terminal. */
   readonly flexible?: boolean
-  /** Left out where it still is: the lowest first. */
+  /** If the table is still too wide, columns are dropped in ascending order of this number. */
   readonly leaveOut?: number
 }
 
-/** What a flexible column keeps at least, if it needs it, as long as another can be left out. */
-const LEAST = 20
+/** Optional columns are dropped before a flexible column shrinks below this width. */
+const MIN_FLEXIBLE_WIDTH = 20
 const GAP = '  '
 
-/**
- * Columns of equal width; whatever a cell holds, a row is one line. Within `width` cells where one is given (a
- * terminal), complete where none is (a pipe).
- */
+/** Formats rows as aligned columns, one line per row. If `width` is given, the table is fitted to that many cells. */
 export function table(
   columns: readonly Column[],
   rows: readonly (readonly string[])[],
   width: number | null = null,
 ): string {
   const all = [columns.map(({ head }) => head), ...rows.map((row) => row.map(printable))]
-  const natural = columns.map((_, at) => Math.max(...all.map((row) => cells(row[at] ?? ''))))
+  const natural = columns.map((_, index) => Math.max(...all.map((row) => cells(row[index] ?? ''))))
   const { shown, widths } =
-    width === null ? { shown: columns.map((_, at) => at), widths: natural } : narrowed(columns, natural, width)
+    width === null ? { shown: columns.map((_, index) => index), widths: natural } : fitColumns(columns, natural, width)
   const lines = all.map((row) =>
     shown
-      .map((at) => padded(shortened(row[at] ?? '', widths[at] ?? 0), widths[at] ?? 0))
+      .map((index) => padded(shortened(row[index] ?? '', widths[index] ?? 0), widths[index] ?? 0))
       .join(GAP)
       .trimEnd(),
   )
   return lines.map((line) => `${width === null ? line : beginning(line, width)}\n`).join('')
 }
 
-function narrowed(columns: readonly Column[], natural: readonly number[], width: number) {
-  const least = columns.map(({ flexible }, at) => (flexible ? Math.min(natural[at] ?? 0, LEAST) : (natural[at] ?? 0)))
-  let shown = columns.map((_, at) => at)
-  const total = (of: readonly number[]) => shown.reduce((sum, at) => sum + (of[at] ?? 0) + GAP.length, -GAP.length)
-  const order = (at: number) => columns[at]?.leaveOut ?? Number.POSITIVE_INFINITY
-  while (total(least) > width) {
+function fitColumns(columns: readonly Column[], natural: readonly number[], width: number) {
+  const minimum = columns.map(({ flexible }, index) =>
+    flexible ? Math.min(natural[index] ?? 0, MIN_FLEXIBLE_WIDTH) : (natural[index] ?? 0),
+  )
+  let shown = columns.map((_, index) => index)
+  const total = (sizes: readonly number[]) =>
+    shown.reduce((sum, index) => sum + (sizes[index] ?? 0) + GAP.length, -GAP.length)
+  const order = (index: number) => columns[index]?.leaveOut ?? Number.POSITIVE_INFINITY
+  while (total(minimum) > width) {
     const next = Math.min(...shown.map(order))
     if (next === Number.POSITIVE_INFINITY) break
-    shown = shown.filter((at) => order(at) !== next)
+    shown = shown.filter((index) => order(index) !== next)
   }
   const widths = [...natural]
-  const flexible = shown.filter((at) => columns[at]?.flexible)
-  // From whichever is widest, one cell at a time: short ones stay whole.
+  const flexible = shown.filter((index) => columns[index]?.flexible)
+  // Always shrink the widest column, so that short values stay intact.
   while (total(widths) > width) {
     const widest = flexible.reduce((a, b) => ((widths[b] ?? 0) > (widths[a] ?? 0) ? b : a), flexible[0] ?? 0)
     if ((widths[widest] ?? 0) <= 3) break

@@ -1,7 +1,7 @@
 /**
- * What holdfast writes. Never through `process.stdout` or `process.stderr`: where these are pipes, Node makes them
- * non-blocking, for the command that shares them too, and its writes would begin to fail. And never blocking: while
- * a reader stalls (`2>&1 | less`), the deadline of a lease must still be met.
+ * Writes all CLI output. It avoids `process.stdout` and `process.stderr`, because Node.js makes their pipes
+ * non-blocking, which would make writes fail in the child command that shares them. Writes are asynchronous, so that a
+ * stalled reader (`2>&1 | less`) cannot make holdfast miss a lease deadline.
  */
 import { constants, fstatSync, openSync, readFileSync, write } from 'node:fs'
 import { Writable } from 'node:stream'
@@ -9,8 +9,8 @@ import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { CliError, EXIT } from '../exit.js'
 
 /**
- * Whenever a socket is destroyed, Node compares it with `process.stderr`, and so makes that: a pipe that the command shares
- * with us would no longer block. For as long as there is a command, something else stands there, which drops what it gets.
+ * Replaces `process.stderr` with a stream that discards its input. Node.js reads that property whenever a socket is
+ * destroyed, which would create the real stream and make the pipe shared with the child command non-blocking.
  */
 export function leaveStderrAlone(): void {
   const value = Object.assign(new Writable({ write: (_chunk, _encoding, done) => done() }), { fd: 2 })
@@ -18,8 +18,7 @@ export function leaveStderrAlone(): void {
 }
 
 /**
- * For libraries that write by themselves: stderr has our lines, and stdout the data that was asked for. Whatever they
- * have to say is dropped, and not shown with HOLDFAST_DEBUG either, since it may hold a password.
+ * Discards console output from drivers. This also applies with HOLDFAST_DEBUG, since the output may contain passwords.
  */
 export function muteLibraries(): void {
   leaveStderrAlone()
@@ -29,7 +28,7 @@ export function muteLibraries(): void {
 const FULL_PIPE_PAUSE_MS = 10
 let queue: Promise<unknown> = Promise.resolve()
 
-/** Escapes what could disturb a terminal or forge a line: control characters, and those that turn text around. */
+/** Escapes control and bidirectional formatting characters, which could corrupt a terminal or forge a line. */
 export function printable(text: string): string {
   return text.replace(/[\p{Cc}\p{Zl}\p{Zp}\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]/gu, (character) => {
     if (character === '\n') return '\\n'
@@ -39,7 +38,7 @@ export function printable(text: string): string {
   })
 }
 
-/** One line for a person, on stderr, in order. What is updated in place makes room for it. */
+/** Queues a one-line message for stderr. The status line is erased first. */
 export function say(message: string): void {
   const line = `holdfast: ${printable(message)}\n`
   queue = queue.then(() => {
@@ -55,8 +54,8 @@ let status: string | null = null
 let isStatusQueued = false
 
 /**
- * A line that is updated in place, for a terminal, already cut to its width; `null` takes it away. Where the terminal
- * stalls, only the newest is kept. {@link say} clears it, and the next update brings it back.
+ * Shows a status line that is updated in place, or removes it if `text` is `null`. The text must fit the terminal. If
+ * the terminal stalls, only the latest text is kept. A message erases the line until the next update.
  */
 export function showStatus(text: string | null): void {
   status = text
@@ -71,9 +70,8 @@ export function showStatus(text: string | null): void {
 }
 
 /**
- * Data that was asked for, on stdout. A reader that has gone (`| head -1`) is no error: it has what it wanted. Gives
- * whether there is still one.
- * @throws CliError (exit 74) when not all of it could be written: half an answer must not pass for one.
+ * Writes to stdout. Returns `false` if the reader has closed the pipe (`| head -1`), which is not an error.
+ * @throws CliError (exit 74) on any other write error, so that partial output is not mistaken for a complete result.
  */
 export async function print(text: string): Promise<boolean> {
   const error = await writeAll(1, Buffer.from(text))
@@ -85,19 +83,19 @@ export async function print(text: string): Promise<boolean> {
   })
 }
 
-/** Text for people that is longer than a line: help. Nobody is left to hear that it failed. */
+/** Writes help text or a prompt to stderr unchanged. Errors are ignored, since there is nowhere to report them. */
 export async function printError(text: string): Promise<void> {
   await writeAll(2, Buffer.from(text))
 }
 
-/** Resolves when everything said is written, and at the latest after `withinMs`. */
+/** Waits until all queued messages are written, for at most `withinMs`. */
 export async function flushed(withinMs: number): Promise<void> {
   const done = new AbortController()
   void queue.then(() => done.abort())
   await sleep(systemEnvironment().clock, withinMs, { signal: done.signal, keepAlive: true })
 }
 
-/** Gives the error that ended the writing early, if one did. */
+/** Writes all bytes. Returns the error that stopped the write, or `null` on success. */
 async function writeAll(fd: number, bytes: Buffer): Promise<NodeJS.ErrnoException | null> {
   for (let rest = bytes; rest.length > 0; ) {
     const result = await writeOnce(fd, rest)
@@ -109,29 +107,29 @@ async function writeAll(fd: number, bytes: Buffer): Promise<NodeJS.ErrnoExceptio
 }
 
 const writeOnce = (fd: number, bytes: Buffer): Promise<number | NodeJS.ErrnoException> =>
-  new Promise((resolve) => write(unblocked(fd), bytes, (error, written) => resolve(error ?? written)))
+  new Promise((resolve) => write(nonBlockingDescriptor(fd), bytes, (error, written) => resolve(error ?? written)))
 
 const O_ACCMODE = 3
 const descriptors = new Map<number, number>()
 
 /**
- * The same pipe or terminal by a descriptor of our own, which does not block, whatever those do that others share with
- * us: a thread that is stuck in a write keeps Node from exiting. Where that is not to be had, the shared one.
+ * Reopens a pipe or terminal as a private non-blocking descriptor, because a thread blocked in a write prevents Node.js
+ * from exiting. Falls back to the shared descriptor.
  */
-function unblocked(fd: number): number {
-  const known = descriptors.get(fd)
-  if (known !== undefined) return known
+function nonBlockingDescriptor(fd: number): number {
+  const cached = descriptors.get(fd)
+  if (cached !== undefined) return cached
   let own = fd
   try {
     const { O_WRONLY, O_NONBLOCK, O_NOCTTY } = constants
-    const there = fstatSync(fd)
-    // What was opened for reading only must fail as it is.
+    const stats = fstatSync(fd)
+    // Reopening must not make a read-only descriptor writable.
     const flags = /^flags:\s*(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, 'latin1'))?.[1]
     const isWritable = (Number.parseInt(flags ?? '0', 8) & O_ACCMODE) !== constants.O_RDONLY
-    if (isWritable && (there.isFIFO() || there.isCharacterDevice()))
+    if (isWritable && (stats.isFIFO() || stats.isCharacterDevice()))
       own = openSync(`/dev/fd/${fd}`, O_WRONLY | O_NONBLOCK | O_NOCTTY)
   } catch {
-    // Of another user, or closed.
+    // The descriptor is closed, or its file belongs to another user.
   }
   descriptors.set(fd, own)
   return own

@@ -1,13 +1,13 @@
-/** The terminal behind stdout: its size, and a screen on it that is drawn again and again. */
+/** Full-screen output on stdout, for `--watch`. */
 import { writeSync } from 'node:fs'
 import { isatty } from 'node:tty'
 import { print } from './output.js'
 import { cells } from './width.js'
 
-/** `null` where there is no terminal, or one that does not know its size. */
+/** Returns `null` if stdout is not a terminal or its size is unknown. */
 export function terminalSize(): { readonly columns: number; readonly rows: number } | null {
   if (!isatty(1)) return null
-  // Asked for its size only: a terminal that Node opens is one of its own, and nobody else's writes are touched.
+  // Using `process.stdout` is safe here: Node.js reopens a terminal, so other processes' writes are unaffected.
   const { columns, rows } = process.stdout
   return columns > 0 && rows > 0 ? { columns, rows } : null
 }
@@ -16,12 +16,14 @@ const ENTER = '\x1b[?1049h\x1b[?25l'
 const LEAVE = '\x1b[?25h\x1b[?1049l'
 const [HOME, CLEAR_LINE, CLEAR_BELOW] = ['\x1b[H', '\x1b[K', '\x1b[J']
 
-/** The terminal's second screen, without a cursor; what stood on the first is there again afterwards, however we end. */
+/**
+ * Draws on the terminal's alternate screen with the cursor hidden, and restores the main screen on exit or suspension.
+ */
 export class Screen {
   readonly #redraw: () => void
   #isOpen = false
 
-  /** `redraw` is called when the terminal has another size, or is ours again. */
+  /** `redraw` is called when the terminal is resized or the process resumes. */
   constructor(redraw: () => void) {
     this.#redraw = redraw
     process.once('exit', () => this.close())
@@ -40,7 +42,7 @@ export class Screen {
   open(): void {
     if (this.#isOpen) return
     this.#isOpen = true
-    // At once, like what follows it: the order counts, and a terminal takes so little.
+    // Write synchronously to preserve ordering. The sequence is too short to block.
     writeSync(1, ENTER)
   }
 
@@ -50,11 +52,11 @@ export class Screen {
     try {
       writeSync(1, LEAVE)
     } catch {
-      // The terminal is gone: nothing is left to put in order.
+      // The terminal has closed, so there is nothing to restore.
     }
   }
 
-  /** Over what is there, so that nothing flickers; what does not fit below is counted. */
+  /** Overwrites the screen without clearing it, to avoid flicker. Lines that do not fit are replaced by a count. */
   async draw(text: string): Promise<void> {
     const { columns, rows } = terminalSize() ?? { columns: 80, rows: 24 }
     const lines = text.trimEnd().split('\n')
@@ -63,7 +65,7 @@ export class Screen {
     const all = lines.map((_, at) => at + 1)
     const fit = height(lines.length) <= rows ? lines.length : all.filter((count) => height(count) < rows).length
     const shown = fit < lines.length ? [...lines.slice(0, fit), `… and ${lines.length - fit} more`] : lines
-    // After a line that ends in the last column the cursor is still on that column, and would clear it.
+    // After a full-width line the cursor stays on the last column, so CLEAR_LINE would erase the last character.
     const cleared = shown.map((line) => (cells(line) > 0 && cells(line) % columns === 0 ? line : line + CLEAR_LINE))
     if (this.#isOpen) await print(HOME + cleared.join('\n') + CLEAR_BELOW)
   }

@@ -1,6 +1,6 @@
 import { printable } from './output.js'
 
-/** A word as one would type it in a shell, safe to paste and to show. */
+/** Quotes a word so that it is safe to display and to paste into a shell. */
 export function shellWord(word: string): string {
   if (/^[\w@%+=:,./-]+$/.test(word)) return word
   const shown = printable(word)

@@ -1,16 +1,16 @@
 import { parseArgs } from 'node:util'
-import type { CommandSpec, OptionSpec } from './commands.js'
 import { usageError } from '../exit.js'
-import { nearest } from './nearest.js'
 import { redactUrl } from '../output/redact.js'
 import { shellLine } from '../output/shell.js'
+import type { CommandSpec, OptionSpec } from './commands.js'
+import { nearest } from './nearest.js'
 
-/** What was asked of one command. */
+/** The parsed arguments of a subcommand. */
 export interface Parsed {
   readonly positionals: readonly string[]
   /** The command to run and its arguments, exactly as given after `--`. */
   readonly command: readonly string[]
-  /** Values by option name; a switch has one empty value. */
+  /** Values by option name. A boolean flag has one empty value. */
   readonly options: ReadonlyMap<string, readonly string[]>
 }
 
@@ -18,15 +18,15 @@ export const has = (parsed: Parsed, name: string): boolean => parsed.options.has
 export const optionOf = (parsed: Parsed, name: string): string | undefined => parsed.options.get(name)?.[0]
 
 /**
- * Everything before the first `--` is ours, everything after it is the command's, untouched (B214). Where no key comes
- * before it, the key comes after it, with another `--` before the command: `run -- -k -- command`.
+ * Parses the arguments before the first `--`. Everything after it is passed to the child command unchanged (B214). A
+ * key that begins with a dash goes after the first `--`: `run -- -k -- command`.
  */
 export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
   const end = argv.indexOf('--')
-  const ours = end === -1 ? argv : argv.slice(0, end)
-  const behind = end === -1 ? [] : argv.slice(end + 1)
+  const ownArgs = end === -1 ? argv : argv.slice(0, end)
+  const trailing = end === -1 ? [] : argv.slice(end + 1)
   const { tokens } = parseArgs({
-    args: [...ours],
+    args: [...ownArgs],
     options: optionTable(spec),
     strict: false,
     allowPositionals: true,
@@ -35,12 +35,12 @@ export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
   const options = new Map<string, string[]>()
   const positionals: string[] = []
   let unknown: string | null = null
-  let swallowed: Swallowed | null = null
+  let consumed: ConsumedValue | null = null
   for (const token of tokens) {
     if (token.kind === 'option-terminator') continue
     if (token.kind === 'positional') {
-      // With the command's own options behind it, any complaint about those would be beside the point.
-      if (spec.wraps && end === -1 && positionals.length === 1) throw missingDashes(spec, ours, token.index)
+      // Report the missing `--` first. Later options belong to the child command, so errors about them would mislead.
+      if (spec.wraps && end === -1 && positionals.length === 1) throw missingSeparatorError(spec, ownArgs, token.index)
       positionals.push(token.value)
       continue
     }
@@ -48,32 +48,32 @@ export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
     if (!option) unknown ??= token.rawName
     else {
       collect(options, option, token.rawName, token.value, token.inlineValue ?? false)
-      if (token.value !== undefined && !token.inlineValue) swallowed = { raw: token.rawName, value: token.value }
+      if (token.value !== undefined && !token.inlineValue) consumed = { raw: token.rawName, value: token.value }
     }
   }
-  if (unknown !== null) throw unknownOption(spec, unknown)
-  if (!spec.wraps) positionals.push(...behind)
-  const command = spec.wraps ? commandOf(positionals, behind) : []
-  if (!options.has('help')) checkPositionals(spec, positionals, command, swallowed)
+  if (unknown !== null) throw unknownOptionError(spec, unknown)
+  if (!spec.wraps) positionals.push(...trailing)
+  const command = spec.wraps ? extractCommand(positionals, trailing) : []
+  if (!options.has('help')) checkPositionals(spec, positionals, command, consumed)
   return { positionals, command, options }
 }
 
-/** The last option that took the word after it as its value. */
-interface Swallowed {
+/** The last option that consumed the next argument as its value. It may explain a missing key. */
+interface ConsumedValue {
   readonly raw: string
   readonly value: string
 }
 
 /**
- * The command, after the key has been taken from its front where it is there. Only a key with a dash may do without the
- * second `--`: in `run -- make deploy` a key was forgotten, and `deploy` is no command that anybody meant.
+ * Returns the child command, moving a leading key to `positionals`. The second `--` is optional only after a key that
+ * begins with a dash: in `run -- make deploy` the user forgot the key, and `deploy` must not be executed.
  */
-function commandOf(positionals: string[], behind: readonly string[]): readonly string[] {
-  const [key, next] = behind
-  if (positionals.length > 0 || key === undefined) return behind
-  if (next !== '--' && !key.startsWith('-')) return behind
+function extractCommand(positionals: string[], trailing: readonly string[]): readonly string[] {
+  const [key, next] = trailing
+  if (positionals.length > 0 || key === undefined) return trailing
+  if (next !== '--' && !key.startsWith('-')) return trailing
   positionals.push(key)
-  return behind.slice(next === '--' ? 2 : 1)
+  return trailing.slice(next === '--' ? 2 : 1)
 }
 
 const optionTable = (spec: CommandSpec) =>
@@ -101,14 +101,14 @@ function collect(
     return
   }
   if (value === undefined) throw usageError(`${raw} needs a value: ${raw} ${spec.value}`)
-  // `--ttl --quiet` is a forgotten value far more often than a value with a dash.
+  // In `--ttl --quiet`, a missing value is far more likely than a value that begins with a dash.
   if (!inline && value.startsWith('-')) {
     throw usageError(
-      `${raw} needs a value: ${raw} ${spec.value} (one that begins with a dash: --${spec.name}=${value})`,
+      `${raw} needs a value: ${raw} ${spec.value} (if the value begins with a dash, use --${spec.name}=${value})`,
     )
   }
   const before = options.get(spec.name) ?? []
-  if (before.length > 0 && !spec.repeatable) throw usageError(`${raw} was given twice; give it once`)
+  if (before.length > 0 && !spec.repeatable) throw usageError(`${raw} was given twice; specify it only once`)
   options.set(spec.name, [...before, value])
 }
 
@@ -116,32 +116,32 @@ function checkPositionals(
   spec: CommandSpec,
   positionals: readonly string[],
   command: readonly string[],
-  swallowed: Swallowed | null,
+  consumed: ConsumedValue | null,
 ): void {
   const missing = spec.positionals[positionals.length]
   if (missing !== undefined && positionals.length < spec.required) {
-    const why = swallowed && ` (${swallowed.raw} took ${shellLine([redactUrl(swallowed.value)])} as its value)`
-    throw usageError(`${spec.name} needs a ${missing}${why ?? ''}: ${spec.usage}`)
+    const detail = consumed && ` (${consumed.raw} took ${shellLine([redactUrl(consumed.value)])} as its value)`
+    throw usageError(`${spec.name} needs a ${missing}${detail ?? ''}; usage: ${spec.usage}`)
   }
   const extra = positionals[spec.positionals.length]
   if (extra !== undefined) {
-    const why = spec.wraps ? '' : ' (it runs no command)'
-    throw usageError(`${spec.name} does not take ${shellLine([redactUrl(extra)])}${why}: ${spec.usage}`)
+    const detail = spec.wraps ? '' : ` (${spec.name} does not run a command)`
+    throw usageError(`unexpected argument ${shellLine([redactUrl(extra)])}${detail}; usage: ${spec.usage}`)
   }
   if (spec.wraps && command.length === 0)
-    throw usageError(`${spec.name} needs -- and a command after the key: ${spec.usage}`)
+    throw usageError(`${spec.name} needs -- and a command after the key; usage: ${spec.usage}`)
 }
 
-function missingDashes(spec: CommandSpec, argv: readonly string[], index: number): Error {
+function missingSeparatorError(spec: CommandSpec, argv: readonly string[], index: number): Error {
   const words = ['holdfast', spec.name, ...argv.slice(0, index), '--', ...argv.slice(index)].map(redactUrl)
-  return usageError(`the command comes after --: ${shellLine(words)}`)
+  return usageError(`missing -- before the command; use: ${shellLine(words)}`)
 }
 
-function unknownOption(spec: CommandSpec, raw: string): Error {
+function unknownOptionError(spec: CommandSpec, raw: string): Error {
   const names = spec.options.flatMap(({ name, short }) => (short ? [`--${name}`, `-${short}`] : [`--${name}`]))
   const near = raw.startsWith('--') ? nearest(raw, names) : null
   const [positional] = spec.positionals
   const dashed = positional === undefined ? '' : ` (a ${positional} that begins with a dash comes after --)`
   const hint = near ? `did you mean ${near}?` : `see holdfast ${spec.name} --help${dashed}`
-  return usageError(`${spec.name} knows no option ${shellLine([raw])}; ${hint}`)
+  return usageError(`unknown option ${JSON.stringify(raw)} for ${spec.name}; ${hint}`)
 }

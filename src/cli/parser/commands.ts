@@ -1,9 +1,5 @@
-/**
- * Every command and option, one file each in `specs/`: what the parser knows, what `--help` and the manual page show and
- * what shells complete are this one table.
- */
+/** The table of commands, built from `specs/`. It drives the parser, `--help`, the manual page and shell completion. */
 import { usageError } from '../exit.js'
-import { nearest } from './nearest.js'
 import { shellWord } from '../output/shell.js'
 import { COMPLETION } from '../specs/completion.js'
 import { DOCTOR } from '../specs/doctor.js'
@@ -15,12 +11,13 @@ import { RUN } from '../specs/run.js'
 import { SHOW } from '../specs/show.js'
 import { SIMULATE } from '../specs/simulate.js'
 import type { CommandSpec } from '../specs/spec.js'
+import { nearest } from './nearest.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'
 
-const WORKING: readonly CommandSpec[] = [RUN, LS, SHOW, REVOKE, DOCTOR, FENCE, SIMULATE, COMPLETION]
+const MAIN_COMMANDS: readonly CommandSpec[] = [RUN, LS, SHOW, REVOKE, DOCTOR, FENCE, SIMULATE, COMPLETION]
 
-export const COMMANDS: readonly CommandSpec[] = [...WORKING, helpSpec(WORKING.map(({ name }) => name))]
+export const COMMANDS: readonly CommandSpec[] = [...MAIN_COMMANDS, helpSpec(MAIN_COMMANDS.map(({ name }) => name))]
 
 export function commandNamed(word: string): CommandSpec {
   const spec = COMMANDS.find(({ name }) => name === word)
@@ -28,9 +25,9 @@ export function commandNamed(word: string): CommandSpec {
   const names = COMMANDS.map(({ name }) => name)
   if (word.startsWith('-'))
     throw usageError(
-      `options come after the command: holdfast COMMAND ${shellWord(word)} …; of its own, holdfast has --help and --version`,
+      `options come after the command: holdfast COMMAND ${shellWord(word)} … (except --help and --version)`,
     )
   const near = nearest(word, names)
-  const hint = near ? `did you mean ${near}?` : `there are: ${names.join(', ')}; see holdfast --help`
-  throw usageError(`there is no command ${shellWord(word)}; ${hint}`)
+  const hint = near ? `did you mean ${near}?` : `valid commands: ${names.join(', ')}; see holdfast --help`
+  throw usageError(`unknown command ${JSON.stringify(word)}; ${hint}`)
 }

@@ -1,16 +1,18 @@
-import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 import { EXIT_CODES } from '../specs/exit-codes.js'
+import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 
 const WIDTH = 100
 
-/** `holdfast --help` */
+export const TAGLINE = 'distributed locks (leases) that handle crashes, pauses and network partitions'
+
+/** Returns the text of `holdfast --help`. */
 export function overview(): string {
   const rows = COMMANDS.map(({ usage, summary }): [string, string] => [usage.replace('[options] ', ''), summary])
   return [
-    'holdfast: leases that stay true when processes are killed, paused or cut off',
+    `holdfast: ${TAGLINE}`,
     '',
     'Usage:',
-    ...columns([...rows, ['holdfast --version', 'the version']]),
+    ...formatColumns([...rows, ['holdfast --version', 'print the version']]),
     '',
     'Example:',
     '  holdfast run nightly -- ./backup.sh',
@@ -18,35 +20,35 @@ export function overview(): string {
   ].join('\n')
 }
 
-/** `holdfast <command> --help` */
+/** Returns the text of `holdfast <command> --help`. */
 export function helpOf(spec: CommandSpec): string {
   return [
     `${spec.usage}`,
     `  ${spec.summary}`,
     '',
     'Options:',
-    ...columns(spec.options.map((option): [string, string] => [flags(option), option.help])),
+    ...formatColumns(spec.options.map((option): [string, string] => [formatFlags(option), option.help])),
     '',
     ...spec.notes.flatMap((note) => [...wrap(note, WIDTH), '']),
     'Exit codes:',
-    ...columns(exitCodesOf(spec).map(({ code, meaning }): [string, string] => [code, plain(meaning)])),
+    ...formatColumns(exitCodesFor(spec).map(({ code, meaning }): [string, string] => [code, stripBackticks(meaning)])),
     '',
     'Examples:',
-    ...spec.examples.flatMap(([line, what]) => [`  ${line}`, `      ${what}`]),
+    ...spec.examples.flatMap(([line, description]) => [`  ${line}`, `      ${description}`]),
     '',
   ].join('\n')
 }
 
-export const exitCodesOf = ({ name }: CommandSpec) => EXIT_CODES.filter(({ of }) => of?.includes(name) ?? true)
+const exitCodesFor = ({ name }: CommandSpec) => EXIT_CODES.filter(({ of }) => of?.includes(name) ?? true)
 
-/** Backquotes are for pages that can show code as such. */
-const plain = (text: string): string => text.replaceAll('`', '')
+/** Backticks mark code for the manual page and Markdown; plain-text help omits them. */
+const stripBackticks = (text: string): string => text.replaceAll('`', '')
 
-function flags({ name, short, value, repeatable }: OptionSpec): string {
+function formatFlags({ name, short, value, repeatable }: OptionSpec): string {
   return `${short ? `-${short}, ` : '    '}--${name}${value ? ` ${value}` : ''}${repeatable ? ' …' : ''}`
 }
 
-function columns(rows: readonly (readonly [string, string])[]): string[] {
+function formatColumns(rows: readonly (readonly [string, string])[]): string[] {
   const left = Math.max(...rows.map(([each]) => each.length)) + 4
   return rows.flatMap(([name, text]) =>
     wrap(text, Math.max(WIDTH - left, 30)).map(

@@ -1,13 +1,14 @@
-/** `holdfast.1`, the manual page, out of the table that `--help` is made of. */
-import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
-import { wrap } from './help.js'
+/** Generates the manual page, `holdfast.1`, from the command table. */
+
 import { EXIT_CODES, type ExitCode } from '../specs/exit-codes.js'
 import { FILES, GIVES, READS, type Variable } from '../specs/variables.js'
+import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
+import { TAGLINE, wrap } from './help.js'
 
-const LINE = 78
+const LINE_WIDTH = 78
 
-/** Text for roff: nothing in it is a request, a dash is one that can be copied, an ellipsis is within reach of all. */
-const escaped = (text: string): string =>
+/** Escapes text for roff, so that punctuation renders as ASCII and can be pasted into a shell. */
+const escapeRoff = (text: string): string =>
   text
     .replaceAll('\\', '\\e')
     .replaceAll('-', '\\-')
@@ -17,16 +18,18 @@ const escaped = (text: string): string =>
     .replaceAll("'", '\\(aq')
     .replaceAll('`', '\\(ga')
 
-const bold = (text: string): string => `\\fB${escaped(text)}\\fR`
+const bold = (text: string): string => `\\fB${escapeRoff(text)}\\fR`
 
-/** What stands in backquotes is code, and bold. Short lines, of which none is a request. */
+/**
+ * Wraps a paragraph and sets code in backticks in bold. A leading dot is escaped, or roff would treat it as a request.
+ */
 const prose = (text: string): string =>
   wrap(
     text
       .split('`')
-      .map((part, index) => (index % 2 === 1 ? bold(part) : escaped(part)))
+      .map((part, index) => (index % 2 === 1 ? bold(part) : escapeRoff(part)))
       .join(''),
-    LINE,
+    LINE_WIDTH,
   )
     .map((line) => line.replace(/^\./, '\\&.'))
     .join('\n')
@@ -37,12 +40,12 @@ const variables = (all: readonly Variable[]): string[] => all.flatMap(({ name, m
 
 function optionItem({ name, short, value, repeatable, help }: OptionSpec): string[] {
   const flags = [...(short ? [`-${short}`] : []), `--${name}`].map(bold).join(', ')
-  const taken = value === undefined ? '' : ` \\fI${escaped(value)}\\fR${repeatable ? ' ...' : ''}`
-  return item(flags + taken, help)
+  const argument = value === undefined ? '' : ` \\fI${escapeRoff(value)}\\fR${repeatable ? ' ...' : ''}`
+  return item(flags + argument, help)
 }
 
 const commandSection = (spec: CommandSpec): string[] => [
-  `.SS ${escaped(spec.name)}`,
+  `.SS ${escapeRoff(spec.name)}`,
   prose(`${spec.summary}.`),
   '.PP',
   bold(spec.usage),
@@ -51,36 +54,38 @@ const commandSection = (spec: CommandSpec): string[] => [
 ]
 
 const examples = (spec: CommandSpec): string[] =>
-  spec.examples.flatMap(([line, what]) => ['.TP', bold(line), prose(what)])
+  spec.examples.flatMap(([line, description]) => ['.TP', bold(line), prose(description)])
 
 const codeItem = ({ code, of, meaning }: ExitCode): string[] =>
   item(bold(code), of ? `${of.map((name) => `\`${name}\``).join(', ')}: ${meaning}` : meaning)
 
-/** `version` of the package. Without a date: the same sources give the same page. */
+/** Renders the page for a package version. It contains no date, so that builds are reproducible. */
 export const manualPage = (version: string): string =>
   [
     `.TH HOLDFAST 1 "" "holdfast ${version}" "User Commands"`,
-    // Words that somebody will copy stay whole.
+    // Disable hyphenation, so that options can be copied.
     '.nh',
-    ...section('NAME', [escaped('holdfast - leases that stay true when processes are killed, paused or cut off')]),
+    ...section('NAME', [escapeRoff(`holdfast - ${TAGLINE}`)]),
     ...section(
       'SYNOPSIS',
       COMMANDS.flatMap(({ usage }, index) => [...(index > 0 ? ['.br'] : []), bold(usage)]),
     ),
     ...section('DESCRIPTION', [
       prose(
-        'One holder at a time: `run` waits for its turn, holds the lease on a key while a command runs, and ends the command when the lease is lost. The other commands show who holds what, and take it back.',
+        'A key has one holder at a time. `run` acquires the lease on a key, renews it while a command runs, and ' +
+          'terminates the command if the lease is lost. Other commands inspect and revoke leases.',
       ),
       '.PP',
       prose(
-        'Everything before the first `--` is for holdfast, everything after it is the command, untouched. A key that begins with a dash comes after it. Durations have a unit: 500ms, 10s, 5m, 1h, 2d, 1h30m.',
+        'The first `--` ends the options; the command that follows is passed on unchanged. Put a key that begins ' +
+          'with a dash after `--`. Durations require a unit: 500ms, 10s, 5m, 1h, 2d, 1h30m.',
       ),
     ]),
     ...section('COMMANDS', COMMANDS.flatMap(commandSection)),
     ...section('EXIT STATUS', EXIT_CODES.flatMap(codeItem)),
     ...section('ENVIRONMENT', variables(READS)),
     '.PP',
-    prose('The command under `run` finds:'),
+    prose('`run` sets these variables for its command:'),
     ...variables(GIVES),
     ...section('FILES', variables(FILES)),
     ...section('EXAMPLES', COMMANDS.flatMap(examples)),

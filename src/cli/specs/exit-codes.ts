@@ -2,61 +2,58 @@ import { EXIT } from '../exit.js'
 
 export interface ExitCode {
   readonly code: string
-  /** The commands that end with it; nothing for all. */
+  /** The commands that can return this code. If omitted, all of them can. */
   readonly of?: readonly string[]
-  /** Words in backquotes are code. */
+  /** Backticks mark code. */
   readonly meaning: string
 }
 
-/** What every exit code means: for `--help`, the manual page and docs/reference/cli.md, which a test compares with this. */
+/** Exit codes for `--help` and the manual page. A test compares docs/reference/cli.md with this table. */
 export const EXIT_CODES: readonly ExitCode[] = [
-  { code: "the command's own", of: ['run'], meaning: 'it ended by itself, and held the lease to its end' },
+  { code: "the command's own", of: ['run'], meaning: 'the command exited while the lease was still held' },
   {
     code: '128 + n',
     of: ['run', 'ls', 'show', 'revoke', 'doctor', 'simulate'],
-    meaning:
-      'signal n ended the command of `run` (143: TERM, 137: KILL), or ended a wait, a `--watch`, a question or a long `simulate` (130: Ctrl-C, 129: the terminal went, 131, 143)',
+    meaning: 'signal n ended the command, wait, watch, prompt or simulation (129: HUP, 130: INT, 137: KILL, 143: TERM)',
   },
   {
     code: `${EXIT.ok}`,
     of: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
-    meaning: 'done',
+    meaning: 'success',
   },
   {
     code: `${EXIT.no}`,
     of: ['show', 'revoke', 'simulate'],
-    meaning:
-      'a definite no: nobody holds the key, the question of `revoke --force` was not answered with yes, or `simulate` has seen what must not be',
+    meaning: 'the key is not held, `revoke --force` was not confirmed, or `simulate` found a violation',
   },
-  { code: `${EXIT.usage}`, meaning: 'bad usage, or not possible on this store' },
+  { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },
   {
     code: `${EXIT.unavailable}`,
     of: ['run', 'ls', 'show', 'revoke', 'doctor'],
-    meaning: 'the store is unavailable: no verdict',
+    meaning: 'the store is unavailable, so the state of the key is unknown',
   },
-  { code: `${EXIT.software}`, meaning: 'a fault of holdfast; `HOLDFAST_DEBUG=1` prints more' },
+  { code: `${EXIT.software}`, meaning: 'internal error; set `HOLDFAST_DEBUG=1` for a stack trace' },
   {
     code: `${EXIT.output}`,
     of: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
-    meaning:
-      'the output could not be written: it is incomplete. A reader that went is no error; a closed stdout (`>&-`) goes unnoticed, since Node puts `/dev/null` in its place',
+    meaning: 'writing to stdout failed, so the output is incomplete; a closed pipe is not an error',
   },
   {
     code: `${EXIT.held}`,
     of: ['run'],
-    meaning:
-      'held by another, or the store not ready, to the end of the wait (changed by `-E` and `--not-ready-exit-code`)',
+    meaning: 'the key was held or the store was not ready when the wait ended (see `-E` and `--not-ready-exit-code`)',
   },
   { code: `${EXIT.lost}`, of: ['run'], meaning: 'the lease was lost while the command ran' },
   {
     code: `${EXIT.unsafe}`,
     of: ['run', 'ls', 'show', 'revoke', 'doctor'],
     meaning:
-      'the store is unsafe: damaged, not a lease file, on a network file system; a Redis that is a replica, or may evict leases; a PostgreSQL or MySQL that is a replica, or behind a pooler',
+      'the store is unsafe: for example, a corrupt or foreign file, a network file system, a replica, ' +
+      'Redis with eviction, or a connection pooler',
   },
   {
     code: `${EXIT.notExecutable}, ${EXIT.notFound}`,
     of: ['run'],
-    meaning: 'the command is not executable, or not found',
+    meaning: 'the command is not executable (126) or was not found (127)',
   },
 ]

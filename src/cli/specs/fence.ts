@@ -5,30 +5,34 @@ export const DIALECTS = ['postgres', 'mysql', 'sqlite'] as const
 export const FENCE: CommandSpec = {
   name: 'fence',
   usage: 'holdfast fence sql [options]',
-  summary: 'print SQL by which tables refuse former holders',
-  positionals: ['what'],
+  summary: 'print SQL that rejects stale writes',
+  positionals: ['subcommand'],
   required: 1,
   choice: ['sql'],
   wraps: false,
   options: [
-    { name: 'dialect', value: 'NAME', choice: DIALECTS, help: `for which database: ${DIALECTS.join(', ')}` },
-    { name: 'table', value: 'NAME', help: 'protect this table: a column for the fence, and triggers that look at it' },
-    { name: 'schema', value: 'NAME', help: 'with --table: where it is (default: where the connection looks)' },
-    { name: 'column', value: 'NAME', help: 'with --table: the name of the column (default: lock_version)' },
-    { name: 'undo', help: 'print what takes it back' },
-    { ...JSON_OPTION, help: 'print the statements as a list in JSON, for migration tools' },
+    { name: 'dialect', value: 'NAME', choice: DIALECTS, help: `SQL dialect: ${DIALECTS.join(', ')}` },
+    { name: 'table', value: 'NAME', help: 'add a fencing token column and triggers to this table' },
+    { name: 'schema', value: 'NAME', help: "with --table: the schema (default: the connection's schema)" },
+    { name: 'column', value: 'NAME', help: 'with --table: the column name (default: lock_version)' },
+    { name: 'undo', help: 'print the SQL that reverts the migration' },
+    { ...JSON_OPTION, help: 'print the statements as a JSON array, for migration tools' },
     HELP,
   ],
   notes: [
-    'With --table: whoever updates a row sets the column to the fence of its lease ($HOLDFAST_FENCE under holdfast run). A lower one than the row has is refused, whatever code sends it, and nothing of the statement is written. Updates that do not set the column are let through, and so are new rows and deletions.',
-    'Without --table: the table in which postgresGuard, mysqlGuard and checkFence keep their fences, where the program may not make it itself.',
-    'Nothing is touched: it prints. To apply it twice is harmless (SQLite refuses the second time, and changes nothing).',
+    "With --table, each UPDATE should set the column to the lease's fencing token ($HOLDFAST_FENCE under " +
+      "holdfast run). The triggers reject the whole statement if the token is lower than the row's. They do not " +
+      'check inserts, deletes, or updates that leave the column unchanged.',
+    'Without --table, the SQL creates the table used by postgresGuard, mysqlGuard and checkFence. Use it if the ' +
+      'application lacks permission to create tables.',
+    'This command does not connect to a database. Applying the SQL twice is harmless; SQLite reports an error ' +
+      'and changes nothing.',
   ],
   examples: [
     [
       'holdfast fence sql --dialect postgres --table invoices',
-      'look at it; piped into psql -v ON_ERROR_STOP=1 "$DATABASE_URL" it is applied',
+      'print the migration; to apply it, pipe it to psql -v ON_ERROR_STOP=1 "$DATABASE_URL"',
     ],
-    ['holdfast fence sql --dialect postgres --table invoices --undo', 'the way back'],
+    ['holdfast fence sql --dialect postgres --table invoices --undo', 'print the reverse migration'],
   ],
 }

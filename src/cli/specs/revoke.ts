@@ -3,25 +3,26 @@ import { type CommandSpec, HELP, JSON_OPTION, STORE } from './spec.js'
 export const REVOKE: CommandSpec = {
   name: 'revoke',
   usage: 'holdfast revoke [options] <key>',
-  summary: 'ask for <key> back, or free it by force',
+  summary: 'revoke the lease on <key>',
   positionals: ['key'],
   required: 1,
   choice: 'key',
   wraps: false,
   options: [
-    { name: 'force', help: 'free it now; the old holder may still be working: exclusion is your risk' },
-    { name: 'yes', help: 'with --force: do not ask first' },
+    { name: 'force', help: 'free the key immediately; unsafe, because the holder may still be running' },
+    { name: 'yes', help: 'with --force: skip the confirmation prompt' },
     JSON_OPTION,
     ...STORE,
     HELP,
   ],
   notes: [
-    'Plain: the holder is told and its renewals are refused. The key stays taken until the holder lets go, or its ttl ends. A command under holdfast run gets TERM, then KILL after its grace.',
-    'By force: asks first on a terminal, and tells who would be harmed; needs --yes elsewhere.',
+    'Without --force, the holder is notified and cannot renew. The key stays locked until the holder releases it ' +
+      'or its TTL expires. A command under holdfast run receives TERM, then KILL after the grace period.',
+    'With --force, holdfast shows the holder and prompts for confirmation. Without a terminal, --yes is required.',
   ],
   examples: [
-    ['holdfast revoke nightly', 'the holder stops its command and lets go'],
-    ['holdfast revoke --force nightly', 'free at once; asks first on a terminal'],
-    ['holdfast revoke --force --yes nightly', 'the same in a script'],
+    ['holdfast revoke nightly', 'make the holder stop its command and release the key'],
+    ['holdfast revoke --force nightly', 'free the key immediately, after confirmation'],
+    ['holdfast revoke --force --yes nightly', 'free the key from a script'],
   ],
 }

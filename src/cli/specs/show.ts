@@ -3,16 +3,16 @@ import { type CommandSpec, HELP, JSON_OPTION, STORE, WATCH } from './spec.js'
 export const SHOW: CommandSpec = {
   name: 'show',
   usage: 'holdfast show [options] <key>',
-  summary: 'show who holds <key>; exit 1 when it is free',
+  summary: 'show the holder of <key>; exit 1 if it is free',
   positionals: ['key'],
   required: 1,
   choice: 'key',
   wraps: false,
   options: [...WATCH, JSON_OPTION, ...STORE, HELP],
-  notes: ['For people and dashboards, never for decisions: the answer is old when it arrives.'],
+  notes: ['Use the output for monitoring, not for locking decisions: it may already be out of date.'],
   examples: [
-    ['holdfast show nightly', 'who holds it, on which host, since when, and what to do next'],
-    ['holdfast show --json nightly', 'one JSON object, or null when the key is free'],
-    ['holdfast show --watch nightly', 'stays, until Ctrl-C'],
+    ['holdfast show nightly', 'show the holder, the remaining TTL and the fencing token'],
+    ['holdfast show --json nightly', 'print a JSON object, or null if the key is free'],
+    ['holdfast show --watch nightly', 'refresh until Ctrl-C'],
   ],
 }

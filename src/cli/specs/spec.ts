@@ -1,13 +1,13 @@
-/** What a command and an option are, and the options that several commands share. */
+/** Types for the command table, and the options that several commands share. */
 
-/** What a shell offers for a value: these words, which are all there are, or what it finds when it is asked. */
+/** Completion candidates for a value: a fixed list, or a kind of value that the shell looks up. */
 export type Choice = readonly string[] | 'key' | 'file' | 'store'
 
 export interface OptionSpec {
-  /** Without the dashes. */
+  /** The long name, without dashes. */
   readonly name: string
   readonly short?: string
-  /** The word for its value in the help; absent for a switch. */
+  /** The value's placeholder in help text. Absent for a boolean flag. */
   readonly value?: string
   readonly repeatable?: boolean
   readonly choice?: Choice
@@ -18,17 +18,18 @@ export interface CommandSpec {
   readonly name: string
   readonly usage: string
   readonly summary: string
-  /** Names of what comes without dashes. */
+  /** Names of the positional arguments. */
   readonly positionals: readonly string[]
+  /** The number of required positional arguments. */
   readonly required: number
-  /** Of what comes without dashes. */
+  /** Completion candidates for the positional argument. */
   readonly choice?: Choice
-  /** Whether a command to run follows after `--`. */
+  /** Whether a child command follows `--`. */
   readonly wraps: boolean
   readonly options: readonly OptionSpec[]
-  /** What a person should know before using it: short paragraphs. */
+  /** Short paragraphs shown below the options in help text. */
   readonly notes: readonly string[]
-  readonly examples: readonly (readonly [line: string, what: string])[]
+  readonly examples: readonly (readonly [line: string, description: string])[]
 }
 
 export const STORE: readonly OptionSpec[] = [
@@ -37,20 +38,22 @@ export const STORE: readonly OptionSpec[] = [
     value: 'URL',
     repeatable: true,
     choice: 'store',
-    help: 'where leases are kept, such as sqlite:/var/lib/app/leases.db or redis://host:6379; else $HOLDFAST_STORE; else a file of yours. Given for three servers or more: a quorum of them',
+    help:
+      'store URL, such as sqlite:/var/lib/app/leases.db or redis://host:6379; repeat for a quorum of three or ' +
+      'more servers (default: $HOLDFAST_STORE, or a per-user lease file)',
   },
-  { name: 'allow-fewer', help: 'two stores may be a quorum, though either failure stops both' },
-  { name: 'namespace', value: 'NAME', help: 'leases of one namespace see each other (default: default)' },
+  { name: 'allow-fewer', help: 'allow a quorum of two stores, which is unavailable if either fails' },
+  { name: 'namespace', value: 'NAME', help: 'namespace of the keys (default: default)' },
 ]
-export const JSON_OPTION: OptionSpec = { name: 'json', help: 'print JSON; fences are strings' }
+export const JSON_OPTION: OptionSpec = { name: 'json', help: 'print JSON; fencing tokens are strings' }
 export const HELP: OptionSpec = { name: 'help', short: 'h', help: 'show this help' }
 
-/** Of commands that look at what others hold. */
+/** Options shared by `ls` and `show`. */
 export const WATCH: readonly OptionSpec[] = [
-  { name: 'watch', short: 'w', help: 'look again and again, until Ctrl-C; not on a terminal: print each change' },
+  { name: 'watch', short: 'w', help: 'refresh until Ctrl-C; if stdout is not a terminal, print each change' },
   {
     name: 'interval',
     value: 'DURATION',
-    help: 'with --watch: time from one look to the next (default: 1s)',
+    help: 'with --watch: the polling interval (default: 1s)',
   },
 ]

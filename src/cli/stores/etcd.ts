@@ -1,13 +1,21 @@
-/** What a URL of etcd says, and how to write one that says the same. */
-
 import type { EtcdOptions } from '../../stores/etcd.js'
-import { readTlsFiles, requireBoth, TLS_FILES, type TlsFiles } from './tls-files.js'
-import { type Credentials, type Endpoint, invalidUrl, unknownParameter, urlParts } from './url-parts.js'
-import { hostsText, loginText, queryText } from './url-text.js'
+import type { Address } from '../../util/address.js'
+import { asUsage } from '../exit.js'
+import { type StoreAdapter, serverId } from './adapter.js'
+import { readTlsFiles, TLS_FILES, type TlsFiles, validateClientCertificate } from './tls-files.js'
+import {
+  type Credentials,
+  formatCredentials,
+  formatHosts,
+  formatQuery,
+  invalidUrl,
+  splitUrl,
+  unknownParameter,
+} from './url-parts.js'
 
 export interface EtcdDescription {
   readonly kind: 'etcd'
-  readonly endpoints: readonly Endpoint[]
+  readonly endpoints: readonly Address[]
   readonly credentials: Credentials | null
   readonly tls: boolean
   readonly parameters: TlsFiles & { readonly prefix?: string }
@@ -21,33 +29,46 @@ const PARAMETERS = {
   ...TLS_FILES,
 }
 
-/** @throws CliError (exit 64) that names what is known. */
-export function readEtcd(url: string, tls: boolean): EtcdDescription {
-  const { endpoints, credentials, path, parameters: given } = urlParts(url, 2_379)
-  if (endpoints.length === 0) throw invalidUrl(url, 'it names no host')
-  if (path !== '') throw invalidUrl(url, 'nothing may follow the hosts')
+function parseEtcdUrl(url: string, tls: boolean): EtcdDescription {
+  const { endpoints, credentials, path, parameters: given } = splitUrl(url, 2_379)
+  if (endpoints.length === 0) throw invalidUrl(url, 'missing host')
+  if (path !== '') throw invalidUrl(url, 'a path is not allowed; to set a key prefix, use ?prefix=')
   let parameters: EtcdDescription['parameters'] = {}
   for (const [name, text] of given) {
     if (!Object.hasOwn(PARAMETERS, name)) throw unknownParameter(url, name, Object.keys(PARAMETERS))
-    if (name !== 'prefix' && !tls) throw invalidUrl(url, `${name} is for etcds://, which is etcd over TLS`)
+    if (name !== 'prefix' && !tls) throw invalidUrl(url, `${name} requires TLS; use etcds://`)
     parameters = { ...parameters, ...PARAMETERS[name as keyof typeof PARAMETERS](url, text) }
   }
-  requireBoth(url, parameters)
+  validateClientCertificate(url, parameters)
   return { kind: 'etcd', endpoints, credentials, tls, parameters }
 }
 
-/** `login` takes the place of user and password. */
-export function etcdUrl({ endpoints, credentials, tls, parameters }: EtcdDescription, login?: string): string {
+function formatEtcdUrl({ endpoints, credentials, tls, parameters }: EtcdDescription, mask?: string): string {
   const { prefix, ca, cert, key } = parameters
-  return `etcd${tls ? 's' : ''}://${loginText(credentials, login)}${hostsText(endpoints)}${queryText({ prefix, ca, cert, key })}`
+  const query = formatQuery({ prefix, ca, cert, key })
+  return `etcd${tls ? 's' : ''}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${query}`
 }
 
-export function etcdOptions({ endpoints, credentials, tls, parameters }: EtcdDescription): EtcdOptions {
+function etcdOptions({ endpoints, credentials, tls, parameters }: EtcdDescription): EtcdOptions {
   const { prefix, ...files } = parameters
   return {
-    endpoints: endpoints.map((endpoint) => `http${tls ? 's' : ''}://${hostsText([endpoint])}`),
+    endpoints: endpoints.map((endpoint) => `http${tls ? 's' : ''}://${formatHosts([endpoint])}`),
     ...(credentials && { auth: credentials }),
     ...(tls && { tls: readTlsFiles(files) }),
     ...(prefix !== undefined && { prefix }),
   }
+}
+
+const describe = ({ endpoints }: EtcdDescription): string => `etcd at ${formatHosts(endpoints)}`
+
+export const etcdAdapter: StoreAdapter<EtcdDescription> = {
+  schemes: { etcd: (url) => parseEtcdUrl(url, false), etcds: (url) => parseEtcdUrl(url, true) },
+  restartGrace: false,
+  format: formatEtcdUrl,
+  describe,
+  async open(description) {
+    const { etcdStore } = await import('../../stores/etcd.js')
+    return asUsage(() => etcdStore(etcdOptions(description)))
+  },
+  quorumMember: (store) => ({ serverId: serverId(store.kind, store.endpoints), name: describe(store) }),
 }

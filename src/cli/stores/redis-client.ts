@@ -1,17 +1,17 @@
-/** A client for `redisStore`. It is never connected: the store duplicates it. */
+/** Creates the client for `redisStore`. This client never connects: the store duplicates it. */
 
 import { type RedisClientLike, redisSentinel } from '../../stores/redis.js'
 import { muteLibraries } from '../output/output.js'
 import { bundledDriver, installedDriver } from './drivers.js'
-import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis.js'
-import { readNamed, readTlsFiles } from './tls-files.js'
+import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
+import { readParameterFile, readTlsFiles } from './tls-files.js'
 
 interface Library {
   readonly name: string
-  /** The first major version that will do. */
-  readonly from: number
-  readonly fromForCluster: number
-  /** What it exports, and the client that this makes. */
+  /** The oldest supported major version. */
+  readonly minMajor: number
+  readonly minMajorForCluster: number
+  /** Each factory takes the driver module's exports and creates a client. */
   readonly client: (library: never, description: RedisDescription) => RedisClientLike
   readonly sentinel: (library: never, description: SentinelDescription) => RedisClientLike
   readonly cluster: (library: never, description: ClusterDescription) => RedisClientLike
@@ -25,20 +25,20 @@ interface NodeRedis {
 
 const IOREDIS: Library = {
   name: 'ioredis',
-  from: 5,
-  fromForCluster: 5,
+  minMajor: 5,
+  minMajorForCluster: 5,
   client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }) => {
-    const { host, port } = endpointOf(description)
-    const tls = tlsOf(description)
-    return new Redis({ host, port, ...loginOf(description), db: database, ...(tls && { tls }), lazyConnect: true })
+    const { host, port } = firstEndpoint(description)
+    const tls = readTlsOptions(description)
+    return new Redis({ host, port, ...authOptions(description), db: database, ...(tls && { tls }), lazyConnect: true })
   },
   sentinel: ({ default: Redis }: { readonly default: Ioredis }, description) => {
-    const tls = tlsOf(description)
-    const { username, password } = sentinelLoginOf(description)
+    const tls = readTlsOptions(description)
+    const { username, password } = readSentinelAuth(description)
     return new Redis({
       sentinels: description.endpoints,
       name: description.master,
-      ...loginOf(description),
+      ...authOptions(description),
       db: description.database,
       ...(username !== undefined && { sentinelUsername: username }),
       ...(password !== undefined && { sentinelPassword: password }),
@@ -50,78 +50,85 @@ const IOREDIS: Library = {
     { Cluster }: { readonly Cluster: new (nodes: object, options: object) => RedisClientLike },
     description,
   ) => {
-    const tls = tlsOf(description)
-    const redisOptions = { ...loginOf(description), ...(tls && { tls }) }
+    const tls = readTlsOptions(description)
+    const redisOptions = { ...authOptions(description), ...(tls && { tls }) }
     return new Cluster([...description.endpoints], { redisOptions, lazyConnect: true })
   },
 }
 
 const NODE_REDIS: Library = {
   name: 'redis',
-  from: 4,
-  fromForCluster: 5,
+  minMajor: 4,
+  minMajorForCluster: 5,
   client: ({ createClient }: NodeRedis, { database, ...description }) => {
-    const tls = tlsOf(description)
-    const socket = { ...endpointOf(description), ...(tls && { ...tls, tls: true }) }
-    return createClient({ socket, ...loginOf(description), database })
+    const tls = readTlsOptions(description)
+    const socket = { ...firstEndpoint(description), ...(tls && { ...tls, tls: true }) }
+    return createClient({ socket, ...authOptions(description), database })
   },
   sentinel: ({ createClient }: NodeRedis, description) => {
-    const tls = tlsOf(description)
+    const tls = readTlsOptions(description)
     const socket = tls && { socket: { ...tls, tls: true } }
     return redisSentinel(createClient, {
       name: description.master,
       sentinelRootNodes: description.endpoints,
-      nodeClientOptions: { ...loginOf(description), database: description.database, ...socket },
-      sentinelClientOptions: { ...sentinelLoginOf(description), ...socket },
+      nodeClientOptions: { ...authOptions(description), database: description.database, ...socket },
+      sentinelClientOptions: { ...readSentinelAuth(description), ...socket },
     })
   },
   cluster: ({ createCluster }: NodeRedis, description) => {
-    const tls = tlsOf(description)
-    const defaults = { ...loginOf(description), ...(tls && { socket: { ...tls, tls: true } }) }
+    const tls = readTlsOptions(description)
+    const defaults = { ...authOptions(description), ...(tls && { socket: { ...tls, tls: true } }) }
     return createCluster({ rootNodes: description.endpoints.map((socket) => ({ socket })), defaults })
   },
 }
 
 /** @throws CliError (exit 64) if a TLS file cannot be read. */
 export function redisClient(description: AnyRedis): RedisClientLike {
-  // They write to the console: of a password that was not needed, and with DEBUG of every command, passwords too.
+  // The drivers log to the console: a warning about an unneeded password and, with DEBUG, every command including AUTH.
   muteLibraries()
   // ioredis comes first because it loads in half the time.
   for (const library of [IOREDIS, NODE_REDIS]) {
     const driver = installedDriver(
       library.name,
-      description.kind === 'redis-cluster' ? library.fromForCluster : library.from,
+      description.kind === 'redis-cluster' ? library.minMajorForCluster : library.minMajor,
     )
-    if (driver) return clientOf(library, driver as never, description)
+    if (driver) return createDriverClient(library, driver as never, description)
   }
-  return clientOf(IOREDIS, bundledDriver('ioredis') as never, description)
+  return createDriverClient(IOREDIS, bundledDriver('ioredis') as never, description)
 }
 
-function clientOf({ client, sentinel, cluster }: Library, driver: never, description: AnyRedis): RedisClientLike {
+function createDriverClient(
+  { client, sentinel, cluster }: Library,
+  driver: never,
+  description: AnyRedis,
+): RedisClientLike {
   if (description.kind === 'redis-cluster') return cluster(driver, description)
   return description.kind === 'redis' ? client(driver, description) : sentinel(driver, description)
 }
 
-function endpointOf({ endpoints }: Pick<RedisDescription, 'endpoints'>): { host: string; port: number } {
+function firstEndpoint({ endpoints }: Pick<RedisDescription, 'endpoints'>): { host: string; port: number } {
   const [endpoint] = endpoints
-  if (!endpoint) throw new Error('a description of Redis without a host')
+  if (!endpoint) throw new Error('internal error: the parsed Redis URL has no host')
   return endpoint
 }
 
-function loginOf({ credentials }: Pick<RedisDescription, 'credentials'>): { username?: string; password?: string } {
+function authOptions({ credentials }: Pick<RedisDescription, 'credentials'>): { username?: string; password?: string } {
   if (credentials === null) return {}
   const { username, password } = credentials
   return username === '' ? { password } : { username, password }
 }
 
-/** The password never stands in the URL: what follows its ? is shown. */
-function sentinelLoginOf({ parameters }: SentinelDescription): { username?: string; password?: string } {
+/** Reads the Sentinel credentials. The password comes from a file, because URL parameters appear in messages. */
+function readSentinelAuth({ parameters }: SentinelDescription): { username?: string; password?: string } {
   const { sentinelUser, sentinelPasswordFile: path } = parameters
   if (path === undefined) return {}
-  const password = readNamed('sentinel-password-file', path).toString().trim()
+  const password = readParameterFile('sentinel-password-file', path).toString().trim()
   return { ...(sentinelUser !== undefined && { username: sentinelUser }), password }
 }
 
-function tlsOf({ tls, parameters }: Pick<RedisDescription, 'tls' | 'parameters'>): Record<string, Buffer> | null {
+function readTlsOptions({
+  tls,
+  parameters,
+}: Pick<RedisDescription, 'tls' | 'parameters'>): Record<string, Buffer> | null {
   return tls ? readTlsFiles(parameters) : null
 }

@@ -1,49 +1,51 @@
-/** Files that the URL of a store names for TLS, and other secrets that must not stand in it. */
+/** TLS and password files that a store URL refers to by path, so that the URL's parameters contain no secrets. */
 import { readFileSync } from 'node:fs'
-import { resolve } from 'node:path'
 import { usageError } from '../exit.js'
-import { homeFolder } from './state-folder.js'
+import { resolvePath } from './paths.js'
 import { invalidUrl } from './url-parts.js'
 
 /** Absolute paths of PEM files. */
 export interface TlsFiles {
-  /** The authority that signed the server's certificate. */
+  /** The certificate authority to trust. */
   readonly ca?: string
   readonly cert?: string
   readonly key?: string
 }
 
 export const TLS_FILES: Readonly<Record<keyof TlsFiles, (url: string, path: string) => TlsFiles>> = {
-  ca: (url, path) => ({ ca: fileOf(url, 'ca', path) }),
-  cert: (url, path) => ({ cert: fileOf(url, 'cert', path) }),
-  key: (url, path) => ({ key: fileOf(url, 'key', path) }),
+  ca: (url, path) => ({ ca: parseFileParameter(url, 'ca', path) }),
+  cert: (url, path) => ({ cert: parseFileParameter(url, 'cert', path) }),
+  key: (url, path) => ({ key: parseFileParameter(url, 'key', path) }),
 }
 
-export function fileOf(url: string, name: string, path: string, what = 'a PEM file'): string {
-  if (path === '' || path.includes('\0')) throw invalidUrl(url, `${name} must be the path of ${what}`)
-  return path.startsWith('~/') ? resolve(homeFolder(), path.slice(2)) : resolve(path)
+export function parseFileParameter(url: string, name: string, path: string, expected = 'a PEM file'): string {
+  if (path === '' || path.includes('\0')) throw invalidUrl(url, `${name} must be the path of ${expected}`)
+  return resolvePath(path)
 }
 
-export function requireBoth(url: string, { cert, key }: TlsFiles): void {
+export function validateClientCertificate(url: string, { cert, key }: TlsFiles): void {
   if ((cert === undefined) !== (key === undefined))
-    throw invalidUrl(url, 'a certificate of the client takes both, cert=/path.pem and key=/path.pem')
+    throw invalidUrl(url, 'a client certificate requires both cert=/path.pem and key=/path.pem')
 }
 
 export function readTlsFiles(paths: TlsFiles): Record<string, Buffer> {
   const files = (['ca', 'cert', 'key'] as const).flatMap((name) => {
     const path = paths[name]
-    return path === undefined ? [] : [[name, readNamed(name, path)] as const]
+    return path === undefined ? [] : [[name, readParameterFile(name, path)] as const]
   })
   return Object.fromEntries(files)
 }
 
-/** @throws CliError (exit 64) that names the parameter. */
-export function readNamed(name: string, path: string): Buffer {
+/**
+ * Reads the file given by the URL parameter `name`.
+ * @throws CliError (exit 64) if it cannot be read.
+ */
+export function readParameterFile(name: string, path: string): Buffer {
   try {
     return readFileSync(path)
   } catch (cause) {
-    const why = (cause as NodeJS.ErrnoException).code ?? String(cause)
-    throw usageError(`cannot read ${path} (${why}), which the URL of the store names with ${name}=`, { cause })
+    const code = (cause as NodeJS.ErrnoException).code ?? String(cause)
+    throw usageError(`cannot read ${path} (${code}); check the ${name} parameter of the store URL`, { cause })
   }
 }
 

@@ -1,11 +1,8 @@
+/** Parses and formats the parts that all server URLs share. */
+import { type Address, formatAddress } from '../../util/address.js'
 import { usageError } from '../exit.js'
-import { nearest } from '../parser/nearest.js'
 import { redactUrl } from '../output/redact.js'
-
-export interface Endpoint {
-  readonly host: string
-  readonly port: number
-}
+import { nearest } from '../parser/nearest.js'
 
 export interface Credentials {
   readonly username: string
@@ -13,22 +10,23 @@ export interface Credentials {
 }
 
 export interface UrlParts {
-  readonly endpoints: readonly Endpoint[]
+  readonly endpoints: readonly Address[]
   readonly credentials: Credentials | null
-  /** Decoded, without the leading slash; empty when there is none. */
+  /** The decoded path without its leading slash, or '' if there is none. */
   readonly path: string
   readonly parameters: ReadonlyMap<string, string>
 }
 
-export const invalidUrl = (url: string, why: string, options?: ErrorOptions): Error =>
-  usageError(`store ${redactUrl(url)}: ${why}`, options)
+export const invalidUrl = (url: string, reason: string, options?: ErrorOptions): Error =>
+  usageError(`invalid store URL ${redactUrl(url)}: ${reason}`, options)
 
-// No raw @ behind the hosts: it would mean that a password holds a raw /, and what looks like a host is a part of it.
+// An unencoded @ after the hosts is rejected. It suggests a password with an unencoded /, in which case the apparent
+// host is part of the credentials.
 const AUTHORITY = /^[a-z+]+:\/\/(?:([^@/?#]*)@)?([^@/?#]*)(?:\/([^@?#]*))?(?:\?([^@#]*))?$/i
 const HOST = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9_](?:[a-z0-9_.-]*[a-z0-9_])?))(?::(\d+))?$/i
 
-/** `scheme://user:password@host1:port,host2/path?name=value`, the form that every server's URL has. */
-export function urlParts(url: string, defaultPort: number): UrlParts {
+/** Splits a URL of the form `scheme://user:password@host1:port,host2/path?name=value`. */
+export function splitUrl(url: string, defaultPort: number): UrlParts {
   const match = AUTHORITY.exec(url)
   if (!match) {
     const hint = 'in a user name or password, write @ as %40, / as %2F, : as %3A, ? as %3F, # as %23'
@@ -36,27 +34,27 @@ export function urlParts(url: string, defaultPort: number): UrlParts {
   }
   const [, userinfo, hosts = '', path = '', query = ''] = match
   return {
-    endpoints: hosts === '' ? [] : hosts.split(',').map((host) => endpoint(url, host, defaultPort)),
-    credentials: userinfo === undefined ? null : credentials(url, userinfo),
+    endpoints: hosts === '' ? [] : hosts.split(',').map((host) => parseAddress(url, host, defaultPort)),
+    credentials: userinfo === undefined ? null : parseCredentials(url, userinfo),
     path: decode(url, path),
-    parameters: parametersOf(url, query),
+    parameters: parseQuery(url, query),
   }
 }
 
-const LOGIN = ['user', 'username', 'password', 'auth']
+const CREDENTIAL_PARAMETERS = ['user', 'username', 'password', 'auth']
 
 export function unknownParameter(url: string, name: string, known: readonly string[]): Error {
-  if (LOGIN.includes(name))
+  if (CREDENTIAL_PARAMETERS.includes(name))
     return invalidUrl(
       url,
-      `user and password stand before the host: ${url.slice(0, url.indexOf(':'))}://user:password@host`,
+      `put the user and password before the host: ${url.slice(0, url.indexOf(':'))}://user:password@host`,
     )
   const near = nearest(name, known)
   const hint = near === null ? '' : `; did you mean ${near}?`
-  return invalidUrl(url, `it knows no parameter ${JSON.stringify(name)}${hint} (known: ${known.join(', ')})`)
+  return invalidUrl(url, `unknown parameter ${JSON.stringify(name)}${hint} (valid parameters: ${known.join(', ')})`)
 }
 
-function parametersOf(url: string, query: string): ReadonlyMap<string, string> {
+function parseQuery(url: string, query: string): ReadonlyMap<string, string> {
   const parameters = new Map<string, string>()
   for (const [name, value] of new URLSearchParams(query)) {
     if (parameters.has(name)) throw invalidUrl(url, `the parameter ${JSON.stringify(name)} is given twice`)
@@ -65,17 +63,17 @@ function parametersOf(url: string, query: string): ReadonlyMap<string, string> {
   return parameters
 }
 
-function endpoint(url: string, text: string, defaultPort: number): Endpoint {
+function parseAddress(url: string, text: string, defaultPort: number): Address {
   const match = HOST.exec(text)
   const host = match?.[1] ?? match?.[2]
   if (!match || host === undefined)
-    throw invalidUrl(url, 'what follows // must be host or host:port, several with commas between')
+    throw invalidUrl(url, 'each address must be host or host:port; separate addresses with commas')
   const port = match[3] === undefined ? defaultPort : Number(match[3])
-  if (port < 1 || port > 65_535) throw invalidUrl(url, 'a port lies between 1 and 65535')
+  if (port < 1 || port > 65_535) throw invalidUrl(url, 'the port must be between 1 and 65535')
   return { host, port }
 }
 
-function credentials(url: string, userinfo: string): Credentials {
+function parseCredentials(url: string, userinfo: string): Credentials {
   const colon = userinfo.indexOf(':')
   const [username, password] = colon === -1 ? [userinfo, ''] : [userinfo.slice(0, colon), userinfo.slice(colon + 1)]
   return { username: decode(url, username), password: decode(url, password) }
@@ -86,8 +84,25 @@ export function decode(url: string, text: string): string {
   try {
     decoded = decodeURIComponent(text)
   } catch (cause) {
-    throw invalidUrl(url, 'a % must be followed by two hex digits of UTF-8 (write a % itself as %25)', { cause })
+    throw invalidUrl(url, '% must be followed by two hex digits that encode UTF-8; write a literal % as %25', { cause })
   }
-  if (decoded.includes('\0')) throw invalidUrl(url, 'it must not contain NUL')
+  if (decoded.includes('\0')) throw invalidUrl(url, 'NUL characters are not allowed')
   return decoded
+}
+
+export const formatHosts = (endpoints: readonly Address[]): string => endpoints.map(formatAddress).join(',')
+
+/** Builds a query string, including the `?`. Returns '' if no parameter is set. */
+export function formatQuery(parameters: Readonly<Record<string, string | undefined>>): string {
+  const pairs = Object.entries(parameters).flatMap(([name, value]) =>
+    value === undefined ? [] : [`${name}=${encodeURIComponent(value).replaceAll('%2F', '/')}`],
+  )
+  return pairs.length > 0 ? `?${pairs.join('&')}` : ''
+}
+
+/** Builds the `user:password@` prefix. If `mask` is given, it replaces both. */
+export function formatCredentials(credentials: Credentials | null, mask?: string): string {
+  if (credentials === null) return ''
+  const { username, password } = credentials
+  return `${mask ?? [username, ...(password === '' ? [] : [password])].map(encodeURIComponent).join(':')}@`
 }

@@ -1,42 +1,50 @@
-/** What a URL of ZooKeeper says. */
 import type { ZookeeperOptions } from '../../stores/zookeeper.js'
+import type { Address } from '../../util/address.js'
+import { asUsage, usageError } from '../exit.js'
 import { parseDuration, writtenDuration } from '../output/duration.js'
+import type { StoreAdapter } from './adapter.js'
 import { readTlsFiles } from './tls-files.js'
-import { type Credentials, type Endpoint, invalidUrl, unknownParameter, urlParts } from './url-parts.js'
-import { hostsText, loginText, queryText } from './url-text.js'
+import {
+  type Credentials,
+  formatCredentials,
+  formatHosts,
+  formatQuery,
+  invalidUrl,
+  splitUrl,
+  unknownParameter,
+} from './url-parts.js'
 
-export interface ZookeeperParameters {
-  /** The time-out of the session, which no lease can outlast. */
+interface ZookeeperParameters {
+  /** The session timeout, which is also the maximum TTL. */
   readonly maxTtlMs?: number
   readonly tls?: true
-  /** The authority that signed the servers' certificates: a PEM file. */
+  /** The path of a PEM file with the certificate authority to trust. */
   readonly ca?: string
 }
 
 export interface ZookeeperDescription {
   readonly kind: 'zookeeper'
-  readonly endpoints: readonly Endpoint[]
+  readonly endpoints: readonly Address[]
   readonly credentials: Credentials | null
-  /** Empty, or with its slash. */
+  /** A path with a leading slash, or ''. */
   readonly chroot: string
   readonly parameters: ZookeeperParameters
 }
 
 const PARAMETERS: Readonly<Record<string, (url: string, text: string) => ZookeeperParameters>> = {
-  'max-ttl': (_, text) => ({ maxTtlMs: parseDuration('max-ttl in the URL of the store', text) }),
+  'max-ttl': (_, text) => ({ maxTtlMs: parseDuration('max-ttl in the store URL', text) }),
   tls: (url, text) => {
     if (text === 'yes') return { tls: true }
-    throw invalidUrl(url, `tls must be yes or left out, but got ${JSON.stringify(text)}`)
+    throw invalidUrl(url, `tls must be yes or omitted, but got ${JSON.stringify(text)}`)
   },
   ca: (_, text) => ({ tls: true, ca: text }),
 }
 
-/** @throws CliError (exit 64) that names what is known. */
-export function readZookeeper(url: string): ZookeeperDescription {
-  const { endpoints, credentials, path, parameters: given } = urlParts(url, 2_181)
-  if (endpoints.length === 0) throw invalidUrl(url, 'it names no host')
+function parseZookeeperUrl(url: string): ZookeeperDescription {
+  const { endpoints, credentials, path, parameters: given } = splitUrl(url, 2_181)
+  if (endpoints.length === 0) throw invalidUrl(url, 'missing host')
   if (credentials && !(credentials.username && credentials.password))
-    throw invalidUrl(url, 'with @ it must name a user and a password: zookeeper://user:password@host')
+    throw invalidUrl(url, 'credentials must include both a user and a password: zookeeper://user:password@host')
   let parameters: ZookeeperParameters = {}
   for (const [name, text] of given) {
     const read = Object.hasOwn(PARAMETERS, name) ? PARAMETERS[name] : undefined
@@ -46,33 +54,48 @@ export function readZookeeper(url: string): ZookeeperDescription {
   return { kind: 'zookeeper', endpoints, credentials, chroot: path === '' ? '' : `/${path}`, parameters }
 }
 
-/** One that says the same. `login` takes the place of user and password. */
-export function zookeeperUrl(
+function formatZookeeperUrl(
   { endpoints, credentials, chroot, parameters }: ZookeeperDescription,
-  login?: string,
+  mask?: string,
 ): string {
   const { maxTtlMs, tls, ca } = parameters
   const path = chroot.split('/').map(encodeURIComponent).join('/')
-  const query = queryText({
+  const query = formatQuery({
     'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
     tls: tls && ca === undefined ? 'yes' : undefined,
     ca,
   })
-  return `zookeeper://${loginText(credentials, login)}${hostsText(endpoints)}${path}${query}`
+  return `zookeeper://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
 }
 
-/** What the store is given. @throws CliError (exit 64) for a file that cannot be read. */
-export function zookeeperOptions({
-  endpoints,
-  credentials,
-  chroot,
-  parameters,
-}: ZookeeperDescription): ZookeeperOptions {
+/** @throws CliError (exit 64) if the `ca` file cannot be read. */
+function zookeeperOptions({ endpoints, credentials, chroot, parameters }: ZookeeperDescription): ZookeeperOptions {
   const { maxTtlMs, tls = false, ca } = parameters
   return {
-    servers: `${hostsText(endpoints)}${chroot}`,
+    servers: `${formatHosts(endpoints)}${chroot}`,
     tls: ca === undefined ? tls : readTlsFiles({ ca }),
     ...(credentials && { auth: { user: credentials.username, password: credentials.password } }),
     ...(maxTtlMs !== undefined && { sessionTimeoutMs: maxTtlMs }),
   }
+}
+
+const describe = ({ endpoints }: ZookeeperDescription): string => `zookeeper at ${formatHosts(endpoints)}`
+
+export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
+  schemes: { zookeeper: parseZookeeperUrl },
+  restartGrace: false,
+  maxTtl: { example: '30s', caveat: "a key stays locked for that long if its holder's host fails" },
+  format: formatZookeeperUrl,
+  describe,
+  async open(description) {
+    const { zookeeperStore } = await import('../../stores/zookeeper.js')
+    const options = zookeeperOptions(description)
+    return asUsage(() => zookeeperStore(options))
+  },
+  quorumMember(store) {
+    throw usageError(
+      `${describe(store)}: a ZooKeeper ensemble is already a quorum and cannot be a quorum member; ` +
+        'use a single URL that lists its servers, separated by commas',
+    )
+  },
 }

@@ -3,19 +3,18 @@ import { homedir } from 'node:os'
 import { resolve } from 'node:path'
 import { describe, test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
-import { redisUrl } from '../../../src/cli/stores/redis.js'
+import { redactUrl } from '../../../src/cli/output/redact.js'
+import { sqliteAdapter } from '../../../src/cli/stores/sqlite.js'
+import { redisUrl } from '../../../src/cli/stores/redis-url.js'
 import {
-  KNOWN_SCHEMES,
+  KNOWN_SCHEMES, type ParsedStoreUrl,
   parseStoreUrl,
-  redactUrl,
-  type StoreDescription,
-  sqliteUrl,
 } from '../../../src/cli/stores/store-url.js'
 
 const host = (name: string, port: number) => ({ host: name, port })
 
-describe('what a store URL says', () => {
-  const cases: [string, StoreDescription][] = [
+describe('parses store URLs', () => {
+  const cases: [string, ParsedStoreUrl][] = [
     ['sqlite:/a/b.db', { kind: 'sqlite', path: '/a/b.db' }],
     ['sqlite:///a/b.db', { kind: 'sqlite', path: '/a/b.db' }],
     ['sqlite:b.db', { kind: 'sqlite', path: resolve('b.db') }],
@@ -71,7 +70,8 @@ describe('what a store URL says', () => {
       },
     ],
     [
-      'rediss+sentinel://u:p%40@h1,[::1]:5/my%20main/3?wait-replicas=2&sentinel-user=s&sentinel-password-file=/run/pw&ca=/ca.pem',
+      'rediss+sentinel://u:p%40@h1,[::1]:5/my%20main/3' +
+        '?wait-replicas=2&sentinel-user=s&sentinel-password-file=/run/pw&ca=/ca.pem',
       {
         kind: 'redis-sentinel',
         tls: true,
@@ -145,12 +145,12 @@ describe('what a store URL says', () => {
         credentials: null,
         database: 'db',
         parameters: {},
-        way: {},
+        transport: {},
       },
     ],
     [
       'mysql://h/db',
-      { kind: 'mysql', database: 'db', endpoints: [host('h', 3306)], credentials: null, parameters: {}, way: {} },
+      { kind: 'mysql', database: 'db', endpoints: [host('h', 3306)], credentials: null, parameters: {}, transport: {} },
     ],
     [
       'etcd://h1,h2,h3',
@@ -196,25 +196,25 @@ describe('what a store URL says', () => {
   })
 })
 
-describe('refused with exit code 64, without the password', () => {
+describe('rejects invalid URLs with exit code 64 and hides the password', () => {
   const cases: [string, RegExp][] = [
-    ['', /is no URL/],
-    ['leases.db', /is no URL.*sqlite:path/],
-    ['secret@h:6379', /is no URL/],
-    ['redsi://secret@h', /no store has the scheme redsi:; did you mean redis:\?/],
-    ['constructor://h', /no store has the scheme constructor:/],
-    ['http://secret@h', /known: sqlite: redis:/],
-    ['sqlite:', /name the file/],
-    ['sqlite://host/x', /a file has no host/],
-    ['sqlite::memory:', /cannot see a database in memory/],
+    ['', /is not a URL/],
+    ['leases.db', /is not a URL.*sqlite:path/],
+    ['secret@h:6379', /is not a URL/],
+    ['redsi://secret@h', /unknown store URL scheme "redsi"; did you mean redis\?/],
+    ['constructor://h', /unknown store URL scheme "constructor"/],
+    ['http://secret@h', /valid schemes: sqlite, redis,/],
+    ['sqlite:', /missing file name/],
+    ['sqlite://host/x', /has no host/],
+    ['sqlite::memory:', /in-memory database/],
     ['sqlite:/a?mode=ro', /takes no parameters/],
     ['sqlite:/a%zz', /two hex digits/],
     ['sqlite:/a%00b', /NUL/],
-    ['redis://', /names no host/],
-    ['redis://h1,h2', /one server has one host/],
-    ['redis://:secret@h/x', /number of a database/],
-    ['redis://:secret@h:0', /port lies between/],
-    ['redis://:secret@h:99999', /port lies between/],
+    ['redis://', /missing host/],
+    ['redis://h1,h2', /only one host/],
+    ['redis://:secret@h/x', /database number/],
+    ['redis://:secret@h:0', /port must be between/],
+    ['redis://:secret@h:99999', /port must be between/],
     ['redis://:sec/ret@h', /write @ as %40/],
     ['redis://:sec@secret@h', /write @ as %40/],
     ['redis://:sec#secret@h', /write @ as %40/],
@@ -223,49 +223,49 @@ describe('refused with exit code 64, without the password', () => {
     ['redis://secret:secret', /must be host or host:port/],
     ['postgres://u:sec/ret@h/db', /write @ as %40/],
     ['postgres://h/db?password=sec@ret', /write @ as %40/],
-    ['postgres://u:secret@h1,h2/db', /one server has one host/],
+    ['postgres://u:secret@h1,h2/db', /only one host/],
     ['postgres://u:secret@h/db?pooler=transaction', /pooler must be session, but got "transaction"/],
-    ['postgres://u:secret@h/db?fencing=no', /fencing must be none or left out/],
-    ['postgres://u:secret@h/db?maxttl=5m', /no parameter "maxttl"; did you mean max-ttl\?/],
-    ['postgres://h/db?password=secret', /user and password stand before the host: postgres:/],
-    ['redis://h?password=secret', /user and password stand before the host/],
+    ['postgres://u:secret@h/db?fencing=no', /fencing must be none or omitted/],
+    ['postgres://u:secret@h/db?maxttl=5m', /unknown parameter "maxttl"; did you mean max-ttl\?/],
+    ['postgres://h/db?password=secret', /user and password before the host: postgres:/],
+    ['redis://h?password=secret', /user and password before the host/],
     [
       'redis://:secret@h?ttl=5m',
-      /no parameter "ttl" \(known: max-ttl, prefix, allow-eviction, wait-replicas, connect-timeout, ca, cert, key\)/,
+      /"ttl" \(valid parameters: max-ttl, prefix, allow-eviction, wait-replicas, connect-timeout, ca, cert, key\)/,
     ],
-    ['redis://:secret@h?maxttl=5m', /no parameter "maxttl"; did you mean max-ttl\?/],
-    ['redis://:secret@h?constructor=5m', /no parameter "constructor"/],
-    ['redis://:secret@h?max-ttl=5', /max-ttl in the URL of the store must be a duration .*\(for seconds write 5s\)/],
-    ['redis://:secret@h?max-ttl=', /max-ttl in the URL of the store must be a duration/],
+    ['redis://:secret@h?maxttl=5m', /unknown parameter "maxttl"; did you mean max-ttl\?/],
+    ['redis://:secret@h?constructor=5m', /unknown parameter "constructor"/],
+    ['redis://:secret@h?max-ttl=5', /max-ttl in the store URL must be a duration .*\(for seconds write 5s\)/],
+    ['redis://:secret@h?max-ttl=', /max-ttl in the store URL must be a duration/],
     ['redis://:secret@h?max-ttl=5s&max-ttl=6s', /"max-ttl" is given twice/],
     ['redis://:secret@h?prefix=', /prefix must not be empty/],
     ['redis://:secret@h?allow-eviction=1', /allow-eviction must be yes or no, but got "1"/],
-    ['redis://:secret@h?ca=/x', /ca is for rediss:/],
+    ['redis://:secret@h?ca=/x', /ca requires TLS; use rediss:/],
     ['rediss://:secret@h?ca=', /ca must be the path of a PEM file/],
-    ['rediss://:secret@h?cert=/x', /takes both, cert=/],
-    ['rediss://:secret@h?key=/x', /takes both, cert=/],
-    ['etcd://:secret@h?x=1', /knows no parameter "x".*\(known: prefix, ca, cert, key\)/],
-    ['etcd://:secret@h?ca=/x', /ca is for etcds:/],
-    ['etcds://:secret@h?cert=/x', /takes both, cert/],
+    ['rediss://:secret@h?cert=/x', /requires both cert=/],
+    ['rediss://:secret@h?key=/x', /requires both cert=/],
+    ['etcd://:secret@h?x=1', /unknown parameter "x".*\(valid parameters: prefix, ca, cert, key\)/],
+    ['etcd://:secret@h?ca=/x', /ca requires TLS; use etcds:/],
+    ['etcds://:secret@h?cert=/x', /requires both cert/],
     ['redis://:secret@h?wait-replicas=11', /wait-replicas must be a whole number from 0 to 10, but got "11"/],
-    ['redis://:secret@h?sentinel-user=x', /no parameter "sentinel-user"/],
-    ['redis+sentinel://:secret@h', /name the master/],
-    ['redis+sentinel://:secret@h1,h2/', /name the master/],
-    ['redis+sentinel://:secret@h1,h2/m/x', /name the master/],
+    ['redis://:secret@h?sentinel-user=x', /unknown parameter "sentinel-user"/],
+    ['redis+sentinel://:secret@h', /master name/],
+    ['redis+sentinel://:secret@h1,h2/', /master name/],
+    ['redis+sentinel://:secret@h1,h2/m/x', /master name/],
     ['redis+sentinel://:secret@h1,secret:pw@h2/m', /write @ as %40/],
     ['redis+sentinel://:secret@h1,-/m', /must be host or host:port/],
-    ['redis+sentinel://:secret@h/m?sentinel-user=x', /takes a password too: sentinel-password-file=/],
+    ['redis+sentinel://:secret@h/m?sentinel-user=x', /requires sentinel-password-file=/],
     ['redis+sentinel://:secret@h/m?sentinel-password-file=', /must be the path of a file/],
     ['redis+sentinel://:secret@h/m?sentinel-password=secret', /did you mean sentinel-password-file\?/],
-    ['redis+sentinel://:secret@h/m?ca=/x', /ca is for rediss:/],
-    ['redis+cluster://:secret@h/1', /nothing may follow/],
+    ['redis+sentinel://:secret@h/m?ca=/x', /ca requires TLS; use rediss:/],
+    ['redis+cluster://:secret@h/1', /path is not allowed/],
     ['redis+cluster://:secret@h1,secret:pw@h2', /write @ as %40/],
-    ['redis+cluster://:secret@h?sentinel-user=x', /no parameter "sentinel-user"/],
-    ['etcd://secret:secret@h/x', /nothing may follow/],
-    ['zookeeper://', /names no host/],
+    ['redis+cluster://:secret@h?sentinel-user=x', /unknown parameter "sentinel-user"/],
+    ['etcd://secret:secret@h/x', /path is not allowed/],
+    ['zookeeper://', /missing host/],
   ]
   for (const [url, message] of cases) {
-    test(url || 'nothing', () => {
+    test(url || '(empty)', () => {
       assert.throws(
         () => parseStoreUrl(url),
         (error) => {
@@ -280,7 +280,7 @@ describe('refused with exit code 64, without the password', () => {
   }
 })
 
-test('redactUrl leaves nothing of user, password and parameters', () => {
+test('redactUrl masks the user, password and parameters', () => {
   const shown = [
     'redis://u:p@h/1',
     'redis://:p@h1,u:p@h2/m',
@@ -299,7 +299,7 @@ test('redactUrl leaves nothing of user, password and parameters', () => {
   ])
 })
 
-test('a URL of Redis says the same when it comes out of HOLDFAST_STORE, in whatever folder', () => {
+test('a Redis URL round-trips through HOLDFAST_STORE with absolute paths', () => {
   const urls = [
     ['redis://h', 'redis://h:6379'],
     ['redis://[::1]:7/2', 'redis://[::1]:7/2'],
@@ -327,9 +327,9 @@ test('a URL of Redis says the same when it comes out of HOLDFAST_STORE, in whate
   }
 })
 
-test('a path survives the way through HOLDFAST_STORE', () => {
+test('a SQLite path round-trips through HOLDFAST_STORE', () => {
   for (const path of ['/a b/c', '/100%/x', '/what?/#x', '/tab\there', '/ünï/😀']) {
-    const url = sqliteUrl(path)
+    const url = sqliteAdapter.format({ kind: 'sqlite', path })
     assert.doesNotMatch(url, /\s/)
     assert.deepEqual(parseStoreUrl(url), { kind: 'sqlite', path })
   }

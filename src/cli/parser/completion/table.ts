@@ -1,41 +1,47 @@
-/** What the scripts of all shells are made of, out of the table of commands. */
-import { COMMANDS, type CommandSpec, type OptionSpec } from '../commands.js'
+/** Derives the data that the completion scripts share from the command table. */
+
 import type { Choice } from '../../specs/spec.js'
+import { COMMANDS, type CommandSpec, type OptionSpec } from '../commands.js'
 
 export const PROGRAM = 'holdfast'
 
-/** In quotes that all three shells leave alone. */
+export const STORE_PREFIXES =
+  'sqlite: redis:// rediss:// redis+sentinel:// rediss+sentinel:// redis+cluster:// rediss+cluster://'
+
+/** Quotes a string for bash and zsh. */
 export const quoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
 
-/** `--ttl`, `-n` */
+/** Returns an option's long and short forms, such as `--no-wait` and `-n`. */
 export const flagsOf = ({ name, short }: OptionSpec): string[] => [`--${name}`, ...(short ? [`-${short}`] : [])]
 
-/** `key`, `file`, `store`, the words themselves, or `any` for a value of which nothing is known. */
+/** Returns `key`, `file`, `store`, a list of the allowed words, or `any` for a value that cannot be completed. */
 const kindOf = (choice: Choice | undefined): string =>
   typeof choice === 'object' ? choice.join(' ') : (choice ?? 'any')
 
-export interface Kind {
-  /** `run --ttl`; for what comes without dashes `run `. */
-  readonly of: string
+interface Kind {
+  /** The command and option, such as `run --ttl`, or `run ` for the positional argument. */
+  readonly pattern: string
   readonly kind: string
 }
 
-/** Everything that takes a value. */
-export const kinds = (): Kind[] => COMMANDS.flatMap((spec) => [...ofOptions(spec), ...ofPositional(spec)])
+/** Lists every positional argument and every option that takes a value. */
+const kinds = (): Kind[] => COMMANDS.flatMap((spec) => [...optionKinds(spec), ...positionalKinds(spec)])
 
-const ofOptions = (spec: CommandSpec): Kind[] =>
+const optionKinds = (spec: CommandSpec): Kind[] =>
   spec.options
     .filter(({ value }) => value !== undefined)
-    .flatMap((option) => flagsOf(option).map((flag) => ({ of: `${spec.name} ${flag}`, kind: kindOf(option.choice) })))
+    .flatMap((option) =>
+      flagsOf(option).map((flag) => ({ pattern: `${spec.name} ${flag}`, kind: kindOf(option.choice) })),
+    )
 
-const ofPositional = (spec: CommandSpec): Kind[] =>
-  spec.positionals.length > 0 ? [{ of: `${spec.name} `, kind: kindOf(spec.choice) }] : []
+const positionalKinds = (spec: CommandSpec): Kind[] =>
+  spec.positionals.length > 0 ? [{ pattern: `${spec.name} `, kind: kindOf(spec.choice) }] : []
 
-/** The lines of a `case` in bash and zsh. */
+/** Returns the `case` branches that set `kind` in bash and zsh. */
 export const kindCases = (): string =>
   kinds()
-    .map(({ of, kind }) => `    ${quoted(of)}) kind=${quoted(kind)} ;;`)
+    .map(({ pattern, kind }) => `    ${quoted(pattern)}) kind=${quoted(kind)} ;;`)
     .join('\n')
 
-/** Commands that run another command after `--`. */
+/** Returns the commands that run a child command after `--`. */
 export const wrappers = (): string[] => COMMANDS.filter(({ wraps }) => wraps).map(({ name }) => name)

@@ -1,0 +1,45 @@
+import type { Store } from '../../store.js'
+import { type Address, formatAddress } from '../../util/address.js'
+
+export interface OpenOptions {
+  readonly trustRestart: boolean
+}
+
+export interface QuorumMember {
+  /** Identifies the server, ignoring the database, user and prefix, so that no server gets two votes. */
+  readonly serverId: string
+  /** The server's name in messages. */
+  readonly name: string
+}
+
+/** Connects one kind of store to the CLI. `Description` is its parsed URL. Register adapters in `store-url.ts`. */
+export interface StoreAdapter<Description> {
+  /** The parser for each URL scheme. Parsers throw usage errors that never contain a password. */
+  readonly schemes: Readonly<Record<string, (url: string) => Description>>
+  /** Whether the store has a restart grace period, which `--trust-restart` skips. */
+  readonly restartGrace: boolean
+  /** Whether `revoke` requires `--force`. */
+  readonly forceRevokeOnly?: boolean
+  /** The cost of raising the `max-ttl` URL parameter, and a sample value. Absent if there is no such parameter. */
+  readonly maxTtl?: { readonly example: string; readonly caveat: string }
+  /** Builds an equivalent URL. If `mask` is given, it replaces the credentials. */
+  format(description: Description, mask?: string): string
+  /** Returns the store's location for messages and JSON output, without credentials. */
+  describe(description: Description): string
+  /** Creates the store. Import its implementation dynamically, so that other stores do not pay for loading it. */
+  open(description: Description, options: OpenOptions): Promise<Store>
+  /** @throws CliError (exit 64) if this kind of store cannot be a quorum member. */
+  quorumMember(description: Description): QuorumMember
+}
+
+/** The `maxTtl` advice for stores whose restart grace period depends on `max-ttl`. */
+export const RESTART_GRACE_MAX_TTL = {
+  example: '5m',
+  caveat: 'all clients must use the same value, and the restart grace period grows to match',
+}
+
+/** Builds a server ID that does not depend on the order or letter case of the hosts. */
+export function serverId(kind: string, endpoints: readonly Address[], master = ''): string {
+  const hosts = endpoints.map((endpoint) => formatAddress(endpoint).toLowerCase()).sort()
+  return [kind, hosts.join(','), master].join(' ')
+}

@@ -1,0 +1,94 @@
+import { mkdirSync, statSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { basename, dirname, isAbsolute, join, resolve } from 'node:path'
+import { CliError, EXIT, usageError } from '../exit.js'
+
+const REMEDY = 'pass --store sqlite:/path/to/leases.db, or set HOLDFAST_STORE or XDG_STATE_HOME'
+
+/** The location of the default lease file. `base` must exist; the subdirectories are created as needed. */
+interface StateLocation {
+  readonly base: string
+  readonly subdirectories: readonly string[]
+  /** How error messages refer to `base`. */
+  readonly baseLabel: string
+}
+
+/**
+ * Returns the path of the default lease file and creates its private directory. Directories are created one at a time
+ * and only below the base: a mistyped HOME must not be created, and a recursive `mkdirSync` loops forever under /proc.
+ */
+export function defaultLeaseFile(): string {
+  const { base, subdirectories, baseLabel } = findStateLocation()
+  requireDirectory(base, baseLabel)
+  let directory = base
+  for (const name of subdirectories) {
+    directory = join(directory, name)
+    createDirectory(directory)
+  }
+  return join(directory, 'leases.db')
+}
+
+/** Makes a path absolute and expands a leading `~/`, which shells do not expand inside a URL. */
+export const resolvePath = (path: string): string =>
+  path.startsWith('~/') ? resolve(homeDirectory(), path.slice(2)) : resolve(path)
+
+/** @throws CliError (exit 64) if the user has no home directory. */
+function homeDirectory(): string {
+  try {
+    const found = homedir()
+    if (isAbsolute(found)) return found
+  } catch {
+    // The user has neither HOME nor an entry in the user database.
+  }
+  throw usageError(`the current user has no home directory for the lease file; ${REMEDY}`)
+}
+
+function findStateLocation(): StateLocation {
+  const state = process.env.XDG_STATE_HOME
+  // The XDG Base Directory Specification requires relative paths to be ignored.
+  if (!state || !isAbsolute(state)) {
+    return { base: homeDirectory(), subdirectories: ['.local', 'state', 'holdfast'], baseLabel: 'the home directory' }
+  }
+  const path = resolve(state)
+  return {
+    base: dirname(path),
+    subdirectories: [basename(path), 'holdfast'],
+    baseLabel: 'the parent directory of XDG_STATE_HOME',
+  }
+}
+
+function requireDirectory(path: string, baseLabel: string): void {
+  try {
+    if (statSync(path).isDirectory()) return
+  } catch (error) {
+    const code = (error as NodeJS.ErrnoException).code
+    if (code !== 'ENOENT' && code !== 'ENOTDIR')
+      throw unavailableError(`cannot access ${baseLabel}, ${path} (${code}); ${REMEDY}`, error)
+    throw unavailableError(`${baseLabel}, ${path}, does not exist; create it, or ${REMEDY}`, error)
+  }
+  throw unavailableError(`${baseLabel}, ${path}, is not a directory; ${REMEDY}`)
+}
+
+function createDirectory(path: string): void {
+  try {
+    mkdirSync(path, { mode: 0o700 })
+  } catch (error) {
+    if (isDirectory(path)) return
+    const code = (error as NodeJS.ErrnoException).code ?? String(error)
+    throw unavailableError(
+      `cannot create the directory ${path} for the lease file (${code}); create it, or ${REMEDY}`,
+      error,
+    )
+  }
+}
+
+function isDirectory(path: string): boolean {
+  try {
+    return statSync(path).isDirectory()
+  } catch {
+    return false
+  }
+}
+
+const unavailableError = (message: string, cause?: unknown): CliError =>
+  new CliError(message, { exitCode: EXIT.unavailable, ...(cause !== undefined && { cause }) })
