@@ -2,7 +2,7 @@
 import { chmodSync, existsSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { manualPage } from '../src/cli/parser/man.js'
+import { renderManualPage } from '../src/cli/parser/man.js'
 import { bundle } from './bundle.js'
 import { buildCommonJs } from './commonjs.js'
 
@@ -31,4 +31,4 @@ const { bin, man, version } = JSON.parse(readFileSync(join(root, 'package.json')
 sweep('.')
 await Promise.all([bundle(root), buildCommonJs(root)])
 for (const file of Object.values(bin)) chmodSync(join(root, file), 0o755)
-writeFileSync(join(root, man), manualPage(version))
+writeFileSync(join(root, man), renderManualPage(version))

@@ -24,7 +24,7 @@ export const EXIT = {
 export const exitOfSignal = (number: number): number => 128 + number
 
 /** Returns a signal's name, such as `SIGTERM` for 15. */
-export const nameOfSignal = (number: number): string =>
+export const signalName = (number: number): string =>
   Object.entries(constants.signals).find(([, each]) => each === number)?.[0] ?? `signal ${number}`
 
 /** An error with an exit code. The message is a single line and includes the remedy. */

@@ -4,9 +4,9 @@ import { errorMessage } from '../util/error-message.js'
 import { setMessageStyle } from '../util/message-style.js'
 import { EXIT, exitCodeOf, isMissingCwdError } from './exit.js'
 import { CLI_STYLE } from './output/cli-style.js'
-import { flushed, print, printError, say } from './output/output.js'
+import { flushMessages, print, printError, say } from './output/output.js'
 import { has, type Parsed, parse } from './parser/args.js'
-import { commandNamed } from './parser/commands.js'
+import { findCommand } from './parser/commands.js'
 
 /** How long to wait at exit for pending messages to be written to stderr. */
 const FLUSH_TIMEOUT_MS = 2_000
@@ -31,14 +31,14 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
 async function main(argv: readonly string[]): Promise<number> {
   const [first, ...rest] = argv
   if (first === undefined) {
-    await printError((await import('./parser/help.js')).overview())
+    await printError((await import('./parser/help.js')).formatOverview())
     return EXIT.usage
   }
   if (first === '--version') return printResult(`${version()}\n`)
-  if (first === '--help' || first === '-h') return printResult((await import('./parser/help.js')).overview())
-  const spec = commandNamed(first)
+  if (first === '--help' || first === '-h') return printResult((await import('./parser/help.js')).formatOverview())
+  const spec = findCommand(first)
   const parsed = parse(spec, rest)
-  if (has(parsed, 'help')) return printResult((await import('./parser/help.js')).helpOf(spec))
+  if (has(parsed, 'help')) return printResult((await import('./parser/help.js')).formatHelp(spec))
   const handler = await HANDLERS[spec.name]?.()
   if (!handler) throw new Error(`no handler for command ${spec.name}`)
   return handler(parsed)
@@ -66,7 +66,7 @@ function reportError(error: unknown): number {
 }
 
 async function exit(code: number): Promise<never> {
-  await flushed(FLUSH_TIMEOUT_MS)
+  await flushMessages(FLUSH_TIMEOUT_MS)
   const { leaveTerminal } = await import('./process/terminal.js')
   leaveTerminal(code)
   process.exit(code)

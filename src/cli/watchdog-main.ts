@@ -8,7 +8,7 @@ import { writeSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { formatDuration } from './output/duration.js'
-import { flushed, leaveStderrAlone, say } from './output/output.js'
+import { detachStderr, flushMessages, say } from './output/output.js'
 import { removeGroup } from './process/cgroup.js'
 import type { ProcessInfo } from './process/processes.js'
 import { reportSurvivors } from './process/terminate.js'
@@ -44,7 +44,7 @@ class ReportedLease {
   }
 }
 
-leaveStderrAlone()
+detachStderr()
 const lease = new ReportedLease()
 let orders: WatchdogOrders | null = null
 let guard: Guard | null = null
@@ -126,7 +126,7 @@ async function finish(survivors: readonly ProcessInfo[]): Promise<void> {
   reportSurvivors(survivors)
   if (isOrphaned && orders && orders.root.cgroup !== null) removeGroup(orders.root.cgroup)
   tryWrite(BACKUP_PIPE, BACKUP_DONE)
-  await flushed(FLUSH_MS)
+  await flushMessages(FLUSH_MS)
   process.exit(0)
 }
 

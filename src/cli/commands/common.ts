@@ -8,7 +8,7 @@ import type { Parsed } from '../parser/args.js'
 import { openStore, type Target } from '../stores/target.js'
 import { checkNestedNamespace, printWarning } from '../warnings.js'
 
-export function keyOf(parsed: Parsed): string {
+export function parseKey(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''
   asUsage(() => check.key(key))
   return key
@@ -18,7 +18,7 @@ export function keyOf(parsed: Parsed): string {
 const CLOSE_TIMEOUT_MS = 1_000
 
 /** Closes `leases`, ignoring errors. The wait is limited, so that an unresponsive store cannot delay the exit. */
-export const closedSoon = (leases: Leases): Promise<void> =>
+export const closeWithTimeout = (leases: Leases): Promise<void> =>
   Promise.race([
     leases.close().catch(() => {}),
     sleep(systemEnvironment().clock, CLOSE_TIMEOUT_MS, { keepAlive: true }),
@@ -38,6 +38,6 @@ export async function withLeases<T>(target: Target, work: (leases: Leases, store
     return await work(leases, store)
   } finally {
     // No lease is held at this point, and an error from closing must not hide an error from `work`.
-    await closedSoon(leases)
+    await closeWithTimeout(leases)
   }
 }

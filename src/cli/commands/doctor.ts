@@ -5,11 +5,11 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
 import { EXIT } from '../exit.js'
 import { formatDuration } from '../output/duration.js'
-import { promiseOf } from '../output/guarantees.js'
+import { describeGuarantees } from '../output/guarantees.js'
 import { print, printable } from '../output/output.js'
 import { clockTime } from '../output/wall-time.js'
 import { has, type Parsed } from '../parser/args.js'
-import { leaseFilePath, type Target, targetOf } from '../stores/target.js'
+import { leaseFilePath, resolveTarget, type Target } from '../stores/target.js'
 import { withLeases } from './common.js'
 
 /** The result of acquiring a trial lease. */
@@ -38,7 +38,7 @@ interface Report {
  * `holdfast doctor`: prints the store's guarantees and findings. Exits with 78 if it is unsafe, or 69 if unavailable.
  */
 export async function doctor(parsed: Parsed): Promise<number> {
-  const target = targetOf(parsed)
+  const target = resolveTarget(parsed)
   const { probe, trial } = await examine(target)
   const findings = [...probe.findings, ...(await collectTrialFindings(target, trial))]
   const report = { target, probe, trial, findings }
@@ -92,10 +92,10 @@ async function collectTrialFindings(target: Target, { kind, message }: Trial): P
 
 /** `run` cannot use a quorum of session-based stores, because its watchdog cannot keep several sessions open. */
 const listGuarantees = ({ members }: Target, traits: StoreTraits): string[] =>
-  promiseOf(traits, traits.detachable || members.length === 1)
+  describeGuarantees(traits, traits.detachable || members.length === 1)
 
 const toJson = ({ target, probe: { traits, version }, trial: { kind, retryAfterMs }, findings }: Report) => ({
-  store: target.place,
+  store: target.location,
   version,
   safe: kind !== 'unsafe',
   trial: kind,
@@ -108,7 +108,7 @@ const toJson = ({ target, probe: { traits, version }, trial: { kind, retryAfterM
 const ORDER: readonly DoctorFinding['level'][] = ['unsafe', 'unavailable', 'warning', 'info']
 
 function formatReport({ target, probe: { traits, version }, trial, findings }: Report): string {
-  const title = version === undefined ? target.place : `${target.place}, version ${version}`
+  const title = version === undefined ? target.location : `${target.location}, version ${version}`
   const promise = listGuarantees(target, traits).map((line) => `  ${line}`)
   const sorted = [...findings].sort((a, b) => ORDER.indexOf(a.level) - ORDER.indexOf(b.level))
   const lines = sorted.map(({ level, message }) => `  ${level}: ${message}`)

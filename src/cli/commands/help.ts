@@ -1,12 +1,12 @@
-import type { Parsed } from '../parser/args.js'
-import { commandNamed } from '../parser/commands.js'
 import { EXIT } from '../exit.js'
-import { helpOf, overview } from '../parser/help.js'
 import { print } from '../output/output.js'
+import type { Parsed } from '../parser/args.js'
+import { findCommand } from '../parser/commands.js'
+import { formatHelp, formatOverview } from '../parser/help.js'
 
 /** `holdfast help [command]` */
 export async function help(parsed: Parsed): Promise<number> {
   const [word] = parsed.positionals
-  await print(word === undefined ? overview() : helpOf(commandNamed(word)))
+  await print(word === undefined ? formatOverview() : formatHelp(findCommand(word)))
   return EXIT.ok
 }

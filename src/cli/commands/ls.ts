@@ -2,37 +2,37 @@ import type { Leases } from '../../core/leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import { EXIT, usageError } from '../exit.js'
-import { holdingJson, holdingTable, identity } from '../output/holdings.js'
+import { formatHoldingTable, holdingIdentity, holdingToJson } from '../output/holdings.js'
 import { print, printable, say } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
 import { has, type Parsed } from '../parser/args.js'
-import { targetOf } from '../stores/target.js'
+import { resolveTarget } from '../stores/target.js'
 import { withLeases } from './common.js'
-import { intervalOf, watch } from './watch.js'
+import { parseInterval, watch } from './watch.js'
 
 /** `holdfast ls`: lists leases as a table or a JSON array. */
 export async function ls(parsed: Parsed): Promise<number> {
-  const target = targetOf(parsed)
+  const target = resolveTarget(parsed)
   const prefix = parsed.positionals[0] ?? ''
   const json = has(parsed, 'json')
-  const intervalMs = intervalOf(parsed)
+  const intervalMs = parseInterval(parsed)
   if (has(parsed, 'keys') && (json || intervalMs !== null))
     throw usageError(`--keys cannot be combined with --${json ? 'json' : 'watch'}`)
   const { clock } = systemEnvironment()
   const filter = prefix && ` with prefix ${JSON.stringify(prefix)}`
   const namespace = JSON.stringify(target.namespace ?? 'default')
-  const emptyMessage = `no keys${filter} are held in namespace ${namespace} of ${target.place}`
-  const data = (holdings: readonly Holding[]) => holdings.map((each) => holdingJson(each, clock.wall()))
+  const emptyMessage = `no keys${filter} are held in namespace ${namespace} of ${target.location}`
+  const data = (holdings: readonly Holding[]) => holdings.map((each) => holdingToJson(each, clock.wall()))
   return withLeases(target, async (leases) => {
     if (intervalMs !== null) {
       return watch(
         {
-          title: `holdfast ls${prefix && ` ${JSON.stringify(prefix)}`} in ${target.place}`,
-          place: target.place,
+          title: `holdfast ls${prefix && ` ${JSON.stringify(prefix)}`} in ${target.location}`,
+          location: target.location,
           poll: () => listAll(leases, prefix),
-          identity: (holdings) => holdings.map(identity),
+          identity: (holdings) => holdings.map(holdingIdentity),
           text: (holdings, width) =>
-            holdings.length > 0 ? holdingTable(holdings, width) : `${printable(emptyMessage)}\n`,
+            holdings.length > 0 ? formatHoldingTable(holdings, width) : `${printable(emptyMessage)}\n`,
           json: data,
         },
         intervalMs,
@@ -42,7 +42,7 @@ export async function ls(parsed: Parsed): Promise<number> {
     const holdings = await listAll(leases, prefix)
     if (json) await print(`${JSON.stringify(data(holdings), null, 2)}\n`)
     else if (has(parsed, 'keys')) await print(holdings.map(({ key }) => `${printable(key)}\n`).join(''))
-    else if (holdings.length > 0) await print(holdingTable(holdings, terminalSize()?.columns ?? null))
+    else if (holdings.length > 0) await print(formatHoldingTable(holdings, terminalSize()?.columns ?? null))
     else say(emptyMessage)
     return EXIT.ok
   })

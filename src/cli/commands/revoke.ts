@@ -3,16 +3,16 @@ import { isatty } from 'node:tty'
 import type { Leases } from '../../core/leases.js'
 import type { Holding, RevokeOutcome, Store, StoreTraits } from '../../store.js'
 import { EXIT, usageError } from '../exit.js'
-import { holdingLine } from '../output/holdings.js'
+import { describeHolding } from '../output/holdings.js'
 import { print, printable, printError, say } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'
-import { forceRevokeAdvice, suggest, type Target, targetOf } from '../stores/target.js'
-import { keyOf, withLeases } from './common.js'
+import { forceRevokeAdvice, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
+import { parseKey, withLeases } from './common.js'
 
 /** `holdfast revoke`: revokes a lease, or frees its key by force. Exits with 1 if the key is not held. */
 export async function revoke(parsed: Parsed): Promise<number> {
-  const key = keyOf(parsed)
-  const target = targetOf(parsed)
+  const key = parseKey(parsed)
+  const target = resolveTarget(parsed)
   const force = has(parsed, 'force')
   let kept: Holding | null = null
   let traits: Partial<StoreTraits> = {}
@@ -21,7 +21,7 @@ export async function revoke(parsed: Parsed): Promise<number> {
     if (traits.revoke === 'force-only' && !force) {
       // If the key is free, report that instead of the missing --force.
       if (!(await leases.inspect(key))) return { kind: 'absent' }
-      throw usageError(`${target.place} cannot revoke a lease without --force; ${forceRevokeAdvice(target, key)}`)
+      throw usageError(`${target.location} cannot revoke a lease without --force; ${forceRevokeAdvice(target, key)}`)
     }
     if (force && !has(parsed, 'yes') && !(await confirmForce(leases, key))) return 'declined'
     const outcome = await leases.revoke(key, { force })
@@ -33,13 +33,13 @@ export async function revoke(parsed: Parsed): Promise<number> {
   }
   const outcome = await withLeases(target, attemptRevoke)
   if (outcome === 'declined') {
-    say(`nothing was changed; to revoke the lease safely: ${suggest(target, 'revoke', key)}`)
+    say(`nothing was changed; to revoke the lease safely: ${suggestCommand(target, 'revoke', key)}`)
     return EXIT.no
   }
   if (has(parsed, 'json')) {
     const result = { key, outcome: outcome.kind, ...('alsoFreed' in outcome && { alsoFreed: outcome.alsoFreed }) }
     await print(`${JSON.stringify(result)}\n`)
-  } else if (kept) say(`${holdingLine(kept)}; there is no holder to notify; ${forceRevokeAdvice(target, key)}`)
+  } else if (kept) say(`${describeHolding(kept)}; there is no holder to notify; ${forceRevokeAdvice(target, key)}`)
   else say(describeOutcome(outcome, key, target, traits))
   return outcome.kind === 'absent' ? EXIT.no : EXIT.ok
 }
@@ -57,7 +57,7 @@ async function confirmForce(leases: Leases, key: string): Promise<boolean> {
       holding.state === 'kept'
         ? 'Writes from its last holder may still be in flight'
         : `${holder} may still be running when the next holder starts`
-    const prompt = `${prefix}${holdingLine(holding)}. ${risk}. Free it now? [y/N] `
+    const prompt = `${prefix}${describeHolding(holding)}. ${risk}. Free it now? [y/N] `
     if (!/^y(es)?$/i.test((await readLine(`holdfast: ${printable(prompt)}`)).trim())) return false
     confirmedFence = holding.fence
   }
@@ -99,7 +99,7 @@ function describeOutcome(
     case 'refusing':
       return (
         `revoked ${name}: the holder is notified and cannot renew; ` +
-        `to check whether the key is free: ${suggest(target, 'show', key)}`
+        `to check whether the key is free: ${suggestCommand(target, 'show', key)}`
       )
     case 'asked':
       return (
@@ -107,6 +107,6 @@ function describeOutcome(
         forceRevokeAdvice(target, key)
       )
     case 'absent':
-      return `${name} is not held (store: ${target.place})`
+      return `${name} is not held (store: ${target.location})`
   }
 }

@@ -5,11 +5,11 @@ import { type AcquireOptions, DEFAULTS, type LeasesOptions } from '../../core/op
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, StoreTraits, WarningListener } from '../../store.js'
-import { asUsage, CliError, EXIT, exitCodeOf, exitOfSignal, nameOfSignal, usageError } from '../exit.js'
+import { asUsage, CliError, EXIT, exitCodeOf, exitOfSignal, signalName, usageError } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { formatDuration, parseDuration, parseDurationOrForever } from '../output/duration.js'
-import { holdingLine } from '../output/holdings.js'
-import { leaveStderrAlone, say } from '../output/output.js'
+import { describeHolding } from '../output/holdings.js'
+import { detachStderr, say } from '../output/output.js'
 import { has, optionOf, type Parsed } from '../parser/args.js'
 import { Cgroup } from '../process/cgroup.js'
 import { assertSupportedPlatform, assertUtf8Arguments } from '../process/child.js'
@@ -19,9 +19,9 @@ import { assertStoreSupports, createPlan, type Durations, fitPlan, type Plan } f
 import { formatStore, Progress } from '../run/progress.js'
 import { Report } from '../run/report.js'
 import { superviseCommand } from '../run/supervise.js'
-import { askBack, longerTtl, openStore, suggest, type Target, targetOf } from '../stores/target.js'
+import { maxTtlAdvice, openStore, resolveTarget, revokeAdvice, suggestCommand, type Target } from '../stores/target.js'
 import { checkInitProcess, checkNestedNamespace, printWarning } from '../warnings.js'
-import { closedSoon, keyOf } from './common.js'
+import { closeWithTimeout, parseKey } from './common.js'
 
 interface Request {
   readonly key: string
@@ -73,7 +73,7 @@ async function openMetrics(parsed: Parsed): Promise<MetricsFile | undefined> {
   const path = optionOf(parsed, 'metrics-file')
   return path === undefined
     ? undefined
-    : (await import('../metrics/metrics-file.js')).openMetricsFile(path, keyOf(parsed))
+    : (await import('../metrics/metrics-file.js')).openMetricsFile(path, parseKey(parsed))
 }
 
 async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | undefined): Promise<number> {
@@ -82,9 +82,9 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   const request = parseRequest(parsed)
   const { key, target, durations, waitMs, quiet } = request
   const namespace = target.namespace ?? DEFAULTS.namespace
-  report.setSubject({ namespace, key, store: target.place }, waitMs > 0)
+  report.setSubject({ namespace, key, store: target.location }, waitMs > 0)
   const signals = new Signals()
-  leaveStderrAlone()
+  detachStderr()
   const onWarning: WarningListener = (warning) => {
     printWarning(warning)
     report.warning(warning)
@@ -95,7 +95,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   // Fail before waiting if control groups are unavailable. The real group is created once the lease is held.
   newGroup()?.remove()
   const store = await openStore(target, { trustRestart: request.trustRestart })
-  assertStoreSupports(durations, store, longerTtl(target))
+  assertStoreSupports(durations, store, maxTtlAdvice(target))
   if (request.trustRestart && !quiet) say(TRUST_RESTART_NOTICE)
   const progress = new Progress(target, key, () => leases.inspect(key), { quiet, waitMs })
   const observe: Observe = (event) => {
@@ -137,7 +137,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
       expiry: store.traits.expiry,
     })
   } finally {
-    await closedSoon(leases)
+    await closeWithTimeout(leases)
     cgroup?.remove()
   }
 }
@@ -173,7 +173,7 @@ async function acquire(
   { progress, report, traits }: { readonly progress: Progress; readonly report: Report; readonly traits: StoreTraits },
 ): Promise<Lease | number> {
   const interrupted = ({ number }: InterruptedError): number => {
-    const signal = nameOfSignal(number)
+    const signal = signalName(number)
     report.interrupted(signal)
     progress.interrupted(signal)
     return exitOfSignal(number)
@@ -222,17 +222,17 @@ async function describeConflict(
   const by = error.holder === undefined ? '' : ` by ${error.holder}`
   // The key may have changed hands since the last attempt. Report the holder that the attempt saw.
   const status =
-    holding && holding.label === error.holder ? holdingLine(holding) : `${JSON.stringify(key)} was held${by}`
+    holding && holding.label === error.holder ? describeHolding(holding) : `${JSON.stringify(key)} was held${by}`
   const waited = waitMs > 0 ? `; waited ${formatDuration(error.waitedMs)}` : ''
   const isKept = holding?.state === 'kept'
-  const revokeAdvice = isKept
-    ? `free it at your own risk: ${suggest(target, 'revoke', key, '--force')}`
-    : askBack(target, key)
-  return `${status}${waited} (${formatStore(target)}); ${waitAdvice(waitMs)}, or ${revokeAdvice}`
+  const revokeHint = isKept
+    ? `free it at your own risk: ${suggestCommand(target, 'revoke', key, '--force')}`
+    : revokeAdvice(target, key)
+  return `${status}${waited} (${formatStore(target)}); ${waitAdvice(waitMs)}, or ${revokeHint}`
 }
 
 function parseRequest(parsed: Parsed): Request {
-  const key = keyOf(parsed)
+  const key = parseKey(parsed)
   const duration = (name: string) => {
     const text = optionOf(parsed, name)
     return text === undefined ? undefined : parseDuration(`--${name}`, text)
@@ -245,7 +245,7 @@ function parseRequest(parsed: Parsed): Request {
   }
   return {
     key,
-    target: targetOf(parsed),
+    target: resolveTarget(parsed),
     durations,
     plan: createPlan(durations.ttlMs, durations.graceMs),
     label: optionOf(parsed, 'label'),

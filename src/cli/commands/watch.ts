@@ -4,7 +4,7 @@ import { isatty } from 'node:tty'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { EXIT, exitCodeOf, exitOfSignal, usageError } from '../exit.js'
-import { formatDuration, parseDuration, writtenDuration } from '../output/duration.js'
+import { formatDuration, formatExactDuration, parseDuration } from '../output/duration.js'
 import { print, printable, say } from '../output/output.js'
 import { Screen, terminalSize } from '../output/screen.js'
 import { clockTime, isoTime } from '../output/wall-time.js'
@@ -14,7 +14,7 @@ interface WatchSource<T> {
   /** The heading of the screen. */
   readonly title: string
   /** The store's location, for messages. */
-  readonly place: string
+  readonly location: string
   readonly poll: () => Promise<T>
   /** Returns the fields that are compared to detect a change. */
   readonly identity: (result: T) => unknown
@@ -29,7 +29,7 @@ const MIN_INTERVAL_MS = 100
 const RETRYABLE: readonly (number | null)[] = [EXIT.unavailable, EXIT.held, EXIT.unsafe]
 
 /** Returns the polling interval, or `null` without `--watch`. */
-export function intervalOf(parsed: Parsed): number | null {
+export function parseInterval(parsed: Parsed): number | null {
   const text = optionOf(parsed, 'interval')
   if (!has(parsed, 'watch')) {
     if (text !== undefined) throw usageError('--interval requires --watch')
@@ -38,7 +38,7 @@ export function intervalOf(parsed: Parsed): number | null {
   if (text === undefined) return DEFAULT_INTERVAL_MS
   const ms = parseDuration('--interval', text)
   if (ms < MIN_INTERVAL_MS)
-    throw usageError(`--interval must be at least ${MIN_INTERVAL_MS}ms, but got ${writtenDuration(ms)}`)
+    throw usageError(`--interval must be at least ${MIN_INTERVAL_MS}ms, but got ${formatExactDuration(ms)}`)
   return ms
 }
 
@@ -107,7 +107,7 @@ class Watcher<T> {
   async #poll(): Promise<{ readonly result: T } | null> {
     try {
       const result = await this.#source.poll()
-      if (this.#outage && !this.#screen) say(`${this.#source.place} is available again`)
+      if (this.#outage && !this.#screen) say(`${this.#source.location} is available again`)
       this.#outage = null
       return { result }
     } catch (error) {

@@ -1,5 +1,5 @@
 import type { MessageStyle } from '../../util/message-style.js'
-import { formatDuration, writtenDuration } from './duration.js'
+import { formatDuration, formatExactDuration } from './duration.js'
 
 /** The flag or URL parameter that sets each library option. */
 const OPTION_NAMES = new Map([
@@ -20,6 +20,6 @@ const OPTION_NAMES = new Map([
 export const CLI_STYLE: MessageStyle = {
   audience: 'cli',
   formatMs: formatDuration,
-  optionMs: (ms) => (Number.isInteger(ms) && ms >= 0 ? writtenDuration(ms) : `${ms}ms`),
+  optionMs: (ms) => (Number.isInteger(ms) && ms >= 0 ? formatExactDuration(ms) : `${ms}ms`),
   optionName: (name) => OPTION_NAMES.get(name) ?? name,
 }

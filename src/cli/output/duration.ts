@@ -39,7 +39,8 @@ function parse(option: string, text: string, alternative: string): number {
   if (!Number.isInteger(ms)) throw usageError(`${option} must be whole milliseconds, but got ${JSON.stringify(text)}`)
   if (ms > MAX_MS) {
     throw usageError(
-      `${option} must be at most ${writtenDuration(MAX_MS)} (2^31-1 ms)${alternative}, but got ${JSON.stringify(text)}`,
+      `${option} must be at most ${formatExactDuration(MAX_MS)} (2^31-1 ms)${alternative}, ` +
+        `but got ${JSON.stringify(text)}`,
     )
   }
   return ms
@@ -63,7 +64,7 @@ function fromDecimal(text: string): number | null {
 }
 
 /** Formats a duration exactly, in the syntax that options accept: `1m30s500ms`, `0s`. */
-export function writtenDuration(ms: number): string {
+export function formatExactDuration(ms: number): string {
   let rest = ms
   const parts = UNITS.map(([unit, length]) => {
     const count = Math.floor(rest / length)

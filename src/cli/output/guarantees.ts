@@ -1,7 +1,7 @@
 /** Describes the guarantees that follow from a store's traits, for `holdfast doctor`. */
 import type { StoreTraits } from '../../store.js'
-import { leastTtlOfRun } from '../run/plan.js'
-import { writtenDuration } from './duration.js'
+import { minRunTtlMs } from '../run/plan.js'
+import { formatExactDuration } from './duration.js'
 
 const SCOPE = {
   process: 'within this process',
@@ -11,8 +11,7 @@ const SCOPE = {
 
 const EXPIRY = {
   'server-clock': "A lease expires after its TTL by the server's clock. A clock jump or data loss can end it early.",
-  "A lease expires after its TTL by this host's clock.":
-    'A lease that nobody renews ends with its ttl, by the clock of this host.',
+  'host-clock': "A lease expires after its TTL by this host's clock.",
   session:
     "A lease ends with its holder's session: soon after the process dies, or a few seconds after the TTL if the " +
     'process hangs or its host becomes unreachable.',
@@ -31,19 +30,20 @@ const REVOKE = {
 } as const
 
 /** Returns one description per guarantee. `supportsRun` is whether `holdfast run` can use the store. */
-export function promiseOf(traits: StoreTraits, supportsRun: boolean): string[] {
+export function describeGuarantees(traits: StoreTraits, supportsRun: boolean): string[] {
   const order = traits.order === 'fifo' ? 'in arrival order' : 'in no particular order'
   const wakeup = traits.wakeup === 'notify' ? 'are notified immediately' : 'poll the store'
-  const minRunTtlMs = leastTtlOfRun()
+  const runMinMs = minRunTtlMs()
   const forRun =
-    supportsRun && traits.ttlMinMs < minRunTtlMs ? ` (at least ${writtenDuration(minRunTtlMs)} for holdfast run)` : ''
+    supportsRun && traits.ttlMinMs < runMinMs ? ` (at least ${formatExactDuration(runMinMs)} for holdfast run)` : ''
   return [
     `One holder at a time, ${SCOPE[traits.scope]}.`,
     EXPIRY[traits.expiry],
     FENCES[traits.fencing],
     `Waiters are served ${order} and ${wakeup}.`,
     REVOKE[traits.revoke],
-    `The TTL can range from ${writtenDuration(traits.ttlMinMs)} to ${writtenDuration(traits.ttlMaxMs)}${forRun}.`,
+    `The TTL can range from ${formatExactDuration(traits.ttlMinMs)} ` +
+      `to ${formatExactDuration(traits.ttlMaxMs)}${forRun}.`,
     ...(supportsRun
       ? []
       : ['Only the library can use this store: holdfast run needs leases that outlive a killed process.']),

@@ -2,7 +2,7 @@
 import { hostname } from 'node:os'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding, Store } from '../../store.js'
-import { askBack, forceRevokeAdvice, suggest, type Target } from '../stores/target.js'
+import { forceRevokeAdvice, revokeAdvice, suggestCommand, type Target } from '../stores/target.js'
 import { formatDuration } from './duration.js'
 import { type Column, table } from './layout.js'
 import { printable } from './output.js'
@@ -18,7 +18,7 @@ const COLUMNS: readonly Column[] = [
   { head: 'WAITING', leaveOut: 1 },
 ]
 
-export const holdingTable = (holdings: readonly Holding[], width: number | null = null): string =>
+export const formatHoldingTable = (holdings: readonly Holding[], width: number | null = null): string =>
   table(COLUMNS, holdings.map(holdingRow), width)
 
 /** Returns `null` for 0, which means that the fencing token is disabled or unknown. */
@@ -45,7 +45,7 @@ function holdingRow(holding: Holding): string[] {
  * fencing token is a string, because JSON parsers round large integers. `wall` is the wall-clock time of the store's
  * response.
  */
-export function holdingJson(holding: Holding, wall: number): Record<string, unknown> {
+export function holdingToJson(holding: Holding, wall: number): Record<string, unknown> {
   const { namespace, key, fence, state, label, heldForMs, remainingMs, waiters } = holding
   return {
     namespace,
@@ -63,7 +63,7 @@ export function holdingJson(holding: Holding, wall: number): Record<string, unkn
 const roundMs = (ms: number | undefined): number | undefined => (ms === undefined ? undefined : Math.round(ms))
 
 /** Returns the fields that `--watch` compares. Durations are excluded, because they change on every poll. */
-export const identity = ({ key, fence, state, label, waiters }: Holding): unknown => [
+export const holdingIdentity = ({ key, fence, state, label, waiters }: Holding): unknown => [
   key,
   String(fence),
   state,
@@ -78,7 +78,13 @@ const STATES = {
 }
 
 /** Formats the output of `holdfast show`, one field per line. */
-export function holdingFacts(key: string, holding: Holding | null, target: Target, store: Store, wall: number): string {
+export function formatHoldingDetails(
+  key: string,
+  holding: Holding | null,
+  target: Target,
+  store: Store,
+  wall: number,
+): string {
   const { state, label, heldForMs, remainingMs, fence, waiters } = holding ?? {}
   // A host-local store reports the hold time only if the holder shares this host's clock.
   const isLocal = store.traits.scope === 'host' && heldForMs !== undefined
@@ -92,31 +98,31 @@ export function holdingFacts(key: string, holding: Holding | null, target: Targe
     ['ttl left', remainingMs === undefined ? undefined : formatDuration(remainingMs)],
     ['fence', fence === undefined ? undefined : (formatFence(fence) ?? undefined)],
     ['waiting', waiters && (waiters.join(', ') || 'none')],
-    ['store', target.place],
+    ['store', target.location],
     ['namespace', target.namespace],
-    ['next', holding ? nextStep(holding, target) : takeIt(key, target)],
+    ['next', holding ? nextStep(holding, target) : acquireAdvice(key, target)],
   ]
   return fields
     .flatMap(([name, value]) => (value === undefined ? [] : [`${name.padEnd(10)}${printable(value)}\n`]))
     .join('')
 }
 
-export const takeIt = (key: string, target: Target): string =>
-  `to acquire it: ${suggest(target, 'run', key)} -- command`
+export const acquireAdvice = (key: string, target: Target): string =>
+  `to acquire it: ${suggestCommand(target, 'run', key)} -- command`
 
 function nextStep({ key, state, remainingMs }: Holding, target: Target): string {
   const force = forceRevokeAdvice(target, key)
   const left = remainingMs === undefined ? 'at the end of its TTL' : `in ${formatDuration(remainingMs)}`
   if (state === 'revoked') return `wait until the lease is released or expires ${left}, or ${force}`
   if (state === 'kept') return `wait until the key becomes free ${left}, or ${force}`
-  return `to ${askBack(target, key)}`
+  return `to ${revokeAdvice(target, key)}`
 }
 
 /**
  * Describes a lease in one line, such as
  * `"k" is held by web-1:4711 for 12s (fence 1790…), since 05:06:07, free in 8.2s unless it is renewed`.
  */
-export function holdingLine(holding: Holding, wallMs = systemEnvironment().clock.wall()): string {
+export function describeHolding(holding: Holding, wallMs = systemEnvironment().clock.wall()): string {
   const { key, fence, state, label, heldForMs, remainingMs } = holding
   const by = label === undefined ? '' : ` by ${label}`
   const name = JSON.stringify(key)

@@ -1,5 +1,5 @@
 import { printable } from './output.js'
-import { beginning, cells, padded, shortened } from './width.js'
+import { beginning, cells, padded, truncateMiddle } from './width.js'
 
 export interface Column {
   readonly head: string
@@ -25,7 +25,7 @@ export function table(
     width === null ? { shown: columns.map((_, index) => index), widths: natural } : fitColumns(columns, natural, width)
   const lines = all.map((row) =>
     shown
-      .map((index) => padded(shortened(row[index] ?? '', widths[index] ?? 0), widths[index] ?? 0))
+      .map((index) => padded(truncateMiddle(row[index] ?? '', widths[index] ?? 0), widths[index] ?? 0))
       .join(GAP)
       .trimEnd(),
   )

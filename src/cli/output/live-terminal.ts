@@ -34,7 +34,7 @@ export function terminalWidth(): number {
 }
 
 /** Truncates text to one terminal line. To be safe, every non-ASCII character counts as two columns. */
-export function fitted(text: string, width: number): string {
+export function truncateToLine(text: string, width: number): string {
   const room = width - 1
   let used = 0
   let cut = ''

@@ -12,7 +12,7 @@ import { CliError, EXIT } from '../exit.js'
  * Replaces `process.stderr` with a stream that discards its input. Node.js reads that property whenever a socket is
  * destroyed, which would create the real stream and make the pipe shared with the child command non-blocking.
  */
-export function leaveStderrAlone(): void {
+export function detachStderr(): void {
   const value = Object.assign(new Writable({ write: (_chunk, _encoding, done) => done() }), { fd: 2 })
   Object.defineProperty(process, 'stderr', { value, configurable: true })
 }
@@ -21,7 +21,7 @@ export function leaveStderrAlone(): void {
  * Discards console output from drivers. This also applies with HOLDFAST_DEBUG, since the output may contain passwords.
  */
 export function muteLibraries(): void {
-  leaveStderrAlone()
+  detachStderr()
   for (const name of ['log', 'info', 'debug', 'warn', 'error', 'trace'] as const) console[name] = () => {}
 }
 
@@ -89,7 +89,7 @@ export async function printError(text: string): Promise<void> {
 }
 
 /** Waits until all queued messages are written, for at most `withinMs`. */
-export async function flushed(withinMs: number): Promise<void> {
+export async function flushMessages(withinMs: number): Promise<void> {
   const done = new AbortController()
   void queue.then(() => done.abort())
   await sleep(systemEnvironment().clock, withinMs, { signal: done.signal, keepAlive: true })

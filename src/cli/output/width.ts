@@ -37,7 +37,7 @@ function takeCells(clusters: readonly string[], width: number): string[] {
 export const beginning = (text: string, width: number): string => takeCells(graphemes(text), width).join('')
 
 /** Removes the middle of text that does not fit: keys and labels usually differ at their ends. */
-export function shortened(text: string, width: number): string {
+export function truncateMiddle(text: string, width: number): string {
   if (cells(text) <= width) return text
   const half = Math.ceil((width - 1) / 2)
   const end = takeCells(graphemes(text).reverse(), width - 1 - half).reverse()

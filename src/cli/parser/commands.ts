@@ -19,7 +19,7 @@ const MAIN_COMMANDS: readonly CommandSpec[] = [RUN, LS, SHOW, REVOKE, DOCTOR, FE
 
 export const COMMANDS: readonly CommandSpec[] = [...MAIN_COMMANDS, helpSpec(MAIN_COMMANDS.map(({ name }) => name))]
 
-export function commandNamed(word: string): CommandSpec {
+export function findCommand(word: string): CommandSpec {
   const spec = COMMANDS.find(({ name }) => name === word)
   if (spec) return spec
   const names = COMMANDS.map(({ name }) => name)

@@ -6,7 +6,7 @@ const WIDTH = 100
 export const TAGLINE = 'distributed locks (leases) that handle crashes, pauses and network partitions'
 
 /** Returns the text of `holdfast --help`. */
-export function overview(): string {
+export function formatOverview(): string {
   const rows = COMMANDS.map(({ usage, summary }): [string, string] => [usage.replace('[options] ', ''), summary])
   return [
     `holdfast: ${TAGLINE}`,
@@ -21,7 +21,7 @@ export function overview(): string {
 }
 
 /** Returns the text of `holdfast <command> --help`. */
-export function helpOf(spec: CommandSpec): string {
+export function formatHelp(spec: CommandSpec): string {
   return [
     `${spec.usage}`,
     `  ${spec.summary}`,
@@ -39,7 +39,7 @@ export function helpOf(spec: CommandSpec): string {
   ].join('\n')
 }
 
-const exitCodesFor = ({ name }: CommandSpec) => EXIT_CODES.filter(({ of }) => of?.includes(name) ?? true)
+const exitCodesFor = ({ name }: CommandSpec) => EXIT_CODES.filter(({ commands }) => commands?.includes(name) ?? true)
 
 /** Backticks mark code for the manual page and Markdown; plain-text help omits them. */
 const stripBackticks = (text: string): string => text.replaceAll('`', '')

@@ -1,7 +1,7 @@
 /** Generates the manual page, `holdfast.1`, from the command table. */
 
 import { EXIT_CODES, type ExitCode } from '../specs/exit-codes.js'
-import { FILES, GIVES, READS, type Variable } from '../specs/variables.js'
+import { CHILD_VARIABLES, FILES, INPUT_VARIABLES, type Variable } from '../specs/variables.js'
 import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 import { TAGLINE, wrap } from './help.js'
 
@@ -56,11 +56,11 @@ const commandSection = (spec: CommandSpec): string[] => [
 const examples = (spec: CommandSpec): string[] =>
   spec.examples.flatMap(([line, description]) => ['.TP', bold(line), prose(description)])
 
-const codeItem = ({ code, of, meaning }: ExitCode): string[] =>
-  item(bold(code), of ? `${of.map((name) => `\`${name}\``).join(', ')}: ${meaning}` : meaning)
+const codeItem = ({ code, commands, meaning }: ExitCode): string[] =>
+  item(bold(code), commands ? `${commands.map((name) => `\`${name}\``).join(', ')}: ${meaning}` : meaning)
 
 /** Renders the page for a package version. It contains no date, so that builds are reproducible. */
-export const manualPage = (version: string): string =>
+export const renderManualPage = (version: string): string =>
   [
     `.TH HOLDFAST 1 "" "holdfast ${version}" "User Commands"`,
     // Disable hyphenation, so that options can be copied.
@@ -83,10 +83,10 @@ export const manualPage = (version: string): string =>
     ]),
     ...section('COMMANDS', COMMANDS.flatMap(commandSection)),
     ...section('EXIT STATUS', EXIT_CODES.flatMap(codeItem)),
-    ...section('ENVIRONMENT', variables(READS)),
+    ...section('ENVIRONMENT', variables(INPUT_VARIABLES)),
     '.PP',
     prose('`run` sets these variables for its command:'),
-    ...variables(GIVES),
+    ...variables(CHILD_VARIABLES),
     ...section('FILES', variables(FILES)),
     ...section('EXAMPLES', COMMANDS.flatMap(examples)),
     '',

@@ -2,7 +2,7 @@ import { deadlineOf } from '../../core/deadline.js'
 import { DEFAULTS } from '../../core/options.js'
 import type { Store, StoreTraits } from '../../store.js'
 import { usageError } from '../exit.js'
-import { formatDuration, writtenDuration } from '../output/duration.js'
+import { formatDuration, formatExactDuration } from '../output/duration.js'
 
 /** When to send TERM and KILL, counted back from the lease deadline. Also sent to the watchdog as JSON. */
 export interface Plan {
@@ -51,7 +51,7 @@ function minTtlMs(graceOf: (ttlMs: number) => number): number {
 }
 
 /** Returns the minimum `--ttl` with the default grace period. */
-export const leastTtlOfRun = (): number => minTtlMs(defaultGraceMs)
+export const minRunTtlMs = (): number => minTtlMs(defaultGraceMs)
 
 /**
  * Builds a plan in which one renewal can time out and be retried before TERM is sent.
@@ -66,16 +66,16 @@ export function createPlan(ttlMs: number, givenGraceMs: number | undefined): Pla
 }
 
 function timingError(ttlMs: number, givenGraceMs: number | undefined, longestMs: number, leastMs: number): Error {
-  const [ttl, least] = [ttlMs, leastMs].map(writtenDuration)
+  const [ttl, least] = [ttlMs, leastMs].map(formatExactDuration)
   if (longestMs < 0 || givenGraceMs === undefined) {
-    const grace = givenGraceMs ? ` with --grace ${writtenDuration(givenGraceMs)}` : ''
+    const grace = givenGraceMs ? ` with --grace ${formatExactDuration(givenGraceMs)}` : ''
     return usageError(
       `--ttl must be at least ${least}${grace} to renew the lease and stop the command in time, but got ${ttl}`,
     )
   }
   return usageError(
-    `--grace must be at most ${writtenDuration(longestMs)} with --ttl ${ttl}, ` +
-      `but got ${writtenDuration(givenGraceMs)}: a failed renewal is retried ` +
+    `--grace must be at most ${formatExactDuration(longestMs)} with --ttl ${ttl}, ` +
+      `but got ${formatExactDuration(givenGraceMs)}: a failed renewal is retried ` +
       `${formatDuration(retriedAfterMs(ttlMs))} after the last successful one, and SIGTERM must not come earlier; ` +
       `shorten --grace or use a --ttl of at least ${least}`,
   )
@@ -119,24 +119,26 @@ export function assertStoreSupports(
     if (ms === 0 || traits.lockDelay) continue
     throw usageError(
       `${flag} must be 0s on ${name}, which cannot reserve a key without a holder, ` +
-        `but got ${writtenDuration(ms)}; omit the option, or use sqlite:path`,
+        `but got ${formatExactDuration(ms)}; omit the option, or use sqlite:path`,
     )
   }
   const { ttlMinMs, ttlMaxMs } = traits
   if (ttlMs < ttlMinMs || ttlMs > ttlMaxMs)
     throw usageError(
-      `--ttl must be between ${writtenDuration(ttlMinMs)} and ${writtenDuration(ttlMaxMs)} on ${name}, ` +
-        `but got ${writtenDuration(ttlMs)}${ttlMs > ttlMaxMs ? maxTtlHint : ''}`,
+      `--ttl must be between ${formatExactDuration(ttlMinMs)} and ${formatExactDuration(ttlMaxMs)} on ${name}, ` +
+        `but got ${formatExactDuration(ttlMs)}${ttlMs > ttlMaxMs ? maxTtlHint : ''}`,
     )
   if (ttlMs + lockDelayMs > ttlMaxMs)
     throw usageError(
-      `--lock-delay must be at most ${writtenDuration(ttlMaxMs - ttlMs)} with --ttl ${writtenDuration(ttlMs)} ` +
-        `on ${name} (${writtenDuration(ttlMaxMs)} in total), but got ${writtenDuration(lockDelayMs)}${maxTtlHint}`,
+      `--lock-delay must be at most ${formatExactDuration(ttlMaxMs - ttlMs)} ` +
+        `with --ttl ${formatExactDuration(ttlMs)} ` +
+        `on ${name} (${formatExactDuration(ttlMaxMs)} in total), ` +
+        `but got ${formatExactDuration(lockDelayMs)}${maxTtlHint}`,
     )
   if (minHoldMs > ttlMaxMs)
     throw usageError(
-      `--min-hold must be at most ${writtenDuration(ttlMaxMs)} on ${name}, ` +
-        `but got ${writtenDuration(minHoldMs)}${maxTtlHint}`,
+      `--min-hold must be at most ${formatExactDuration(ttlMaxMs)} on ${name}, ` +
+        `but got ${formatExactDuration(minHoldMs)}${maxTtlHint}`,
     )
 }
 
@@ -147,13 +149,14 @@ export function assertStoreSupports(
 export function fitPlan(grantedMs: number, { ttlMs, graceMs }: Durations, requested: Plan): Plan {
   if (grantedMs >= ttlMs) return requested
   const longestMs = maxGraceMs(grantedMs, ttlMs)
-  const [granted, ttl] = [grantedMs, ttlMs].map(writtenDuration)
+  const [granted, ttl] = [grantedMs, ttlMs].map(formatExactDuration)
   const why = `the store granted only ${granted} of --ttl ${ttl}`
   if (longestMs < 0)
     throw usageError(`${why}, too short to renew the lease and stop the command in time; use a --ttl that it supports`)
   if (graceMs !== undefined && graceMs > longestMs)
     throw usageError(
-      `--grace must be at most ${writtenDuration(longestMs)} because ${why}, but got ${writtenDuration(graceMs)}`,
+      `--grace must be at most ${formatExactDuration(longestMs)} because ${why}, ` +
+        `but got ${formatExactDuration(graceMs)}`,
     )
   return buildPlan(grantedMs, Math.min(requested.graceMs, longestMs))
 }

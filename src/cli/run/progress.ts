@@ -4,10 +4,10 @@ import { type Clock, systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatDuration } from '../output/duration.js'
-import { holdingLine } from '../output/holdings.js'
+import { describeHolding } from '../output/holdings.js'
 import { isLive } from '../output/live-terminal.js'
-import { flushed, say } from '../output/output.js'
-import { askBack, isFile, type Target } from '../stores/target.js'
+import { flushMessages, say } from '../output/output.js'
+import { isFile, revokeAdvice, type Target } from '../stores/target.js'
 import { StatusLine } from './status-line.js'
 import { type AttemptEvent, type Obstacle, Reminders, toObstacle, WaitState } from './wait-state.js'
 
@@ -22,7 +22,7 @@ export interface ProgressOptions {
 
 /** Names the store in a message. A file path comes with the host name, which mail from cron may not show. */
 export const formatStore = (target: Target): string =>
-  `store: ${target.place}${isFile(target) ? ` on ${hostname()}` : ''}`
+  `store: ${target.location}${isFile(target) ? ` on ${hostname()}` : ''}`
 
 /** Reports waiting and renewal problems on stderr, one line per change. On a terminal it also shows a status line. */
 export class Progress {
@@ -66,7 +66,7 @@ export class Progress {
     this.#obstacle = null
     if (!this.#statusLine) return
     this.#statusLine.close()
-    await flushed(CLEAR_MS)
+    await flushMessages(CLEAR_MS)
   }
 
   /** Reports that a signal cancelled the wait. */
@@ -87,7 +87,7 @@ export class Progress {
   }
 
   #reportChange(current: Obstacle, previous: Obstacle | null): void {
-    const { place } = this.#target
+    const { location: place } = this.#target
     if (previous?.kind === 'unavailable') say(`${place} is available again`)
     if (current.kind === 'unavailable')
       return say(`${place} is unavailable (${current.error}); still trying to acquire ${this.#name}`)
@@ -107,7 +107,7 @@ export class Progress {
   #remind(obstacle: Obstacle, now: number): void {
     const still = `still waiting after ${formatDuration(now - this.#startedAt)}`
     if (obstacle.kind === 'held') void this.#reportHolder(obstacle, still)
-    else say(`${this.#target.place} is ${obstacle.kind === 'not-ready' ? 'not ready' : 'unavailable'}; ${still}`)
+    else say(`${this.#target.location} is ${obstacle.kind === 'not-ready' ? 'not ready' : 'unavailable'}; ${still}`)
   }
 
   async #reportHolder(held: Obstacle & { readonly kind: 'held' }, waiting: string): Promise<void> {
@@ -116,11 +116,11 @@ export class Progress {
     // Skip the message if the wait ended or the holder changed during the lookup.
     if (this.#obstacle?.kind !== 'held' || this.#obstacle.holder !== holder) return
     const status = holding
-      ? holdingLine(holding)
+      ? describeHolding(holding)
       : `${this.#name} is held${holder === undefined ? '' : ` by ${holder}`}`
     const hasHolder = holding === null || holding.state === 'held'
-    const revokeAdvice = hasHolder ? `; ${askBack(this.#target, this.#key)}` : ''
-    say(`${status}; ${waiting}${this.#upTo} (${formatStore(this.#target)})${revokeAdvice}${this.#reentrancyHint()}`)
+    const revokeHint = hasHolder ? `; ${revokeAdvice(this.#target, this.#key)}` : ''
+    say(`${status}; ${waiting}${this.#upTo} (${formatStore(this.#target)})${revokeHint}${this.#reentrancyHint()}`)
   }
 
   #reentrancyHint(): string {

@@ -1,7 +1,7 @@
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import { formatDuration } from '../output/duration.js'
-import { fitted, terminalWidth } from '../output/live-terminal.js'
+import { terminalWidth, truncateToLine } from '../output/live-terminal.js'
 import { printable, showStatus } from '../output/output.js'
 import { controllingTerminal } from '../process/terminal.js'
 import type { Obstacle } from './wait-state.js'
@@ -58,7 +58,7 @@ export class StatusLine {
     this.#timer = this.#clock.timer(REFRESH_MS, () => this.#refresh())
     // A background job must not overwrite the line that the user is typing.
     if (this.#terminal?.isForeground() === false) return
-    showStatus(fitted(printable(this.#format(this.#obstacle)), terminalWidth()))
+    showStatus(truncateToLine(printable(this.#format(this.#obstacle)), terminalWidth()))
   }
 
   async #refreshHolder(obstacle: Obstacle): Promise<void> {

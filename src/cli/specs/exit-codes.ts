@@ -3,57 +3,57 @@ import { EXIT } from '../exit.js'
 export interface ExitCode {
   readonly code: string
   /** The commands that can return this code. If omitted, all of them can. */
-  readonly of?: readonly string[]
+  readonly commands?: readonly string[]
   /** Backticks mark code. */
   readonly meaning: string
 }
 
 /** Exit codes for `--help` and the manual page. A test compares docs/reference/cli.md with this table. */
 export const EXIT_CODES: readonly ExitCode[] = [
-  { code: "the command's own", of: ['run'], meaning: 'the command exited while the lease was still held' },
+  { code: "the command's own", commands: ['run'], meaning: 'the command exited while the lease was still held' },
   {
     code: '128 + n',
-    of: ['run', 'ls', 'show', 'revoke', 'doctor', 'simulate'],
+    commands: ['run', 'ls', 'show', 'revoke', 'doctor', 'simulate'],
     meaning: 'signal n ended the command, wait, watch, prompt or simulation (129: HUP, 130: INT, 137: KILL, 143: TERM)',
   },
   {
     code: `${EXIT.ok}`,
-    of: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
+    commands: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
     meaning: 'success',
   },
   {
     code: `${EXIT.no}`,
-    of: ['show', 'revoke', 'simulate'],
+    commands: ['show', 'revoke', 'simulate'],
     meaning: 'the key is not held, `revoke --force` was not confirmed, or `simulate` found a violation',
   },
   { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },
   {
     code: `${EXIT.unavailable}`,
-    of: ['run', 'ls', 'show', 'revoke', 'doctor'],
+    commands: ['run', 'ls', 'show', 'revoke', 'doctor'],
     meaning: 'the store is unavailable, so the state of the key is unknown',
   },
   { code: `${EXIT.software}`, meaning: 'internal error; set `HOLDFAST_DEBUG=1` for a stack trace' },
   {
     code: `${EXIT.output}`,
-    of: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
+    commands: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
     meaning: 'writing to stdout failed, so the output is incomplete; a closed pipe is not an error',
   },
   {
     code: `${EXIT.held}`,
-    of: ['run'],
+    commands: ['run'],
     meaning: 'the key was held or the store was not ready when the wait ended (see `-E` and `--not-ready-exit-code`)',
   },
-  { code: `${EXIT.lost}`, of: ['run'], meaning: 'the lease was lost while the command ran' },
+  { code: `${EXIT.lost}`, commands: ['run'], meaning: 'the lease was lost while the command ran' },
   {
     code: `${EXIT.unsafe}`,
-    of: ['run', 'ls', 'show', 'revoke', 'doctor'],
+    commands: ['run', 'ls', 'show', 'revoke', 'doctor'],
     meaning:
       'the store is unsafe: for example, a corrupt or foreign file, a network file system, a replica, ' +
       'Redis with eviction, or a connection pooler',
   },
   {
     code: `${EXIT.notExecutable}, ${EXIT.notFound}`,
-    of: ['run'],
+    commands: ['run'],
     meaning: 'the command is not executable (126) or was not found (127)',
   },
 ]

@@ -5,7 +5,7 @@ export interface Variable {
 }
 
 /** Variables that holdfast reads. */
-export const READS: readonly Variable[] = [
+export const INPUT_VARIABLES: readonly Variable[] = [
   {
     name: 'HOLDFAST_STORE',
     meaning:
@@ -19,7 +19,7 @@ export const READS: readonly Variable[] = [
 ]
 
 /** Variables that `run` sets for its command. */
-export const GIVES: readonly Variable[] = [
+export const CHILD_VARIABLES: readonly Variable[] = [
   { name: 'HOLDFAST_KEY', meaning: 'the key that is held' },
   {
     name: 'HOLDFAST_FENCE',

@@ -4,7 +4,7 @@ import type { MysqlConnect, MysqlConnectionLike } from '../../stores/mysql.js'
 import type { Address } from '../../util/address.js'
 import { errorMessage } from '../../util/error-message.js'
 import { asUsage, usageError } from '../exit.js'
-import { parseDuration, writtenDuration } from '../output/duration.js'
+import { formatExactDuration, parseDuration } from '../output/duration.js'
 import { muteLibraries } from '../output/output.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { bundledDriver, installedDriver } from './drivers.js'
@@ -67,7 +67,7 @@ const TRANSPORT_PARAMETERS: Readonly<Record<string, (url: string, text: string) 
   'ssl-ca': (_, text) => ({ sslCa: text }),
 }
 
-export function readMysql(url: string): MysqlDescription {
+export function parseMysqlUrl(url: string): MysqlDescription {
   const { endpoints, credentials, path, parameters: given } = splitUrl(url, 3_306)
   if (endpoints.length > 1)
     throw invalidUrl(url, 'only one host is allowed; specify the primary, or a name that resolves to it')
@@ -92,17 +92,17 @@ export function readMysql(url: string): MysqlDescription {
 }
 
 /** Builds an equivalent URL. If `mask` is given, it replaces the credentials. */
-export function mysqlUrl(
+export function formatMysqlUrl(
   { endpoints, credentials, database, parameters, transport }: MysqlDescription,
   mask?: string,
 ): string {
   const { maxTtlMs, fencing, maxConnections, connectTimeoutMs } = parameters
   const { socket, ssl, sslCa } = transport
   const query = formatQuery({
-    'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
+    'max-ttl': maxTtlMs === undefined ? undefined : formatExactDuration(maxTtlMs),
     fencing,
     'max-connections': maxConnections?.toString(),
-    'connect-timeout': connectTimeoutMs === undefined ? undefined : writtenDuration(connectTimeoutMs),
+    'connect-timeout': connectTimeoutMs === undefined ? undefined : formatExactDuration(connectTimeoutMs),
     socket,
     ssl: sslCa === undefined || ssl === 'verify' ? ssl : undefined,
     'ssl-ca': sslCa,
@@ -156,11 +156,11 @@ function describe(store: MysqlDescription): string {
 }
 
 export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
-  schemes: { mysql: readMysql, mariadb: readMysql },
+  schemes: { mysql: parseMysqlUrl, mariadb: parseMysqlUrl },
   restartGrace: true,
   forceRevokeOnly: true,
   maxTtl: RESTART_GRACE_MAX_TTL,
-  format: mysqlUrl,
+  format: formatMysqlUrl,
   describe,
   async open(description, { trustRestart }) {
     const { mysqlStore } = await import('../../stores/mysql.js')

@@ -3,7 +3,7 @@ import type { Connect, PgClientLike } from '../../stores/postgres.js'
 import type { Address } from '../../util/address.js'
 import { errorMessage } from '../../util/error-message.js'
 import { asUsage } from '../exit.js'
-import { parseDuration, writtenDuration } from '../output/duration.js'
+import { formatExactDuration, parseDuration } from '../output/duration.js'
 import { muteLibraries } from '../output/output.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { bundledDriver, installedDriver } from './drivers.js'
@@ -58,7 +58,7 @@ const DRIVER_PARAMETERS = [
   'client_encoding',
 ]
 
-export function readPostgres(url: string): PostgresDescription {
+export function parsePostgresUrl(url: string): PostgresDescription {
   if (/^\w+:\/\/(?:[^@/]*@)?%2F/i.test(url))
     throw invalidUrl(url, 'specify a Unix socket with the host parameter: postgres:///database?host=/run/postgresql')
   const { endpoints, credentials, path, parameters: given } = splitUrl(url, 5_432)
@@ -84,13 +84,13 @@ export function readPostgres(url: string): PostgresDescription {
 }
 
 /** Builds an equivalent URL. If `mask` is given, it replaces the credentials. */
-export function postgresUrl({ url, parameters, credentials }: PostgresDescription, mask?: string): string {
+export function formatPostgresUrl({ url, parameters, credentials }: PostgresDescription, mask?: string): string {
   const { maxTtlMs, pooler, fencing, connectTimeoutMs } = parameters
   const values = {
-    'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
+    'max-ttl': maxTtlMs === undefined ? undefined : formatExactDuration(maxTtlMs),
     pooler,
     fencing,
-    'connect-timeout': connectTimeoutMs === undefined ? undefined : writtenDuration(connectTimeoutMs),
+    'connect-timeout': connectTimeoutMs === undefined ? undefined : formatExactDuration(connectTimeoutMs),
   }
   const pairs = Object.entries(values).flatMap(([name, value]) => (value === undefined ? [] : [`${name}=${value}`]))
   // A user name without a password is not secret.
@@ -132,10 +132,10 @@ function describe(store: PostgresDescription): string {
 }
 
 export const postgresAdapter: StoreAdapter<PostgresDescription> = {
-  schemes: { postgres: readPostgres, postgresql: readPostgres },
+  schemes: { postgres: parsePostgresUrl, postgresql: parsePostgresUrl },
   restartGrace: true,
   maxTtl: RESTART_GRACE_MAX_TTL,
-  format: postgresUrl,
+  format: formatPostgresUrl,
   describe,
   async open(description, { trustRestart }) {
     const { postgresStore } = await import('../../stores/postgres.js')

@@ -83,7 +83,7 @@ const NODE_REDIS: Library = {
 }
 
 /** @throws CliError (exit 64) if a TLS file cannot be read. */
-export function redisClient(description: AnyRedis): RedisClientLike {
+export function createRedisClient(description: AnyRedis): RedisClientLike {
   // The drivers log to the console: a warning about an unneeded password and, with DEBUG, every command including AUTH.
   muteLibraries()
   // ioredis comes first because it loads in half the time.

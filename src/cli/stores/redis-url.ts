@@ -1,7 +1,7 @@
 /** Parses and formats URLs for standalone Redis, Redis Sentinel and Redis Cluster. */
 
 import type { Address } from '../../util/address.js'
-import { parseDuration, writtenDuration } from '../output/duration.js'
+import { formatExactDuration, parseDuration } from '../output/duration.js'
 import { parseFileParameter, TLS_FILES, type TlsFiles, validateClientCertificate } from './tls-files.js'
 import {
   type Credentials,
@@ -167,15 +167,15 @@ function parseParameters(
 }
 
 /** Builds an equivalent URL with absolute file paths. If `mask` is given, it replaces the credentials. */
-export function redisUrl(description: AnyRedis, mask?: string): string {
+export function formatRedisUrl(description: AnyRedis, mask?: string): string {
   const { endpoints, credentials, tls, database, parameters } = description
   const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs, ca, cert, key } = parameters
   const query = formatQuery({
-    'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
+    'max-ttl': maxTtlMs === undefined ? undefined : formatExactDuration(maxTtlMs),
     prefix,
     'allow-eviction': allowEviction === undefined ? undefined : allowEviction ? 'yes' : 'no',
     'wait-replicas': waitReplicas === undefined ? undefined : String(waitReplicas),
-    'connect-timeout': connectTimeoutMs === undefined ? undefined : writtenDuration(connectTimeoutMs),
+    'connect-timeout': connectTimeoutMs === undefined ? undefined : formatExactDuration(connectTimeoutMs),
     'sentinel-user': parameters.sentinelUser,
     'sentinel-password-file': parameters.sentinelPasswordFile,
     ca,

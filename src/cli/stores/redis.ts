@@ -1,6 +1,6 @@
 import { asUsage } from '../exit.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
-import { type AnyRedis, parseClusterUrl, parseRedisUrl, parseSentinelUrl, redisUrl } from './redis-url.js'
+import { type AnyRedis, formatRedisUrl, parseClusterUrl, parseRedisUrl, parseSentinelUrl } from './redis-url.js'
 import { formatHosts } from './url-parts.js'
 
 function describe(store: AnyRedis): string {
@@ -22,10 +22,10 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
   },
   restartGrace: true,
   maxTtl: RESTART_GRACE_MAX_TTL,
-  format: redisUrl,
+  format: formatRedisUrl,
   describe,
   async open(description, { trustRestart }) {
-    const { redisClient } = await import('./redis-client.js')
+    const { createRedisClient } = await import('./redis-client.js')
     const { redisStore } = await import('../../stores/redis.js')
     const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs } = description.parameters
     const options = {
@@ -36,7 +36,7 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
       ...(connectTimeoutMs !== undefined && { connectTimeoutMs }),
       trustRestart,
     }
-    const client = redisClient(description)
+    const client = createRedisClient(description)
     return asUsage(() => redisStore(client, options))
   },
   quorumMember: (store) => ({

@@ -16,7 +16,7 @@ export interface Target {
   /** A single store, or the members of a quorum. */
   readonly members: readonly StoreDescription[]
   /** The store's location for messages and JSON output, without credentials. */
-  readonly place: string
+  readonly location: string
   /** The value of `HOLDFAST_STORE` for a child command. It contains passwords, so never print it. */
   readonly url: string
   readonly namespace: string | undefined
@@ -25,7 +25,7 @@ export interface Target {
 }
 
 /** Selects the store from `--store`, then `HOLDFAST_STORE`, then the default file in the user's state directory. */
-export function targetOf(parsed: Parsed): Target {
+export function resolveTarget(parsed: Parsed): Target {
   const flagUrls = parsed.options.get('store') ?? []
   const fromFlag = flagUrls.length > 0
   const words = fromFlag ? flagUrls : readStoreVariable()
@@ -41,10 +41,10 @@ export function targetOf(parsed: Parsed): Target {
     ...(namespace === undefined ? [] : ['--namespace', namespace]),
   ]
   const locations = members.map((member) => adapterFor(member).describe(member))
-  const place = locations.length === 1 ? `${locations[0]}` : `the quorum of ${locations.join(', ')}`
+  const location = locations.length === 1 ? `${locations[0]}` : `the quorum of ${locations.join(', ')}`
   const inherited = members.map((member) => adapterFor(member).format(member))
   if (members.length === 2) inherited.push(ALLOW_FEWER)
-  return { members, place, url: inherited.join(' '), namespace, args }
+  return { members, location, url: inherited.join(' '), namespace, args }
 }
 
 /** Splits `HOLDFAST_STORE` into words. An empty value is an error: using the default file would hide the mistake. */
@@ -117,7 +117,7 @@ export const leaseFilePath = ({ members: [member] }: Target): string | null =>
 export const isFile = (target: Target): boolean => leaseFilePath(target) !== null
 
 /** Returns a message suffix that explains how to raise the maximum TTL, or '' if the limit is fixed. */
-export function longerTtl({ members }: Target): string {
+export function maxTtlAdvice({ members }: Target): string {
   const advice = members[0] && adapterFor(members[0]).maxTtl
   if (!advice) return ''
   const urls = members.length === 1 ? 'the store URL' : 'each store URL'
@@ -125,16 +125,16 @@ export function longerTtl({ members }: Target): string {
 }
 
 /** Builds a command line for the same target that the user can paste into a shell. */
-export const suggest = (target: Target, command: string, key: string, ...flags: string[]): string =>
+export const suggestCommand = (target: Target, command: string, key: string, ...flags: string[]): string =>
   shellLine(['holdfast', command, ...target.args, ...flags, ...(key.startsWith('-') ? ['--'] : []), key])
 
 export const forceRevokeAdvice = (target: Target, key: string): string =>
-  `free it at your own risk: ${suggest(target, 'revoke', key, '--force')}`
+  `free it at your own risk: ${suggestCommand(target, 'revoke', key, '--force')}`
 
 /** Suggests how to take a key from its holder. Without `--force`, a majority of members must support revocation. */
-export function askBack(target: Target, key: string): string {
+export function revokeAdvice(target: Target, key: string): string {
   const forceOnly = target.members.filter((member) => adapterFor(member).forceRevokeOnly).length
   return forceOnly > (target.members.length - 1) / 2
     ? forceRevokeAdvice(target, key)
-    : `revoke it: ${suggest(target, 'revoke', key)}`
+    : `revoke it: ${suggestCommand(target, 'revoke', key)}`
 }

@@ -1,7 +1,7 @@
 import type { ZookeeperOptions } from '../../stores/zookeeper.js'
 import type { Address } from '../../util/address.js'
 import { asUsage, usageError } from '../exit.js'
-import { parseDuration, writtenDuration } from '../output/duration.js'
+import { formatExactDuration, parseDuration } from '../output/duration.js'
 import type { StoreAdapter } from './adapter.js'
 import { readTlsFiles } from './tls-files.js'
 import {
@@ -61,7 +61,7 @@ function formatZookeeperUrl(
   const { maxTtlMs, tls, ca } = parameters
   const path = chroot.split('/').map(encodeURIComponent).join('/')
   const query = formatQuery({
-    'max-ttl': maxTtlMs === undefined ? undefined : writtenDuration(maxTtlMs),
+    'max-ttl': maxTtlMs === undefined ? undefined : formatExactDuration(maxTtlMs),
     tls: tls && ca === undefined ? 'yes' : undefined,
     ca,
   })

@@ -5,9 +5,9 @@ import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { COMMANDS } from '../../../src/cli/parser/commands.js'
-import { manualPage } from '../../../src/cli/parser/man.js'
+import { renderManualPage } from '../../../src/cli/parser/man.js'
 import { EXIT_CODES } from '../../../src/cli/specs/exit-codes.js'
-import { FILES, GIVES, READS } from '../../../src/cli/specs/variables.js'
+import { CHILD_VARIABLES, FILES, INPUT_VARIABLES } from '../../../src/cli/specs/variables.js'
 import { needsCommands } from '../../support/cli/tmux.js'
 
 const file = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
@@ -25,7 +25,7 @@ const read = (text: string): string => {
 describe('the manual page', () => {
   test('is the one that this table makes', () => {
     const { version } = JSON.parse(readFileSync(file('package.json'), 'utf8')) as { version: string }
-    assert.equal(source, manualPage(version))
+    assert.equal(source, renderManualPage(version))
   })
 
   test('groff warns of nothing', needsCommands('groff'), () => {
@@ -51,7 +51,7 @@ describe('the manual page', () => {
         options.map(({ name, short, value }) => `${short ? `-${short}, ` : ''}--${name}${value ? ` ${value}` : ''}`),
       ),
       ...EXIT_CODES.flatMap(({ code, meaning }) => [code, meaning]),
-      ...[...READS, ...GIVES, ...FILES].flatMap(({ name, meaning }) => [name, meaning]),
+      ...[...INPUT_VARIABLES, ...CHILD_VARIABLES, ...FILES].flatMap(({ name, meaning }) => [name, meaning]),
     ]
     assert.deepEqual(
       said.filter((each) => !text.includes(flat(each))),

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { parse } from '../../../src/cli/parser/args.js'
-import { COMMANDS, type CommandSpec } from '../../../src/cli/parser/commands.js'
 import { CliError } from '../../../src/cli/exit.js'
-import { helpOf, overview } from '../../../src/cli/parser/help.js'
 import { printable } from '../../../src/cli/output/output.js'
 import { shellWord } from '../../../src/cli/output/shell.js'
+import { parse } from '../../../src/cli/parser/args.js'
+import { COMMANDS, type CommandSpec } from '../../../src/cli/parser/commands.js'
+import { formatHelp, formatOverview } from '../../../src/cli/parser/help.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 
 const spec = (name: string): CommandSpec => {
@@ -105,7 +105,7 @@ describe('bad usage is named', () => {
 describe('help', () => {
   for (const each of COMMANDS) {
     test(`of ${each.name} shows every option that the parser knows, and examples that parse`, () => {
-      const text = helpOf(each)
+      const text = formatHelp(each)
       for (const { name, short, value } of each.options) {
         assert.ok(text.includes(`--${name}${value ? ` ${value}` : ''}`), name)
         if (short) assert.ok(text.includes(`-${short}, --${name}`), name)
@@ -117,11 +117,11 @@ describe('help', () => {
         assert.deepEqual([program, command], ['holdfast', each.name])
         parse(each, rest)
       }
-      assert.ok(overview().includes(each.summary))
+      assert.ok(formatOverview().includes(each.summary))
     })
   }
   test('no line is wider than a terminal of 100 columns, but for usage and examples', () => {
-    const wide = COMMANDS.flatMap((each) => helpOf(each).split('\n')).filter((line) => line.length > 101)
+    const wide = COMMANDS.flatMap((each) => formatHelp(each).split('\n')).filter((line) => line.length > 101)
     assert.deepEqual(wide, [])
   })
 })
@@ -133,15 +133,15 @@ describe('the built command', () => {
       const { code, stdout, stderr } = await cli.run([name, '--help'])
       assert.equal(code, 0)
       assert.equal(stderr, '')
-      assert.equal(stdout, helpOf(spec(name)))
+      assert.equal(stdout, formatHelp(spec(name)))
     })
   }
   test('--version, --help, help <command>, and nothing at all', async () => {
     assert.match((await cli.run(['--version'])).stdout, /^\d+\.\d+\.\d+\S*\n$/)
-    assert.equal((await cli.run(['--help'])).stdout, overview())
-    assert.equal((await cli.run(['help', 'ls'])).stdout, helpOf(spec('ls')))
+    assert.equal((await cli.run(['--help'])).stdout, formatOverview())
+    assert.equal((await cli.run(['help', 'ls'])).stdout, formatHelp(spec('ls')))
     const nothing = await cli.run([])
-    assert.deepEqual([nothing.code, nothing.stdout, nothing.stderr], [64, '', overview()])
+    assert.deepEqual([nothing.code, nothing.stdout, nothing.stderr], [64, '', formatOverview()])
   })
   test('a mistyped command: exit 64 and the nearest one', async () => {
     const { code, stderr } = await cli.run(['rnu', 'k', '--', 'x'])

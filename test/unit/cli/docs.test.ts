@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { COMMANDS } from '../../../src/cli/parser/commands.js'
 import { EXIT } from '../../../src/cli/exit.js'
+import { COMMANDS } from '../../../src/cli/parser/commands.js'
 import { EXIT_CODES } from '../../../src/cli/specs/exit-codes.js'
-import { GIVES, READS } from '../../../src/cli/specs/variables.js'
+import { CHILD_VARIABLES, INPUT_VARIABLES } from '../../../src/cli/specs/variables.js'
 
 const file = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
 
@@ -21,15 +21,18 @@ describe('docs/reference/cli.md', () => {
   }
   test('has the exit codes of the table', () => {
     const expected = EXIT_CODES.map(
-      ({ code, of, meaning }) =>
-        `| ${code} | ${of ? of.map((each) => `\`${each}\``).join(', ') : 'all'} | ${meaning} |`,
+      ({ code, commands, meaning }) =>
+        `| ${code} | ${commands ? commands.map((each) => `\`${each}\``).join(', ') : 'all'} | ${meaning} |`,
     )
     assert.deepEqual(rows('Exit codes'), expected)
   })
   test('has the environment of the table', () => {
     const row = (who: string) => (each: { name: string; meaning: string }) =>
       `| \`${each.name}\` | ${who} | ${each.meaning} |`
-    assert.deepEqual(rows('Environment'), [...READS.map(row('read')), ...GIVES.map(row('given to the command'))])
+    assert.deepEqual(rows('Environment'), [
+      ...INPUT_VARIABLES.map(row('read')),
+      ...CHILD_VARIABLES.map(row('given to the command')),
+    ])
   })
   test('names every command and option', () => {
     for (const { name, options } of COMMANDS) {

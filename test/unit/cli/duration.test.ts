@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
 import {
   formatDuration,
+  formatExactDuration,
   parseDuration,
   parseDurationOrForever,
-  writtenDuration,
 } from '../../../src/cli/output/duration.js'
 
 const good: [string, number][] = [
@@ -70,8 +70,8 @@ test('what is refused names the units, and forever where that is allowed', () =>
 
 test('every duration in a message can be given back as it is shown', () => {
   const lengths = [0, 1, 999, 1_000, 61_001, 3_600_000, 90_061_001, 2 ** 31 - 1]
-  for (const ms of lengths) assert.equal(parseDuration('--ttl', writtenDuration(ms)), ms)
-  assert.equal(writtenDuration(90_061_001), '1d1h1m1s1ms')
+  for (const ms of lengths) assert.equal(parseDuration('--ttl', formatExactDuration(ms)), ms)
+  assert.equal(formatExactDuration(90_061_001), '1d1h1m1s1ms')
 })
 
 test('durations for people', () => {

@@ -4,12 +4,9 @@ import { resolve } from 'node:path'
 import { describe, test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
 import { redactUrl } from '../../../src/cli/output/redact.js'
+import { formatRedisUrl } from '../../../src/cli/stores/redis-url.js'
 import { sqliteAdapter } from '../../../src/cli/stores/sqlite.js'
-import { redisUrl } from '../../../src/cli/stores/redis-url.js'
-import {
-  KNOWN_SCHEMES, type ParsedStoreUrl,
-  parseStoreUrl,
-} from '../../../src/cli/stores/store-url.js'
+import { KNOWN_SCHEMES, type ParsedStoreUrl, parseStoreUrl } from '../../../src/cli/stores/store-url.js'
 
 const host = (name: string, port: number) => ({ host: name, port })
 
@@ -320,10 +317,10 @@ test('a Redis URL round-trips through HOLDFAST_STORE with absolute paths', () =>
   for (const [given, expected] of urls) {
     const description = parseStoreUrl(given)
     assert.ok(description.kind.startsWith('redis') && 'tls' in description && 'database' in description)
-    const url = redisUrl(description)
+    const url = formatRedisUrl(description)
     assert.equal(url, expected)
     assert.deepEqual(parseStoreUrl(url), description)
-    assert.equal(redisUrl(description, '***'), expected.replace(/\/\/.*@/, '//***@'))
+    assert.equal(formatRedisUrl(description, '***'), expected.replace(/\/\/.*@/, '//***@'))
   }
 })
 

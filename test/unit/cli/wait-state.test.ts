@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { fitted } from '../../../src/cli/output/live-terminal.js'
+import { truncateToLine } from '../../../src/cli/output/live-terminal.js'
 import { isoTime, localTime } from '../../../src/cli/output/wall-time.js'
 import { type AttemptEvent, Reminders, WaitState } from '../../../src/cli/run/wait-state.js'
 
@@ -14,7 +14,8 @@ test('each change is told once; the holders of a busy key every five seconds at 
   const told: string[] = []
   const see = (now: number, facts: Partial<AttemptEvent>) => {
     const change = state.changed(event(facts), now)
-    if (change) told.push(`${now} ${change.current.kind}${change.current.kind === 'held' ? ` ${change.current.holder}` : ''}`)
+    if (change)
+      told.push(`${now} ${change.current.kind}${change.current.kind === 'held' ? ` ${change.current.holder}` : ''}`)
   }
   for (let now = 0; now < 20_000; now += 100) see(now, { holder: `h${now}` })
   see(20_000, { outcome: 'unavailable', error: new Error('one') })
@@ -60,7 +61,7 @@ test('cut to the width of a terminal, characters of two columns too', () => {
   const columns = (text: string) => [...text].reduce((sum, each) => sum + (each < '\x80' ? 1 : 2), 0)
   for (const text of ['short', 'x'.repeat(200), '鍵'.repeat(100), 'a鍵😀'.repeat(50), ''])
     for (let width = 4; width < 250; width++) {
-      const line = fitted(text, width)
+      const line = truncateToLine(text, width)
       assert.ok(columns(line) < width, `${width}: ${line}`)
       if (columns(text) < width) assert.equal(line, text)
       else assert.ok(line.endsWith('…') && columns(line) >= width - 4, `${width}: ${line}`)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { table } from '../../../src/cli/output/layout.js'
-import { beginning, cells, shortened } from '../../../src/cli/output/width.js'
+import { beginning, cells, truncateMiddle } from '../../../src/cli/output/width.js'
 
 const FAMILY = '👨\u200d👩\u200d👧'
 
@@ -11,8 +11,8 @@ test('counts terminal cells per grapheme cluster', () => {
 
 test('truncation keeps grapheme clusters intact', () => {
   assert.equal(beginning(FAMILY.repeat(3), 5), FAMILY.repeat(2))
-  assert.equal(shortened(`${FAMILY}abcdef${FAMILY}`, 5), `${FAMILY}…${FAMILY}`)
-  assert.equal(shortened('e\u0301'.repeat(9), 3), 'e\u0301…e\u0301')
+  assert.equal(truncateMiddle(`${FAMILY}abcdef${FAMILY}`, 5), `${FAMILY}…${FAMILY}`)
+  assert.equal(truncateMiddle('e\u0301'.repeat(9), 3), 'e\u0301…e\u0301')
 })
 
 test('table columns align after an emoji', () => {

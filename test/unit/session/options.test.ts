@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { mysqlUrl, readMysql } from '../../../src/cli/stores/mysql.js'
-import { postgresUrl, readPostgres } from '../../../src/cli/stores/postgres.js'
+import { formatMysqlUrl, parseMysqlUrl } from '../../../src/cli/stores/mysql.js'
+import { formatPostgresUrl, parsePostgresUrl } from '../../../src/cli/stores/postgres.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 
 test('maxConnections and connectTimeoutMs are validated', () => {
@@ -11,12 +11,12 @@ test('maxConnections and connectTimeoutMs are validated', () => {
 })
 
 test('max-connections and connect-timeout are read from URLs and passed on to nested commands', () => {
-  const mysql = readMysql(mysqlUrl(readMysql('mysql://h/d?max-connections=3&connect-timeout=8s')))
+  const mysql = parseMysqlUrl(formatMysqlUrl(parseMysqlUrl('mysql://h/d?max-connections=3&connect-timeout=8s')))
   assert.deepEqual(mysql.parameters, { maxConnections: 3, connectTimeoutMs: 8_000 })
-  const postgres = readPostgres(postgresUrl(readPostgres('postgres://h/d?connect-timeout=8s')))
+  const postgres = parsePostgresUrl(formatPostgresUrl(parsePostgresUrl('postgres://h/d?connect-timeout=8s')))
   assert.deepEqual(postgres.parameters, { connectTimeoutMs: 8_000 })
   for (const text of ['0', '-1', '1e2', 'many'])
-    assert.throws(() => readMysql(`mysql://h/d?max-connections=${text}`), /max-connections must be a positive/)
+    assert.throws(() => parseMysqlUrl(`mysql://h/d?max-connections=${text}`), /max-connections must be a positive/)
 })
 
 test('ssl-ca checks the certificate chain, and with ssl=verify the host name too', () => {
@@ -27,8 +27,8 @@ test('ssl-ca checks the certificate chain, and with ssl=verify the host name too
     ['ssl=verify&ssl-ca=ca.pem', 'verify'],
     ['ssl-ca=ca.pem&ssl=verify', 'verify'],
   ]) {
-    const description = readMysql(`mysql://h/d?${query}`)
-    assert.equal(description.way.ssl, ssl, query)
-    assert.deepEqual(readMysql(mysqlUrl(description)), description, query)
+    const description = parseMysqlUrl(`mysql://h/d?${query}`)
+    assert.equal(description.transport.ssl, ssl, query)
+    assert.deepEqual(parseMysqlUrl(formatMysqlUrl(description)), description, query)
   }
 })

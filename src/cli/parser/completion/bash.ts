@@ -1,8 +1,8 @@
 import { COMMANDS } from '../commands.js'
-import { flagsOf, kindCases, PROGRAM, quoted, STORE_PREFIXES, wrappers } from './table.js'
+import { kindCases, optionFlags, PROGRAM, quote, STORE_PREFIXES, wrappers } from './table.js'
 
 const optionCases = (): string =>
-  COMMANDS.map(({ name, options }) => `    ${name}) options=${quoted(options.flatMap(flagsOf).join(' '))} ;;`).join(
+  COMMANDS.map(({ name, options }) => `    ${name}) options=${quote(options.flatMap(optionFlags).join(' '))} ;;`).join(
     '\n',
   )
 

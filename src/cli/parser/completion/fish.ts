@@ -3,25 +3,25 @@ import { COMMANDS, type CommandSpec, type OptionSpec } from '../commands.js'
 import { PROGRAM, STORE_PREFIXES, wrappers } from './table.js'
 
 /** Quotes a string for fish, which interprets escaped backslashes and quotes inside single quotes. */
-const quoted = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
+const quote = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
 
 /** Returns the `complete` flags for a value. Fish offers file names unless `-f` is given. */
 function offer(choice: Choice | undefined): string {
   if (choice === 'file') return '-F'
   if (choice === 'key') return "-f -a '(__holdfast_keys)'"
   if (choice === 'store') return "-f -a '(__holdfast_stores)'"
-  return choice === undefined ? '-f' : `-f -a ${quoted(choice.join(' '))}`
+  return choice === undefined ? '-f' : `-f -a ${quote(choice.join(' '))}`
 }
 
 function optionLine({ name }: CommandSpec, option: OptionSpec): string {
   const { short, value, choice, help } = option
   const argument = value === undefined ? '-f' : `-r ${offer(choice)}`
   const flags = `-l ${option.name}${short ? ` -s ${short}` : ''}`
-  return `complete -c ${PROGRAM} -n '__holdfast_in ${name}' ${flags} ${argument} -d ${quoted(help)}`
+  return `complete -c ${PROGRAM} -n '__holdfast_in ${name}' ${flags} ${argument} -d ${quote(help)}`
 }
 
 const commandLines = (spec: CommandSpec): string[] => [
-  `complete -c ${PROGRAM} -n __holdfast_first -f -a ${spec.name} -d ${quoted(spec.summary)}`,
+  `complete -c ${PROGRAM} -n __holdfast_first -f -a ${spec.name} -d ${quote(spec.summary)}`,
   ...spec.options.map((option) => optionLine(spec, option)),
   ...(spec.positionals.length > 0
     ? [`complete -c ${PROGRAM} -n '__holdfast_wants ${spec.name}' ${offer(spec.choice)}`]

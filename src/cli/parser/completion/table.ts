@@ -9,13 +9,13 @@ export const STORE_PREFIXES =
   'sqlite: redis:// rediss:// redis+sentinel:// rediss+sentinel:// redis+cluster:// rediss+cluster://'
 
 /** Quotes a string for bash and zsh. */
-export const quoted = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
+export const quote = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
 
 /** Returns an option's long and short forms, such as `--no-wait` and `-n`. */
-export const flagsOf = ({ name, short }: OptionSpec): string[] => [`--${name}`, ...(short ? [`-${short}`] : [])]
+export const optionFlags = ({ name, short }: OptionSpec): string[] => [`--${name}`, ...(short ? [`-${short}`] : [])]
 
 /** Returns `key`, `file`, `store`, a list of the allowed words, or `any` for a value that cannot be completed. */
-const kindOf = (choice: Choice | undefined): string =>
+const choiceKind = (choice: Choice | undefined): string =>
   typeof choice === 'object' ? choice.join(' ') : (choice ?? 'any')
 
 interface Kind {
@@ -31,16 +31,16 @@ const optionKinds = (spec: CommandSpec): Kind[] =>
   spec.options
     .filter(({ value }) => value !== undefined)
     .flatMap((option) =>
-      flagsOf(option).map((flag) => ({ pattern: `${spec.name} ${flag}`, kind: kindOf(option.choice) })),
+      optionFlags(option).map((flag) => ({ pattern: `${spec.name} ${flag}`, kind: choiceKind(option.choice) })),
     )
 
 const positionalKinds = (spec: CommandSpec): Kind[] =>
-  spec.positionals.length > 0 ? [{ pattern: `${spec.name} `, kind: kindOf(spec.choice) }] : []
+  spec.positionals.length > 0 ? [{ pattern: `${spec.name} `, kind: choiceKind(spec.choice) }] : []
 
 /** Returns the `case` branches that set `kind` in bash and zsh. */
 export const kindCases = (): string =>
   kinds()
-    .map(({ pattern, kind }) => `    ${quoted(pattern)}) kind=${quoted(kind)} ;;`)
+    .map(({ pattern, kind }) => `    ${quote(pattern)}) kind=${quote(kind)} ;;`)
     .join('\n')
 
 /** Returns the commands that run a child command after `--`. */

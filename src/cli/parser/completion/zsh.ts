@@ -1,12 +1,12 @@
 import { COMMANDS } from '../commands.js'
-import { flagsOf, kindCases, PROGRAM, quoted, STORE_PREFIXES, wrappers } from './table.js'
+import { kindCases, optionFlags, PROGRAM, quote, STORE_PREFIXES, wrappers } from './table.js'
 
-const commandLines = (): string => COMMANDS.map(({ name, summary }) => `    ${quoted(`${name}:${summary}`)}`).join('\n')
+const commandLines = (): string => COMMANDS.map(({ name, summary }) => `    ${quote(`${name}:${summary}`)}`).join('\n')
 
 const optionCases = (): string =>
   COMMANDS.map(({ name, options }) => {
     const lines = options.flatMap((option) =>
-      flagsOf(option).map((flag) => `      ${quoted(`${flag}:${option.help}`)}`),
+      optionFlags(option).map((flag) => `      ${quote(`${flag}:${option.help}`)}`),
     )
     return `    ${name}) options=(\n${lines.join('\n')}\n    ) ;;`
   }).join('\n')
