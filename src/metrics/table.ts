@@ -29,7 +29,10 @@ const OUTCOMES: Record<(LeaseEvent & { readonly type: 'attempt' })['outcome'], t
   unavailable: true,
 }
 
-/** The metrics that both the library and the CLI report. */
+/**
+ * The metrics that both the library and the CLI report. Keep the help texts stable: the CLI writes them to its metrics
+ * files, and node_exporter expects old and new files to agree on them.
+ */
 export const METRICS = {
   acquired: {
     name: 'holdfast_lease_acquired_total',
@@ -45,31 +48,31 @@ export const METRICS = {
   attempts: {
     name: 'holdfast_acquire_attempts_total',
     type: 'counter',
-    help: 'Acquire attempts, by outcome. One wait can make several attempts.',
+    help: 'Requests for a lease, by outcome. A wait is made of several.',
     label: { name: 'outcome', values: Object.keys(OUTCOMES) },
   },
   held: {
     name: 'holdfast_leases_held',
     type: 'gauge',
-    help: 'Leases currently held.',
+    help: 'Leases held now.',
   },
   // The largest bucket matches the longest default call timeout.
   heartbeat: {
     name: 'holdfast_heartbeat_latency_seconds',
     type: 'histogram',
-    help: 'Latency of successful renewals.',
+    help: 'Time from a renewal to its answer, for renewals that succeeded.',
     buckets: [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5],
   },
   wait: {
     name: 'holdfast_acquire_wait_seconds',
     type: 'histogram',
-    help: 'Time spent waiting for a lease, for successful acquisitions.',
+    help: 'Time that was waited for a lease, for waits that ended with one.',
     buckets: [0.001, 0.01, 0.1, 0.5, 1, 5, 15, 60, 300, 900, 3600, 14400],
   },
   hold: {
     name: 'holdfast_lease_hold_seconds',
     type: 'histogram',
-    help: 'Time from acquiring a lease to its release or loss.',
+    help: 'Time that a lease was held, to its release or loss.',
     buckets: [0.01, 0.1, 0.5, 1, 5, 15, 60, 300, 900, 3600, 14400, 86400],
   },
 } as const satisfies Record<string, Metric>
