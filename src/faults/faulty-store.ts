@@ -4,20 +4,20 @@ import { type Clock, systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, ClaimRef, Key, Store } from '../store.js'
 import { breakOff, delayReply, delayRequest, type Fault, hang, loseReply, loseRequest, pass, refuse } from './fault.js'
 
-/** What a fault can happen to. `hint`: a notification on its way to a watcher. */
+/** An operation that a fault can affect. `hint` is the delivery of a notification to a watcher. */
 export type Operation = 'acquire' | 'renew' | 'release' | 'inspect' | 'list' | 'revoke' | 'watch' | 'hint' | 'probe'
 
-/** The fault for the `nth` call of this operation, counted from 1. */
+/** Chooses the fault for the `nth` call of an operation, counted from 1. */
 export type FaultPlan = (operation: Operation, nth: number, key: Key | undefined, owner: string | undefined) => Fault
 
 export interface FaultOptions {
-  /** Whose timers delay things. Default the system's. */
+  /** The clock used for delays. Default: the system clock. */
   readonly clock?: Clock
-  /** Default: everything passes. */
+  /** The initial plan. Default: no faults. */
   readonly plan?: FaultPlan
 }
 
-/** A store to which faults happen. Each command below replaces the plan, for the operations named or for all. */
+/** A store with fault injection. Each fault method replaces the plan, for the listed operations or else for all. */
 export interface FaultyStore extends Store {
   plan(plan: FaultPlan): void
   hang(...only: Operation[]): void
@@ -25,21 +25,33 @@ export interface FaultyStore extends Store {
   loseReplies(...only: Operation[]): void
   delayRequests(ms: number, ...only: Operation[]): void
   delayReplies(ms: number, ...only: Operation[]): void
-  /** `none`: refused · `unknown`: the connection breaks before the store has seen it. */
+  /** Rejects calls without executing them. `none` simulates a refused request, `unknown` a lost connection. */
   fail(effect: 'none' | 'unknown', ...only: Operation[]): void
-  /** Everything passes again, and what hung arrives now. */
+  /** Removes all faults and delivers the requests buffered by `hang`. */
   heal(): void
-  /** How often the operation was called. */
+  /** Returns the number of times the operation was called. */
   count(operation: Operation): number
-  /** Calls that have not settled, and perhaps never will. */
+  /** The number of calls that have not settled. */
   readonly open: number
 }
 
-const never = new AbortController().signal
-// Everything under way listens to it at once, of which Node would warn.
-setMaxListeners(0, never)
+const neverAborted = new AbortController().signal
+// All requests in flight share this signal, which would trigger Node's listener leak warning.
+setMaxListeners(0, neverAborted)
 
-/** The same store over a bad connection. Optional members are there where the inner store has them. */
+/**
+ * Wraps a store so that tests can delay, drop or fail its calls. The wrapper has `list`, `revoke`, `watch` and
+ * `onWarning` only if the wrapped store does.
+ * @example
+ * ```ts
+ * import { faultyStore } from 'holdfast/faults'
+ * import { memoryStore } from 'holdfast/memory'
+ *
+ * const store = faultyStore(memoryStore())
+ * store.loseRequests('renew') // Holders now lose their leases.
+ * store.heal()
+ * ```
+ */
 export function faultyStore(store: Store, options: FaultOptions = {}): FaultyStore {
   const clock = options.clock ?? systemEnvironment().clock
   const counts = new Map<Operation, number>()
@@ -52,9 +64,9 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
     counts.set(operation, nth)
     return plan(operation, nth, key, owner)
   }
-  const later = (ms: number, run: () => void) => void clock.timer(ms, run, { keepAlive: true })
+  const schedule = (ms: number, run: () => void) => void clock.timer(ms, run, { keepAlive: true })
 
-  const through = <C extends CallOptions, T>(
+  const intercept = <C extends CallOptions, T>(
     operation: Operation,
     ref: Key | ClaimRef | undefined,
     call: C,
@@ -62,53 +74,53 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
   ): Promise<T> => {
     const key = ref && 'key' in ref ? ref.key : ref
     const fault = faultFor(operation, key, ref && 'owner' in ref ? ref.owner : undefined)
-    // What is on its way arrives, although nobody waits for it any more.
-    const underWay = { ...call, signal: never }
+    // As on a real network, a request in flight still arrives after the caller cancels.
+    const uncancellable = { ...call, signal: neverAborted }
     open++
-    const answer = new Promise<T>((resolve, reject) => {
-      const arrive = () => execute(underWay).then(resolve, reject)
-      const unheard = () => execute(underWay).catch(() => {})
+    const result = new Promise<T>((resolve, reject) => {
+      const arrive = () => execute(uncancellable).then(resolve, reject)
+      const executeWithoutReply = () => execute(uncancellable).catch(() => {})
       switch (fault.kind) {
         case 'pass':
           return execute(call).then(resolve, reject)
         case 'delay-request':
-          return later(fault.ms, arrive)
+          return schedule(fault.ms, arrive)
         case 'delay-reply':
-          execute(underWay).then(
-            (value) => later(fault.ms, () => resolve(value)),
-            (error) => later(fault.ms, () => reject(error)),
+          execute(uncancellable).then(
+            (value) => schedule(fault.ms, () => resolve(value)),
+            (error) => schedule(fault.ms, () => reject(error)),
           )
           return
         case 'lose-request':
           return
         case 'lose-reply':
-          return unheard()
+          return executeWithoutReply()
         case 'hang':
           hung.push(arrive)
           return
         case 'fail': {
-          const fail = () => reject(new StoreError(`${operation} failed on purpose`, fault.effect))
-          return fault.executed ? unheard().then(fail) : fail()
+          const fail = () => reject(new StoreError(`${operation} failed: fault injected by faultyStore`, fault.effect))
+          return fault.executed ? executeWithoutReply().then(fail) : fail()
         }
         case 'duplicate':
-          later(fault.ms, unheard)
+          schedule(fault.ms, executeWithoutReply)
           return arrive()
       }
     })
     const close = () => void open--
-    answer.then(close, close)
-    return answer
+    result.then(close, close)
+    return result
   }
 
-  /** A hint is a message without an answer: lost, late, twice, or there. */
-  const hintThrough = (ref: ClaimRef, onHint: () => void) => () => {
+  /** Applies faults to notifications. They have no reply, so they can only be dropped, delayed or duplicated. */
+  const interceptHint = (ref: ClaimRef, onHint: () => void) => () => {
     const fault = faultFor('hint', ref.key, ref.owner)
     if (fault.kind === 'pass' || fault.kind === 'duplicate') onHint()
     if (fault.kind === 'hang') hung.push(onHint)
-    if ('ms' in fault) later(fault.ms, onHint)
+    if ('ms' in fault) schedule(fault.ms, onHint)
   }
 
-  const always = (fault: Fault, only: readonly Operation[]) => {
+  const setFault = (fault: Fault, only: readonly Operation[]) => {
     plan = (operation) => (only.length === 0 || only.includes(operation) ? fault : pass)
   }
 
@@ -118,22 +130,22 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
     get traits() {
       return store.traits
     },
-    acquire: (claim, call) => through('acquire', claim, call, (how) => store.acquire(claim, how)),
-    renew: (held, call) => through('renew', held, call, (how) => store.renew(held, how)),
-    release: (ref, call) => through('release', ref, call, (how) => store.release(ref, how)),
-    inspect: (key, call) => through('inspect', key, call, (how) => store.inspect(key, how)),
-    probe: (call) => through('probe', undefined, call, (how) => store.probe(how)),
+    acquire: (claim, call) => intercept('acquire', claim, call, (forwarded) => store.acquire(claim, forwarded)),
+    renew: (held, call) => intercept('renew', held, call, (forwarded) => store.renew(held, forwarded)),
+    release: (ref, call) => intercept('release', ref, call, (forwarded) => store.release(ref, forwarded)),
+    inspect: (key, call) => intercept('inspect', key, call, (forwarded) => store.inspect(key, forwarded)),
+    probe: (call) => intercept('probe', undefined, call, (forwarded) => store.probe(forwarded)),
     close: () => store.close(),
 
     plan: (next) => {
       plan = next
     },
-    hang: (...only) => always(hang, only),
-    loseRequests: (...only) => always(loseRequest, only),
-    loseReplies: (...only) => always(loseReply, only),
-    delayRequests: (ms, ...only) => always(delayRequest(ms), only),
-    delayReplies: (ms, ...only) => always(delayReply(ms), only),
-    fail: (effect, ...only) => always(effect === 'none' ? refuse : breakOff(false), only),
+    hang: (...only) => setFault(hang, only),
+    loseRequests: (...only) => setFault(loseRequest, only),
+    loseReplies: (...only) => setFault(loseReply, only),
+    delayRequests: (ms, ...only) => setFault(delayRequest(ms), only),
+    delayReplies: (ms, ...only) => setFault(delayReply(ms), only),
+    fail: (effect, ...only) => setFault(effect === 'none' ? refuse : breakOff(false), only),
     heal: () => {
       plan = () => pass
       const arriving = hung
@@ -148,16 +160,16 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
   const { list, onWarning, revoke, watch } = store
   if (onWarning) faulty.onWarning = (listener) => onWarning.call(store, listener)
   if (revoke)
-    faulty.revoke = (key, how, call) => through('revoke', key, call, (sent) => revoke.call(store, key, how, sent))
+    faulty.revoke = (key, forwarded, call) => intercept('revoke', key, call, (sent) => revoke.call(store, key, forwarded, sent))
   if (watch) {
     faulty.watch = (ref, onHint, call) => {
-      const hint = hintThrough(ref, onHint)
-      return through('watch', ref, call, (how) => watch.call(store, ref, hint, how))
+      const hint = interceptHint(ref, onHint)
+      return intercept('watch', ref, call, (forwarded) => watch.call(store, ref, hint, forwarded))
     }
   }
   if (list) {
     faulty.list = async function* (namespace, prefix, call) {
-      await through('list', undefined, call, async () => {})
+      await intercept('list', undefined, call, async () => {})
       yield* list.call(store, namespace, prefix, call)
     }
   }

@@ -1,4 +1,4 @@
-/** Faults on purpose, for tests of what is built on a store: `holdfast/faults`. */
+/** `holdfast/faults`: fault injection for testing code that uses a store. */
 export {
   breakOff,
   delayReply,

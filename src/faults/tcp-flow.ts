@@ -1,20 +1,20 @@
 import type { Clock, Timer } from '../runtime/environment.js'
 
-/** What travels in one direction of a connection. Its end travels like its bytes: late, held up, or lost. */
+/** Data, a FIN or an RST. All three can be delayed, buffered or dropped. */
 type Piece = Buffer | 'end' | 'reset'
 
-/** What happens to it: it passes, `delayMs` late, or is lost, or lies in a buffer until something else is said. */
+/** How traffic is treated: forwarded after `delayMs`, dropped, or buffered until the policy changes. */
 export interface Weather {
   readonly kind: 'pass' | 'lose' | 'hang'
   readonly delayMs: number
 }
 
-/** Where it goes; `null` while there is nothing to write to, and it waits. */
+/** The destination of a flow. While it is `null`, traffic is buffered. */
 export type Sink = { write(bytes: Buffer): void; end(): void; reset(): void } | null
 
-/** One direction of one connection: nothing is overtaken, whatever the weather. */
+/** One direction of a proxied connection. It preserves order under every policy. */
 export class Flow {
-  /** A byte or an end was lost: all that follows is lost too, as TCP never leaves a gap. */
+  /** Set once a segment is dropped. All later ones are dropped too, because a TCP stream cannot have gaps. */
   spoiled = false
   readonly #clock: Clock
   readonly #weather: () => Weather
@@ -41,7 +41,7 @@ export class Flow {
     this.pump()
   }
 
-  /** Delivers what can be delivered now; to be called when the weather or the sink has changed. */
+  /** Delivers the segments that are due. Call this whenever the policy or the sink changes. */
   pump(): void {
     this.#timer?.cancel()
     this.#timer = undefined
@@ -66,7 +66,7 @@ export class Flow {
     return this.#queue.length === 0
   }
 
-  /** Forgets what is under way. */
+  /** Discards buffered traffic. */
   stop(): void {
     this.#timer?.cancel()
     this.#queue.length = 0

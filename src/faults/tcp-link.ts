@@ -2,7 +2,7 @@ import { connect, type Socket } from 'node:net'
 import type { Clock } from '../runtime/environment.js'
 import { Flow, type Sink, type Weather } from './tcp-flow.js'
 
-/** What a link has to know of its proxy, now and at any later moment. */
+/** Gives a link access to the current state of its proxy. */
 export interface LinkSurroundings {
   readonly clock: Clock
   readonly target: { readonly host: string; readonly port: number }
@@ -11,15 +11,15 @@ export interface LinkSurroundings {
   readonly keepsClients: () => boolean
   readonly count: (what: 'requestBytes' | 'replyBytes' | 'lostRequestBytes' | 'lostReplyBytes', n: number) => void
   readonly reconnected: () => void
-  /** Neither side is open any more. */
+  /** Called when both sockets have closed. */
   readonly gone: (link: Link) => void
 }
 
 const LOST: Weather = { kind: 'lose', delayMs: 0 }
-/** How soon a server that is away is tried again for a client that was kept. */
+/** Delay between attempts to reconnect to the server under `keepClients`. */
 const AGAIN_MS = 20
 
-/** A client's connection, and the one to the server that is made for it. */
+/** A client connection paired with its upstream connection to the server. */
 export class Link {
   readonly #client: Socket
   readonly #around: LinkSurroundings
@@ -27,7 +27,7 @@ export class Link {
   readonly #replies: Flow
   #server: Socket | undefined
   #serverReady = false
-  /** Nothing passes any more, either way, and neither side is told. */
+  /** Whether all traffic is dropped in both directions, without notifying either side. */
   #dead = false
   #closed = false
 
@@ -55,7 +55,7 @@ export class Link {
     this.changed()
   }
 
-  /** The weather is another one. What lost something before stays dead when all else has healed. */
+  /** Applies the proxy's current policy. A link that has dropped data stays dead after healing. */
   changed(healed = false): void {
     if (healed && (this.#requests.spoiled || this.#replies.spoiled)) this.#dead = true
     if (!this.#server && !this.#dead && this.#around.requests().kind === 'pass') this.#connect()
@@ -63,7 +63,7 @@ export class Link {
     this.#replies.pump()
   }
 
-  /** The server's side is gone, and the client is not told. */
+  /** Closes the server side without notifying the client. */
   halfOpen(): void {
     this.#dead = true
     this.#serverReady = false
@@ -120,15 +120,15 @@ export class Link {
   }
 
   #lookIfGone(): void {
-    // A request that is held up arrives although its client has given up.
+    // A buffered request must still be delivered after its client has disconnected.
     const nothingToCome = this.#server ? this.#server.destroyed : this.#requests.empty
     if (this.#client.destroyed && nothingToCome) this.#around.gone(this)
   }
 }
 
 /**
- * With RST, where that is still possible: Node 20 never closes a socket that is reset after it was ended, and then spins at the
- * end of the process.
+ * Closes a socket, with an RST if possible. Node.js 20 never closes a socket that is reset after `end()`, and then
+ * spins at process exit.
  */
 export function resetSocket(socket: Socket): void {
   if (socket.destroyed) return
@@ -136,10 +136,10 @@ export function resetSocket(socket: Socket): void {
   else socket.resetAndDestroy()
 }
 
-/** `null`: there is nothing to write to, now or any more. */
+/** Wraps a socket as a sink. Returns `null` if there is no socket. */
 function sinkOf(socket: Socket | undefined): Sink {
   if (!socket) return null
-  // What arrives at a socket that is closed is dropped by its host, as anywhere.
+  // Drop data for a closed socket, as the operating system would.
   const open = () => !socket.destroyed && !socket.writableEnded
   return {
     write: (bytes) => void (open() && socket.write(bytes)),

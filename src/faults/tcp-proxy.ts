@@ -5,21 +5,21 @@ import type { Weather } from './tcp-flow.js'
 import { Link, type LinkSurroundings, resetSocket } from './tcp-link.js'
 
 export interface TcpProxyOptions {
-  /** Of the real server. */
+  /** The port of the target server. */
   readonly port: number
-  /** Of the real server. Default `127.0.0.1`. */
+  /** The host of the target server. Default: `127.0.0.1`. */
   readonly host?: string
-  /** Whose timers delay things. Default the system's. */
+  /** Provides the clock used for delays. Default: the system environment. */
   readonly environment?: Environment
 }
 
-/** Sums since the start. Bytes that are under way are in none of them. */
+/** Totals since the proxy started. Bytes that are still buffered are not counted. */
 export interface TcpProxyCounts {
-  /** Accepted from clients, those that were reset at once among them. */
+  /** Client connections accepted, including refused ones. */
   readonly connections: number
-  /** Reset at once by `refuse()`. */
+  /** Connections reset because of `refuse()`. */
   readonly refused: number
-  /** Made anew to the server for a client that was kept. */
+  /** Attempts to reconnect to the server because of `keepClients()`. */
   readonly reconnections: number
   readonly requestBytes: number
   readonly replyBytes: number
@@ -28,45 +28,44 @@ export interface TcpProxyCounts {
 }
 
 /**
- * A TCP proxy before a real server, to which faults happen.
+ * A TCP proxy that injects network faults in front of a real server.
  *
- * Of `hole`, `loseReplies`, `loseRequests`, `hang`, `delay` and `refuse` the last one called is in force, for the
- * connections there are and for new ones, until `heal()`. What is not passed includes the end of a connection: in a hole
- * neither side learns that the other one has gone. A new connection is always accepted, and reaches the server once
- * requests pass.
+ * `hole`, `loseReplies`, `loseRequests`, `hang`, `delay` and `refuse` replace each other, and apply to existing and new
+ * connections until `heal()`. Faults also affect FIN and RST, so during `hole()` neither side sees the other close. A
+ * new connection is always accepted, and reaches the server once requests are forwarded.
  */
 export interface TcpProxy {
-  /** Where clients connect: on 127.0.0.1. */
+  /** The port on 127.0.0.1 that clients connect to. */
   readonly port: number
-  /** Everything is swallowed silently, both ways; connections stay open. */
+  /** Drops all traffic in both directions. Connections stay open. */
   hole(): void
-  /** Requests arrive, their replies are swallowed. */
+  /** Drops traffic from the server to the client. */
   loseReplies(): void
-  /** Requests are swallowed; what the server sends unasked arrives. */
+  /** Drops traffic from the client to the server. */
   loseRequests(): void
-  /** Everything lies in a buffer, and arrives at `heal()`: as after a short interruption, when TCP repeats itself. */
+  /** Buffers all traffic until `heal()`, like a short outage that TCP retransmission recovers from. */
   hang(): void
-  /** Everything is late by so many ms: each way, or as given for each. Nothing overtakes. */
+  /** Delays traffic by `ms` in each direction, or by a separate time per direction. Order is preserved. */
   delay(ms: number | { readonly requests?: number; readonly replies?: number }): void
-  /** New connections are reset at once. Those that exist go on. */
+  /** Resets new connections immediately. Existing ones keep working. */
   refuse(): void
-  /** Resets every connection there is, to both sides. What was under way is gone. New ones work. */
+  /** Resets both sides of all existing connections and discards buffered data. New connections are unaffected. */
   cut(): void
-  /** Every connection there is loses its server, and its client is not told. New ones work. */
+  /** Closes the server side of all existing connections without notifying clients. New connections are unaffected. */
   halfOpen(): void
   /**
-   * From now on, whatever `heal()` does: when the server ends a connection, the client's is kept, and another one is
-   * made to the server, tried again until it is there. Some proxies do that, and so hide a restart. A reply that was
-   * due is not made up for: what comes next on that connection is the next request's.
+   * Keeps a client connected when the server closes, and reconnects to the server until that succeeds. This imitates
+   * proxies that hide a restart. Outstanding replies are lost, so the next reply belongs to the next request. `heal()`
+   * does not reset this setting.
    */
   keepClients(keep?: boolean): void
   /**
-   * Everything passes again. A connection that lost a byte stays dead, both ways, as a real half-open one does; one
-   * that lost nothing works. What was delayed arrives when it is due.
+   * Resumes normal forwarding. A connection that lost data stays dead in both directions, like a real half-open
+   * connection. Delayed data still arrives at its scheduled time.
    */
   heal(): void
   readonly counts: TcpProxyCounts
-  /** Connections of clients that are not over. */
+  /** The number of open client connections. */
   readonly open: number
   /** Resets every connection and stops listening. Idempotent. */
   close(): Promise<void>
@@ -77,8 +76,17 @@ const LOSE: Weather = { kind: 'lose', delayMs: 0 }
 const HANG: Weather = { kind: 'hang', delayMs: 0 }
 
 /**
- * Resolves when it listens, on a free port of 127.0.0.1. It keeps the process running until it is closed.
- * It buffers without limit: it is for tests.
+ * Starts a fault-injecting proxy on a free port of 127.0.0.1. It keeps the process alive until it is closed. Use it
+ * only in tests: its buffers are unbounded.
+ * @example
+ * ```ts
+ * import { tcpProxy } from 'holdfast/faults'
+ *
+ * const proxy = await tcpProxy({ port: 6379 })
+ * console.log(`connect to 127.0.0.1:${proxy.port}`)
+ * proxy.delay(200)
+ * await proxy.close()
+ * ```
  */
 export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
   const { port, host = '127.0.0.1', environment = systemEnvironment() } = options

@@ -1,138 +1,29 @@
-/** Leases at etcd: `holdfast/etcd`. */
-
-import type { Environment, Timer } from '../runtime/environment.js'
-// biome-ignore format: a list
-import type {
-  AcquireOutcome, CallOptions, Cancellation, Claim, ClaimRef, HeldRef, Holding, Key, Probe, ReleaseOptions, ReleaseOutcome, RenewOutcome,
-  RevokeOutcome, Store, StoreTraits, Watch,
-} from '../store.js'
-import { deferred } from '../util/async.js'
-import { cancellationOf, cancelledError, unlessAborted } from '../util/cancellation.js'
-import { acquire } from './etcd/acquiring.js'
-import { Claims } from './etcd/claims.js'
+import type { Store } from '../store.js'
 import { Client } from './etcd/client.js'
-import { release, renew } from './etcd/holding.js'
 import { KeySpace } from './etcd/keys.js'
-import { Operator } from './etcd/operator.js'
-import { checked, type EtcdOptions, traits } from './etcd/options.js'
-import { probe } from './etcd/server-life.js'
+import { checked, type EtcdOptions } from './etcd/options.js'
+import { EtcdStore } from './etcd/store.js'
 
 export type { EtcdOptions } from './etcd/options.js'
 
-/** How soon what watches a key for somebody without a place in line is set up again. */
-const WATCH_AGAIN_MS = 500
-/** How long a caller that is waiting for a watch to be established keeps the process alive. */
-const WATCH_SETUP_MS = 30_000
-
 /**
- * Leases at an etcd cluster (3.4 or later). Nothing is connected before the first call, and nothing has to be installed beside this package.
- * TTLs are whole seconds to etcd, 2 at least. What it promises, and when it does not: `docs/stores/etcd.md`.
- * @throws TypeError, RangeError for options that are wrong.
+ * Creates a store that keeps leases in etcd 3.4 or later. It connects on first use and needs no client library.
+ *
+ * etcd rounds TTLs up to whole seconds, with a default minimum of 2. See `docs/stores/etcd.md`.
+ *
+ * @throws TypeError if an option is unknown or has the wrong type.
+ * @throws RangeError if an option is out of range.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { etcdStore } from 'holdfast/etcd'
+ *
+ * const leases = createLeases(etcdStore({ endpoints: ['http://localhost:2379'] }), { ttlMs: 10_000 })
+ * await leases.run('report', async (lease) => console.log(lease.fence))
+ * await leases.close()
+ * ```
  */
 export function etcdStore(options: EtcdOptions): Store {
   const { servers, prefix, environment } = checked(options)
   return new EtcdStore(new Client(servers, environment), new KeySpace(prefix), environment)
-}
-
-class EtcdStore implements Store {
-  readonly name = 'etcd'
-  readonly traits: StoreTraits = traits
-  readonly #client: Client
-  readonly #environment: Environment
-  readonly #space: KeySpace
-  readonly #claims: Claims
-  readonly #operator: Operator
-
-  constructor(client: Client, space: KeySpace, environment: Environment) {
-    this.#client = client
-    this.#environment = environment
-    this.#space = space
-    this.#claims = new Claims(client, environment, space)
-    this.#operator = new Operator(client, environment.clock, space)
-  }
-
-  get location(): string {
-    return this.#client.place
-  }
-
-  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return acquire(this.#claims, claim, cancellationOf(call))
-  }
-
-  renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
-    return renew(this.#claims, held, cancellationOf(call))
-  }
-
-  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
-    return release(this.#claims, ref, call.keepMs ?? 0, cancellationOf(call))
-  }
-
-  inspect(key: Key, call: CallOptions): Promise<Holding | null> {
-    return this.#operator.inspect(key, cancellationOf(call))
-  }
-
-  list(namespace: string, prefix: string, call: CallOptions): AsyncIterable<Holding> {
-    return this.#operator.list(namespace, prefix, cancellationOf(call))
-  }
-
-  revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
-    return this.#operator.revoke(key, force, cancellationOf(call))
-  }
-
-  async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
-    const signal = cancellationOf(call)
-    if (signal.aborted) throw cancelledError(signal)
-    this.#client.refuseWhenClosed()
-    const claimed = this.#claims.of(ref)
-    if (!claimed || (!claimed.isHeld && !claimed.place)) return this.#watchKey(ref, onHint, signal)
-    const close = claimed.hear(onHint)
-    if (claimed.isHeld) claimed.listenToOwn()
-    return { sinceAsked: true, close }
-  }
-
-  async probe(call: CallOptions): Promise<Probe> {
-    return probe(this.#client, this.#space, cancellationOf(call))
-  }
-
-  async close(): Promise<void> {
-    this.#claims.watches.close()
-    this.#client.close()
-  }
-
-  /** For who has no place in line, or does not know its own: whoever goes may have been the last one. */
-  async #watchKey({ key }: ClaimRef, onHint: () => void, signal: Cancellation): Promise<Watch> {
-    const { clock } = this.#environment
-    let isClosed = false
-    let timer: Timer | undefined
-    let stop = () => {}
-    const { promise, resolve: armed } = deferred()
-    const listen = () => {
-      stop = this.#claims.watches.watch({
-        range: this.#space.lease(key).all,
-        from: 0n,
-        onlyGone: true,
-        armed,
-        changed: (isOver) => {
-          if (isOver && !isClosed) timer = clock.timer(WATCH_AGAIN_MS, listen)
-          onHint()
-        },
-      })
-    }
-    const close = () => {
-      isClosed = true
-      timer?.cancel()
-      stop()
-    }
-    listen()
-    const keepAlive = clock.timer(WATCH_SETUP_MS, () => {}, { keepAlive: true })
-    try {
-      await unlessAborted(promise, signal)
-      return { close }
-    } catch (error) {
-      close()
-      throw error
-    } finally {
-      keepAlive.cancel()
-    }
-  }
 }

@@ -5,11 +5,22 @@ import { ZookeeperStore } from './zookeeper/store.js'
 export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
 
 /**
- * Leases as ephemeral nodes of ZooKeeper (3.5.3 or newer), on one server or an ensemble. No client library is needed. All leases of a store share one
- * session, which outlives broken connections and restarts of servers; when it ends, so do they.
+ * Creates a store that keeps leases as ephemeral znodes in ZooKeeper 3.5.3 or later. No client library is required.
  *
- * What a lease of a dead process costs, and what an operator can do, is in `docs/stores/zookeeper.md`.
- * @throws TypeError for the wrong kind and for unknown names, RangeError for an option out of bounds.
+ * All leases share one session, which survives reconnections and server restarts. Close the store before exiting, or
+ * its keys stay held until the session times out. See `docs/stores/zookeeper.md`.
+ *
+ * @throws TypeError if an option is unknown or has the wrong type.
+ * @throws RangeError if an option is out of range.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { zookeeperStore } from 'holdfast/zookeeper'
+ *
+ * const leases = createLeases(zookeeperStore({ servers: 'zk1,zk2,zk3/myapp' }), { ttlMs: 10_000 })
+ * await leases.run('report', async (lease) => console.log(lease.fence))
+ * await leases.close()
+ * ```
  */
 export function zookeeperStore(options: ZookeeperOptions): Store {
   return new ZookeeperStore(checked(options))

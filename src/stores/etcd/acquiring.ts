@@ -11,10 +11,10 @@ import type { LeaseKeys } from './keys.js'
 import { type Carrier, secondsFor } from './leases.js'
 import { type Entry, type Outcome, outcomeIn } from './requests.js'
 
-/** A place in line is kept alive this many times before it would end. */
+/** How many times per TTL a waiter refreshes its queue entry. */
 const ASKS_PER_TTL = 3
 
-/** Retries if the key changed while the request was in flight. */
+/** Acquires the key or joins its wait queue. Retries if the key changed while the request was in flight. */
 export async function acquire(claims: Claims, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
   if (signal.aborted) throw cancelledError(signal)
   const attempt = new Attempt(claims, claim, claims.space.lease(claim.key), claims.begin(claim), signal)
@@ -40,14 +40,15 @@ async function settle(claims: Claims, claim: Claim, attempt: Attempt, signal: Ca
   }
 }
 
-/** Whatever went wrong had no effect by itself; what was done before it has. */
+/** Changes an error's effect from `none` to `unknown`, because an earlier request of the same call wrote an entry. */
 const unsure = (error: unknown) =>
   error instanceof StoreError && error.effect === 'none'
     ? new StoreError(error.message, 'unknown', { cause: error.cause })
     : error
 
+/** The state of one `acquire` call across its retries. */
 class Attempt {
-  /** Of this call: there may be an entry of ours that its caller does not know of. */
+  /** Whether this call may have written an entry that the caller does not know about. */
   hasWritten = false
   readonly #claims: Claims
   readonly #claim: Claim
@@ -63,12 +64,12 @@ class Attempt {
     this.#signal = signal
   }
 
-  /** `null`: ask again. */
+  /** Sends the acquire transaction once. Returns `null` if it must be retried. */
   async make(keeper: Carrier | null): Promise<AcquireOutcome | null> {
     const { carriers, fences, clock } = this.#claims
     const carrier = await this.#carrier()
     const { place } = this.#claimed
-    // Another question may choose another name meanwhile.
+    // Capture the key now: a concurrent request for the same claim may rename the entry.
     const own = place && this.#claimed.entry ? this.#claimed.entry.key : this.#keys.at(this.#claimed.name.text)
     const fence = fences.plan(this.#keys, this.#claim.fenceFloor)
     const from = {
@@ -105,19 +106,19 @@ class Attempt {
       throw new StoreError('the claim was released before this request completed', 'none')
   }
 
-  /** The one that it has, or one that nobody uses. */
+  /** Returns the claim's etcd lease, taking one from the pool if it has none. */
   async #carrier(): Promise<Carrier> {
     const claimed = this.#claimed
     if (claimed.carrier) return claimed.carrier
     const { ttlMs, lockDelayMs } = this.#claim
     const taken = await this.#claims.carriers.take(secondsFor(ttlMs + lockDelayMs), this.#signal)
-    // An earlier question of this owner may have been answered meanwhile.
+    // An earlier request from this owner may have assigned an etcd lease in the meantime.
     if (claimed.carrier) this.#claims.carriers.giveBack(taken)
     else claimed.carrier = taken
     return claimed.carrier
   }
 
-  /** The carrier has ended, with all that it carried; it is gone for good before anything else is tried. */
+  /** Resets a claim whose etcd lease has expired. Revoking it first ensures that its keys are gone before the retry. */
   async #startAnew(carrier: Carrier): Promise<null> {
     await this.#claims.end(carrier.id, this.#signal)
     this.#claimed.carrier = null
@@ -139,7 +140,7 @@ class Attempt {
       claimed.place = null
       claimed.entry = null
       if (mine) this.#rename()
-      // It was free, or our place in line has ended: the next one is at the end.
+      // Retry if the key is free, or if the queue entry expired and the claim must rejoin at the back.
       if (!first || this.#claim.queue) return null
       if (claimed.isSuspect) claimed.hush()
       else this.#claims.forget(this.#claim, claimed)
@@ -147,7 +148,7 @@ class Attempt {
     }
     claimed.entry = mine
     if (mine.lease !== carrier.id) {
-      // An earlier question of this owner has made it.
+      // An earlier request from this owner created the entry with another etcd lease. Adopt that one.
       claimed.left.push(carrier.id)
       claimed.carrier = { ...carrier, id: mine.lease, aliveAt: 0 }
       return null
@@ -162,15 +163,15 @@ class Attempt {
     return { ...heldBy(first ?? mine), queued: true, retryAfterMs: ms / ASKS_PER_TTL }
   }
 
-  /** Another client has an entry of this name. */
+  /** Picks a new entry name after a collision with another client. */
   #rename(): void {
     const claimed = this.#claimed
     claimed.name = this.#claims.names.instead(claimed.name)
-    // What is still on its way has the old name, and may leave something there.
+    // Requests in flight still use the old name and may leave an entry there.
     if (claimed.asked > 0) claimed.wasUnanswered = true
   }
 
-  /** `null`: the carrier has ended. */
+  /** Sends a transaction. Returns `null` if it refers to an etcd lease that has expired. */
   async #write(asked: Buffer): Promise<Outcome | null> {
     this.#claimed.asked++
     try {

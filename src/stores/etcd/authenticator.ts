@@ -2,7 +2,8 @@ import type { Environment } from '../../runtime/environment.js'
 import { backoff } from '../../util/backoff.js'
 import { isAuthDisabled, isWrongPassword } from './errors.js'
 import type { Servers } from './options.js'
-import { bytes, message, type Received } from './protobuf.js'
+import type { Received } from './protobuf.js'
+import { authenticateRequest, decodeAuthToken } from './requests.js'
 
 const RETRY = { baseMs: 250, capMs: 4_000 }
 
@@ -13,7 +14,7 @@ export class Authenticator {
   #rejection: { readonly error: unknown; readonly count: number; readonly retryAt: number } | null = null
 
   constructor({ username, password }: NonNullable<Servers['auth']>, environment: Environment) {
-    this.#request = message(bytes(1, username), bytes(2, password))
+this.#request = authenticateRequest(username, password)
     this.#environment = environment
   }
 
@@ -24,7 +25,7 @@ export class Authenticator {
     try {
       const response = await send(this.#request)
       this.#rejection = null
-      return response.text(2)
+return decodeAuthToken(response)
     } catch (error) {
       if (isAuthDisabled(error)) return null
       if (isWrongPassword(error)) {

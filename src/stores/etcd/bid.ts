@@ -1,32 +1,31 @@
-/** One question for a lease, as one transaction, and what its answer says. */
+import type { Place } from './claimed.js'
 import type { Claim } from '../../store.js'
 import { written } from './entries.js'
 import type { Plan } from './fences.js'
 import type { LeaseKeys } from './keys.js'
-// biome-ignore format: a list
 import {
   allNewerThan, type Entry, modifiedAt, nested, nothingAt, type Outcome, put, read, readIn, transaction,
 } from './requests.js'
 
-/** The entry of somebody in line: created and last modified at these revisions. */
-export type Place = Pick<Entry, 'created' | 'modified'>
 
 export interface Bid {
   readonly claim: Claim
-  /** Where its entry is, or shall be. */
+  /** The etcd key of the claim's entry, which may not exist yet. */
   readonly own: string
   readonly place: Place | null
-  /** The etcd lease that the entry ends with, and the one that keeps it taken without its holder. */
+  /** The ID of the etcd lease to attach the entry to. */
   readonly carrier: bigint
+  /** The ID of the etcd lease for a tombstone that enforces `minHoldMs`, if one is needed. */
   readonly keeper: bigint | null
   readonly fence: Plan
-  /** The wall clock, for people. */
+  /** Wall-clock time, for display only. */
   readonly since: number
 }
 
 /**
- * Who finds nothing there holds the lease; who has a place in line does when nothing before it is left. Anybody else is told who is in the way, and is
- * given a place at the end in the same step, where one was asked for.
+ * Builds the acquire transaction. A new claim succeeds if the key has no entries, and a queued claim if no older entry
+ * or tombstone remains. Otherwise the transaction reads the blocking entries and, if requested, appends the claim to
+ * the wait queue.
  */
 export function bid(keys: LeaseKeys, { claim, own, place, carrier, keeper, fence, since }: Bid): Buffer {
   const { owner, label } = claim
@@ -53,14 +52,15 @@ export function bid(keys: LeaseKeys, { claim, own, place, carrier, keeper, fence
   })
 }
 
+/** The entries read by an acquire transaction that did not grant the lease. */
 export interface Refusal {
-  /** What stands where our own entry should. */
+  /** The entry at the claim's own key. After a name collision it belongs to another client. */
   readonly mine: Entry | undefined
-  /** Whoever is just before us in line, as far as that was seen. */
+  /** The entry directly ahead of the claim in the wait queue, if it was read. */
   readonly before: Entry | undefined
-  /** Nobody came between our place and what was read of the line. */
+  /** Whether the part of the queue that was read ends with the claim's entry. If not, `predecessor` is unreliable. */
   readonly isSure: boolean
-  /** What has the lease. */
+  /** The entry that occupies the key: the tombstone, or else the oldest entry. */
   readonly first: Entry | undefined
   readonly kept: Entry | undefined
   readonly ahead: readonly Entry[]

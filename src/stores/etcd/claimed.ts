@@ -1,27 +1,29 @@
-import type { Place } from './bid.js'
 import type { Carrier } from './leases.js'
 import type { Name, Names } from './names.js'
 import type { Entry, Range } from './requests.js'
 import type { Watches } from './watches.js'
 
-/** What this client knows of one claim of its own: in line or held. */
+/** Identifies a waiter's entry by the revisions at which it was created and last modified. */
+export type Place = Pick<Entry, 'created' | 'modified'>
+
+/** The client-side state of one claim, queued or held. */
 export class Claimed {
-  /** What its next entry is called. */
+  /** The name to use when the claim next creates an entry. */
   name: Name
-  /** The entry that it has, in line or held. */
+  /** The claim's current entry, queued or held. */
   entry: Pick<Entry, 'key' | 'created'> | null = null
-  /** What its entry ends with, once that was asked for. */
+  /** The etcd lease that the entry is attached to. */
   carrier: Carrier | null = null
-  /** Carriers that were left for another one while a question of unknown fate may still use them. */
+  /** IDs of replaced etcd leases, which a request with an unknown outcome may still use. */
   readonly left: bigint[] = []
-  /** Questions that may write something and are still on their way. */
+  /** The number of write requests in flight. */
   asked = 0
-  /** One of them was never answered. */
+  /** Whether a write request ended with an unknown outcome. */
   wasUnanswered = false
-  /** Where that is in line: created and last modified at these revisions. */
+  /** Set when the claim has joined the wait queue. */
   place: Place | null = null
   isHeld = false
-  /** Of the last answer about it: what came later is news. */
+  /** The revision of the latest response about this claim. Watches start after it. */
   revision = 0n
   usedAt = 0
   readonly #watches: Watches
@@ -34,12 +36,12 @@ export class Claimed {
     this.name = names.take()
   }
 
-  /** Something may still come of what was asked for it. */
+  /** Whether a write for this claim may yet be applied, or may have been applied unnoticed. */
   get isSuspect(): boolean {
     return this.wasUnanswered || this.asked > 0
   }
 
-  /** Hears of changes there since `revision`, until it is told to listen elsewhere. */
+  /** Watches `range` for changes after `revision`, replacing the previous watch. */
   listen(range: Range, onlyGone: boolean): void {
     if (this.#listening?.key === range.key) return
     this.hush()
@@ -57,7 +59,7 @@ export class Claimed {
     this.#listening = null
   }
 
-  /** Until the returned function is called. What was heard before is told at once. */
+  /** Adds a listener and returns a function that removes it. A missed notification is delivered immediately. */
   hear(ear: () => void): () => void {
     this.#ears.add(ear)
     if (this.#wasMissed) queueMicrotask(() => this.#ears.has(ear) && ear())
@@ -68,7 +70,7 @@ export class Claimed {
     }
   }
 
-  /** Hears of what others do to its entry. */
+  /** Watches for revocation or deletion of the claim's own entry. */
   listenToOwn(): void {
     if (this.entry) this.listen({ key: this.entry.key }, false)
   }

@@ -9,10 +9,10 @@ import { Carriers } from './leases.js'
 import { Names } from './names.js'
 import { Watches } from './watches.js'
 
-/** Claims that nobody released are forgotten when there are this many. */
+/** The number of tracked claims at which abandoned ones are first swept. */
 const SWEEP_FROM = 1_024
 
-/** What this client knows of its own claims, and what it needs for them. */
+/** Tracks this client's claims and holds the services that acquire, renew and release share. */
 export class Claims {
   readonly client: Client
   readonly clock: Clock
@@ -51,14 +51,14 @@ export class Claims {
     return claimed
   }
 
-  /** It has no entry any more, and gets none. */
+  /** Drops a claim that has no entry and will not create one. Recycles its etcd lease if that is safe. */
   forget(ref: ClaimRef, claimed: Claimed): void {
     claimed.hush()
     if (!claimed.isSuspect && claimed.carrier) this.carriers.giveBack(claimed.carrier)
     this.#drop(idOf(ref), claimed)
   }
 
-  /** It has ended without us. Where something may still be on its way, a release bars that. */
+  /** Drops a lost claim, unless it has unconfirmed writes: `release` must then still revoke its etcd leases. */
   lose(ref: ClaimRef): void {
     const claimed = this.of(ref)
     if (claimed && !claimed.isSuspect) this.#drop(idOf(ref), claimed)
@@ -68,20 +68,20 @@ export class Claims {
     if (this.#claimed.delete(id)) this.names.giveBack(claimed.name)
   }
 
-  /** What may still be on its way for this claim finds nothing to attach to. */
+  /** Revokes all of a claim's etcd leases, so that the server rejects any delayed write for it. */
   async bar({ carrier, left }: Claimed, signal: Cancellation): Promise<void> {
     const ids = carrier ? [carrier.id, ...left] : left
     await Promise.all(ids.map((id) => this.end(id, signal)))
   }
 
-  /** An etcd lease, with all that is attached to it. */
+  /** Revokes an etcd lease, deleting its keys. Succeeds if the lease has already expired. */
   async end(id: bigint, signal: Cancellation): Promise<void> {
     await this.carriers.revoke(id, signal).catch((error) => {
       if (!isLeaseGone(error)) throw error
     })
   }
 
-  /** Those whose time has long passed, whatever became of them. */
+  /** Drops claims that have been unused for twice their TTL plus a minute. */
   #sweep(): void {
     if (this.#claimed.size < this.#sweepAt) return
     const now = this.clock.now()

@@ -1,4 +1,5 @@
-import { StoreError, type StoreUnsafeError } from '../../errors.js'
+import type { StoreUnsafeError } from '../../errors.js'
+import { closedError } from '../shared/outcomes.js'
 import type { Environment, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
 import { type Address, formatAddress } from '../../util/address.js'
@@ -16,7 +17,7 @@ const BACKGROUND_MS = 1_000
 /** Longer than any request can take. */
 const KEEP_ALIVE_MS = 3_600_000
 
-/** Asks whichever member of the cluster answers. What one of them certainly did not do is asked of the next. */
+/** Sends requests to any responsive cluster member. Resends a request only if it certainly had no effect. */
 export class Client {
   readonly #servers: Servers
   readonly #environment: Environment
@@ -24,10 +25,10 @@ export class Client {
   #current: Connection | null = null
   #opening: Promise<Connection> | null = null
   readonly #connections = new Set<Connection>()
-  /** The member to begin with; each client begins with another one. */
+  /** Index of the member to try first. It starts at a random value to spread clients over the cluster. */
   #first: number
   #closed = false
-  /** The members were asked whether they are of one cluster. */
+  /** Whether the check that all endpoints belong to one cluster has been started. */
   #haveMet = false
   #refusal: StoreUnsafeError | null = null
 
@@ -38,12 +39,15 @@ export class Client {
     this.#first = Math.floor(environment.random.next() * servers.addresses.length)
   }
 
-  /** For people. */
   get place(): string {
     return `etcd at ${this.#servers.addresses.map(formatAddress).join(',')}`
   }
 
-  /** `late`: told of an answer that comes after `signal` has aborted. @throws StoreError that says what may have happened. */
+  /**
+   * Sends a request and keeps the process alive until it settles.
+   * @param onLateResponse Receives a response that arrives after `signal` has aborted.
+   * @throws StoreError whose `effect` says whether the request may have been applied.
+   */
   async ask(
     method: string,
     message: Buffer,
@@ -65,14 +69,14 @@ export class Client {
     this.#send(method, message, NEVER_CANCELLED).then(done, done)
   }
 
-  /** `onEnd` is called once. */
+  /** Opens a bidirectional stream. `onEnd` is called once. */
   async stream(method: string, onMessage: (message: Received) => void, onEnd: () => void): Promise<Stream> {
     const connection = await this.#connected(NEVER_CANCELLED)
     return connection.stream(method, onMessage, onEnd)
   }
 
   refuseWhenClosed(): void {
-    if (this.#closed) throw new StoreError('the etcd store is closed', 'none')
+if (this.#closed) throw closedError(this.place)
   }
 
   close(): void {
@@ -121,7 +125,7 @@ export class Client {
     })
     const connection = await unlessAborted(this.#opening, signal)
     if (this.#refusal) throw this.#refusal
-    // What was waited for may be wanted no more.
+    // The caller may have cancelled just as the connection became ready.
     if (signal.aborted) throw cancelledError(signal)
     return connection
   }

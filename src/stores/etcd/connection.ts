@@ -10,12 +10,13 @@ import { isDenied, isLoggedOut, UNHEARD, UNHEARD_TLS } from './errors.js'
 import { Channel, GrpcError, type Headers, type Stream } from './grpc.js'
 import type { Servers } from './options.js'
 import type { Received } from './protobuf.js'
+import { decodeClusterId } from './requests.js'
 
-/** Who gives up sooner says nothing about the connection: a caller may cancel at any time. */
+/** A request that is cancelled sooner than this does not mark the connection as stalled. */
 const HASTE_MS = 50
-/** Longer than any member that is alive takes to say its first word. */
+/** Timeout for the TCP, TLS and HTTP/2 handshakes together. */
 const CONNECT_MS = 5_000
-/** How long a connection that was left is kept for answers that may still count. */
+/** How long a retired or unresponsive connection stays open for late responses. */
 const LATE_MS = 30_000
 /** How often a connection with pending requests is checked for input. A blocked event loop counts as one check. */
 const CHECK_MS = 500
@@ -24,12 +25,12 @@ const STALLED_MS = { request: 2_000, login: 7_000 }
 /** A fresh token can be rejected too, if it expires or the users change before the request arrives. */
 const MAX_LOGINS_PER_REQUEST = 2
 
-/** One connection to one member, logged in. It is never mended. */
+/** An authenticated connection to one member. It never reconnects; the client opens a new one instead. */
 export class Connection {
   readonly place: string
-  /** Resolves when it is over. */
+  /** Resolves when the connection has closed. */
   readonly ended: Promise<void>
-  /** The number of the cluster that it belongs to, once it is ready. */
+  /** The member's cluster ID, set by `ready()`. */
   cluster: bigint | null = null
   readonly #authenticator: Authenticator | null
   readonly #clock: Clock
@@ -66,7 +67,7 @@ export class Connection {
       },
     })
     const giveUp = () => {
-      this.#failure = new Error(`it has not answered within ${formatMs(CONNECT_MS)}`)
+      this.#failure = new Error(`connection timed out: no response within ${formatMs(CONNECT_MS)}`)
       this.end()
     }
     this.#timer = clock.timer(CONNECT_MS, giveUp, { afterIo: true })
@@ -91,7 +92,7 @@ export class Connection {
       if (!isDenied(error)) throw error
       return this.ask(HEADER_ONLY, NOTHING, NEVER_CANCELLED)
     })
-    this.cluster = response.message(1).int(1)
+this.cluster = decodeClusterId(response)
   }
 
   #startLogin(): void {
@@ -108,8 +109,9 @@ export class Connection {
   }
 
   /**
-   * Rejects with a GrpcError where the server refused it, and with a StoreError otherwise. `late`: what was given up is not cancelled, and its answer
-   * told here.
+   * Sends a request, logging in again if the token has expired.
+   * @param onLateResponse If given, aborting `signal` leaves the request running, and its response is passed here.
+   * @throws GrpcError if the server rejected the request, otherwise StoreError.
    */
   async ask(
     method: string,
@@ -151,16 +153,16 @@ export class Connection {
         if (error instanceof GrpcError) return reject(error)
         const why = (this.#failure ?? error)?.message
         reject(
-          new StoreError(`${this.place}: the connection ended before the answer: ${why}`, 'unknown', { cause: error }),
+          new StoreError(`${this.place}: connection lost before the response: ${why}`, 'unknown', { cause: error }),
         )
       })
       this.#pending++
       if (!this.#isMonitored) this.#monitor(0)
       const giveUp = () => {
         isGivenUp = true
-        // Whoever asks next had better ask another member.
+        // Nothing has arrived since the request was sent, so route later requests to another member.
         if (heard === this.#channel.heard && this.#clock.now() - sentAt >= HASTE_MS) this.#stalled = true
-        reject(new StoreError(`${this.place}: cancelled before the answer`, 'unknown', { cause: signal.reason }))
+        reject(new StoreError(`${this.place}: cancelled while waiting for the response`, 'unknown', { cause: signal.reason }))
         if (!late) sent.cancel()
       }
       signal.addEventListener('abort', giveUp)
@@ -173,7 +175,7 @@ export class Connection {
     if (!this.#isMonitored) return
     if (silentMs >= STALLED_MS[this.#login ? 'login' : 'request']) this.#stalled = true
     if (silentMs >= LATE_MS) {
-      this.#failure = new Error(`timed out after ${formatMs(LATE_MS)} without a response`)
+      this.#failure = new Error(`timed out: no response within ${formatMs(LATE_MS)}`)
       return this.end()
     }
     const { heard } = this.#channel
@@ -185,7 +187,7 @@ export class Connection {
     return this.#channel.stream(pathOf(method), this.#headers(), onMessage, onEnd)
   }
 
-  /** Nothing more is asked of it; it goes once all it was asked is answered, so that late grants still count. */
+  /** Stops taking new requests, and closes once the pending ones complete so that late grants are still seen. */
   retire(): void {
     if (this.#retired) return
     this.#retired = true

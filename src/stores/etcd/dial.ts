@@ -6,24 +6,27 @@ import { markPermanent } from '../../util/permanent-error.js'
 import type { Connection } from './connection.js'
 import { refusal } from './errors.js'
 
-/** The next member is tried beside one that has not answered for so long. */
+/** If a member has not responded after this long, the next one is tried in parallel. */
 const STAGGER_MS = 150
-/** One that did not answer at all may answer a new connection. */
+/** Backoff between further connection attempts. An unresponsive member may still accept a new connection. */
 const REDIAL = { baseMs: 500, capMs: 1_000 }
 
 export interface Dialing {
-  /** In the order in which they are tried. */
+  /** The members, in the order in which to try them. */
   readonly addresses: readonly Address[]
   readonly clock: Clock
   connect(address: Address): Connection
-  /** Nobody wants it any more. */
+  /** Whether the client has been closed. */
   isOver(): boolean
 }
 
-/** The first member that answers; the others are let go. @throws StoreError with the reason of each, when none does. */
+/**
+ * Returns the first connection that becomes ready, and closes the others.
+ * @throws StoreError with each member's failure if none can be reached.
+ */
 export function dial({ addresses, clock, connect, isOver }: Dialing): Promise<Connection> {
   return new Promise((resolve, reject) => {
-    /** By the number of the address. */
+    /** Keyed by address index. */
     const failures = new Map<number, StoreError>()
     const trying = new Set<Connection>()
     /** By address index. A second login would only slow down a member that is still busy with the first. */
@@ -40,11 +43,11 @@ export function dial({ addresses, clock, connect, isOver }: Dialing): Promise<Co
       for (const other of trying) other.end()
       trying.clear()
     }
-    const begin = (turn: number) => {
+    const begin = (attempt: number) => {
       timer?.cancel()
-      const at = turn % addresses.length
-      const waitMs = turn + 1 < addresses.length ? STAGGER_MS : backoff(turn + 1 - addresses.length, 1, REDIAL)
-      timer = clock.timer(waitMs, () => begin(turn + 1))
+      const at = attempt % addresses.length
+      const waitMs = attempt + 1 < addresses.length ? STAGGER_MS : backoff(attempt + 1 - addresses.length, 1, REDIAL)
+      timer = clock.timer(waitMs, () => begin(attempt + 1))
       if (failures.has(at) || loggingIn.get(at)?.isUsable) return
       const connection = connect(addresses[at] as Address)
       trying.add(connection)
@@ -58,7 +61,7 @@ export function dial({ addresses, clock, connect, isOver }: Dialing): Promise<Co
           if (!trying.delete(connection)) return
           connection.end()
           failures.set(at, refusal(connection.place, error))
-          if (failures.size < addresses.length && !isOver()) return begin(turn + 1)
+          if (failures.size < addresses.length && !isOver()) return begin(attempt + 1)
           settle()
           reject(unreachable([...failures.values()]))
         },
@@ -71,37 +74,37 @@ export function dial({ addresses, clock, connect, isOver }: Dialing): Promise<Co
 function unreachable(failures: readonly StoreError[]): StoreError {
   const [only] = failures
   if (only && failures.length === 1) return new StoreError(only.message, 'none', { cause: only.cause })
-  const told = failures.map(({ message }) => message)
-  return new StoreError(`no member can be used: ${told.join('; ')}`, 'none', { errors: failures })
+  const reasons = failures.map(({ message }) => message)
+  return new StoreError(`could not connect to any etcd member: ${reasons.join('; ')}`, 'none', { errors: failures })
 }
 
 /**
- * Members of different clusters would each grant, so all are asked once which one they belong to. Resolves when they have answered, or soon: `refuse` may
- * be called later.
+ * Checks that all endpoints belong to one cluster, since two clusters could both grant a key. Waits at most
+ * `STAGGER_MS` for the responses, so `onMismatch` may be called after the promise has resolved.
  */
-export function meet({ addresses, clock, connect }: Dialing, refuse: (error: StoreUnsafeError) => void): Promise<void> {
+export function meet({ addresses, clock, connect }: Dialing, onMismatch: (error: StoreUnsafeError) => void): Promise<void> {
   let first: Connection | undefined
-  const asked = addresses.map(async (address) => {
+  const checks = addresses.map(async (address) => {
     const connection = connect(address)
     try {
       await connection.ready()
       first ??= connection
       if (connection.cluster === first.cluster) return
       const both = `${first.place} and ${connection.place}`
-      refuse(
+      onMismatch(
         markPermanent(
-          new StoreUnsafeError(`${both} are of different clusters, and each would grant: name members of one`),
+new StoreUnsafeError(`${both} belong to different clusters, which could both grant the same key; ` + 'list only endpoints of one cluster'),
         ),
       )
     } catch {
-      // Who cannot be asked grants nothing now.
+      // Skip an unreachable member: it cannot grant a lease at present.
     } finally {
       connection.end()
     }
   })
   return new Promise((resolve) => {
     const timer = clock.timer(STAGGER_MS, resolve)
-    void Promise.all(asked).then(() => {
+    void Promise.all(checks).then(() => {
       timer.cancel()
       resolve()
     })

@@ -1,19 +1,20 @@
-/** What stands in an entry of a lease, as JSON. */
+/** Encodes and decodes the JSON value of an entry. See docs/internals/formats/etcd.md. */
 import { StoreError } from '../../errors.js'
 import type { Entry } from './requests.js'
 
-/** `waiting`: in line. `kept`: taken without a holder. */
+/** `waiting` is a queue entry. `kept` is a tombstone, which blocks the key without a holder. */
 export type State = 'waiting' | 'held' | 'revoked' | 'kept'
 
+/** The property names are stored in etcd and must not change. */
 export interface Facts {
   readonly state: State
   readonly owner: string
   readonly label?: string | undefined
-  /** By the wall clock of whoever wrote it, in ms: for people. */
+  /** The writer's wall-clock time in milliseconds, for display only. */
   readonly since: number
-  /** How far the fence is ahead of the revision of the grant. */
+  /** The offset that is added to the grant's revision to obtain the fencing token. */
   readonly ahead: bigint
-  /** Where the entry was written again since the grant. */
+  /** The explicit fencing token. Set if the entry was rewritten after the grant, which changes its revision. */
   readonly fence?: bigint
 }
 
@@ -26,7 +27,11 @@ export const written = ({ ahead, fence, ...facts }: Facts): string =>
     ...(fence !== undefined && { fence: `${fence}` }),
   })
 
-/** @throws StoreError for what nobody of this version wrote: it may be somebody's, and stays as it is. We may have got a place behind it. */
+/**
+ * Parses an entry's value.
+ * @throws StoreError if the value is not recognized. It may be another program's, so it is never overwritten. The
+ * effect is `unknown` because the caller may already have queued behind it.
+ */
 export function factsIn({ key, value }: Entry): Facts {
   try {
     const { state, owner, label, since, ahead = '0', fence } = JSON.parse(value)
@@ -42,15 +47,15 @@ export function factsIn({ key, value }: Entry): Facts {
       }
     }
   } catch {
-    // Told below.
+    // Reported below.
   }
   throw new StoreError(
-    `at the key ${JSON.stringify(key)} stands something that is no lease (of this version); it was left as it is: see whose it is, and delete it there`,
+`etcd key ${JSON.stringify(key)} does not contain a lease record that this version can read; ` + 'it was left unchanged: find out what wrote it, then delete it with etcdctl del',
     'unknown',
   )
 }
 
-/** Whether it is one of ours, of this version. */
+/** Returns whether the entry holds a lease record that this version can read. */
 export function isLease(entry: Entry): boolean {
   try {
     return factsIn(entry) !== null
@@ -59,5 +64,5 @@ export function isLease(entry: Entry): boolean {
   }
 }
 
-/** Greater with each grant: the revision only grows, and so does what it is ahead by. */
+/** Returns an entry's fencing token. Tokens increase because revisions increase and the offset never decreases. */
 export const fenceOf = (entry: Entry, { fence, ahead }: Facts): bigint => fence ?? entry.modified + ahead

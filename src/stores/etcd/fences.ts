@@ -18,29 +18,29 @@ import {
 
 interface Ahead {
   readonly by: bigint
-  /** The revision at which it was written; 0 while nobody has asked for a floor. */
+  /** The revision at which the offset was written, or 0 if none is stored. */
   readonly modified: bigint
 }
 
 export interface Plan {
-  /** What the fence is ahead of the revision by. */
+  /** The amount to add to the grant's revision. */
   readonly by: bigint
   readonly when: readonly Condition[]
-  /** What has to be written with the grant. */
+  /** Writes that must be part of the granting transaction. */
   readonly steps: readonly Step[]
 }
 
 const NOT_AHEAD: Ahead = { by: 0n, modified: 0n }
 
 /**
- * A fence is the revision of the grant, which only grows. Where a floor was asked for that revisions have not reached, all later fences are ahead of
- * them by as much as it takes: a number that only grows too, beside the leases of each namespace.
+ * Tracks fencing token offsets. A token is the revision of the grant plus an offset stored per namespace. The offset is
+ * raised when a caller requests a floor above the current revision, and it never decreases.
  */
 export class Fences {
   readonly #client: Client
   readonly #clock: Clock
   readonly #known = new Map<string, Ahead>()
-  /** The newest that was seen. */
+  /** The highest revision seen so far. */
   #revision = 0n
 
   constructor(client: Client, clock: Clock) {
@@ -55,14 +55,14 @@ export class Fences {
   learn({ ahead }: LeaseKeys, [entry]: readonly Entry[]): void {
     if (entry && !/^\d+$/.test(entry.value))
       throw new StoreError(
-        `at the key ${JSON.stringify(ahead)}, where fences are kept ahead of revisions, stands no number; it was left as it is: see who wrote it, and delete it there`,
+`etcd key ${JSON.stringify(ahead)} should contain the fencing token offset, but is not a number; ` + 'it was left unchanged: find out what wrote it, then delete it with etcdctl del',
         'unknown',
       )
     if (entry) this.#known.set(ahead, { by: BigInt(entry.value), modified: entry.modified })
     else this.#known.delete(ahead)
   }
 
-  /** For a grant whose fence is `floor` at least. */
+  /** Returns the conditions and writes that give a grant a token of at least `floor`. */
   plan({ ahead }: LeaseKeys, floor: bigint): Plan {
     const { by, modified } = this.#known.get(ahead) ?? NOT_AHEAD
     const needed = floor - this.#revision - 1n
@@ -70,13 +70,13 @@ export class Fences {
     return needed > by ? { by: needed, when, steps: [put(ahead, `${needed}`, 0n)] } : { by, when, steps: [] }
   }
 
-  /** It was carried out at this revision. */
+  /** Records that a plan was committed at `revision`. */
   done({ ahead }: LeaseKeys, { by, steps }: Plan, revision: bigint): void {
     this.saw(revision)
     if (steps.length > 0) this.#known.set(ahead, { by, modified: revision })
   }
 
-  /** Every later grant is above `floor`. */
+  /** Ensures that every later grant in the namespace gets a token above `floor`. */
   async raise(keys: LeaseKeys, floor: bigint, signal: Cancellation): Promise<void> {
     for (let attempts = 1; ; attempts++) {
       const plan = this.plan(keys, floor + 1n)

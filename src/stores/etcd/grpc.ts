@@ -5,7 +5,7 @@ import { type ConnectionOptions, connect as tlsConnect } from 'node:tls'
 import { type Address, formatAddress } from '../../util/address.js'
 import { Received } from './protobuf.js'
 
-/** The server's own word for what went wrong. */
+/** A failure status returned by the server. */
 export class GrpcError extends Error {
   readonly status: number
   constructor(status: number, text: string) {
@@ -14,28 +14,30 @@ export class GrpcError extends Error {
   }
 }
 
-/** An answer in another language than gRPC. */
-export class NoGrpcError extends Error {}
+/** The response is missing or is not valid gRPC. */
+export class InvalidResponseError extends Error {}
 
 export type Headers = Readonly<Record<string, string>>
 
 export interface Stream {
   send(message: Buffer): void
-  /** No more is sent; what comes is still told. */
+  /** Closes the sending side. Responses are still delivered. */
   finish(): void
   cancel(): void
 }
 
-/** Longer than any that etcd sends: it limits its own to 1.5 MiB, and lists of keys are asked for in pages. */
-const LONGEST_BYTES = 64 * 2 ** 20
+/** Exceeds any real response: etcd limits values to 1.5 MiB, and listings are paginated. */
+const MAX_MESSAGE_BYTES = 64 * 2 ** 20
+/** Each message is preceded by a compression flag and a 32-bit length. */
+const PREFIX_BYTES = 5
 const { HTTP2_HEADER_PATH, HTTP2_HEADER_METHOD, HTTP2_HEADER_STATUS, NGHTTP2_CANCEL } = constants
 
 export class Channel {
   readonly #session: ClientHttp2Session
   readonly #socket: Socket
-  /** Made, and told so by the other end. */
+  /** Whether the server has completed the HTTP/2 handshake. */
   isConnected = false
-  /** Counts what has come: it tells a connection that is silent from an answer that is late. */
+  /** Counts received headers and messages, to distinguish a dead connection from one slow response. */
   heard = 0
 
   constructor(
@@ -56,9 +58,9 @@ export class Channel {
     let failure: Error | undefined
     socket.on('error', (error) => (failure ??= error))
     session.on('error', (error) => (failure ??= error))
-    session.on('goaway', (code) => (failure ??= new Error(`it ended the connection (code ${code})`)))
+    session.on('goaway', (code) => (failure ??= new Error(`the server closed the connection (GOAWAY ${code})`)))
     session.on('close', () => events.ended(failure ?? new Error('the connection was closed')))
-    // The settings are the first word of every server of this protocol.
+    // Every HTTP/2 server begins by sending its settings.
     session.on('remoteSettings', () => {
       if (this.isConnected) return
       this.isConnected = true
@@ -66,7 +68,7 @@ export class Channel {
     })
   }
 
-  /** `onEnd` is called once: with `null` after the last message, or with what went wrong. */
+  /** Opens a stream. `onEnd` is called once, with `null` after the last message or with an error. */
   stream(
     path: string,
     headers: Headers,
@@ -80,32 +82,32 @@ export class Channel {
       te: 'trailers',
       ...headers,
     })
-    let told: Headers = {}
+    let metadata: Headers = {}
     let failure: Error | null = null
-    const listen = (some: Record<string, unknown>) => {
+    const onHeaders = (fields: Record<string, unknown>) => {
       this.heard++
-      told = { ...told, ...(some as Headers) }
+      metadata = { ...metadata, ...(fields as Headers) }
     }
-    stream.on('response', listen)
-    stream.on('trailers', listen)
+    stream.on('response', onHeaders)
+    stream.on('trailers', onHeaders)
     stream.on('error', (error) => (failure ??= error))
-    const heard = (message: Received) => {
+const receive = (message: Received) => {
       this.heard++
       onMessage(message)
     }
     stream.on(
       'data',
-      reader(heard, (error) => stream.destroy(error)),
+createFrameReader(receive, (error) => stream.destroy(error)),
     )
-    stream.on('close', () => onEnd(failure ?? refusalIn(told)))
+    stream.on('close', () => onEnd(failure ?? statusError(metadata)))
     return {
-      send: (message) => void stream.write(framed(message)),
+      send: (message) => void stream.write(encodeFrame(message)),
       finish: () => void stream.end(),
       cancel: () => cancel(stream),
     }
   }
 
-  /** One question, one answer. `sent.cancel` gives it up. */
+  /** Makes a unary call. The returned stream can be used to cancel it. */
   ask(
     path: string,
     headers: Headers,
@@ -120,7 +122,7 @@ export class Channel {
         answer = received
       },
       (error) => {
-        done(answer, error ?? (answer ? null : new NoGrpcError('it answered nothing')))
+        done(answer, error ?? (answer ? null : new InvalidResponseError('the server sent an empty response')))
       },
     )
     stream.send(message)
@@ -146,45 +148,45 @@ function cancel(stream: ClientHttp2Stream): void {
   if (!stream.closed) stream.close(NGHTTP2_CANCEL)
 }
 
-function framed(message: Buffer): Buffer {
-  const frame = Buffer.allocUnsafe(5 + message.length)
+function encodeFrame(message: Buffer): Buffer {
+const frame = Buffer.allocUnsafe(PREFIX_BYTES + message.length)
   frame[0] = 0
   frame.writeUInt32BE(message.length, 1)
-  message.copy(frame, 5)
+message.copy(frame, PREFIX_BYTES)
   return frame
 }
 
-/** Puts messages together from however they come. */
-function reader(onMessage: (message: Received) => void, onNonsense: (error: Error) => void): (chunk: Buffer) => void {
+/** Returns a `data` listener that reassembles gRPC messages from arbitrary chunks. */
+function createFrameReader(onMessage: (message: Received) => void, onError: (error: Error) => void): (chunk: Buffer) => void {
   let rest: Buffer = Buffer.alloc(0)
   return (chunk) => {
     rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
     try {
-      while (rest.length >= 5) {
+while (rest.length >= PREFIX_BYTES) {
         const length = rest.readUInt32BE(1)
-        if (rest[0] !== 0 || length > LONGEST_BYTES) throw new NoGrpcError('what came is no gRPC')
-        if (rest.length < 5 + length) return
-        const message = new Received(rest.subarray(5, 5 + length))
-        rest = rest.subarray(5 + length)
+        if (rest[0] !== 0 || length > MAX_MESSAGE_BYTES) throw new InvalidResponseError('invalid response: not a gRPC message')
+if (rest.length < PREFIX_BYTES + length) return
+const message = new Received(rest.subarray(PREFIX_BYTES, PREFIX_BYTES + length))
+rest = rest.subarray(PREFIX_BYTES + length)
         onMessage(message)
       }
     } catch (error) {
-      onNonsense(error as Error)
+      onError(error as Error)
     }
   }
 }
 
-function refusalIn(told: Headers): Error | null {
-  const status = told['grpc-status']
+function statusError(metadata: Headers): Error | null {
+  const status = metadata['grpc-status']
   if (status === '0') return null
-  if (status !== undefined) return new GrpcError(Number(status), readable(told['grpc-message'] ?? ''))
-  const http = told[HTTP2_HEADER_STATUS]
-  return new NoGrpcError(
-    http === undefined ? 'the connection ended before the answer' : `it answered ${http}, and not in gRPC`,
+  if (status !== undefined) return new GrpcError(Number(status), percentDecode(metadata['grpc-message'] ?? ''))
+  const http = metadata[HTTP2_HEADER_STATUS]
+  return new InvalidResponseError(
+http === undefined ? 'the stream closed without a response' : `expected a gRPC response, but got HTTP status ${http}`,
   )
 }
 
-function readable(text: string): string {
+function percentDecode(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

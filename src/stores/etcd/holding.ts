@@ -1,4 +1,3 @@
-/** What becomes of a lease that was granted. */
 import type { Cancellation, ClaimRef, HeldRef, ReleaseOutcome, RenewOutcome } from '../../store.js'
 import type { Claims } from './claims.js'
 import type { Client } from './client.js'
@@ -17,28 +16,28 @@ import {
   transaction,
 } from './requests.js'
 
-/** Reads the entry, since an operator may have changed or removed it, and keeps its carrier alive, in one round trip. */
+/** Refreshes the etcd lease and, in parallel, reads the entry, which an administrator may have revoked or deleted. */
 export async function renew(claims: Claims, held: HeldRef, signal: Cancellation): Promise<RenewOutcome> {
   const { client, carriers, fences, space } = claims
   const keys = space.lease(held.key)
   const claimed = claims.of(held)
-  const carried = claimed?.carrier?.id
-  const beat = carried === undefined ? null : carriers.keepAlive(carried, signal)
-  beat?.catch(() => {})
+  const etcdLeaseId = claimed?.carrier?.id
+  const keepAlive = etcdLeaseId === undefined ? null : carriers.keepAlive(etcdLeaseId, signal)
+  keepAlive?.catch(() => {})
   const found = await client.ask('KV/Range', look(claimed?.entry ? { key: claimed.entry.key } : keys.all), signal)
-  // Garbage in its own place is no loss, and no renewal either.
-  const [entry] = foundIn(found).filter((each) => (claimed?.entry || isLease(each)) && isOf(each, held))
-  const gone = async (): Promise<RenewOutcome> => {
+  // An unreadable value at the claim's own key throws: it proves neither loss nor renewal.
+  const [entry] = foundIn(found).filter((each) => (claimed?.entry || isLease(each)) && belongsTo(each, held))
+  const reportLoss = async (): Promise<RenewOutcome> => {
     claims.lose(held)
     const others = await client.ask('KV/Range', look({ ...keys.all, limit: 1 }), signal)
     return { kind: 'lost', reason: foundIn(others).length > 0 ? 'taken' : 'missing' }
   }
-  if (!entry) return gone()
+  if (!entry) return reportLoss()
   const facts = factsIn(entry)
   if (facts.state === 'revoked') return { kind: 'lost', reason: 'revoked' }
   if (facts.state !== 'held' || fenceOf(entry, facts) !== held.fence) return { kind: 'lost', reason: 'taken' }
-  const seconds = await (beat && entry.lease === carried ? beat : carriers.keepAlive(entry.lease, signal))
-  if (seconds <= 0) return gone()
+  const seconds = await (keepAlive && entry.lease === etcdLeaseId ? keepAlive : carriers.keepAlive(entry.lease, signal))
+  if (seconds <= 0) return reportLoss()
   const revision = revisionIn(found)
   fences.saw(revision)
   if (held.fenceFloor > 0n) await fences.raise(keys, held.fenceFloor, signal)
@@ -46,13 +45,13 @@ export async function renew(claims: Claims, held: HeldRef, signal: Cancellation)
   return { kind: 'renewed', fence: held.fence, ttlMs: seconds * 1000 - held.lockDelayMs }
 }
 
-/** Written for this owner, but for what keeps the lease taken without it. */
-function isOf(entry: Entry, { owner }: ClaimRef): boolean {
+/** Returns whether the entry is this owner's claim. Tombstones do not count. */
+function belongsTo(entry: Entry, { owner }: ClaimRef): boolean {
   const facts = factsIn(entry)
   return facts.owner === owner && facts.state !== 'kept'
 }
 
-/** Gives up a place in line too. */
+/** Releases a lease or removes a queue entry. If `keepMs` is positive, leaves a tombstone for that long. */
 export async function release(
   claims: Claims,
   ref: ClaimRef,
@@ -64,7 +63,7 @@ export async function release(
   const claimed = claims.of(ref)
   claimed?.hush()
   const isSuspect = claimed?.isSuspect ?? true
-  const entries = claimed?.entry && !isSuspect ? [claimed.entry] : await entriesOf(client, ref, all, signal)
+  const entries = claimed?.entry && !isSuspect ? [claimed.entry] : await findOwnEntries(client, ref, all, signal)
   let isReleased = false
   if (entries.length > 0) {
     const keeper = keepMs > 0 ? await carriers.fresh(secondsFor(keepMs), signal) : null
@@ -77,13 +76,13 @@ export async function release(
     fences.saw(revision)
     isReleased = succeeded
   }
-  // What is on its way, or has come since.
+  // Block writes that are still in flight, and undo any that were applied after the read above.
   if (claimed && isSuspect) await claims.bar(claimed, signal)
   if (claimed) claims.forget(ref, claimed)
   return { kind: isReleased ? 'released' : 'absent' }
 }
 
-async function entriesOf(client: Client, ref: ClaimRef, all: Range, signal: Cancellation): Promise<Entry[]> {
+async function findOwnEntries(client: Client, ref: ClaimRef, all: Range, signal: Cancellation): Promise<Entry[]> {
   const entries = foundIn(await client.ask('KV/Range', look(all), signal))
-  return entries.filter((entry) => isLease(entry) && isOf(entry, ref))
+  return entries.filter((entry) => isLease(entry) && belongsTo(entry, ref))
 }

@@ -1,17 +1,17 @@
-/** Where things are. Names are written as they are, but for the few characters that have a meaning here. */
+/** Maps lease keys to etcd keys. Only `%`, `/`, `@` and control characters are escaped. */
 import type { Key } from '../../store.js'
 import type { Range } from './requests.js'
 
-/** All that belongs to one lease: whoever holds it or is in line, each with an entry of its own. */
+/** The etcd keys of one lease. The holder and each waiter have one entry each. */
 export interface LeaseKeys {
   readonly all: Range
-  /** What keeps the lease taken without a holder. */
+  /** The range that contains the tombstone. */
   readonly kept: Range
-  /** By how much fences are ahead of revisions; one for the namespace, so that a key that is gone leaves nothing behind. */
+  /** The key of the fencing token offset. There is one per namespace, so that released keys leave nothing behind. */
   readonly ahead: string
-  /** What keeps it taken is there at most once: whoever writes it holds the lease. */
+  /** The key of the tombstone. One is enough, because only the holder writes it. */
   readonly keptAt: string
-  /** Of an entry of this name. */
+  /** Returns the key of the entry with this name. */
   at(name: string): string
 }
 
@@ -23,36 +23,36 @@ export class KeySpace {
   }
 
   lease({ namespace, name }: Key): LeaseKeys {
-    const root = `${this.#prefix}/${escaped(namespace)}`
-    const base = `${root}/${escaped(name)}/`
+    const root = `${this.#prefix}/${escapeName(namespace)}`
+    const base = `${root}/${escapeName(name)}/`
     const kept = `${base}@kept/`
     return {
-      all: under(base),
-      kept: under(kept),
+      all: prefixRange(base),
+      kept: prefixRange(kept),
       ahead: `${root}/@ahead`,
       keptAt: `${kept}0`,
       at: (name) => base + name,
     }
   }
 
-  /** All leases of a namespace whose names begin so. */
+  /** Returns the range of all leases in a namespace whose names start with `prefix`. */
   leases(namespace: string, prefix: string): Range {
-    return under(`${this.#prefix}/${escaped(namespace)}/${escaped(prefix)}`)
+    return prefixRange(`${this.#prefix}/${escapeName(namespace)}/${escapeName(prefix)}`)
   }
 
-  /** The name of the lease that an entry of this namespace belongs to; `null` for what is no lease. */
+  /** Extracts the lease name from an etcd key. Returns `null` if the key is not a lease entry. */
   nameIn(namespace: string, key: string): string | null {
-    const start = `${this.#prefix}/${escaped(namespace)}/`
+    const start = `${this.#prefix}/${escapeName(namespace)}/`
     const [name = '', owner] = key.slice(start.length).split('/')
     return owner === undefined ? null : decodeURIComponent(name)
   }
 }
 
-/** Everything that begins with this text: up to the same with its last byte one higher, which no text has at its highest. */
-function under(start: string): Range {
+/** Returns the range of keys with this prefix. The increment cannot overflow, because UTF-8 never contains 0xff. */
+function prefixRange(start: string): Range {
   const end = Buffer.from(start)
   end[end.length - 1] = (end.at(-1) as number) + 1
   return { key: start, end }
 }
 
-const escaped = (text: string) => text.replace(/[%/@\p{Cc}]/gu, encodeURIComponent)
+const escapeName = (text: string) => text.replace(/[%/@\p{Cc}]/gu, encodeURIComponent)

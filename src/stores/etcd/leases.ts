@@ -1,31 +1,32 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
 import type { Client } from './client.js'
-import { int, type Received } from './protobuf.js'
+import type { Received } from './protobuf.js'
+import { decodeLease, leaseGrantRequest, leaseRequest } from './requests.js'
 
-/** What etcd calls a lease: what is attached to it is gone when nobody has kept it alive for so long. */
+/** A lease in etcd's sense: a TTL that deletes the attached keys unless it is refreshed. */
 export interface Carrier {
   readonly id: bigint
-  /** As was asked for; the server may have granted more. */
+  /** The requested TTL. The server may have granted more. */
   readonly askedSeconds: number
   readonly seconds: number
-  /** Our clock before it was last granted or kept alive: its time counts from there at the earliest. */
+  /** Local time just before the last grant or refresh was sent. The TTL cannot have started earlier. */
   readonly aliveAt: number
 }
 
 export const secondsFor = (ms: number) => Math.ceil(ms / 1000)
 
-/** Kept alive within so great a part of its time: nearly all of it is left. */
+/** A refresh is skipped until the TTL divided by this number has elapsed. */
 const FRESH = 10
-/** What has passed by our clock may be more by the server's. */
+/** Allows for the server's clock running faster than the local one. */
 const CLOCK_RATE = 1.02
-/** Longer ones would stay at the server for too long after the process has gone. */
+/** Longer leases are not pooled, because they would linger on the server after the process exits. */
 const LONGEST_IDLE_SECONDS = 60
 const MOST_IDLE = 1_000
 
 /**
- * Each claim has an etcd lease of its own. One that carried a claim whose every question was answered is used again: this saves a
- * write for each acquisition.
+ * Provides one etcd lease per claim. A lease is reused if every write of its previous claim was confirmed, which saves
+ * a write per acquisition.
  */
 export class Carriers {
   readonly #client: Client
@@ -44,15 +45,15 @@ export class Carriers {
 
   async fresh(askedSeconds: number, signal: Cancellation): Promise<Carrier> {
     const aliveAt = this.#clock.now()
-    const granted = (answer: Received): Carrier => {
-      return { id: answer.int(2), askedSeconds, seconds: Number(answer.int(3)), aliveAt }
+    const toEtcdLease = (answer: Received): Carrier => {
+return { ...decodeLease(answer), askedSeconds, aliveAt }
     }
-    // One that nobody waits for any more would stay to its end.
-    const late = (answer: Received) => this.giveBack(granted(answer))
-    return granted(await this.#client.ask('Lease/LeaseGrant', int(1, askedSeconds), signal, late))
+    // Recycle a lease that is granted after the caller cancels. It would otherwise sit unused until it expires.
+    const late = (answer: Received) => this.giveBack(toEtcdLease(answer))
+return toEtcdLease(await this.#client.ask('Lease/LeaseGrant', leaseGrantRequest(askedSeconds), signal, late))
   }
 
-  /** Nothing is attached to it, and nothing that is still on its way can be. */
+  /** Returns a lease to the pool. No key may be attached to it, and no request in flight may refer to it. */
   giveBack(carrier: Carrier): void {
     const { askedSeconds } = carrier
     if (askedSeconds > LONGEST_IDLE_SECONDS || this.#idleCount >= MOST_IDLE) return this.end(carrier.id)
@@ -62,7 +63,7 @@ export class Carriers {
     this.#idleCount++
   }
 
-  /** How long it is sure to last from now on, in ms; 0 when it has ended. It is kept alive unless that was done a moment ago. */
+  /** Refreshes a lease unless that was done recently. `ms` is its guaranteed remaining time, or 0 if it has expired. */
   async refresh(carrier: Carrier, signal: Cancellation): Promise<{ readonly carrier: Carrier; readonly ms: number }> {
     const aliveAt = this.#clock.now()
     const age = aliveAt - carrier.aliveAt
@@ -71,29 +72,32 @@ export class Carriers {
     return { carrier: { ...carrier, aliveAt }, ms: 1000 * (await this.keepAlive(carrier.id, signal)) }
   }
 
-  /** The full time again, in seconds; 0 when it has ended. */
+  /**
+   * Restarts the TTL and returns it in seconds, or 0 if the lease has expired. Each call uses its own stream, because
+   * etcd delays the response for an expired lease until its keys are deleted.
+   */
   async keepAlive(id: bigint, signal: Cancellation): Promise<number> {
-    return Number((await this.#client.ask('Lease/LeaseKeepAlive', int(1, id), signal)).int(3))
+return decodeLease(await this.#client.ask('Lease/LeaseKeepAlive', leaseRequest(id), signal)).seconds
   }
 
-  /** With all that is attached, and whatever still comes for it is refused. */
+  /** Deletes a lease and its keys. The server rejects later writes that refer to it. */
   async revoke(id: bigint, signal: Cancellation): Promise<void> {
-    await this.#client.ask('Lease/LeaseRevoke', int(1, id), signal)
+await this.#client.ask('Lease/LeaseRevoke', leaseRequest(id), signal)
   }
 
-  /** The same for what ends by itself if nobody hears this. */
+  /** Revokes a lease without waiting. If the request is lost, the lease simply expires. */
   end(id: bigint): void {
-    this.#client.sendInBackground('Lease/LeaseRevoke', int(1, id))
+this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id))
   }
 
-  /** The latest, of which it is the likeliest that it has not ended. */
+  /** Takes the most recently pooled lease, which is the least likely to have expired. */
   #idleOne(askedSeconds: number): Carrier | null {
     const idle = this.#idle.get(askedSeconds) ?? []
     const latest = idle.pop()
     if (!latest) return null
     this.#idleCount--
     if (this.#clock.now() - latest.aliveAt < (latest.seconds * 1000) / 2) return latest
-    // The others are older still.
+    // The remaining leases are even older, so discard them too.
     this.#idleCount -= idle.length
     this.#idle.delete(askedSeconds)
     return null

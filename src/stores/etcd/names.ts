@@ -1,12 +1,12 @@
 import type { Random } from '../../runtime/environment.js'
 
-/** So many clients find names of their own at the first try, more or less. */
+/** The number of name prefixes. Each client picks one at random, so collisions are uncommon. */
 const ORIGINS = 256
 
 /**
- * What the entries of this client's claims are called, below the lease that they are for. etcd keeps an index of all names that ever were until its history is
- * compacted, and passes them whenever it looks through a lease's entries: so names are used again, by this client and by later ones. Nothing rests on
- * them. An entry is known by the revision at which it was created, and is only written where none is.
+ * Allocates entry names, the last segment of an entry's key. Names are reused, also across clients, because etcd
+ * indexes every deleted key until compaction and scans them all on each range read. Safety does not depend on unique
+ * names: an entry is identified by its creation revision, and is only created if its key is absent.
  */
 export class Names {
   readonly #random: Random
@@ -27,7 +27,7 @@ export class Names {
     this.#free.push(number)
   }
 
-  /** Another client uses this one. */
+  /** Returns a replacement for a name that another client is using. */
   instead({ number, text }: Name): Name {
     if (this.#named(number).text === text) this.#origin = this.#choose()
     return this.#named(number)
@@ -43,7 +43,7 @@ export class Names {
 }
 
 export interface Name {
-  /** None of this client's claims has the same. */
+  /** Unique among this client's active claims. */
   readonly number: number
   readonly text: string
 }

@@ -1,25 +1,22 @@
-/** What people ask: who holds what, who waits, and to have it back. */
-
 import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation, Holding, Key, RevokeOutcome } from '../../store.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { Client } from './client.js'
 import { type Facts, factsIn, fenceOf, isLease, written } from './entries.js'
 import type { KeySpace } from './keys.js'
-import { int } from './protobuf.js'
-// biome-ignore format: a list
 import {
-  type Entry, foundIn, look, modifiedAt, outcomeIn, put, type Range, remove, transaction,
+decodeLease, leaseRequest, type Entry, foundIn, look, modifiedAt, outcomeIn, put, type Range, remove, transaction,
 } from './requests.js'
 
-const PAGE = 1_000
-const AT_ONCE = 100
+const PAGE_SIZE = 1_000
+const LIST_CONCURRENCY = 100
 
-interface Seen {
+interface DecodedEntry {
   readonly entry: Entry
   readonly facts: Facts
 }
 
+/** Implements `inspect`, `list` and `revoke`. */
 export class Operator {
   readonly #client: Client
   readonly #clock: Clock
@@ -32,25 +29,25 @@ export class Operator {
   }
 
   async inspect(key: Key, signal: Cancellation): Promise<Holding | null> {
-    return this.#holding(key, await this.#all(this.#space.lease(key).all, signal), signal)
+    return this.#describe(key, await this.#readAll(this.#space.lease(key).all, signal), signal)
   }
 
   async *list(namespace: string, prefix: string, signal: Cancellation): AsyncIterable<Holding> {
     const byName = new Map<string, Entry[]>()
-    for (const entry of await this.#all(this.#space.leases(namespace, prefix), signal)) {
+    for (const entry withState await this.#readAll(this.#space.leases(namespace, prefix), signal)) {
       const name = this.#space.nameIn(namespace, entry.key)
-      // Garbage at one key must not hide the others.
+      // Skip unreadable entries so that they do not break the whole listing.
       if (name === null || !isLease(entry)) continue
       const entries = byName.get(name)
       if (entries) entries.push(entry)
       else byName.set(name, [entry])
     }
     const names = [...byName].sort(([a], [b]) => (a < b ? -1 : 1))
-    // The time that each has left is asked for one by one.
-    for (let at = 0; at < names.length; at += AT_ONCE) {
-      const some = names.slice(at, at + AT_ONCE)
+    // Each lease needs its own request for the remaining TTL, so limit the concurrency.
+    for (let at = 0; at < names.length; at += LIST_CONCURRENCY) {
+      const batch = names.slice(at, at + LIST_CONCURRENCY)
       const holdings = await Promise.all(
-        some.map(([name, entries]) => this.#holding({ namespace, name }, entries, signal)),
+        batch.map(([name, entries]) => this.#describe({ namespace, name }, entries, signal)),
       )
       yield* holdings.filter((holding) => holding !== null)
     }
@@ -59,11 +56,11 @@ export class Operator {
   async revoke(key: Key, force: boolean, signal: Cancellation): Promise<RevokeOutcome> {
     const { all, kept } = this.#space.lease(key)
     for (let attempts = 1; ; attempts++) {
-      const first = firstOf(await this.#all(all, signal))
+      const first = findOccupant(await this.#readAll(all, signal))
       if (!first) return { kind: 'absent' }
       const { entry, facts } = first
       if (!force && (facts.state === 'revoked' || facts.state === 'kept')) return { kind: 'refusing' }
-      // Who is next does not hold it yet, and would leave what is marked behind.
+      // The first waiter does not hold the lease yet. If its entry were marked revoked, it would leave it behind.
       if (!force && facts.state === 'waiting') return { kind: 'absent' }
       const fence = fenceOf(entry, facts)
       const step = force
@@ -76,43 +73,42 @@ export class Operator {
     }
   }
 
-  async #all(range: Range, signal: Cancellation): Promise<Entry[]> {
+  async #readAll(range: Range, signal: Cancellation): Promise<Entry[]> {
     const entries: Entry[] = []
     for (let key = range.key; ; ) {
-      const page = foundIn(await this.#client.ask('KV/Range', look({ ...range, key, limit: PAGE }), signal))
+      const page = foundIn(await this.#client.ask('KV/Range', look({ ...range, key, limit: PAGE_SIZE }), signal))
       entries.push(...page)
-      if (page.length < PAGE) return entries
+      if (page.length < PAGE_SIZE) return entries
       key = `${page.at(-1)?.key}\u0000`
     }
   }
 
-  async #holding({ namespace, name }: Key, entries: readonly Entry[], signal: Cancellation): Promise<Holding | null> {
-    const first = firstOf(entries)
+  async #describe({ namespace, name }: Key, entries: readonly Entry[], signal: Cancellation): Promise<Holding | null> {
+    const first = findOccupant(entries)
     if (!first) return null
     const { entry, facts } = first
-    const answer = await this.#client.ask('Lease/LeaseTimeToLive', int(1, entry.lease), signal)
-    const seconds = Number(answer.int(3))
-    const waiting = seenIn(entries).filter((seen) => seen.facts.state === 'waiting' && seen.entry !== entry)
+const { seconds } = decodeLease(await this.#client.ask('Lease/LeaseTimeToLive', leaseRequest(entry.lease), signal))
+    const waiting = decodeInOrder(entries).filter((decoded) => decoded.facts.state === 'waiting' && decoded.entry !== entry)
     return {
       namespace,
       key: name,
       fence: fenceOf(entry, facts),
-      // Who is first in line is about to have it.
+      // Report the first waiter as the holder, since it is about to acquire the lease.
       state: facts.state === 'waiting' ? 'held' : facts.state,
       ...(facts.label !== undefined && { label: facts.label }),
       heldForMs: Math.max(0, this.#clock.wall() - facts.since),
       ...(seconds > 0 && { remainingMs: seconds * 1000 }),
-      waiters: waiting.map((seen) => seen.facts.label ?? '?'),
+      waiters: waiting.map((decoded) => decoded.facts.label ?? '?'),
     }
   }
 }
 
-const seenIn = (entries: readonly Entry[]): Seen[] =>
+const decodeInOrder = (entries: readonly Entry[]): DecodedEntry[] =>
   [...entries].sort((a, b) => Number(a.created - b.created)).map((entry) => ({ entry, facts: factsIn(entry) }))
 
-/** Who has the lease: its holder, whoever kept it taken, or who is next. */
-function firstOf(entries: readonly Entry[]): Seen | undefined {
-  const seen = seenIn(entries)
-  const of = (...states: readonly string[]) => seen.find(({ facts }) => states.includes(facts.state))
-  return of('held', 'revoked') ?? of('kept') ?? seen[0]
+/** Returns the entry that occupies the key: the holder, else the tombstone, else the first waiter. */
+function findOccupant(entries: readonly Entry[]): DecodedEntry | undefined {
+  const decoded = decodeInOrder(entries)
+  const withState = (...states: readonly string[]) => decoded.find(({ facts }) => states.includes(facts.state))
+  return withState('held', 'revoked') ?? withState('kept') ?? decoded[0]
 }

@@ -1,21 +1,22 @@
-/** What `etcdStore` is given, checked on entry, and what it promises. */
+/** Options and traits of the etcd store. */
 import type { ConnectionOptions } from 'node:tls'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import type { Address } from '../../util/address.js'
 import * as check from '../../util/validate.js'
 
+/** Options for `etcdStore`. */
 export interface EtcdOptions {
   /**
-   * The members of the cluster, or some of them: `'http://host:2379'`, or `'https://…'` for TLS. One that does not answer
-   * is passed over for the next.
+   * One or more members of the cluster, as `'http://host:2379'`, or `'https://host:2379'` for TLS. If a member does not
+   * respond, the store tries the next.
    */
   readonly endpoints: string | readonly string[]
-  /** For `https://`: `ca`, `cert`, `key`, `servername` and whatever else `tls.connect` of Node takes. */
+  /** Options for `tls.connect`, such as `ca`, `cert`, `key` and `servername`. Requires `https://` endpoints. */
   readonly tls?: ConnectionOptions
-  /** Where the cluster has users. The user needs the rights to read and to write all keys that begin with the prefix. */
+  /** Credentials, if authentication is enabled. The user needs read and write permission on the key prefix. */
   readonly auth?: { readonly username: string; readonly password: string }
-  /** What all keys of this store begin with, up to 64 bytes. Stores with different prefixes do not see each other. Default `'holdfast'`. */
+  /** Prefix of all keys, up to 64 bytes. Stores with different prefixes are independent. Default: `'holdfast'`. */
   readonly prefix?: string
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment
@@ -33,50 +34,50 @@ export interface Settings {
   readonly environment: Environment
 }
 
-const NAMES = ['endpoints', 'tls', 'auth', 'prefix', 'environment']
-const PORT = 2_379
+const OPTION_NAMES = ['endpoints', 'tls', 'auth', 'prefix', 'environment']
+const DEFAULT_PORT = 2_379
 
-/** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
+/** Validates the options and applies defaults. */
 export function checked(options: EtcdOptions): Settings {
-  check.knownOptions('etcdStore', options, NAMES)
+  check.knownOptions('etcdStore', options, OPTION_NAMES)
   const { endpoints, tls, auth, prefix = 'holdfast', environment = systemEnvironment() } = options
   if (options.environment !== undefined) check.environment('environment', environment)
   const urls = (typeof endpoints === 'string' ? [endpoints] : endpoints) as unknown
-  if (!Array.isArray(urls) || urls.length === 0)
-    throw new TypeError(
-      `endpoints must name a member, such as 'http://localhost:2379', but got ${Array.isArray(endpoints) ? 'none' : check.describeValue(endpoints)}`,
-    )
-  const read = urls.map(endpointIn)
-  const isSecure = read.some((each) => each.isSecure)
-  if (read.some((each) => each.isSecure !== isSecure))
+if (!Array.isArray(urls) || urls.length === 0) {
+const got = Array.isArray(endpoints) ? 'an empty array' : check.describeValue(endpoints)
+throw new TypeError(`endpoints must be one or more URLs such as 'http://localhost:2379', but got ${got}`)
+}
+  const parsed = urls.map(parseEndpoint)
+  const isSecure = parsed.some((each) => each.isSecure)
+  if (parsed.some((each) => each.isSecure !== isSecure))
     throw new TypeError('endpoints must all begin with https://, or all with http://')
   if (tls !== undefined && (typeof tls !== 'object' || tls === null))
     throw new TypeError(`tls must be an object with options of tls.connect, but got ${check.describeValue(tls)}`)
-  if (tls !== undefined && !isSecure) throw new TypeError('tls is for endpoints that begin with https://')
+  if (tls !== undefined && !isSecure) throw new TypeError('the tls option requires endpoints that begin with https://')
   if (auth !== undefined && !(typeof auth?.username === 'string' && typeof auth.password === 'string'))
     throw new TypeError('auth must be an object with username and password')
   check.text('prefix', prefix, 64)
   return {
-    servers: { addresses: read.map(({ address }) => address), tls: isSecure ? (tls ?? {}) : null, auth: auth ?? null },
+    servers: { addresses: parsed.map(({ address }) => address), tls: isSecure ? (tls ?? {}) : null, auth: auth ?? null },
     prefix,
     environment,
   }
 }
 
-function endpointIn(text: unknown): { address: Address; isSecure: boolean } {
+function parseEndpoint(text: unknown): { address: Address; isSecure: boolean } {
   const url = typeof text === 'string' && URL.canParse(text) ? new URL(text) : null
-  const isPlain = url && /^https?:$/.test(url.protocol) && url.hostname !== ''
-  if (isPlain && `${url.username}${url.password}` !== '')
-    throw new TypeError('an endpoint has no user and no password: give them as auth: { username, password }')
-  if (!isPlain || url.pathname !== '/' || url.search !== '')
-    throw new TypeError(
-      `an endpoint is a URL such as 'http://localhost:2379', with nothing after the port, but got ${check.describeValue(url ? `${url.protocol}//${url.host}…` : text)}`,
-    )
+  const isHttp = url && /^https?:$/.test(url.protocol) && url.hostname !== ''
+  if (isHttp && `${url.username}${url.password}` !== '')
+    throw new TypeError('an endpoint must not contain credentials; pass them as auth: { username, password }')
+if (!isHttp || url.pathname !== '/' || url.search !== '') {
+const got = check.describeValue(url ? `${url.protocol}//${url.host}…` : text)
+throw new TypeError(`an endpoint must be a URL such as 'http://localhost:2379', with no path or query, but got ${got}`)
+}
   const host = url.hostname.replace(/^\[|\]$/g, '')
-  // A URL leaves out the port that its scheme has by default.
+  // `URL` drops an explicit port 80 or 443, so check the original text for one.
   const port = /:\d+$/.test(String(text).replace(/\/$/, ''))
     ? Number(url.port || (url.protocol === 'https:' ? 443 : 80))
-    : PORT
+    : DEFAULT_PORT
   return { address: { host, port }, isSecure: url.protocol === 'https:' }
 }
 
@@ -91,9 +92,9 @@ export const traits: StoreTraits = {
   lockDelay: true,
   detachable: true,
   listsNames: true,
-  // Where less than 2 s is asked for, 2 s are granted, by default.
+  // With default settings, etcd raises shorter TTLs to 2 s.
   ttlMinMs: 1_000,
   ttlMaxMs: 86_400_000,
-  // Asked for in whole seconds. What is left of an etcd lease that is used again may be any number.
+  // etcd grants whole seconds, but a reused etcd lease can have any time remaining.
   ttlGranularityMs: 1,
 }

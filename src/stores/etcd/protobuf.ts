@@ -5,13 +5,13 @@ const FIXED_64 = 1
 const BYTES = 2
 const FIXED_32 = 5
 
-/** A field that holds a number. 0 is what an absent field means, and is left out. */
+/** Encodes an integer field. Zero is the default value and is omitted. */
 export function int(field: number, value: bigint | number): Buffer {
   if (value === 0 || value === 0n) return NOTHING
   return Buffer.from([...varint(field << 3), ...varint(value)])
 }
 
-/** A field that holds text, bytes, or a message. */
+/** Encodes a string, bytes or embedded message field. */
 export function bytes(field: number, value: string | Uint8Array): Buffer {
   const content = typeof value === 'string' ? Buffer.from(value) : value
   return Buffer.concat([Buffer.from([...varint((field << 3) | BYTES), ...varint(content.length)]), content])
@@ -35,15 +35,15 @@ function varint(value: bigint | number): number[] {
   return octets
 }
 
-/** A message that was received. A field that is not there has the value that its kind has by default. */
+/** A decoded message. Absent fields read as their type's default value. */
 export class Received {
   readonly #ints = new Map<number, bigint>()
   readonly #contents = new Map<number, Buffer[]>()
 
-  /** @throws when it is no message. */
+  /** @throws Error if the buffer is not a valid protobuf message. */
   constructor(from: Buffer) {
     let at = 0
-    const number = (): bigint => {
+    const readVarint = (): bigint => {
       let value = 0n
       for (let shift = 0n; shift < 70n; shift += 7n) {
         const octet = from[at++]
@@ -51,28 +51,28 @@ export class Received {
         value |= BigInt(octet & 0x7f) << shift
         if (octet < 0x80) return value
       }
-      throw new Error('the answer is no message of etcd')
+      throw new Error('invalid response: malformed protobuf integer')
     }
     const take = (length: number): Buffer => {
-      if (at + length > from.length) throw new Error('the answer is cut short')
+      if (at + length > from.length) throw new Error('invalid response: truncated protobuf message')
       at += length
       return from.subarray(at - length, at)
     }
     while (at < from.length) {
-      const tag = Number(number())
+      const tag = Number(readVarint())
       const [field, kind] = [tag >>> 3, tag & 7]
-      if (kind === VARINT) this.#ints.set(field, number())
+      if (kind === VARINT) this.#ints.set(field, readVarint())
       else if (kind === BYTES) {
-        const content = take(Number(number()))
+        const content = take(Number(readVarint()))
         const before = this.#contents.get(field)
         if (before) before.push(content)
         else this.#contents.set(field, [content])
       } else if (kind === FIXED_64 || kind === FIXED_32) take(kind === FIXED_64 ? 8 : 4)
-      else throw new Error('the answer is no message of etcd')
+      else throw new Error(`invalid response: unknown protobuf wire type ${kind}`)
     }
   }
 
-  /** A signed number of 64 bits. */
+  /** Reads a signed 64-bit integer. */
   int(field: number): bigint {
     return BigInt.asIntN(64, this.#ints.get(field) ?? 0n)
   }

@@ -1,79 +1,106 @@
-/** What is asked of etcd: its API, https://etcd.io/docs/v3.4/dev-guide/api_reference_v3/, as far as leases need it. */
+/**
+ * Encodes and decodes the etcd messages that the store uses. All protobuf field numbers are in this file.
+ * See https://etcd.io/docs/v3.4/dev-guide/api_reference_v3/
+ */
 import { bytes, int, message, type Received } from './protobuf.js'
 
-/** A key, or all keys from `key` up to and without `end`. */
+const RESPONSE = { header: 1 }
+const HEADER = { clusterId: 1, revision: 3 }
+const KEY_RANGE = { key: 1, rangeEnd: 2 }
+const KEY_VALUE = { key: 1, createRevision: 2, modRevision: 3, value: 5, lease: 6 }
+const RANGE = { limit: 3, revision: 4, sortOrder: 5, sortTarget: 6, maxCreateRevision: 13 }
+const RANGE_RESPONSE = { kvs: 2 }
+const PUT = { key: 1, value: 2, lease: 3, ignoreLease: 6 }
+const DELETE = { prevKv: 3 }
+const OP = { range: 1, put: 2, delete: 3, txn: 4 }
+const COMPARE = { result: 1, target: 2, key: 3, createRevision: 5, modRevision: 6, rangeEnd: 64 }
+const TXN = { compare: 1, success: 2, failure: 3 }
+const TXN_RESPONSE = { succeeded: 2, responses: 3 }
+const LEASE_GRANT = { ttl: 1 }
+const LEASE = { id: 1 }
+const LEASE_RESPONSE = { id: 2, ttl: 3 }
+const AUTH = { name: 1, password: 2 }
+const AUTH_RESPONSE = { token: 2 }
+const STATUS_RESPONSE = { version: 2, errors: 8 }
+const WATCH = { create: 1, cancel: 2 }
+const WATCH_CREATE = { startRevision: 3, filters: 5 }
+const WATCH_CANCEL = { id: 1 }
+const WATCH_RESPONSE = { id: 2, created: 3, canceled: 4, events: 11 }
+
+/** A single key, or all keys from `key` (inclusive) to `end` (exclusive). */
 export interface Range {
   readonly key: string
   readonly end?: string | Uint8Array
 }
 
-/** One entry of the store. */
+/** A key-value pair with its creation and modification revisions. */
 export interface Entry {
   readonly key: string
   readonly value: string
   readonly created: bigint
   readonly modified: bigint
-  /** Of the etcd lease that it ends with; 0 without one. */
+  /** The ID of the etcd lease that the key is attached to, or 0. */
   readonly lease: bigint
 }
 
-export const entryIn = (kv: Received): Entry => {
-  return { key: kv.text(1), value: kv.text(5), created: kv.int(2), modified: kv.int(3), lease: kv.int(6) }
-}
+const entryIn = (kv: Received): Entry => ({ key: kv.text(KEY_VALUE.key), value: kv.text(KEY_VALUE.value), created: kv.int(KEY_VALUE.createRevision), modified: kv.int(KEY_VALUE.modRevision), lease: kv.int(KEY_VALUE.lease) })
 
-const rangeFields = ({ key, end }: Range, endField: number, keyField = 1): Buffer[] => [
-  bytes(keyField, key),
-  ...(end === undefined ? [] : [bytes(endField, end)]),
-]
+const rangeFields = ({ key, end }: Range, fields = KEY_RANGE): Buffer[] => [
+bytes(fields.key, key), ...(end === undefined ? [] : [bytes(fields.rangeEnd, end)])]
 
 export interface Look extends Range {
-  /** By the revision at which entries were created: the oldest first, or the newest. */
+  /** Which entries come first, by creation revision. */
   readonly sort?: 'oldest' | 'newest'
   readonly limit?: number
-  /** Only what was created at this revision or before. */
+  /** Excludes entries created after this revision. */
   readonly createdUpTo?: bigint
-  /** As it was at this revision. */
+  /** Reads the data as of this revision. */
   readonly at?: bigint
 }
 
-const CREATED = 2
+const SORT_ORDER = { oldest: 1, newest: 2 }
+const SORT_BY_CREATION = 2
 
 export function look({ sort, limit = 0, createdUpTo = 0n, at = 0n, ...range }: Look): Buffer {
-  const order = sort ? [int(5, sort === 'oldest' ? 1 : 2), int(6, CREATED)] : []
-  return message(...rangeFields(range, 2), int(3, limit), int(4, at), ...order, int(13, createdUpTo))
+const order = sort ? [int(RANGE.sortOrder, SORT_ORDER[sort]), int(RANGE.sortTarget, SORT_BY_CREATION)] : []
+return message(...rangeFields(range), int(RANGE.limit, limit), int(RANGE.revision, at), ...order, int(RANGE.maxCreateRevision, createdUpTo))
 }
 
-export const foundIn = (response: Received): Entry[] => response.messages(2).map(entryIn)
+export const foundIn = (response: Received): Entry[] => response.messages(RANGE_RESPONSE.kvs).map(entryIn)
 
-/** One step of a transaction. */
+/** An encoded operation within a transaction. */
 export type Step = Buffer
 
-export const read = (what: Look): Step => bytes(1, look(what))
-/** `lease: null` leaves the entry with the one that it has. */
-export const put = (key: string, value: string, lease: bigint | null): Step =>
-  bytes(2, message(bytes(1, key), bytes(2, value), lease === null ? int(6, 1) : int(3, lease)))
-export const remove = (range: Range): Step => bytes(3, message(...rangeFields(range, 2), int(3, 1)))
-export const nested = (transaction: Buffer): Step => bytes(4, transaction)
+export const read = (query: Look): Step => bytes(OP.range, look(query))
+
+/** Writes a value. If `lease` is `null`, the key keeps its current etcd lease. */
+export function put(key: string, value: string, lease: bigint | null): Step {
+const leaseField = lease === null ? int(PUT.ignoreLease, 1) : int(PUT.lease, lease)
+return bytes(OP.put, message(bytes(PUT.key, key), bytes(PUT.value, value), leaseField))
+}
+
+export const remove = (range: Range): Step => bytes(OP.delete, message(...rangeFields(range), int(DELETE.prevKv, 1)))
+export const nested = (transaction: Buffer): Step => bytes(OP.txn, transaction)
 
 export type Condition = Buffer
 
 const [EQUAL, GREATER] = [0, 1]
 const [CREATE, MOD] = [1, 2]
 
-/** Every entry in the range was created after this revision; true where there is none. */
+/** Requires that every entry in the range was created after `revision`. */
 export const allNewerThan = (range: Range, revision: bigint): Condition =>
-  condition(range, GREATER, CREATE, int(5, revision))
-/** Nothing is there: an entry that does not exist counts as created at revision 0. */
+condition(range, GREATER, CREATE, int(COMPARE.createRevision, revision))
+/** Requires an empty range. etcd treats a missing key as created at revision 0. */
 export const nothingAt = (range: Range): Condition => condition(range, EQUAL, CREATE)
-/** It is the one that was created then, whatever was written to it since. */
+/** Requires that the entry has not been deleted or recreated. Its value may have changed. */
 export const createdAt = ({ key, created }: Pick<Entry, 'key' | 'created'>): Condition =>
-  condition({ key }, EQUAL, CREATE, int(5, created))
-/** 0: there is none. */
-export const modifiedAt = (key: string, revision: bigint): Condition => condition({ key }, EQUAL, MOD, int(6, revision))
+condition({ key }, EQUAL, CREATE, int(COMPARE.createRevision, created))
+/** Requires that the key was last modified at `revision`, or is absent if `revision` is 0. */
+export const modifiedAt = (key: string, revision: bigint): Condition => condition({ key }, EQUAL, MOD, int(COMPARE.modRevision, revision))
 
-/** Compared with 0 where no value is given. */
+/** Encodes a comparison. Without `value`, the server compares with 0. */
 const condition = (range: Range, result: number, target: number, ...value: readonly Buffer[]): Condition =>
-  message(int(1, result), int(2, target), ...rangeFields(range, 64, 3), ...value)
+message(int(COMPARE.result, result), int(COMPARE.target, target), ...rangeFields(range, COMPARE), ...value)
 
 export interface Transaction {
   readonly when: readonly Condition[]
@@ -83,12 +110,12 @@ export interface Transaction {
 
 export const transaction = ({ when, steps, otherwise = [] }: Transaction): Buffer =>
   message(
-    ...when.map((each) => bytes(1, each)),
-    ...steps.map((each) => bytes(2, each)),
-    ...otherwise.map((each) => bytes(3, each)),
+...when.map((each) => bytes(TXN.compare, each)),
+...steps.map((each) => bytes(TXN.success, each)),
+...otherwise.map((each) => bytes(TXN.failure, each)),
   )
 
-/** What came of a transaction; `steps` are those that were taken. */
+/** The result of a transaction. `operations` holds the responses of the branch that ran. */
 export interface Outcome {
   readonly succeeded: boolean
   readonly revision: bigint
@@ -96,11 +123,40 @@ export interface Outcome {
 }
 
 export const outcomeIn = (response: Received): Outcome => {
-  return { succeeded: response.flag(2), revision: revisionIn(response), steps: response.messages(3) }
+return { succeeded: response.flag(TXN_RESPONSE.succeeded), revision: revisionIn(response), steps: response.messages(TXN_RESPONSE.responses) }
 }
 
-export const revisionIn = (response: Received): bigint => response.message(1).int(3)
-/** What a `read` step found. */
-export const readIn = (step: Received | undefined): Entry[] => (step ? foundIn(step.message(1)) : [])
-/** What a `remove` step removed. */
-export const removedIn = (step: Received | undefined): Entry[] => step?.message(3).messages(3).map(entryIn) ?? []
+/** Returns the entries found by a `read` operation. */
+export const readIn = (response: Received | undefined): Entry[] => (response ? foundIn(response.message(OP.range)) : [])
+
+export const revisionIn = (response: Received): bigint => response.message(RESPONSE.header).int(HEADER.revision)
+export const decodeClusterId = (response: Received): bigint => response.message(RESPONSE.header).int(HEADER.clusterId)
+
+export const leaseGrantRequest = (seconds: number): Buffer => int(LEASE_GRANT.ttl, seconds)
+/** Encodes the request of `LeaseKeepAlive`, `LeaseRevoke` or `LeaseTimeToLive`. */
+export const leaseRequest = (id: bigint): Buffer => int(LEASE.id, id)
+
+/** Decodes the response of `LeaseGrant`, `LeaseKeepAlive` or `LeaseTimeToLive`. */
+export function decodeLease(response: Received): { id: bigint; seconds: number } {
+return { id: response.int(LEASE_RESPONSE.id), seconds: Number(response.int(LEASE_RESPONSE.ttl)) }
+}
+
+export const authenticateRequest = (username: string, password: string): Buffer => message(bytes(AUTH.name, username), bytes(AUTH.password, password))
+export const decodeAuthToken = (response: Received): string => response.text(AUTH_RESPONSE.token)
+
+export function decodeStatus(response: Received): { version: string; errors: string[] } {
+return { version: response.text(STATUS_RESPONSE.version), errors: response.texts(STATUS_RESPONSE.errors) }
+}
+
+const NO_PUT_FILTER = Buffer.from([0])
+
+export function createWatchRequest(range: Range, startRevision: bigint, deletesOnly: boolean): Buffer {
+const filters = deletesOnly ? [bytes(WATCH_CREATE.filters, NO_PUT_FILTER)] : []
+return bytes(WATCH.create, message(...rangeFields(range), int(WATCH_CREATE.startRevision, startRevision), ...filters))
+}
+
+export const cancelWatchRequest = (id: bigint): Buffer => bytes(WATCH.cancel, int(WATCH_CANCEL.id, id))
+
+interface WatchResponse { readonly id: bigint; readonly isCreated: boolean; readonly isCancelled: boolean; readonly hasEvents: boolean }
+
+export const decodeWatchResponse = (response: Received): WatchResponse => ({ id: response.int(WATCH_RESPONSE.id), isCreated: response.flag(WATCH_RESPONSE.created), isCancelled: response.flag(WATCH_RESPONSE.canceled), hasEvents: response.messages(WATCH_RESPONSE.events).length > 0 })

@@ -2,18 +2,17 @@ import { type Environment, sleep } from '../../runtime/environment.js'
 import { backoff } from '../../util/backoff.js'
 import type { Client } from './client.js'
 import type { Stream } from './grpc.js'
-import { bytes, int, message, type Received } from './protobuf.js'
-import type { Range } from './requests.js'
+import type { Received } from './protobuf.js'
+import { cancelWatchRequest, createWatchRequest, decodeWatchResponse, type Range } from './requests.js'
 
 export interface Watched {
   readonly range: Range
-  /** The first change to tell of; 0 for those from now on. */
+  /** The first revision to report, or 0 to start at the current one. */
   readonly from: bigint
-  /** Tell only when something is gone. */
   readonly onlyGone: boolean
-  /** `isOver`: nobody watches any more, and something may have happened. */
+  /** Called on a change. If `hasEnded` is true, the watch has stopped and may have missed events. */
   readonly changed: (isOver: boolean) => void
-  /** From now on nothing is missed, or it is over. */
+  /** Called when the watch is established, or when it ends. */
   readonly armed?: () => void
 }
 
@@ -78,12 +77,9 @@ class WatchStream {
   }
 
   watch(watched: Watched): () => void {
-    const { range, from, onlyGone } = watched
-    const end = range.end === undefined ? [] : [bytes(2, range.end)]
-    const request = message(bytes(1, range.key), ...end, int(3, from), ...(onlyGone ? [bytes(5, PUTS)] : []))
     this.#requested.push(watched)
     this.#active.set(watched, null)
-    this.#send(bytes(1, request))
+this.#send(createWatchRequest(watched.range, watched.from, watched.onlyGone))
     return () => {
       const id = this.#active.get(watched) ?? null
       this.#active.delete(watched)
@@ -110,7 +106,7 @@ class WatchStream {
   }
 
   #receive(response: Received): void {
-    const [id, isCreated, isCancelled] = [response.int(2), response.flag(3), response.flag(4)]
+const { id, isCreated, isCancelled, hasEvents } = decodeWatchResponse(response)
     if (this.state === 'ended') return
     if (isCreated && isCancelled) return this.#drain()
     if (isCreated) this.#establish(id)
@@ -121,7 +117,7 @@ class WatchStream {
       this.#byId.delete(id)
       this.#finish(watched)
       this.#endIfDrained()
-    } else if (response.messages(11).length > 0 && this.#active.has(watched)) watched.changed(false)
+} else if (hasEvents && this.#active.has(watched)) watched.changed(false)
   }
 
   #establish(id: bigint): void {
@@ -151,7 +147,7 @@ class WatchStream {
 
   #cancel(id: bigint): void {
     this.#byId.delete(id)
-    this.#send(bytes(2, int(1, id)))
+this.#send(cancelWatchRequest(id))
   }
 
   #endIfDrained(): void {
@@ -161,5 +157,3 @@ class WatchStream {
 
 const ignore = (): void => {}
 
-/** A filter against new values. */
-const PUTS = Buffer.from([0])

@@ -16,34 +16,34 @@ export interface ClientOptions {
   readonly tls: ConnectionOptions | null
   /** `user:password`, for the scheme `digest`. */
   readonly credentials: string | null
-  /** What is asked for. The server has bounds of its own. */
+  /** The requested session timeout. The server may clamp it. */
   readonly timeoutMs: number
   readonly environment: Environment
-  /** The server has ended a session, and everything that went with it. */
+  /** Called when the server has expired a session and deleted its ephemeral znodes. */
   readonly onExpired: (session: Session) => void
-  /** Connected anew, in the same session. */
+  /** Called after reconnecting within the same session. */
   readonly onResumed: () => void
 }
 
-/** What goes on through any number of connections, until the server hears nothing for too long. */
+/** A ZooKeeper session. It outlives its connections, and expires if the ensemble receives nothing for `timeoutMs`. */
 export interface Session extends Resumed {
   readonly timeoutMs: number
   readonly lifetime: Lifetime
 }
 
 const NO_SESSION: Resumed = { sessionId: 0n, password: Buffer.alloc(16), lastZxid: 0n }
-/** For one server to answer, as a part of the time-out that all of them share. */
+/** Handshake timeout: this fraction of the session timeout is divided among the servers, then clamped. */
 const ANSWER = { part: 1 / 2, minMs: 500, maxMs: 3_000 }
 const RETRY = { baseMs: 25, capMs: 1_000 }
 /** A connection that ends sooner counts as a failed attempt to reconnect. */
 const STABLE_MS = 1_000
 /** Reconnecting in the background stops this long after the session timeout. The next call connects again. */
 const RESUME_MS = 60_000
-/** A server takes a message of 1 MiB, unless told otherwise. */
+/** Size limit of one `setWatches` request. By default a server accepts messages up to 1 MiB. */
 const WATCHES_BYTES = 128 * 1024
 const nothing = () => {}
 
-/** One session at a time with an ensemble of servers, on whichever of them answers. */
+/** Maintains one session at a time with an ensemble, through any responsive server. */
 export class Client {
   readonly #options: ClientOptions
   readonly #clock: Clock
@@ -69,7 +69,7 @@ export class Client {
     this.#servers = shuffled(options.servers, () => options.environment.random.next())
   }
 
-  /** `null` before the first, and when the last one has ended. */
+  /** The current session, or `null` before the first connection and after expiry. */
   get session(): Session | null {
     return this.#session
   }
@@ -78,32 +78,39 @@ export class Client {
     return this.#connection?.isOpen ?? false
   }
 
-  /** Where nothing needs to be waited for. */
+  /** The current session if it is connected, so that requests can be sent immediately. */
   get usable(): Session | null {
     return this.isConnected ? this.#session : null
   }
 
-  /** Who does not answer for so long is left for another server. The shortest counts. */
+  /** Lowers the time that a request may be pending before the client switches servers. Never raises it. */
   hurry(ms: number): void {
     if (ms >= this.#patienceMs) return
     this.#patienceMs = ms
     if (this.#connection) this.#connection.patienceMs = ms
   }
 
-  /** Tries every server once. @throws DisconnectedError that names each with its reason, RefusedError for credentials that no server takes. */
+  /**
+   * Connects if necessary, trying each server once.
+   * @throws DisconnectedError with each server's failure.
+   * @throws ServerError if the credentials are rejected.
+   */
   async connected(signal: Cancellation): Promise<Session> {
     if (signal.aborted) throw cancelledError(signal)
     if (!this.isConnected) await unlessAborted(this.#reach(), signal)
-    if (!this.#session) throw new DisconnectedError('the session has ended', false)
+    if (!this.#session) throw new DisconnectedError('the session has expired', false)
     return this.#session
   }
 
-  /** @throws RefusedError for the server's no, DisconnectedError where no answer came. */
+  /** Sends a request. Rejects with `ServerError` for an error response, or `DisconnectedError` if there is none. */
   ask<T>(question: Question<T>): Promise<T> {
     return this.#outbox.ask(question)
   }
 
-  /** Asks with a watch on `path`. `told` is called once, when it has changed; not where the answer is an error. */
+  /**
+   * Sends a request that sets a one-time watch on `path`. Returns the response and a function that removes the
+   * listener. If the request fails, the listener is removed.
+   */
   async watch<T>(question: Question<T>, kind: Watched, path: string, told: () => void): Promise<[T, () => void]> {
     const forget = this.#watches.add(kind, path, told)
     try {
@@ -114,18 +121,18 @@ export class Client {
     }
   }
 
-  /** Ends the session at the server too, where it can be reached. */
+  /** Closes the client, and also the session if a server is connected. */
   async close(withinMs: number): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
     const connection = this.#connection
     if (connection?.isOpen) {
-      const bye = connection.ask(closeSession)
-      const timer = this.#clock.timer(withinMs, () => connection.end('closed'), { afterIo: true })
-      await bye.catch(nothing)
+      const closing = connection.ask(closeSession)
+      const timer = this.#clock.timer(withinMs, () => connection.end('the store is closed'), { afterIo: true })
+      await closing.catch(nothing)
       timer.cancel()
     }
-    this.#latest?.end('closed')
+    this.#latest?.end('the store is closed')
     this.#watches.clear()
   }
 
@@ -150,7 +157,7 @@ export class Client {
     for (let i = 0; i < this.#servers.length; i++) {
       const server = this.#servers[this.#next] as Address
       try {
-        // A session that has ended is followed by a new one.
+        // If the first attempt finds the session expired, the second starts a new one.
         if (await this.#connect(server)) return
         if (await this.#connect(server)) return
       } catch (error) {
@@ -162,11 +169,11 @@ export class Client {
     throw new DisconnectedError(failures.join('; '), false)
   }
 
-  /** False where the server says that the session has ended. */
+  /** Connects to one server. Returns `false` if it reports that the session has expired. */
   async #connect(server: Address): Promise<boolean> {
-    if (this.#isClosed) throw new DisconnectedError('closed', false)
+    if (this.#isClosed) throw new DisconnectedError('the store is closed', false)
     const { timeoutMs: wantedMs, tls } = this.#options
-    const before = this.#session
+    const previous = this.#session
     const connection: Connection = new Connection(this.#clock, server, tls, {
       told: (from) => {
         const { kind, path } = event(from)
@@ -180,17 +187,17 @@ export class Client {
     })
     this.#latest = connection
     const sentAt = this.#clock.now()
-    const share = ((before?.timeoutMs ?? wantedMs) * ANSWER.part) / this.#servers.length
-    const resumed = before ? { ...before, lastZxid: this.#lastZxid } : NO_SESSION
-    const answer = await connection.greet(resumed, wantedMs, Math.min(Math.max(share, ANSWER.minMs), ANSWER.maxMs))
+    const handshakeMs = ((previous?.timeoutMs ?? wantedMs) * ANSWER.part) / this.#servers.length
+    const resumed = previous ? { ...previous, lastZxid: this.#lastZxid } : NO_SESSION
+    const answer = await connection.greet(resumed, wantedMs, Math.min(Math.max(handshakeMs, ANSWER.minMs), ANSWER.maxMs))
     if (answer.timeoutMs <= 0) {
-      connection.end('the session has ended')
+      connection.end('the session has expired')
       this.#expire()
       return false
     }
     const { sessionId, password, timeoutMs } = answer
-    before?.lifetime.resumed(sentAt)
-    this.#session = before ?? {
+    previous?.lifetime.resumed(sentAt)
+    this.#session = previous ?? {
       sessionId,
       password,
       timeoutMs,
@@ -201,38 +208,38 @@ export class Client {
     this.#connection = connection
     this.#connectedAt = this.#clock.now()
     await this.#introduce(connection)
-    if (this.#isClosed) connection.end('closed')
-    else if (before) this.#options.onResumed()
+    if (this.#isClosed) connection.end('the store is closed')
+    else if (previous) this.#options.onResumed()
     return true
   }
 
-  /** Who we are, and what we want to hear of: every connection has to be told. */
+  /** Sends the credentials and active watches. Both are per connection, not per session. */
   async #introduce(connection: Connection): Promise<void> {
     const { credentials } = this.#options
-    const told: Promise<void>[] = []
-    const tell = (xid: number, question: Question<void>) => {
-      const answer = connection.ask(question, xid)
-      answer.catch(nothing)
-      told.push(answer)
-    }
-    if (credentials !== null) tell(XID.auth, authenticate('digest', credentials))
+const responses: Promise<void>[] = []
+const send = (xid: number, question: Question<void>) => {
+const answer = connection.ask(question, xid)
+answer.catch(nothing)
+responses.push(answer)
+}
+if (credentials !== null) send(XID.auth, authenticate('digest', credentials))
     for (const paths of this.#watches.paths(WATCHES_BYTES)) {
-      tell(XID.setWatches, setWatches(this.#lastZxid, paths))
-      await told.at(-1)
-    }
-    await Promise.all(told)
+send(XID.setWatches, setWatches(this.#lastZxid, paths))
+await responses.at(-1)
+}
+await Promise.all(responses)
   }
 
   #ended(connection: Connection): void {
     if (this.#connection !== connection) return
     this.#connection = null
-    // Whatever has ended it, another server is more likely to answer.
+    // Whatever the cause, a different server is more likely to respond.
     this.#next = (this.#next + 1) % this.#servers.length
     if (this.#clock.now() - this.#connectedAt >= STABLE_MS) this.#outage = null
     if (!this.#isResuming) void this.#resume()
   }
 
-  /** The session goes on at the server, and with it all that it carries: nobody needs to ask for that. */
+  /** Reconnects in the background, so that the session and its znodes survive even if no call is made. */
   async #resume(): Promise<void> {
     this.#isResuming = true
     const { random } = this.#options.environment
@@ -255,7 +262,7 @@ export class Client {
   }
 }
 
-/** So that the clients of one configuration do not all meet at the first server. */
+/** Returns a shuffled copy, so that identically configured clients spread over the servers. */
 function shuffled<T>(items: readonly T[], random: () => number): T[] {
   const left = [...items]
   return items.map(() => left.splice(Math.floor(random() * left.length), 1)[0] as T)

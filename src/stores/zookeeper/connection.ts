@@ -2,6 +2,7 @@ import { connect, isIP, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Address } from '../../util/address.js'
+import { errorMessage } from '../../util/error-message.js'
 import { formatMs } from '../../util/message-style.js'
 import { DisconnectedError, RefusedError } from './errors.js'
 import { Frames, frame } from './frames.js'
@@ -17,13 +18,13 @@ import {
 } from './messages.js'
 
 export interface ConnectionEvents {
-  /** The server has said something that nobody asked for: a watch. */
+  /** Called with each watch notification. */
   told(message: Reader): void
-  /** The newest change that the server has seen. */
+  /** Called with the server's latest transaction ID. */
   seen(zxid: bigint): void
-  /** Something was sent, by which the server knows that the session lives. */
+  /** Called after each message is sent. Any message keeps the session alive. */
   sent(): void
-  /** Once, and only after it was open. */
+  /** Called once when the connection ends, but only if the handshake had completed. */
   ended(error: DisconnectedError): void
 }
 
@@ -34,25 +35,28 @@ interface Pending {
   reject(error: Error): void
 }
 
-/** Parts of the session's time-out. */
+/** The ping interval, as a fraction of the session timeout. */
 const PING_EVERY = 1 / 12
-/** A server that answers pings and nothing else has lost the others: another one may do better while the session lives. */
+/**
+ * How long a request may be pending, as a fraction of the session timeout. A server that responds only to pings has
+ * lost its quorum, and the session must move to another one before it expires.
+ */
 const STUCK_AFTER = 1 / 3
-/** No busy server is left for less. */
+/** Lower bound of `stallThresholdMs`, so that a server is not abandoned merely for being busy. */
 const MIN_PATIENCE_MS = 500
+/** How long the server may send nothing at all, as a fraction of the session timeout. */
 const SILENT_AFTER = 1 / 2
 /** Time to read pending input before a reply is declared missing. */
 const READ_MS = 25
-/** How a connection ends that the server did not want. */
+/** Socket error codes that mean the server closed the connection. */
 const CLOSED = ['ECONNRESET', 'EPIPE']
-/** Why it may not have wanted it from the start. */
+/** Likely causes when the server closes the connection during the handshake. */
 const UNWELCOME = {
-  plain:
-    ' at once: is it just starting, does it want TLS, or have this host’s processes too many connections (maxClientCnxns)?',
-  tls: ' at once: does it speak TLS on this port?',
+plain: ' during the handshake (it may be starting, require TLS, or have reached maxClientCnxns for this host)',
+tls: ' during the handshake (check that this port uses TLS)',
 }
 
-/** One connection to one server, from the first byte to the last. What it was asked and has not answered when it ends is of unknown fate. */
+/** A connection to one server. Requests that are pending when it ends have an unknown outcome. */
 export class Connection {
   readonly #clock: Clock
   readonly #events: ConnectionEvents
@@ -60,7 +64,7 @@ export class Connection {
   readonly #frames = new Frames()
   readonly #pending = new Map<number, Pending>()
   #greeted: ((answer: Reader) => void) | null = null
-  /** How long an answer may take, at most: never more than a third of the session's time-out. */
+  /** How long a request may be pending before the connection is dropped. Capped at a third of the session timeout. */
   patienceMs = Number.POSITIVE_INFINITY
   #xid = 0
   #heardAt: number
@@ -79,12 +83,12 @@ export class Connection {
     this.#socket.on('data', (chunk) => this.#heard(chunk))
     const closed = (cause?: unknown) =>
       this.end(
-        `the server has closed the connection${this.#timeoutMs === 0 ? UNWELCOME[tls ? 'tls' : 'plain'] : ''}`,
+`the server closed the connection${this.#timeoutMs === 0 ? UNWELCOME[tls ? 'tls' : 'plain'] : ''}`,
         cause,
       )
     this.#socket.on('error', (error: NodeJS.ErrnoException) => {
       if (CLOSED.includes(error.code ?? '')) closed(error)
-      else this.end(textOf(error), error)
+      else this.end(errorMessage(error), error)
     })
     this.#socket.on('close', () => closed())
   }
@@ -93,9 +97,9 @@ export class Connection {
     return this.#timeoutMs > 0 && !this.#error
   }
 
-  /** Begins a session, or goes on with one. */
+  /** Starts or resumes a session. */
   async greet(resumed: Resumed, timeoutMs: number, withinMs: number): Promise<ConnectAnswer> {
-    const timer = this.#clock.timer(withinMs, () => this.end(`no answer within ${formatMs(withinMs)}`), {
+    const timer = this.#clock.timer(withinMs, () => this.end(`timed out: no response within ${formatMs(withinMs)}`), {
       afterIo: true,
     })
     try {
@@ -119,21 +123,21 @@ export class Connection {
     }
   }
 
-  /** @throws RefusedError for the server's no, DisconnectedError where no answer came. */
+  /** Sends a request. Rejects with `ServerError` for an error response, or `DisconnectedError` if there is none. */
   ask<T>(question: Question<T>, xid = this.#takeXid()): Promise<T> {
     return new Promise<unknown>((resolve, reject) => {
       if (this.#error) return reject(new DisconnectedError(this.#error.message, false))
       if (this.#pending.size === 0) this.#socket.ref()
       this.#pending.set(xid, { question, sentAt: this.#clock.now(), resolve, reject })
-      this.#send(xid, question.operation, question.body)
+      this.#write(xid, question.operation, question.body)
     }) as Promise<T>
   }
 
-  /** Idempotent. Nothing more is sent or heard. */
-  end(why: string, cause?: unknown): void {
+  /** Closes the connection and rejects all pending requests. Idempotent. */
+  end(reason: string, cause?: unknown): void {
     if (this.#error) return
     const wasOpen = this.isOpen
-    const error = new DisconnectedError(why, true, { cause })
+    const error = new DisconnectedError(reason, true, { cause })
     this.#error = error
     this.#timer?.cancel()
     this.#socket.destroy()
@@ -148,8 +152,8 @@ export class Connection {
     return this.#xid
   }
 
-  #send(xid: number, operation: number, body: Buffer): void {
-    // What is asked in one go leaves in one packet.
+  #write(xid: number, operation: number, body: Buffer): void {
+    // Coalesce the requests of one tick into a single write.
     if (!this.#isCorked) {
       this.#isCorked = true
       this.#socket.cork()
@@ -164,7 +168,7 @@ export class Connection {
 
   #beat(): void {
     const everyMs = this.#timeoutMs * PING_EVERY
-    this.#send(XID.ping, OPERATION.ping, Buffer.alloc(0))
+    this.#write(XID.ping, OPERATION.ping, Buffer.alloc(0))
     const dueAt = this.#clock.now() + everyMs
     this.#timer = this.#clock.timer(everyMs, () => {
       const now = this.#clock.now()
@@ -182,10 +186,10 @@ export class Connection {
 
   /** Returns the reason to give up on the server, if a reply that was overdue at `time` is still missing. */
   #overdue(time: number): string | null {
-    if (time - this.#heardAt > this.#timeoutMs * SILENT_AFTER) return 'the server has fallen silent'
+    if (time - this.#heardAt > this.#timeoutMs * SILENT_AFTER) return 'timed out: the server stopped responding'
     const [oldest] = this.#pending.values()
     const patienceMs = Math.min(this.#timeoutMs * STUCK_AFTER, Math.max(this.patienceMs, MIN_PATIENCE_MS))
-    return oldest && time - oldest.sentAt > patienceMs ? 'the server does not answer' : null
+    return oldest && time - oldest.sentAt > patienceMs ? `timed out: no response within ${formatMs(patienceMs)}` : null
   }
 
   #heard(chunk: Buffer): void {
@@ -198,7 +202,7 @@ export class Connection {
       }
     } catch (error) {
       if (!(error instanceof MalformedError)) throw error
-      this.end(`this is not ZooKeeper's protocol: ${error.message}`, error)
+      this.end(`invalid response (is this a ZooKeeper server?): ${error.message}`, error)
     }
   }
 
@@ -208,14 +212,14 @@ export class Connection {
     if (xid === XID.event) return this.#events.told(from)
     if (xid === XID.ping) return
     const pending = this.#pending.get(xid)
-    if (!pending) throw new MalformedError(`an answer to question ${xid}, which nobody asked`)
+    if (!pending) throw new MalformedError(`unexpected request ID ${xid}`)
     this.#pending.delete(xid)
     if (this.#pending.size === 0) this.#socket.unref()
     if (code !== 0) return pending.reject(new RefusedError(code))
     try {
       pending.resolve(pending.question.read(from))
     } catch (error) {
-      pending.reject(error instanceof RefusedError ? error : new DisconnectedError(textOf(error), true))
+      pending.reject(error instanceof RefusedError ? error : new DisconnectedError(errorMessage(error), true))
       if (!(error instanceof RefusedError)) throw error
     }
   }
@@ -227,7 +231,3 @@ export const nextXid = (xid: number): number => (xid % (2 ** 31 - 1)) + 1
 /** Node.js sends SNI only if `servername` is set. An IP address is not allowed there. */
 const serverName = (host: string): ConnectionOptions => (isIP(host) ? {} : { servername: host })
 
-const textOf = (error: unknown): string => {
-  if (error instanceof AggregateError && error.message === '') return error.errors.map(textOf).join('; ')
-  return error instanceof Error ? error.message : String(error)
-}

@@ -1,56 +1,57 @@
-/** What the numbers of ZooKeeper's errors mean. */
+/** Classifies ZooKeeper error codes and converts failures to `StoreError`. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { errorMessage } from '../../util/error-message.js'
 
 export type Code =
   | 'no-node'
   | 'node-exists'
   | 'bad-version'
   | 'not-empty'
-  | 'no-rights'
+  | 'denied'
   | 'session-expired'
   | 'session-moved'
   | 'other'
 
 const CODES: Readonly<Record<number, readonly [Code, string]>> = {
-  '-6': ['other', 'the server does not know this operation: it takes ZooKeeper 3.5.3 or newer'],
-  '-8': ['other', 'the server does not accept this path or these values'],
-  '-101': ['no-node', 'there is no such node'],
-  '-102': ['no-rights', 'the node is not for this user: are the user and the password right?'],
-  '-103': ['bad-version', 'the node has changed'],
-  '-108': ['other', 'an ephemeral node has no children'],
-  '-110': ['node-exists', 'the node is there already'],
-  '-111': ['not-empty', 'the node has children'],
+  '-6': ['other', 'the server does not support this operation; ZooKeeper 3.5.3 or later is required'],
+  '-8': ['other', 'the server rejected the path or arguments as invalid'],
+  '-101': ['no-node', 'the znode does not exist'],
+  '-102': ['denied', 'permission denied by the ACL of the znode; check the user name and password'],
+  '-103': ['bad-version', 'the znode was modified concurrently'],
+  '-108': ['other', 'an ephemeral znode cannot have children'],
+  '-110': ['node-exists', 'the znode already exists'],
+  '-111': ['not-empty', 'the znode is not empty'],
   '-112': ['session-expired', 'the session has expired'],
-  '-114': ['no-rights', 'the server does not know how to make such an access list'],
-  '-115': ['no-rights', 'the server does not accept the user and the password'],
-  '-118': ['session-moved', 'the session is on another connection by now'],
-  '-119': ['other', 'the server only answers reads: it has lost the others'],
-  '-122': ['other', 'the request took too long'],
-  '-124': ['no-rights', 'the server lets in only who has authenticated as it asks'],
-  '-125': ['other', 'a quota is used up'],
-  '-127': ['other', 'the server throttles requests'],
+  '-114': ['denied', 'the server rejected the ACL as invalid'],
+  '-115': ['denied', 'authentication failed; check the user name and password'],
+  '-118': ['session-moved', 'the session has moved to another connection'],
+  '-119': ['other', 'the server is read-only because it has lost its quorum'],
+  '-122': ['other', 'the request timed out on the server'],
+  '-124': ['denied', 'authentication failed: the client did not use the scheme that the server requires'],
+  '-125': ['other', 'a quota on the znode was exceeded'],
+  '-127': ['other', 'the server is overloaded and throttled the request'],
 }
 
-/** Of the server's own trouble, which may have come after the change. */
-const UNKNOWN = [-1, -2, -3, -4, -5, -7, -122]
+/** Server-side failures that can occur after a write was applied. */
+const INDETERMINATE_CODES = Object.values({ systemError: -1, runtimeInconsistency: -2, dataInconsistency: -3, connectionLoss: -4, marshallingError: -5, operationTimeout: -7, requestTimeout: -122 })
 
-/** The server's own no. */
+/** An error response from the server. */
 export class RefusedError extends Error {
   readonly code: Code
-  /** Nothing was done. */
+  /** Whether the request was certainly not applied. */
   readonly isCertain: boolean
   constructor(number: number) {
-    const [code, meaning] = CODES[number] ?? ['other', 'it gave no reason that we know']
+    const [code, meaning] = CODES[number] ?? ['other', 'the server returned an unrecognized error']
     super(`${meaning} (error ${number})`)
-    this.name = 'RefusedError'
+    this.name = 'ServerError'
     this.code = code
-    this.isCertain = !UNKNOWN.includes(number)
+    this.isCertain = !INDETERMINATE_CODES.includes(number)
   }
 }
 
-/** A connection has ended, or none came about. */
+/** The connection was lost or could not be established. */
 export class DisconnectedError extends Error {
-  /** What was asked may have arrived. */
+  /** Whether the request may have reached the server. */
   readonly wasSent: boolean
   constructor(message: string, wasSent: boolean, options?: ErrorOptions) {
     super(message, options)
@@ -61,13 +62,12 @@ export class DisconnectedError extends Error {
 
 export const codeOf = (error: unknown): Code | null => (error instanceof RefusedError ? error.code : null)
 
-/** What was asked for was perhaps done all the same. */
+/** Returns whether the failed request may nevertheless have been applied. */
 export const mayBeDone = (error: unknown): boolean =>
   error instanceof RefusedError ? !error.isCertain : !(error instanceof DisconnectedError) || error.wasSent
 
-/** For the core, in one line. */
+/** Wraps a client error in a `StoreError` with the matching `effect`. */
 export function storeError(error: unknown): Error {
   if (error instanceof StoreError || error instanceof StoreUnsafeError) return error
-  const { message } = error instanceof Error ? error : new Error(String(error))
-  return new StoreError(`zookeeper: ${message}`, mayBeDone(error) ? 'unknown' : 'none', { cause: error })
+  return new StoreError(`zookeeper: ${errorMessage(error)}`, mayBeDone(error) ? 'unknown' : 'none', { cause: error })
 }

@@ -1,20 +1,23 @@
 import { int, MalformedError } from './jute.js'
 
-/** Far more than the names of all who can wait for one key. A length beyond it is no length but another protocol. */
+/** Far exceeds the listing of any realistic wait queue. A greater length indicates a different protocol. */
 const MAX_BYTES = 64 * 1024 * 1024
 
-/** As it is sent: behind its length. */
+/** Joins the parts of a message and prefixes their total length. */
 export const frame = (...parts: readonly Buffer[]): Buffer =>
   Buffer.concat([int(parts.reduce((sum, { length }) => sum + length, 0)), ...parts])
 
-/** Cuts what arrives into messages, however it was torn on its way. */
+/** Reassembles length-prefixed messages from arbitrary chunks. */
 export class Frames {
   #chunks: Buffer[] = []
   #size = 0
-  /** What must have arrived before anything can be done: the length, or the message behind it. */
+  /** The number of buffered bytes needed to make progress: the length prefix, or the whole frame. */
   #needed = 4
 
-  /** The messages that are complete now. @throws MalformedError for a length that none has. */
+  /**
+   * Adds a chunk and returns the messages that it completes.
+   * @throws MalformedError if a length prefix is invalid.
+   */
   take(chunk: Buffer): Buffer[] {
     this.#chunks.push(chunk)
     this.#size += chunk.length
@@ -22,7 +25,7 @@ export class Frames {
     while (this.#size >= this.#needed) {
       const bytes = this.#joined()
       const length = bytes.readInt32BE(0)
-      if (length < 0 || length > MAX_BYTES) throw new MalformedError(`a message has the length ${length}`)
+      if (length < 0 || length > MAX_BYTES) throw new MalformedError(`invalid message length ${length}`)
       this.#needed = 4 + length
       if (this.#size < this.#needed) break
       messages.push(bytes.subarray(4, this.#needed))
@@ -33,7 +36,7 @@ export class Frames {
     return messages
   }
 
-  /** Copied when a message is complete, not with each piece of it. */
+  /** Concatenates the buffered chunks. Deferred until enough bytes have arrived, to avoid copying on every chunk. */
   #joined(): Buffer {
     const [first] = this.#chunks
     if (first && this.#chunks.length === 1) return first

@@ -1,6 +1,6 @@
-/** Jute, the encoding of ZooKeeper's messages: big-endian numbers, and texts, buffers and lists behind their length. */
+/** Framing and Jute, ZooKeeper's encoding: big-endian integers, and length-prefixed strings, buffers and lists. */
 
-/** The bytes are not what the protocol says. */
+/** The received bytes violate the protocol. */
 export class MalformedError extends Error {
   constructor(message: string) {
     super(message)
@@ -28,7 +28,7 @@ export const text = (value: string): Buffer => buffer(Buffer.from(value))
 
 export const list = (items: readonly Buffer[]): Buffer => Buffer.concat([int(items.length), ...items])
 
-/** Reads one message from its beginning. Whatever the bytes are, it ends or throws, and takes no more memory than they do. */
+/** Reads a message sequentially. Lengths are checked first, so malformed input cannot cause large allocations. */
 export class Reader {
   readonly #bytes: Buffer
   #at = 0
@@ -53,9 +53,9 @@ export class Reader {
     return this.#bytes[this.#take(1)] !== 0
   }
 
-  /** Nothing is written as the length -1, and is the same as empty for us. */
+  /** Reads a buffer. A null buffer (length -1) is returned as empty. */
   buffer(): Buffer {
-    const length = this.#length('a buffer')
+    const length = this.#length('buffer')
     const from = this.#take(length)
     return this.#bytes.subarray(from, from + length)
   }
@@ -65,20 +65,20 @@ export class Reader {
   }
 
   texts(): string[] {
-    const count = this.#length('a list')
-    // Each takes its length at least.
-    if (count * 4 > this.left) throw new MalformedError(`a list of ${count} does not fit into its message`)
+    const count = this.#length('list')
+    // Each string needs at least its 4-byte length prefix.
+    if (count * 4 > this.left) throw new MalformedError(`a list of ${count} items exceeds the message size`)
     return Array.from({ length: count }, () => this.text())
   }
 
   #length(what: string): number {
     const length = this.int()
-    if (length < -1) throw new MalformedError(`${what} has the length ${length}`)
+    if (length < -1) throw new MalformedError(`invalid ${what} length ${length}`)
     return Math.max(length, 0)
   }
 
   #take(count: number): number {
-    if (count > this.left) throw new MalformedError(`the message ends ${count - this.left} bytes too soon`)
+    if (count > this.left) throw new MalformedError(`the message is truncated by ${count - this.left} bytes`)
     const from = this.#at
     this.#at += count
     return from

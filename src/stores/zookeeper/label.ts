@@ -1,5 +1,4 @@
-/** What a node in line says: who it is for, and whether the key was asked back. Legible in any tool that shows nodes. */
-
+/** A znode's data is one of these prefixes followed by the label, in plain text so that any tool can show it. */
 const STATES = { held: 'lease ', revoked: 'revoked ' } as const
 
 export const dataOf = (label: string, isRevoked = false): Buffer =>

@@ -1,31 +1,34 @@
 /**
- * A server that has lost the others goes on answering pings and reads, while the others let the session expire. What counts is when the leader last
- * heard of us: servers tell it every half tick, and a tick is at most half of the shortest time-out.
+ * The longest time before the leader learns of a message that a follower received. Followers report every half tick,
+ * and a tick is at most half of the minimum session timeout.
  */
 const TOLD_AFTER = { part: 1 / 4, ms: 50 }
-/** Finer is of no use. */
+/** How many send times are recorded per session timeout. */
 const STEPS = 64
 
-/** Until when a session certainly lives, by our own clock. */
+/**
+ * Computes the local time until which a session is guaranteed to be alive. Ping responses prove nothing: a partitioned
+ * server keeps serving pings and reads while the leader expires the session.
+ */
 export class Lifetime {
   readonly #timeoutMs: number
-  /** When something was sent on this connection, oldest first. */
+  /** Send times on the current connection, oldest first. */
   #sent: number[]
   #until: number
 
-  /** `begunAt`: when the request was sent by which the session was begun. */
+  /** @param begunAt When the request that created the session was sent. */
   constructor(timeoutMs: number, begunAt: number) {
     this.#timeoutMs = timeoutMs
     this.#sent = [begunAt]
     this.#until = begunAt + timeoutMs
   }
 
-  /** Before this the leader cannot have given up the session. */
+  /** The leader cannot expire the session before this time. */
   get certainUntil(): number {
     return this.#until
   }
 
-  /** It goes on with another connection: the leader was asked, and agreed. */
+  /** Records that the session moved to a new connection, which requires the leader to revalidate it. */
   resumed(sentAt: number): void {
     this.#sent = [sentAt]
     this.#until = Math.max(this.#until, sentAt + this.#timeoutMs)
@@ -36,7 +39,9 @@ export class Lifetime {
     if (at - last >= this.#timeoutMs / STEPS) this.#sent.push(at)
   }
 
-  /** A majority has agreed to what was sent then: what was sent long enough before has reached the leader, too. */
+  /**
+   * Records that a request sent at `sentAt` was committed. The leader then knows of all sufficiently older messages.
+   */
   agreed(sentAt: number): void {
     const knownAt = sentAt - this.#timeoutMs * TOLD_AFTER.part - TOLD_AFTER.ms
     const next = this.#sent.findIndex((at) => at > knownAt)

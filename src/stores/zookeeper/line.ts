@@ -10,23 +10,23 @@ import { check, getData } from './messages.js'
 import { Place } from './place.js'
 import { baseOf, type Tree } from './tree.js'
 
-/** The server tells of every change: this is for what nobody has thought of. */
+/** Interval at which a waiter rereads the queue. This is only a safety net: watches report every change. */
 const LOOK_AGAIN_MS = 30_000
-/** A place that could not be let go of must not stand in the way for as long as the session lives. */
+/** Backoff for a failed delete. Without retries, the znode would block the key for the rest of the session. */
 const RELEASE_RETRY = { baseMs: 500, capMs: 8_000 }
-/** An operator's wish is heard that much later, at most. */
+/** Delay before a holder watches its own znode. A revocation is noticed at most this much later. */
 const GUARDED_AFTER_MS = 50
 const nothing = (): void => {}
 
-/** The nodes that this process has in the lines for its keys, those of its leases among them. */
+/** Manages this store's entries in the wait queues of all keys. A held lease is the first entry of its queue. */
 export class Line {
   readonly #client: Client
   readonly #tree: Tree
   readonly #clock: Clock
   readonly #places = new Map<string, Place>()
-  /** Who waits, by owner: told when its turn has come, also in a place that it gets later. */
+  /** Waiter callbacks by owner token. They are kept outside the entries so that they survive rejoining the queue. */
   readonly #hints = new Map<string, () => void>()
-  /** How leases have ended that their holders have not asked about yet. */
+  /** Loss reasons by owner token, kept for the holder's next renewal. */
   readonly #lost = new Map<string, LossReason>()
 
   constructor(client: Client, tree: Tree, clock: Clock) {
@@ -39,7 +39,7 @@ export class Line {
     return this.#places.get(owner)
   }
 
-  /** The one whose node this is. */
+  /** Returns the local entry whose znode has this path. */
   at(path: string): Place | undefined {
     for (const place of this.#places.values()) if (place.node?.path === path) return place
     return undefined
@@ -57,7 +57,7 @@ export class Line {
     return place
   }
 
-  /** It is asked for again: what is known of it may have to be looked up. */
+  /** Handles a repeated acquire: extends a waiting entry, and rereads the queue if the cached state is stale. */
   again(place: Place): void {
     if (place.isUnwanted || place.isAsking) return
     const now = this.#clock.now()
@@ -66,7 +66,7 @@ export class Line {
     place.awaits(place.node ? this.#look(place) : this.#recover(place))
   }
 
-  /** The server, and a majority with it, says that it is there and was not asked back. */
+  /** Checks with a majority of servers that the entry's znode exists and has not been revoked. */
   async confirm(place: Place): Promise<boolean> {
     if (!place.node) return false
     try {
@@ -87,9 +87,9 @@ export class Line {
     this.#arm(place)
   }
 
-  /** Whether it was there. Tried again by itself for as long as the session lasts (B172). */
+  /** Deletes the entry's znode and returns whether it existed. Failures are retried while the session lasts (B172). */
   letGo(place: Place): Promise<boolean> {
-    // From now on nobody makes it a node.
+    // Prevents `refresh` from creating a znode for this entry.
     place.isUnwanted = true
     place.letGo ??= this.#leave(place).catch((error) => {
       place.letGo = null
@@ -100,14 +100,14 @@ export class Line {
     return place.letGo
   }
 
-  /** Hears when it is the owner's turn. */
+  /** Calls `hint` when the owner reaches the front of the queue. Returns a function that unsubscribes. */
   listen(place: Place, hint: () => void): () => void {
     this.#hints.set(place.owner, hint)
     if (place.isFirst) hint()
     return () => void (this.#hints.get(place.owner) === hint && this.#hints.delete(place.owner))
   }
 
-  /** Hears when its node is changed or deleted, by whomever. Most leases are over before that is worth a question. */
+  /** Calls `listener` when a holder's znode is changed or deleted. The watch is delayed, so short leases skip it. */
   async guard(place: Place, ear: () => void): Promise<() => void> {
     place.ears.add(ear)
     await sleep(this.#clock, GUARDED_AFTER_MS)
@@ -124,12 +124,12 @@ export class Line {
     return () => void place.ears.delete(ear)
   }
 
-  /** Everything that went with it. */
+  /** Ends all entries of an expired session. */
   expired(session: Session): void {
     for (const place of [...this.#places.values()]) if (place.session === session) this.#end(place, 'session')
   }
 
-  /** On another connection, in the same session. */
+  /** Retries the releases and queue reads that a lost connection interrupted. */
   resumed(): void {
     for (const place of [...this.#places.values()]) {
       if (place.isUnwanted) void this.letGo(place).catch(nothing)
@@ -156,7 +156,10 @@ export class Line {
     }
   }
 
-  /** The request that made its node was not answered (B173). Whatever else the old connection had on its way, the server drops. */
+  /**
+   * Finds or recreates the znode after a create request got no response (B173). The server discards requests that are
+   * still in flight on the old connection, so the znode cannot appear later.
+   */
   async #recover(place: Place): Promise<void> {
     const [first, ...more] = await this.#tree.made(this.#tree.folder(place.key), place.name, place.session)
     for (const { path } of more) this.#tree.delete(path).catch(nothing)
@@ -171,7 +174,7 @@ export class Line {
       await pauseAfterConflict(this.#clock, attempts)
   }
 
-  /** Watches only who is next before it. False where that one has gone in the meantime. */
+  /** Updates the entry's position and watches its predecessor. Returns `false` if the predecessor is already gone. */
   async #seen(place: Place, names: readonly string[]): Promise<boolean> {
     if (this.#places.get(place.owner) !== place || !place.node) return true
     const index = names.indexOf(baseOf(place.node.path))
@@ -180,10 +183,10 @@ export class Line {
     place.isFirst = index === 0
     if (index <= 0) return true
     const folder = this.#tree.folder(place.key)
-    const before = `${folder}/${names[index - 1]}`
+    const predecessor = `${folder}/${names[index - 1]}`
     place.unwatch()
     try {
-      const [{ data }, forget] = await this.#client.watch(getData(before, true), 'data', before, () =>
+      const [{ data }, forget] = await this.#client.watch(getData(predecessor, true), 'data', predecessor, () =>
         this.#move(place),
       )
       place.unwatch = forget
@@ -197,7 +200,7 @@ export class Line {
     }
   }
 
-  /** Who was before it has gone, or something else has happened there. */
+  /** Rereads the queue after the predecessor changed, and notifies the waiter if it is now first. */
   #move(place: Place): void {
     place.awaits(this.#look(place))
     place.joined.then(() => place.isFirst && this.#hints.get(place.owner)?.(), nothing)
@@ -207,7 +210,7 @@ export class Line {
     place.unwatch()
     if (!this.#client.isConnected) await this.#client.connected(NEVER_CANCELLED)
     if (!place.node) await place.joined.catch(nothing)
-    // It may have ended in the meantime.
+    // The session may have expired, or the entry been removed, while waiting.
     if (this.#places.get(place.owner) !== place) return false
     const made = place.node
       ? [place.node]
@@ -232,13 +235,13 @@ export class Line {
     place.tell()
   }
 
-  /** A session goes on for as long as its process, a lease or a place does not: who did not ask for it has lost it. */
+  /** Schedules deletion of an entry that is not renewed in time. The server would keep it for the whole session. */
   #arm(place: Place): void {
     place.timer?.cancel()
     place.timer = this.#clock.timer(Math.max(0, place.until - this.#clock.now()), () => {
       if (this.#places.get(place.owner) !== place) return
       if (this.#clock.now() < place.until) return this.#arm(place)
-      // Reconnecting is left to the client; `resumed` then repeats the release.
+      // Reconnecting is left to the client; `onSessionResumed` then repeats the release.
       if (place.failedReleases > 0 && !this.#client.isConnected) return
       void this.letGo(place).catch(nothing)
     })

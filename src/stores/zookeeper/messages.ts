@@ -1,4 +1,4 @@
-/** The messages that a store of leases needs, as ZooKeeper 3.5 and newer write them. */
+/** Encodes and decodes the messages that the store uses, in the format of ZooKeeper 3.5 and later. */
 import { RefusedError } from './errors.js'
 import { boolean, buffer, int, list, long, MalformedError, type Reader, text } from './jute.js'
 
@@ -19,15 +19,17 @@ export const OPERATION = {
   closeSession: -11,
 } as const
 
-/** Numbers of messages that belong to no question. */
+/** Reserved request IDs. */
 export const XID = { event: -1, ping: -2, auth: -4, setWatches: -8 } as const
 
 const EPHEMERAL_SEQUENTIAL = 3
 const PERSISTENT = 0
+const CONTAINER = 4
+const PROTOCOL_VERSION = 0
 const ANY_VERSION = -1
 
 export interface ConnectAnswer {
-  /** 0 or less: the session is over. */
+  /** The negotiated session timeout. Zero or less means that the session has expired. */
   readonly timeoutMs: number
   readonly sessionId: bigint
   readonly password: Buffer
@@ -36,26 +38,26 @@ export interface ConnectAnswer {
 export interface Resumed {
   readonly sessionId: bigint
   readonly password: Buffer
-  /** The newest change that was seen: a server that has not got so far refuses. */
+  /** The latest transaction that the client has seen. A server that is behind it refuses the connection. */
   readonly lastZxid: bigint
 }
 
 export const connectRequest = (timeoutMs: number, { sessionId, password, lastZxid }: Resumed): Buffer =>
-  Buffer.concat([int(0), long(lastZxid), int(timeoutMs), long(sessionId), buffer(password), boolean(false)])
+Buffer.concat([int(PROTOCOL_VERSION), long(lastZxid), int(timeoutMs), long(sessionId), buffer(password), boolean(false)])
 
 export function connectAnswer(from: Reader): ConnectAnswer {
-  from.int()
+from.int() // protocolVersion
   return { timeoutMs: from.int(), sessionId: from.long(), password: Buffer.from(from.buffer()) }
 }
 
 export interface Stat {
-  /** The change that created the node: grows with every change of the whole ensemble. */
+  /** The ID of the transaction that created the znode. IDs increase across the whole ensemble. */
   readonly czxid: bigint
-  /** The one that last wrote its data. */
+  /** The ID of the transaction that last wrote the data. */
   readonly mzxid: bigint
-  /** How often its data was changed. */
+  /** The number of changes to the data. */
   readonly version: number
-  /** 0 for a node that lasts. */
+  /** The ID of the owning session, or 0 for a persistent znode. */
   readonly ephemeralOwner: bigint
   readonly ctimeMs: number
 }
@@ -64,52 +66,55 @@ function stat(from: Reader): Stat {
   const czxid = from.long()
   const mzxid = from.long()
   const ctimeMs = Number(from.long())
-  from.long()
+from.long() // mtime
   const version = from.int()
-  from.int()
-  from.int()
+from.int() // cversion
+from.int() // aversion
   const ephemeralOwner = from.long()
-  from.int()
-  from.int()
-  from.long()
+from.int() // dataLength
+from.int() // numChildren
+from.long() // pzxid
   return { czxid, mzxid, version, ctimeMs, ephemeralOwner }
 }
 
-/** Who may do what with a node. `creator`: only whoever has authenticated as its creator had. */
+/** The access control list of a new znode. `creator` admits only the authenticated user that created it. */
 export type Acl = 'anyone' | 'creator'
 
-const ALL_RIGHTS = 31
+const ALL_PERMISSIONS = 31
 const ACLS: Record<Acl, Buffer> = {
-  anyone: list([Buffer.concat([int(ALL_RIGHTS), text('world'), text('anyone')])]),
-  creator: list([Buffer.concat([int(ALL_RIGHTS), text('auth'), text('')])]),
+  anyone: list([Buffer.concat([int(ALL_PERMISSIONS), text('world'), text('anyone')])]),
+  creator: list([Buffer.concat([int(ALL_PERMISSIONS), text('auth'), text('')])]),
 }
 
-/** A question, and how its answer is read. */
+/** An encoded request and the decoder for its response. */
 export interface Question<T> {
   readonly operation: number
   readonly body: Buffer
-  /** A majority of the servers has to agree before it is answered; a read is answered by any server, also by one that has lost the others. */
+  /** Whether a majority must commit the request. Reads are served locally, even by a partitioned server. */
   readonly isAgreed: boolean
-  /** Where it can be a part of a change with others. */
+  /** Set if the request can be batched with others in a `multi`. */
   readonly change?: Change<T>
   read(from: Reader): T
 }
 
-/** Steps that are taken all or none. */
+/** Operations that are applied atomically. */
 export interface Change<T> {
   readonly steps: readonly Pick<Question<unknown>, 'operation' | 'body'>[]
-  /** Where a node gets in line by it. Two in one line need changes of their own: what they are told apart by is the number of the change. */
+  /**
+   * The parent under which a queue entry is created, if any. Two entries with the same parent must not share a
+   * transaction, because its ID is their fencing token.
+   */
   readonly folder?: string
-  /** `paths`: of what each step has made. */
+  /** Builds the result from the path that each operation created and the transaction ID. */
   read(paths: readonly string[], zxid: bigint): T
 }
 
-/** Answered by one server. */
+/** Operations that a server completes without a majority. */
 const READS: readonly number[] = [
   ...[OPERATION.getData, OPERATION.getChildren, OPERATION.sync, OPERATION.auth, OPERATION.setWatches],
 ]
 
-const question = <T>(operation: number, body: readonly Buffer[], read: (from: Reader) => T): Question<T> => ({
+const buildRequest = <T>(operation: number, body: readonly Buffer[], read: (from: Reader) => T): Question<T> => ({
   operation,
   body: Buffer.concat(body),
   isAgreed: !READS.includes(operation),
@@ -117,39 +122,39 @@ const question = <T>(operation: number, body: readonly Buffer[], read: (from: Re
 })
 const nothing = (): void => {}
 
-/** What was made, and by which change. */
+/** A new znode and the ID of the transaction that created it. */
 export interface Made {
   readonly path: string
   readonly czxid: bigint
 }
 
-const made = (from: Reader): Made => ({ path: from.text(), czxid: stat(from).czxid })
+const decodeCreated = (from: Reader): Made => ({ path: from.text(), czxid: stat(from).czxid })
 const parentOf = (path: string): string => path.slice(0, path.lastIndexOf('/'))
 
-/** A node that goes with the session, with a number behind its name that grows under its parent. */
+/** Creates an ephemeral znode. The server appends a sequence number to its name. */
 export const createInLine = (path: string, data: Uint8Array, acl: Acl): Question<Made> => {
-  const step = question(OPERATION.create2, [text(path), buffer(data), ACLS[acl], int(EPHEMERAL_SEQUENTIAL)], made)
+  const request = buildRequest(OPERATION.create2, [text(path), buffer(data), ACLS[acl], int(EPHEMERAL_SEQUENTIAL)], decodeCreated)
   const read = ([path = '']: readonly string[], czxid: bigint) => ({ path, czxid })
-  return { ...step, change: { steps: [step], folder: parentOf(path), read } }
+  return { ...request, change: { steps: [request], folder: parentOf(path), read } }
 }
 
 export const createLasting = (path: string, data: Uint8Array, acl: Acl): Question<Made> =>
-  question(OPERATION.create2, [text(path), buffer(data), ACLS[acl], int(PERSISTENT)], made)
+  buildRequest(OPERATION.create2, [text(path), buffer(data), ACLS[acl], int(PERSISTENT)], decodeCreated)
 
-/** The server removes it some time after its last child has gone. */
+/** Creates a container, which the server removes some time after its last child is deleted. */
 export const createContainer = (path: string, acl: Acl): Question<Made> =>
-  question(OPERATION.createContainer, [text(path), buffer(Buffer.alloc(0)), ACLS[acl], int(4)], made)
+buildRequest(OPERATION.createContainer, [text(path), buffer(Buffer.alloc(0)), ACLS[acl], int(CONTAINER)], decodeCreated)
 
 export const deleteNode = (path: string): Question<void> => {
-  const step = question(OPERATION.delete, [text(path), int(ANY_VERSION)], nothing)
-  return { ...step, change: { steps: [step], read: nothing } }
+  const request = buildRequest(OPERATION.delete, [text(path), int(ANY_VERSION)], nothing)
+  return { ...request, change: { steps: [request], read: nothing } }
 }
 
 export const setData = (path: string, data: Uint8Array): Question<void> =>
-  question(OPERATION.setData, [text(path), buffer(data), int(ANY_VERSION)], nothing)
+  buildRequest(OPERATION.setData, [text(path), buffer(data), int(ANY_VERSION)], nothing)
 
-/** With all that goes with it. */
-export const closeSession: Question<void> = question(OPERATION.closeSession, [], nothing)
+/** Ends the session and deletes its ephemeral znodes. */
+export const closeSession: Question<void> = buildRequest(OPERATION.closeSession, [], nothing)
 
 export interface Node {
   readonly data: Buffer
@@ -157,23 +162,23 @@ export interface Node {
 }
 
 export const getData = (path: string, watch = false): Question<Node> =>
-  question(OPERATION.getData, [text(path), boolean(watch)], (from) => ({
+  buildRequest(OPERATION.getData, [text(path), boolean(watch)], (from) => ({
     data: Buffer.from(from.buffer()),
     stat: stat(from),
   }))
 
 export const getChildren = (path: string, watch = false): Question<string[]> =>
-  question(OPERATION.getChildren, [text(path), boolean(watch)], (from) => from.texts())
+  buildRequest(OPERATION.getChildren, [text(path), boolean(watch)], (from) => from.texts())
 
-/** The server that answers has caught up with the leader by then. */
-export const sync = (path: string): Question<void> => question(OPERATION.sync, [text(path)], nothing)
+/** Makes the connected server catch up with the leader. */
+export const sync = (path: string): Question<void> => buildRequest(OPERATION.sync, [text(path)], nothing)
 
 const END = -1
-/** What the server tells of each kind of step in a `multi`. */
-const TOLD: Readonly<Record<number, (from: Reader) => { path?: string; zxid?: bigint }>> = {
+/** Decoders for the results in a `multi` response, by operation type. */
+const RESULT_DECODERS: Readonly<Record<number, (from: Reader) => { path?: string; zxid?: bigint }>> = {
   [END]: (from) => {
     const code = from.int()
-    // Those before the one that was refused have none.
+    // Operations before the failed one report code 0.
     if (code !== 0) throw new RefusedError(code)
     return {}
   },
@@ -184,67 +189,68 @@ const TOLD: Readonly<Record<number, (from: Reader) => { path?: string; zxid?: bi
   [OPERATION.check]: () => ({}),
 }
 
-/** All of them or none, as one change. @throws the first no, when it is read. */
+/** Combines writes into one atomic transaction. Decoding the response throws the first operation's error, if any. */
 export function together<T>(changes: readonly Change<T>[]): Question<T[]> {
   const folder = changes.find((each) => each.folder !== undefined)?.folder
   const steps = changes.flatMap((each) => each.steps)
-  // The number of the change is told with a container, and with data that is written, even if it is nothing: of a node in line 3.8 tells only the path.
-  const isTold = steps.some(({ operation }) => operation === OPERATION.createContainer)
-  if (folder !== undefined && !isTold) steps.push(setData(folder, Buffer.alloc(0)))
+  // Within a `multi`, ZooKeeper 3.8 returns only the path of a sequential znode. To learn the transaction ID, add an
+  // empty write to the parent, unless a container is created, whose result includes it.
+  const returnsZxid = steps.some(({ operation }) => operation === OPERATION.createContainer)
+  if (folder !== undefined && !returnsZxid) steps.push(setData(folder, Buffer.alloc(0)))
   const header = (type: number, isLast: boolean) => Buffer.concat([int(type), boolean(isLast), int(-1)])
   const body = steps.flatMap((each) => [header(each.operation, false), each.body])
-  return question(OPERATION.multi, [...body, header(END, true)], (from) => {
+  return buildRequest(OPERATION.multi, [...body, header(END, true)], (from) => {
     const paths: string[] = []
-    let number = 0n
+let transactionId = 0n
     for (;;) {
       const type = from.int()
       const isLast = from.boolean()
-      from.int()
+from.int() // error code, repeated in the result
       if (isLast) break
-      const told = TOLD[type]
-      if (!told) throw new MalformedError(`a step of the unknown kind ${type}`)
-      const { path = '', zxid = number } = told(from)
-      paths.push(path)
-      number = zxid
-    }
-    return changes.map((each) => each.read(paths.splice(0, each.steps.length), number))
+      const decodeResult = RESULT_DECODERS[type]
+      if (!decodeResult) throw new MalformedError(`unknown operation type ${type} in a multi response`)
+const { path = '', zxid = transactionId } = decodeResult(from)
+paths.push(path)
+transactionId = zxid
+}
+return changes.map((each) => each.read(paths.splice(0, each.steps.length), transactionId))
   })
 }
 
-const alone = <T>(change: Change<T>): Question<T> => {
-  const { read, ...asked } = together([change])
-  return { ...asked, change, read: (from) => read(from)[0] as T }
+const multiOfOne = <T>(change: Change<T>): Question<T> => {
+  const { read, ...request } = together([change])
+  return { ...request, change, read: (from) => read(from)[0] as T }
 }
 
-/** Changes nothing, and is agreed on like a change: the node is there, and its data was changed so many times. */
+/** Checks that a znode exists with this data version. It changes nothing, but a majority commits it like a write. */
 export const check = (path: string, version: number): Question<void> =>
-  alone({ steps: [question(OPERATION.check, [text(path), int(version)], nothing)], read: nothing })
+  multiOfOne({ steps: [buildRequest(OPERATION.check, [text(path), int(version)], nothing)], read: nothing })
 
-/** A container, and the first node in it. */
+/** Atomically creates a container and its first queue entry. */
 export const createWithFolder = (folder: string, name: string, data: Uint8Array, acl: Acl): Question<Made> =>
-  alone({
+  multiOfOne({
     steps: [createContainer(folder, acl), createInLine(`${folder}/${name}`, data, acl)],
     folder,
     read: ([, path = ''], czxid) => ({ path, czxid }),
   })
 
 export const authenticate = (scheme: string, credentials: string): Question<void> =>
-  question(OPERATION.auth, [int(0), text(scheme), text(credentials)], nothing)
+  buildRequest(OPERATION.auth, [int(0), text(scheme), text(credentials)], nothing)
 
-export interface Watches {
+export interface WatchPaths {
   readonly data: readonly string[]
   readonly children: readonly string[]
 }
 
-/** What has changed since is told at once. */
-export const setWatches = (since: bigint, { data, children }: Watches): Question<void> =>
-  question(OPERATION.setWatches, [long(since), list(data.map(text)), list([]), list(children.map(text))], nothing)
+/** Restores watches on a new connection. Changes after transaction `since` are reported immediately. */
+export const setWatches = (since: bigint, { data, children }: WatchPaths): Question<void> =>
+  buildRequest(OPERATION.setWatches, [long(since), list(data.map(text)), list([]), list(children.map(text))], nothing)
 
 export type EventKind = 'created' | 'deleted' | 'data' | 'children' | 'other'
 const EVENTS: Record<number, EventKind> = { 1: 'created', 2: 'deleted', 3: 'data', 4: 'children' }
 
 export function event(from: Reader): { readonly kind: EventKind; readonly path: string } {
   const kind = EVENTS[from.int()] ?? 'other'
-  from.int()
+from.int() // connection state
   return { kind, path: from.text() }
 }

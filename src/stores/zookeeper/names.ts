@@ -1,15 +1,15 @@
-/** How keys, and those who want them, are named at the server: `root/namespace/name/owner-number`. */
+/** Paths and data of znodes: `root/namespace/name/owner-sequence`. See docs/internals/formats/zookeeper.md. */
 import { createHash } from 'node:crypto'
 import type { Key } from '../../store.js'
 
-/** Percent-encoded: a path has no room for slashes, dots alone, control characters and some others. */
+/** Percent-encodes a path segment. ZooKeeper forbids slashes, `.`, `..`, control characters and some others. */
 export function encode(text: string): string {
   if (text === '') return '%'
   if (/^\.+$/.test(text)) return text.replaceAll('.', '%2E')
   return encodeURIComponent(text).replace(/[!'()*~]/g, (sign) => `%${sign.charCodeAt(0).toString(16).toUpperCase()}`)
 }
 
-/** `null` for a node that is none of ours. */
+/** Reverses `encode`. Returns `null` for a name that `encode` cannot have produced. */
 export function decode(name: string): string | null {
   if (name === '%') return ''
   try {
@@ -23,19 +23,19 @@ export function decode(name: string): string | null {
 export const folderOf = (root: string, { namespace, name }: Key): string =>
   `${root}/${encode(namespace)}/${encode(name)}`
 
-/** Everybody can read it, and the owner is a secret. */
+/** Hashes an owner token for use in a znode name. Other clients can read the name, and the token is secret. */
 export const nameOf = (owner: string): string => createHash('sha256').update(owner).digest('hex').slice(0, 32)
 
 const IN_LINE = /^[0-9a-f]{32}-(-?\d+)$/
 
-/** Those who stand in line for a key; others may have put something there. */
+/** Filters out children that are not queue entries, such as znodes created by other programs. */
 export const inLine = (names: readonly string[]): string[] => names.filter((name) => IN_LINE.test(name))
 
-/** By which the server numbers those under one parent. */
+/** Returns the sequence number that the server appended to a name. */
 export const numberOf = (name: string): number => Number(IN_LINE.exec(name)?.[1])
 
 /**
- * The numbers have 32 bits. Measured on 3.8: after the highest the server gives it again and again, or goes on below zero and comes back. From
- * here on they say nothing of the order (B179).
+ * Returns whether a 32-bit sequence number is near or past overflow, and so unusable for ordering (B179). After the
+ * maximum, ZooKeeper 3.8 repeats it, or goes negative and then returns to it.
  */
 export const isWorn = (number: number): boolean => number < 0 || number > 2 ** 31 - 2 ** 20

@@ -10,12 +10,12 @@ import { decode, encode } from './names.js'
 import type { Place } from './place.js'
 import type { Tree } from './tree.js'
 
-/** Of so many of those in line the label is asked. */
+/** The maximum number of waiters whose labels are fetched. */
 const SHOWN = 100
-/** Keys that are looked at side by side. */
+/** The number of keys that `list` inspects concurrently. */
 const AT_ONCE = 64
 
-/** What people ask: who holds what, and to have it back. */
+/** Implements `inspect`, `list` and `revoke`. */
 export class Operator {
   readonly #client: Client
   readonly #tree: Tree
@@ -36,16 +36,16 @@ export class Operator {
       if (names.length === 0) return null
       const nodes = await Promise.all(names.slice(0, SHOWN + 1).map((name) => this.#tree.node(`${folder}/${name}`)))
       const [first, ...others] = nodes
-      // It has let go in the meantime, and another one is the first.
+      // If the first znode is gone, the holder has just released the key, so read the queue again.
       if (first) return this.#holding(key, this.#line.at(`${folder}/${names[0]}`), first, others)
       await pauseAfterConflict(this.#clock, attempts)
     }
   }
 
-  /** `null` also for what another user has written. */
+  /** Like `inspect`, but returns `null` for a key that this user may not read. */
   async #inspectOurs(key: Key): Promise<Holding | null> {
     return this.inspect(key).catch((error) => {
-      if (codeOf(error) === 'no-rights') return null
+      if (codeOf(error) === 'denied') return null
       throw error
     })
   }
@@ -76,7 +76,7 @@ export class Operator {
     }
   }
 
-  /** False where it has gone. Every change of its data ends the lease: renewals ask for a node that was never changed. */
+  /** Marks a znode as revoked, or returns `false` if it is gone. Renewals then fail because they require version 0. */
   async #mark(path: string, { data }: Node): Promise<boolean> {
     try {
       await this.#client.ask(setData(path, dataOf(readData(data).label, true)))
@@ -87,7 +87,9 @@ export class Operator {
     }
   }
 
-  /** `place`: ours. When somebody else's turn came, nobody has written down. */
+  /**
+   * Builds a `Holding`. Times are included only for this store's own leases, because the server does not record them.
+   */
   #holding(key: Key, place: Place | undefined, { data, stat }: Node, others: readonly (Node | null)[]): Holding {
     const { label, isRevoked } = readData(data)
     const waiters = others.flatMap((node) => (node ? [readData(node.data).label] : []))

@@ -1,23 +1,24 @@
-/** What `zookeeperStore` is given, checked on entry, and what it promises. */
+/** Options and traits of the ZooKeeper store. */
 import type { ConnectionOptions } from 'node:tls'
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import type { Address } from '../../util/address.js'
 import * as check from '../../util/validate.js'
 
+/** Options for `zookeeperStore`. */
 export interface ZookeeperOptions {
   /**
-   * Where the servers are, in ZooKeeper's own form: `'zk1:2181,zk2:2181,zk3:2181/chroot'`. Ports default to 2181. Everything is kept in the folder
-   * `holdfast` below the chroot, which is made where it is missing.
+   * A ZooKeeper connection string: `'zk1:2181,zk2:2181,zk3:2181/chroot'`. Ports default to 2181. All data is stored
+   * under `<chroot>/holdfast`, which is created if it is missing.
    */
   readonly servers: string
-  /** `true`, or what `tls.connect` takes: `{ ca }` for an authority of your own. Default `false`. */
+  /** `true`, or options for `tls.connect`, such as `{ ca }` for a private CA. Default: `false`. */
   readonly tls?: boolean | ConnectionOptions
-  /** For the scheme `digest`. What is written is then for this user alone: everybody who is to share leases uses the same. */
+  /** Credentials for the `digest` scheme. New znodes admit only this user, so all clients must use the same one. */
   readonly auth?: { readonly user: string; readonly password: string }
   /**
-   * How long the servers keep the leases of a process that has died, in ms, and the longest TTL. Default 15,000; from 100 to 86,400,000. The servers
-   * have bounds of their own, by default 2 and 20 of their ticks: 4 and 40 s.
+   * The session timeout in milliseconds, from 100 to 86,400,000. It is the maximum TTL, and the time for which a dead
+   * process keeps its keys. By default, servers clamp it to between 2 and 20 ticks (4 to 40 s). Default: 15,000.
    */
   readonly sessionTimeoutMs?: number
   /** Clock and randomness. Default: the system's. */
@@ -26,7 +27,7 @@ export interface ZookeeperOptions {
 
 export interface Settings {
   readonly servers: readonly Address[]
-  /** With the chroot. */
+  /** The path of the store's root znode, including the chroot. */
   readonly root: string
   readonly tls: ConnectionOptions | null
   readonly credentials: string | null
@@ -34,16 +35,16 @@ export interface Settings {
   readonly environment: Environment
 }
 
-const NAMES = ['servers', 'tls', 'auth', 'sessionTimeoutMs', 'environment']
+const OPTION_NAMES = ['servers', 'tls', 'auth', 'sessionTimeoutMs', 'environment']
 const SESSION_MS = { default: 15_000, min: 100, max: 86_400_000 }
-const PORT = 2_181
-/** Below the chroot. */
+const DEFAULT_PORT = 2_181
+/** The store's root znode, relative to the chroot. */
 export const FOLDER = '/holdfast'
 const FORM = "'host:port,host:port/chroot'"
 
-/** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
+/** Validates the options and applies defaults. */
 export function checked(options: ZookeeperOptions): Settings {
-  check.knownOptions('zookeeperStore', options, NAMES)
+  check.knownOptions('zookeeperStore', options, OPTION_NAMES)
   const {
     servers,
     tls = false,
@@ -54,43 +55,43 @@ export function checked(options: ZookeeperOptions): Settings {
   check.duration('sessionTimeoutMs', sessionTimeoutMs, SESSION_MS.max, SESSION_MS.min)
   if (typeof tls !== 'object') check.boolean('tls', tls)
   return {
-    ...placesIn(servers),
+    ...parseConnectionString(servers),
     tls: tls === true ? {} : tls || null,
-    credentials: auth === undefined ? null : credentialsOf(auth),
+    credentials: auth === undefined ? null : parseCredentials(auth),
     sessionTimeoutMs,
     environment,
   }
 }
 
-function placesIn(servers: unknown): Pick<Settings, 'servers' | 'root'> {
+function parseConnectionString(servers: unknown): Pick<Settings, 'servers' | 'root'> {
   check.text('servers', servers, 65_536)
-  // A URL may have a password in it.
+  // Do not echo the value: a URL may contain a password.
   if (/@|:\/\//.test(servers))
-    throw new RangeError(`servers must be ${FORM}, and no URL: user and password go into auth, and TLS into tls`)
+    throw new RangeError(`servers must be ${FORM}, not a URL; use the auth and tls options for credentials and TLS`)
   const slash = servers.indexOf('/')
   const hosts = slash === -1 ? servers : servers.slice(0, slash)
   const chroot = slash === -1 ? '' : servers.slice(slash).replace(/\/$/, '')
   const isPath = chroot === '' || /^(?:\/(?!\.{1,2}(?:\/|$))[^/\p{Cc}\p{Cs}\p{Co}]+)+$/u.test(chroot)
   if (!isPath || /^\/zookeeper(?:\/|$)/.test(chroot))
-    throw new RangeError(`servers: ${check.describeValue(chroot)} can be no chroot`)
-  return { servers: hosts.split(',').map(endpoint), root: chroot + FOLDER }
+    throw new RangeError(`servers: ${check.describeValue(chroot)} is not a valid chroot path`)
+  return { servers: hosts.split(',').map(parseAddress), root: chroot + FOLDER }
 }
 
-function endpoint(text: string): Address {
+function parseAddress(text: string): Address {
   const [, bracketed, plain, port] = /^(?:\[([\da-f:.]+)\]|([^\s:@[\]]+))(?::(\d{1,5}))?$/i.exec(text.trim()) ?? []
   const host = bracketed ?? plain
-  const number = port === undefined ? PORT : Number(port)
+  const number = port === undefined ? DEFAULT_PORT : Number(port)
   if (host === undefined || number < 1 || number > 65_535)
-    throw new RangeError(`servers must be ${FORM}, and one of them is ${check.describeValue(text)}`)
+    throw new RangeError(`servers must be ${FORM}, but got the address ${check.describeValue(text)}`)
   return { host, port: number }
 }
 
-function credentialsOf(auth: unknown): string {
+function parseCredentials(auth: unknown): string {
   check.knownOptions('auth', auth, ['user', 'password'])
   const { user, password } = auth as { user: unknown; password: unknown }
   check.text('auth.user', user, 1_024)
   if (typeof password !== 'string') throw new TypeError('auth.password must be a string')
-  if (user.includes(':')) throw new RangeError('auth.user must have no colon')
+  if (user.includes(':')) throw new RangeError('auth.user must not contain a colon')
   return `${user}:${password}`
 }
 
@@ -110,5 +111,5 @@ export const traitsOf = (sessionTimeoutMs: number): StoreTraits => ({
   ttlGranularityMs: 1,
 })
 
-/** What a store of the default settings declares. */
+/** The traits of a ZooKeeper store with the default session timeout. */
 export const zookeeperTraits: StoreTraits = traitsOf(SESSION_MS.default)

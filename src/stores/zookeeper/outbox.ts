@@ -1,21 +1,21 @@
 import { RefusedError } from './errors.js'
 import { type Change, type Question, together } from './messages.js'
 
-interface Asked<T = unknown> {
+interface PendingRequest<T = unknown> {
   readonly question: Question<T>
   resolve(value: T): void
   reject(error: unknown): void
 }
-/** A server takes a message of 1 MiB, unless told otherwise. */
+/** Limits of one batch. By default a server accepts messages up to 1 MiB. */
 const MAX = { changes: 256, bytes: 256 * 1024 }
 
 /**
- * What is asked in one go: its changes first, as one change, on which the servers agree once and which they write once. Where one of them is
- * refused, nothing is done, and each is asked for by itself.
+ * Combines the writes of one tick into a `multi`, which the ensemble commits and logs once, and sends them ahead of
+ * that tick's other requests. If one write is rejected, the whole `multi` is rolled back and each is resent alone.
  */
 export class Outbox {
   readonly #send: <T>(question: Question<T>) => Promise<T>
-  #asked: Asked[] = []
+  #pending: PendingRequest[] = []
 
   constructor(send: <T>(question: Question<T>) => Promise<T>) {
     this.#send = send
@@ -23,22 +23,22 @@ export class Outbox {
 
   ask<T>(question: Question<T>): Promise<T> {
     return new Promise<unknown>((resolve, reject) => {
-      if (this.#asked.push({ question, resolve, reject }) === 1) process.nextTick(() => this.#empty())
+      if (this.#pending.push({ question, resolve, reject }) === 1) process.nextTick(() => this.#flush())
     }) as Promise<T>
   }
 
-  #empty(): void {
-    const asked = this.#asked
-    this.#asked = []
-    for (const batch of batches(asked.filter(({ question }) => question.change))) this.#sendTogether(batch)
-    for (const each of asked) if (!each.question.change) this.#sendAlone(each)
+  #flush(): void {
+    const pending = this.#pending
+    this.#pending = []
+    for (const batch of splitIntoBatches(pending.filter(({ question }) => question.change))) this.#sendBatch(batch)
+    for (const each of pending) if (!each.question.change) this.#sendAlone(each)
   }
 
-  #sendAlone({ question, resolve, reject }: Asked): void {
+  #sendAlone({ question, resolve, reject }: PendingRequest): void {
     this.#send(question).then(resolve, reject)
   }
 
-  #sendTogether(batch: readonly Asked[]): void {
+  #sendBatch(batch: readonly PendingRequest[]): void {
     const [first] = batch
     if (first && batch.length === 1) return this.#sendAlone(first)
     this.#send(together(batch.map(({ question }) => question.change as Change<unknown>))).then(
@@ -46,22 +46,22 @@ export class Outbox {
         for (const [index, { resolve }] of batch.entries()) resolve(values[index])
       },
       (error) => {
-        const isUndone = error instanceof RefusedError && error.isCertain
-        for (const each of batch) isUndone ? this.#sendAlone(each) : each.reject(error)
+        const wasRolledBack = error instanceof RefusedError && error.isCertain
+        for (const each of batch) wasRolledBack ? this.#sendAlone(each) : each.reject(error)
       },
     )
   }
 }
 
-/** In their order. */
-function batches(asked: readonly Asked[]): Asked[][] {
-  const all: Asked[][] = []
-  let [batch, bytes]: [Asked[], number] = [[], 0]
+/** Splits writes into batches, preserving their order. */
+function splitIntoBatches(pending: readonly PendingRequest[]): PendingRequest[][] {
+  const all: PendingRequest[][] = []
+  let [batch, bytes]: [PendingRequest[], number] = [[], 0]
   const folders = new Set<string>()
-  for (const each of asked) {
+  for (const each of pending) {
     const { body, change } = each.question
-    const isTaken = change?.folder !== undefined && folders.has(change.folder)
-    if (all.length === 0 || isTaken || batch.length === MAX.changes || bytes + body.length > MAX.bytes) {
+    const hasSameParent = change?.folder !== undefined && folders.has(change.folder)
+    if (all.length === 0 || hasSameParent || batch.length === MAX.changes || bytes + body.length > MAX.bytes) {
       ;[batch, bytes] = [[], 0]
       folders.clear()
       all.push(batch)

@@ -5,44 +5,43 @@ import type { Session } from './client.js'
 import type { Made } from './messages.js'
 import { nameOf } from './names.js'
 
-/** A node in the line for a key. Who has the first one has the key. */
+/** The client-side state of one znode in a key's wait queue. The first entry holds the key. */
 export class Place {
   readonly key: Key
   readonly owner: string
-  /** What its node is called, without the number. */
+  /** The znode's name without its sequence number. */
   readonly name: string
   readonly label: string
   readonly session: Session
-  /** How long it is kept without being asked for, while it waits. */
+  /** How long a waiting entry is kept without another acquire call. */
   readonly stayMs: number
-  /** `null` until the server has made it. */
+  /** `null` until the server has confirmed the znode's creation. */
   node: Made | null = null
-  /** Settles when the server has made it and said who is first. */
+  /** Settles when the znode exists and its position in the queue is known. */
   joined: Promise<void> = Promise.resolve()
-  /** What `joined` stands for is under way. */
+  /** Whether `joined` is pending. */
   isAsking = false
-  /** It has failed, and is to be tried again. */
+  /** Whether `joined` was rejected, so that the update must be retried. */
   isStale = false
   lookedAt = 0
-  /** It was let go of, and the server may not know it yet. */
+  /** Whether release has been requested. The znode may still exist. */
   isUnwanted = false
-  /** Nobody is before it any more. */
   isFirst = false
-  /** Its owner has been told that the key is his. */
+  /** Whether the lease has been granted to the caller. */
   isHeld = false
   isRevoked = false
-  /** The answer to the first release; what is asked later waits for the same. */
+  /** The release in progress, which concurrent calls share. */
   letGo: Promise<boolean> | null = null
   failedReleases = 0
-  /** Of the one who has the key, where this one does not. */
+  /** The current holder's label, while this entry is waiting. */
   holder: string | undefined
   since = 0
-  /** Nobody believes in it after that, by our clock. */
+  /** The local time at which the lease or queue entry expires. */
   until: number
   timer: Timer | undefined
-  /** Who is told that something has happened to the lease. */
+  /** Notified when the lease may have been revoked or lost. */
   readonly ears = new Set<() => void>()
-  /** Forgets the node that it watches. */
+  /** Stops watching the predecessor. */
   unwatch: () => void = () => {}
 
   constructor({ key, owner, label = '', ttlMs }: Claim, session: Session, now: number) {
@@ -55,7 +54,7 @@ export class Place {
     this.until = now + this.stayMs
   }
 
-  /** Whoever asks for it meanwhile waits for the same. */
+  /** Records an update of the entry's position, so that concurrent acquire calls wait for the same one. */
   awaits(work: Promise<void>): void {
     this.joined = work
     this.isStale = false

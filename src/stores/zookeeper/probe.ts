@@ -4,7 +4,7 @@ import type { Session } from './client.js'
 import type { Settings } from './options.js'
 import type { Tree } from './tree.js'
 
-/** What is true of the servers now. */
+/** Identifies the ensemble and reports the negotiated session timeout and configuration risks. */
 export async function probe(
   session: Session,
   tree: Tree,
@@ -14,24 +14,24 @@ export async function probe(
   const id = await tree.id()
   const { timeoutMs } = session
   const findings: Finding[] = []
-  const find = (level: Finding['level'], message: string) => findings.push({ level, message })
+  const report = (level: Finding['level'], message: string) => findings.push({ level, message })
   if (timeoutMs < sessionTimeoutMs)
-    find(
+    report(
       'warning',
-      `the servers allow a session time-out of ${formatMs(timeoutMs)}, and ${formatMs(sessionTimeoutMs)} was asked for: no lease can be longer; maxSessionTimeout there (20 ticks) is the bound`,
+`the servers limit the session timeout, and therefore the TTL, to ${formatMs(timeoutMs)} ` + `(requested: ${formatMs(sessionTimeoutMs)}); raise maxSessionTimeout (default: 20 ticks) to allow more`,
     )
   if (timeoutMs > sessionTimeoutMs)
-    find(
+    report(
       'info',
-      `the servers keep a session for ${formatMs(timeoutMs)}, though ${formatMs(sessionTimeoutMs)} was asked for: so long does a key stay taken when its holder dies; minSessionTimeout there (2 ticks) is the bound`,
+`the servers raised the session timeout to ${formatMs(timeoutMs)} (requested: ${formatMs(sessionTimeoutMs)}) ` + 'because of minSessionTimeout (default: 2 ticks)',
     )
-  find(
+  report(
     'info',
-    `who dies without a goodbye keeps its keys until the servers end its session, after ${formatMs(timeoutMs)}`,
+    `if a holder crashes, its keys stay held until its session expires after ${formatMs(timeoutMs)}`,
   )
   if (servers.length === 1)
-    find('info', 'one server is named: with the others of its ensemble named too, leases outlive its end')
-  if (credentials !== null && tls === null) find('warning', 'the password goes over the network as it is: use TLS')
+    report('info', 'only one server is configured; list all members of the ensemble so that leases survive its failure')
+  if (credentials !== null && tls === null) report('warning', 'the password is sent unencrypted; enable TLS')
   return {
     id: `zookeeper ${id}`,
     incarnation: id,

@@ -22,6 +22,7 @@ import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancel
 import { formatMs, optionMs, optionName } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
+import { closedError } from '../shared/outcomes.js'
 import { Client, type Session } from './client.js'
 import { DisconnectedError, storeError } from './errors.js'
 import { readData } from './label.js'
@@ -33,14 +34,14 @@ import type { Place } from './place.js'
 import { probe } from './probe.js'
 import { Tree } from './tree.js'
 
-/** A grant for less than this part of a session's time-out is not worth having: the servers are asked first. */
+/** If less than the TTL and less than this fraction of the session timeout is guaranteed, confirm before granting. */
 const WORTH = 1 / 2
-/** An answer has to come so often within a TTL, or another server is asked. */
+/** The client switches servers if a request takes longer than the TTL divided by this number. */
 const CALLS = 4
-/** For the servers to hear of the end of the session. */
+/** How long `close` waits for the server to acknowledge the end of the session. */
 const CLOSED_WITHIN_MS = 1_000
 
-/** Leases as the first ones in lines of ephemeral sequential nodes. All leases share one session, and end with it. */
+/** Queues claims as ephemeral sequential znodes; the first holds the key. All leases share one session. */
 export class ZookeeperStore implements Store {
   readonly name = 'zookeeper'
   readonly location: string
@@ -129,7 +130,7 @@ export class ZookeeperStore implements Store {
         forget()
       }
       if ('fence' in ref) {
-        // It may have been lost before anybody could listen.
+        // The lease may have been lost before the watch was requested.
         if (!place) hint()
         else forget = await this.#line.guard(place, hint)
         return { close }
@@ -143,7 +144,7 @@ export class ZookeeperStore implements Store {
     })
   }
 
-  /** A session outlives its process by its time-out, whatever becomes of the connection. */
+  /** The watchdog needs no socket: a session outlives its process by the session timeout in any case. */
   carrier(): null {
     return null
   }
@@ -168,7 +169,7 @@ export class ZookeeperStore implements Store {
       if (holder !== null) return { kind: 'held', queued: false, ...(holder && { holder }) }
       if (signal.aborted) throw cancelledError(signal)
     }
-    // Asked twice, it is asked for one place.
+    // A repeated acquire by the same owner reuses its queue entry.
     const known = this.#line.of(claim)
     const place = known ?? this.#line.join(claim, session)
     if (known) this.#line.again(place)
@@ -177,19 +178,19 @@ export class ZookeeperStore implements Store {
     const held = { kind: 'held', queued: false, ...(holder && { holder }) } as const
     if (place.isRevoked || place.isUnwanted || this.#line.of(claim) !== place) return held
     if (place.isFirst) {
-      // Who has waited may have heard from one server only, and who asks again may have lost it.
+      // A waiter may have learned its position from a partitioned server, and a repeated acquire may follow a loss.
       const leftMs = session.lifetime.certainUntil - this.#clock.now()
       const isCertain = !place.isHeld && leftMs >= Math.min(claim.ttlMs, session.timeoutMs * WORTH)
       if (!isCertain && !(await awaitResponse(this.#line.confirm(place), signal))) return held
       return { kind: 'granted', fence: place.fence, ttlMs: this.#prolong(place, claim.ttlMs, enteredAt) }
     }
     if (claim.queue) return { ...held, queued: true, retryAfterMs: Math.ceil(place.stayMs / 3) }
-    // Somebody came just before.
+    // Another client joined between the check and the create, and this caller does not want to wait.
     await awaitResponse(this.#line.letGo(place), signal)
     return held
   }
 
-  /** For as long as was asked, and no longer than the session certainly lives. */
+  /** Extends a lease by `ttlMs`, capped at the session's guaranteed lifetime. Returns the granted TTL. */
   #prolong(place: Place, ttlMs: number, enteredAt: number): number {
     const certainMs = place.session.lifetime.certainUntil - enteredAt
     const grantedMs = Math.max(1, Math.floor(Math.min(ttlMs, certainMs)))
@@ -197,7 +198,7 @@ export class ZookeeperStore implements Store {
     return grantedMs
   }
 
-  /** The label, perhaps an empty one, of who has it. */
+  /** Returns the holder's label, which may be empty, or `null` if the key is free. */
   async #holderOf(key: Key): Promise<string | null> {
     const folder = this.#tree.folder(key)
     for (let attempts = 1; ; attempts++) {
@@ -209,7 +210,7 @@ export class ZookeeperStore implements Store {
     }
   }
 
-  /** For who has no place in line: every change there may have freed the key. */
+  /** Watches for a waiter without a queue entry. Any change to the queue may have freed the key. */
   async #overhear(key: Key, watch: { readonly isOpen: boolean }, hint: () => void): Promise<void> {
     const folder = this.#tree.folder(key)
     const changed = () => {
@@ -220,7 +221,7 @@ export class ZookeeperStore implements Store {
     await this.#client.watch(getChildren(folder, true), 'children', folder, changed).catch(hint)
   }
 
-  /** Once more where the connection broke on the way: whatever is asked here may be asked twice, and another server may know. */
+  /** Runs `work` with a connected session, and retries once if the connection is lost. `work` must be idempotent. */
   async #ask<T>(call: CallOptions, work: (session: Session, signal: Cancellation) => Promise<T>): Promise<T> {
     const signal = this.#checked(call)
     let broken: DisconnectedError | null = null
@@ -238,7 +239,7 @@ export class ZookeeperStore implements Store {
 
   #checked(call: CallOptions): Cancellation {
     const signal = cancellationOf(call)
-    if (this.#isClosed) throw new StoreError('zookeeper: the store is closed', 'none')
+if (this.#isClosed) throw closedError(this.name)
     if (signal.aborted) throw cancelledError(signal)
     return signal
   }
@@ -248,7 +249,7 @@ function refuseTooLong(ttlMs: number, { timeoutMs }: Session, { sessionTimeoutMs
   if (ttlMs <= timeoutMs) return
   throw markPermanent(
     new StoreUnsafeError(
-      `zookeeper: a ${optionName('ttlMs')} of ${optionMs(ttlMs)} is more than the session time-out of ${formatMs(timeoutMs)} that the servers allow (asked for: ${formatMs(sessionTimeoutMs)}); take a shorter one, or raise maxSessionTimeout there`,
+`zookeeper: ${optionName('ttlMs')} ${optionMs(ttlMs)} exceeds the session timeout of ${formatMs(timeoutMs)} ` + `that the servers allow (requested: ${formatMs(sessionTimeoutMs)}); ` + 'use a shorter TTL, or raise maxSessionTimeout on the servers',
     ),
   )
 }

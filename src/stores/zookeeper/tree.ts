@@ -19,26 +19,26 @@ import {
 } from './messages.js'
 import { folderOf, inLine, isWorn, numberOf } from './names.js'
 
-/** The server removes a folder that has become empty: perhaps between the making of it and of what goes in. */
+/** The server may remove an empty container just before a child is created in it, so creation is retried. */
 const TRIES = 10
-/** Whose numbers have come so far is to begin anew, when nobody is in it. */
+/** Above this sequence number, an empty parent is deleted to reset its counter before it overflows. */
 const RETIRED_FROM = 2 ** 30
-/** Folders that were there when we last used them. */
+/** The size limit of the cache of parents that are known to exist. */
 const KNOWN = 10_000
 
 export const baseOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 
-/** The nodes below our root. */
+/** Reads and writes the znodes under the store's root. */
 export class Tree {
   readonly root: string
   readonly #client: Client
   readonly #clock: Clock
   readonly #acl: Acl
   readonly #id: () => string
-  /** Each with what becomes of the first who asked for it: those who come in the same moment stand behind. */
+  /** Maps each known parent to its first join. Concurrent joins wait for that one, which preserves their order. */
   readonly #known = new Map<string, Promise<unknown>>()
 
-  /** `id`: a name for the ensemble, for whoever comes first. */
+  /** @param id Generates the ensemble ID if this client is the one that creates the root znode. */
   constructor(client: Client, clock: Clock, root: string, acl: Acl, id: () => string) {
     this.#client = client
     this.#clock = clock
@@ -51,25 +51,25 @@ export class Tree {
     return folderOf(this.root, key)
   }
 
-  /** Makes a node at the end of the line, and tells who stands in it. `made` comes first: the rest may fail. */
-  async join(folder: string, name: string, data: Buffer, made: (node: Made) => void): Promise<string[]> {
+  /** Appends a znode to a queue and returns the queue. Calls `onCreated` first, because the read can still fail. */
+async join(folder: string, name: string, data: Buffer, onCreated: (node: Made) => void): Promise<string[]> {
     for (let tries = 1; ; tries++) {
-      const before = this.#known.get(folder)
-      if (before) await before
+      const firstJoin = this.#known.get(folder)
+      if (firstJoin) await firstJoin
       else {
         const first = await this.#found(folder, name, data)
-        if (first) made(first)
+if (first) onCreated(first)
         if (first) return [baseOf(first.path)]
       }
-      // In one go: what a session asks is done in order.
+      // Pipeline both requests: the server executes a session's requests in order.
       const created = this.#client.ask(createInLine(`${folder}/${name}-`, data, this.#acl))
       const listed = this.#client.ask(getChildren(folder))
       listed.catch(() => {})
       try {
         const node = await created
-        made(node)
+onCreated(node)
         const names = await listed
-        // Where the change was refused together with others, and made by itself, the list is from before it.
+        // If the create was resent after its batch failed, the listing predates it and must be repeated.
         return names.includes(baseOf(node.path)) ? await this.#inOrder(folder, names) : await this.line(folder)
       } catch (error) {
         if (codeOf(error) !== 'no-node' || tries === TRIES) throw error
@@ -80,20 +80,20 @@ export class Tree {
     }
   }
 
-  /** Where nobody has wanted the key lately there is no folder, and whoever makes it is the first: no need to look. */
+  /** Tries to create the parent together with the entry, which is then first without reading the queue. */
   #found(folder: string, name: string, data: Buffer): Promise<Made | null> {
     if (this.#known.size >= KNOWN) this.#known.clear()
-    const found = this.#makeBoth(folder, name, data)
+    const creation = this.#makeBoth(folder, name, data)
     this.#known.set(
       folder,
-      found.catch(() => {}),
+      creation.catch(() => {}),
     )
-    return found
+    return creation
   }
 
   async #makeBoth(folder: string, name: string, data: Buffer): Promise<Made | null> {
-    // A look costs less than a change that is refused.
-    if (await absent(this.#client.ask(getChildren(folder)))) return null
+    // A read is cheaper than a rejected write.
+    if (await nullIfMissing(this.#client.ask(getChildren(folder)))) return null
     try {
       return await this.#client.ask(createWithFolder(folder, `${name}-`, data, this.#acl))
     } catch (error) {
@@ -103,22 +103,22 @@ export class Tree {
     }
   }
 
-  /** Who stands in line, the first one first. `isFresh`: as of now, also where another server has told of a change. */
-  async line(folder: string, isFresh = false): Promise<string[]> {
-    if (isFresh) this.#client.ask(sync(folder)).catch(() => {})
+  /** Returns the names in a queue, holder first. With `syncFirst`, the server first catches up with the leader. */
+  async line(folder: string, syncFirst = false): Promise<string[]> {
+    if (syncFirst) this.#client.ask(sync(folder)).catch(() => {})
     return this.#inOrder(folder, await this.children(folder))
   }
 
   async children(path: string): Promise<string[]> {
-    return (await absent(this.#client.ask(getChildren(path)))) ?? []
+    return (await nullIfMissing(this.#client.ask(getChildren(path)))) ?? []
   }
 
-  /** `null` where it is gone. */
+  /** Reads a znode. Returns `null` if it does not exist. */
   async node(path: string): Promise<Node | null> {
-    return absent(this.#client.ask(getData(path)))
+    return nullIfMissing(this.#client.ask(getData(path)))
   }
 
-  /** What this session has made under this name, and nobody else, be it an earlier session of ours (B171). */
+  /** Finds the znodes with this name that belong to this session, excluding those of earlier sessions (B171). */
   async made(folder: string, name: string, { sessionId }: Session): Promise<Made[]> {
     const paths = (await this.line(folder, true))
       .filter((each) => each.startsWith(name))
@@ -127,16 +127,16 @@ export class Tree {
     return nodes.flatMap(({ path, stat }) => (stat?.ephemeralOwner === sessionId ? [{ path, czxid: stat.czxid }] : []))
   }
 
-  /** False where it was gone. */
+  /** Deletes a znode. Returns `false` if it did not exist. */
   async delete(path: string): Promise<boolean> {
-    const isDeleted = (await absent(this.#client.ask(deleteNode(path)).then(() => true))) ?? false
+    const isDeleted = (await nullIfMissing(this.#client.ask(deleteNode(path)).then(() => true))) ?? false
     const number = numberOf(baseOf(path))
     if (isWorn(number) || number > RETIRED_FROM)
       this.#client.ask(deleteNode(path.slice(0, path.lastIndexOf('/')))).catch(() => {})
     return isDeleted
   }
 
-  /** Read, or made by whoever is the first. */
+  /** Returns the ensemble ID stored in the root znode, creating that znode if necessary. */
   async id(): Promise<string> {
     const node = await this.node(this.root)
     if (node) return node.data.toString()
@@ -144,32 +144,32 @@ export class Tree {
     return (await this.node(this.root))?.data.toString() ?? ''
   }
 
-  /** By number (B180), or by age where the numbers say nothing any more. */
+  /** Sorts entries by sequence number (B180), or by creation transaction if the numbers are overflowing. */
   async #inOrder(folder: string, names: readonly string[]): Promise<string[]> {
-    const those = inLine(names)
-    const numbers = new Map(those.map((name) => [name, numberOf(name)]))
-    if (!those.some((name) => isWorn(numbers.get(name) ?? 0)))
-      return those.sort((a, b) => (numbers.get(a) ?? 0) - (numbers.get(b) ?? 0))
+    const entries = inLine(names)
+    const numbers = new Map(entries.map((name) => [name, numberOf(name)]))
+    if (!entries.some((name) => isWorn(numbers.get(name) ?? 0)))
+      return entries.sort((a, b) => (numbers.get(a) ?? 0) - (numbers.get(b) ?? 0))
     const nodes = await Promise.all(
-      those.map(async (name) => ({ name, age: (await this.node(`${folder}/${name}`))?.stat.czxid })),
+      entries.map(async (name) => ({ name, czxid: (await this.node(`${folder}/${name}`))?.stat.czxid })),
     )
-    const there = nodes.flatMap(({ name, age }) => (age === undefined ? [] : [{ name, age }]))
-    return there.sort((a, b) => (a.age < b.age ? -1 : 1)).map(({ name }) => name)
+    const existing = nodes.flatMap(({ name, czxid }) => (czxid === undefined ? [] : [{ name, czxid }]))
+    return existing.sort((a, b) => (a.czxid < b.czxid ? -1 : 1)).map(({ name }) => name)
   }
 
-  /** With what is missing above it. */
+  /** Creates a znode and any missing ancestors. */
   async #make(path: string): Promise<void> {
-    const ask = () =>
+const create = () =>
       this.#client.ask(this.#parentAt(path)).catch((error) => {
         if (codeOf(error) !== 'node-exists') throw error
       })
     try {
-      await ask()
+await create()
     } catch (error) {
-      const above = path.slice(0, path.lastIndexOf('/'))
-      if (codeOf(error) !== 'no-node' || above === '') throw error
-      await this.#make(above)
-      await ask()
+      const parent = path.slice(0, path.lastIndexOf('/'))
+      if (codeOf(error) !== 'no-node' || parent === '') throw error
+      await this.#make(parent)
+await create()
     }
   }
 
@@ -179,9 +179,9 @@ export class Tree {
   }
 }
 
-const absent = async <T>(asked: Promise<T>): Promise<T | null> => {
+const nullIfMissing = async <T>(response: Promise<T>): Promise<T | null> => {
   try {
-    return await asked
+    return await response
   } catch (error) {
     if (codeOf(error) === 'no-node') return null
     throw error

@@ -1,19 +1,19 @@
-import type { EventKind, Watches as Paths } from './messages.js'
+import type { EventKind, WatchPaths } from './messages.js'
 
 export type Watched = 'data' | 'children'
 
-/** Who wants to hear of which node, once. The server forgets it with the connection, and is told again on the next one. */
+/** Tracks one-time watch listeners by path. The server drops watches with the connection, so they must be resent. */
 export class Watches {
   readonly #listeners = { data: new Map<string, Set<() => void>>(), children: new Map<string, Set<() => void>>() }
 
-  /** Call it before the server is asked: its word may come in the same packet as its answer. */
+  /** Adds a listener. Call this before sending the request: the event can arrive in the same packet as the response. */
   add(kind: Watched, path: string, told: () => void): () => void {
     const all = this.#listeners[kind]
     const listener = () => told()
-    const those = all.get(path) ?? new Set()
-    all.set(path, those.add(listener))
+    const listeners = all.get(path) ?? new Set()
+    all.set(path, listeners.add(listener))
     return () => {
-      if (those.delete(listener) && those.size === 0 && all.get(path) === those) all.delete(path)
+      if (listeners.delete(listener) && listeners.size === 0 && all.get(path) === listeners) all.delete(path)
     }
   }
 
@@ -26,8 +26,8 @@ export class Watches {
     return this.#listeners.data.size + this.#listeners.children.size
   }
 
-  /** In portions that the server takes. */
-  *paths(maxBytes: number): Iterable<Paths> {
+  /** Yields the watched paths in groups of about `maxBytes` at most. */
+  *paths(maxBytes: number): Iterable<WatchPaths> {
     let [data, children, bytes]: [string[], string[], number] = [[], [], 0]
     for (const kind of ['data', 'children'] as const) {
       for (const path of this.#listeners[kind].keys()) {

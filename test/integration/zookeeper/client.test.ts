@@ -93,7 +93,7 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
       },
       {
         ...{ none: 'no-node', parent: 'no-node', twice: 'node-exists', full: 'not-empty', version: 'bad-version' },
-        ...{ gone: 'no-node', private: 'no-rights', below: 'other', right: 'done' },
+        ...{ gone: 'no-node', private: 'denied', below: 'other', right: 'done' },
       },
     )
     await Promise.all([raw.close(), other.close()])
