@@ -99,7 +99,7 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
           hung.push(arrive)
           return
         case 'fail': {
-          const fail = () => reject(new StoreError(`${operation} failed: fault injected by faultyStore`, fault.effect))
+          const fail = () => reject(new StoreError(`${operation} failed on purpose`, fault.effect))
           return fault.executed ? executeWithoutReply().then(fail) : fail()
         }
         case 'duplicate':
@@ -160,7 +160,8 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
   const { list, onWarning, revoke, watch } = store
   if (onWarning) faulty.onWarning = (listener) => onWarning.call(store, listener)
   if (revoke)
-    faulty.revoke = (key, forwarded, call) => intercept('revoke', key, call, (sent) => revoke.call(store, key, forwarded, sent))
+    faulty.revoke = (key, forwarded, call) =>
+      intercept('revoke', key, call, (sent) => revoke.call(store, key, forwarded, sent))
   if (watch) {
     faulty.watch = (ref, onHint, call) => {
       const hint = interceptHint(ref, onHint)

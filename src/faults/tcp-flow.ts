@@ -1,10 +1,10 @@
 import type { Clock, Timer } from '../runtime/environment.js'
 
 /** Data, a FIN or an RST. All three can be delayed, buffered or dropped. */
-type Piece = Buffer | 'end' | 'reset'
+type Segment = Buffer | 'end' | 'reset'
 
 /** How traffic is treated: forwarded after `delayMs`, dropped, or buffered until the policy changes. */
-export interface Weather {
+export interface FlowPolicy {
   readonly kind: 'pass' | 'lose' | 'hang'
   readonly delayMs: number
 }
@@ -15,29 +15,29 @@ export type Sink = { write(bytes: Buffer): void; end(): void; reset(): void } | 
 /** One direction of a proxied connection. It preserves order under every policy. */
 export class Flow {
   /** Set once a segment is dropped. All later ones are dropped too, because a TCP stream cannot have gaps. */
-  spoiled = false
+  hasLostData = false
   readonly #clock: Clock
-  readonly #weather: () => Weather
+  readonly #policy: () => FlowPolicy
   readonly #sink: () => Sink
   readonly #count: (what: 'passed' | 'lost', bytes: number) => void
-  readonly #queue: { readonly piece: Piece; readonly due: number }[] = []
+  readonly #queue: { readonly segment: Segment; readonly due: number }[] = []
   #timer: Timer | undefined
 
   constructor(
     clock: Clock,
-    weather: () => Weather,
+    policy: () => FlowPolicy,
     sink: () => Sink,
     count: (what: 'passed' | 'lost', bytes: number) => void,
   ) {
     this.#clock = clock
-    this.#weather = weather
+    this.#policy = policy
     this.#sink = sink
     this.#count = count
   }
 
-  push(piece: Piece): void {
-    const { delayMs } = this.#weather()
-    this.#queue.push({ piece, due: delayMs > 0 ? this.#clock.now() + delayMs : Number.NEGATIVE_INFINITY })
+  push(segment: Segment): void {
+    const { delayMs } = this.#policy()
+    this.#queue.push({ segment, due: delayMs > 0 ? this.#clock.now() + delayMs : Number.NEGATIVE_INFINITY })
     this.pump()
   }
 
@@ -46,8 +46,8 @@ export class Flow {
     this.#timer?.cancel()
     this.#timer = undefined
     for (let first = this.#queue[0]; first; first = this.#queue[0]) {
-      const kind = this.spoiled ? 'lose' : this.#weather().kind
-      if (kind === 'lose') this.#lose(first.piece)
+      const kind = this.hasLostData ? 'lose' : this.#policy().kind
+      if (kind === 'lose') this.#lose(first.segment)
       else {
         const sink = this.#sink()
         if (kind === 'hang' || !sink) return
@@ -56,7 +56,7 @@ export class Flow {
           this.#timer = this.#clock.timer(early, () => this.pump(), { keepAlive: true })
           return
         }
-        this.#deliver(first.piece, sink)
+        this.#deliver(first.segment, sink)
       }
       this.#queue.shift()
     }
@@ -72,17 +72,17 @@ export class Flow {
     this.#queue.length = 0
   }
 
-  #lose(piece: Piece): void {
-    this.spoiled = true
-    this.#count('lost', typeof piece === 'string' ? 0 : piece.length)
+  #lose(segment: Segment): void {
+    this.hasLostData = true
+    this.#count('lost', typeof segment === 'string' ? 0 : segment.length)
   }
 
-  #deliver(piece: Piece, sink: NonNullable<Sink>): void {
-    if (piece === 'end') sink.end()
-    else if (piece === 'reset') sink.reset()
+  #deliver(segment: Segment, sink: NonNullable<Sink>): void {
+    if (segment === 'end') sink.end()
+    else if (segment === 'reset') sink.reset()
     else {
-      this.#count('passed', piece.length)
-      sink.write(piece)
+      this.#count('passed', segment.length)
+      sink.write(segment)
     }
   }
 }

@@ -1,28 +1,28 @@
 import { connect, type Socket } from 'node:net'
 import type { Clock } from '../runtime/environment.js'
-import { Flow, type Sink, type Weather } from './tcp-flow.js'
+import { Flow, type FlowPolicy, type Sink } from './tcp-flow.js'
 
 /** Gives a link access to the current state of its proxy. */
-export interface LinkSurroundings {
+export interface LinkContext {
   readonly clock: Clock
   readonly target: { readonly host: string; readonly port: number }
-  readonly requests: () => Weather
-  readonly replies: () => Weather
+  readonly requests: () => FlowPolicy
+  readonly replies: () => FlowPolicy
   readonly keepsClients: () => boolean
   readonly count: (what: 'requestBytes' | 'replyBytes' | 'lostRequestBytes' | 'lostReplyBytes', n: number) => void
-  readonly reconnected: () => void
+  readonly onReconnect: () => void
   /** Called when both sockets have closed. */
-  readonly gone: (link: Link) => void
+  readonly onClosed: (link: Link) => void
 }
 
-const LOST: Weather = { kind: 'lose', delayMs: 0 }
+const LOST: FlowPolicy = { kind: 'lose', delayMs: 0 }
 /** Delay between attempts to reconnect to the server under `keepClients`. */
-const AGAIN_MS = 20
+const RECONNECT_MS = 20
 
 /** A client connection paired with its upstream connection to the server. */
 export class Link {
   readonly #client: Socket
-  readonly #around: LinkSurroundings
+  readonly #context: LinkContext
   readonly #requests: Flow
   readonly #replies: Flow
   #server: Socket | undefined
@@ -31,19 +31,19 @@ export class Link {
   #dead = false
   #closed = false
 
-  constructor(client: Socket, around: LinkSurroundings) {
+  constructor(client: Socket, context: LinkContext) {
     this.#client = client
-    this.#around = around
-    const { clock, count } = around
+    this.#context = context
+    const { clock, count } = context
     this.#requests = new Flow(
       clock,
-      () => (this.#dead ? LOST : around.requests()),
+      () => (this.#dead ? LOST : context.requests()),
       () => (this.#serverReady ? sinkOf(this.#server) : null),
       (what, n) => count(what === 'passed' ? 'requestBytes' : 'lostRequestBytes', n),
     )
     this.#replies = new Flow(
       clock,
-      () => (this.#dead ? LOST : around.replies()),
+      () => (this.#dead ? LOST : context.replies()),
       () => sinkOf(client),
       (what, n) => count(what === 'passed' ? 'replyBytes' : 'lostReplyBytes', n),
     )
@@ -51,14 +51,14 @@ export class Link {
     client.on('data', (bytes) => this.#requests.push(bytes))
     client.on('end', () => this.#requests.push('end'))
     client.on('error', () => this.#requests.push('reset'))
-    client.on('close', () => this.#lookIfGone())
-    this.changed()
+    client.on('close', () => this.#checkClosed())
+    this.applyPolicy()
   }
 
   /** Applies the proxy's current policy. A link that has dropped data stays dead after healing. */
-  changed(healed = false): void {
-    if (healed && (this.#requests.spoiled || this.#replies.spoiled)) this.#dead = true
-    if (!this.#server && !this.#dead && this.#around.requests().kind === 'pass') this.#connect()
+  applyPolicy(healed = false): void {
+    if (healed && (this.#requests.hasLostData || this.#replies.hasLostData)) this.#dead = true
+    if (!this.#server && !this.#dead && this.#context.requests().kind === 'pass') this.#connect()
     this.#requests.pump()
     this.#replies.pump()
   }
@@ -76,18 +76,18 @@ export class Link {
     this.#replies.stop()
     resetSocket(this.#client)
     if (this.#server) resetSocket(this.#server)
-    this.#lookIfGone()
+    this.#checkClosed()
   }
 
   #connect(): void {
-    const server = connect({ ...this.#around.target, allowHalfOpen: true, noDelay: true })
+    const server = connect({ ...this.#context.target, allowHalfOpen: true, noDelay: true })
     this.#server = server
     let ended = false
     const isCurrent = () => this.#server === server && !this.#closed
-    const over = (how: 'end' | 'reset') => {
+    const onServerEnd = (how: 'end' | 'reset') => {
       if (ended || !isCurrent()) return
       ended = true
-      if (this.#around.keepsClients() && !this.#client.destroyed && !this.#dead) this.#connectAgain()
+      if (this.#context.keepsClients() && !this.#client.destroyed && !this.#dead) this.#reconnect()
       else this.#replies.push(how)
     }
     server.on('connect', () => {
@@ -96,33 +96,33 @@ export class Link {
       this.#requests.pump()
     })
     server.on('data', (bytes) => isCurrent() && this.#replies.push(bytes))
-    server.on('end', () => over('end'))
-    server.on('error', () => over('reset'))
+    server.on('end', () => onServerEnd('end'))
+    server.on('error', () => onServerEnd('reset'))
     server.on('close', () => {
       if (isCurrent()) this.#serverReady = false
-      over('reset')
-      this.#lookIfGone()
+      onServerEnd('reset')
+      this.#checkClosed()
     })
   }
 
-  #connectAgain(): void {
+  #reconnect(): void {
     this.#serverReady = false
     this.#server?.destroy()
-    this.#around.clock.timer(
-      AGAIN_MS,
+    this.#context.clock.timer(
+      RECONNECT_MS,
       () => {
         if (this.#closed || this.#client.destroyed) return
-        this.#around.reconnected()
+        this.#context.onReconnect()
         this.#connect()
       },
       { keepAlive: true },
     )
   }
 
-  #lookIfGone(): void {
+  #checkClosed(): void {
     // A buffered request must still be delivered after its client has disconnected.
-    const nothingToCome = this.#server ? this.#server.destroyed : this.#requests.empty
-    if (this.#client.destroyed && nothingToCome) this.#around.gone(this)
+    const isDrained = this.#server ? this.#server.destroyed : this.#requests.empty
+    if (this.#client.destroyed && isDrained) this.#context.onClosed(this)
   }
 }
 

@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
-import type { Weather } from './tcp-flow.js'
-import { Link, type LinkSurroundings, resetSocket } from './tcp-link.js'
+import type { FlowPolicy } from './tcp-flow.js'
+import { Link, type LinkContext, resetSocket } from './tcp-link.js'
 
 export interface TcpProxyOptions {
   /** The port of the target server. */
@@ -71,9 +71,9 @@ export interface TcpProxy {
   close(): Promise<void>
 }
 
-const PASS: Weather = { kind: 'pass', delayMs: 0 }
-const LOSE: Weather = { kind: 'lose', delayMs: 0 }
-const HANG: Weather = { kind: 'hang', delayMs: 0 }
+const PASS: FlowPolicy = { kind: 'pass', delayMs: 0 }
+const LOSE: FlowPolicy = { kind: 'lose', delayMs: 0 }
+const HANG: FlowPolicy = { kind: 'hang', delayMs: 0 }
 
 /**
  * Starts a fault-injecting proxy on a free port of 127.0.0.1. It keeps the process alive until it is closed. Use it
@@ -105,7 +105,7 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
   let refusing = false
   let keepsClients = false
 
-  const around: LinkSurroundings = {
+  const context: LinkContext = {
     clock: environment.clock,
     target: { host, port },
     requests: () => requests,
@@ -114,13 +114,13 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
     count: (what, n) => {
       counts[what] += n
     },
-    reconnected: () => counts.reconnections++,
-    gone: (link) => links.delete(link),
+    onReconnect: () => counts.reconnections++,
+    onClosed: (link) => links.delete(link),
   }
 
   const server = createServer({ allowHalfOpen: true }, (client) => {
     counts.connections++
-    if (!refusing) return void links.add(new Link(client, around))
+    if (!refusing) return void links.add(new Link(client, context))
     counts.refused++
     client.on('error', () => {})
     resetSocket(client)
@@ -128,11 +128,11 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
 
-  const become = (nextRequests: Weather, nextReplies: Weather, refuses = false, healed = false) => {
+  const setPolicy = (nextRequests: FlowPolicy, nextReplies: FlowPolicy, refuses = false, healed = false) => {
     requests = nextRequests
     replies = nextReplies
     refusing = refuses
-    for (const link of [...links]) link.changed(healed)
+    for (const link of [...links]) link.applyPolicy(healed)
   }
   const cut = () => {
     for (const link of [...links]) link.reset()
@@ -140,15 +140,15 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
 
   return {
     port: (server.address() as AddressInfo).port,
-    hole: () => become(LOSE, LOSE),
-    loseReplies: () => become(PASS, LOSE),
-    loseRequests: () => become(LOSE, PASS),
-    hang: () => become(HANG, HANG),
+    hole: () => setPolicy(LOSE, LOSE),
+    loseReplies: () => setPolicy(PASS, LOSE),
+    loseRequests: () => setPolicy(LOSE, PASS),
+    hang: () => setPolicy(HANG, HANG),
     delay(ms) {
       const each = typeof ms === 'number' ? { requests: ms, replies: ms } : ms
-      become({ kind: 'pass', delayMs: each.requests ?? 0 }, { kind: 'pass', delayMs: each.replies ?? 0 })
+      setPolicy({ kind: 'pass', delayMs: each.requests ?? 0 }, { kind: 'pass', delayMs: each.replies ?? 0 })
     },
-    refuse: () => become(PASS, PASS, true),
+    refuse: () => setPolicy(PASS, PASS, true),
     cut,
     halfOpen() {
       for (const link of [...links]) link.halfOpen()
@@ -156,7 +156,7 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
     keepClients(keep = true) {
       keepsClients = keep
     },
-    heal: () => become(PASS, PASS, false, true),
+    heal: () => setPolicy(PASS, PASS, false, true),
     get counts() {
       return { ...counts }
     },

@@ -1,7 +1,7 @@
 import type { Store } from '../store.js'
-import { Client } from './etcd/client.js'
+import { Client } from './etcd/client/client.js'
 import { KeySpace } from './etcd/keys.js'
-import { checked, type EtcdOptions } from './etcd/options.js'
+import { type EtcdOptions, resolveOptions } from './etcd/options.js'
 import { EtcdStore } from './etcd/store.js'
 
 export type { EtcdOptions } from './etcd/options.js'
@@ -24,6 +24,6 @@ export type { EtcdOptions } from './etcd/options.js'
  * ```
  */
 export function etcdStore(options: EtcdOptions): Store {
-  const { servers, prefix, environment } = checked(options)
+  const { servers, prefix, environment } = resolveOptions(options)
   return new EtcdStore(new Client(servers, environment), new KeySpace(prefix), environment)
 }

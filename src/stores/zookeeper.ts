@@ -1,5 +1,5 @@
 import type { Store } from '../store.js'
-import { checked, type ZookeeperOptions } from './zookeeper/options.js'
+import { resolveOptions, type ZookeeperOptions } from './zookeeper/options.js'
 import { ZookeeperStore } from './zookeeper/store.js'
 
 export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
@@ -23,5 +23,5 @@ export { type ZookeeperOptions, zookeeperTraits } from './zookeeper/options.js'
  * ```
  */
 export function zookeeperStore(options: ZookeeperOptions): Store {
-  return new ZookeeperStore(checked(options))
+  return new ZookeeperStore(resolveOptions(options))
 }

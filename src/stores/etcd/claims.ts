@@ -1,94 +1,220 @@
-import type { Clock, Environment } from '../../runtime/environment.js'
+import type { Clock, Environment, Random } from '../../runtime/environment.js'
 import type { Cancellation, ClaimRef } from '../../store.js'
-import { Claimed } from './claimed.js'
-import type { Client } from './client.js'
-import { isLeaseGone } from './errors.js'
+import type { Client } from './client/client.js'
+import { isLeaseNotFound } from './client/errors.js'
+import type { Entry, Range } from './client/messages.js'
+import { Watches } from './client/watches.js'
 import { Fences } from './fences.js'
 import type { KeySpace } from './keys.js'
-import { Carriers } from './leases.js'
-import { Names } from './names.js'
-import { Watches } from './watches.js'
+import { type EtcdLease, LeasePool } from './lease-pool.js'
 
 /** The number of tracked claims at which abandoned ones are first swept. */
-const SWEEP_FROM = 1_024
+const SWEEP_THRESHOLD = 1_024
 
 /** Tracks this client's claims and holds the services that acquire, renew and release share. */
-export class Claims {
+export class ClaimRegistry {
   readonly client: Client
   readonly clock: Clock
   readonly space: KeySpace
-  readonly carriers: Carriers
+  readonly leasePool: LeasePool
   readonly fences: Fences
   readonly watches: Watches
-  readonly names: Names
-  readonly #claimed = new Map<string, Claimed>()
-  #sweepAt = SWEEP_FROM
+  readonly names: EntryNames
+  readonly #states = new Map<string, ClaimState>()
+  #sweepAt = SWEEP_THRESHOLD
 
   constructor(client: Client, environment: Environment, space: KeySpace) {
     const { clock, random } = environment
     this.client = client
     this.clock = clock
     this.space = space
-    this.carriers = new Carriers(client, clock)
+    this.leasePool = new LeasePool(client, clock)
     this.fences = new Fences(client, clock)
     this.watches = new Watches(client, environment)
-    this.names = new Names(random)
+    this.names = new EntryNames(random)
   }
 
-  of(ref: ClaimRef): Claimed | undefined {
-    return this.#claimed.get(idOf(ref))
+  get(ref: ClaimRef): ClaimState | undefined {
+    return this.#states.get(claimId(ref))
   }
 
-  begin(ref: ClaimRef): Claimed {
-    const id = idOf(ref)
-    let claimed = this.#claimed.get(id)
-    if (!claimed) {
+  getOrCreate(ref: ClaimRef): ClaimState {
+    const id = claimId(ref)
+    let state = this.#states.get(id)
+    if (!state) {
       this.#sweep()
-      claimed = new Claimed(this.watches, this.names)
-      this.#claimed.set(id, claimed)
+      state = new ClaimState(this.watches, this.names)
+      this.#states.set(id, state)
     }
-    claimed.usedAt = this.clock.now()
-    return claimed
+    state.usedAt = this.clock.now()
+    return state
   }
 
   /** Drops a claim that has no entry and will not create one. Recycles its etcd lease if that is safe. */
-  forget(ref: ClaimRef, claimed: Claimed): void {
-    claimed.hush()
-    if (!claimed.isSuspect && claimed.carrier) this.carriers.giveBack(claimed.carrier)
-    this.#drop(idOf(ref), claimed)
+  forget(ref: ClaimRef, state: ClaimState): void {
+    state.unwatch()
+    if (!state.hasUnconfirmedWrites && state.etcdLease) this.leasePool.recycle(state.etcdLease)
+    this.#drop(claimId(ref), state)
   }
 
   /** Drops a lost claim, unless it has unconfirmed writes: `release` must then still revoke its etcd leases. */
-  lose(ref: ClaimRef): void {
-    const claimed = this.of(ref)
-    if (claimed && !claimed.isSuspect) this.#drop(idOf(ref), claimed)
+  forgetLost(ref: ClaimRef): void {
+    const state = this.get(ref)
+    if (state && !state.hasUnconfirmedWrites) this.#drop(claimId(ref), state)
   }
 
-  #drop(id: string, claimed: Claimed): void {
-    if (this.#claimed.delete(id)) this.names.giveBack(claimed.name)
+  #drop(id: string, state: ClaimState): void {
+    if (this.#states.delete(id)) this.names.recycle(state.name)
   }
 
   /** Revokes all of a claim's etcd leases, so that the server rejects any delayed write for it. */
-  async bar({ carrier, left }: Claimed, signal: Cancellation): Promise<void> {
-    const ids = carrier ? [carrier.id, ...left] : left
-    await Promise.all(ids.map((id) => this.end(id, signal)))
+  async revokeEtcdLeases({ etcdLease, replacedLeaseIds }: ClaimState, signal: Cancellation): Promise<void> {
+    const ids = etcdLease ? [etcdLease.id, ...replacedLeaseIds] : replacedLeaseIds
+    await Promise.all(ids.map((id) => this.revokeEtcdLease(id, signal)))
   }
 
   /** Revokes an etcd lease, deleting its keys. Succeeds if the lease has already expired. */
-  async end(id: bigint, signal: Cancellation): Promise<void> {
-    await this.carriers.revoke(id, signal).catch((error) => {
-      if (!isLeaseGone(error)) throw error
+  async revokeEtcdLease(id: bigint, signal: Cancellation): Promise<void> {
+    await this.leasePool.revoke(id, signal).catch((error) => {
+      if (!isLeaseNotFound(error)) throw error
     })
   }
 
   /** Drops claims that have been unused for twice their TTL plus a minute. */
   #sweep(): void {
-    if (this.#claimed.size < this.#sweepAt) return
+    if (this.#states.size < this.#sweepAt) return
     const now = this.clock.now()
-    for (const [id, claimed] of this.#claimed)
-      if (now - claimed.usedAt > 2_000 * (claimed.carrier?.seconds ?? 0) + 60_000) this.#drop(id, claimed)
-    this.#sweepAt = Math.max(SWEEP_FROM, this.#claimed.size * 2)
+    for (const [id, state] of this.#states)
+      if (now - state.usedAt > 2_000 * (state.etcdLease?.seconds ?? 0) + 60_000) this.#drop(id, state)
+    this.#sweepAt = Math.max(SWEEP_THRESHOLD, this.#states.size * 2)
   }
 }
 
-const idOf = ({ key, owner }: ClaimRef): string => JSON.stringify([key.namespace, key.name, owner])
+const claimId = ({ key, owner }: ClaimRef): string => JSON.stringify([key.namespace, key.name, owner])
+
+/** Identifies a waiter's entry by the revisions at which it was created and last modified. */
+export type QueueEntry = Pick<Entry, 'created' | 'modified'>
+
+/** The client-side state of one claim, queued or held. */
+export class ClaimState {
+  /** The name to use when the claim next creates an entry. */
+  name: EntryName
+  /** The claim's current entry, queued or held. */
+  entry: Pick<Entry, 'key' | 'created'> | null = null
+  /** The etcd lease that the entry is attached to. */
+  etcdLease: EtcdLease | null = null
+  /** IDs of replaced etcd leases, which a request with an unknown outcome may still use. */
+  readonly replacedLeaseIds: bigint[] = []
+  /** The number of write requests in flight. */
+  pendingWrites = 0
+  /** Whether a write request ended with an unknown outcome. */
+  hadIndeterminateWrite = false
+  /** Set when the claim has joined the wait queue. */
+  queueEntry: QueueEntry | null = null
+  isHeld = false
+  /** The revision of the latest response about this claim. Watches start after it. */
+  revision = 0n
+  usedAt = 0
+  readonly #watches: Watches
+  readonly #listeners = new Set<() => void>()
+  #watch: { readonly key: string; readonly stop: () => void } | null = null
+  #hasMissedEvent = false
+
+  constructor(watches: Watches, names: EntryNames) {
+    this.#watches = watches
+    this.name = names.take()
+  }
+
+  /** Whether a write for this claim may yet be applied, or may have been applied unnoticed. */
+  get hasUnconfirmedWrites(): boolean {
+    return this.hadIndeterminateWrite || this.pendingWrites > 0
+  }
+
+  /** Watches `range` for changes after `revision`, replacing the previous watch. */
+  watch(range: Range, deletesOnly: boolean): void {
+    if (this.#watch?.key === range.key) return
+    this.unwatch()
+    const onChange = (hasEnded: boolean) => {
+      if (hasEnded) this.#watch = null
+      this.#hasMissedEvent = this.#listeners.size === 0
+      for (const listener of [...this.#listeners]) listener()
+    }
+    const stop = this.#watches.watch({ range, startRevision: this.revision + 1n, deletesOnly, onChange })
+    this.#watch = { key: range.key, stop }
+  }
+
+  unwatch(): void {
+    this.#watch?.stop()
+    this.#watch = null
+  }
+
+  /** Adds a listener and returns a function that removes it. A missed notification is delivered immediately. */
+  subscribe(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    if (this.#hasMissedEvent) queueMicrotask(() => this.#listeners.has(listener) && listener())
+    this.#hasMissedEvent = false
+    return () => {
+      this.#listeners.delete(listener)
+      if (this.#listeners.size === 0 && this.isHeld) this.unwatch()
+    }
+  }
+
+  /** Watches for revocation or deletion of the claim's own entry. */
+  watchOwnEntry(): void {
+    if (this.entry) this.watch({ key: this.entry.key }, false)
+  }
+
+  recordRenewal(revision: bigint, now: number): void {
+    this.revision = revision
+    this.usedAt = now
+    if (this.#listeners.size > 0) this.watchOwnEntry()
+  }
+}
+
+/** The number of name prefixes. Each client picks one at random, so collisions are uncommon. */
+const NAME_PREFIXES = 256
+
+/**
+ * Allocates entry names, the last segment of an entry's key. Names are reused, also across clients, because etcd
+ * indexes every deleted key until compaction and scans them all on each range read. Safety does not depend on unique
+ * names: an entry is identified by its creation revision, and is only created if its key is absent.
+ */
+class EntryNames {
+  readonly #random: Random
+  readonly #free: number[] = []
+  #prefix: number
+  #next = 0
+
+  constructor(random: Random) {
+    this.#random = random
+    this.#prefix = this.#randomPrefix()
+  }
+
+  take(): EntryName {
+    return this.#format(this.#free.pop() ?? this.#next++)
+  }
+
+  recycle({ number }: EntryName): void {
+    this.#free.push(number)
+  }
+
+  /** Returns a replacement for a name that another client is using. */
+  replace({ number, text }: EntryName): EntryName {
+    if (this.#format(number).text === text) this.#prefix = this.#randomPrefix()
+    return this.#format(number)
+  }
+
+  #format(number: number): EntryName {
+    return { number, text: `${this.#prefix}-${number}` }
+  }
+
+  #randomPrefix(): number {
+    return Math.floor(this.#random.next() * NAME_PREFIXES)
+  }
+}
+
+export interface EntryName {
+  /** Unique among this client's active claims. */
+  readonly number: number
+  readonly text: string
+}

@@ -1,12 +1,12 @@
 /** Encodes and decodes the JSON value of an entry. See docs/internals/formats/etcd.md. */
 import { StoreError } from '../../errors.js'
-import type { Entry } from './requests.js'
+import type { Entry } from './client/messages.js'
 
 /** `waiting` is a queue entry. `kept` is a tombstone, which blocks the key without a holder. */
 export type State = 'waiting' | 'held' | 'revoked' | 'kept'
 
 /** The property names are stored in etcd and must not change. */
-export interface Facts {
+export interface LeaseRecord {
   readonly state: State
   readonly owner: string
   readonly label?: string | undefined
@@ -20,9 +20,9 @@ export interface Facts {
 
 const STATES: readonly string[] = ['waiting', 'held', 'revoked', 'kept'] satisfies State[]
 
-export const written = ({ ahead, fence, ...facts }: Facts): string =>
+export const encodeRecord = ({ ahead, fence, ...record }: LeaseRecord): string =>
   JSON.stringify({
-    ...facts,
+    ...record,
     ...(ahead > 0n && { ahead: `${ahead}` }),
     ...(fence !== undefined && { fence: `${fence}` }),
   })
@@ -32,7 +32,7 @@ export const written = ({ ahead, fence, ...facts }: Facts): string =>
  * @throws StoreError if the value is not recognized. It may be another program's, so it is never overwritten. The
  * effect is `unknown` because the caller may already have queued behind it.
  */
-export function factsIn({ key, value }: Entry): Facts {
+export function decodeRecord({ key, value }: Entry): LeaseRecord {
   try {
     const { state, owner, label, since, ahead = '0', fence } = JSON.parse(value)
     if (STATES.includes(state) && typeof owner === 'string' && typeof since === 'number') {
@@ -50,7 +50,8 @@ export function factsIn({ key, value }: Entry): Facts {
     // Reported below.
   }
   throw new StoreError(
-`etcd key ${JSON.stringify(key)} does not contain a lease record that this version can read; ` + 'it was left unchanged: find out what wrote it, then delete it with etcdctl del',
+    `etcd key ${JSON.stringify(key)} does not contain a lease record that this version can read; ` +
+      'it was left unchanged: find out what wrote it, then delete it with etcdctl del',
     'unknown',
   )
 }
@@ -58,11 +59,11 @@ export function factsIn({ key, value }: Entry): Facts {
 /** Returns whether the entry holds a lease record that this version can read. */
 export function isLease(entry: Entry): boolean {
   try {
-    return factsIn(entry) !== null
+    return decodeRecord(entry) !== null
   } catch {
     return false
   }
 }
 
 /** Returns an entry's fencing token. Tokens increase because revisions increase and the offset never decreases. */
-export const fenceOf = (entry: Entry, { fence, ahead }: Facts): bigint => fence ?? entry.modified + ahead
+export const fenceOf = (entry: Entry, { fence, ahead }: LeaseRecord): bigint => fence ?? entry.modified + ahead

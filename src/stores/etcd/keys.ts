@@ -1,18 +1,18 @@
 /** Maps lease keys to etcd keys. Only `%`, `/`, `@` and control characters are escaped. */
 import type { Key } from '../../store.js'
-import type { Range } from './requests.js'
+import type { Range } from './client/messages.js'
 
 /** The etcd keys of one lease. The holder and each waiter have one entry each. */
 export interface LeaseKeys {
   readonly all: Range
   /** The range that contains the tombstone. */
-  readonly kept: Range
+  readonly tombstones: Range
   /** The key of the fencing token offset. There is one per namespace, so that released keys leave nothing behind. */
-  readonly ahead: string
+  readonly offsetKey: string
   /** The key of the tombstone. One is enough, because only the holder writes it. */
-  readonly keptAt: string
+  readonly tombstoneKey: string
   /** Returns the key of the entry with this name. */
-  at(name: string): string
+  entryKey(name: string): string
 }
 
 export class KeySpace {
@@ -25,13 +25,13 @@ export class KeySpace {
   lease({ namespace, name }: Key): LeaseKeys {
     const root = `${this.#prefix}/${escapeName(namespace)}`
     const base = `${root}/${escapeName(name)}/`
-    const kept = `${base}@kept/`
+    const tombstones = `${base}@kept/`
     return {
       all: prefixRange(base),
-      kept: prefixRange(kept),
-      ahead: `${root}/@ahead`,
-      keptAt: `${kept}0`,
-      at: (name) => base + name,
+      tombstones: prefixRange(tombstones),
+      offsetKey: `${root}/@ahead`,
+      tombstoneKey: `${tombstones}0`,
+      entryKey: (name) => base + name,
     }
   }
 
@@ -41,7 +41,7 @@ export class KeySpace {
   }
 
   /** Extracts the lease name from an etcd key. Returns `null` if the key is not a lease entry. */
-  nameIn(namespace: string, key: string): string | null {
+  parseName(namespace: string, key: string): string | null {
     const start = `${this.#prefix}/${escapeName(namespace)}/`
     const [name = '', owner] = key.slice(start.length).split('/')
     return owner === undefined ? null : decodeURIComponent(name)

@@ -38,15 +38,15 @@ const OPTION_NAMES = ['endpoints', 'tls', 'auth', 'prefix', 'environment']
 const DEFAULT_PORT = 2_379
 
 /** Validates the options and applies defaults. */
-export function checked(options: EtcdOptions): Settings {
+export function resolveOptions(options: EtcdOptions): Settings {
   check.knownOptions('etcdStore', options, OPTION_NAMES)
   const { endpoints, tls, auth, prefix = 'holdfast', environment = systemEnvironment() } = options
   if (options.environment !== undefined) check.environment('environment', environment)
   const urls = (typeof endpoints === 'string' ? [endpoints] : endpoints) as unknown
-if (!Array.isArray(urls) || urls.length === 0) {
-const got = Array.isArray(endpoints) ? 'an empty array' : check.describeValue(endpoints)
-throw new TypeError(`endpoints must be one or more URLs such as 'http://localhost:2379', but got ${got}`)
-}
+  if (!Array.isArray(urls) || urls.length === 0) {
+    const got = Array.isArray(endpoints) ? 'an empty array' : check.describeValue(endpoints)
+    throw new TypeError(`endpoints must be one or more URLs such as 'http://localhost:2379', but got ${got}`)
+  }
   const parsed = urls.map(parseEndpoint)
   const isSecure = parsed.some((each) => each.isSecure)
   if (parsed.some((each) => each.isSecure !== isSecure))
@@ -58,7 +58,11 @@ throw new TypeError(`endpoints must be one or more URLs such as 'http://localhos
     throw new TypeError('auth must be an object with username and password')
   check.text('prefix', prefix, 64)
   return {
-    servers: { addresses: parsed.map(({ address }) => address), tls: isSecure ? (tls ?? {}) : null, auth: auth ?? null },
+    servers: {
+      addresses: parsed.map(({ address }) => address),
+      tls: isSecure ? (tls ?? {}) : null,
+      auth: auth ?? null,
+    },
     prefix,
     environment,
   }
@@ -69,10 +73,12 @@ function parseEndpoint(text: unknown): { address: Address; isSecure: boolean } {
   const isHttp = url && /^https?:$/.test(url.protocol) && url.hostname !== ''
   if (isHttp && `${url.username}${url.password}` !== '')
     throw new TypeError('an endpoint must not contain credentials; pass them as auth: { username, password }')
-if (!isHttp || url.pathname !== '/' || url.search !== '') {
-const got = check.describeValue(url ? `${url.protocol}//${url.host}…` : text)
-throw new TypeError(`an endpoint must be a URL such as 'http://localhost:2379', with no path or query, but got ${got}`)
-}
+  if (!isHttp || url.pathname !== '/' || url.search !== '') {
+    const got = check.describeValue(url ? `${url.protocol}//${url.host}…` : text)
+    throw new TypeError(
+      `an endpoint must be a URL such as 'http://localhost:2379', with no path or query, but got ${got}`,
+    )
+  }
   const host = url.hostname.replace(/^\[|\]$/g, '')
   // `URL` drops an explicit port 80 or 443, so check the original text for one.
   const port = /:\d+$/.test(String(text).replace(/\/$/, ''))

@@ -1,22 +1,35 @@
 import type { Environment, Timer } from '../../runtime/environment.js'
 import type {
-  AcquireOutcome, CallOptions, Cancellation, Claim, ClaimRef, HeldRef, Holding, Key, Probe, ReleaseOptions, ReleaseOutcome, RenewOutcome,
-  RevokeOutcome, Store, StoreTraits, Watch,
+  AcquireOutcome,
+  CallOptions,
+  Cancellation,
+  Claim,
+  ClaimRef,
+  HeldRef,
+  Holding,
+  Key,
+  Probe,
+  ReleaseOptions,
+  ReleaseOutcome,
+  RenewOutcome,
+  RevokeOutcome,
+  Store,
+  StoreTraits,
+  Watch,
 } from '../../store.js'
 import { deferred } from '../../util/async.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
-import { acquire } from './acquiring.js'
-import { Claims } from './claims.js'
-import { Client } from './client.js'
-import { release, renew } from './holding.js'
-import { KeySpace } from './keys.js'
-import { Operator } from './operator.js'
+import { acquire } from './acquire.js'
+import { Admin } from './admin.js'
+import { ClaimRegistry } from './claims.js'
+import type { Client } from './client/client.js'
+import type { KeySpace } from './keys.js'
 import { traits } from './options.js'
-import { probe } from './server-life.js'
-
+import { release, renew } from './renew-release.js'
+import { probe } from './server-info.js'
 
 /** Delay before an ended key watch is re-established for a waiter that is not queued. */
-const WATCH_AGAIN_MS = 500
+const WATCH_RETRY_MS = 500
 /** How long a caller that is waiting for a watch to be established keeps the process alive. */
 const WATCH_SETUP_MS = 30_000
 
@@ -27,19 +40,19 @@ export class EtcdStore implements Store {
   readonly #client: Client
   readonly #environment: Environment
   readonly #space: KeySpace
-  readonly #claims: Claims
-  readonly #operator: Operator
+  readonly #claims: ClaimRegistry
+  readonly #admin: Admin
 
   constructor(client: Client, space: KeySpace, environment: Environment) {
     this.#client = client
     this.#environment = environment
     this.#space = space
-    this.#claims = new Claims(client, environment, space)
-    this.#operator = new Operator(client, environment.clock, space)
+    this.#claims = new ClaimRegistry(client, environment, space)
+    this.#admin = new Admin(client, environment.clock, space)
   }
 
   get location(): string {
-    return this.#client.place
+    return this.#client.location
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
@@ -55,25 +68,25 @@ export class EtcdStore implements Store {
   }
 
   inspect(key: Key, call: CallOptions): Promise<Holding | null> {
-    return this.#operator.inspect(key, cancellationOf(call))
+    return this.#admin.inspect(key, cancellationOf(call))
   }
 
   list(namespace: string, prefix: string, call: CallOptions): AsyncIterable<Holding> {
-    return this.#operator.list(namespace, prefix, cancellationOf(call))
+    return this.#admin.list(namespace, prefix, cancellationOf(call))
   }
 
   revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
-    return this.#operator.revoke(key, force, cancellationOf(call))
+    return this.#admin.revoke(key, force, cancellationOf(call))
   }
 
   async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)
-    this.#client.refuseWhenClosed()
-    const claimed = this.#claims.of(ref)
-    if (!claimed || (!claimed.isHeld && !claimed.place)) return this.#watchKey(ref, onHint, signal)
-    const close = claimed.hear(onHint)
-    if (claimed.isHeld) claimed.listenToOwn()
+    this.#client.throwIfClosed()
+    const state = this.#claims.get(ref)
+    if (!state || (!state.isHeld && !state.queueEntry)) return this.#watchKey(ref, onHint, signal)
+    const close = state.subscribe(onHint)
+    if (state.isHeld) state.watchOwnEntry()
     return { sinceAsked: true, close }
   }
 
@@ -92,15 +105,15 @@ export class EtcdStore implements Store {
     let isClosed = false
     let timer: Timer | undefined
     let stop = () => {}
-    const { promise, resolve: armed } = deferred()
+    const { promise, resolve: onReady } = deferred()
     const listen = () => {
       stop = this.#claims.watches.watch({
         range: this.#space.lease(key).all,
-        from: 0n,
-        onlyGone: true,
-        armed,
-        changed: (isOver) => {
-          if (isOver && !isClosed) timer = clock.timer(WATCH_AGAIN_MS, listen)
+        startRevision: 0n,
+        deletesOnly: true,
+        onReady,
+        onChange: (hasEnded) => {
+          if (hasEnded && !isClosed) timer = clock.timer(WATCH_RETRY_MS, listen)
           onHint()
         },
       })

@@ -39,11 +39,11 @@ const OPTION_NAMES = ['servers', 'tls', 'auth', 'sessionTimeoutMs', 'environment
 const SESSION_MS = { default: 15_000, min: 100, max: 86_400_000 }
 const DEFAULT_PORT = 2_181
 /** The store's root znode, relative to the chroot. */
-export const FOLDER = '/holdfast'
+export const ROOT_ZNODE = '/holdfast'
 const FORM = "'host:port,host:port/chroot'"
 
 /** Validates the options and applies defaults. */
-export function checked(options: ZookeeperOptions): Settings {
+export function resolveOptions(options: ZookeeperOptions): Settings {
   check.knownOptions('zookeeperStore', options, OPTION_NAMES)
   const {
     servers,
@@ -74,7 +74,7 @@ function parseConnectionString(servers: unknown): Pick<Settings, 'servers' | 'ro
   const isPath = chroot === '' || /^(?:\/(?!\.{1,2}(?:\/|$))[^/\p{Cc}\p{Cs}\p{Co}]+)+$/u.test(chroot)
   if (!isPath || /^\/zookeeper(?:\/|$)/.test(chroot))
     throw new RangeError(`servers: ${check.describeValue(chroot)} is not a valid chroot path`)
-  return { servers: hosts.split(',').map(parseAddress), root: chroot + FOLDER }
+  return { servers: hosts.split(',').map(parseAddress), root: chroot + ROOT_ZNODE }
 }
 
 function parseAddress(text: string): Address {

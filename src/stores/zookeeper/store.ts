@@ -1,4 +1,4 @@
-import { StoreError, StoreUnsafeError } from '../../errors.js'
+import { StoreUnsafeError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type {
   AcquireOutcome,
@@ -23,23 +23,23 @@ import { formatMs, optionMs, optionName } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { closedError } from '../shared/outcomes.js'
-import { Client, type Session } from './client.js'
-import { DisconnectedError, storeError } from './errors.js'
-import { readData } from './label.js'
-import { Line } from './line.js'
-import { getChildren } from './messages.js'
-import { Operator } from './operator.js'
-import { FOLDER, type Settings, traitsOf } from './options.js'
-import type { Place } from './place.js'
-import { probe } from './probe.js'
+import { Admin } from './admin.js'
+import { Client, type Session } from './client/client.js'
+import { DisconnectedError, toStoreError } from './client/errors.js'
+import { getChildren } from './client/messages.js'
+import { decodeData } from './keys.js'
+import { ROOT_ZNODE, type Settings, traitsOf } from './options.js'
+import { probe } from './server-info.js'
 import { Tree } from './tree.js'
+import type { QueueEntry } from './wait-queue.js'
+import { WaitQueue } from './wait-queue.js'
 
 /** If less than the TTL and less than this fraction of the session timeout is guaranteed, confirm before granting. */
-const WORTH = 1 / 2
+const MIN_GRANT_FRACTION = 1 / 2
 /** The client switches servers if a request takes longer than the TTL divided by this number. */
-const CALLS = 4
+const REQUESTS_PER_TTL = 4
 /** How long `close` waits for the server to acknowledge the end of the session. */
-const CLOSED_WITHIN_MS = 1_000
+const CLOSE_TIMEOUT_MS = 1_000
 
 /** Queues claims as ephemeral sequential znodes; the first holds the key. All leases share one session. */
 export class ZookeeperStore implements Store {
@@ -50,96 +50,96 @@ export class ZookeeperStore implements Store {
   readonly #settings: Settings
   readonly #client: Client
   readonly #tree: Tree
-  readonly #line: Line
-  readonly #operator: Operator
+  readonly #queue: WaitQueue
+  readonly #admin: Admin
   readonly #watches = new Set<{ isOpen: boolean }>()
   #isClosed = false
 
   constructor(settings: Settings) {
     const { servers, root, tls, credentials, sessionTimeoutMs, environment } = settings
-    this.location = `zookeeper at ${servers.map(formatAddress).join(',')}${root.slice(0, -FOLDER.length)}`
+    this.location = `zookeeper at ${servers.map(formatAddress).join(',')}${root.slice(0, -ROOT_ZNODE.length)}`
     this.traits = traitsOf(sessionTimeoutMs)
     this.#settings = settings
     this.#clock = environment.clock
     this.#client = new Client({
       ...{ servers, tls, credentials, timeoutMs: sessionTimeoutMs, environment },
-      onExpired: (session) => this.#line.expired(session),
-      onResumed: () => this.#line.resumed(),
+      onExpired: (session) => this.#queue.onSessionExpired(session),
+      onResumed: () => this.#queue.onSessionResumed(),
     })
     const acl = credentials === null ? 'anyone' : 'creator'
     this.#tree = new Tree(this.#client, this.#clock, root, acl, () => environment.random.id())
-    this.#line = new Line(this.#client, this.#tree, this.#clock)
-    this.#operator = new Operator(this.#client, this.#tree, this.#line, this.#clock)
+    this.#queue = new WaitQueue(this.#client, this.#tree, this.#clock)
+    this.#admin = new Admin(this.#client, this.#tree, this.#queue, this.#clock)
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
     const enteredAt = this.#clock.now()
-    return this.#ask(call, (session, signal) => this.#acquire(claim, session, signal, enteredAt))
+    return this.#withSession(call, (session, signal) => this.#acquire(claim, session, signal, enteredAt))
   }
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     const enteredAt = this.#clock.now()
-    return this.#ask(call, async (_session, signal) => {
-      const place = this.#line.of(held)
-      if (!place?.isHeld || place.isUnwanted) return { kind: 'lost', reason: this.#line.reasonFor(held) }
-      if (place.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
-      if (this.#clock.now() >= place.until) return { kind: 'lost', reason: 'expired' }
-      if (!(await awaitResponse(this.#line.confirm(place), signal)))
-        return { kind: 'lost', reason: place.isRevoked ? 'revoked' : this.#line.reasonFor(held) }
-      return { kind: 'renewed', fence: place.fence, ttlMs: this.#prolong(place, held.ttlMs, enteredAt) }
+    return this.#withSession(call, async (_session, signal) => {
+      const entry = this.#queue.get(held)
+      if (!entry?.isHeld || entry.isReleased) return { kind: 'lost', reason: this.#queue.lossReason(held) }
+      if (entry.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
+      if (this.#clock.now() >= entry.expiresAt) return { kind: 'lost', reason: 'expired' }
+      if (!(await awaitResponse(this.#queue.confirm(entry), signal)))
+        return { kind: 'lost', reason: entry.isRevoked ? 'revoked' : this.#queue.lossReason(held) }
+      return { kind: 'renewed', fence: entry.fence, ttlMs: this.#extend(entry, held.ttlMs, enteredAt) }
     })
   }
 
   async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {
-    this.#checked(call)
-    const place = this.#line.of(ref)
-    if (!place) return { kind: 'absent' }
-    place.isUnwanted = true
-    return this.#ask(call, async (_session, signal) => ({
-      kind: (await awaitResponse(this.#line.letGo(place), signal)) ? 'released' : 'absent',
+    this.#beginCall(call)
+    const entry = this.#queue.get(ref)
+    if (!entry) return { kind: 'absent' }
+    entry.isReleased = true
+    return this.#withSession(call, async (_session, signal) => ({
+      kind: (await awaitResponse(this.#queue.release(entry), signal)) ? 'released' : 'absent',
     }))
   }
 
   inspect(key: Key, call: CallOptions): Promise<Holding | null> {
-    return this.#ask(call, () => this.#operator.inspect(key))
+    return this.#withSession(call, () => this.#admin.inspect(key))
   }
 
   async *list(namespace: string, prefix: string, call: CallOptions): AsyncGenerator<Holding> {
-    const holdings = await this.#ask(call, async () => this.#operator.list(namespace, prefix))
+    const holdings = await this.#withSession(call, async () => this.#admin.list(namespace, prefix))
     try {
       yield* holdings
     } catch (error) {
-      throw storeError(error)
+      throw toStoreError(error)
     }
   }
 
   revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
-    return this.#ask(call, () => this.#operator.revoke(key, force))
+    return this.#withSession(call, () => this.#admin.revoke(key, force))
   }
 
   watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
-    return this.#ask(call, async () => {
-      const place = this.#line.of(ref)
+    return this.#withSession(call, async () => {
+      const entry = this.#queue.get(ref)
       const watch = { isOpen: true }
       const hint = () => watch.isOpen && onHint()
       this.#watches.add(watch)
-      let forget: () => void = () => {}
+      let unwatch: () => void = () => {}
       const close = () => {
         watch.isOpen = false
         this.#watches.delete(watch)
-        forget()
+        unwatch()
       }
       if ('fence' in ref) {
         // The lease may have been lost before the watch was requested.
-        if (!place) hint()
-        else forget = await this.#line.guard(place, hint)
+        if (!entry) hint()
+        else unwatch = await this.#queue.watchHolder(entry, hint)
         return { close }
       }
-      if (!place) {
-        await this.#overhear(ref.key, watch, hint)
+      if (!entry) {
+        await this.#watchKey(ref.key, watch, hint)
         return { close }
       }
-      forget = this.#line.listen(place, hint)
+      unwatch = this.#queue.watchWaiter(entry, hint)
       return { sinceAsked: true, close }
     })
   }
@@ -150,106 +150,108 @@ export class ZookeeperStore implements Store {
   }
 
   probe(call: CallOptions): Promise<Probe> {
-    return this.#ask(call, (session) => probe(session, this.#tree, this.#settings, this.traits))
+    return this.#withSession(call, (session) => probe(session, this.#tree, this.#settings, this.traits))
   }
 
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
     for (const watch of this.#watches) watch.isOpen = false
-    this.#line.close()
-    await this.#client.close(CLOSED_WITHIN_MS)
+    this.#queue.close()
+    await this.#client.close(CLOSE_TIMEOUT_MS)
   }
 
   async #acquire(claim: Claim, session: Session, signal: Cancellation, enteredAt: number): Promise<AcquireOutcome> {
-    refuseTooLong(claim.ttlMs, session, this.#settings)
-    this.#client.hurry(claim.ttlMs / CALLS)
-    if (!this.#line.of(claim) && !claim.queue) {
-      const holder = await awaitResponse(this.#holderOf(claim.key), signal)
+    assertTtlFitsSession(claim.ttlMs, session, this.#settings)
+    this.#client.lowerStallThreshold(claim.ttlMs / REQUESTS_PER_TTL)
+    if (!this.#queue.get(claim) && !claim.queue) {
+      const holder = await awaitResponse(this.#readHolder(claim.key), signal)
       if (holder !== null) return { kind: 'held', queued: false, ...(holder && { holder }) }
       if (signal.aborted) throw cancelledError(signal)
     }
     // A repeated acquire by the same owner reuses its queue entry.
-    const known = this.#line.of(claim)
-    const place = known ?? this.#line.join(claim, session)
-    if (known) this.#line.again(place)
-    await awaitResponse(place.joined, signal)
-    const { holder } = place
+    const known = this.#queue.get(claim)
+    const entry = known ?? this.#queue.join(claim, session)
+    if (known) this.#queue.refresh(entry)
+    await awaitResponse(entry.joined, signal)
+    const { holder } = entry
     const held = { kind: 'held', queued: false, ...(holder && { holder }) } as const
-    if (place.isRevoked || place.isUnwanted || this.#line.of(claim) !== place) return held
-    if (place.isFirst) {
+    if (entry.isRevoked || entry.isReleased || this.#queue.get(claim) !== entry) return held
+    if (entry.isFirst) {
       // A waiter may have learned its position from a partitioned server, and a repeated acquire may follow a loss.
       const leftMs = session.lifetime.certainUntil - this.#clock.now()
-      const isCertain = !place.isHeld && leftMs >= Math.min(claim.ttlMs, session.timeoutMs * WORTH)
-      if (!isCertain && !(await awaitResponse(this.#line.confirm(place), signal))) return held
-      return { kind: 'granted', fence: place.fence, ttlMs: this.#prolong(place, claim.ttlMs, enteredAt) }
+      const isCertain = !entry.isHeld && leftMs >= Math.min(claim.ttlMs, session.timeoutMs * MIN_GRANT_FRACTION)
+      if (!isCertain && !(await awaitResponse(this.#queue.confirm(entry), signal))) return held
+      return { kind: 'granted', fence: entry.fence, ttlMs: this.#extend(entry, claim.ttlMs, enteredAt) }
     }
-    if (claim.queue) return { ...held, queued: true, retryAfterMs: Math.ceil(place.stayMs / 3) }
+    if (claim.queue) return { ...held, queued: true, retryAfterMs: Math.ceil(entry.queueEntryTtlMs / 3) }
     // Another client joined between the check and the create, and this caller does not want to wait.
-    await awaitResponse(this.#line.letGo(place), signal)
+    await awaitResponse(this.#queue.release(entry), signal)
     return held
   }
 
   /** Extends a lease by `ttlMs`, capped at the session's guaranteed lifetime. Returns the granted TTL. */
-  #prolong(place: Place, ttlMs: number, enteredAt: number): number {
-    const certainMs = place.session.lifetime.certainUntil - enteredAt
+  #extend(entry: QueueEntry, ttlMs: number, enteredAt: number): number {
+    const certainMs = entry.session.lifetime.certainUntil - enteredAt
     const grantedMs = Math.max(1, Math.floor(Math.min(ttlMs, certainMs)))
-    this.#line.hold(place, enteredAt + grantedMs)
+    this.#queue.hold(entry, enteredAt + grantedMs)
     return grantedMs
   }
 
   /** Returns the holder's label, which may be empty, or `null` if the key is free. */
-  async #holderOf(key: Key): Promise<string | null> {
-    const folder = this.#tree.folder(key)
+  async #readHolder(key: Key): Promise<string | null> {
+    const parentPath = this.#tree.parentPath(key)
     for (let attempts = 1; ; attempts++) {
-      const [first] = await this.#tree.line(folder, true)
+      const [first] = await this.#tree.readQueue(parentPath, true)
       if (first === undefined) return null
-      const node = await this.#tree.node(`${folder}/${first}`)
-      if (node) return readData(node.data).label
+      const node = await this.#tree.node(`${parentPath}/${first}`)
+      if (node) return decodeData(node.data).label
       await pauseAfterConflict(this.#clock, attempts)
     }
   }
 
   /** Watches for a waiter without a queue entry. Any change to the queue may have freed the key. */
-  async #overhear(key: Key, watch: { readonly isOpen: boolean }, hint: () => void): Promise<void> {
-    const folder = this.#tree.folder(key)
+  async #watchKey(key: Key, watch: { readonly isOpen: boolean }, hint: () => void): Promise<void> {
+    const parentPath = this.#tree.parentPath(key)
     const changed = () => {
       if (!watch.isOpen) return
       hint()
-      this.#overhear(key, watch, hint).catch(() => {})
+      this.#watchKey(key, watch, hint).catch(() => {})
     }
-    await this.#client.watch(getChildren(folder, true), 'children', folder, changed).catch(hint)
+    await this.#client.watch(getChildren(parentPath, true), 'children', parentPath, changed).catch(hint)
   }
 
   /** Runs `work` with a connected session, and retries once if the connection is lost. `work` must be idempotent. */
-  async #ask<T>(call: CallOptions, work: (session: Session, signal: Cancellation) => Promise<T>): Promise<T> {
-    const signal = this.#checked(call)
+  async #withSession<T>(call: CallOptions, work: (session: Session, signal: Cancellation) => Promise<T>): Promise<T> {
+    const signal = this.#beginCall(call)
     let broken: DisconnectedError | null = null
     for (;;) {
       try {
-        const session = this.#client.usable ?? (await this.#client.connected(signal))
+        const session = this.#client.connectedSession ?? (await this.#client.ensureConnected(signal))
         return await work(session, signal)
       } catch (error) {
         const isBroken = error instanceof DisconnectedError && error.wasSent
-        if (!isBroken || broken || this.#isClosed || signal.aborted) throw storeError(broken ?? error)
+        if (!isBroken || broken || this.#isClosed || signal.aborted) throw toStoreError(broken ?? error)
         broken = error
       }
     }
   }
 
-  #checked(call: CallOptions): Cancellation {
+  #beginCall(call: CallOptions): Cancellation {
     const signal = cancellationOf(call)
-if (this.#isClosed) throw closedError(this.name)
+    if (this.#isClosed) throw closedError(this.name)
     if (signal.aborted) throw cancelledError(signal)
     return signal
   }
 }
 
-function refuseTooLong(ttlMs: number, { timeoutMs }: Session, { sessionTimeoutMs }: Settings): void {
+function assertTtlFitsSession(ttlMs: number, { timeoutMs }: Session, { sessionTimeoutMs }: Settings): void {
   if (ttlMs <= timeoutMs) return
   throw markPermanent(
     new StoreUnsafeError(
-`zookeeper: ${optionName('ttlMs')} ${optionMs(ttlMs)} exceeds the session timeout of ${formatMs(timeoutMs)} ` + `that the servers allow (requested: ${formatMs(sessionTimeoutMs)}); ` + 'use a shorter TTL, or raise maxSessionTimeout on the servers',
+      `zookeeper: ${optionName('ttlMs')} ${optionMs(ttlMs)} exceeds the session timeout of ${formatMs(timeoutMs)} ` +
+        `that the servers allow (requested: ${formatMs(sessionTimeoutMs)}); ` +
+        'use a shorter TTL, or raise maxSessionTimeout on the servers',
     ),
   )
 }

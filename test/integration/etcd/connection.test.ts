@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { faultsOf } from '../../../src/stores/etcd/server-life.js'
+import { versionFindings } from '../../../src/stores/etcd/server-info.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
 import { plainClaim } from '../../support/claims.js'
 import {
@@ -70,7 +70,7 @@ describe('etcd connections', { concurrency: true }, () => {
   })
 
   test('known faults in renewals and reads are reported up to the release that fixes them', () => {
-    const counts = (...versions: string[]) => versions.map((version) => faultsOf(version).length)
+    const counts = (...versions: string[]) => versions.map((version) => versionFindings(version).length)
     assert.deepEqual(counts('3.4.37', '3.4.38', '3.4.42'), [2, 1, 0])
     assert.deepEqual(counts('3.5.22', '3.5.23', '3.5.28'), [2, 1, 0])
     assert.deepEqual(counts('3.6.4', '3.6.5', '3.6.9', '3.7.0'), [2, 1, 0, 0])

@@ -5,10 +5,10 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
 import { after, describe, test } from 'node:test'
 import type { Leases } from '../../../src/index.js'
-import { Client } from '../../../src/stores/etcd/client.js'
+import { Client } from '../../../src/stores/etcd/client/client.js'
 import { KeySpace } from '../../../src/stores/etcd/keys.js'
-import { checked } from '../../../src/stores/etcd/options.js'
-import { probe } from '../../../src/stores/etcd/server-life.js'
+import { resolveOptions } from '../../../src/stores/etcd/options.js'
+import { probe } from '../../../src/stores/etcd/server-info.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
 import { etcdFixture } from '../../support/etcd/fixture.js'
 import { grpcProxy } from '../../support/etcd/proxy.js'
@@ -116,7 +116,7 @@ describe('etcd refuses, or is none', () => {
 
   test('a history that is never compacted fills the server: the probe says so', async (t) => {
     const { cluster } = plain
-    const { servers, environment } = checked({ endpoints: cluster.urlOf(cluster.port) })
+    const { servers, environment } = resolveOptions({ endpoints: cluster.urlOf(cluster.port) })
     const client = new Client(servers, environment)
     t.after(() => client.close())
     const hoards = async () => {

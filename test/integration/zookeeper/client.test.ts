@@ -5,18 +5,18 @@ import { type AddressInfo, createServer } from 'node:net'
 import { after, describe, test } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
-import { codeOf } from '../../../src/stores/zookeeper/errors.js'
+import { codeOf } from '../../../src/stores/zookeeper/client/errors.js'
 import {
   check,
   createContainer,
-  createInLine,
-  createLasting,
+  createPersistent,
+  createSequential,
   deleteNode,
   getChildren,
   getData,
-  type Question,
+  type Request,
   setData,
-} from '../../../src/stores/zookeeper/messages.js'
+} from '../../../src/stores/zookeeper/client/messages.js'
 import { NEVER_CANCELLED } from '../../../src/util/cancellation.js'
 import { relay } from '../../support/relay.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
@@ -39,9 +39,9 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
       for (const byte of piece) client.write(Buffer.from([byte]))
     })
     const raw = await rawClient(server, undefined, at(torn.port))
-    const folder = (await raw.ask(createLasting('/torn', Buffer.from('é'.repeat(500)), 'anyone'))).path
+    const folder = (await raw.ask(createPersistent('/torn', Buffer.from('é'.repeat(500)), 'anyone'))).path
     await Promise.all(
-      Array.from({ length: 50 }, (_, n) => raw.ask(createLasting(`${folder}/${n}`, Buffer.alloc(0), 'anyone'))),
+      Array.from({ length: 50 }, (_, n) => raw.ask(createPersistent(`${folder}/${n}`, Buffer.alloc(0), 'anyone'))),
     )
     assert.equal((await raw.ask(getChildren(folder))).length, 50)
     assert.equal((await raw.ask(getData(folder))).data.toString(), 'é'.repeat(500))
@@ -53,7 +53,7 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
     const raw = await rawClient(server)
     const folders = Array.from({ length: 300 }, (_, n) => `/at-once-${n}`)
     await Promise.all(folders.map((folder) => raw.ask(createContainer(folder, 'anyone'))))
-    const inLine = (folder: string) => raw.ask(createInLine(`${folder}/x-`, Buffer.alloc(0), 'anyone'))
+    const inLine = (folder: string) => raw.ask(createSequential(`${folder}/x-`, Buffer.alloc(0), 'anyone'))
     const made = await Promise.all(folders.map(inLine))
     for (const [n, { path, czxid }] of made.entries()) {
       assert.equal(path, `${folders[n]}/x-0000000000`)
@@ -74,11 +74,11 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
   test("the server's every no has its name", async () => {
     const raw = await rawClient(server)
     const other = await rawClient(server, { user: 'a', password: 'b' })
-    const make = (path: string): Question<unknown> => createLasting(path, Buffer.alloc(0), 'anyone')
+    const make = (path: string): Request<unknown> => createPersistent(path, Buffer.alloc(0), 'anyone')
     await raw.ask(make('/no'))
     await raw.ask(make('/no/child'))
-    const passing = await raw.ask(createInLine('/no/passing-', Buffer.alloc(0), 'anyone'))
-    await other.ask(createLasting('/no/private', Buffer.alloc(0), 'creator'))
+    const passing = await raw.ask(createSequential('/no/passing-', Buffer.alloc(0), 'anyone'))
+    await other.ask(createPersistent('/no/private', Buffer.alloc(0), 'creator'))
     assert.deepEqual(
       {
         none: await refused(raw.ask(getData('/no/where'))),
@@ -103,8 +103,8 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
     const link = await tcpProxy({ port: server.port })
     const [raw, other] = [await rawClient(server, undefined, at(link.port)), await rawClient(server)]
     const { sessionId } = raw.client.session ?? assert.fail()
-    const mine = await raw.ask(createInLine('/resumed-', Buffer.alloc(0), 'anyone'))
-    const watched = await other.ask(createLasting('/watched', Buffer.alloc(0), 'anyone'))
+    const mine = await raw.ask(createSequential('/resumed-', Buffer.alloc(0), 'anyone'))
+    const watched = await other.ask(createPersistent('/watched', Buffer.alloc(0), 'anyone'))
     const told: string[] = []
     await raw.client.watch(getData(watched.path, true), 'data', watched.path, () => told.push('data'))
     await raw.client.watch(getChildren(watched.path, true), 'children', watched.path, () => told.push('children'))
@@ -113,7 +113,7 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
     await until('it notices', async () => !raw.client.isConnected)
     assert.equal(await refused(raw.ask(getData('/'))), null)
     await other.ask(setData(watched.path, Buffer.from('new')))
-    await other.ask(createLasting(`${watched.path}/child`, Buffer.alloc(0), 'anyone'))
+    await other.ask(createPersistent(`${watched.path}/child`, Buffer.alloc(0), 'anyone'))
     link.heal()
     await until('both are told', async () => told.length === 2)
     assert.equal(raw.client.session?.sessionId, sessionId)
@@ -132,14 +132,14 @@ describe('the client of ZooKeeper', { concurrency: true }, () => {
       onExpired: ({ sessionId }) => ended.push(sessionId),
     })
     const first = raw.client.session
-    const mine = await raw.ask(createInLine('/expired-', Buffer.alloc(0), 'anyone'))
+    const mine = await raw.ask(createSequential('/expired-', Buffer.alloc(0), 'anyone'))
     link.hole()
     await until('its node goes', async () => (await refused(other.ask(getData(mine.path)))) === 'no-node')
     assert.deepEqual(ended, [])
     link.heal()
     await until('it is told', async () => ended.length === 1)
     assert.deepEqual(ended, [first?.sessionId])
-    assert.notEqual((await raw.client.connected(NEVER_CANCELLED)).sessionId, first?.sessionId)
+    assert.notEqual((await raw.client.ensureConnected(NEVER_CANCELLED)).sessionId, first?.sessionId)
     await Promise.all([raw.close(), other.close()])
     await link.close()
   })

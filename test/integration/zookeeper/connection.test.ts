@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import type { TcpProxy } from '../../../src/faults/index.js'
-import { getData } from '../../../src/stores/zookeeper/messages.js'
+import { getData } from '../../../src/stores/zookeeper/client/messages.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import {
   assertChecksHostName,
@@ -26,7 +26,7 @@ test('a blocked event loop times out neither a handshake nor a request', async (
   // The first check of this connection is due after 2.5 s, during the block.
   const connected = await rawClient(server, undefined, { timeoutMs: 30_000 })
   t.after(() => connected.close())
-  connected.client.hurry(500)
+  connected.client.lowerStallThreshold(500)
   await setImmediate()
   const request = connected.ask(getData('/zookeeper'))
   const connecting = rawClient(server).then((client) => client.close())

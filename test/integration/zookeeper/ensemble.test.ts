@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { after, describe, it, test } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { createLeases } from '../../../src/index.js'
-import { getChildren, getData } from '../../../src/stores/zookeeper/messages.js'
-import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { getChildren, getData } from '../../../src/stores/zookeeper/client/messages.js'
+import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { zookeeperEnsemble } from '../../support/servers/zookeeper-ensemble.js'
 import { until } from '../../support/until.js'
@@ -90,7 +90,7 @@ test('a member that has lost the others goes on answering: whoever trusts only i
   const key = { namespace: 'default', name: 'cut off' }
   const lease = await cutOff.acquire(key.name)
   const kept = await Promise.all(others.map((leases, number) => leases.acquire(`kept ${number}`)))
-  const folder = folderOf('/some/where/holdfast', key)
+  const folder = keyPath('/some/where/holdfast', key)
   const path = `${folder}/${(await admin.children(folder))[0]}`
   const stopped = new Promise<number>((resolve) =>
     lease.signal.addEventListener('abort', () => resolve(performance.now())),

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { after, describe, test } from 'node:test'
-import { deleteNode } from '../../../src/stores/zookeeper/messages.js'
-import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
+import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
@@ -36,7 +36,7 @@ describe('ZooKeeper: the line', () => {
 
   test('numbers that have come to their end: the order is right, and fences grow (B179)', async () => {
     const key = { namespace: 'line', name: 'worn' }
-    const folder = folderOf('/holdfast', key)
+    const folder = keyPath('/holdfast', key)
     const keeper = await wornFolder(server, folder, HIGHEST - 3)
     const store = open()
     const owners = Array.from({ length: 12 }, (_, number) => `owner ${number}`)

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import type { Clock } from '../../../src/runtime/environment.js'
-import { folderOf, nameOf } from '../../../src/stores/zookeeper/names.js'
+import { hashOwner, keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
@@ -29,7 +29,7 @@ async function bench(t: TestContext, name: string, sessionTimeoutMs = 8_000, env
   const warm = plainClaim('warm', { key, ttlMs: sessionTimeoutMs })
   await store.acquire(warm, call())
   await store.release(warm, call())
-  const nodes = () => admin.children(folderOf('/holdfast', key))
+  const nodes = () => admin.children(keyPath('/holdfast', key))
   t.after(async () => {
     link.heal()
     await Promise.all([store.close(), admin.close()])
@@ -134,7 +134,7 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     before.link.hole()
     const outcome = await now.store.acquire(claim, call())
     assert.equal(outcome.kind, 'held')
-    assert.deepEqual(new Set((await now.nodes()).map((name) => name.slice(0, 32))), new Set([nameOf('o')]))
+    assert.deepEqual(new Set((await now.nodes()).map((name) => name.slice(0, 32))), new Set([hashOwner('o')]))
     await until('its turn comes', async () => (await now.store.acquire(claim, call())).kind === 'granted')
     assert.equal((await now.nodes()).length, 1)
   })

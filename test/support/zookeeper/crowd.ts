@@ -1,7 +1,7 @@
 /** Many clients that want one key, counted by the server itself. */
 
 import { createLeases, type Leases } from '../../../src/index.js'
-import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { SessionWorker } from '../sql-session/workers.js'
@@ -34,7 +34,7 @@ const DEAD_AFTER_MS = 4_000
 export async function crowd(server: ZookeeperServer, count: number): Promise<Crowd> {
   const key = { namespace: 'default', name: 'crowd' }
   const admin = await rawClient(server)
-  const nodes = () => admin.children(folderOf('/holdfast', key))
+  const nodes = () => admin.children(keyPath('/holdfast', key))
   const open = () =>
     createLeases(zookeeperStore({ servers: server.address, sessionTimeoutMs: 10_000 }), {
       ttlMs: 9_000,

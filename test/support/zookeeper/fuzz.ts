@@ -3,26 +3,26 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
-import { Connection } from '../../../src/stores/zookeeper/connection.js'
-import { Frames, frame } from '../../../src/stores/zookeeper/frames.js'
-import type { Reader } from '../../../src/stores/zookeeper/jute.js'
+import type { Reader } from '../../../src/stores/zookeeper/client/codec.js'
+import { FrameDecoder, frame } from '../../../src/stores/zookeeper/client/codec.js'
+import { Connection } from '../../../src/stores/zookeeper/client/connection.js'
 import {
   check,
-  createInLine,
-  event,
+  createSequential,
+  decodeEvent,
   getChildren,
   getData,
-  type Question,
-} from '../../../src/stores/zookeeper/messages.js'
+  type Request,
+} from '../../../src/stores/zookeeper/client/messages.js'
 import { relay } from '../relay.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { rawClient } from './raw.js'
 
 const A_CONNECTION = 40
 const FRESH = { sessionId: 0n, password: Buffer.alloc(16), lastZxid: 0n }
-const QUESTIONS: readonly Question<unknown>[] = [
+const QUESTIONS: readonly Request<unknown>[] = [
   ...[getChildren('/'), getData('/zookeeper'), check('/zookeeper', 0), check('/zookeeper', 1), getData('/none')],
-  createInLine('/fuzz-', Buffer.from('data'), 'anyone'),
+  createSequential('/fuzz-', Buffer.from('data'), 'anyone'),
 ]
 /** Far longer than the end of a connection takes. */
 const HANGS_MS = 20_000
@@ -39,9 +39,9 @@ export interface Fuzzed {
 /** What a real server answers to a bit of everything, the greeting first. */
 async function recorded(server: ZookeeperServer): Promise<Buffer[]> {
   const messages: Buffer[] = []
-  const frames = new Frames()
+  const frames = new FrameDecoder()
   const through = await relay(server.port, (piece, client) => {
-    messages.push(...frames.take(piece).map((message) => Buffer.from(message)))
+    messages.push(...frames.push(piece).map((message) => Buffer.from(message)))
     client.write(piece)
   })
   const raw = await rawClient(server, undefined, { servers: [{ host: '127.0.0.1', port: through.port }] })
@@ -100,14 +100,14 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
   let [grown, slowestMs] = [0, 0]
   const one = async () => {
     const from = performance.now()
-    const told = (from: Reader) => void event(from)
+    const told = (from: Reader) => void decodeEvent(from)
     const connection = new Connection(systemEnvironment().clock, { host: '127.0.0.1', port }, null, {
-      ...{ told, seen: () => {}, sent: () => {}, ended: () => {} },
+      ...{ onEvent: told, onZxid: () => {}, onSend: () => {}, onEnd: () => {} },
     })
     try {
-      await connection.greet(FRESH, 4_000, 1_000)
+      await connection.handshake(FRESH, 4_000, 1_000)
       const asked = Array.from({ length: A_CONNECTION }, (_, index) =>
-        connection.ask(QUESTIONS[index % QUESTIONS.length] as Question<unknown>),
+        connection.send(QUESTIONS[index % QUESTIONS.length] as Request<unknown>),
       )
       for (const result of await Promise.allSettled(asked))
         note(result.status === 'fulfilled' ? 'answered' : result.reason.message)

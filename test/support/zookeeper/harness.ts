@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
-import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../claims.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
@@ -23,7 +23,7 @@ export function zookeeperHarness(
     wait: (ms) => sleep(ms),
     async truth(key) {
       const client = await raw
-      const names = await client.children(folderOf(`${chroot}/holdfast`, key))
+      const names = await client.children(keyPath(`${chroot}/holdfast`, key))
       return names.length === 0 ? null : {}
     },
     async lostReply() {

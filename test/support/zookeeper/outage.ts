@@ -1,8 +1,8 @@
 /** An ensemble that loses its leader, and then each member in turn, while leases are held and asked for. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
-import { getData } from '../../../src/stores/zookeeper/messages.js'
-import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { getData } from '../../../src/stores/zookeeper/client/messages.js'
+import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { type ZookeeperOptions, zookeeperStore } from '../../../src/stores/zookeeper.js'
 import type { ZookeeperEnsemble } from '../servers/zookeeper-ensemble.js'
 import { rawClient } from './raw.js'
@@ -36,7 +36,7 @@ export async function outage(
     if (!member) throw new Error('no member')
     const admin = await rawClient(member, given.auth)
     const owners = clients.map(async (_, number) => {
-      const folder = folderOf(root, { namespace: 'default', name: `held ${number}` })
+      const folder = keyPath(root, { namespace: 'default', name: `held ${number}` })
       const [node] = await admin.children(folder)
       return (await admin.ask(getData(`${folder}/${node}`))).stat.ephemeralOwner
     })

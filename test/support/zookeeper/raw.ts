@@ -1,9 +1,9 @@
 /** An administrator's eyes and hands at a server: our own client of the protocol, without any store. */
 
 import { systemEnvironment } from '../../../src/runtime/environment.js'
-import { Client, type ClientOptions } from '../../../src/stores/zookeeper/client.js'
-import { codeOf } from '../../../src/stores/zookeeper/errors.js'
-import { getChildren, type Question, sync } from '../../../src/stores/zookeeper/messages.js'
+import { Client, type ClientOptions } from '../../../src/stores/zookeeper/client/client.js'
+import { codeOf } from '../../../src/stores/zookeeper/client/errors.js'
+import { getChildren, type Request, sync } from '../../../src/stores/zookeeper/client/messages.js'
 import { NEVER_CANCELLED } from '../../../src/util/cancellation.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 
@@ -11,7 +11,7 @@ type Auth = { readonly user: string; readonly password: string } | undefined
 
 export interface RawClient {
   readonly client: Client
-  ask<T>(question: Question<T>): Promise<T>
+  ask<T>(question: Request<T>): Promise<T>
   /** As of now, at whichever server; none where the node is not there. */
   children(path: string): Promise<string[]>
   /** Every path below this one. */
@@ -34,11 +34,11 @@ export async function rawClient(
     onResumed: () => {},
     ...options,
   })
-  await client.connected(NEVER_CANCELLED)
+  await client.ensureConnected(NEVER_CANCELLED)
   const children = async (path: string): Promise<string[]> => {
     const [, names] = await Promise.all([
-      client.ask(sync(path)),
-      client.ask(getChildren(path)).catch((error) => (codeOf(error) === 'no-node' ? [] : Promise.reject(error))),
+      client.send(sync(path)),
+      client.send(getChildren(path)).catch((error) => (codeOf(error) === 'no-node' ? [] : Promise.reject(error))),
     ])
     return names
   }
@@ -46,5 +46,5 @@ export async function rawClient(
     const paths = (await children(path)).map((name) => `${path === '/' ? '' : path}/${name}`)
     return [...paths, ...(await Promise.all(paths.map(below))).flat()]
   }
-  return { client, ask: (question) => client.ask(question), children, below, close: () => client.close(1_000) }
+  return { client, ask: (question) => client.send(question), children, below, close: () => client.close(1_000) }
 }

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
-import { getChildren, getData } from '../../../src/stores/zookeeper/messages.js'
-import { folderOf } from '../../../src/stores/zookeeper/names.js'
+import { getChildren, getData } from '../../../src/stores/zookeeper/client/messages.js'
+import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { SessionWorker } from '../sql-session/workers.js'
@@ -54,7 +54,7 @@ export async function silences(server: ZookeeperServer, sessionTimeoutMs: number
       const stopped = new Promise<number>((resolve) =>
         lease.signal.addEventListener('abort', () => resolve(host.now())),
       )
-      const folder = folderOf('/holdfast', key)
+      const folder = keyPath('/holdfast', key)
       const [node] = await admin.ask(getChildren(folder))
       const path = `${folder}/${node}`
       const freed = new Promise<number>((resolve, reject) => {

@@ -1,7 +1,7 @@
 /** A folder whose numbers are almost used up: two thousand million nodes later, without making them. */
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { createContainer, createLasting } from '../../../src/stores/zookeeper/messages.js'
+import { createContainer, createPersistent } from '../../../src/stores/zookeeper/client/messages.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { rawClient } from './raw.js'
 
@@ -12,10 +12,10 @@ export async function wornFolder(server: ZookeeperServer, folder: string, count:
   const raw = await rawClient(server)
   const [, root, namespace] = folder.split('/')
   // They may be there.
-  await raw.ask(createLasting(`/${root}`, Buffer.alloc(0), 'anyone')).catch(() => {})
+  await raw.ask(createPersistent(`/${root}`, Buffer.alloc(0), 'anyone')).catch(() => {})
   await raw.ask(createContainer(`/${root}/${namespace}`, 'anyone')).catch(() => {})
   await raw.ask(createContainer(folder, 'anyone'))
-  const keeper = await raw.ask(createLasting(`${folder}/keeper`, Buffer.alloc(0), 'anyone'))
+  const keeper = await raw.ask(createPersistent(`${folder}/keeper`, Buffer.alloc(0), 'anyone'))
   await raw.close()
   // With each start it writes a snapshot of all that it has.
   await server.kill()

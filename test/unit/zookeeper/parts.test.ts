@@ -3,12 +3,11 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { Clock } from '../../../src/runtime/environment.js'
-import { nextXid } from '../../../src/stores/zookeeper/connection.js'
-import { Frames, frame } from '../../../src/stores/zookeeper/frames.js'
-import { int, MalformedError, Reader, text } from '../../../src/stores/zookeeper/jute.js'
-import { Lifetime } from '../../../src/stores/zookeeper/lifetime.js'
-import { decode, encode } from '../../../src/stores/zookeeper/names.js'
-import { Operator } from '../../../src/stores/zookeeper/operator.js'
+import { Admin } from '../../../src/stores/zookeeper/admin.js'
+import { SessionLifetime } from '../../../src/stores/zookeeper/client/client.js'
+import { FrameDecoder, frame, int, MalformedError, Reader, text } from '../../../src/stores/zookeeper/client/codec.js'
+import { nextXid } from '../../../src/stores/zookeeper/client/connection.js'
+import { decode, encode } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 
 describe('ZooKeeper: frames', () => {
@@ -16,16 +15,16 @@ describe('ZooKeeper: frames', () => {
     const messages = ['', 'a', 'b'.repeat(70_000), 'c'].map((each) => Buffer.from(each))
     const bytes = Buffer.concat(messages.map((message) => frame(message)))
     for (const size of [1, 3, 4, 5, 4_096, bytes.length]) {
-      const frames = new Frames()
+      const frames = new FrameDecoder()
       const got: Buffer[] = []
-      for (let at = 0; at < bytes.length; at += size) got.push(...frames.take(bytes.subarray(at, at + size)))
+      for (let at = 0; at < bytes.length; at += size) got.push(...frames.push(bytes.subarray(at, at + size)))
       assert.deepEqual(got.map(String), messages.map(String), `in pieces of ${size}`)
     }
   })
 
   test('a length that no message has is refused before anything is kept', () => {
     for (const length of [-1, 2 ** 26 + 1, 2 ** 31 - 1])
-      assert.throws(() => new Frames().take(int(length)), MalformedError, String(length))
+      assert.throws(() => new FrameDecoder().push(int(length)), MalformedError, String(length))
   })
 
   test('a message that is shorter than it says, or longer than itself, is refused', () => {
@@ -41,27 +40,27 @@ describe('ZooKeeper: how long a session certainly lives', () => {
   const TIMEOUT_MS = 4_000
 
   test('a time-out from its beginning, and pings alone do not prolong it', () => {
-    const lifetime = new Lifetime(TIMEOUT_MS, 1_000)
-    for (let at = 1_000; at < 9_000; at += 300) lifetime.sent(at)
+    const lifetime = new SessionLifetime(TIMEOUT_MS, 1_000)
+    for (let at = 1_000; at < 9_000; at += 300) lifetime.recordSend(at)
     assert.equal(lifetime.certainUntil, 5_000)
   })
 
   test('what a majority has agreed to proves what was sent a quarter of the time-out before', () => {
-    const lifetime = new Lifetime(TIMEOUT_MS, 0)
-    for (let at = 0; at <= 3_000; at += 250) lifetime.sent(at)
-    lifetime.agreed(3_000)
+    const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
+    for (let at = 0; at <= 3_000; at += 250) lifetime.recordSend(at)
+    lifetime.recordCommit(3_000)
     // The last ping before 3,000 - 1,000 - 50.
     assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS)
-    lifetime.agreed(2_000)
+    lifetime.recordCommit(2_000)
     assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS, 'it went back')
   })
 
   test('another connection begins anew: what the old one has sent may have reached nobody', () => {
-    const lifetime = new Lifetime(TIMEOUT_MS, 0)
-    lifetime.sent(2_000)
-    lifetime.resumed(3_500)
+    const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
+    lifetime.recordSend(2_000)
+    lifetime.recordResume(3_500)
     assert.equal(lifetime.certainUntil, 3_500 + TIMEOUT_MS)
-    lifetime.agreed(3_600)
+    lifetime.recordCommit(3_600)
     assert.equal(lifetime.certainUntil, 3_500 + TIMEOUT_MS)
   })
 })
@@ -136,12 +135,12 @@ test('ZooKeeper: inspect and revoke back off and give up if the first node keeps
   }
   let reads = 0
   const tree = {
-    folder: () => '/k',
-    line: async () => (++reads > 1_000 ? assert.fail('the retries have no bound') : ['gone']),
+    parentPath: () => '/k',
+    readQueue: async () => (++reads > 1_000 ? assert.fail('the retries have no bound') : ['gone']),
     node: async () => null,
     delete: async () => false,
   }
-  const operator = new Operator(null as never, tree as never, null as never, clock)
+  const operator = new Admin(null as never, tree as never, null as never, clock)
   const key = { namespace: 'default', name: 'k' }
   await assert.rejects(operator.inspect(key), /each of 50 attempts/)
   assert.deepEqual(pauses.slice(0, 6), [4, 8, 16, 32, 50, 50])

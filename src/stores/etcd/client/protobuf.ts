@@ -7,7 +7,7 @@ const FIXED_32 = 5
 
 /** Encodes an integer field. Zero is the default value and is omitted. */
 export function int(field: number, value: bigint | number): Buffer {
-  if (value === 0 || value === 0n) return NOTHING
+  if (value === 0 || value === 0n) return EMPTY
   return Buffer.from([...varint(field << 3), ...varint(value)])
 }
 
@@ -19,7 +19,7 @@ export function bytes(field: number, value: string | Uint8Array): Buffer {
 
 export const message = (...fields: readonly Uint8Array[]): Buffer => Buffer.concat(fields)
 
-const NOTHING = Buffer.alloc(0)
+const EMPTY = Buffer.alloc(0)
 
 function varint(value: bigint | number): number[] {
   const octets: number[] = []
@@ -36,7 +36,7 @@ function varint(value: bigint | number): number[] {
 }
 
 /** A decoded message. Absent fields read as their type's default value. */
-export class Received {
+export class ProtoMessage {
   readonly #ints = new Map<number, bigint>()
   readonly #contents = new Map<number, Buffer[]>()
 
@@ -64,8 +64,8 @@ export class Received {
       if (kind === VARINT) this.#ints.set(field, readVarint())
       else if (kind === BYTES) {
         const content = take(Number(readVarint()))
-        const before = this.#contents.get(field)
-        if (before) before.push(content)
+        const predecessor = this.#contents.get(field)
+        if (predecessor) predecessor.push(content)
         else this.#contents.set(field, [content])
       } else if (kind === FIXED_64 || kind === FIXED_32) take(kind === FIXED_64 ? 8 : 4)
       else throw new Error(`invalid response: unknown protobuf wire type ${kind}`)
@@ -89,11 +89,11 @@ export class Received {
     return this.#contents.get(field)?.map(String) ?? []
   }
 
-  message(field: number): Received {
-    return new Received(this.#contents.get(field)?.at(-1) ?? NOTHING)
+  message(field: number): ProtoMessage {
+    return new ProtoMessage(this.#contents.get(field)?.at(-1) ?? EMPTY)
   }
 
-  messages(field: number): Received[] {
-    return this.#contents.get(field)?.map((content) => new Received(content)) ?? []
+  messages(field: number): ProtoMessage[] {
+    return this.#contents.get(field)?.map((content) => new ProtoMessage(content)) ?? []
   }
 }

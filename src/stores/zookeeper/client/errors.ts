@@ -1,6 +1,6 @@
 /** Classifies ZooKeeper error codes and converts failures to `StoreError`. */
-import { StoreError, StoreUnsafeError } from '../../errors.js'
-import { errorMessage } from '../../util/error-message.js'
+import { StoreError, StoreUnsafeError } from '../../../errors.js'
+import { errorMessage } from '../../../util/error-message.js'
 
 export type Code =
   | 'no-node'
@@ -33,19 +33,27 @@ const CODES: Readonly<Record<number, readonly [Code, string]>> = {
 }
 
 /** Server-side failures that can occur after a write was applied. */
-const INDETERMINATE_CODES = Object.values({ systemError: -1, runtimeInconsistency: -2, dataInconsistency: -3, connectionLoss: -4, marshallingError: -5, operationTimeout: -7, requestTimeout: -122 })
+const INDETERMINATE_CODES = Object.values({
+  systemError: -1,
+  runtimeInconsistency: -2,
+  dataInconsistency: -3,
+  connectionLoss: -4,
+  marshallingError: -5,
+  operationTimeout: -7,
+  requestTimeout: -122,
+})
 
 /** An error response from the server. */
-export class RefusedError extends Error {
+export class ServerError extends Error {
   readonly code: Code
   /** Whether the request was certainly not applied. */
-  readonly isCertain: boolean
+  readonly hadNoEffect: boolean
   constructor(number: number) {
     const [code, meaning] = CODES[number] ?? ['other', 'the server returned an unrecognized error']
     super(`${meaning} (error ${number})`)
     this.name = 'ServerError'
     this.code = code
-    this.isCertain = !INDETERMINATE_CODES.includes(number)
+    this.hadNoEffect = !INDETERMINATE_CODES.includes(number)
   }
 }
 
@@ -60,14 +68,16 @@ export class DisconnectedError extends Error {
   }
 }
 
-export const codeOf = (error: unknown): Code | null => (error instanceof RefusedError ? error.code : null)
+export const codeOf = (error: unknown): Code | null => (error instanceof ServerError ? error.code : null)
 
 /** Returns whether the failed request may nevertheless have been applied. */
-export const mayBeDone = (error: unknown): boolean =>
-  error instanceof RefusedError ? !error.isCertain : !(error instanceof DisconnectedError) || error.wasSent
+export const mayHaveBeenApplied = (error: unknown): boolean =>
+  error instanceof ServerError ? !error.hadNoEffect : !(error instanceof DisconnectedError) || error.wasSent
 
 /** Wraps a client error in a `StoreError` with the matching `effect`. */
-export function storeError(error: unknown): Error {
+export function toStoreError(error: unknown): Error {
   if (error instanceof StoreError || error instanceof StoreUnsafeError) return error
-  return new StoreError(`zookeeper: ${errorMessage(error)}`, mayBeDone(error) ? 'unknown' : 'none', { cause: error })
+  return new StoreError(`zookeeper: ${errorMessage(error)}`, mayHaveBeenApplied(error) ? 'unknown' : 'none', {
+    cause: error,
+  })
 }

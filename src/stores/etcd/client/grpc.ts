@@ -2,8 +2,8 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2'
 import { connect as netConnect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as tlsConnect } from 'node:tls'
-import { type Address, formatAddress } from '../../util/address.js'
-import { Received } from './protobuf.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import { ProtoMessage } from './protobuf.js'
 
 /** A failure status returned by the server. */
 export class GrpcError extends Error {
@@ -38,7 +38,7 @@ export class Channel {
   /** Whether the server has completed the HTTP/2 handshake. */
   isConnected = false
   /** Counts received headers and messages, to distinguish a dead connection from one slow response. */
-  heard = 0
+  receivedCount = 0
 
   constructor(
     address: Address,
@@ -72,7 +72,7 @@ export class Channel {
   stream(
     path: string,
     headers: Headers,
-    onMessage: (message: Received) => void,
+    onMessage: (message: ProtoMessage) => void,
     onEnd: (error: Error | null) => void,
   ): Stream {
     const stream = this.#session.request({
@@ -85,19 +85,19 @@ export class Channel {
     let metadata: Headers = {}
     let failure: Error | null = null
     const onHeaders = (fields: Record<string, unknown>) => {
-      this.heard++
+      this.receivedCount++
       metadata = { ...metadata, ...(fields as Headers) }
     }
     stream.on('response', onHeaders)
     stream.on('trailers', onHeaders)
     stream.on('error', (error) => (failure ??= error))
-const receive = (message: Received) => {
-      this.heard++
+    const receive = (message: ProtoMessage) => {
+      this.receivedCount++
       onMessage(message)
     }
     stream.on(
       'data',
-createFrameReader(receive, (error) => stream.destroy(error)),
+      createFrameReader(receive, (error) => stream.destroy(error)),
     )
     stream.on('close', () => onEnd(failure ?? statusError(metadata)))
     return {
@@ -108,21 +108,21 @@ createFrameReader(receive, (error) => stream.destroy(error)),
   }
 
   /** Makes a unary call. The returned stream can be used to cancel it. */
-  ask(
+  send(
     path: string,
     headers: Headers,
     message: Buffer,
-    done: (answer: Received | null, error: Error | null) => void,
+    done: (response: ProtoMessage | null, error: Error | null) => void,
   ): Stream {
-    let answer: Received | null = null
+    let response: ProtoMessage | null = null
     const stream = this.stream(
       path,
       headers,
       (received) => {
-        answer = received
+        response = received
       },
       (error) => {
-        done(answer, error ?? (answer ? null : new InvalidResponseError('the server sent an empty response')))
+        done(response, error ?? (response ? null : new InvalidResponseError('the server sent an empty response')))
       },
     )
     stream.send(message)
@@ -149,25 +149,29 @@ function cancel(stream: ClientHttp2Stream): void {
 }
 
 function encodeFrame(message: Buffer): Buffer {
-const frame = Buffer.allocUnsafe(PREFIX_BYTES + message.length)
+  const frame = Buffer.allocUnsafe(PREFIX_BYTES + message.length)
   frame[0] = 0
   frame.writeUInt32BE(message.length, 1)
-message.copy(frame, PREFIX_BYTES)
+  message.copy(frame, PREFIX_BYTES)
   return frame
 }
 
 /** Returns a `data` listener that reassembles gRPC messages from arbitrary chunks. */
-function createFrameReader(onMessage: (message: Received) => void, onError: (error: Error) => void): (chunk: Buffer) => void {
+function createFrameReader(
+  onMessage: (message: ProtoMessage) => void,
+  onError: (error: Error) => void,
+): (chunk: Buffer) => void {
   let rest: Buffer = Buffer.alloc(0)
   return (chunk) => {
     rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
     try {
-while (rest.length >= PREFIX_BYTES) {
+      while (rest.length >= PREFIX_BYTES) {
         const length = rest.readUInt32BE(1)
-        if (rest[0] !== 0 || length > MAX_MESSAGE_BYTES) throw new InvalidResponseError('invalid response: not a gRPC message')
-if (rest.length < PREFIX_BYTES + length) return
-const message = new Received(rest.subarray(PREFIX_BYTES, PREFIX_BYTES + length))
-rest = rest.subarray(PREFIX_BYTES + length)
+        if (rest[0] !== 0 || length > MAX_MESSAGE_BYTES)
+          throw new InvalidResponseError('invalid response: not a gRPC message')
+        if (rest.length < PREFIX_BYTES + length) return
+        const message = new ProtoMessage(rest.subarray(PREFIX_BYTES, PREFIX_BYTES + length))
+        rest = rest.subarray(PREFIX_BYTES + length)
         onMessage(message)
       }
     } catch (error) {
@@ -182,7 +186,9 @@ function statusError(metadata: Headers): Error | null {
   if (status !== undefined) return new GrpcError(Number(status), percentDecode(metadata['grpc-message'] ?? ''))
   const http = metadata[HTTP2_HEADER_STATUS]
   return new InvalidResponseError(
-http === undefined ? 'the stream closed without a response' : `expected a gRPC response, but got HTTP status ${http}`,
+    http === undefined
+      ? 'the stream closed without a response'
+      : `expected a gRPC response, but got HTTP status ${http}`,
   )
 }
 

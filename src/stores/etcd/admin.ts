@@ -1,23 +1,33 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation, Holding, Key, RevokeOutcome } from '../../store.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
-import type { Client } from './client.js'
-import { type Facts, factsIn, fenceOf, isLease, written } from './entries.js'
-import type { KeySpace } from './keys.js'
+import type { Client } from './client/client.js'
 import {
-decodeLease, leaseRequest, type Entry, foundIn, look, modifiedAt, outcomeIn, put, type Range, remove, transaction,
-} from './requests.js'
+  decodeLease,
+  decodeRange,
+  decodeTransaction,
+  type Entry,
+  leaseRequest,
+  modifiedAt,
+  put,
+  type Range,
+  rangeRequest,
+  remove,
+  transaction,
+} from './client/messages.js'
+import { decodeRecord, encodeRecord, fenceOf, isLease, type LeaseRecord } from './entries.js'
+import type { KeySpace } from './keys.js'
 
 const PAGE_SIZE = 1_000
 const LIST_CONCURRENCY = 100
 
 interface DecodedEntry {
   readonly entry: Entry
-  readonly facts: Facts
+  readonly record: LeaseRecord
 }
 
 /** Implements `inspect`, `list` and `revoke`. */
-export class Operator {
+export class Admin {
   readonly #client: Client
   readonly #clock: Clock
   readonly #space: KeySpace
@@ -34,8 +44,8 @@ export class Operator {
 
   async *list(namespace: string, prefix: string, signal: Cancellation): AsyncIterable<Holding> {
     const byName = new Map<string, Entry[]>()
-    for (const entry withState await this.#readAll(this.#space.leases(namespace, prefix), signal)) {
-      const name = this.#space.nameIn(namespace, entry.key)
+    for (const entry of await this.#readAll(this.#space.leases(namespace, prefix), signal)) {
+      const name = this.#space.parseName(namespace, entry.key)
       // Skip unreadable entries so that they do not break the whole listing.
       if (name === null || !isLease(entry)) continue
       const entries = byName.get(name)
@@ -54,20 +64,20 @@ export class Operator {
   }
 
   async revoke(key: Key, force: boolean, signal: Cancellation): Promise<RevokeOutcome> {
-    const { all, kept } = this.#space.lease(key)
+    const { all, tombstones } = this.#space.lease(key)
     for (let attempts = 1; ; attempts++) {
       const first = findOccupant(await this.#readAll(all, signal))
       if (!first) return { kind: 'absent' }
-      const { entry, facts } = first
-      if (!force && (facts.state === 'revoked' || facts.state === 'kept')) return { kind: 'refusing' }
+      const { entry, record } = first
+      if (!force && (record.state === 'revoked' || record.state === 'kept')) return { kind: 'refusing' }
       // The first waiter does not hold the lease yet. If its entry were marked revoked, it would leave it behind.
-      if (!force && facts.state === 'waiting') return { kind: 'absent' }
-      const fence = fenceOf(entry, facts)
-      const step = force
-        ? [remove({ key: entry.key }), ...(facts.state === 'kept' ? [] : [remove(kept)])]
-        : [put(entry.key, written({ ...facts, state: 'revoked', fence }), null)]
-      const asked = transaction({ when: [modifiedAt(entry.key, entry.modified)], steps: step })
-      const { succeeded } = outcomeIn(await this.#client.ask('KV/Txn', asked, signal))
+      if (!force && record.state === 'waiting') return { kind: 'absent' }
+      const fence = fenceOf(entry, record)
+      const operations = force
+        ? [remove({ key: entry.key }), ...(record.state === 'kept' ? [] : [remove(tombstones)])]
+        : [put(entry.key, encodeRecord({ ...record, state: 'revoked', fence }), null)]
+      const request = transaction({ when: [modifiedAt(entry.key, entry.modified)], operations })
+      const { succeeded } = decodeTransaction(await this.#client.send('KV/Txn', request, signal))
       if (succeeded) return { kind: force ? 'freed' : 'refusing' }
       await pauseAfterConflict(this.#clock, attempts)
     }
@@ -76,7 +86,9 @@ export class Operator {
   async #readAll(range: Range, signal: Cancellation): Promise<Entry[]> {
     const entries: Entry[] = []
     for (let key = range.key; ; ) {
-      const page = foundIn(await this.#client.ask('KV/Range', look({ ...range, key, limit: PAGE_SIZE }), signal))
+      const page = decodeRange(
+        await this.#client.send('KV/Range', rangeRequest({ ...range, key, limit: PAGE_SIZE }), signal),
+      )
       entries.push(...page)
       if (page.length < PAGE_SIZE) return entries
       key = `${page.at(-1)?.key}\u0000`
@@ -86,29 +98,31 @@ export class Operator {
   async #describe({ namespace, name }: Key, entries: readonly Entry[], signal: Cancellation): Promise<Holding | null> {
     const first = findOccupant(entries)
     if (!first) return null
-    const { entry, facts } = first
-const { seconds } = decodeLease(await this.#client.ask('Lease/LeaseTimeToLive', leaseRequest(entry.lease), signal))
-    const waiting = decodeInOrder(entries).filter((decoded) => decoded.facts.state === 'waiting' && decoded.entry !== entry)
+    const { entry, record } = first
+    const { seconds } = decodeLease(await this.#client.send('Lease/LeaseTimeToLive', leaseRequest(entry.lease), signal))
+    const waiting = decodeInOrder(entries).filter(
+      (decoded) => decoded.record.state === 'waiting' && decoded.entry !== entry,
+    )
     return {
       namespace,
       key: name,
-      fence: fenceOf(entry, facts),
+      fence: fenceOf(entry, record),
       // Report the first waiter as the holder, since it is about to acquire the lease.
-      state: facts.state === 'waiting' ? 'held' : facts.state,
-      ...(facts.label !== undefined && { label: facts.label }),
-      heldForMs: Math.max(0, this.#clock.wall() - facts.since),
+      state: record.state === 'waiting' ? 'held' : record.state,
+      ...(record.label !== undefined && { label: record.label }),
+      heldForMs: Math.max(0, this.#clock.wall() - record.since),
       ...(seconds > 0 && { remainingMs: seconds * 1000 }),
-      waiters: waiting.map((decoded) => decoded.facts.label ?? '?'),
+      waiters: waiting.map((decoded) => decoded.record.label ?? '?'),
     }
   }
 }
 
 const decodeInOrder = (entries: readonly Entry[]): DecodedEntry[] =>
-  [...entries].sort((a, b) => Number(a.created - b.created)).map((entry) => ({ entry, facts: factsIn(entry) }))
+  [...entries].sort((a, b) => Number(a.created - b.created)).map((entry) => ({ entry, record: decodeRecord(entry) }))
 
 /** Returns the entry that occupies the key: the holder, else the tombstone, else the first waiter. */
 function findOccupant(entries: readonly Entry[]): DecodedEntry | undefined {
   const decoded = decodeInOrder(entries)
-  const withState = (...states: readonly string[]) => decoded.find(({ facts }) => states.includes(facts.state))
+  const withState = (...states: readonly string[]) => decoded.find(({ record }) => states.includes(record.state))
   return withState('held', 'revoked') ?? withState('kept') ?? decoded[0]
 }

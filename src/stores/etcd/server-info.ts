@@ -1,12 +1,12 @@
 /** Implements `probe`: identifies the cluster and reports known bugs, alarms and missing compaction. */
 
 import type { Cancellation, Finding, Probe } from '../../store.js'
-import type { Client } from './client.js'
-import { HEADER_ONLY } from './connection.js'
-import { isCompacted, isDenied } from './errors.js'
+import type { Client } from './client/client.js'
+import { HEADER_ONLY } from './client/connection.js'
+import { isCompacted, isDenied } from './client/errors.js'
+import { decodeClusterId, decodeRevision, decodeStatus, rangeRequest } from './client/messages.js'
 import type { KeySpace } from './keys.js'
 import { traits } from './options.js'
-import { decodeClusterId, decodeStatus, look, revisionIn } from './requests.js'
 
 interface KnownBug {
   /** The first fixed patch release of each minor version. Later minor versions are not affected. */
@@ -53,22 +53,22 @@ export async function probe(
   signal: Cancellation,
   longHistory = LONG_HISTORY,
 ): Promise<Probe> {
-  const status = await client.ask('Maintenance/Status', Buffer.alloc(0), signal).catch((error) => {
+  const status = await client.send('Maintenance/Status', Buffer.alloc(0), signal).catch((error) => {
     if (isDenied(error)) return null
     throw error
   })
-  const response = status ?? (await client.ask(HEADER_ONLY, Buffer.alloc(0), signal))
-  const revision = revisionIn(response)
+  const response = status ?? (await client.send(HEADER_ONLY, Buffer.alloc(0), signal))
+  const revision = decodeRevision(response)
   const needsCompaction = revision > longHistory && (await hasFirstRevision(client, space, signal))
-const cluster = BigInt.asUintN(64, decodeClusterId(response)).toString(16)
-const member = status && decodeStatus(status)
-const findings = member ? [...faultsOf(member.version), ...alarmFindings(member.errors)] : [STATUS_DENIED]
-if (needsCompaction) findings.push(compactionFinding(revision))
-return { id: `etcd ${cluster}`, incarnation: cluster, ...(member && { version: member.version }), traits, findings }
+  const cluster = BigInt.asUintN(64, decodeClusterId(response)).toString(16)
+  const member = status && decodeStatus(status)
+  const findings = member ? [...versionFindings(member.version), ...alarmFindings(member.errors)] : [STATUS_DENIED]
+  if (needsCompaction) findings.push(compactionFinding(revision))
+  return { id: `etcd ${cluster}`, incarnation: cluster, ...(member && { version: member.version }), traits, findings }
 }
 
 const hasFirstRevision = (client: Client, space: KeySpace, signal: Cancellation): Promise<boolean> =>
-  client.ask('KV/Range', look({ ...space.leases('default', ''), limit: 1, at: 1n }), signal).then(
+  client.send('KV/Range', rangeRequest({ ...space.leases('default', ''), limit: 1, at: 1n }), signal).then(
     () => true,
     (error) => {
       // The user may be restricted to another namespace.
@@ -79,10 +79,12 @@ const hasFirstRevision = (client: Client, space: KeySpace, signal: Cancellation)
 
 const compactionFinding = (revision: bigint): Finding => ({
   level: 'warning',
-message: `the cluster has never been compacted in ${revision} revisions and will eventually run out of space; ` + 'start etcd with --auto-compaction-retention=1h',
+  message:
+    `the cluster has never been compacted in ${revision} revisions and will eventually run out of space; ` +
+    'start etcd with --auto-compaction-retention=1h',
 })
 
-export function faultsOf(version: string): Finding[] {
+export function versionFindings(version: string): Finding[] {
   const [major = 0, minor = 0, patch = 0] = version.split('.').map((part) => Number.parseInt(part, 10))
   if (major < 3 || (major === 3 && minor < 4))
     return [{ level: 'warning', message: `etcd ${version} is not supported; upgrade to 3.4 or later` }]
@@ -97,7 +99,9 @@ function alarmFindings(errors: readonly string[]): Finding[] {
     if (/NOSPACE/.test(error))
       return {
         level: 'warning',
-message: `the database is full, so no lease can be acquired (${error.trim()}); ` + 'compact and defragment it, then run etcdctl alarm disarm',
+        message:
+          `the database is full, so no lease can be acquired (${error.trim()}); ` +
+          'compact and defragment it, then run etcdctl alarm disarm',
       }
     if (/CORRUPT/.test(error))
       return {

@@ -1,15 +1,15 @@
 import type { EventKind, WatchPaths } from './messages.js'
 
-export type Watched = 'data' | 'children'
+export type WatchKind = 'data' | 'children'
 
 /** Tracks one-time watch listeners by path. The server drops watches with the connection, so they must be resent. */
 export class Watches {
   readonly #listeners = { data: new Map<string, Set<() => void>>(), children: new Map<string, Set<() => void>>() }
 
   /** Adds a listener. Call this before sending the request: the event can arrive in the same packet as the response. */
-  add(kind: Watched, path: string, told: () => void): () => void {
+  add(kind: WatchKind, path: string, onChange: () => void): () => void {
     const all = this.#listeners[kind]
-    const listener = () => told()
+    const listener = () => onChange()
     const listeners = all.get(path) ?? new Set()
     all.set(path, listeners.add(listener))
     return () => {
@@ -17,7 +17,7 @@ export class Watches {
     }
   }
 
-  tell(kind: EventKind, path: string): void {
+  notify(kind: EventKind, path: string): void {
     if (kind === 'data' || kind === 'deleted') this.#fire('data', path)
     if (kind === 'children' || kind === 'deleted') this.#fire('children', path)
   }
@@ -48,7 +48,7 @@ export class Watches {
     this.#listeners.children.clear()
   }
 
-  #fire(kind: Watched, path: string): void {
+  #fire(kind: WatchKind, path: string): void {
     const listeners = this.#listeners[kind].get(path)
     this.#listeners[kind].delete(path)
     for (const listener of listeners ?? []) listener()

@@ -1,19 +1,19 @@
-import { type Environment, sleep } from '../../runtime/environment.js'
-import { backoff } from '../../util/backoff.js'
+import { type Environment, sleep } from '../../../runtime/environment.js'
+import { backoff } from '../../../util/backoff.js'
 import type { Client } from './client.js'
 import type { Stream } from './grpc.js'
-import type { Received } from './protobuf.js'
-import { cancelWatchRequest, createWatchRequest, decodeWatchResponse, type Range } from './requests.js'
+import { cancelWatchRequest, createWatchRequest, decodeWatchResponse, type Range } from './messages.js'
+import type { ProtoMessage } from './protobuf.js'
 
-export interface Watched {
+export interface Watcher {
   readonly range: Range
   /** The first revision to report, or 0 to start at the current one. */
-  readonly from: bigint
-  readonly onlyGone: boolean
+  readonly startRevision: bigint
+  readonly deletesOnly: boolean
   /** Called on a change. If `hasEnded` is true, the watch has stopped and may have missed events. */
-  readonly changed: (isOver: boolean) => void
+  readonly onChange: (hasEnded: boolean) => void
   /** Called when the watch is established, or when it ends. */
-  readonly armed?: () => void
+  readonly onReady?: () => void
 }
 
 const REOPEN = { baseMs: 100, capMs: 2_000 }
@@ -37,9 +37,9 @@ export class Watches {
   }
 
   /** Watches until the returned function is called. */
-  watch(watched: Watched): () => void {
+  watch(watcher: Watcher): () => void {
     const latest = this.#streams.at(-1)
-    return (latest?.state === 'open' ? latest : this.#open(latest)).watch(watched)
+    return (latest?.state === 'open' ? latest : this.#open(latest)).watch(watcher)
   }
 
   /** Stops all notifications. */
@@ -65,10 +65,10 @@ class WatchStream {
   hasWorked = false
   readonly #stream: Promise<Stream>
   /** Create requests, in the order in which the server responds to them. */
-  readonly #requested: Watched[] = []
+  readonly #requested: Watcher[] = []
   /** The watches to notify, each with its ID once it is established. */
-  readonly #active = new Map<Watched, bigint | null>()
-  readonly #byId = new Map<bigint, Watched>()
+  readonly #active = new Map<Watcher, bigint | null>()
+  readonly #byId = new Map<bigint, Watcher>()
 
   constructor(client: Client, pause: Promise<void>) {
     const end = () => this.end()
@@ -76,20 +76,20 @@ class WatchStream {
     this.#stream.catch(end)
   }
 
-  watch(watched: Watched): () => void {
-    this.#requested.push(watched)
-    this.#active.set(watched, null)
-this.#send(createWatchRequest(watched.range, watched.from, watched.onlyGone))
+  watch(watcher: Watcher): () => void {
+    this.#requested.push(watcher)
+    this.#active.set(watcher, null)
+    this.#send(createWatchRequest(watcher.range, watcher.startRevision, watcher.deletesOnly))
     return () => {
-      const id = this.#active.get(watched) ?? null
-      this.#active.delete(watched)
+      const id = this.#active.get(watcher) ?? null
+      this.#active.delete(watcher)
       if (id !== null) this.#cancel(id)
       this.#endIfDrained()
     }
   }
 
   mute(): void {
-    for (const watched of this.#active.keys()) watched.armed?.()
+    for (const watcher of this.#active.keys()) watcher.onReady?.()
     this.#active.clear()
   }
 
@@ -98,35 +98,35 @@ this.#send(createWatchRequest(watched.range, watched.from, watched.onlyGone))
     this.state = 'ended'
     this.#stream.then((stream) => stream.cancel(), ignore)
     this.#byId.clear()
-    for (const watched of [...this.#active.keys()]) this.#finish(watched)
+    for (const watcher of [...this.#active.keys()]) this.#finish(watcher)
   }
 
   #send(request: Buffer): void {
     this.#stream.then((stream) => this.state === 'ended' || stream.send(request), ignore)
   }
 
-  #receive(response: Received): void {
-const { id, isCreated, isCancelled, hasEvents } = decodeWatchResponse(response)
+  #receive(response: ProtoMessage): void {
+    const { id, isCreated, isCancelled, hasEvents } = decodeWatchResponse(response)
     if (this.state === 'ended') return
     if (isCreated && isCancelled) return this.#drain()
     if (isCreated) this.#establish(id)
-    const watched = this.#byId.get(id)
-    if (!watched) return
+    const watcher = this.#byId.get(id)
+    if (!watcher) return
     // The server cancels a watch whose start revision was compacted, so an event may have been missed.
     if (isCancelled) {
       this.#byId.delete(id)
-      this.#finish(watched)
+      this.#finish(watcher)
       this.#endIfDrained()
-} else if (hasEvents && this.#active.has(watched)) watched.changed(false)
+    } else if (hasEvents && this.#active.has(watcher)) watcher.onChange(false)
   }
 
   #establish(id: bigint): void {
     this.hasWorked = true
-    const watched = this.#requested.shift()
-    if (!watched || !this.#active.has(watched)) return this.#cancel(id)
-    this.#active.set(watched, id)
-    this.#byId.set(id, watched)
-    watched.armed?.()
+    const watcher = this.#requested.shift()
+    if (!watcher || !this.#active.has(watcher)) return this.#cancel(id)
+    this.#active.set(watcher, id)
+    this.#byId.set(id, watcher)
+    watcher.onReady?.()
   }
 
   /**
@@ -135,19 +135,19 @@ const { id, isCreated, isCancelled, hasEvents } = decodeWatchResponse(response)
    */
   #drain(): void {
     this.state = 'draining'
-    for (const watched of this.#requested.splice(0)) this.#finish(watched)
+    for (const watcher of this.#requested.splice(0)) this.#finish(watcher)
     this.#endIfDrained()
   }
 
-  #finish(watched: Watched): void {
-    if (!this.#active.delete(watched)) return
-    watched.armed?.()
-    watched.changed(true)
+  #finish(watcher: Watcher): void {
+    if (!this.#active.delete(watcher)) return
+    watcher.onReady?.()
+    watcher.onChange(true)
   }
 
   #cancel(id: bigint): void {
     this.#byId.delete(id)
-this.#send(cancelWatchRequest(id))
+    this.#send(cancelWatchRequest(id))
   }
 
   #endIfDrained(): void {
@@ -156,4 +156,3 @@ this.#send(cancelWatchRequest(id))
 }
 
 const ignore = (): void => {}
-

@@ -1,5 +1,5 @@
 /** Classifies connection and server errors, and converts them to `StoreError`. */
-import { StoreError } from '../../errors.js'
+import { StoreError } from '../../../errors.js'
 import { GrpcError } from './grpc.js'
 
 // gRPC status codes: https://grpc.github.io/grpc/core/md_doc_statuscodes.html
@@ -16,7 +16,17 @@ const UNAVAILABLE = 14
 const UNAUTHENTICATED = 16
 
 /** Statuses with which the server rejects a request without applying it. */
-const REJECTIONS = [INVALID_ARGUMENT, NOT_FOUND, ALREADY_EXISTS, PERMISSION_DENIED, RESOURCE_EXHAUSTED, FAILED_PRECONDITION, OUT_OF_RANGE, UNIMPLEMENTED, UNAUTHENTICATED]
+const REJECTIONS = [
+  INVALID_ARGUMENT,
+  NOT_FOUND,
+  ALREADY_EXISTS,
+  PERMISSION_DENIED,
+  RESOURCE_EXHAUSTED,
+  FAILED_PRECONDITION,
+  OUT_OF_RANGE,
+  UNIMPLEMENTED,
+  UNAUTHENTICATED,
+]
 
 /** Tests the status and message of a `GrpcError`, which may be wrapped in a `StoreError`. */
 function matches(error: unknown, status: number, text: RegExp): boolean {
@@ -25,7 +35,7 @@ function matches(error: unknown, status: number, text: RegExp): boolean {
 }
 
 /** The auth token has expired, or users or roles have changed since it was issued. */
-export const isLoggedOut = (error: unknown): boolean =>
+export const isTokenInvalid = (error: unknown): boolean =>
   matches(error, UNAUTHENTICATED, /./) ||
   [INVALID_ARGUMENT, UNKNOWN].some((status) =>
     matches(error, status, /auth store is old|revision in header is old|user name is empty|invalid auth token/),
@@ -49,30 +59,35 @@ export const isAuthDisabled = (error: unknown): boolean =>
 /** The requested revision has been removed by compaction. */
 export const isCompacted = (error: unknown): boolean => matches(error, OUT_OF_RANGE, /has been compacted/)
 
-export const isLeaseGone = (error: unknown): boolean => matches(error, NOT_FOUND, /lease not found/)
+export const isLeaseNotFound = (error: unknown): boolean => matches(error, NOT_FOUND, /lease not found/)
 
 /** The storage quota is exceeded. etcd may apply the first write that exceeds it and still report this error. */
 const isFull = (error: unknown): boolean => matches(error, RESOURCE_EXHAUSTED, /space exceeded/)
 
-export const effectOf = (error: unknown): 'none' | 'unknown' =>
+const effectOf = (error: unknown): 'none' | 'unknown' =>
   error instanceof GrpcError && ((REJECTIONS.includes(error.status) && !isFull(error)) || isLeaderless(error))
     ? 'none'
     : 'unknown'
 
-export const refusal = (location: string, error: unknown): StoreError =>
-  error instanceof StoreError ? error : new StoreError(`${location}: ${describeError(error)}`, effectOf(error), { cause: error })
+export const toStoreError = (location: string, error: unknown): StoreError =>
+  error instanceof StoreError
+    ? error
+    : new StoreError(`${location}: ${describeError(error)}`, effectOf(error), { cause: error })
 
-/** Error codes for a connection that closed before the HTTP/2 handshake completed, without and with TLS. */
-export const UNHEARD = 'UNHEARD'
-export const UNHEARD_TLS = 'UNHEARD_TLS'
+/** Codes for a connection that closed before the HTTP/2 handshake. Callers can see the values as `cause.code`. */
+export const NO_HANDSHAKE = 'UNHEARD'
+export const NO_TLS_HANDSHAKE = 'UNHEARD_TLS'
 
 /** Describes an error, adding a remedy for common configuration mistakes. */
-export function describeError(error: unknown): string {
+function describeError(error: unknown): string {
   const { code, message } = error as { code?: string; message: string }
   if (error instanceof GrpcError) return describeGrpcError(error)
-  if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG' || code === UNHEARD_TLS)
-return 'TLS handshake failed: the server does not use TLS or is not etcd; ' + 'to connect without TLS, use http:// (etcd:// on the command line)'
-  if (code === 'ERR_HTTP2_ERROR' || code === UNHEARD || /Protocol error/.test(message))
+  if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG' || code === NO_TLS_HANDSHAKE)
+    return (
+      'TLS handshake failed: the server does not use TLS or is not etcd; ' +
+      'to connect without TLS, use http:// (etcd:// on the command line)'
+    )
+  if (code === 'ERR_HTTP2_ERROR' || code === NO_HANDSHAKE || /Protocol error/.test(message))
     return 'the server is not etcd, or requires TLS (use https://, or etcds:// on the command line)'
   if (/self.signed|unable to (get|verify)|UNABLE_TO|SELF_SIGNED/i.test(`${code} ${message}`))
     return `the server certificate is not trusted (${message}); provide its CA certificate (tls.ca)`
@@ -86,6 +101,7 @@ function describeGrpcError({ status, message }: GrpcError): string {
   if (/authentication failed/.test(text)) return 'authentication failed: wrong user name or password'
   if (/user name is empty/.test(text)) return 'authentication required: provide a user name and password'
   if (status === PERMISSION_DENIED) return `${text}; grant the user read and write permission on the store's key prefix`
-if (status === UNIMPLEMENTED) return `the server does not support this request (${text}); etcd 3.4 or later is required`
+  if (status === UNIMPLEMENTED)
+    return `the server does not support this request (${text}); etcd 3.4 or later is required`
   return text
 }

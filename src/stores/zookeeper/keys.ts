@@ -20,22 +20,34 @@ export function decode(name: string): string | null {
   }
 }
 
-export const folderOf = (root: string, { namespace, name }: Key): string =>
+export const keyPath = (root: string, { namespace, name }: Key): string =>
   `${root}/${encode(namespace)}/${encode(name)}`
 
 /** Hashes an owner token for use in a znode name. Other clients can read the name, and the token is secret. */
-export const nameOf = (owner: string): string => createHash('sha256').update(owner).digest('hex').slice(0, 32)
+export const hashOwner = (owner: string): string => createHash('sha256').update(owner).digest('hex').slice(0, 32)
 
-const IN_LINE = /^[0-9a-f]{32}-(-?\d+)$/
+const ENTRY_NAME = /^[0-9a-f]{32}-(-?\d+)$/
 
 /** Filters out children that are not queue entries, such as znodes created by other programs. */
-export const inLine = (names: readonly string[]): string[] => names.filter((name) => IN_LINE.test(name))
+export const filterEntries = (names: readonly string[]): string[] => names.filter((name) => ENTRY_NAME.test(name))
 
 /** Returns the sequence number that the server appended to a name. */
-export const numberOf = (name: string): number => Number(IN_LINE.exec(name)?.[1])
+export const sequenceNumber = (name: string): number => Number(ENTRY_NAME.exec(name)?.[1])
 
 /**
  * Returns whether a 32-bit sequence number is near or past overflow, and so unusable for ordering (B179). After the
  * maximum, ZooKeeper 3.8 repeats it, or goes negative and then returns to it.
  */
-export const isWorn = (number: number): boolean => number < 0 || number > 2 ** 31 - 2 ** 20
+export const isOverflowing = (number: number): boolean => number < 0 || number > 2 ** 31 - 2 ** 20
+
+/** A znode's data is one of these prefixes followed by the label, in plain text so that any tool can show it. */
+const STATES = { held: 'lease ', revoked: 'revoked ' } as const
+
+export const encodeData = (label: string, isRevoked = false): Buffer =>
+  Buffer.from((isRevoked ? STATES.revoked : STATES.held) + label)
+
+export function decodeData(data: Buffer): { readonly label: string; readonly isRevoked: boolean } {
+  const text = data.toString()
+  const isRevoked = text.startsWith(STATES.revoked)
+  return { label: text.slice((isRevoked ? STATES.revoked : STATES.held).length), isRevoked }
+}

@@ -1,19 +1,19 @@
-import { StoreError } from '../../errors.js'
-import type { Clock, Timer } from '../../runtime/environment.js'
-import type { Cancellation } from '../../store.js'
-import { type Address, formatAddress } from '../../util/address.js'
-import { deferred } from '../../util/async.js'
-import { cancelledError, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
-import { formatMs } from '../../util/message-style.js'
+import { StoreError } from '../../../errors.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import { deferred } from '../../../util/async.js'
+import { cancelledError, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
+import { formatMs } from '../../../util/message-style.js'
+import type { Servers } from '../options.js'
 import type { Authenticator } from './authenticator.js'
-import { isDenied, isLoggedOut, UNHEARD, UNHEARD_TLS } from './errors.js'
+import { isDenied, isTokenInvalid, NO_HANDSHAKE, NO_TLS_HANDSHAKE } from './errors.js'
 import { Channel, GrpcError, type Headers, type Stream } from './grpc.js'
-import type { Servers } from './options.js'
-import type { Received } from './protobuf.js'
-import { decodeClusterId } from './requests.js'
+import { decodeClusterId } from './messages.js'
+import type { ProtoMessage } from './protobuf.js'
 
 /** A request that is cancelled sooner than this does not mark the connection as stalled. */
-const HASTE_MS = 50
+const MIN_STALL_MS = 50
 /** Timeout for the TCP, TLS and HTTP/2 handshakes together. */
 const CONNECT_MS = 5_000
 /** How long a retired or unresponsive connection stays open for late responses. */
@@ -27,11 +27,11 @@ const MAX_LOGINS_PER_REQUEST = 2
 
 /** An authenticated connection to one member. It never reconnects; the client opens a new one instead. */
 export class Connection {
-  readonly place: string
+  readonly location: string
   /** Resolves when the connection has closed. */
   readonly ended: Promise<void>
   /** The member's cluster ID, set by `ready()`. */
-  cluster: bigint | null = null
+  clusterId: bigint | null = null
   readonly #authenticator: Authenticator | null
   readonly #clock: Clock
   readonly #channel: Channel
@@ -49,7 +49,7 @@ export class Connection {
   #timer: Timer | undefined
 
   constructor(address: Address, tls: Servers['tls'], authenticator: Authenticator | null, clock: Clock) {
-    this.place = `etcd at ${formatAddress(address)}`
+    this.location = `etcd at ${formatAddress(address)}`
     this.#authenticator = authenticator
     this.#clock = clock
     const ended = deferred()
@@ -60,7 +60,7 @@ export class Connection {
         this.#timer?.cancel()
         const { code } = error as NodeJS.ErrnoException
         if (!this.#channel.isConnected && (code === undefined || code === 'ECONNRESET'))
-          this.#failure ??= Object.assign(error, { code: tls ? UNHEARD_TLS : UNHEARD })
+          this.#failure ??= Object.assign(error, { code: tls ? NO_TLS_HANDSHAKE : NO_HANDSHAKE })
         this.#failure ??= error
         this.#connected.resolve()
         ended.resolve()
@@ -88,17 +88,17 @@ export class Connection {
   async ready(): Promise<void> {
     await this.handshake()
     this.#startLogin()
-    const response = await this.ask('Maintenance/Status', NOTHING, NEVER_CANCELLED).catch((error) => {
+    const response = await this.send('Maintenance/Status', EMPTY, NEVER_CANCELLED).catch((error) => {
       if (!isDenied(error)) throw error
-      return this.ask(HEADER_ONLY, NOTHING, NEVER_CANCELLED)
+      return this.send(HEADER_ONLY, EMPTY, NEVER_CANCELLED)
     })
-this.cluster = decodeClusterId(response)
+    this.clusterId = decodeClusterId(response)
   }
 
   #startLogin(): void {
     if (!this.#authenticator || this.#login) return
     this.#login = this.#authenticator
-      .login((request) => this.#send('Auth/Authenticate', ANONYMOUS, request, NEVER_CANCELLED))
+      .login((request) => this.#sendOnce('Auth/Authenticate', ANONYMOUS, request, NEVER_CANCELLED))
       .then((token) => {
         this.#token = token
         this.#generation++
@@ -113,76 +113,85 @@ this.cluster = decodeClusterId(response)
    * @param onLateResponse If given, aborting `signal` leaves the request running, and its response is passed here.
    * @throws GrpcError if the server rejected the request, otherwise StoreError.
    */
-  async ask(
+  async send(
     method: string,
     request: Buffer,
     signal: Cancellation,
-    late?: (answer: Received) => void,
-  ): Promise<Received> {
+    onLateResponse?: (response: ProtoMessage) => void,
+  ): Promise<ProtoMessage> {
     for (let logins = 0; ; logins++) {
       if (this.#login) await unlessAborted(this.#login, signal)
       const generation = this.#generation
       try {
-        return await this.#send(method, this.#headers(), request, signal, late)
+        return await this.#sendOnce(method, this.#headers(), request, signal, onLateResponse)
       } catch (error) {
-        if (!isLoggedOut(error) || !this.#authenticator || this.#retired || logins === MAX_LOGINS_PER_REQUEST)
+        if (!isTokenInvalid(error) || !this.#authenticator || this.#retired || logins === MAX_LOGINS_PER_REQUEST)
           throw error
         if (generation === this.#generation) this.#startLogin()
       }
     }
   }
 
-  #send(
+  #sendOnce(
     method: string,
     headers: Headers,
     request: Buffer,
     signal: Cancellation,
-    late?: (answer: Received) => void,
-  ): Promise<Received> {
+    onLateResponse?: (response: ProtoMessage) => void,
+  ): Promise<ProtoMessage> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(cancelledError(signal))
-      if (this.#failure) return reject(new StoreError(`${this.place}: ${this.#failure.message}`, 'none'))
+      if (this.#failure) return reject(new StoreError(`${this.location}: ${this.#failure.message}`, 'none'))
       const sentAt = this.#clock.now()
-      const heard = this.#channel.heard
-      let isGivenUp = false
-      const sent = this.#channel.ask(pathOf(method), headers, request, (answer, error) => {
+      const receivedCount = this.#channel.receivedCount
+      let isCancelled = false
+      const sent = this.#channel.send(pathOf(method), headers, request, (response, error) => {
         signal.removeEventListener('abort', giveUp)
         this.#pending--
         this.#endIfIdle()
-        if (answer && !error) return isGivenUp ? late?.(answer) : resolve(answer)
+        if (response && !error) return isCancelled ? onLateResponse?.(response) : resolve(response)
         if (error instanceof GrpcError) return reject(error)
-        const why = (this.#failure ?? error)?.message
+        const reason = (this.#failure ?? error)?.message
         reject(
-          new StoreError(`${this.place}: connection lost before the response: ${why}`, 'unknown', { cause: error }),
+          new StoreError(`${this.location}: connection lost before the response: ${reason}`, 'unknown', {
+            cause: error,
+          }),
         )
       })
       this.#pending++
       if (!this.#isMonitored) this.#monitor(0)
       const giveUp = () => {
-        isGivenUp = true
+        isCancelled = true
         // Nothing has arrived since the request was sent, so route later requests to another member.
-        if (heard === this.#channel.heard && this.#clock.now() - sentAt >= HASTE_MS) this.#stalled = true
-        reject(new StoreError(`${this.place}: cancelled while waiting for the response`, 'unknown', { cause: signal.reason }))
-        if (!late) sent.cancel()
+        if (receivedCount === this.#channel.receivedCount && this.#clock.now() - sentAt >= MIN_STALL_MS)
+          this.#stalled = true
+        reject(
+          new StoreError(`${this.location}: cancelled while waiting for the response`, 'unknown', {
+            cause: signal.reason,
+          }),
+        )
+        if (!onLateResponse) sent.cancel()
       }
       signal.addEventListener('abort', giveUp)
     })
   }
 
-  /** Detects an unresponsive member. Renewals and logins are not cancelled on a timeout, so they would not reveal it. */
-  #monitor(silentMs: number): void {
+  /** Detects an unresponsive member. Renewals and logins are not cancelled on a timeout, so they cannot reveal it. */
+  #monitor(idleMs: number): void {
     this.#isMonitored = this.#pending > 0 && !this.#failure
     if (!this.#isMonitored) return
-    if (silentMs >= STALLED_MS[this.#login ? 'login' : 'request']) this.#stalled = true
-    if (silentMs >= LATE_MS) {
+    if (idleMs >= STALLED_MS[this.#login ? 'login' : 'request']) this.#stalled = true
+    if (idleMs >= LATE_MS) {
       this.#failure = new Error(`timed out: no response within ${formatMs(LATE_MS)}`)
       return this.end()
     }
-    const { heard } = this.#channel
-    this.#clock.timer(CHECK_MS, () => this.#monitor(heard === this.#channel.heard ? silentMs + CHECK_MS : 0))
+    const { receivedCount } = this.#channel
+    this.#clock.timer(CHECK_MS, () =>
+      this.#monitor(receivedCount === this.#channel.receivedCount ? idleMs + CHECK_MS : 0),
+    )
   }
 
-  async stream(method: string, onMessage: (message: Received) => void, onEnd: () => void): Promise<Stream> {
+  async stream(method: string, onMessage: (message: ProtoMessage) => void, onEnd: () => void): Promise<Stream> {
     await this.#login
     return this.#channel.stream(pathOf(method), this.#headers(), onMessage, onEnd)
   }
@@ -217,5 +226,5 @@ export const HEADER_ONLY = 'Lease/LeaseTimeToLive'
 
 /** With `hasleader`, a member that has no leader rejects the request instead of queueing it. */
 const ANONYMOUS: Headers = { hasleader: 'true' }
-const NOTHING = Buffer.alloc(0)
+const EMPTY = Buffer.alloc(0)
 const pathOf = (method: string) => `/etcdserverpb.${method}`

@@ -1,9 +1,9 @@
-import type { Environment } from '../../runtime/environment.js'
-import { backoff } from '../../util/backoff.js'
+import type { Environment } from '../../../runtime/environment.js'
+import { backoff } from '../../../util/backoff.js'
+import type { Servers } from '../options.js'
 import { isAuthDisabled, isWrongPassword } from './errors.js'
-import type { Servers } from './options.js'
-import type { Received } from './protobuf.js'
-import { authenticateRequest, decodeAuthToken } from './requests.js'
+import { authenticateRequest, decodeAuthToken } from './messages.js'
+import type { ProtoMessage } from './protobuf.js'
 
 const RETRY = { baseMs: 250, capMs: 4_000 }
 
@@ -14,18 +14,18 @@ export class Authenticator {
   #rejection: { readonly error: unknown; readonly count: number; readonly retryAt: number } | null = null
 
   constructor({ username, password }: NonNullable<Servers['auth']>, environment: Environment) {
-this.#request = authenticateRequest(username, password)
+    this.#request = authenticateRequest(username, password)
     this.#environment = environment
   }
 
   /** Returns a token, or `null` if the server has authentication disabled. */
-  async login(send: (request: Buffer) => Promise<Received>): Promise<string | null> {
+  async login(send: (request: Buffer) => Promise<ProtoMessage>): Promise<string | null> {
     const { clock, random } = this.#environment
     if (this.#rejection && clock.now() < this.#rejection.retryAt) throw this.#rejection.error
     try {
       const response = await send(this.#request)
       this.#rejection = null
-return decodeAuthToken(response)
+      return decodeAuthToken(response)
     } catch (error) {
       if (isAuthDisabled(error)) return null
       if (isWrongPassword(error)) {

@@ -1,15 +1,22 @@
 import type { ConnectionOptions } from 'node:tls'
-import { type Clock, type Environment, sleep } from '../../runtime/environment.js'
-import type { Cancellation } from '../../store.js'
-import { type Address, formatAddress } from '../../util/address.js'
-import { backoff } from '../../util/backoff.js'
-import { cancelledError, unlessAborted } from '../../util/cancellation.js'
+import { type Clock, type Environment, sleep } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import { backoff } from '../../../util/backoff.js'
+import { cancelledError, unlessAborted } from '../../../util/cancellation.js'
+import { Batcher } from './batcher.js'
 import { Connection } from './connection.js'
-import { DisconnectedError, RefusedError } from './errors.js'
-import { Lifetime } from './lifetime.js'
-import { authenticate, closeSession, event, type Question, type Resumed, setWatches, XID } from './messages.js'
-import { Outbox } from './outbox.js'
-import { type Watched, Watches } from './watches.js'
+import { DisconnectedError, ServerError } from './errors.js'
+import {
+  authenticate,
+  closeSession,
+  decodeEvent,
+  type Request,
+  type SessionIdentity,
+  setWatches,
+  XID,
+} from './messages.js'
+import { Watches, type WatchKind } from './watches.js'
 
 export interface ClientOptions {
   readonly servers: readonly Address[]
@@ -26,14 +33,14 @@ export interface ClientOptions {
 }
 
 /** A ZooKeeper session. It outlives its connections, and expires if the ensemble receives nothing for `timeoutMs`. */
-export interface Session extends Resumed {
+export interface Session extends SessionIdentity {
   readonly timeoutMs: number
-  readonly lifetime: Lifetime
+  readonly lifetime: SessionLifetime
 }
 
-const NO_SESSION: Resumed = { sessionId: 0n, password: Buffer.alloc(16), lastZxid: 0n }
+const NO_SESSION: SessionIdentity = { sessionId: 0n, password: Buffer.alloc(16), lastZxid: 0n }
 /** Handshake timeout: this fraction of the session timeout is divided among the servers, then clamped. */
-const ANSWER = { part: 1 / 2, minMs: 500, maxMs: 3_000 }
+const HANDSHAKE_TIMEOUT = { fraction: 1 / 2, minMs: 500, maxMs: 3_000 }
 const RETRY = { baseMs: 25, capMs: 1_000 }
 /** A connection that ends sooner counts as a failed attempt to reconnect. */
 const STABLE_MS = 1_000
@@ -41,7 +48,7 @@ const STABLE_MS = 1_000
 const RESUME_MS = 60_000
 /** Size limit of one `setWatches` request. By default a server accepts messages up to 1 MiB. */
 const WATCHES_BYTES = 128 * 1024
-const nothing = () => {}
+const noop = () => {}
 
 /** Maintains one session at a time with an ensemble, through any responsive server. */
 export class Client {
@@ -49,13 +56,13 @@ export class Client {
   readonly #clock: Clock
   readonly #servers: readonly Address[]
   readonly #watches = new Watches()
-  readonly #outbox = new Outbox((question) => this.#send(question))
+  readonly #batcher = new Batcher((request) => this.#sendNow(request))
   #next = 0
   #connection: Connection | null = null
   #session: Session | null = null
   #lastZxid = 0n
-  #reaching: Promise<void> | null = null
-  #patienceMs = Number.POSITIVE_INFINITY
+  #connecting: Promise<void> | null = null
+  #stallThresholdMs = Number.POSITIVE_INFINITY
   #isClosed = false
   /** The most recent connection, which may still be in its handshake. */
   #latest: Connection | null = null
@@ -66,7 +73,7 @@ export class Client {
   constructor(options: ClientOptions) {
     this.#options = options
     this.#clock = options.environment.clock
-    this.#servers = shuffled(options.servers, () => options.environment.random.next())
+    this.#servers = shuffle(options.servers, () => options.environment.random.next())
   }
 
   /** The current session, or `null` before the first connection and after expiry. */
@@ -79,15 +86,15 @@ export class Client {
   }
 
   /** The current session if it is connected, so that requests can be sent immediately. */
-  get usable(): Session | null {
+  get connectedSession(): Session | null {
     return this.isConnected ? this.#session : null
   }
 
   /** Lowers the time that a request may be pending before the client switches servers. Never raises it. */
-  hurry(ms: number): void {
-    if (ms >= this.#patienceMs) return
-    this.#patienceMs = ms
-    if (this.#connection) this.#connection.patienceMs = ms
+  lowerStallThreshold(ms: number): void {
+    if (ms >= this.#stallThresholdMs) return
+    this.#stallThresholdMs = ms
+    if (this.#connection) this.#connection.stallThresholdMs = ms
   }
 
   /**
@@ -95,28 +102,28 @@ export class Client {
    * @throws DisconnectedError with each server's failure.
    * @throws ServerError if the credentials are rejected.
    */
-  async connected(signal: Cancellation): Promise<Session> {
+  async ensureConnected(signal: Cancellation): Promise<Session> {
     if (signal.aborted) throw cancelledError(signal)
-    if (!this.isConnected) await unlessAborted(this.#reach(), signal)
+    if (!this.isConnected) await unlessAborted(this.#connectShared(), signal)
     if (!this.#session) throw new DisconnectedError('the session has expired', false)
     return this.#session
   }
 
   /** Sends a request. Rejects with `ServerError` for an error response, or `DisconnectedError` if there is none. */
-  ask<T>(question: Question<T>): Promise<T> {
-    return this.#outbox.ask(question)
+  send<T>(request: Request<T>): Promise<T> {
+    return this.#batcher.send(request)
   }
 
   /**
    * Sends a request that sets a one-time watch on `path`. Returns the response and a function that removes the
    * listener. If the request fails, the listener is removed.
    */
-  async watch<T>(question: Question<T>, kind: Watched, path: string, told: () => void): Promise<[T, () => void]> {
-    const forget = this.#watches.add(kind, path, told)
+  async watch<T>(request: Request<T>, kind: WatchKind, path: string, onChange: () => void): Promise<[T, () => void]> {
+    const unwatch = this.#watches.add(kind, path, onChange)
     try {
-      return [await this.ask(question), forget]
+      return [await this.send(request), unwatch]
     } catch (error) {
-      forget()
+      unwatch()
       throw error
     }
   }
@@ -127,29 +134,29 @@ export class Client {
     this.#isClosed = true
     const connection = this.#connection
     if (connection?.isOpen) {
-      const closing = connection.ask(closeSession)
+      const closing = connection.send(closeSession)
       const timer = this.#clock.timer(withinMs, () => connection.end('the store is closed'), { afterIo: true })
-      await closing.catch(nothing)
+      await closing.catch(noop)
       timer.cancel()
     }
     this.#latest?.end('the store is closed')
     this.#watches.clear()
   }
 
-  async #send<T>(question: Question<T>): Promise<T> {
+  async #sendNow<T>(request: Request<T>): Promise<T> {
     const [connection, session] = [this.#connection, this.#session]
     if (!connection || !session) throw new DisconnectedError('not connected', false)
     const sentAt = this.#clock.now()
-    const answer = await connection.ask(question)
-    if (question.isAgreed) session.lifetime.agreed(sentAt)
-    return answer
+    const response = await connection.send(request)
+    if (request.needsQuorum) session.lifetime.recordCommit(sentAt)
+    return response
   }
 
-  #reach(): Promise<void> {
-    this.#reaching ??= this.#tryAll().finally(() => {
-      this.#reaching = null
+  #connectShared(): Promise<void> {
+    this.#connecting ??= this.#tryAll().finally(() => {
+      this.#connecting = null
     })
-    return this.#reaching
+    return this.#connecting
   }
 
   async #tryAll(): Promise<void> {
@@ -161,7 +168,7 @@ export class Client {
         if (await this.#connect(server)) return
         if (await this.#connect(server)) return
       } catch (error) {
-        if (error instanceof RefusedError || this.#isClosed) throw error
+        if (error instanceof ServerError || this.#isClosed) throw error
         failures.push(`${formatAddress(server)}: ${(error as Error).message}`)
       }
       this.#next = (this.#next + 1) % this.#servers.length
@@ -172,65 +179,69 @@ export class Client {
   /** Connects to one server. Returns `false` if it reports that the session has expired. */
   async #connect(server: Address): Promise<boolean> {
     if (this.#isClosed) throw new DisconnectedError('the store is closed', false)
-    const { timeoutMs: wantedMs, tls } = this.#options
+    const { timeoutMs: requestedMs, tls } = this.#options
     const previous = this.#session
     const connection: Connection = new Connection(this.#clock, server, tls, {
-      told: (from) => {
-        const { kind, path } = event(from)
-        this.#watches.tell(kind, path)
+      onEvent: (reader) => {
+        const { kind, path } = decodeEvent(reader)
+        this.#watches.notify(kind, path)
       },
-      seen: (zxid) => {
+      onZxid: (zxid) => {
         if (zxid > this.#lastZxid) this.#lastZxid = zxid
       },
-      sent: () => this.#connection === connection && this.#session?.lifetime.sent(this.#clock.now()),
-      ended: () => this.#ended(connection),
+      onSend: () => this.#connection === connection && this.#session?.lifetime.recordSend(this.#clock.now()),
+      onEnd: () => this.#onDisconnect(connection),
     })
     this.#latest = connection
     const sentAt = this.#clock.now()
-    const handshakeMs = ((previous?.timeoutMs ?? wantedMs) * ANSWER.part) / this.#servers.length
+    const handshakeMs = ((previous?.timeoutMs ?? requestedMs) * HANDSHAKE_TIMEOUT.fraction) / this.#servers.length
     const resumed = previous ? { ...previous, lastZxid: this.#lastZxid } : NO_SESSION
-    const answer = await connection.greet(resumed, wantedMs, Math.min(Math.max(handshakeMs, ANSWER.minMs), ANSWER.maxMs))
-    if (answer.timeoutMs <= 0) {
+    const response = await connection.handshake(
+      resumed,
+      requestedMs,
+      Math.min(Math.max(handshakeMs, HANDSHAKE_TIMEOUT.minMs), HANDSHAKE_TIMEOUT.maxMs),
+    )
+    if (response.timeoutMs <= 0) {
       connection.end('the session has expired')
       this.#expire()
       return false
     }
-    const { sessionId, password, timeoutMs } = answer
-    previous?.lifetime.resumed(sentAt)
+    const { sessionId, password, timeoutMs } = response
+    previous?.lifetime.recordResume(sentAt)
     this.#session = previous ?? {
       sessionId,
       password,
       timeoutMs,
       lastZxid: 0n,
-      lifetime: new Lifetime(timeoutMs, sentAt),
+      lifetime: new SessionLifetime(timeoutMs, sentAt),
     }
-    connection.patienceMs = this.#patienceMs
+    connection.stallThresholdMs = this.#stallThresholdMs
     this.#connection = connection
     this.#connectedAt = this.#clock.now()
-    await this.#introduce(connection)
+    await this.#restoreState(connection)
     if (this.#isClosed) connection.end('the store is closed')
     else if (previous) this.#options.onResumed()
     return true
   }
 
   /** Sends the credentials and active watches. Both are per connection, not per session. */
-  async #introduce(connection: Connection): Promise<void> {
+  async #restoreState(connection: Connection): Promise<void> {
     const { credentials } = this.#options
-const responses: Promise<void>[] = []
-const send = (xid: number, question: Question<void>) => {
-const answer = connection.ask(question, xid)
-answer.catch(nothing)
-responses.push(answer)
-}
-if (credentials !== null) send(XID.auth, authenticate('digest', credentials))
+    const responses: Promise<void>[] = []
+    const send = (xid: number, request: Request<void>) => {
+      const response = connection.send(request, xid)
+      response.catch(noop)
+      responses.push(response)
+    }
+    if (credentials !== null) send(XID.auth, authenticate('digest', credentials))
     for (const paths of this.#watches.paths(WATCHES_BYTES)) {
-send(XID.setWatches, setWatches(this.#lastZxid, paths))
-await responses.at(-1)
-}
-await Promise.all(responses)
+      send(XID.setWatches, setWatches(this.#lastZxid, paths))
+      await responses.at(-1)
+    }
+    await Promise.all(responses)
   }
 
-  #ended(connection: Connection): void {
+  #onDisconnect(connection: Connection): void {
     if (this.#connection !== connection) return
     this.#connection = null
     // Whatever the cause, a different server is more likely to respond.
@@ -249,7 +260,7 @@ await Promise.all(responses)
       // The pause does not keep the process alive, so a finished program exits here instead of reconnecting.
       const attempts = this.#outage.attempts++
       await sleep(this.#clock, attempts === 0 ? 0 : backoff(attempts, random.next(), RETRY))
-      if (!this.isConnected) await this.#reach().catch(nothing)
+      if (!this.isConnected) await this.#connectShared().catch(noop)
     }
     this.#isResuming = false
   }
@@ -263,7 +274,61 @@ await Promise.all(responses)
 }
 
 /** Returns a shuffled copy, so that identically configured clients spread over the servers. */
-function shuffled<T>(items: readonly T[], random: () => number): T[] {
+function shuffle<T>(items: readonly T[], random: () => number): T[] {
   const left = [...items]
   return items.map(() => left.splice(Math.floor(random() * left.length), 1)[0] as T)
+}
+
+/**
+ * The longest time before the leader learns of a message that a follower received. Followers report every half tick,
+ * and a tick is at most half of the minimum session timeout.
+ */
+const LEADER_LAG = { fraction: 1 / 4, ms: 50 }
+/** How many send times are recorded per session timeout. */
+const SAMPLES_PER_TIMEOUT = 64
+
+/**
+ * Computes the local time until which a session is guaranteed to be alive. Ping responses prove nothing: a partitioned
+ * server keeps serving pings and reads while the leader expires the session.
+ */
+export class SessionLifetime {
+  readonly #timeoutMs: number
+  /** Send times on the current connection, oldest first. */
+  #sendTimes: number[]
+  #until: number
+
+  /** @param begunAt When the request that created the session was sent. */
+  constructor(timeoutMs: number, begunAt: number) {
+    this.#timeoutMs = timeoutMs
+    this.#sendTimes = [begunAt]
+    this.#until = begunAt + timeoutMs
+  }
+
+  /** The leader cannot expire the session before this time. */
+  get certainUntil(): number {
+    return this.#until
+  }
+
+  /** Records that the session moved to a new connection, which requires the leader to revalidate it. */
+  recordResume(sentAt: number): void {
+    this.#sendTimes = [sentAt]
+    this.#until = Math.max(this.#until, sentAt + this.#timeoutMs)
+  }
+
+  recordSend(at: number): void {
+    const last = this.#sendTimes.at(-1) ?? Number.NEGATIVE_INFINITY
+    if (at - last >= this.#timeoutMs / SAMPLES_PER_TIMEOUT) this.#sendTimes.push(at)
+  }
+
+  /**
+   * Records that a request sent at `sentAt` was committed. The leader then knows of all sufficiently older messages.
+   */
+  recordCommit(sentAt: number): void {
+    const knownAt = sentAt - this.#timeoutMs * LEADER_LAG.fraction - LEADER_LAG.ms
+    const next = this.#sendTimes.findIndex((at) => at > knownAt)
+    const known = next === -1 ? this.#sendTimes.length : next
+    if (known === 0) return
+    this.#until = Math.max(this.#until, (this.#sendTimes[known - 1] ?? 0) + this.#timeoutMs)
+    this.#sendTimes = this.#sendTimes.slice(known - 1)
+  }
 }

@@ -1,6 +1,6 @@
 import type { Finding, Probe, StoreTraits } from '../../store.js'
 import { formatMs } from '../../util/message-style.js'
-import type { Session } from './client.js'
+import type { Session } from './client/client.js'
 import type { Settings } from './options.js'
 import type { Tree } from './tree.js'
 
@@ -18,17 +18,16 @@ export async function probe(
   if (timeoutMs < sessionTimeoutMs)
     report(
       'warning',
-`the servers limit the session timeout, and therefore the TTL, to ${formatMs(timeoutMs)} ` + `(requested: ${formatMs(sessionTimeoutMs)}); raise maxSessionTimeout (default: 20 ticks) to allow more`,
+      `the servers limit the session timeout, and therefore the TTL, to ${formatMs(timeoutMs)} ` +
+        `(requested: ${formatMs(sessionTimeoutMs)}); raise maxSessionTimeout (default: 20 ticks) to allow more`,
     )
   if (timeoutMs > sessionTimeoutMs)
     report(
       'info',
-`the servers raised the session timeout to ${formatMs(timeoutMs)} (requested: ${formatMs(sessionTimeoutMs)}) ` + 'because of minSessionTimeout (default: 2 ticks)',
+      `the servers raised the session timeout to ${formatMs(timeoutMs)} (requested: ${formatMs(sessionTimeoutMs)}) ` +
+        'because of minSessionTimeout (default: 2 ticks)',
     )
-  report(
-    'info',
-    `if a holder crashes, its keys stay held until its session expires after ${formatMs(timeoutMs)}`,
-  )
+  report('info', `if a holder crashes, its keys stay held until its session expires after ${formatMs(timeoutMs)}`)
   if (servers.length === 1)
     report('info', 'only one server is configured; list all members of the ensemble so that leases survive its failure')
   if (credentials !== null && tls === null) report('warning', 'the password is sent unencrypted; enable TLS')

@@ -1,35 +1,34 @@
 import { connect, isIP, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
-import type { Clock, Timer } from '../../runtime/environment.js'
-import type { Address } from '../../util/address.js'
-import { errorMessage } from '../../util/error-message.js'
-import { formatMs } from '../../util/message-style.js'
-import { DisconnectedError, RefusedError } from './errors.js'
-import { Frames, frame } from './frames.js'
-import { int, MalformedError, Reader } from './jute.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
+import type { Address } from '../../../util/address.js'
+import { errorMessage } from '../../../util/error-message.js'
+import { formatMs } from '../../../util/message-style.js'
+import { FrameDecoder, frame, int, MalformedError, Reader } from './codec.js'
+import { DisconnectedError, ServerError } from './errors.js'
 import {
-  type ConnectAnswer,
-  connectAnswer,
+  type ConnectResponse,
   connectRequest,
+  decodeConnectResponse,
   OPERATION,
-  type Question,
-  type Resumed,
+  type Request,
+  type SessionIdentity,
   XID,
 } from './messages.js'
 
 export interface ConnectionEvents {
   /** Called with each watch notification. */
-  told(message: Reader): void
+  onEvent(message: Reader): void
   /** Called with the server's latest transaction ID. */
-  seen(zxid: bigint): void
+  onZxid(zxid: bigint): void
   /** Called after each message is sent. Any message keeps the session alive. */
-  sent(): void
+  onSend(): void
   /** Called once when the connection ends, but only if the handshake had completed. */
-  ended(error: DisconnectedError): void
+  onEnd(error: DisconnectedError): void
 }
 
-interface Pending {
-  readonly question: Question<unknown>
+interface PendingRequest {
+  readonly request: Request<unknown>
   readonly sentAt: number
   resolve(value: unknown): void
   reject(error: Error): void
@@ -41,19 +40,19 @@ const PING_EVERY = 1 / 12
  * How long a request may be pending, as a fraction of the session timeout. A server that responds only to pings has
  * lost its quorum, and the session must move to another one before it expires.
  */
-const STUCK_AFTER = 1 / 3
+const STALLED_AFTER = 1 / 3
 /** Lower bound of `stallThresholdMs`, so that a server is not abandoned merely for being busy. */
-const MIN_PATIENCE_MS = 500
+const MIN_STALL_THRESHOLD_MS = 500
 /** How long the server may send nothing at all, as a fraction of the session timeout. */
-const SILENT_AFTER = 1 / 2
+const UNRESPONSIVE_AFTER = 1 / 2
 /** Time to read pending input before a reply is declared missing. */
 const READ_MS = 25
 /** Socket error codes that mean the server closed the connection. */
 const CLOSED = ['ECONNRESET', 'EPIPE']
 /** Likely causes when the server closes the connection during the handshake. */
-const UNWELCOME = {
-plain: ' during the handshake (it may be starting, require TLS, or have reached maxClientCnxns for this host)',
-tls: ' during the handshake (check that this port uses TLS)',
+const HANDSHAKE_HINTS = {
+  plain: ' during the handshake (it may be starting, require TLS, or have reached maxClientCnxns for this host)',
+  tls: ' during the handshake (check that this port uses TLS)',
 }
 
 /** A connection to one server. Requests that are pending when it ends have an unknown outcome. */
@@ -61,29 +60,29 @@ export class Connection {
   readonly #clock: Clock
   readonly #events: ConnectionEvents
   readonly #socket: Socket
-  readonly #frames = new Frames()
-  readonly #pending = new Map<number, Pending>()
-  #greeted: ((answer: Reader) => void) | null = null
+  readonly #frames = new FrameDecoder()
+  readonly #pending = new Map<number, PendingRequest>()
+  #onHandshake: ((response: Reader) => void) | null = null
   /** How long a request may be pending before the connection is dropped. Capped at a third of the session timeout. */
-  patienceMs = Number.POSITIVE_INFINITY
+  stallThresholdMs = Number.POSITIVE_INFINITY
   #xid = 0
-  #heardAt: number
+  #receivedAt: number
   #timeoutMs = 0
   #timer: Timer | undefined
   #isCorked = false
   #error: DisconnectedError | null = null
-  #refuse: (error: Error) => void = () => {}
+  #rejectHandshake: (error: Error) => void = () => {}
 
   constructor(clock: Clock, { host, port }: Address, tls: ConnectionOptions | null, events: ConnectionEvents) {
     this.#clock = clock
     this.#events = events
-    this.#heardAt = clock.now()
+    this.#receivedAt = clock.now()
     this.#socket = tls ? connectTls({ host, port, ...serverName(tls.host ?? host), ...tls }) : connect({ host, port })
     this.#socket.setNoDelay(true)
-    this.#socket.on('data', (chunk) => this.#heard(chunk))
+    this.#socket.on('data', (chunk) => this.#onData(chunk))
     const closed = (cause?: unknown) =>
       this.end(
-`the server closed the connection${this.#timeoutMs === 0 ? UNWELCOME[tls ? 'tls' : 'plain'] : ''}`,
+        `the server closed the connection${this.#timeoutMs === 0 ? HANDSHAKE_HINTS[tls ? 'tls' : 'plain'] : ''}`,
         cause,
       )
     this.#socket.on('error', (error: NodeJS.ErrnoException) => {
@@ -98,38 +97,38 @@ export class Connection {
   }
 
   /** Starts or resumes a session. */
-  async greet(resumed: Resumed, timeoutMs: number, withinMs: number): Promise<ConnectAnswer> {
+  async handshake(resumed: SessionIdentity, timeoutMs: number, withinMs: number): Promise<ConnectResponse> {
     const timer = this.#clock.timer(withinMs, () => this.end(`timed out: no response within ${formatMs(withinMs)}`), {
       afterIo: true,
     })
     try {
-      const answer = await new Promise<ConnectAnswer>((resolve, reject) => {
-        this.#refuse = reject
-        this.#greeted = (from) => {
-          this.#greeted = null
-          resolve(connectAnswer(from))
+      const response = await new Promise<ConnectResponse>((resolve, reject) => {
+        this.#rejectHandshake = reject
+        this.#onHandshake = (reader) => {
+          this.#onHandshake = null
+          resolve(decodeConnectResponse(reader))
         }
         if (this.#error) reject(this.#error)
         this.#socket.write(frame(connectRequest(timeoutMs, resumed)))
       })
       if (this.#error) throw this.#error
-      this.#timeoutMs = answer.timeoutMs
+      this.#timeoutMs = response.timeoutMs
       // From here on, only a pending request keeps the process alive.
       this.#socket.unref()
-      if (this.isOpen) this.#beat()
-      return answer
+      if (this.isOpen) this.#ping()
+      return response
     } finally {
       timer.cancel()
     }
   }
 
   /** Sends a request. Rejects with `ServerError` for an error response, or `DisconnectedError` if there is none. */
-  ask<T>(question: Question<T>, xid = this.#takeXid()): Promise<T> {
+  send<T>(request: Request<T>, xid = this.#takeXid()): Promise<T> {
     return new Promise<unknown>((resolve, reject) => {
       if (this.#error) return reject(new DisconnectedError(this.#error.message, false))
       if (this.#pending.size === 0) this.#socket.ref()
-      this.#pending.set(xid, { question, sentAt: this.#clock.now(), resolve, reject })
-      this.#write(xid, question.operation, question.body)
+      this.#pending.set(xid, { request, sentAt: this.#clock.now(), resolve, reject })
+      this.#write(xid, request.operation, request.body)
     }) as Promise<T>
   }
 
@@ -141,10 +140,10 @@ export class Connection {
     this.#error = error
     this.#timer?.cancel()
     this.#socket.destroy()
-    this.#refuse(error)
+    this.#rejectHandshake(error)
     for (const { reject } of this.#pending.values()) reject(error)
     this.#pending.clear()
-    if (wasOpen) this.#events.ended(error)
+    if (wasOpen) this.#events.onEnd(error)
   }
 
   #takeXid(): number {
@@ -163,22 +162,22 @@ export class Connection {
       })
     }
     this.#socket.write(frame(int(xid), int(operation), body))
-    this.#events.sent()
+    this.#events.onSend()
   }
 
-  #beat(): void {
+  #ping(): void {
     const everyMs = this.#timeoutMs * PING_EVERY
     this.#write(XID.ping, OPERATION.ping, Buffer.alloc(0))
     const dueAt = this.#clock.now() + everyMs
     this.#timer = this.#clock.timer(everyMs, () => {
       const now = this.#clock.now()
       // After a long block of the event loop the server has had no ping to reply to.
-      if (now - dueAt >= everyMs || !this.#overdue(now)) return this.#beat()
+      if (now - dueAt >= everyMs || !this.#overdue(now)) return this.#ping()
       // After a shorter one the reply may be waiting in the socket.
       const recheck = () => {
         const reason = this.#overdue(now)
         if (reason) this.end(reason)
-        else this.#beat()
+        else this.#ping()
       }
       this.#timer = this.#clock.timer(Math.min(READ_MS, everyMs), recheck, { afterIo: true })
     })
@@ -186,19 +185,25 @@ export class Connection {
 
   /** Returns the reason to give up on the server, if a reply that was overdue at `time` is still missing. */
   #overdue(time: number): string | null {
-    if (time - this.#heardAt > this.#timeoutMs * SILENT_AFTER) return 'timed out: the server stopped responding'
+    if (time - this.#receivedAt > this.#timeoutMs * UNRESPONSIVE_AFTER)
+      return 'timed out: the server stopped responding'
     const [oldest] = this.#pending.values()
-    const patienceMs = Math.min(this.#timeoutMs * STUCK_AFTER, Math.max(this.patienceMs, MIN_PATIENCE_MS))
-    return oldest && time - oldest.sentAt > patienceMs ? `timed out: no response within ${formatMs(patienceMs)}` : null
+    const stallThresholdMs = Math.min(
+      this.#timeoutMs * STALLED_AFTER,
+      Math.max(this.stallThresholdMs, MIN_STALL_THRESHOLD_MS),
+    )
+    return oldest && time - oldest.sentAt > stallThresholdMs
+      ? `timed out: no response within ${formatMs(stallThresholdMs)}`
+      : null
   }
 
-  #heard(chunk: Buffer): void {
-    this.#heardAt = this.#clock.now()
+  #onData(chunk: Buffer): void {
+    this.#receivedAt = this.#clock.now()
     try {
-      for (const message of this.#frames.take(chunk)) {
+      for (const message of this.#frames.push(chunk)) {
         if (this.#error) return
-        if (this.#greeted) this.#greeted(new Reader(message))
-        else this.#answered(new Reader(message))
+        if (this.#onHandshake) this.#onHandshake(new Reader(message))
+        else this.#onMessage(new Reader(message))
       }
     } catch (error) {
       if (!(error instanceof MalformedError)) throw error
@@ -206,21 +211,21 @@ export class Connection {
     }
   }
 
-  #answered(from: Reader): void {
-    const [xid, zxid, code] = [from.int(), from.long(), from.int()]
-    if (zxid > 0n) this.#events.seen(zxid)
-    if (xid === XID.event) return this.#events.told(from)
+  #onMessage(reader: Reader): void {
+    const [xid, zxid, code] = [reader.int(), reader.long(), reader.int()]
+    if (zxid > 0n) this.#events.onZxid(zxid)
+    if (xid === XID.event) return this.#events.onEvent(reader)
     if (xid === XID.ping) return
     const pending = this.#pending.get(xid)
     if (!pending) throw new MalformedError(`unexpected request ID ${xid}`)
     this.#pending.delete(xid)
     if (this.#pending.size === 0) this.#socket.unref()
-    if (code !== 0) return pending.reject(new RefusedError(code))
+    if (code !== 0) return pending.reject(new ServerError(code))
     try {
-      pending.resolve(pending.question.read(from))
+      pending.resolve(pending.request.decode(reader))
     } catch (error) {
-      pending.reject(error instanceof RefusedError ? error : new DisconnectedError(errorMessage(error), true))
-      if (!(error instanceof RefusedError)) throw error
+      pending.reject(error instanceof ServerError ? error : new DisconnectedError(errorMessage(error), true))
+      if (!(error instanceof ServerError)) throw error
     }
   }
 }
@@ -230,4 +235,3 @@ export const nextXid = (xid: number): number => (xid % (2 ** 31 - 1)) + 1
 
 /** Node.js sends SNI only if `servername` is set. An IP address is not allowed there. */
 const serverName = (host: string): ConnectionOptions => (isIP(host) ? {} : { servername: host })
-

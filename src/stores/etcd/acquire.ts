@@ -1,0 +1,298 @@
+import { StoreError } from '../../errors.js'
+import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
+import { cancelledError } from '../../util/cancellation.js'
+import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../shared/conflict-retry.js'
+import type { ClaimRegistry, ClaimState, QueueEntry } from './claims.js'
+import { isLeaseNotFound } from './client/errors.js'
+import {
+  allNewerThan,
+  decodeRead,
+  decodeTransaction,
+  type Entry,
+  modifiedAt,
+  nested,
+  nothingAt,
+  put,
+  read,
+  type TransactionResult,
+  transaction,
+} from './client/messages.js'
+import { decodeRecord, encodeRecord, fenceOf } from './entries.js'
+import type { FencePlan } from './fences.js'
+import type { LeaseKeys } from './keys.js'
+import { type EtcdLease, secondsFor } from './lease-pool.js'
+
+/** How many times per TTL a waiter refreshes its queue entry. */
+const REFRESHES_PER_TTL = 3
+
+/** Acquires the key or joins its wait queue. Retries if the key changed while the request was in flight. */
+export async function acquire(claims: ClaimRegistry, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+  if (signal.aborted) throw cancelledError(signal)
+  const attempt = new Attempt(claims, claim, claims.space.lease(claim.key), claims.getOrCreate(claim), signal)
+  try {
+    return await acquireWithRetry(claims, claim, attempt, signal)
+  } catch (error) {
+    throw attempt.hasWritten ? withUnknownEffect(error) : error
+  }
+}
+
+async function acquireWithRetry(
+  claims: ClaimRegistry,
+  claim: Claim,
+  attempt: Attempt,
+  signal: Cancellation,
+): Promise<AcquireOutcome> {
+  const tombstoneMs = claim.minHoldMs > claim.ttlMs + claim.lockDelayMs ? claim.minHoldMs : 0
+  for (let attempts = 1; ; attempts++) {
+    const tombstoneLease = tombstoneMs > 0 ? await claims.leasePool.grant(secondsFor(tombstoneMs), signal) : null
+    const outcome = await attempt.run(tombstoneLease)
+    if (tombstoneLease && outcome?.kind !== 'granted') claims.leasePool.revokeInBackground(tombstoneLease.id)
+    if (outcome) return outcome
+    if (attempts > IMMEDIATE_RETRIES) {
+      await pauseAfterConflict(claims.clock, attempts)
+      attempt.throwIfReleased()
+    }
+    if (signal.aborted) throw cancelledError(signal)
+  }
+}
+
+/** Changes an error's effect from `none` to `unknown`, because an earlier request of the same call wrote an entry. */
+const withUnknownEffect = (error: unknown) =>
+  error instanceof StoreError && error.effect === 'none'
+    ? new StoreError(error.message, 'unknown', { cause: error.cause })
+    : error
+
+/** The state of one `acquire` call across its retries. */
+class Attempt {
+  /** Whether this call may have written an entry that the caller does not know about. */
+  hasWritten = false
+  readonly #claims: ClaimRegistry
+  readonly #claim: Claim
+  readonly #keys: LeaseKeys
+  readonly #state: ClaimState
+  readonly #signal: Cancellation
+
+  constructor(claims: ClaimRegistry, claim: Claim, keys: LeaseKeys, state: ClaimState, signal: Cancellation) {
+    this.#claims = claims
+    this.#claim = claim
+    this.#keys = keys
+    this.#state = state
+    this.#signal = signal
+  }
+
+  /** Sends the acquire transaction once. Returns `null` if it must be retried. */
+  async run(tombstoneLease: EtcdLease | null): Promise<AcquireOutcome | null> {
+    const { leasePool, fences, clock } = this.#claims
+    const etcdLease = await this.#ensureEtcdLease()
+    const { queueEntry } = this.#state
+    // Capture the key now: a concurrent request for the same claim may rename the entry.
+    const ownKey = queueEntry && this.#state.entry ? this.#state.entry.key : this.#keys.entryKey(this.#state.name.text)
+    const fence = fences.plan(this.#keys, this.#claim.fenceFloor)
+    const params = {
+      claim: this.#claim,
+      ownKey,
+      queueEntry,
+      etcdLease: etcdLease.id,
+      tombstoneLease: tombstoneLease?.id ?? null,
+      fence,
+      since: clock.wall(),
+    }
+    const refreshed = leasePool.refresh(etcdLease, this.#signal)
+    refreshed.catch(() => {})
+    const outcome = await this.#write(buildTransaction(this.#keys, params))
+    if (!outcome) this.throwIfReleased()
+    this.hasWritten ||= outcome?.succeeded === true
+    const { ms, etcdLease: alive } = outcome ? await refreshed : { ms: 0, etcdLease }
+    if (!outcome || ms <= 0) return this.#reset(etcdLease)
+    this.#state.etcdLease = alive
+    this.#state.revision = outcome.revision
+    if (outcome.succeeded) {
+      fences.recordCommit(this.#keys, fence, outcome.revision)
+      if (!queueEntry) this.#state.entry = { key: ownKey, created: outcome.revision }
+      return this.#grant(outcome.revision + fence.offset, ms)
+    }
+    const conflict = decodeConflict(outcome, ownKey)
+    fences.observeRevision(outcome.revision)
+    fences.observeOffset(this.#keys, conflict.fenceOffset)
+    return this.#handleConflict(conflict, alive, ms)
+  }
+
+  throwIfReleased(): void {
+    if (this.#claims.get(this.#claim) !== this.#state)
+      throw new StoreError('the claim was released before this request completed', 'none')
+  }
+
+  /** Returns the claim's etcd lease, taking one from the pool if it has none. */
+  async #ensureEtcdLease(): Promise<EtcdLease> {
+    const state = this.#state
+    if (state.etcdLease) return state.etcdLease
+    const { ttlMs, lockDelayMs } = this.#claim
+    const taken = await this.#claims.leasePool.take(secondsFor(ttlMs + lockDelayMs), this.#signal)
+    // An earlier request from this owner may have assigned an etcd lease in the meantime.
+    if (state.etcdLease) this.#claims.leasePool.recycle(taken)
+    else state.etcdLease = taken
+    return state.etcdLease
+  }
+
+  /** Resets a claim whose etcd lease has expired. Revoking it first ensures that its keys are gone before the retry. */
+  async #reset(etcdLease: EtcdLease): Promise<null> {
+    await this.#claims.revokeEtcdLease(etcdLease.id, this.#signal)
+    this.#state.etcdLease = null
+    this.#state.queueEntry = null
+    this.#state.entry = null
+    return null
+  }
+
+  #grant(fence: bigint, ms: number): AcquireOutcome {
+    this.#state.unwatch()
+    this.#state.isHeld = true
+    return { kind: 'granted', fence, ttlMs: ms - this.#claim.lockDelayMs }
+  }
+
+  #handleConflict(
+    { ownEntry, predecessor, endsAtOwnEntry, first, tombstone }: Conflict,
+    etcdLease: EtcdLease,
+    ms: number,
+  ): AcquireOutcome | null {
+    const state = this.#state
+    const record = ownEntry && decodeRecord(ownEntry)
+    if (!ownEntry || record?.owner !== this.#claim.owner) {
+      state.queueEntry = null
+      state.entry = null
+      if (ownEntry) this.#rename()
+      // Retry if the key is free, or if the queue entry expired and the claim must rejoin at the back.
+      if (!first || this.#claim.queue) return null
+      if (state.hasUnconfirmedWrites) state.unwatch()
+      else this.#claims.forget(this.#claim, state)
+      return heldBy(first)
+    }
+    state.entry = ownEntry
+    if (ownEntry.lease !== etcdLease.id) {
+      // An earlier request from this owner created the entry with another etcd lease. Adopt that one.
+      state.replacedLeaseIds.push(etcdLease.id)
+      state.etcdLease = { ...etcdLease, id: ownEntry.lease, refreshedAt: 0 }
+      return null
+    }
+    this.hasWritten ||= state.queueEntry === null
+    if (record.state === 'held') return this.#grant(fenceOf(ownEntry, record), ms)
+    if (record.state !== 'waiting') return heldBy(ownEntry)
+    state.queueEntry = ownEntry
+    const blocker = predecessor ?? tombstone
+    if (!blocker || !endsAtOwnEntry) return null
+    state.watch({ key: blocker.key }, true)
+    return { ...heldBy(first ?? ownEntry), queued: true, retryAfterMs: ms / REFRESHES_PER_TTL }
+  }
+
+  /** Picks a new entry name after a collision with another client. */
+  #rename(): void {
+    const state = this.#state
+    state.name = this.#claims.names.replace(state.name)
+    // Requests in flight still use the old name and may leave an entry there.
+    if (state.pendingWrites > 0) state.hadIndeterminateWrite = true
+  }
+
+  /** Sends a transaction. Returns `null` if it refers to an etcd lease that has expired. */
+  async #write(request: Buffer): Promise<TransactionResult | null> {
+    this.#state.pendingWrites++
+    try {
+      return decodeTransaction(await this.#claims.client.send('KV/Txn', request, this.#signal))
+    } catch (error) {
+      if (isLeaseNotFound(error)) return null
+      if ((error as StoreError).effect !== 'none') this.#state.hadIndeterminateWrite = true
+      throw error
+    } finally {
+      this.#state.pendingWrites--
+    }
+  }
+}
+
+function heldBy(entry: Entry): AcquireOutcome & { readonly kind: 'held' } {
+  const { label } = decodeRecord(entry)
+  return { kind: 'held', queued: false, ...(label !== undefined && { holder: label }) }
+}
+
+interface AcquireParams {
+  readonly claim: Claim
+  /** The etcd key of the claim's entry, which may not exist yet. */
+  readonly ownKey: string
+  readonly queueEntry: QueueEntry | null
+  /** The ID of the etcd lease to attach the entry to. */
+  readonly etcdLease: bigint
+  /** The ID of the etcd lease for a tombstone that enforces `minHoldMs`, if one is needed. */
+  readonly tombstoneLease: bigint | null
+  readonly fence: FencePlan
+  /** Wall-clock time, for display only. */
+  readonly since: number
+}
+
+/**
+ * Builds the acquire transaction. A new claim succeeds if the key has no entries, and a queued claim if no older entry
+ * or tombstone remains. Otherwise the transaction reads the blocking entries and, if requested, appends the claim to
+ * the wait queue.
+ */
+function buildTransaction(
+  keys: LeaseKeys,
+  { claim, ownKey, queueEntry, etcdLease, tombstoneLease, fence, since }: AcquireParams,
+): Buffer {
+  const { owner, label } = claim
+  const entry = (state: 'held' | 'waiting' | 'kept') =>
+    encodeRecord({ state, owner, label, since, ahead: fence.offset })
+  const isFirst = queueEntry
+    ? [
+        modifiedAt(ownKey, queueEntry.modified),
+        nothingAt(keys.tombstones),
+        allNewerThan(keys.all, queueEntry.created - 1n),
+      ]
+    : [nothingAt(keys.all)]
+  const join = transaction({
+    when: [nothingAt({ key: ownKey })],
+    operations: [put(ownKey, entry('waiting'), etcdLease)],
+  })
+  return transaction({
+    when: [...fence.when, ...isFirst],
+    operations: [
+      put(ownKey, entry('held'), queueEntry ? null : etcdLease),
+      ...(tombstoneLease === null ? [] : [put(keys.tombstoneKey, entry('kept'), tombstoneLease)]),
+      ...fence.operations,
+    ],
+    otherwise: [
+      ...(claim.queue && !queueEntry ? [nested(join)] : []),
+      read({ ...keys.all, sort: 'newest', limit: 2, createdUpTo: queueEntry ? queueEntry.created : 0n }),
+      read({ key: ownKey }),
+      read({ ...keys.all, sort: 'oldest', limit: 1 }),
+      read({ ...keys.tombstones, limit: 1 }),
+      read({ key: keys.offsetKey }),
+    ],
+  })
+}
+
+/** The entries read by an acquire transaction that did not grant the lease. */
+interface Conflict {
+  /** The entry at the claim's own key. After a name collision it belongs to another client. */
+  readonly ownEntry: Entry | undefined
+  /** The entry directly ahead of the claim in the wait queue, if it was read. */
+  readonly predecessor: Entry | undefined
+  /** Whether the part of the queue that was read ends with the claim's entry. If not, `predecessor` is unreliable. */
+  readonly endsAtOwnEntry: boolean
+  /** The entry that occupies the key: the tombstone, or else the oldest entry. */
+  readonly first: Entry | undefined
+  readonly tombstone: Entry | undefined
+  readonly fenceOffset: readonly Entry[]
+}
+
+function decodeConflict({ operations }: TransactionResult, ownKey: string): Conflict {
+  const [newest = [], [ownEntry] = [], [oldest] = [], [tombstone] = [], fenceOffset = []] = operations
+    .slice(-5)
+    .map(decodeRead)
+  const predecessor = newest.find(
+    ({ key, created }) => key !== ownKey && ownEntry !== undefined && created <= ownEntry.created,
+  )
+  return {
+    ownEntry,
+    predecessor,
+    endsAtOwnEntry: newest[0]?.key === ownKey,
+    first: tombstone ?? oldest,
+    tombstone,
+    fenceOffset,
+  }
+}

@@ -1,0 +1,266 @@
+import { StoreError, StoreUnsafeError } from '../../../errors.js'
+import type { Clock, Environment, Timer } from '../../../runtime/environment.js'
+import type { Cancellation } from '../../../store.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import { backoff } from '../../../util/backoff.js'
+import { cancelledError, NEVER_CANCELLED, unlessAborted } from '../../../util/cancellation.js'
+import { markPermanent } from '../../../util/permanent-error.js'
+import { closedError } from '../../shared/outcomes.js'
+import type { Servers } from '../options.js'
+import { Authenticator } from './authenticator.js'
+import { Connection } from './connection.js'
+import { isLeaderless, isStopping, isTokenInvalid, toStoreError } from './errors.js'
+import type { Stream } from './grpc.js'
+import type { ProtoMessage } from './protobuf.js'
+
+/** How long a request that has no caller may delay the exit of the process. */
+const BACKGROUND_MS = 1_000
+/** Longer than any request can take. */
+const KEEP_ALIVE_MS = 3_600_000
+
+/** Sends requests to any responsive cluster member. Resends a request only if it certainly had no effect. */
+export class Client {
+  readonly #servers: Servers
+  readonly #environment: Environment
+  readonly #authenticator: Authenticator | null
+  #current: Connection | null = null
+  #opening: Promise<Connection> | null = null
+  readonly #connections = new Set<Connection>()
+  /** Index of the member to try first. It starts at a random value to spread clients over the cluster. */
+  #first: number
+  #closed = false
+  /** Whether the check that all endpoints belong to one cluster has been started. */
+  #hasCheckedCluster = false
+  #clusterMismatch: StoreUnsafeError | null = null
+
+  constructor(servers: Servers, environment: Environment) {
+    this.#servers = servers
+    this.#environment = environment
+    this.#authenticator = servers.auth && new Authenticator(servers.auth, environment)
+    this.#first = Math.floor(environment.random.next() * servers.addresses.length)
+  }
+
+  get location(): string {
+    return `etcd at ${this.#servers.addresses.map(formatAddress).join(',')}`
+  }
+
+  /**
+   * Sends a request and keeps the process alive until it settles.
+   * @param onLateResponse Receives a response that arrives after `signal` has aborted.
+   * @throws StoreError whose `effect` says whether the request may have been applied.
+   */
+  async send(
+    method: string,
+    message: Buffer,
+    signal: Cancellation = NEVER_CANCELLED,
+    onLateResponse?: (response: ProtoMessage) => void,
+  ): Promise<ProtoMessage> {
+    const keepAlive = this.#keepAlive(KEEP_ALIVE_MS)
+    try {
+      return await this.#sendWithFailover(method, message, signal, onLateResponse)
+    } finally {
+      keepAlive.cancel()
+    }
+  }
+
+  /** Sends a cleanup request and ignores the result. */
+  sendInBackground(method: string, message: Buffer): void {
+    const keepAlive = this.#keepAlive(BACKGROUND_MS)
+    const done = () => keepAlive.cancel()
+    this.#sendWithFailover(method, message, NEVER_CANCELLED).then(done, done)
+  }
+
+  /** Opens a bidirectional stream. `onEnd` is called once. */
+  async stream(method: string, onMessage: (message: ProtoMessage) => void, onEnd: () => void): Promise<Stream> {
+    const connection = await this.#getConnection(NEVER_CANCELLED)
+    return connection.stream(method, onMessage, onEnd)
+  }
+
+  throwIfClosed(): void {
+    if (this.#closed) throw closedError(this.location)
+  }
+
+  close(): void {
+    this.#closed = true
+    for (const connection of this.#connections) connection.end()
+  }
+
+  #keepAlive(ms: number): Timer {
+    return this.#environment.clock.timer(ms, () => {}, { keepAlive: true })
+  }
+
+  async #sendWithFailover(
+    method: string,
+    message: Buffer,
+    signal: Cancellation,
+    onLateResponse?: (response: ProtoMessage) => void,
+  ): Promise<ProtoMessage> {
+    for (let left = this.#servers.addresses.length; ; left--) {
+      const connection = await this.#getConnection(signal)
+      try {
+        return await connection.send(method, message, signal, onLateResponse)
+      } catch (error) {
+        // A retired connection does not log in again.
+        const canResend = isLeaderless(error) ? left > 1 : left > 0 && isTokenInvalid(error) && !connection.isUsable
+        if (canResend || isStopping(error)) this.#retire(connection)
+        if (!canResend) throw toStoreError(connection.location, error)
+      }
+    }
+  }
+
+  #retire(connection: Connection): void {
+    if (this.#current !== connection) return
+    this.#current = null
+    connection.retire()
+    this.#first++
+  }
+
+  async #getConnection(signal: Cancellation): Promise<Connection> {
+    if (signal.aborted) throw cancelledError(signal)
+    this.throwIfClosed()
+    if (this.#clusterMismatch) throw this.#clusterMismatch
+    if (this.#current?.isUsable) return this.#current
+    if (this.#current) this.#retire(this.#current)
+    this.#opening ??= this.#open().finally(() => {
+      this.#opening = null
+    })
+    const connection = await unlessAborted(this.#opening, signal)
+    if (this.#clusterMismatch) throw this.#clusterMismatch
+    // The caller may have cancelled just as the connection became ready.
+    if (signal.aborted) throw cancelledError(signal)
+    return connection
+  }
+
+  async #open(): Promise<Connection> {
+    const { addresses } = this.#servers
+    const { clock } = this.#environment
+    const connect = (address: Address) => {
+      const connection = new Connection(address, this.#servers.tls, this.#authenticator, clock)
+      this.#connections.add(connection)
+      void connection.ended.then(() => this.#connections.delete(connection))
+      return connection
+    }
+    const inOrder = addresses.map((_, at) => addresses[(this.#first + at) % addresses.length] as Address)
+    const dialOptions = { addresses: inOrder, clock, connect, isClosed: () => this.#closed }
+    if (!this.#hasCheckedCluster && addresses.length > 1) {
+      this.#hasCheckedCluster = true
+      await checkSameCluster(dialOptions, (error) => {
+        this.#clusterMismatch = error
+      })
+    }
+    this.throwIfClosed()
+    this.#current = await dial(dialOptions)
+    return this.#current
+  }
+}
+
+/** If a member has not responded after this long, the next one is tried in parallel. */
+const STAGGER_MS = 150
+/** Backoff between further connection attempts. An unresponsive member may still accept a new connection. */
+const REDIAL = { baseMs: 500, capMs: 1_000 }
+
+interface DialOptions {
+  /** The members, in the order in which to try them. */
+  readonly addresses: readonly Address[]
+  readonly clock: Clock
+  connect(address: Address): Connection
+  /** Whether the client has been closed. */
+  isClosed(): boolean
+}
+
+/**
+ * Returns the first connection that becomes ready, and closes the others.
+ * @throws StoreError with each member's failure if none can be reached.
+ */
+function dial({ addresses, clock, connect, isClosed }: DialOptions): Promise<Connection> {
+  return new Promise((resolve, reject) => {
+    /** Keyed by address index. */
+    const failures = new Map<number, StoreError>()
+    const trying = new Set<Connection>()
+    /** By address index. A second login would only slow down a member that is still busy with the first. */
+    const loggingIn = new Map<number, Connection>()
+    const prepare = async (connection: Connection, at: number): Promise<void> => {
+      await connection.handshake()
+      if (loggingIn.get(at)?.isUsable) return void trying.delete(connection)
+      loggingIn.set(at, connection)
+      await connection.ready()
+    }
+    let timer: Timer | undefined
+    const settle = () => {
+      timer?.cancel()
+      for (const other of trying) other.end()
+      trying.clear()
+    }
+    const begin = (attempt: number) => {
+      timer?.cancel()
+      const at = attempt % addresses.length
+      const waitMs = attempt + 1 < addresses.length ? STAGGER_MS : backoff(attempt + 1 - addresses.length, 1, REDIAL)
+      timer = clock.timer(waitMs, () => begin(attempt + 1))
+      if (failures.has(at) || loggingIn.get(at)?.isUsable) return
+      const connection = connect(addresses[at] as Address)
+      trying.add(connection)
+      prepare(connection, at).then(
+        () => {
+          if (!trying.delete(connection)) return connection.end()
+          settle()
+          resolve(connection)
+        },
+        (error) => {
+          if (!trying.delete(connection)) return
+          connection.end()
+          failures.set(at, toStoreError(connection.location, error))
+          if (failures.size < addresses.length && !isClosed()) return begin(attempt + 1)
+          settle()
+          reject(unreachableError([...failures.values()]))
+        },
+      )
+    }
+    begin(0)
+  })
+}
+
+function unreachableError(failures: readonly StoreError[]): StoreError {
+  const [only] = failures
+  if (only && failures.length === 1) return new StoreError(only.message, 'none', { cause: only.cause })
+  const reasons = failures.map(({ message }) => message)
+  return new StoreError(`could not connect to any etcd member: ${reasons.join('; ')}`, 'none', { errors: failures })
+}
+
+/**
+ * Checks that all endpoints belong to one cluster, since two clusters could both grant a key. Waits at most
+ * `STAGGER_MS` for the responses, so `onMismatch` may be called after the promise has resolved.
+ */
+function checkSameCluster(
+  { addresses, clock, connect }: DialOptions,
+  onMismatch: (error: StoreUnsafeError) => void,
+): Promise<void> {
+  let first: Connection | undefined
+  const checks = addresses.map(async (address) => {
+    const connection = connect(address)
+    try {
+      await connection.ready()
+      first ??= connection
+      if (connection.clusterId === first.clusterId) return
+      const both = `${first.location} and ${connection.location}`
+      onMismatch(
+        markPermanent(
+          new StoreUnsafeError(
+            `${both} belong to different clusters, which could both grant the same key; ` +
+              'list only endpoints of one cluster',
+          ),
+        ),
+      )
+    } catch {
+      // Skip an unreachable member: it cannot grant a lease at present.
+    } finally {
+      connection.end()
+    }
+  })
+  return new Promise((resolve) => {
+    const timer = clock.timer(STAGGER_MS, resolve)
+    void Promise.all(checks).then(() => {
+      timer.cancel()
+      resolve()
+    })
+  })
+}

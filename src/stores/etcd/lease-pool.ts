@@ -1,0 +1,111 @@
+import type { Clock } from '../../runtime/environment.js'
+import type { Cancellation } from '../../store.js'
+import type { Client } from './client/client.js'
+import { decodeLease, leaseGrantRequest, leaseRequest } from './client/messages.js'
+import type { ProtoMessage } from './client/protobuf.js'
+
+/** A lease in etcd's sense: a TTL that deletes the attached keys unless it is refreshed. */
+export interface EtcdLease {
+  readonly id: bigint
+  /** The requested TTL. The server may have granted more. */
+  readonly requestedSeconds: number
+  readonly seconds: number
+  /** Local time just before the last grant or refresh was sent. The TTL cannot have started earlier. */
+  readonly refreshedAt: number
+}
+
+export const secondsFor = (ms: number) => Math.ceil(ms / 1000)
+
+/** A refresh is skipped until the TTL divided by this number has elapsed. */
+const REFRESH_DIVISOR = 10
+/** Allows for the server's clock running faster than the local one. */
+const CLOCK_RATE = 1.02
+/** Longer leases are not pooled, because they would linger on the server after the process exits. */
+const MAX_POOLED_TTL_SECONDS = 60
+const MAX_POOL_SIZE = 1_000
+
+/**
+ * Provides one etcd lease per claim. A lease is reused if every write of its previous claim was confirmed, which saves
+ * a write per acquisition.
+ */
+export class LeasePool {
+  readonly #client: Client
+  readonly #clock: Clock
+  readonly #idle = new Map<number, EtcdLease[]>()
+  #idleCount = 0
+
+  constructor(client: Client, clock: Clock) {
+    this.#client = client
+    this.#clock = clock
+  }
+
+  async take(requestedSeconds: number, signal: Cancellation): Promise<EtcdLease> {
+    return this.#takeIdle(requestedSeconds) ?? this.grant(requestedSeconds, signal)
+  }
+
+  async grant(requestedSeconds: number, signal: Cancellation): Promise<EtcdLease> {
+    const refreshedAt = this.#clock.now()
+    const toEtcdLease = (response: ProtoMessage): EtcdLease => {
+      return { ...decodeLease(response), requestedSeconds, refreshedAt }
+    }
+    // Recycle a lease that is granted after the caller cancels. It would otherwise sit unused until it expires.
+    const onLateResponse = (response: ProtoMessage) => this.recycle(toEtcdLease(response))
+    return toEtcdLease(
+      await this.#client.send('Lease/LeaseGrant', leaseGrantRequest(requestedSeconds), signal, onLateResponse),
+    )
+  }
+
+  /** Returns a lease to the pool. No key may be attached to it, and no request in flight may refer to it. */
+  recycle(etcdLease: EtcdLease): void {
+    const { requestedSeconds } = etcdLease
+    if (requestedSeconds > MAX_POOLED_TTL_SECONDS || this.#idleCount >= MAX_POOL_SIZE)
+      return this.revokeInBackground(etcdLease.id)
+    const idle = this.#idle.get(requestedSeconds) ?? []
+    this.#idle.set(requestedSeconds, idle)
+    idle.push(etcdLease)
+    this.#idleCount++
+  }
+
+  /** Refreshes a lease unless that was done recently. `ms` is its guaranteed remaining time, or 0 if it has expired. */
+  async refresh(
+    etcdLease: EtcdLease,
+    signal: Cancellation,
+  ): Promise<{ readonly etcdLease: EtcdLease; readonly ms: number }> {
+    const refreshedAt = this.#clock.now()
+    const age = refreshedAt - etcdLease.refreshedAt
+    if (age * REFRESH_DIVISOR < etcdLease.seconds * 1000)
+      return { etcdLease, ms: Math.floor(etcdLease.seconds * 1000 - age * CLOCK_RATE) }
+    return { etcdLease: { ...etcdLease, refreshedAt }, ms: 1000 * (await this.keepAlive(etcdLease.id, signal)) }
+  }
+
+  /**
+   * Restarts the TTL and returns it in seconds, or 0 if the lease has expired. Each call uses its own stream, because
+   * etcd delays the response for an expired lease until its keys are deleted.
+   */
+  async keepAlive(id: bigint, signal: Cancellation): Promise<number> {
+    return decodeLease(await this.#client.send('Lease/LeaseKeepAlive', leaseRequest(id), signal)).seconds
+  }
+
+  /** Deletes a lease and its keys. The server rejects later writes that refer to it. */
+  async revoke(id: bigint, signal: Cancellation): Promise<void> {
+    await this.#client.send('Lease/LeaseRevoke', leaseRequest(id), signal)
+  }
+
+  /** Revokes a lease without waiting. If the request is lost, the lease simply expires. */
+  revokeInBackground(id: bigint): void {
+    this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id))
+  }
+
+  /** Takes the most recently pooled lease, which is the least likely to have expired. */
+  #takeIdle(requestedSeconds: number): EtcdLease | null {
+    const idle = this.#idle.get(requestedSeconds) ?? []
+    const latest = idle.pop()
+    if (!latest) return null
+    this.#idleCount--
+    if (this.#clock.now() - latest.refreshedAt < (latest.seconds * 1000) / 2) return latest
+    // The remaining leases are even older, so discard them too.
+    this.#idleCount -= idle.length
+    this.#idle.delete(requestedSeconds)
+    return null
+  }
+}
