@@ -1,4 +1,4 @@
-/** The contract of exit codes: each row of the table in docs/reference/cli.md by what really leads to it, told by --json-log too. */
+/** Triggers the exit codes in docs/reference/cli.md and checks the matching outcome in the JSON log. */
 import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -17,7 +17,7 @@ import {
 const cli = cliFixture()
 let logs = 0
 
-interface Told {
+interface LoggedOutcome {
   readonly outcome: string
   readonly exitCode: number
   readonly commandExitCode: number | null
@@ -25,33 +25,33 @@ interface Told {
   readonly reason: string | null
 }
 
-/** `run` with a log of its own, which the function that it gives reads the outcome from. */
-function runArgs(args: readonly string[]): { args: string[]; told: () => Told } {
+/** Returns arguments for `run` with a new log file, and a function that reads the logged outcome. */
+function runArgs(args: readonly string[]): { args: string[]; logged: () => LoggedOutcome } {
   const log = join(cli.folder, `log-${logs++}`)
-  const told = () => {
+  const logged = () => {
     const last = readFileSync(log, 'utf8').trimEnd().split('\n').at(-1) ?? ''
     const { event, outcome, exitCode, commandExitCode, signal, reason } = JSON.parse(last)
     assert.equal(event, 'outcome')
     return { outcome, exitCode, commandExitCode, signal, reason }
   }
-  return { args: ['run', '--json-log', log, ...args], told }
+  return { args: ['run', '--json-log', log, ...args], logged }
 }
 
-function expect(result: Result | number | null, told: Told, code: number, facts: Omit<Told, 'exitCode'>): void {
+function assertOutcome(result: Result | number | null, logged: LoggedOutcome, code: number, expected: Omit<LoggedOutcome, 'exitCode'>): void {
   const got = typeof result === 'object' && result ? result.code : result
   assert.equal(got, code, typeof result === 'object' ? result?.stderr : '')
-  assert.deepEqual(told, { ...facts, exitCode: code })
+  assert.deepEqual(logged, { ...expected, exitCode: code })
 }
 
 const NONE = { commandExitCode: null, signal: null, reason: null }
 
-describe("B212: the command's own", () => {
-  // Codes of ours among them: a command may use any, and the log tells them apart.
+describe("B212: returns the command's exit code", () => {
+  // The list includes holdfast's own codes: a command may use them, and the log distinguishes the two.
   for (const code of [0, 64, 75, 76, 127, 143, 255]) {
     test(`${code}`, async () => {
-      const { args, told } = runArgs(['code', '--', 'sh', '-c', `exit ${code}`])
+      const { args, logged } = runArgs(['code', '--', 'sh', '-c', `exit ${code}`])
       const result = await cli.run(args)
-      expect(result, told(), code, { ...NONE, outcome: 'completed', commandExitCode: code })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'completed', commandExitCode: code })
       assert.equal(result.stderr, '')
     })
   }
@@ -64,33 +64,33 @@ describe('B212: 128 + n when signal n ended the command', () => {
     ['SEGV', 139],
   ] as const) {
     test(`${code}: ${signal}`, async () => {
-      const { args, told } = runArgs(['code', '--', 'sh', '-c', `kill -${signal} $$`])
+      const { args, logged } = runArgs(['code', '--', 'sh', '-c', `kill -${signal} $$`])
       const result = await cli.run(args)
-      expect(result, told(), code, { ...NONE, outcome: 'completed', signal: `SIG${signal}` })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'completed', signal: `SIG${signal}` })
       assert.equal(result.stderr, '')
     })
   }
 })
 
-describe('B212: 126 and 127 when it could not be started; the lease is let go', () => {
+describe('B212: 126 and 127 if the command cannot start; the lease is released', () => {
   before(() => {
     writeFileSync(join(cli.folder, 'plain'), '#!/bin/sh\n')
     writeFileSync(join(cli.folder, 'no-interpreter'), '#!/no/such/interpreter\n', { mode: 0o755 })
   })
   for (const [command, code, message] of [
-    ['no-such-command', 127, /there is no command no-such-command/],
-    ['', 127, /there is no command ''/],
-    ['./no/such', 127, /there is no command/],
-    ['./plain/below-a-file', 127, /there is no command/],
-    ['./no-interpreter', 127, /there is no command/],
+    ['no-such-command', 127, /command not found: no-such-command/],
+    ['', 127, /command not found: ''/],
+    ['./no/such', 127, /command not found:/],
+    ['./plain/below-a-file', 127, /command not found:/],
+    ['./no-interpreter', 127, /command not found:/],
     ['./plain', 126, /\.\/plain is not executable/],
     ['/', 126, /is not executable/],
   ] as const) {
     test(`${code}: ${JSON.stringify(command)}`, async () => {
-      const { args, told } = runArgs(['none', '--', command])
+      const { args, logged } = runArgs(['none', '--', command])
       // An unreadable directory in the user's PATH would turn "not found" into "permission denied".
       const result = await cli.run(args, { env: { PATH: cli.folder } })
-      expect(result, told(), code, { ...NONE, outcome: 'not-started' })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'not-started' })
       assert.match(result.stderr, ONE_LINE)
       assert.match(result.stderr, message)
       assert.equal((await cli.run(['show', 'none'])).code, 1, 'the key is free again')
@@ -127,27 +127,27 @@ describe('64: bad usage', () => {
       assert.throws(() => readFileSync(join(cli.folder, 'ran')), { code: 'ENOENT' })
     })
   }
-  test('told by the log, where the line could be read', async () => {
-    const { args, told } = runArgs(['--ttl', '10', 'k', '--', 'true'])
-    expect(await cli.run(args), told(), 64, { ...NONE, outcome: 'usage' })
+  test('is logged if the arguments could be parsed', async () => {
+    const { args, logged } = runArgs(['--ttl', '10', 'k', '--', 'true'])
+    assertOutcome(await cli.run(args), logged(), 64, { ...NONE, outcome: 'usage' })
   })
 })
 
 describe('69: the store is unavailable', () => {
   before(() => writeFileSync(join(cli.folder, 'file'), ''))
-  for (const [what, path] of [
-    ['a folder that is not there', 'no/such/l.db'],
-    ['a folder in its place', cli.folder],
-    ['a part of its path is a file', 'file/l.db'],
+  for (const [title, path] of [
+    ['the directory does not exist', 'no/such/l.db'],
+    ['the path is a directory', cli.folder],
+    ['a path component is a file', 'file/l.db'],
   ] as const) {
-    test(what, async () => {
-      const { args, told } = runArgs(['--store', `sqlite:${path}`, 'k', '--', 'touch', 'ran'])
+    test(title, async () => {
+      const { args, logged } = runArgs(['--store', `sqlite:${path}`, 'k', '--', 'touch', 'ran'])
       const result = await cli.run(args)
-      expect(result, told(), 69, { ...NONE, outcome: 'unavailable' })
+      assertOutcome(result, logged(), 69, { ...NONE, outcome: 'unavailable' })
       assert.match(result.stderr, ONE_LINE)
     })
   }
-  test('a file that we may not read', async () => {
+  test('the file is not readable', async () => {
     const db = join(cli.folder, 'unreadable.db')
     await cli.run(['run', '--store', `sqlite:${db}`, 'k', '--', 'true'])
     chmodSync(db, 0o000)
@@ -160,37 +160,37 @@ describe('69: the store is unavailable', () => {
       assert.match(stderr, ONE_LINE)
     }
   })
-  test('it went away during the wait, and stayed away to its end', async () => {
-    const folder = join(cli.folder, 'going')
-    mkdirSync(folder)
-    const store = ['--store', `sqlite:${folder}/l.db`]
+  test('the store becomes unavailable during the wait and does not recover', async () => {
+    const directory = join(cli.folder, 'going')
+    mkdirSync(directory)
+    const store = ['--store', `sqlite:${directory}/l.db`]
     const holder = cli.start(['run', ...store, 'k', '--', 'sh', '-c', 'echo up; exec sleep 300'])
     await holder.saw(/up/)
-    const { args, told } = runArgs(['--wait', '3s', ...store, 'k', '--', 'touch', 'ran'])
+    const { args, logged } = runArgs(['--wait', '3s', ...store, 'k', '--', 'touch', 'ran'])
     const waiter = cli.start(args)
     await waiter.saw(/waiting/)
-    renameSync(folder, `${folder}-away`)
+    renameSync(directory, `${directory}-away`)
     const result = await waiter.ended
-    renameSync(`${folder}-away`, folder)
-    expect(result, told(), 69, { ...NONE, outcome: 'unavailable' })
-    assert.match(result.stderr, /does not answer .*; still trying/)
+    renameSync(`${directory}-away`, directory)
+    assertOutcome(result, logged(), 69, { ...NONE, outcome: 'unavailable' })
+    assert.match(result.stderr, /is unavailable .*; still trying/)
     holder.process.kill('SIGTERM')
     await holder.ended
   })
 })
 
-test('70: a fault of holdfast itself, told as the last line all the same', async () => {
-  const bomb = join(cli.folder, 'bomb.mjs')
+test('70: an internal error still logs the outcome', async () => {
+  const preload = join(cli.folder, 'bomb.mjs')
   const code =
     "import { existsSync } from 'node:fs'; setInterval(() => { if (existsSync('up')) throw Error('planted') }, 100)"
-  writeFileSync(bomb, code)
-  const { args, told } = runArgs(['--namespace', 'crashed', 'fault', '--', 'sh', '-c', 'touch up; exec sleep 300'])
-  const result = await cli.run(args, { env: { NODE_OPTIONS: `--import=${bomb}` } })
-  expect(result, told(), 70, { ...NONE, outcome: 'fault', signal: 'SIGKILL' })
+  writeFileSync(preload, code)
+  const { args, logged } = runArgs(['--namespace', 'crashed', 'fault', '--', 'sh', '-c', 'touch up; exec sleep 300'])
+  const result = await cli.run(args, { env: { NODE_OPTIONS: `--import=${preload}` } })
+  assertOutcome(result, logged(), 70, { ...NONE, outcome: 'fault', signal: 'SIGKILL' })
   assert.match(result.stderr, ONE_LINE)
 })
 
-describe('75, or -E: held to the end of the wait', () => {
+describe('75, or -E: the key is still held when the wait ends', () => {
   let holder: Running
   before(async () => {
     holder = cli.start(['run', '--ttl', '60s', 'taken', '--', 'sh', '-c', 'echo up; exec sleep 300'])
@@ -207,13 +207,13 @@ describe('75, or -E: held to the end of the wait', () => {
     [['--wait', '300ms'], 75],
     [['-n', '-E', '0', '--not-ready-exit-code', '69'], 0],
     [['-n', '--conflict-exit-code', '255'], 255],
-    // Codes of ours are allowed: the log tells them apart.
+    // -E accepts holdfast's own codes too.
     [['-n', '-E', '76'], 76],
   ] as const) {
     test(`${code}: ${options.join(' ')}`, async () => {
-      const { args, told } = runArgs([...options, 'taken', '--', 'touch', 'ran'])
+      const { args, logged } = runArgs([...options, 'taken', '--', 'touch', 'ran'])
       const result = await cli.run(args)
-      expect(result, told(), code, { ...NONE, outcome: 'held' })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'held' })
       assert.match(result.stderr, /"taken" is held by /)
     })
   }
@@ -234,9 +234,9 @@ describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { co
     [['-n', '--not-ready-exit-code', '0'], 0],
   ] as const) {
     test(`${code}: another process has the file locked: ${options.join(' ')}`, async () => {
-      const { args, told } = runArgs([...options, 'other', '--', 'touch', 'ran'])
+      const { args, logged } = runArgs([...options, 'other', '--', 'touch', 'ran'])
       const result = await cli.run(args)
-      expect(result, told(), code, { ...NONE, outcome: 'not-ready' })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'not-ready' })
       assert.match(result.stderr, /is not ready to grant "other".*--not-ready-exit-code/)
     })
   }
@@ -244,7 +244,7 @@ describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { co
 
 describe('76: the lease was lost, whatever the exit code of the command', { concurrency: true }, () => {
   const command = ['--', 'sh', '-c', 'trap "exit 3" TERM; sleep 300 & echo pid $!; wait']
-  const losses: [reason: string, commandEnd: Partial<Told>, lose: (cli: CliFixture, runner: Running) => unknown][] = [
+  const losses: [reason: string, commandEnd: Partial<LoggedOutcome>, lose: (cli: CliFixture, runner: Running) => unknown][] = [
     ['revoked', { commandExitCode: 3 }, (cli) => cli.run(['revoke', 'k'])],
     ['missing', { signal: 'SIGKILL' }, (cli) => cli.sql('DELETE FROM holdfast_leases')],
     [
@@ -256,38 +256,38 @@ describe('76: the lease was lost, whatever the exit code of the command', { conc
   ]
   for (const [reason, end, lose] of losses) {
     isolatedTest(reason, async (cli) => {
-      const { args, told } = runArgs(['--ttl', '6s', '--grace', '2s', 'k', ...command])
+      const { args, logged } = runArgs(['--ttl', '6s', '--grace', '2s', 'k', ...command])
       const runner = cli.start(args)
       const [, child] = await runner.saw(/pid (\d+)/)
       await lose(cli, runner)
-      expect(await runner.ended, told(), 76, { ...NONE, outcome: 'lost', reason, ...end })
+      assertOutcome(await runner.ended, logged(), 76, { ...NONE, outcome: 'lost', reason, ...end })
       assert.equal(alive(Number(child)), false)
     })
   }
   isolatedTest('the command exited with 0 while holdfast was stopped', async (cli) => {
-    const { args, told } = runArgs(['--ttl', '4s', 'k', '--', 'sh', '-c', 'echo up; cat'])
+    const { args, logged } = runArgs(['--ttl', '4s', 'k', '--', 'sh', '-c', 'echo up; cat'])
     const runner = cli.start(args, { stdin: 'open' })
     await runner.saw(/up/)
     runner.process.kill('SIGSTOP')
     runner.process.stdin?.end()
     await delay(4_300)
     runner.process.kill('SIGCONT')
-    expect(await runner.ended, told(), 76, { ...NONE, outcome: 'lost', reason: 'expired', commandExitCode: 0 })
-    assert.match(runner.stderr(), /the command ended with 0; exit 76/)
+    assertOutcome(await runner.ended, logged(), 76, { ...NONE, outcome: 'lost', reason: 'expired', commandExitCode: 0 })
+    assert.match(runner.stderr(), /the command exited with code 0; exit 76/)
   })
 })
 
 describe('78: the store is unsafe', () => {
-  for (const [what, bytes] of [
+  for (const [title, bytes] of [
     ['not a database', 'a letter to a friend\n'.repeat(500)],
-    ['a damaged one', `SQLite format 3\0${'x'.repeat(8_000)}`],
+    ['a corrupt database', `SQLite format 3\0${'x'.repeat(8_000)}`],
   ] as const) {
-    test(what, async () => {
-      const path = join(cli.folder, `${what.replaceAll(' ', '-')}.db`)
+    test(title, async () => {
+      const path = join(cli.folder, `${title.replaceAll(' ', '-')}.db`)
       writeFileSync(path, bytes)
-      const { args, told } = runArgs(['--store', `sqlite:${path}`, 'k', '--', 'touch', 'ran'])
+      const { args, logged } = runArgs(['--store', `sqlite:${path}`, 'k', '--', 'touch', 'ran'])
       const result = await cli.run(args)
-      expect(result, told(), 78, { ...NONE, outcome: 'unsafe' })
+      assertOutcome(result, logged(), 78, { ...NONE, outcome: 'unsafe' })
       assert.match(result.stderr, ONE_LINE)
     })
   }
@@ -303,15 +303,15 @@ describe('128 + n when signal n ended the wait; the command never runs', () => {
     ['SIGTERM', 143],
   ] as const) {
     test(`${code}: ${signal}`, async () => {
-      const { args, told } = runArgs(['wait', '--', 'touch', 'ran'])
+      const { args, logged } = runArgs(['wait', '--', 'touch', 'ran'])
       const waiter = cli.start(args)
       await waiter.saw(/waiting/)
       waiter.process.kill(signal)
       const result = await waiter.ended
-      expect(result, told(), code, { ...NONE, outcome: 'interrupted', signal })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'interrupted', signal })
       assert.match(
         result.stderr,
-        new RegExp(`${signal} ended the wait for "wait" after .+; the command was not started\n$`),
+        new RegExp(`${signal} interrupted the wait for "wait" after .+; the command was not started\n$`),
       )
     })
   }
@@ -325,18 +325,18 @@ describe('B031: 128 + n when signal n was sent to holdfast and ended the command
     ['SIGTERM', 143],
   ] as const) {
     test(`${code}: ${signal}`, async () => {
-      const { args, told } = runArgs(['--ttl', '60s', signal, '--', 'sh', '-c', 'echo up; exec sleep 300'])
+      const { args, logged } = runArgs(['--ttl', '60s', signal, '--', 'sh', '-c', 'echo up; exec sleep 300'])
       const runner = cli.start(args)
       await runner.saw(/up/)
       runner.process.kill(signal)
       const result = await runner.ended
-      expect(result, told(), code, { ...NONE, outcome: 'completed', signal })
+      assertOutcome(result, logged(), code, { ...NONE, outcome: 'completed', signal })
       assert.equal((await cli.run(['show', signal])).code, 1)
     })
   }
 })
 
-test('what was refused or interrupted never ran, and nothing is held', async () => {
+test('rejected and interrupted commands never ran and left no leases', async () => {
   assert.throws(() => readFileSync(join(cli.folder, 'ran')), { code: 'ENOENT' })
   assert.equal((await cli.run(['ls', '--json', '--namespace', 'default'])).stdout, '[]\n')
 })

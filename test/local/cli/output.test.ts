@@ -1,4 +1,4 @@
-/** What was asked for and could not be written is no success. */
+/** A command must fail if its output cannot be written. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { cliFixture, MAIN, ONE_LINE, type Running } from '../../support/cli/fixture.js'
@@ -6,7 +6,7 @@ import { cliFixture, MAIN, ONE_LINE, type Running } from '../../support/cli/fixt
 const cli = cliFixture()
 const env = { NODE: process.execPath, MAIN }
 
-describe('a stdout that takes nothing: exit 74, one line', () => {
+describe('unwritable stdout gives exit code 74 and a one-line error', () => {
   let holder: Running
   before(async () => {
     holder = cli.start(['run', 'held', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
@@ -26,7 +26,7 @@ describe('a stdout that takes nothing: exit 74, one line', () => {
     })
   }
 
-  test('a file that may not grow: what fits is written, and the rest is missed', async () => {
+  test('a partial write caused by the file size limit', async () => {
     const line = 'ulimit -f 1; trap "" XFSZ; exec "$NODE" "$MAIN" run --help >short'
     const { code, stderr } = await cli.spawn('sh', ['-c', line], { env }).ended
     assert.equal(code, 74, stderr)
@@ -40,7 +40,7 @@ describe('a stdout that takes nothing: exit 74, one line', () => {
   })
 })
 
-test('a stderr that takes nothing changes no exit code', async () => {
+test('unwritable stderr does not change the exit code', async () => {
   for (const [args, expected] of [
     ['show free', 1],
     ['rnu', 64],

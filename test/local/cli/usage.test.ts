@@ -1,4 +1,4 @@
-/** Which store is asked, and what is refused before anything is done. */
+/** Tests store selection and argument validation. */
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,13 +7,13 @@ import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 
 const cli = cliFixture()
 
-describe('which store', () => {
-  test('an unknown scheme, what is missing or misplaced: 64, one line, no password', async () => {
+describe('store selection', () => {
+  test('an invalid URL gives exit code 64 and a one-line error without the password', async () => {
     for (const [store, message] of [
-      ['mysql://h/db?password=secret', /user and password stand before the host/],
-      ['mysql://user:secret@h', /name the database in which the fences are kept/],
-      ['redsi://user:secret@h', /did you mean redis:/],
-      ['redis://user:sec/ret@h', /store redis:\/\/\*\*\*@h: /],
+      ['mysql://h/db?password=secret', /user and password before the host/],
+      ['mysql://user:secret@h', /missing database/],
+      ['redsi://user:secret@h', /did you mean redis\?/],
+      ['redis://user:sec/ret@h', /invalid store URL redis:\/\/\*\*\*@h:/],
     ] as const) {
       for (const { code, stderr } of [
         await cli.run(['run', '--store', store, 'k', '--', 'true']),
@@ -30,7 +30,7 @@ describe('which store', () => {
     }
   })
 
-  test('a HOLDFAST_STORE that is set but names nothing is refused, not passed over', async () => {
+  test('an empty HOLDFAST_STORE is rejected', async () => {
     for (const [text, word] of [
       ['', 'empty'],
       ['\t\n', 'blank'],
@@ -42,20 +42,20 @@ describe('which store', () => {
         assert.match(stderr, new RegExp(`HOLDFAST_STORE is set but ${word}; set it .* or unset it`))
       }
       const given = ['ls', '--json', '--store', `sqlite:${cli.folder}/given.db`]
-      assert.equal((await cli.run(given, { env: { HOLDFAST_STORE: text } })).code, 0, '--store goes first')
+      assert.equal((await cli.run(given, { env: { HOLDFAST_STORE: text } })).code, 0, '--store takes precedence')
     }
   })
 
-  test('refuse: is blamed on where it came from', async () => {
+  test('the error for refuse: identifies its source', async () => {
     const given = await cli.run(['ls', '--store', 'refuse:'], { env: { HOLDFAST_STORE: 'sqlite:x.db' } })
     assert.equal(given.code, 64)
-    assert.match(given.stderr, /^holdfast: --store refuse: names no store/)
+    assert.match(given.stderr, /^holdfast: --store refuse: is not a store/)
     const inherited = await cli.run(['ls'], { env: { HOLDFAST_STORE: 'refuse:' } })
     assert.equal(inherited.code, 64)
-    assert.match(inherited.stderr, /^holdfast: HOLDFAST_STORE is refuse:/)
+    assert.match(inherited.stderr, /HOLDFAST_STORE is refuse:/)
   })
 
-  test('--store goes before HOLDFAST_STORE', async () => {
+  test('--store takes precedence over HOLDFAST_STORE', async () => {
     const [a, b] = ['a.db', 'b.db'].map((name) => join(cli.folder, name))
     await cli.run(['run', '--store', `sqlite:${a}`, 'k', '--', 'true'], { env: { HOLDFAST_STORE: `sqlite:${b}` } })
     assert.deepEqual([existsSync(a ?? ''), existsSync(b ?? '')], [true, false])
@@ -64,9 +64,9 @@ describe('which store', () => {
   })
 })
 
-describe('options of run are checked before anything is done', () => {
+describe('run validates its options before starting the command', () => {
   const cases: [string[], RegExp][] = [
-    [['--ttl', '10'], /--ttl must be a duration with its unit.*write 10s/],
+    [['--ttl', '10'], /--ttl must be a duration with a unit.*write 10s/],
     [['--ttl', '0s'], /--ttl must be at least 133ms, .*but got 0s/],
     [['--ttl', '10ms'], /--ttl must be at least 133ms, .*but got 10ms/],
     [
@@ -96,7 +96,7 @@ describe('options of run are checked before anything is done', () => {
       assert.match(stderr, message)
     })
   }
-  test('keys: empty and too long are refused, 1,024 bytes are not', async () => {
+  test('accepts keys of 1 to 1,024 bytes', async () => {
     for (const [key, expected] of [
       ['', 64],
       ['x'.repeat(1_025), 64],
@@ -109,14 +109,14 @@ describe('options of run are checked before anything is done', () => {
   })
 })
 
-test('doctor names the shortest ttl that run takes', async () => {
+test('doctor reports the minimum TTL that run accepts', async () => {
   const { stdout } = await cli.run(['doctor'])
-  const [, least] = /with run from (\w+)\.$/m.exec(stdout) ?? []
+  const [, minimum] = /at least (\w+) for holdfast run/m.exec(stdout) ?? []
   const { stderr } = await cli.run(['run', '--ttl', '1ms', 'k', '--', 'true'])
-  assert.ok(least && stderr.includes(`--ttl must be at least ${least},`), stdout + stderr)
+  assert.ok(minimum && stderr.includes(`--ttl must be at least ${minimum},`), stdout + stderr)
 })
 
-test('keys that begin with a dash are within reach of every command', async () => {
+test('every command accepts keys that begin with a dash', async () => {
   for (const key of ['--json', '--']) {
     const holder = cli.start(['run', '--ttl', '5s', '--label', 'dashed', '--', key, '--', 'sh', '-c', 'echo up; cat'], {
       stdin: 'open',
@@ -133,7 +133,7 @@ test('keys that begin with a dash are within reach of every command', async () =
   }
 })
 
-test('warnings of Node never reach stderr', async () => {
+test('Node.js warnings are suppressed', async () => {
   const planted = 'data:text/javascript,setTimeout(()=>process.emitWarning(`planted`),150)'
   const { stderr, code } = await cli.run(['run', 'k', '--', 'sleep', '0.2'], {
     env: { NODE_OPTIONS: `--import=${planted}` },

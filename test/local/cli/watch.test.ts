@@ -1,4 +1,4 @@
-/** `ls --watch` and `show --watch` where a program reads them. */
+/** Tests `ls --watch` and `show --watch` with redirected output. */
 import assert from 'node:assert/strict'
 import { readdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { constants } from 'node:os'
@@ -13,38 +13,40 @@ const hold = async (key: string, label = key): Promise<Running> => {
   await holder.saw(/up/)
   return holder
 }
-const letGo = async (holder: Running): Promise<void> => {
+const release = async (holder: Running): Promise<void> => {
   holder.process.stdin?.end()
   await holder.ended
 }
 const FAST = ['--watch', '--interval', '100ms']
 const lines = (running: Running): string[] => running.stdout().split('\n').slice(0, -1)
-/** What a shell calls its end: where a line is under way, the signal itself ends it. */
-async function codeOf(watch: Running): Promise<number | null> {
+/**
+ * Returns the exit status as a shell reports it. During a write, the process dies from the signal instead of exiting.
+ */
+async function exitStatus(watch: Running): Promise<number | null> {
   const { code } = await watch.ended
   const { signalCode } = watch.process
   return signalCode ? 128 + constants.signals[signalCode] : code
 }
 
 describe('--json --watch: one line for each change', () => {
-  test('ls: arrays, and none for a renewal', async () => {
+  test('ls prints arrays and ignores renewals', async () => {
     const a = await hold('a')
     const watch = cli.start(['ls', '--json', ...FAST])
     await eventually('the first line', () => lines(watch).length === 1)
     const b = cli.start(['run', '--ttl', '3s', 'b', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-    await eventually('b is there', () => lines(watch).length === 2, START_MS)
-    // Its lease is renewed every second: that is no change.
+    await eventually('b is listed', () => lines(watch).length === 2, START_MS)
+    // The lease is renewed every second, which must not print a line.
     await delay(1_300)
     const { remainingMs } = JSON.parse((await cli.run(['show', '--json', 'b'])).stdout) as { remainingMs: number }
     assert.ok(remainingMs <= 3_000)
-    await letGo(b)
+    await release(b)
     await eventually('b is gone', () => lines(watch).length === 3)
-    await letGo(a)
+    await release(a)
     await eventually('both are gone', () => lines(watch).at(-1) === '[]')
     const keys = lines(watch).map((line) => (JSON.parse(line) as { key: string }[]).map(({ key }) => key).join())
     assert.deepEqual(keys, ['a', 'a,b', 'a', ''])
     watch.process.kill('SIGINT')
-    assert.deepEqual([await codeOf(watch), watch.stderr()], [130, ''])
+    assert.deepEqual([await exitStatus(watch), watch.stderr()], [130, ''])
   })
 
   test('show: an object, or null', async () => {
@@ -58,35 +60,35 @@ describe('--json --watch: one line for each change', () => {
     const states = lines(watch).map((line) => (JSON.parse(line) as { state: string } | null)?.state ?? null)
     assert.deepEqual([states[0], states[1], states.at(-1)], [null, 'held', null])
     watch.process.kill('SIGTERM')
-    assert.equal(await codeOf(watch), 143)
+    assert.equal(await exitStatus(watch), 143)
   })
 })
 
-test('without --json: a moment and a table for each change, and nothing that steers a terminal', async () => {
+test('without --json, prints a timestamp and a table per change, with no escape sequences', async () => {
   const watch = cli.start(['ls', ...FAST])
-  await watch.saw(/^\d{4}-\d\d-\d\dT[\d:.]+Z\nnothing is held in namespace "default" of .*\n\n$/)
+  await watch.saw(/^\d{4}-\d\d-\d\dT[\d:.]+Z\nno keys are held in namespace "default" of .*\n\n$/)
   const k = await hold('k')
   await watch.saw(/\n\d{4}-\d\d-\d\dT[\d:.]+Z\nKEY +FENCE .*\nk +\d+ +held +k .*\n\n$/)
-  await letGo(k)
+  await release(k)
   watch.process.kill('SIGTERM')
   const { stdout } = await watch.ended
   assert.doesNotMatch(stdout, /\p{Cc}(?<!\n)/u)
 })
 
-describe('a reader that goes', () => {
-  test('is noticed with the next change, and is no error', async () => {
+describe('pipe handling', () => {
+  test('a closed pipe is detected at the next change and is not an error', async () => {
     const line = `{ "${process.execPath}" ${MAIN} ls --json ${FAST.join(' ')}; echo "code $?" >&2; } | head -1`
     const watch = cli.spawn('sh', ['-c', line])
     await watch.saw(/^\[\]\n/)
     const k = await hold('k')
-    // It stays until it was seen; its end is a second change, should the reader still have been there at the first.
+    // Hold the key until the watch sees it. If the pipe was still open then, the release causes another write.
     const seen = await Promise.race([watch.ended, delay(3_000)])
-    await letGo(k)
+    await release(k)
     const { stdout, stderr } = seen ?? (await watch.ended)
     assert.deepEqual([stdout, stderr], ['[]\n', 'code 0\n'])
   })
 
-  test('a reader that stalls does not keep a signal from ending it', async () => {
+  test('a signal ends the watch while the reader is stalled', async () => {
     const holder = await hold('p')
     const script = `exec "${process.execPath}" ${MAIN} ls --watch --interval 100ms 1>&9`
     const fill = 'dd if=/dev/zero of=f bs=4096 oflag=nonblock'
@@ -99,49 +101,49 @@ describe('a reader that goes', () => {
     await eventually('it writes', () => readdirSync(fds).some((fd) => Number(fd) > 10 && isPipe(fd)))
     watch.process.kill('SIGTERM')
     await watch.exited
-    assert.equal(watch.process.signalCode, 'SIGTERM', 'which a shell calls 143')
-    await letGo(holder)
+    assert.equal(watch.process.signalCode, 'SIGTERM', 'terminated by the signal itself')
+    await release(holder)
   })
 })
 
-describe('a store that goes away while it is watched', () => {
+describe('store outages', () => {
   for (const args of [
     ['ls', '--json'],
     ['show', '--json', 'k'],
   ]) {
-    test(`${args.join(' ')}: told once, tried again, told when it is back`, async () => {
+    test(`${args.join(' ')} reports the outage once, retries, and reports recovery`, async () => {
       const k = await hold('k')
-      await letGo(k)
+      await release(k)
       const watch = cli.start([...args, ...FAST])
       await eventually('the first line', () => lines(watch).length === 1)
       renameSync(cli.db, `${cli.db}.away`)
       writeFileSync(cli.db, 'no database at all '.repeat(500))
-      await watch.saw(/trying again every 100ms\n/)
+      await watch.saw(/retrying every 100ms\n/)
       renameSync(`${cli.db}.away`, cli.db)
-      await watch.saw(/answers again\n/)
+      await watch.saw(/is available again\n/)
       const again = await hold('k')
-      await eventually('it goes on', () => lines(watch).length === 2)
-      await letGo(again)
+      await eventually('the watch resumes', () => lines(watch).length === 2)
+      await release(again)
       watch.process.kill('SIGTERM')
-      assert.equal(await codeOf(watch), 143)
-      assert.match(watch.stderr(), /^holdfast: [^\n]+; trying again every 100ms\nholdfast: [^\n]+ answers again\n$/)
+      assert.equal(await exitStatus(watch), 143)
+      assert.match(watch.stderr(), /^holdfast: [^\n]+; retrying every 100ms\nholdfast: [^\n]+ is available again\n$/)
     })
   }
 
-  test('one that never answered is an error at once', async () => {
+  test('exits immediately if the first poll fails', async () => {
     const { code, stdout } = await cli.run(['ls', ...FAST, '--store', `sqlite:${cli.folder}/no/such.db`])
     assert.deepEqual([code, stdout], [69, ''])
   })
 })
 
-test('bad combinations are refused', async () => {
+test('rejects invalid option combinations', async () => {
   for (const [args, message] of [
-    [['ls', '--interval', '1s'], /--interval is for --watch/],
-    [['show', '--interval', '1s', 'k'], /--interval is for --watch/],
+    [['ls', '--interval', '1s'], /--interval requires --watch/],
+    [['show', '--interval', '1s', 'k'], /--interval requires --watch/],
     [['ls', '--watch', '--interval', '10ms'], /--interval must be at least 100ms, but got 10ms/],
     [['ls', '--watch', '--interval', '5'], /for seconds write 5s/],
-    [['ls', '--watch', '--keys'], /--keys does not go with --watch/],
-    [['ls', '--json', '--keys'], /--keys does not go with --json/],
+    [['ls', '--watch', '--keys'], /--keys cannot be combined with --watch/],
+    [['ls', '--json', '--keys'], /--keys cannot be combined with --json/],
   ] as const) {
     const { code, stdout, stderr } = await cli.run(args)
     assert.deepEqual([code, stdout], [64, ''])
@@ -149,9 +151,9 @@ test('bad combinations are refused', async () => {
   }
 })
 
-test('ls --keys: the keys alone', async () => {
+test('ls --keys prints only the keys', async () => {
   const holders = await Promise.all(['b', 'a b', 'a\n'].map((key) => hold(key)))
   assert.equal((await cli.run(['ls', '--keys'])).stdout, 'a\\n\na b\nb\n')
   assert.equal((await cli.run(['ls', '--keys', 'b'])).stdout, 'b\n')
-  await Promise.all(holders.map(letGo))
+  await Promise.all(holders.map(release))
 })

@@ -13,7 +13,7 @@ const spec = (name: string): CommandSpec => {
   assert.ok(found)
   return found
 }
-const refused = (command: string, argv: string[], message: RegExp) =>
+const assertUsageError = (command: string, argv: string[], message: RegExp) =>
   assert.throws(
     () => parse(spec(command), argv),
     (error) => {
@@ -24,7 +24,7 @@ const refused = (command: string, argv: string[], message: RegExp) =>
     },
   )
 
-test('B214: everything after -- belongs to the command, untouched', () => {
+test('B214: arguments after -- reach the command unchanged', () => {
   const command = ['cmd', '-v', '--help', '--ttl', '5', '--', '-n', '']
   const parsed = parse(spec('run'), ['--ttl', '5s', 'key', '--', ...command])
   assert.deepEqual(parsed.command, command)
@@ -52,7 +52,7 @@ test('a key that begins with a dash comes after --', () => {
   }
 })
 
-test('options may stand before and after the key, long, short, and with =', () => {
+test('accepts long, short and inline options before and after the key', () => {
   const parsed = parse(spec('run'), ['-n', 'key', '--ttl=5s', '-E9', '--store', 'a:', '--store=b:', '--', 'x'])
   assert.deepEqual(Object.fromEntries(parsed.options), {
     'no-wait': [''],
@@ -62,9 +62,9 @@ test('options may stand before and after the key, long, short, and with =', () =
   })
 })
 
-describe('bad usage is named', () => {
+describe('usage errors', () => {
   const cases: [string, string[], RegExp][] = [
-    ['run', ['k', 'sleep', '5'], /^the command comes after --: holdfast run k -- sleep 5$/],
+    ['run', ['k', 'sleep', '5'], /^missing -- before the command; use: holdfast run k -- sleep 5$/],
     [
       'run',
       ['--ttl', '5s', 'k', '-n', 'sh', '-c', 'echo $X', '--verbose'],
@@ -74,37 +74,37 @@ describe('bad usage is named', () => {
     ['run', ['k'], /needs -- and a command/],
     ['run', ['k', '--'], /needs -- and a command/],
     ['run', ['--', 'x'], /needs a key/],
-    ['run', ['k', 'l', '--', 'x'], /does not take l/],
-    ['run', ['--tll', '5s', 'k', '--', 'x'], /no option --tll; did you mean --ttl\?/],
+    ['run', ['k', 'l', '--', 'x'], /unexpected argument l/],
+    ['run', ['--tll', '5s', 'k', '--', 'x'], /unknown option "--tll".*; did you mean --ttl\?/],
     ['run', ['--nowait', 'k', '--', 'x'], /did you mean --no-wait\?/],
-    ['run', ['--frobnicate', 'k', '--', 'x'], /no option --frobnicate; see holdfast run --help/],
-    ['run', ['-x', 'k', '--', 'x'], /no option -x/],
+    ['run', ['--frobnicate', 'k', '--', 'x'], /unknown option "--frobnicate".*; see holdfast run --help/],
+    ['run', ['-x', 'k', '--', 'x'], /unknown option "-x"/],
     ['run', ['k', '--ttl', '--', 'x'], /--ttl needs a value/],
     ['run', ['--ttl', '--quiet', 'k', '--', 'x'], /--ttl needs a value/],
     ['run', ['--quiet=yes', 'k', '--', 'x'], /--quiet takes no value/],
     ['run', ['--ttl', '1s', '--ttl', '2s', 'k', '--', 'x'], /--ttl was given twice/],
     ['show', [], /needs a key/],
-    ['show', ['a', 'b'], /does not take b/],
-    ['ls', ['a', '--', 'x'], /does not take x \(it runs no command\)/],
-    ['show', ['--', '-a', '-b'], /does not take -b/],
-    ['show', ['-k'], /no option -k; .*a key that begins with a dash comes after --/],
+    ['show', ['a', 'b'], /unexpected argument b/],
+    ['ls', ['a', '--', 'x'], /unexpected argument x \(ls does not run a command\)/],
+    ['show', ['--', '-a', '-b'], /unexpected argument -b/],
+    ['show', ['-k'], /unknown option "-k".*; .*a key that begins with a dash comes after --/],
     ['run', ['-E', 'k', '--', 'true'], /needs a key \(-E took k as its value\)/],
     ['run', ['-E', 'k', '--quiet', '--', 'true'], /needs a key \(-E took k as its value\)/],
     ['show', ['--store', 'redis://:secret@h'], /needs a key \(--store took 'redis:\/\/\*\*\*@h' as its value\)/],
-    ['run', ['-E=k', '--', 'true'], /needs a key: /],
+    ['run', ['-E=k', '--', 'true'], /needs a key; usage: /],
     ['run', ['--', 'make', 'deploy'], /needs a key/],
     ['run', ['--', 'npm', 'run', 'test', '--', '--watch'], /needs a key/],
     ['run', ['--', '-k'], /needs -- and a command/],
     ['run', ['--', '-k', '--'], /needs -- and a command/],
-    ['ls', ['--ttl', '5s'], /ls knows no option --ttl/],
+    ['ls', ['--ttl', '5s'], /unknown option "--ttl" for ls/],
   ]
   for (const [command, argv, message] of cases)
-    test(`${command} ${argv.join(' ')}`, () => refused(command, argv, message))
+    test(`${command} ${argv.join(' ')}`, () => assertUsageError(command, argv, message))
 })
 
 describe('help', () => {
   for (const each of COMMANDS) {
-    test(`of ${each.name} shows every option that the parser knows, and examples that parse`, () => {
+    test(`${each.name} lists every option, and its examples parse`, () => {
       const text = formatHelp(each)
       for (const { name, short, value } of each.options) {
         assert.ok(text.includes(`--${name}${value ? ` ${value}` : ''}`), name)
@@ -120,7 +120,7 @@ describe('help', () => {
       assert.ok(formatOverview().includes(each.summary))
     })
   }
-  test('no line is wider than a terminal of 100 columns, but for usage and examples', () => {
+  test('fits a terminal of 100 columns', () => {
     const wide = COMMANDS.flatMap((each) => formatHelp(each).split('\n')).filter((line) => line.length > 101)
     assert.deepEqual(wide, [])
   })
@@ -136,21 +136,21 @@ describe('the built command', () => {
       assert.equal(stdout, formatHelp(spec(name)))
     })
   }
-  test('--version, --help, help <command>, and nothing at all', async () => {
+  test('--version, --help, help <command>, and no arguments', async () => {
     assert.match((await cli.run(['--version'])).stdout, /^\d+\.\d+\.\d+\S*\n$/)
     assert.equal((await cli.run(['--help'])).stdout, formatOverview())
     assert.equal((await cli.run(['help', 'ls'])).stdout, formatHelp(spec('ls')))
     const nothing = await cli.run([])
     assert.deepEqual([nothing.code, nothing.stdout, nothing.stderr], [64, '', formatOverview()])
   })
-  test('a mistyped command: exit 64 and the nearest one', async () => {
+  test('a mistyped command exits with 64 and suggests the closest match', async () => {
     const { code, stderr } = await cli.run(['rnu', 'k', '--', 'x'])
     assert.equal(code, 64)
-    assert.equal(stderr, 'holdfast: there is no command rnu; did you mean run?\n')
+    assert.equal(stderr, 'holdfast: unknown command "rnu"; did you mean run?\n')
   })
 })
 
-test('what disturbs a terminal is shown, not sent', () => {
+test('escapes terminal control characters', () => {
   assert.equal(printable('a\x1b[2Jb\nc\u009b1m\u202ed\u2028e😀é'), 'a\\x1b[2Jb\\nc\\x9b1m\\u202ed\\u2028e😀é')
   assert.equal(shellWord("it's\x1b"), "$'it\\'s\\x1b'")
 })

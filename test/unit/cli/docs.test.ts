@@ -11,7 +11,7 @@ const file = (path: string): string => fileURLToPath(new URL(`../../../../${path
 
 describe('docs/reference/cli.md', () => {
   const page = readFileSync(file('docs/reference/cli.md'), 'utf8')
-  /** Rows of the table under a heading, without the heads. */
+  /** Returns the body rows of the table under a heading. */
   const rows = (heading: string): string[] => {
     const section = page.split(`\n## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
     return section
@@ -19,40 +19,42 @@ describe('docs/reference/cli.md', () => {
       .filter((line) => line.startsWith('| ') || /^\|[^-]/.test(line))
       .slice(1)
   }
-  test('has the exit codes of the table', () => {
+  test('lists the same exit codes as the help', () => {
     const expected = EXIT_CODES.map(
       ({ code, commands, meaning }) =>
         `| ${code} | ${commands ? commands.map((each) => `\`${each}\``).join(', ') : 'all'} | ${meaning} |`,
     )
     assert.deepEqual(rows('Exit codes'), expected)
   })
-  test('has the environment of the table', () => {
-    const row = (who: string) => (each: { name: string; meaning: string }) =>
-      `| \`${each.name}\` | ${who} | ${each.meaning} |`
+  test('lists the same environment variables as the manual page', () => {
+    const row = (use: string) => (each: { name: string; meaning: string }) =>
+      `| \`${each.name}\` | ${use} | ${each.meaning} |`
     assert.deepEqual(rows('Environment'), [
       ...INPUT_VARIABLES.map(row('read')),
-      ...CHILD_VARIABLES.map(row('given to the command')),
+      ...CHILD_VARIABLES.map(row('set by `run`')),
     ])
   })
-  test('names every command and option', () => {
+  test('documents every command and option', () => {
+    assert.ok(page.includes('--help'))
     for (const { name, options } of COMMANDS) {
       assert.ok(page.includes(`holdfast ${name}`), name)
-      for (const option of options) assert.ok(page.includes(`--${option.name}`), `${name} --${option.name}`)
+      const text = name === 'simulate' ? readFileSync(file('docs/reference/simulator.md'), 'utf8') : page
+      for (const option of options.filter((each) => each.name !== 'help')) assert.ok(text.includes(`--${option.name}`), `${name} --${option.name}`)
     }
   })
 })
 
-test('every exit code has its meaning', () => {
-  const told = EXIT_CODES.flatMap(({ code }) => code.split(', '))
+test('every exit code has a description', () => {
+  const described = EXIT_CODES.flatMap(({ code }) => code.split(', '))
   assert.deepEqual(
-    Object.values(EXIT).filter((code) => !told.includes(String(code))),
+    Object.values(EXIT).filter((code) => !described.includes(String(code))),
     [],
   )
 })
 
 test('every recipe that treats a held key as success sets --not-ready-exit-code', () => {
   const read = (path: string) => readFileSync(file(path), 'utf8')
-  const lines = ['README.md', 'docs/reference/cli.md', 'examples/crontab'].flatMap((path) => read(path).split('\n'))
+  const lines = ['README.md', 'docs/reference/cli.md', 'docs/guides/running-commands.md', 'examples/crontab'].flatMap((path) => read(path).split('\n'))
   const recipes = lines.filter((line) => /holdfast run .*(-E|--conflict-exit-code) 0 .*-- /.test(line))
   assert.ok(recipes.length > 0)
   for (const recipe of [

@@ -1,4 +1,4 @@
-/** `ls`, `show`, `revoke`, and the errors of the store as the command line shows them. */
+/** Tests `ls`, `show`, `revoke`, and how the CLI reports store errors. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
@@ -9,7 +9,7 @@ import { cliFixture, MAIN, ONE_LINE, type Running } from '../../support/cli/fixt
 const cli = cliFixture()
 const HOSTILE = 'evil\x1b[2J\nholdfast: forged \u202e'
 
-describe('who holds what', () => {
+describe('held keys', () => {
   const holders: Running[] = []
   before(async () => {
     for (const [key, label] of [
@@ -27,7 +27,7 @@ describe('who holds what', () => {
     await Promise.all(holders.map((holder) => holder.ended))
   })
 
-  test('ls: a table, sorted, with every key on one line and nothing that disturbs a terminal', async () => {
+  test('ls prints a sorted table with one line per key and escapes control characters', async () => {
     const { code, stdout, stderr } = await cli.run(['ls'])
     assert.deepEqual([code, stderr], [0, ''])
     const [heads, ...rows] = stdout.trimEnd().split('\n')
@@ -63,7 +63,7 @@ describe('who holds what', () => {
     }
   })
 
-  test('ls | head -1: a reader that goes is no error', async () => {
+  test('ls | head -1: a closed pipe is not an error', async () => {
     const line = `{ "${process.execPath}" ${MAIN} ls; echo "code $?" >&2; } | head -1`
     const { stdout, stderr } = await cli.spawn('sh', ['-c', line]).ended
     assert.match(stdout, /^KEY[^\n]*\n$/)
@@ -72,29 +72,28 @@ describe('who holds what', () => {
       '-c',
       `{ sleep 0.5; "${process.execPath}" ${MAIN} ls; echo "code $?" >&2; } | true`,
     ]).ended
-    assert.equal(closed.stderr, 'code 0\n', 'gone before the first byte')
+    assert.equal(closed.stderr, 'code 0\n', 'the pipe was closed before the first write')
   })
 
-  test('show: facts of one key, and JSON', async () => {
+  test('show prints one key as text or JSON', async () => {
     const { code, stdout } = await cli.run(['show', 'job:a'])
     assert.equal(code, 0)
-    assert.match(
-      stdout,
-      /^key +job:a\nstate +held\nholder +one\nhost +this one \(\S+\)\nheld for +\S+\nsince +\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+\nttl left +\S+\nfence +\d+\nstore +\S+leases\.db\nnext +to ask for it back: holdfast revoke job:a\n$/,
-    )
+    const lines = [
+/key +job:a/, /state +held/, /holder +one/, /host +\S+ \(this host\)/, /held for +\S+/, /since +\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+/, /ttl left +\S+/, /fence +\d+/, /store +\S+leases\.db/, /next +to revoke it: holdfast revoke job:a/]
+assert.match(stdout, new RegExp(`^${lines.map(({ source }) => source).join('\n')}\n$`))
     const json = JSON.parse((await cli.run(['show', '--json', 'job:a'])).stdout) as Record<string, unknown>
     assert.deepEqual([json.key, json.label, typeof json.fence, json.store], ['job:a', 'one', 'string', cli.db])
     const since = Date.parse(String(json.since))
     assert.ok(Math.abs(Date.now() - Number(json.heldForMs) - since) < 5_000, String(json.since))
   })
 
-  test('another namespace sees nothing', async () => {
+  test('namespaces are isolated', async () => {
     assert.equal((await cli.run(['ls', '--json', '--namespace', 'other'])).stdout, '[]\n')
     assert.equal((await cli.run(['show', '--namespace', 'other', 'job:a'])).code, 1)
     assert.equal((await cli.run(['run', '-n', '--namespace', 'other', 'job:a', '--', 'true'])).code, 0)
   })
 
-  test('a key with escape characters disturbs no message', async () => {
+  test('messages escape control characters in keys', async () => {
     for (const args of [
       ['run', '-n', HOSTILE, '--', 'true'],
       ['show', '--namespace', 'other', HOSTILE],
@@ -109,13 +108,13 @@ describe('who holds what', () => {
   test('--force without a terminal needs --yes', async () => {
     const { code, stderr } = await cli.run(['revoke', '--force', 'zzz'])
     assert.equal(code, 64)
-    assert.match(stderr, /say --yes/)
+    assert.match(stderr, /pass --yes/)
     assert.equal((await cli.run(['show', 'zzz'])).code, 0)
   })
 })
 
 describe('a free key', () => {
-  test('show exits 1, --json prints null; revoke exits 1; ls says so', async () => {
+  test('show and revoke exit with 1, show --json prints null, and ls reports no keys', async () => {
     const shown = await cli.run(['show', 'free'])
     assert.deepEqual([shown.code, shown.stdout], [1, ''])
     assert.match(shown.stderr, /"free" is free/)
@@ -123,25 +122,25 @@ describe('a free key', () => {
     assert.deepEqual([json.code, json.stdout, json.stderr], [1, 'null\n', ''])
     const revoked = await cli.run(['revoke', 'free'])
     assert.equal(revoked.code, 1)
-    assert.match(revoked.stderr, /nobody holds "free"/)
+    assert.match(revoked.stderr, /"free" is not held/)
     assert.deepEqual(JSON.parse((await cli.run(['revoke', '--json', 'free'])).stdout), {
       key: 'free',
       outcome: 'absent',
     })
     assert.match(
       (await cli.run(['ls', 'none:'])).stderr,
-      /nothing that begins with "none:" is held in namespace "default" of /,
+      /no keys with prefix "none:" are held in namespace "default"/,
     )
   })
 })
 
-describe('errors of the store: one line, the right code, what to do', () => {
+describe('store errors have one line, a remedy and the right exit code', () => {
   const cases: [string, () => string, number, RegExp][] = [
-    ['a missing folder', () => join(cli.folder, 'no/such/leases.db'), 69, /no folder .*mkdir -p/],
-    ['a folder', () => cli.folder, 69, /is a folder/],
+    ['a missing directory', () => join(cli.folder, 'no/such/leases.db'), 69, /directory .* does not exist.*mkdir -p/],
+    ['a directory', () => cli.folder, 69, /is a directory/],
     ['not SQLite', () => file('text.db', 'hello '.repeat(1000)), 78, /not a SQLite database/],
-    ['of a newer schema', () => newerSchema(), 78, /schema 99, written by a newer release/],
-    ['part of the path is a file', () => join(file('plain', ''), 'x.db'), 69, /no folder/],
+    ['a newer schema', () => newerSchema(), 78, /schema 99, written by a newer release/],
+    ['part of the path is a file', () => join(file('plain', ''), 'x.db'), 69, /directory .* does not exist/],
   ]
   function file(name: string, text: string): string {
     const path = join(cli.folder, name)
@@ -154,8 +153,8 @@ describe('errors of the store: one line, the right code, what to do', () => {
     cli.sql('UPDATE holdfast_meta SET schema = 99', path)
     return path
   }
-  for (const [what, path, expected, message] of cases) {
-    test(what, async () => {
+  for (const [title, path, expected, message] of cases) {
+    test(title, async () => {
       const store = ['--store', `sqlite:${path()}`]
       for (const args of [
         ['run', ...store, 'k', '--', 'echo', 'ran'],
@@ -169,13 +168,13 @@ describe('errors of the store: one line, the right code, what to do', () => {
     })
   }
 
-  test('a read-only folder', async () => {
-    const folder = join(cli.folder, 'read-only')
-    mkdirSync(folder)
-    chmodSync(folder, 0o500)
-    const { code, stderr } = await cli.runUnprivileged(['run', '--store', `sqlite:${folder}/k.db`, 'k', '--', 'true'])
+  test('a read-only directory', async () => {
+    const directory = join(cli.folder, 'read-only')
+    mkdirSync(directory)
+    chmodSync(directory, 0o500)
+    const { code, stderr } = await cli.runUnprivileged(['run', '--store', `sqlite:${directory}/k.db`, 'k', '--', 'true'])
     assert.equal(code, 69, stderr)
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /read-only|no permission/)
+    assert.match(stderr, /read-only|permission denied/)
   })
 })

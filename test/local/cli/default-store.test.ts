@@ -1,4 +1,4 @@
-/** Without `--store`: a private file in the user's state directory, made on the user's own ground only. */
+/** Tests the creation of the default lease file in the user's state directory. */
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,15 +6,15 @@ import { describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 
 const cli = cliFixture()
-const folder = (name: string): string => {
+const directory = (name: string): string => {
   const path = join(cli.folder, name)
   mkdirSync(path)
   return path
 }
 
-test('the default store: a private folder and file in the state directory', async () => {
-  const [home, bare] = [folder('home'), folder('bare')]
-  for (const [env, made] of [
+test('creates a private directory and file in the state directory', async () => {
+  const [home, bare] = [directory('home'), directory('bare')]
+  for (const [env, expected] of [
     [{ HOME: home, XDG_STATE_HOME: '' }, join(home, '.local/state/holdfast')],
     [{ HOME: home, XDG_STATE_HOME: join(home, 'state') }, join(home, 'state/holdfast')],
     [{ HOME: home, XDG_STATE_HOME: `${home}/slash//` }, join(home, 'slash/holdfast')],
@@ -23,47 +23,47 @@ test('the default store: a private folder and file in the state directory', asyn
   ] as const) {
     const { code, stderr } = await cli.run(['run', 'k', '--', 'true'], { env })
     assert.deepEqual([code, stderr], [0, ''])
-    assert.equal(statSync(made).mode & 0o777, 0o700)
-    assert.equal(statSync(join(made, 'leases.db')).mode & 0o777, 0o600)
+    assert.equal(statSync(expected).mode & 0o777, 0o700)
+    assert.equal(statSync(join(expected, 'leases.db')).mode & 0o777, 0o600)
   }
   assert.equal(existsSync('/nonexistent'), false)
 })
 
-test('many that are first at the same moment', async () => {
-  const home = folder('together')
+test('concurrent first runs all succeed', async () => {
+  const home = directory('together')
   const all = Array.from({ length: 5 }, () =>
     cli.run(['run', 'k', '--', 'true'], { env: { HOME: home, XDG_STATE_HOME: '' } }),
   )
   for (const { code, stderr } of await Promise.all(all)) assert.equal(code, 0, stderr)
 })
 
-describe('a folder that cannot be made: 69 at once, one line, nothing made, what to do', () => {
+describe('if the directory cannot be created, exits with 69, suggests a remedy and creates nothing', () => {
   const file = () => {
-    const path = join(cli.folder, 'in-the-way')
+    const path = join(cli.folder, 'regular-file')
     writeFileSync(path, '')
     return path
   }
   const cases: [string, () => NodeJS.ProcessEnv, RegExp][] = [
-    ['HOME under /proc', () => ({ HOME: '/proc', XDG_STATE_HOME: '' }), /cannot make the folder \/proc\/\.local/],
-    ['XDG_STATE_HOME under /proc', () => ({ XDG_STATE_HOME: '/proc/state' }), /cannot make the folder \/proc\/state/],
+    ['HOME under /proc', () => ({ HOME: '/proc', XDG_STATE_HOME: '' }), /cannot create the directory \/proc\/\.local/],
+    ['XDG_STATE_HOME under /proc', () => ({ XDG_STATE_HOME: '/proc/state' }), /cannot create the directory \/proc\/state/],
     [
-      'HOME is not there',
+      'HOME does not exist',
       () => ({ HOME: join(cli.folder, 'no/home'), XDG_STATE_HOME: '' }),
-      /the home folder, \S+no\/home, does not exist; make it, or/,
+      /the home directory, \S+no\/home, does not exist; create it, or/,
     ],
     [
-      'the folder above XDG_STATE_HOME is not there',
+      'the parent of XDG_STATE_HOME does not exist',
       () => ({ XDG_STATE_HOME: join(cli.folder, 'no/such/state') }),
-      /the folder above XDG_STATE_HOME, \S+no\/such, does not exist/,
+      /the parent directory of XDG_STATE_HOME, \S+no\/such, does not exist/,
     ],
-    ['XDG_STATE_HOME is a file', () => ({ XDG_STATE_HOME: file() }), /cannot make the folder /],
-    ['HOME is a file', () => ({ HOME: file(), XDG_STATE_HOME: '' }), /the home folder, \S+, is no folder/],
+    ['XDG_STATE_HOME is a file', () => ({ XDG_STATE_HOME: file() }), /cannot create the directory /],
+    ['HOME is a file', () => ({ HOME: file(), XDG_STATE_HOME: '' }), /the home directory, \S+, is not a directory/],
     ['HOME is below a file', () => ({ HOME: join(file(), 'x'), XDG_STATE_HOME: '' }), /does not exist/],
     ['HOME has a name that is too long', () => ({ HOME: `/${'x'.repeat(300)}`, XDG_STATE_HOME: '' }), /ENAMETOOLONG/],
   ]
   const commands = [['run', 'k', '--', 'true'], ['ls'], ['show', '--json', 'k'], ['revoke', 'k']]
-  for (const [index, [what, env, message]] of cases.entries()) {
-    test(what, async () => {
+  for (const [index, [title, env, message]] of cases.entries()) {
+    test(title, async () => {
       const given = env()
       const before = readdirSync(cli.folder)
       for (const args of index === 0 ? commands : commands.slice(0, 1)) {
@@ -71,7 +71,7 @@ describe('a folder that cannot be made: 69 at once, one line, nothing made, what
         assert.deepEqual([code, stdout], [69, ''], stderr)
         assert.match(stderr, ONE_LINE)
         assert.match(stderr, message)
-        assert.match(stderr, /give --store sqlite:\/path/)
+        assert.match(stderr, /pass --store sqlite:\/path/)
       }
       assert.deepEqual(readdirSync(cli.folder), before)
     })

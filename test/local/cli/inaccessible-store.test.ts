@@ -1,4 +1,4 @@
-/** Where the store could not be looked at, nobody is told that a key is free. */
+/** An inaccessible store must never be reported as having a free key. */
 import assert from 'node:assert/strict'
 import { chmodSync, existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 
 const cli = cliFixture()
 
-const asked = (store: string) => [
+const commandsFor = (store: string) => [
   ['ls', '--store', store],
   ['ls', '--json', '--store', store],
   ['show', '--store', store, 'k'],
@@ -18,22 +18,22 @@ const asked = (store: string) => [
 ]
 
 /** Runs only `show` by default: all commands open the file the same way. */
-async function noVerdict(store: string, message: RegExp, commands = asked(store).slice(2, 3)): Promise<void> {
+async function assertUnavailable(store: string, message: RegExp, commands = commandsFor(store).slice(2, 3)): Promise<void> {
   for (const args of commands) {
     const { code, stdout, stderr } = await cli.runUnprivileged(args)
     assert.deepEqual([code, stdout], [69, ''], `${args.join(' ')}: ${stderr}`)
     assert.match(stderr, ONE_LINE)
     assert.match(stderr, message)
-    assert.doesNotMatch(stderr, /is free|nobody holds|nothing .*is held/)
+    assert.doesNotMatch(stderr, /is free|is not held|no keys .*are held/)
   }
 }
 
-describe('no verdict: 69, whatever is asked', () => {
-  test('a folder that may not be entered, with a held key in it', async () => {
-    const folder = join(cli.folder, 'private')
-    mkdirSync(folder)
+describe('exits with 69 if the lease file is inaccessible', () => {
+  test('a directory without search permission that contains a held key', async () => {
+    const directory = join(cli.folder, 'private')
+    mkdirSync(directory)
     const holder = cli.start(
-      ['run', '--ttl', '10m', '--store', `sqlite:${folder}/l.db`, 'k', '--', 'sh', '-c', 'echo up; cat'],
+      ['run', '--ttl', '10m', '--store', `sqlite:${directory}/l.db`, 'k', '--', 'sh', '-c', 'echo up; cat'],
       {
         stdin: 'open',
       },
@@ -41,50 +41,50 @@ describe('no verdict: 69, whatever is asked', () => {
     await holder.saw(/up/)
     // A running holder would notice the change too, and give up its lease.
     holder.process.kill('SIGSTOP')
-    chmodSync(folder, 0o000)
-    await noVerdict(`sqlite:${folder}/l.db`, /no permission/, asked(`sqlite:${folder}/l.db`))
-    await noVerdict(`sqlite:${folder}/none.db`, /no permission/)
-    await noVerdict(`sqlite:${folder}/none/l.db`, /no permission/)
-    chmodSync(folder, 0o700)
+    chmodSync(directory, 0o000)
+    await assertUnavailable(`sqlite:${directory}/l.db`, /permission denied/, commandsFor(`sqlite:${directory}/l.db`))
+    await assertUnavailable(`sqlite:${directory}/none.db`, /permission denied/)
+    await assertUnavailable(`sqlite:${directory}/none/l.db`, /permission denied/)
+    chmodSync(directory, 0o700)
     holder.process.kill('SIGCONT')
     holder.process.stdin?.end()
     assert.equal((await holder.ended).code, 0)
   })
 
-  test('a file that may not be read', async () => {
+  test('an unreadable file', async () => {
     const path = join(cli.folder, 'unreadable.db')
     await cli.run(['run', '--store', `sqlite:${path}`, 'k', '--', 'true'])
     chmodSync(path, 0o000)
-    await noVerdict(`sqlite:${path}`, /unreadable\.db/)
+    await assertUnavailable(`sqlite:${path}`, /unreadable\.db/)
   })
 
-  for (const [what, path] of [
+  for (const [title, path] of [
     ['a name that is too long', () => join(cli.folder, 'x'.repeat(300))],
     ['a path that is too long', () => join(cli.folder, 'x/'.repeat(3_000), 'l.db')],
-    ['a folder that is not there', () => join(cli.folder, 'no/such/l.db')],
-    ['a folder in its place', () => cli.folder],
-    ['a circle of links', () => link('circle', 'circle')],
-    ['a part of the path is a file', () => join(plain('plain'), 'l.db')],
+    ['a missing directory', () => join(cli.folder, 'no/such/l.db')],
+    ['a directory instead of a file', () => cli.folder],
+    ['a symbolic link loop', () => link('circle', 'circle')],
+    ['a path component is a file', () => join(createFile('plain'), 'l.db')],
   ] as const) {
-    test(what, () => noVerdict(`sqlite:${path()}`, /^holdfast: /))
+    test(title, () => assertUnavailable(`sqlite:${path()}`, /^holdfast: /))
   }
   function link(name: string, target: string): string {
     symlinkSync(target, join(cli.folder, name))
     return join(cli.folder, name)
   }
-  function plain(name: string): string {
+  function createFile(name: string): string {
     writeFileSync(join(cli.folder, name), '')
     return join(cli.folder, name)
   }
 })
 
-test('a file that is not there, in a folder that can be read, holds nothing; and none is made', async () => {
-  const folder = join(cli.folder, 'empty')
-  mkdirSync(folder)
-  const store = `sqlite:${folder}/l.db`
-  const answers = await Promise.all(asked(store).map((args) => cli.run(args)))
+test('a missing file in a readable directory counts as empty and is not created', async () => {
+  const directory = join(cli.folder, 'empty')
+  mkdirSync(directory)
+  const store = `sqlite:${directory}/l.db`
+  const results = await Promise.all(commandsFor(store).map((args) => cli.run(args)))
   assert.deepEqual(
-    answers.map(({ code, stdout }) => [code, stdout]),
+    results.map(({ code, stdout }) => [code, stdout]),
     [
       [0, ''],
       [0, '[]\n'],
@@ -95,5 +95,5 @@ test('a file that is not there, in a folder that can be read, holds nothing; and
       [1, ''],
     ],
   )
-  assert.equal(existsSync(join(folder, 'l.db')), false)
+  assert.equal(existsSync(join(directory, 'l.db')), false)
 })
