@@ -21,7 +21,7 @@ export const EXIT = {
 } as const
 
 /** Returns the exit code that a shell reports for a process killed by the given signal. */
-export const exitOfSignal = (number: number): number => 128 + number
+export const signalExitCode = (number: number): number => 128 + number
 
 /** Returns a signal's name, such as `SIGTERM` for 15. */
 export const signalName = (number: number): string =>

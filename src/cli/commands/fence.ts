@@ -3,7 +3,7 @@ import { privilegesComment } from '../../fencing/sql/privileges.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import { print } from '../output/output.js'
 import { shellWord } from '../output/shell.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import { DIALECTS } from '../specs/fence.js'
 
 /** `holdfast fence sql` */
@@ -11,7 +11,7 @@ export async function fence(parsed: Parsed): Promise<number> {
   const [subcommand = ''] = parsed.positionals
   if (subcommand !== 'sql')
     throw usageError(`unknown fence subcommand ${JSON.stringify(subcommand)}; usage: holdfast fence sql --dialect NAME`)
-  const given = optionOf(parsed, 'dialect')
+  const given = getOption(parsed, 'dialect')
   const dialect = DIALECTS.find((each) => each === given)
   if (!dialect) {
     const got = given === undefined ? '' : `, but got ${shellWord(given)}`
@@ -19,7 +19,7 @@ export async function fence(parsed: Parsed): Promise<number> {
   }
   const names = Object.fromEntries(
     ['table', 'schema', 'column'].flatMap((name) => {
-      const value = optionOf(parsed, name)
+      const value = getOption(parsed, name)
       return value === undefined ? [] : [[name, value]]
     }),
   )

@@ -5,12 +5,12 @@ import { type AcquireOptions, DEFAULTS, type LeasesOptions } from '../../core/op
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, StoreTraits, WarningListener } from '../../store.js'
-import { asUsage, CliError, EXIT, exitCodeOf, exitOfSignal, signalName, usageError } from '../exit.js'
+import { asUsage, CliError, EXIT, exitCodeOf, signalExitCode, signalName, usageError } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { formatDuration, parseDuration, parseDurationOrForever } from '../output/duration.js'
 import { describeHolding } from '../output/holdings.js'
 import { detachStderr, say } from '../output/output.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import { Cgroup } from '../process/cgroup.js'
 import { assertSupportedPlatform, assertUtf8Arguments } from '../process/child.js'
 import { InterruptedError, Signals } from '../process/signals.js'
@@ -65,12 +65,12 @@ export async function run(parsed: Parsed): Promise<number> {
 
 /** Opens the log before other options are validated, so that it records usage errors too. */
 async function openLog(parsed: Parsed): Promise<JsonLog | null> {
-  const path = optionOf(parsed, 'json-log')
+  const path = getOption(parsed, 'json-log')
   return path === undefined ? null : (await import('../run/json-log.js')).openJsonLog(path)
 }
 
 async function openMetrics(parsed: Parsed): Promise<MetricsFile | undefined> {
-  const path = optionOf(parsed, 'metrics-file')
+  const path = getOption(parsed, 'metrics-file')
   return path === undefined
     ? undefined
     : (await import('../metrics/metrics-file.js')).openMetricsFile(path, parseKey(parsed))
@@ -176,7 +176,7 @@ async function acquire(
     const signal = signalName(number)
     report.interrupted(signal)
     progress.interrupted(signal)
-    return exitOfSignal(number)
+    return signalExitCode(number)
   }
   try {
     const lease = await leases.acquire(request.key, acquireOptions(request, signals.interrupted, traits))
@@ -234,7 +234,7 @@ async function describeConflict(
 function parseRequest(parsed: Parsed): Request {
   const key = parseKey(parsed)
   const duration = (name: string) => {
-    const text = optionOf(parsed, name)
+    const text = getOption(parsed, name)
     return text === undefined ? undefined : parseDuration(`--${name}`, text)
   }
   const durations = {
@@ -248,7 +248,7 @@ function parseRequest(parsed: Parsed): Request {
     target: resolveTarget(parsed),
     durations,
     plan: createPlan(durations.ttlMs, durations.graceMs),
-    label: optionOf(parsed, 'label'),
+    label: getOption(parsed, 'label'),
     waitMs: parseWait(parsed),
     conflictExitCode: exitCodeOption(parsed, 'conflict-exit-code', '--conflict-exit-code (-E)') ?? EXIT.held,
     notReadyExitCode: exitCodeOption(parsed, 'not-ready-exit-code'),
@@ -277,7 +277,7 @@ const acquireOptions = (
 })
 
 function parseWait(parsed: Parsed): number {
-  const wait = optionOf(parsed, 'wait')
+  const wait = getOption(parsed, 'wait')
   if (!has(parsed, 'no-wait'))
     return wait === undefined ? Number.POSITIVE_INFINITY : parseDurationOrForever('--wait', wait)
   if (wait !== undefined) throw usageError('--wait and --no-wait (-n) cannot be used together')
@@ -285,7 +285,7 @@ function parseWait(parsed: Parsed): number {
 }
 
 function exitCodeOption(parsed: Parsed, name: string, flag = `--${name}`): number | undefined {
-  const text = optionOf(parsed, name)
+  const text = getOption(parsed, name)
   if (text === undefined) return undefined
   if (!/^\d{1,3}$/.test(text) || Number(text) > 255) {
     throw usageError(`${flag} must be an integer from 0 to 255, but got ${JSON.stringify(text)}`)

@@ -3,12 +3,12 @@ import { constants } from 'node:os'
 import { isatty } from 'node:tty'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
-import { EXIT, exitCodeOf, exitOfSignal, usageError } from '../exit.js'
+import { EXIT, exitCodeOf, signalExitCode, usageError } from '../exit.js'
 import { formatDuration, formatExactDuration, parseDuration } from '../output/duration.js'
 import { print, printable, say } from '../output/output.js'
 import { Screen, terminalSize } from '../output/screen.js'
 import { clockTime, isoTime } from '../output/wall-time.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 
 interface WatchSource<T> {
   /** The heading of the screen. */
@@ -30,7 +30,7 @@ const RETRYABLE: readonly (number | null)[] = [EXIT.unavailable, EXIT.held, EXIT
 
 /** Returns the polling interval, or `null` without `--watch`. */
 export function parseInterval(parsed: Parsed): number | null {
-  const text = optionOf(parsed, 'interval')
+  const text = getOption(parsed, 'interval')
   if (!has(parsed, 'watch')) {
     if (text !== undefined) throw usageError('--interval requires --watch')
     return null
@@ -63,7 +63,7 @@ function untilSignal(isWriting: () => boolean): Promise<number> {
   return new Promise((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const) {
       process.once(signal, () => {
-        if (!isWriting()) return resolve(exitOfSignal(constants.signals[signal]))
+        if (!isWriting()) return resolve(signalExitCode(constants.signals[signal]))
         process.removeAllListeners(signal)
         process.kill(process.pid, signal)
       })

@@ -10,4 +10,4 @@ const REASONS: Record<string, string> = {
 }
 
 /** Explains the error code from a failed attempt to open a file for writing. */
-export const whyNotWritten = (code = 'unknown'): string => REASONS[code] ?? `it could not be opened (${code})`
+export const describeOpenError = (code = 'unknown'): string => REASONS[code] ?? `it could not be opened (${code})`

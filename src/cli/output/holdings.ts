@@ -10,12 +10,12 @@ import { fullTime, isoTime, localTime } from './wall-time.js'
 
 const COLUMNS: readonly Column[] = [
   { head: 'KEY', flexible: true },
-  { head: 'FENCE', leaveOut: 2 },
+  { head: 'FENCE', dropOrder: 2 },
   { head: 'STATE' },
   { head: 'HOLDER', flexible: true },
   { head: 'HELD FOR' },
-  { head: 'TTL LEFT', leaveOut: 3 },
-  { head: 'WAITING', leaveOut: 1 },
+  { head: 'TTL LEFT', dropOrder: 3 },
+  { head: 'WAITING', dropOrder: 1 },
 ]
 
 export const formatHoldingTable = (holdings: readonly Holding[], width: number | null = null): string =>

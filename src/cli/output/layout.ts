@@ -1,12 +1,12 @@
 import { printable } from './output.js'
-import { beginning, cells, padded, truncateMiddle } from './width.js'
+import { displayWidth, padToWidth, truncateEnd, truncateMiddle } from './width.js'
 
 export interface Column {
   readonly head: string
   /** Whether values may be truncated in the middle to fit the terminal. */
   readonly flexible?: boolean
   /** If the table is still too wide, columns are dropped in ascending order of this number. */
-  readonly leaveOut?: number
+  readonly dropOrder?: number
 }
 
 /** Optional columns are dropped before a flexible column shrinks below this width. */
@@ -20,16 +20,16 @@ export function table(
   width: number | null = null,
 ): string {
   const all = [columns.map(({ head }) => head), ...rows.map((row) => row.map(printable))]
-  const natural = columns.map((_, index) => Math.max(...all.map((row) => cells(row[index] ?? ''))))
+  const natural = columns.map((_, index) => Math.max(...all.map((row) => displayWidth(row[index] ?? ''))))
   const { shown, widths } =
     width === null ? { shown: columns.map((_, index) => index), widths: natural } : fitColumns(columns, natural, width)
   const lines = all.map((row) =>
     shown
-      .map((index) => padded(truncateMiddle(row[index] ?? '', widths[index] ?? 0), widths[index] ?? 0))
+      .map((index) => padToWidth(truncateMiddle(row[index] ?? '', widths[index] ?? 0), widths[index] ?? 0))
       .join(GAP)
       .trimEnd(),
   )
-  return lines.map((line) => `${width === null ? line : beginning(line, width)}\n`).join('')
+  return lines.map((line) => `${width === null ? line : truncateEnd(line, width)}\n`).join('')
 }
 
 function fitColumns(columns: readonly Column[], natural: readonly number[], width: number) {
@@ -39,7 +39,7 @@ function fitColumns(columns: readonly Column[], natural: readonly number[], widt
   let shown = columns.map((_, index) => index)
   const total = (sizes: readonly number[]) =>
     shown.reduce((sum, index) => sum + (sizes[index] ?? 0) + GAP.length, -GAP.length)
-  const order = (index: number) => columns[index]?.leaveOut ?? Number.POSITIVE_INFINITY
+  const order = (index: number) => columns[index]?.dropOrder ?? Number.POSITIVE_INFINITY
   while (total(minimum) > width) {
     const next = Math.min(...shown.map(order))
     if (next === Number.POSITIVE_INFINITY) break

@@ -2,7 +2,7 @@
 import { writeSync } from 'node:fs'
 import { isatty } from 'node:tty'
 import { print } from './output.js'
-import { cells } from './width.js'
+import { displayWidth } from './width.js'
 
 /** Returns `null` if stdout is not a terminal or its size is unknown. */
 export function terminalSize(): { readonly columns: number; readonly rows: number } | null {
@@ -61,12 +61,14 @@ export class Screen {
     const { columns, rows } = terminalSize() ?? { columns: 80, rows: 24 }
     const lines = text.trimEnd().split('\n')
     const height = (count: number) =>
-      lines.slice(0, count).reduce((sum, line) => sum + Math.max(1, Math.ceil(cells(line) / columns)), 0)
+      lines.slice(0, count).reduce((sum, line) => sum + Math.max(1, Math.ceil(displayWidth(line) / columns)), 0)
     const all = lines.map((_, at) => at + 1)
     const fit = height(lines.length) <= rows ? lines.length : all.filter((count) => height(count) < rows).length
     const shown = fit < lines.length ? [...lines.slice(0, fit), `… and ${lines.length - fit} more`] : lines
     // After a full-width line the cursor stays on the last column, so CLEAR_LINE would erase the last character.
-    const cleared = shown.map((line) => (cells(line) > 0 && cells(line) % columns === 0 ? line : line + CLEAR_LINE))
+    const cleared = shown.map((line) =>
+      displayWidth(line) > 0 && displayWidth(line) % columns === 0 ? line : line + CLEAR_LINE,
+    )
     if (this.#isOpen) await print(HOME + cleared.join('\n') + CLEAR_BELOW)
   }
 }

@@ -12,9 +12,10 @@ function stringWidth(text: string): number {
   return loaded.default(text)
 }
 
-export const cells = (text: string): number => (PRINTABLE_ASCII.test(text) ? text.length : stringWidth(text))
+export const displayWidth = (text: string): number => (PRINTABLE_ASCII.test(text) ? text.length : stringWidth(text))
 
-export const padded = (text: string, width: number): string => text + ' '.repeat(Math.max(0, width - cells(text)))
+export const padToWidth = (text: string, width: number): string =>
+  text + ' '.repeat(Math.max(0, width - displayWidth(text)))
 
 function graphemes(text: string): string[] {
   if (PRINTABLE_ASCII.test(text)) return [...text]
@@ -26,7 +27,7 @@ function takeCells(clusters: readonly string[], width: number): string[] {
   const taken: string[] = []
   let used = 0
   for (const cluster of clusters) {
-    used += cells(cluster)
+    used += displayWidth(cluster)
     if (used > width) break
     taken.push(cluster)
   }
@@ -34,12 +35,12 @@ function takeCells(clusters: readonly string[], width: number): string[] {
 }
 
 /** Returns the longest prefix that fits. */
-export const beginning = (text: string, width: number): string => takeCells(graphemes(text), width).join('')
+export const truncateEnd = (text: string, width: number): string => takeCells(graphemes(text), width).join('')
 
 /** Removes the middle of text that does not fit: keys and labels usually differ at their ends. */
 export function truncateMiddle(text: string, width: number): string {
-  if (cells(text) <= width) return text
+  if (displayWidth(text) <= width) return text
   const half = Math.ceil((width - 1) / 2)
   const end = takeCells(graphemes(text).reverse(), width - 1 - half).reverse()
-  return `${beginning(text, half)}…${end.join('')}`
+  return `${truncateEnd(text, half)}…${end.join('')}`
 }

@@ -15,7 +15,7 @@ export interface Parsed {
 }
 
 export const has = (parsed: Parsed, name: string): boolean => parsed.options.has(name)
-export const optionOf = (parsed: Parsed, name: string): string | undefined => parsed.options.get(name)?.[0]
+export const getOption = (parsed: Parsed, name: string): string | undefined => parsed.options.get(name)?.[0]
 
 /**
  * Parses the arguments before the first `--`. Everything after it is passed to the child command unchanged (B214). A

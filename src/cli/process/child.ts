@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { constants } from 'node:os'
-import { EXIT, exitOfSignal, usageError } from '../exit.js'
+import { EXIT, signalExitCode, usageError } from '../exit.js'
 import { shellWord } from '../output/shell.js'
 import type { Cgroup } from './cgroup.js'
 import { canSeeProcesses, readProcess } from './processes.js'
@@ -66,7 +66,7 @@ export function startCommand(
         signal
           ? {
               kind: 'ended',
-              exitCode: exitOfSignal(constants.signals[signal]),
+              exitCode: signalExitCode(constants.signals[signal]),
               description: `was terminated by ${signal}`,
               code,
               signal,

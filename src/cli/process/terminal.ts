@@ -1,7 +1,7 @@
 import { closeSync } from 'node:fs'
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
-import { exitOfSignal } from '../exit.js'
+import { signalExitCode } from '../exit.js'
 import { canSeeProcesses, readProcess } from './processes.js'
 
 export interface ControllingTerminal {
@@ -29,7 +29,7 @@ export function leaveTerminal(exitCode: number): void {
   const terminal = controllingTerminal()
   if (!terminal) return
   if (!terminal.isForeground()) return keepModes()
-  if (exitCode === exitOfSignal(constants.signals.SIGINT)) raiseSigint()
+  if (exitCode === signalExitCode(constants.signals.SIGINT)) raiseSigint()
 }
 
 /**

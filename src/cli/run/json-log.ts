@@ -1,7 +1,7 @@
 import { close, constants, open, write, writeSync } from 'node:fs'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { usageError } from '../exit.js'
-import { whyNotWritten } from '../output/file-errors.js'
+import { describeOpenError } from '../output/file-errors.js'
 import { say } from '../output/output.js'
 
 /** How long to wait for pending writes at the end of a run. */
@@ -91,4 +91,4 @@ export async function openJsonLog(path: string): Promise<JsonLog> {
 }
 
 const openError = (path: string, code?: string): Error =>
-  usageError(`--json-log must be a writable file, but got ${JSON.stringify(path)}: ${whyNotWritten(code)}`)
+  usageError(`--json-log must be a writable file, but got ${JSON.stringify(path)}: ${describeOpenError(code)}`)

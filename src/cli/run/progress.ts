@@ -87,14 +87,14 @@ export class Progress {
   }
 
   #reportChange(current: Obstacle, previous: Obstacle | null): void {
-    const { location: place } = this.#target
-    if (previous?.kind === 'unavailable') say(`${place} is available again`)
+    const { location } = this.#target
+    if (previous?.kind === 'unavailable') say(`${location} is available again`)
     if (current.kind === 'unavailable')
-      return say(`${place} is unavailable (${current.error}); still trying to acquire ${this.#name}`)
+      return say(`${location} is unavailable (${current.error}); still trying to acquire ${this.#name}`)
     if (current.kind === 'not-ready') {
       this.#isWaiting = true
       return say(
-        `${place} is not ready to grant ${this.#name}${formatDelay(current.retryAfterMs)}: ${current.why}; ` +
+        `${location} is not ready to grant ${this.#name}${formatDelay(current.retryAfterMs)}: ${current.why}; ` +
           `waiting${this.#upTo}`,
       )
     }

@@ -3,7 +3,7 @@ import { constants } from 'node:os'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { NOTHING, sum } from '../../simulation/campaign.js'
 import type { CheckName, Setting } from '../../simulation/index.js'
-import { EXIT, exitOfSignal } from '../exit.js'
+import { EXIT, signalExitCode } from '../exit.js'
 import { print } from '../output/output.js'
 import { has, type Parsed } from '../parser/args.js'
 import { parseSeedRange, parseSettings, replayCommand } from './options.js'
@@ -33,7 +33,7 @@ export async function runCampaign(parsed: Parsed): Promise<number> {
   if (has(parsed, 'json'))
     await print(`${JSON.stringify({ settings: rows.map(rowJson), violations: found }, null, 2)}\n`)
   else await print(formatTable(rows, found))
-  if (stop.by !== null) return exitOfSignal(constants.signals[stop.by])
+  if (stop.by !== null) return signalExitCode(constants.signals[stop.by])
   return found.length > 0 ? EXIT.no : EXIT.ok
 }
 

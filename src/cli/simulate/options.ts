@@ -2,7 +2,7 @@
 import { availableParallelism } from 'node:os'
 import { ASSUMPTIONS, type Setting } from '../../simulation/setting.js'
 import { usageError } from '../exit.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import { MEMORIES } from '../specs/simulate.js'
 import { type FaultFilter, formatFaultFilter } from './fault-filter.js'
 
@@ -37,14 +37,14 @@ export function selectMode(parsed: Parsed): Mode {
 
 export function parseSeedRange(parsed: Parsed) {
   return {
-    count: parseInteger('--seeds', optionOf(parsed, 'seeds'), MAX_SEEDS) ?? DEFAULT_SEEDS,
-    first: parseInteger('--first', optionOf(parsed, 'first'), MAX_SEEDS) ?? 1,
-    jobs: parseInteger('--jobs', optionOf(parsed, 'jobs'), MAX_JOBS) ?? availableParallelism(),
+    count: parseInteger('--seeds', getOption(parsed, 'seeds'), MAX_SEEDS) ?? DEFAULT_SEEDS,
+    first: parseInteger('--first', getOption(parsed, 'first'), MAX_SEEDS) ?? 1,
+    jobs: parseInteger('--jobs', getOption(parsed, 'jobs'), MAX_JOBS) ?? availableParallelism(),
   }
 }
 
 export const parseSeed = (parsed: Parsed): number =>
-  parseInteger('--seed', optionOf(parsed, 'seed'), 2 * MAX_SEEDS) ?? 1
+  parseInteger('--seed', getOption(parsed, 'seed'), 2 * MAX_SEEDS) ?? 1
 
 /** Returns one setting for each row of the result. `memories` is the default for `--memory`. */
 export function parseSettings(parsed: Parsed, memories: readonly Setting['memory'][]): readonly Setting[] {
@@ -64,7 +64,7 @@ function parseInteger(option: string, text: string | undefined, max: number): nu
 }
 
 function parseChoice<T extends string>(name: string, words: readonly T[], parsed: Parsed): T | undefined {
-  const text = optionOf(parsed, name)
+  const text = getOption(parsed, name)
   const word = words.find((each) => each === text)
   if (text === undefined || word) return word
   throw usageError(`--${name} must be one of ${words.join(', ')}, but got ${JSON.stringify(text)}`)

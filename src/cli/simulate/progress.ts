@@ -2,7 +2,7 @@ import { systemEnvironment, type Timer } from '../../runtime/environment.js'
 import { formatDuration } from '../output/duration.js'
 import { isLive, terminalWidth } from '../output/live-terminal.js'
 import { say, showStatus } from '../output/output.js'
-import { beginning } from '../output/width.js'
+import { truncateEnd } from '../output/width.js'
 import { controllingTerminal } from '../process/terminal.js'
 import { formatCount } from './table.js'
 
@@ -45,7 +45,7 @@ export class Progress {
     const width = terminalWidth() - 1
     const room = Math.min(MAX_BAR_WIDTH, width - TEXT_WIDTH)
     showStatus(
-      beginning(`holdfast: ${room > 0 ? `${bar(this.#done / this.#total, room)} ` : ''}${this.#text()}`, width),
+      truncateEnd(`holdfast: ${room > 0 ? `${bar(this.#done / this.#total, room)} ` : ''}${this.#text()}`, width),
     )
   }
 

@@ -3,7 +3,7 @@
 import { EXIT, usageError } from '../exit.js'
 import { print, printable } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import { wrap } from '../parser/help.js'
 import { nearest } from '../parser/nearest.js'
 import { formatTimeline } from './timeline.js'
@@ -15,7 +15,7 @@ const WIDTH = 100
 
 export const runScenario = (parsed: Parsed): Promise<number> =>
   withSimulators(1, (simulator) => {
-    const name = optionOf(parsed, 'scenario') ?? ''
+    const name = getOption(parsed, 'scenario') ?? ''
     return name === 'list' ? list(simulator, has(parsed, 'json')) : run(name, simulator, parsed)
   })
 

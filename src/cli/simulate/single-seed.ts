@@ -2,10 +2,10 @@
 import { writeFileSync } from 'node:fs'
 import type { Schedule } from '../../simulation/index.js'
 import { EXIT, usageError } from '../exit.js'
-import { whyNotWritten } from '../output/file-errors.js'
+import { describeOpenError } from '../output/file-errors.js'
 import { print, printable, say } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import { wrap } from '../parser/help.js'
 import { type FaultFilter, parseFaultFilter } from './fault-filter.js'
 import { parseSeed, parseSettings, replayCommand } from './options.js'
@@ -18,7 +18,7 @@ export async function runSingleSeed(parsed: Parsed): Promise<number> {
   const seed = parseSeed(parsed)
   const [setting, another] = parseSettings(parsed, ['lost'])
   if (!setting || another) throw usageError('--seed requires a single value for --members')
-  const given = optionOf(parsed, 'only')
+  const given = getOption(parsed, 'only')
   const filter = given === undefined ? null : parseFaultFilter(given)
   const replay = await withSimulators(1, (simulator) => simulator.run('replay', setting, seed, filter))
   const unknown = filter?.find((each) => typeof each === 'number' && each > replay.incidents)
@@ -26,7 +26,7 @@ export async function runSingleSeed(parsed: Parsed): Promise<number> {
     throw usageError(
       `--only: unknown fault ${unknown} (this schedule has ${replay.incidents}); see ${replayCommand(setting, seed)}`,
     )
-  const svg = optionOf(parsed, 'svg')
+  const svg = getOption(parsed, 'svg')
   if (svg !== undefined) writeSvg(svg, replay, replayCommand(setting, seed, filter))
   if (has(parsed, 'json')) await print(`${JSON.stringify(replayJson(replay), null, 2)}\n`)
   else await print(formatReplay(replay, filter))
@@ -38,7 +38,7 @@ function writeSvg(path: string, replay: Replay, title: string): void {
   try {
     writeFileSync(path, renderSvg(replay, title))
   } catch (error) {
-    const reason = whyNotWritten((error as NodeJS.ErrnoException).code)
+    const reason = describeOpenError((error as NodeJS.ErrnoException).code)
     throw usageError(`--svg must be a writable file, but got ${JSON.stringify(path)}: ${reason}`)
   }
 }

@@ -39,11 +39,11 @@ const COLUMNS: readonly ResultColumn[] = [
   { head: 'MEMBERS', of: ({ setting }) => String(setting.members) },
   { head: 'MEMORY', of: ({ setting }) => setting.memory },
   { head: 'SCHEDULES', of: ({ tally }) => formatCount(tally.schedules) },
-  { head: 'LEASES', of: ({ tally }) => formatCount(tally.leases), leaveOut: 3 },
-  { head: 'LATE WRITES REFUSED', of: ({ tally }) => formatCount(tally.refused), leaveOut: 4 },
+  { head: 'LEASES', of: ({ tally }) => formatCount(tally.leases), dropOrder: 3 },
+  { head: 'LATE WRITES REFUSED', of: ({ tally }) => formatCount(tally.refused), dropOrder: 4 },
   { head: 'VIOLATIONS', of: ({ tally }) => formatCount(tally.failures.length) },
-  { head: 'PER SECOND', of: (row) => formatCount(perSecond(row)), leaveOut: 1 },
-  { head: 'FINGERPRINT', of: ({ tally }) => hexadecimal(tally.fingerprint), leaveOut: 2 },
+  { head: 'PER SECOND', of: (row) => formatCount(perSecond(row)), dropOrder: 1 },
+  { head: 'FINGERPRINT', of: ({ tally }) => hexadecimal(tally.fingerprint), dropOrder: 2 },
 ]
 const OVERLAPS: ResultColumn = { head: 'OVERLAPS', of: ({ tally }) => formatCount(tally.overlaps) }
 

@@ -1,7 +1,7 @@
 /** Formats simulation events as a text timeline. */
 import type { Moment } from '../../simulation/index.js'
 import { printable } from '../output/output.js'
-import { padded } from '../output/width.js'
+import { padToWidth } from '../output/width.js'
 import { wrap } from '../parser/help.js'
 import { clientNames, listFaultPeriods, type Replay, serverNames } from './replay.js'
 
@@ -32,7 +32,7 @@ export function formatTimeline(moments: readonly Moment[], width: number | null,
   const number = lines.some(({ incident }) => incident?.number !== undefined) ? 5 : 0
   const row = (ms: string, state: string, name: string, label: string, text: string) =>
     `${ms.padStart(time)}  ${state}${state && '  '}${name.padEnd(who)}  ${label.padEnd(number)}${text}`.trimEnd()
-  const taken = row('', padded('', lanes.head.length), '', '', '|').length - 1
+  const taken = row('', padToWidth('', lanes.head.length), '', '', '|').length - 1
   const room = width === null ? Number.POSITIVE_INFINITY : Math.max(width - taken, MIN_TEXT_WIDTH)
   return [
     row('ms', lanes.head, 'who', '', 'what'),

@@ -3,7 +3,7 @@ import type { Store } from '../../store.js'
 import { asUsage, usageError } from '../exit.js'
 import { redactUrl } from '../output/redact.js'
 import { shellLine } from '../output/shell.js'
-import { has, optionOf, type Parsed } from '../parser/args.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
 import type { OpenOptions } from './adapter.js'
 import { defaultLeaseFile } from './paths.js'
 import { adapterFor, parseStoreUrl, type StoreDescription } from './store-url.js'
@@ -34,7 +34,7 @@ export function resolveTarget(parsed: Parsed): Target {
   const members = urls.map((url) => parseMember(url, fromFlag))
   if (members.length === 0) members.push({ kind: 'sqlite', path: defaultLeaseFile() })
   if (members.length > 1) validateQuorum(members, allowFewer || urls.length < words.length)
-  const namespace = optionOf(parsed, 'namespace')
+  const namespace = getOption(parsed, 'namespace')
   const args = [
     ...flagUrls.flatMap((url, index) => ['--store', displayUrl(members[index] as StoreDescription, url)]),
     ...(allowFewer ? [ALLOW_FEWER] : []),

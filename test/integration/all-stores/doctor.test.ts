@@ -46,7 +46,10 @@ describe('one Redis server', () => {
   test('detects full memory', async () => {
     await server.send('CONFIG', 'SET', 'maxmemory', '1kb')
     try {
-      assert.match(await assertAgreesWithRun(server.url(), 69), /^this store cannot grant leases:\n {2}unavailable: redis at .*OOM/m)
+      assert.match(
+        await assertAgreesWithRun(server.url(), 69),
+        /^this store cannot grant leases:\n {2}unavailable: redis at .*OOM/m,
+      )
     } finally {
       await server.send('CONFIG', 'SET', 'maxmemory', '0')
     }
@@ -111,7 +114,10 @@ describe('several Redis servers', () => {
     await fill(servers[0])
     const one = await runDoctor(...three)
     assert.equal(one.code, 0, one.stderr)
-    const warning = new RegExp(`warning: redis at 127.0.0.1:${servers[0]?.port} .*OOM.*; this member has no vote$`, 'gm')
+    const warning = new RegExp(
+      `warning: redis at 127.0.0.1:${servers[0]?.port} .*OOM.*; this member has no vote$`,
+      'gm',
+    )
     assert.equal(one.stdout.match(warning)?.length, 1, one.stdout)
     assert.match(one.stdout, /^guarantees:$/m)
     await fill(servers[1])
@@ -148,7 +154,10 @@ describe('MariaDB', () => {
   const store = (user: string) => server.database.url.replace('app@', `${user}@`)
 
   test('detects a missing fencing table that the user cannot create', async () => {
-    assert.match(await assertAgreesWithRun(store('reader'), 78), /^ {2}unsafe: mysql at .*there is no table for fences/m)
+    assert.match(
+      await assertAgreesWithRun(store('reader'), 78),
+      /^ {2}unsafe: mysql at .*there is no table for fences/m,
+    )
   })
 
   test('detects a fencing table that is read-only, exhausted or has the wrong columns', async () => {

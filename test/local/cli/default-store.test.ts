@@ -45,7 +45,11 @@ describe('if the directory cannot be created, exits with 69, suggests a remedy a
   }
   const cases: [string, () => NodeJS.ProcessEnv, RegExp][] = [
     ['HOME under /proc', () => ({ HOME: '/proc', XDG_STATE_HOME: '' }), /cannot create the directory \/proc\/\.local/],
-    ['XDG_STATE_HOME under /proc', () => ({ XDG_STATE_HOME: '/proc/state' }), /cannot create the directory \/proc\/state/],
+    [
+      'XDG_STATE_HOME under /proc',
+      () => ({ XDG_STATE_HOME: '/proc/state' }),
+      /cannot create the directory \/proc\/state/,
+    ],
     [
       'HOME does not exist',
       () => ({ HOME: join(cli.folder, 'no/home'), XDG_STATE_HOME: '' }),

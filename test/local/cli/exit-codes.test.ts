@@ -37,7 +37,12 @@ function runArgs(args: readonly string[]): { args: string[]; logged: () => Logge
   return { args: ['run', '--json-log', log, ...args], logged }
 }
 
-function assertOutcome(result: Result | number | null, logged: LoggedOutcome, code: number, expected: Omit<LoggedOutcome, 'exitCode'>): void {
+function assertOutcome(
+  result: Result | number | null,
+  logged: LoggedOutcome,
+  code: number,
+  expected: Omit<LoggedOutcome, 'exitCode'>,
+): void {
   const got = typeof result === 'object' && result ? result.code : result
   assert.equal(got, code, typeof result === 'object' ? result?.stderr : '')
   assert.deepEqual(logged, { ...expected, exitCode: code })
@@ -244,7 +249,11 @@ describe('--not-ready-exit-code, else -E, else 75: the store is not ready', { co
 
 describe('76: the lease was lost, whatever the exit code of the command', { concurrency: true }, () => {
   const command = ['--', 'sh', '-c', 'trap "exit 3" TERM; sleep 300 & echo pid $!; wait']
-  const losses: [reason: string, commandEnd: Partial<LoggedOutcome>, lose: (cli: CliFixture, runner: Running) => unknown][] = [
+  const losses: [
+    reason: string,
+    commandEnd: Partial<LoggedOutcome>,
+    lose: (cli: CliFixture, runner: Running) => unknown,
+  ][] = [
     ['revoked', { commandExitCode: 3 }, (cli) => cli.run(['revoke', 'k'])],
     ['missing', { signal: 'SIGKILL' }, (cli) => cli.sql('DELETE FROM holdfast_leases')],
     [

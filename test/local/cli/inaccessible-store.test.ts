@@ -18,7 +18,11 @@ const commandsFor = (store: string) => [
 ]
 
 /** Runs only `show` by default: all commands open the file the same way. */
-async function assertUnavailable(store: string, message: RegExp, commands = commandsFor(store).slice(2, 3)): Promise<void> {
+async function assertUnavailable(
+  store: string,
+  message: RegExp,
+  commands = commandsFor(store).slice(2, 3),
+): Promise<void> {
   for (const args of commands) {
     const { code, stdout, stderr } = await cli.runUnprivileged(args)
     assert.deepEqual([code, stdout], [69, ''], `${args.join(' ')}: ${stderr}`)

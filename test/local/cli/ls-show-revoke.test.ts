@@ -79,8 +79,18 @@ describe('held keys', () => {
     const { code, stdout } = await cli.run(['show', 'job:a'])
     assert.equal(code, 0)
     const lines = [
-/key +job:a/, /state +held/, /holder +one/, /host +\S+ \(this host\)/, /held for +\S+/, /since +\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+/, /ttl left +\S+/, /fence +\d+/, /store +\S+leases\.db/, /next +to revoke it: holdfast revoke job:a/]
-assert.match(stdout, new RegExp(`^${lines.map(({ source }) => source).join('\n')}\n$`))
+      /key +job:a/,
+      /state +held/,
+      /holder +one/,
+      /host +\S+ \(this host\)/,
+      /held for +\S+/,
+      /since +\d{4}-\d\d-\d\d \d\d:\d\d:\d\d \S+/,
+      /ttl left +\S+/,
+      /fence +\d+/,
+      /store +\S+leases\.db/,
+      /next +to revoke it: holdfast revoke job:a/,
+    ]
+    assert.match(stdout, new RegExp(`^${lines.map(({ source }) => source).join('\n')}\n$`))
     const json = JSON.parse((await cli.run(['show', '--json', 'job:a'])).stdout) as Record<string, unknown>
     assert.deepEqual([json.key, json.label, typeof json.fence, json.store], ['job:a', 'one', 'string', cli.db])
     const since = Date.parse(String(json.since))
@@ -127,10 +137,7 @@ describe('a free key', () => {
       key: 'free',
       outcome: 'absent',
     })
-    assert.match(
-      (await cli.run(['ls', 'none:'])).stderr,
-      /no keys with prefix "none:" are held in namespace "default"/,
-    )
+    assert.match((await cli.run(['ls', 'none:'])).stderr, /no keys with prefix "none:" are held in namespace "default"/)
   })
 })
 
@@ -172,7 +179,14 @@ describe('store errors have one line, a remedy and the right exit code', () => {
     const directory = join(cli.folder, 'read-only')
     mkdirSync(directory)
     chmodSync(directory, 0o500)
-    const { code, stderr } = await cli.runUnprivileged(['run', '--store', `sqlite:${directory}/k.db`, 'k', '--', 'true'])
+    const { code, stderr } = await cli.runUnprivileged([
+      'run',
+      '--store',
+      `sqlite:${directory}/k.db`,
+      'k',
+      '--',
+      'true',
+    ])
     assert.equal(code, 69, stderr)
     assert.match(stderr, ONE_LINE)
     assert.match(stderr, /read-only|permission denied/)

@@ -39,7 +39,8 @@ describe('docs/reference/cli.md', () => {
     for (const { name, options } of COMMANDS) {
       assert.ok(page.includes(`holdfast ${name}`), name)
       const text = name === 'simulate' ? readFileSync(file('docs/reference/simulator.md'), 'utf8') : page
-      for (const option of options.filter((each) => each.name !== 'help')) assert.ok(text.includes(`--${option.name}`), `${name} --${option.name}`)
+      for (const option of options.filter((each) => each.name !== 'help'))
+        assert.ok(text.includes(`--${option.name}`), `${name} --${option.name}`)
     }
   })
 })
@@ -54,7 +55,9 @@ test('every exit code has a description', () => {
 
 test('every recipe that treats a held key as success sets --not-ready-exit-code', () => {
   const read = (path: string) => readFileSync(file(path), 'utf8')
-  const lines = ['README.md', 'docs/reference/cli.md', 'docs/guides/running-commands.md', 'examples/crontab'].flatMap((path) => read(path).split('\n'))
+  const lines = ['README.md', 'docs/reference/cli.md', 'docs/guides/running-commands.md', 'examples/crontab'].flatMap(
+    (path) => read(path).split('\n'),
+  )
   const recipes = lines.filter((line) => /holdfast run .*(-E|--conflict-exit-code) 0 .*-- /.test(line))
   assert.ok(recipes.length > 0)
   for (const recipe of [

@@ -54,10 +54,7 @@ test('parseDurationOrForever accepts forever', () => {
 
 test('errors list the units, and mention forever only if it is allowed', () => {
   for (const text of ['Forever', 'FOREVER', 'infinity', '1w', '10', ''])
-    assert.throws(
-      () => parseDurationOrForever('--wait', text),
-      /a unit \(ms, s, m, h or d\), .*, or forever, but got/,
-    )
+    assert.throws(() => parseDurationOrForever('--wait', text), /a unit \(ms, s, m, h or d\), .*, or forever, but got/)
   assert.throws(
     () => parseDurationOrForever('--wait', '30d'),
     /at most 24d20h31m23s647ms .*, or forever, but got "30d"/,

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { table } from '../../../src/cli/output/layout.js'
-import { beginning, cells, truncateMiddle } from '../../../src/cli/output/width.js'
+import { displayWidth, truncateEnd, truncateMiddle } from '../../../src/cli/output/width.js'
 
 const FAMILY = '👨\u200d👩\u200d👧'
 
 test('counts terminal cells per grapheme cluster', () => {
-  assert.deepEqual(['', 'abc', '✅', FAMILY, '鍵', 'e\u0301', '🇩🇪', '…'].map(cells), [0, 3, 2, 2, 2, 1, 2, 1])
+  assert.deepEqual(['', 'abc', '✅', FAMILY, '鍵', 'e\u0301', '🇩🇪', '…'].map(displayWidth), [0, 3, 2, 2, 2, 1, 2, 1])
 })
 
 test('truncation keeps grapheme clusters intact', () => {
-  assert.equal(beginning(FAMILY.repeat(3), 5), FAMILY.repeat(2))
+  assert.equal(truncateEnd(FAMILY.repeat(3), 5), FAMILY.repeat(2))
   assert.equal(truncateMiddle(`${FAMILY}abcdef${FAMILY}`, 5), `${FAMILY}…${FAMILY}`)
   assert.equal(truncateMiddle('e\u0301'.repeat(9), 3), 'e\u0301…e\u0301')
 })
