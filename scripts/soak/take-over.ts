@@ -1,6 +1,6 @@
 import { type HolderKind, takeOvers } from '../../test/support/take-over.js'
 
-export const summary = 'kill -9 of a SQLite holder: visible, in a pid namespace of its own, and of holdfast run'
+export const summary = '[kills]: measures the takeover time on SQLite after a holder gets SIGKILL'
 
 const TTL_MS = 2000
 const BOUNDS: Record<HolderKind, number> = { visible: 100, hidden: TTL_MS + 250, run: 1_000 }
@@ -14,7 +14,7 @@ export async function run([kills = '20']: readonly string[]): Promise<void> {
       `${kind.padEnd(8)} ${gaps.length} kills, TTL ${TTL_MS} ms: best / median / worst ${shown} ms (bound ${bound})`,
     )
     if (worst > bound) throw new Error(`${kind}: ${worst} ms is above ${bound}`)
-    // Nothing but a visible death may free it early: the last renewal is at most a third of the TTL old.
+    // A holder in another PID namespace must not be freed early. Its last renewal is at most a third of a TTL old.
     if (kind === 'hidden' && best < TTL_MS / 2) throw new Error(`${kind}: freed after ${best} ms`)
   }
 }

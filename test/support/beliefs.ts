@@ -1,18 +1,18 @@
-/** Who believed to hold a key when, by the one monotonic clock of this process; and what must be true of that. */
+/** Checks recorded validity periods for mutual exclusion and fencing token order. All times use one monotonic clock. */
 
 export interface Belief {
   readonly key: string
   readonly who: string
   readonly fence: bigint
-  /** When the grant was in the holder's hands. */
+  /** When the holder received the grant. */
   readonly from: number
-  /** When the holder stopped believing: its deadline, its loss, or the moment before it asked for the release. */
+  /** When the lease ended for the holder: at its deadline, on loss, or just before the release. */
   readonly until: number
 }
 
 export interface Verdict {
   readonly overlaps: readonly string[]
-  /** Beliefs in the order of time whose fences do not grow. */
+  /** Leases whose fencing token is not higher than that of their predecessor. */
   readonly fencesOutOfOrder: readonly string[]
 }
 

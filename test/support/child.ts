@@ -9,7 +9,7 @@ export interface Ended {
   readonly stderr: string
 }
 
-/** Runs a built module of this project in a process of its own; `onStarted` gets hold of it, to send signals. */
+/** Runs a compiled module in a child process and collects its output. `onStderr` can send signals to the child. */
 export function runChild(
   module: URL,
   args: readonly string[] = [],
@@ -33,15 +33,17 @@ export function runChild(
   })
 }
 
-/** The first thing that it says. @throws when it ends without a word: who waits for that would wait for ever. */
+/** Resolves with the first chunk of the child's stdout. Rejects if the child exits without any output. */
 export async function firstOutput(child: ChildProcess): Promise<string> {
-  const over = new AbortController()
-  const ended = once(child, 'exit', over).then(([code]) => Promise.reject(new Error(`it ended with ${code}, silently`)))
+  const controller = new AbortController()
+  const ended = once(child, 'exit', controller).then(([code]) =>
+    Promise.reject(new Error(`the child exited with code ${code} without any output`)),
+  )
   try {
-    const [said] = await Promise.race([once(child.stdout ?? child, 'data'), ended])
-    return String(said)
+    const [chunk] = await Promise.race([once(child.stdout ?? child, 'data'), ended])
+    return String(chunk)
   } finally {
     ended.catch(() => {})
-    over.abort()
+    controller.abort()
   }
 }

@@ -1,7 +1,7 @@
 import type { Claim } from '../../src/store.js'
 
-/** A claim with nothing special about it. */
-export const plainClaim = (owner: string, over: Partial<Claim> = {}): Claim => ({
+/** Creates an acquire request with default values. */
+export const plainClaim = (owner: string, overrides: Partial<Claim> = {}): Claim => ({
   key: { namespace: 'default', name: 'k' },
   owner,
   ttlMs: 1000,
@@ -10,5 +10,5 @@ export const plainClaim = (owner: string, over: Partial<Claim> = {}): Claim => (
   fenceFloor: 0n,
   queue: false,
   life: 'outlives-process',
-  ...over,
+  ...overrides,
 })

@@ -1,8 +1,7 @@
 /*
- * A wall clock that a test can step, for one process: loaded with LD_PRELOAD, it adds an offset to everything that reads
- * CLOCK_REALTIME. The offset, nanoseconds as one 64-bit integer, lies in the file that CLOCK_SHIM_FILE names, mapped into
- * memory: what the test writes there holds from the next reading on. The monotonic clock is left alone, as a real step
- * leaves it.
+ * An LD_PRELOAD library that lets a test step the wall clock of one process. It adds an offset to every reading of
+ * CLOCK_REALTIME. The offset is a 64-bit number of nanoseconds in the memory-mapped file CLOCK_SHIM_FILE, so a change
+ * applies to the next reading. As with a real clock step, the monotonic clock is unaffected.
  */
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -19,7 +18,7 @@
 static const volatile int64_t *offset;
 static const int64_t none = 0;
 
-/* Not in a constructor: other libraries read the clock in theirs. */
+/* Initialized lazily, because the constructors of other libraries may read the clock first. */
 static int64_t current_offset(void) {
   if (offset == NULL) {
     const char *path = getenv("CLOCK_SHIM_FILE");
@@ -31,7 +30,7 @@ static int64_t current_offset(void) {
   return *offset;
 }
 
-/* The kernel's own function: the one of the C library is the one replaced here. */
+/* Uses the system call, because this library replaces the C library's function. */
 static int read_clock(clockid_t clock, struct timespec *at) {
   int failed = (int)syscall(SYS_clock_gettime, clock, at);
   if (failed || (clock != CLOCK_REALTIME && clock != CLOCK_REALTIME_COARSE)) return failed;

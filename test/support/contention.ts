@@ -1,6 +1,6 @@
 /**
- * Many processes with many waiters on one key, in a SQLite file or on a Redis server. What was held when is read
- * afterwards from a file of its own, so that nothing of the judgement depends on the store under test.
+ * Runs many processes that compete for one key on SQLite or Redis. Holds are logged in a separate file, so that the
+ * checks do not depend on the store under test.
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { systemEnvironment } from '../../src/index.js'
-import type { WorkerOrder } from './contention-worker.js'
+import type { WorkerConfig } from './contention-worker.js'
 import { openRaw } from './sqlite/raw.js'
 
 const WORKER = fileURLToPath(new URL('./contention-worker.js', import.meta.url))
@@ -19,7 +19,7 @@ const { host } = systemEnvironment()
 export type StoreKind = 'sqlite' | 'redis'
 
 export interface Contention {
-  /** Default `'sqlite'`. On Redis the processes use the client libraries in turn. */
+  /** Default `'sqlite'`. On Redis, the processes alternate between the client libraries. */
   readonly store?: StoreKind
   readonly processes: number
   readonly waiters: number
@@ -32,14 +32,14 @@ export interface Contention {
 export interface Verdict {
   readonly holds: number
   readonly kills: number
-  /** Holds that began before an earlier one (by fence) had ended. */
+  /** Holds that began before the previous one ended. */
   readonly overlaps: readonly string[]
-  /** Holds in the order of time whose fences are not. */
+  /** The number of holds whose fencing token is not higher than that of the previous hold. */
   readonly fencesOutOfOrder: number
-  /** How often the most and the least fortunate waiter was served. */
+  /** The highest and lowest number of acquisitions by one waiter. */
   readonly most: number
   readonly least: number
-  /** Leases that ran out although nobody paused their process. */
+  /** Leases that expired although their process was not paused. */
   readonly falseLosses: number
 }
 
@@ -53,15 +53,18 @@ interface Hold {
 
 export async function contend(contention: Contention): Promise<Verdict> {
   const { processes, waiters, seconds, killsPerSecond = 0, ttlMs = 2_000 } = contention
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-contention-'))
-  const { store, end } = await openStore(contention, folder)
-  const referee = openReferee(folder)
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-contention-'))
+  const { store, end } = await openStore(contention, directory)
+  const holdLog = openHoldLog(directory)
   const killedAt = new Map<number, number>()
   let falseLosses = 0
   const start = (slot: number) =>
-    startWorker({ store, referee: refereeIn(folder), slot, waiters, ttlMs, holdMs: 2, sits: false }, (message) => {
-      if (typeof message === 'object' && message !== null && 'falseLoss' in message) falseLosses++
-    })
+    startWorker(
+      { store, holdLog: holdLogPath(directory), slot, waiters, ttlMs, holdMs: 2, holdsForever: false },
+      (message) => {
+        if (typeof message === 'object' && message !== null && 'falseLoss' in message) falseLosses++
+      },
+    )
   const workers = Array.from({ length: processes }, (_, slot) => start(slot))
   try {
     await Promise.all(workers.map((worker) => once(worker, 'message')))
@@ -71,30 +74,30 @@ export async function contend(contention: Contention): Promise<Verdict> {
       const slot = round % processes
       const victim = workers[slot]
       if (killsPerSecond === 0 || host.now() >= until || !victim?.pid) continue
-      // It dies after this, and before we hear of it; another may hold in between, and rightly.
+      // Record the time before the kill: a successor may legitimately acquire the key before the exit event.
       killedAt.set(victim.pid, host.now())
       victim.kill('SIGKILL')
       await once(victim, 'exit')
       workers[slot] = start(slot)
     }
     // On a busy machine, some waiters may not have been served yet.
-    const served = referee.prepare('SELECT DISTINCT waiter FROM holds')
+    const served = holdLog.prepare('SELECT DISTINCT waiter FROM holds')
     const latest = until + Math.max(4 * seconds, 30) * 1000
     while (killsPerSecond === 0 && served.all().length !== processes * waiters && host.now() < latest) await sleep(100)
     await Promise.all(workers.map(stopWorker))
-    const holds = referee
+    const holds = holdLog
       .prepare('SELECT fence, pid, waiter, entered, exited FROM holds ORDER BY entered')
       .all() as Hold[]
     return { ...judge(holds, killedAt, processes * waiters), kills: killedAt.size, falseLosses }
   } finally {
     for (const worker of workers) worker.kill('SIGKILL')
-    referee.close()
+    holdLog.close()
     await end()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 
-/** Exported for its own control: a judge that finds nothing must be shown something to find. */
+/** Checks the logged holds. Exported so that a control test can verify that it detects violations. */
 export function judge(holds: readonly Hold[], killedAt: ReadonlyMap<number, number>, waiters: number) {
   const overlaps: string[] = []
   let fencesOutOfOrder = 0
@@ -113,27 +116,27 @@ export function judge(holds: readonly Hold[], killedAt: ReadonlyMap<number, numb
   return { holds: holds.length, overlaps, fencesOutOfOrder, most: Math.max(...served), least: Math.min(...served) }
 }
 
-/** Of all waiting processes together, and of as many that do nothing but look. In seconds of CPU, over the same time. */
+/** The total CPU seconds used by the waiting processes, and by as many polling processes over the same period. */
 export interface Quiet {
   readonly waiting: number
   readonly polling: number
 }
 
-/** One waiter holds and all others wait, beside the control: as many processes that look every `everyMs`. */
+/** Measures the CPU cost of waiting for a held key, compared with polling every `everyMs`. */
 export async function waitQuietly(contention: Contention, everyMs: number): Promise<Quiet> {
   const { naivePoller } = await import('./naive-poller.js')
   const { processes, waiters, seconds } = contention
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-quiet-'))
-  const { store, end } = await openStore(contention, folder)
-  const referee = openReferee(folder)
-  const order = { store, referee: refereeIn(folder), waiters, ttlMs: 10_000, holdMs: 2 }
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-quiet-'))
+  const { store, end } = await openStore(contention, directory)
+  const holdLog = openHoldLog(directory)
+  const config = { store, holdLog: holdLogPath(directory), waiters, ttlMs: 10_000, holdMs: 2 }
   const workers: ChildProcess[] = []
   const pollers: ChildProcess[] = []
   try {
-    const sitter = startWorker({ ...order, slot: 0, sits: true })
-    workers.push(sitter)
-    while ((await once(sitter, 'message'))[0] !== 'sitting');
-    for (let slot = 1; slot < processes; slot++) workers.push(startWorker({ ...order, slot, sits: false }))
+    const holder = startWorker({ ...config, slot: 0, holdsForever: true })
+    workers.push(holder)
+    while ((await once(holder, 'message'))[0] !== 'holding');
+    for (let slot = 1; slot < processes; slot++) workers.push(startWorker({ ...config, slot, holdsForever: false }))
     await Promise.all(workers.slice(1).map((worker) => once(worker, 'message')))
     for (let i = 0; i < processes; i++) pollers.push(await naivePoller({ store, everyMs }))
     await sleep(2000)
@@ -142,30 +145,30 @@ export async function waitQuietly(contention: Contention, everyMs: number): Prom
     return { waiting: (await cpuOf(workers)) - before.waiting, polling: (await cpuOf(pollers)) - before.polling }
   } finally {
     for (const worker of [...workers, ...pollers]) worker.kill('SIGKILL')
-    referee.close()
+    holdLog.close()
     await end()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 
-const refereeIn = (folder: string) => join(folder, 'referee.db')
+const holdLogPath = (directory: string) => join(directory, 'holds.db')
 
-async function openStore({ store = 'sqlite' }: Contention, folder: string) {
-  if (store === 'sqlite') return { store: join(folder, 'leases.db'), end: async () => {} }
+async function openStore({ store = 'sqlite' }: Contention, directory: string) {
+  if (store === 'sqlite') return { store: join(directory, 'leases.db'), end: async () => {} }
   const { redisServer } = await import('./servers/redis.js')
   const server = await redisServer()
   return { store: server.url(), end: () => server.end() }
 }
 
-function openReferee(folder: string) {
-  const referee = openRaw(refereeIn(folder))
-  referee.exec('PRAGMA journal_mode = WAL')
-  referee.exec('CREATE TABLE holds (fence INTEGER PRIMARY KEY, pid INTEGER, waiter INTEGER, entered REAL, exited REAL)')
-  return referee
+function openHoldLog(directory: string) {
+  const holdLog = openRaw(holdLogPath(directory))
+  holdLog.exec('PRAGMA journal_mode = WAL')
+  holdLog.exec('CREATE TABLE holds (fence INTEGER PRIMARY KEY, pid INTEGER, waiter INTEGER, entered REAL, exited REAL)')
+  return holdLog
 }
 
-function startWorker(order: WorkerOrder, onMessage: (message: unknown) => void = () => {}): ChildProcess {
-  const worker = fork(WORKER, [JSON.stringify(order)])
+function startWorker(config: WorkerConfig, onMessage: (message: unknown) => void = () => {}): ChildProcess {
+  const worker = fork(WORKER, [JSON.stringify(config)])
   worker.on('message', onMessage)
   return worker
 }

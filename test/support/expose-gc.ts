@@ -1,7 +1,7 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
-/** `gc`, for a process that was started without `--expose-gc`. */
+/** Returns `gc`, even if the process was started without `--expose-gc`. */
 export function exposeGc(): () => void {
   if (!globalThis.gc) {
     setFlagsFromString('--expose-gc')

@@ -1,7 +1,7 @@
 /*
- * Loaded into one process (LD_PRELOAD): its file locks hang for ever, or fail with EIO, once the file named by
- * FAILING_LOCKS exists and says "hang" or "error"; or one of them takes long, where it says "slow" and how many
- * milliseconds. What SQLite sees of a dead or busy disk; nobody else sees anything of it.
+ * An LD_PRELOAD library that simulates a failed or busy disk for SQLite in one process. The contents of the file
+ * FAILING_LOCKS select the fault: "hang" blocks file locks forever, "error" fails them with EIO, and "slow N" delays
+ * the next one by N milliseconds.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

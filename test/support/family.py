@@ -1,19 +1,20 @@
-"""A command with a child, a grandchild, a grandchild in a session of its own, and one in such a session whose parent
-has ended. Each ignores TERM, writes its pid to FOLDER/NAME.pid, and the time, in nanoseconds since 1970, to FOLDER/NAME
-every ten milliseconds."""
+"""Creates a process tree: a child, a grandchild, a grandchild in a new session, and an orphan in a new session.
+
+Each process ignores SIGTERM, writes its PID to DIRECTORY/NAME.pid, and appends the Unix time in nanoseconds to
+DIRECTORY/NAME every 10 ms."""
 import os
 import signal
 import sys
 import time
 
-folder = sys.argv[1]
+directory = sys.argv[1]
 
 
 def tick(name):
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    with open(os.path.join(folder, name + ".pid"), "w") as file:
+    with open(os.path.join(directory, name + ".pid"), "w") as file:
         file.write(str(os.getpid()))
-    ticks = os.open(os.path.join(folder, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+    ticks = os.open(os.path.join(directory, name), os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     while True:
         os.write(ticks, b"%d\n" % time.time_ns())
         time.sleep(0.01)

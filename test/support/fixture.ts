@@ -1,4 +1,4 @@
-/** What most tests of the core need: a memory server, a client of it to which faults happen, and virtual time. */
+/** The fixture for core tests: a memory server, a client with fault injection, and virtual time. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { type FaultyStore, faultyStore } from '../../src/faults/index.js'
@@ -9,22 +9,22 @@ import { type MemoryServer, memoryServer } from '../../src/stores/memory.js'
 export interface Fixture {
   readonly env: VirtualEnvironment
   readonly server: MemoryServer
-  /** Over the faulty store. */
+  /** The instance under test, which uses `store`. */
   readonly leases: Leases
   readonly store: FaultyStore
-  /** Of somebody else, with a connection of its own that always works. */
+  /** A competing instance whose connection has no faults. */
   readonly others: Leases
-  /** Everything that `leases` told its observer. */
+  /** The events that `leases` has emitted. */
   readonly events: LeaseEvent[]
   advance(ms: number): Promise<void>
   runUntil<T>(work: Promise<T>, limitMs?: number): Promise<T>
-  /** The owner that the server has for a key of the default namespace; null when it is free. */
+  /** Returns the owner token that the server has for the key, or `null` if there is none. */
   ownerOf(key: string): string | null
-  /** Closes everything, and checks that nothing goes on after that. */
+  /** Closes both instances and asserts that no timers remain. */
   end(): Promise<void>
 }
 
-/** TTL 1 s: a heartbeat each 333 ms, 166 ms for a call, the deadline 988 ms after each send. */
+/** Creates a fixture. The default TTL of 1 s gives a 333 ms heartbeat, a 166 ms call timeout and 988 ms of validity. */
 export function fixture(options: LeasesOptions = {}, seed: string | number = 1): Fixture {
   const env = virtualEnvironment(seed)
   const server = memoryServer({ environment: env })
@@ -52,7 +52,7 @@ export function fixture(options: LeasesOptions = {}, seed: string | number = 1):
   }
 }
 
-/** A test on a fixture of its own, which must be clean when the test has ended. */
+/** Defines a test that gets a new fixture and must leave no timers behind. */
 export function onFixture(name: string, body: (fixture: Fixture) => Promise<void>, options: LeasesOptions = {}): void {
   test(name, async () => {
     const here = fixture(options)
@@ -61,7 +61,7 @@ export function onFixture(name: string, body: (fixture: Fixture) => Promise<void
   })
 }
 
-/** How a promise stands, without waiting for it: look after time has passed. */
+/** Returns an object that tracks the state of a promise, for assertions after advancing virtual time. */
 export function settling<T>(work: Promise<T>): {
   state: 'pending' | 'resolved' | 'rejected'
   value?: T

@@ -1,6 +1,6 @@
 /**
- * A process that uses the store behind a URL, which hangs as soon as it says so; then it asks in vain, closes what it has, and has nothing more to do:
- * `node hung-process.js URL`. What keeps it running then is a fault.
+ * Acquires a lease, waits for the parent to make the connection hang, makes calls that time out, and closes the store.
+ * The process must then exit by itself. Usage: node hung-process.js URL
  */
 import { once } from 'node:events'
 import { Redis } from 'ioredis'
@@ -33,7 +33,7 @@ const keepAlive = setInterval(() => {}, 1_000)
 console.error('held')
 await linkDown
 clearInterval(keepAlive)
-const asked = leases.acquire('other', { waitMs: 0 }).catch(({ code }) => code)
-console.log(await asked, await lease.release())
+const errorCode = leases.acquire('other', { waitMs: 0 }).catch(({ code }) => code)
+console.log(await errorCode, await lease.release())
 await leases.close()
 console.error('closed')

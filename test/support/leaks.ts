@@ -1,6 +1,6 @@
 /**
- * Does anything stay behind? Acquires and releases, loses leases, uses many keys, and compares heap, listeners, timers, files
- * and rows with what they were before. Needs `--expose-gc`.
+ * Detects leaks by comparing heap size, listeners, timers, file descriptors and rows before and after several
+ * workloads. Requires `--expose-gc`.
  */
 import { getEventListeners } from 'node:events'
 import { readdirSync } from 'node:fs'
@@ -12,7 +12,7 @@ export interface Load {
   readonly lost: number
   /** Distinct keys, each acquired and released once. */
   readonly keys: number
-  /** Attempts that fail because another holds the key. */
+  /** Attempts on a key that is already held. */
   readonly refused: number
 }
 
@@ -27,7 +27,7 @@ export interface Growth {
 
 const TTL_MS = 500
 
-export async function growth(store: Store, load: Load, say: (line: string) => void = () => {}): Promise<Growth[]> {
+export async function growth(store: Store, load: Load, log: (line: string) => void = () => {}): Promise<Growth[]> {
   const faulty = faultyStore(store)
   const leases = createLeases(faulty, { ttlMs: 60_000 })
   const short = createLeases(faulty, { ttlMs: TTL_MS })
@@ -40,15 +40,15 @@ export async function growth(store: Store, load: Load, say: (line: string) => vo
   ]
   const found: Growth[] = []
   for (const [what, times, part] of parts) {
-    // A little of it first, for what is made on first use.
+    // Warm up, so that lazy initialization does not count as growth.
     await part(Math.ceil(times / 20))
     const before = await footprint(leases, signal)
     const began = performance.now()
     await part(times)
     const ms = Math.round(performance.now() - began)
     let now = await footprint(leases, signal)
-    // On a busy machine calls that were given up may still be waited for: a leak is what stays.
-    for (let looks = 0; looks < 4 && now.heapBytes - before.heapBytes > HEAP_NOISE; looks++)
+    // On a busy machine, calls that timed out may still be pending. Only lasting growth is a leak.
+    for (let retries = 0; retries < 4 && now.heapBytes - before.heapBytes > HEAP_NOISE; retries++)
       now = await footprint(leases, signal)
     const grown = {
       after: `${times} ${what}`,
@@ -59,14 +59,14 @@ export async function growth(store: Store, load: Load, say: (line: string) => vo
       rows: now.rows - before.rows,
     }
     found.push(grown)
-    say(`${JSON.stringify(grown)} in ${ms} ms`)
+    log(`${JSON.stringify(grown)} in ${ms} ms`)
   }
   await short.close()
   await leases.close()
   return found
 }
 
-/** A key that is kept costs some 100 bytes at least; 20,000 of them could not hide in this. */
+/** The tolerated heap growth. A leaked key takes at least 100 bytes, so 20,000 of them exceed this. */
 const HEAP_NOISE = 1_500_000
 
 export function complaints(grown: readonly Growth[]): string[] {
@@ -100,24 +100,24 @@ async function refused(leases: Leases, signal: AbortSignal, n: number): Promise<
   await lease.release()
 }
 
-/** All at once: the store hangs until the last one is lost, then heals, and the clean-up after each comes through. */
+/** Makes the store hang until `n` leases have expired, then restores it and releases them. */
 async function lost(leases: Leases, store: FaultyStore, signal: AbortSignal, n: number): Promise<void> {
   const held = []
   for (let i = 0; i < n; i++) held.push(await leases.acquire(`lost ${i}`, { signal, heartbeat: false }))
-  const told = held.map(
+  const aborted = held.map(
     (lease) => new Promise((resolve) => (lease.held ? lease.signal.addEventListener('abort', resolve) : resolve(0))),
   )
   store.hang()
   // The timers of a lease do not keep a process running.
   const running = setInterval(() => {}, 1000)
-  await Promise.all(told)
+  await Promise.all(aborted)
   clearInterval(running)
   store.heal()
   await Promise.all(held.map((lease) => lease.release()))
 }
 
 async function footprint(leases: Leases, signal: AbortSignal): Promise<Omit<Growth, 'after'>> {
-  // What is on its way out (time-outs, retries of releases) is not a leak.
+  // Let pending timeouts and release retries finish.
   await new Promise((resolve) => setTimeout(resolve, TTL_MS / 2))
   for (let i = 0; i < 2; i++) {
     globalThis.gc?.()

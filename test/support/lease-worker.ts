@@ -1,6 +1,6 @@
 /**
- * A process that uses the library as an application would: acquires one key, and tells on stdout, with the host's clock,
- * when it began to believe that it holds, and when it stopped. Ends when its stdin does.
+ * Acquires one key on SQLite and reports the acquisition and any loss as JSON lines, timed by the host clock. Exits
+ * when stdin closes.
  */
 import { createLeases, systemEnvironment } from '../../src/index.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
@@ -8,22 +8,21 @@ import { withLongTimeout } from './long-timeout.js'
 
 const [path = '', key = '', ttlMs = '0', lockDelayMs = '0', acquire = 'wait'] = process.argv.slice(2)
 const { clock, host } = systemEnvironment()
-const tell = (event: string, facts: object = {}) =>
-  process.stdout.write(`${JSON.stringify({ event, at: host.now(), wall: clock.wall(), ...facts })}\n`)
+const report = (event: string, fields: object = {}) =>
+  process.stdout.write(`${JSON.stringify({ event, at: host.now(), wall: clock.wall(), ...fields })}\n`)
 
 process.stdin.resume().on('end', () => process.exit(0))
 const leases = createLeases(
   sqliteStore({ path }),
   withLongTimeout({ ttlMs: Number(ttlMs), lockDelayMs: Number(lockDelayMs) }),
 )
-tell('started', { clock: host.identity })
-// A contender that comes and goes asks once; others wait.
+report('started', { clock: host.identity })
 const lease = acquire === 'once' ? await leases.tryAcquire(key) : await leases.acquire(key)
 if (lease === null) {
-  tell('refused')
+  report('refused')
   process.exit(75)
 }
-tell('held', { fence: String(lease.fence) })
-lease.signal.addEventListener('abort', () => tell('lost', { reason: lease.signal.reason.reason }))
-// To be asked for the time and for what it believes now: how others find out what a fake clock does to it.
-process.stdin.on('data', () => tell('now', { held: lease.held, remainingMs: lease.remainingMs }))
+report('held', { fence: String(lease.fence) })
+lease.signal.addEventListener('abort', () => report('lost', { reason: lease.signal.reason.reason }))
+// Any input requests a status report, which shows the parent how a faked clock affects this process.
+process.stdin.on('data', () => report('now', { held: lease.held, remainingMs: lease.remainingMs }))

@@ -1,4 +1,4 @@
-/** Starts lease workers, in namespaces of their own where asked, and hears what they tell. */
+/** Starts `lease-worker.ts` processes, optionally in separate namespaces, and collects their reports. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -8,7 +8,7 @@ const WORKER = fileURLToPath(new URL('./lease-worker.js', import.meta.url))
 
 export interface Told {
   readonly event: 'started' | 'held' | 'lost' | 'refused' | 'now'
-  /** On the host clock of the worker. */
+  /** The time on the worker's host clock. */
   readonly at: number
   readonly wall: number
   readonly fence?: string
@@ -32,11 +32,11 @@ export class LeaseWorker {
   readonly process: ChildProcess
   readonly told: Told[] = []
   stderr = ''
-  #heard: (() => void)[] = []
+  #waiters: (() => void)[] = []
   #closed = false
 
-  constructor({ path, ttlMs, lockDelayMs = 0, once: asksOnce = false, through = [], env = {} }: WorkerOptions) {
-    const args = [WORKER, path, 'key', String(ttlMs), String(lockDelayMs), asksOnce ? 'once' : 'wait']
+  constructor({ path, ttlMs, lockDelayMs = 0, once: triesOnce = false, through = [], env = {} }: WorkerOptions) {
+    const args = [WORKER, path, 'key', String(ttlMs), String(lockDelayMs), triesOnce ? 'once' : 'wait']
     const [command = '', ...rest] = [...through, process.execPath, ...args]
     this.process = spawn(command, rest, { stdio: ['pipe', 'pipe', 'pipe'], env: { ...process.env, ...env } })
     this.process.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -55,27 +55,27 @@ export class LeaseWorker {
   }
 
   #wake(): void {
-    for (const heard of this.#heard.splice(0)) heard()
+    for (const wake of this.#waiters.splice(0)) wake()
   }
 
-  /** The first of this event, told already or still to come. Rejects when the worker has ended without it. */
+  /** Waits for the first report of `event` at or after index `from`. Rejects if the worker exits without one. */
   async hear(event: Told['event'], from = 0): Promise<Told> {
     for (;;) {
       const found = this.told.slice(from).find((told) => told.event === event)
       if (found) return found
       if (this.#closed) {
-        throw new Error(`the worker ended without ${event}; it told ${JSON.stringify(this.told)} ${this.stderr}`)
+        throw new Error(`the worker exited before "${event}"; reports: ${JSON.stringify(this.told)} ${this.stderr}`)
       }
-      await new Promise<void>((resolve) => this.#heard.push(resolve))
+      await new Promise<void>((resolve) => this.#waiters.push(resolve))
     }
   }
 
-  /** Held or refused. */
+  /** Waits for the result of the acquisition: `held` or `refused`. */
   verdict(): Promise<Told> {
     return Promise.any([this.hear('held'), this.hear('refused')])
   }
 
-  /** What it believes now. */
+  /** Requests the worker's current time and lease state. */
   async ask(): Promise<Told> {
     const from = this.told.length
     this.process.stdin?.write('?\n')

@@ -1,6 +1,6 @@
 /**
- * A holder as many would write it, right or with one classic fault. The tests of `test/unit/cases/held.test.ts` must pass
- * with the right one and fail with each of the others, or they would show nothing about ours.
+ * A simple lease holder with optional bugs. It is the control for `test/unit/cases/held.test.ts`, whose checks must
+ * pass without the bugs and fail with each of them.
  */
 import type { Environment, HeldRef, Store } from '../../src/index.js'
 
@@ -11,18 +11,18 @@ export interface Holder {
 }
 
 export interface Mistakes {
-  /** The deadline is counted from when the answer came. */
+  /** The TTL is counted from the arrival of the response. */
   readonly countsFromReply?: boolean
   /** `held` is a flag that a timer clears. */
   readonly flag?: boolean
-  /** The deadline is looked at between renewals only. */
+  /** The deadline is checked only between renewals. */
   readonly noDeadlineTimer?: boolean
-  /** A renewal that fails counts as one that worked. */
+  /** A failed renewal is treated as successful. */
   readonly trustsFailures?: boolean
-  /** A renewal that finds nothing takes the key again. */
+  /** The key is acquired again if a renewal finds it missing. */
   readonly reCreates?: boolean
-  /** "Not yours" is one more failure. */
-  readonly ignoresNo?: boolean
+  /** A `lost` response is treated as a temporary failure. */
+  readonly ignoresLoss?: boolean
 }
 
 export async function naiveHolder(
@@ -37,7 +37,7 @@ export async function naiveHolder(
   const claim = { ...ref, ttlMs, lockDelayMs: 0, minHoldMs: 0, fenceFloor: 0n, queue: false, life: { pids: [1] } }
   const call = { signal: new AbortController().signal }
   const abort = new AbortController()
-  let over = false
+  let ended = false
 
   let sentAt = clock.now()
   const granted = await store.acquire(claim, call)
@@ -47,48 +47,48 @@ export async function naiveHolder(
   let deadline = deadlineFrom(sentAt)
 
   const end = () => {
-    over = true
+    ended = true
     abort.abort()
   }
-  const look = () => {
-    if (!over && clock.now() >= deadline) end()
+  const checkExpiry = () => {
+    if (!ended && clock.now() >= deadline) end()
   }
   const watchDeadline = () => {
-    if (over) return
+    if (ended) return
     clock.timer(deadline - clock.now(), () => {
-      look()
+      checkExpiry()
       watchDeadline()
     })
   }
   const renew = async () => {
-    if (over) return
+    if (ended) return
     sentAt = clock.now()
     const sent = sentAt
     try {
-      const answer = await store.renew(held, call)
-      look()
-      if (answer.kind === 'renewed') deadline = Math.max(deadline, deadlineFrom(sent))
+      const response = await store.renew(held, call)
+      checkExpiry()
+      if (response.kind === 'renewed') deadline = Math.max(deadline, deadlineFrom(sent))
       else if (mistakes.reCreates) {
         if ((await store.acquire(claim, call)).kind === 'granted') deadline = deadlineFrom(sent)
-      } else if (!mistakes.ignoresNo) end()
+      } else if (!mistakes.ignoresLoss) end()
     } catch {
       if (mistakes.trustsFailures) deadline = deadlineFrom(sent)
     }
-    look()
-    beat()
+    checkExpiry()
+    scheduleRenewal()
   }
-  const beat = () => void (over || clock.timer(333, () => void renew()))
-  beat()
+  const scheduleRenewal = () => void (ended || clock.timer(333, () => void renew()))
+  scheduleRenewal()
   if (!mistakes.noDeadlineTimer) watchDeadline()
 
   return {
     signal: abort.signal,
     get held() {
-      if (!mistakes.flag) look()
-      return !over
+      if (!mistakes.flag) checkExpiry()
+      return !ended
     },
     release() {
-      over = true
+      ended = true
       return store.release(ref, call)
     },
   }

@@ -1,4 +1,4 @@
-/** The control of tests about the cost of waiting: a process that does nothing but look, every few milliseconds. */
+/** A process that only polls the store. It is the baseline for measuring the CPU cost of waiting. */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
@@ -11,7 +11,7 @@ export interface Polling {
   readonly everyMs: number
 }
 
-/** Resolves once it polls. It answers `cpu` with what it has used, and ends with us. */
+/** Starts a poller. It replies to any message with its CPU usage, and exits with its parent. */
 export async function naivePoller(polling: Polling): Promise<ChildProcess> {
   const child = fork(fileURLToPath(import.meta.url), [JSON.stringify(polling)])
   await once(child, 'message')
@@ -19,13 +19,13 @@ export async function naivePoller(polling: Polling): Promise<ChildProcess> {
 }
 
 async function poll({ store, everyMs }: Polling): Promise<void> {
-  setInterval(await look(store), everyMs)
+  setInterval(await createQuery(store), everyMs)
   process.on('message', () => process.send?.({ cpu: process.cpuUsage() }))
   process.on('disconnect', () => process.exit(0))
   process.send?.('polling')
 }
 
-async function look(store: string): Promise<() => unknown> {
+async function createQuery(store: string): Promise<() => unknown> {
   if (store.startsWith('redis:')) {
     const redis = new Redis(store)
     await redis.ping()

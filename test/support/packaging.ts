@@ -24,7 +24,7 @@ export function npm(args: readonly string[], cwd: string, env: NodeJS.ProcessEnv
   return run('npm', [...args, ...options], cwd, { NODE_EXTRA_CA_CERTS, ...env })
 }
 
-/** Packs the current build from a copy without scripts. npm 10 would otherwise rebuild while other tests are running. */
+/** Packs the current build from a copy without scripts, because npm 10 would rebuild while other tests are running. */
 export async function pack(directory: string): Promise<{ tarball: string; files: string[] }> {
   const copy = join(directory, 'packed')
   for (const path of [...manifest.files, 'README.md', 'LICENSE']) {

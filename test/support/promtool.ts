@@ -1,25 +1,25 @@
-/** Metrics as text: what Prometheus says of it, and what it says. */
+/** Lints and parses the Prometheus text format. */
 import { spawnSync } from 'node:child_process'
 import { needs } from './sqlite/hosts.js'
 
 export const withPromtool = needs(
   spawnSync('promtool', ['--version']).status === 0,
-  "needs promtool, of Debian's package prometheus",
+  'requires promtool (Debian package: prometheus)',
 )
 
-/** What `promtool check metrics` complains of; empty when it has nothing to say. */
+/** Returns the problems that `promtool check metrics` reports, or an empty string. */
 export function lint(text: string): string {
   const { status, stdout, stderr, error } = spawnSync('promtool', ['check', 'metrics'], {
     input: text,
     encoding: 'utf8',
   })
   if (error) return String(error)
-  return status === 0 ? stdout + stderr : `ended with ${status}\n${stdout}${stderr}`
+  return status === 0 ? stdout + stderr : `promtool exited with ${status}\n${stdout}${stderr}`
 }
 
 export type Scrape = Map<string, number>
 
-/** Series, labels in alphabetical order, and their values. A series that is there twice is refused, as by Prometheus. */
+/** Parses metrics into a map from series, with sorted labels, to value. Rejects duplicates, as Prometheus does. */
 export function scrape(text: string): Scrape {
   const seen: Scrape = new Map()
   for (const line of text.split('\n')) {
@@ -27,13 +27,14 @@ export function scrape(text: string): Scrape {
     const [, name = '', labels = '', value = ''] = /^(\w+)(?:\{(.*)\})? (\S+)$/.exec(line) ?? []
     const parts = [...labels.matchAll(/\w+="(?:[^"\\]|\\.)*"/g)].map(([part]) => part).sort()
     const series = parts.length === 0 ? name : `${name}{${parts.join(',')}}`
-    if (name === '' || Number.isNaN(Number(value)) || seen.has(series)) throw new Error(`twice, or no sample: ${line}`)
+    if (name === '' || Number.isNaN(Number(value)) || seen.has(series))
+      throw new Error(`invalid or duplicate sample: ${line}`)
     seen.set(series, Number(value))
   }
   return seen
 }
 
-/** The values of one metric by the value of its one label; zeros left out. */
+/** Returns the non-zero values of a metric, keyed by the value of `label`. */
 export function byLabel(seen: Scrape, name: string, label: string): Record<string, number> {
   const found = [...seen].flatMap(([series, value]) => {
     const match = series.startsWith(`${name}{`) && new RegExp(`[{,]${label}="([^"]*)"`).exec(series)

@@ -1,4 +1,4 @@
-/** A relay before a real server that is told of every piece of its answers, and may send something else. */
+/** A TCP proxy that lets a test rewrite the responses of a real server. */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
@@ -7,8 +7,8 @@ export interface Relay {
   close(): void
 }
 
-/** `answer` writes to the client what it wants to. */
-export async function relay(port: number, answer: (piece: Buffer, client: Socket) => void): Promise<Relay> {
+/** Starts the proxy. `onResponse` receives each chunk from the server and decides what to write to the client. */
+export async function relay(port: number, onResponse: (chunk: Buffer, client: Socket) => void): Promise<Relay> {
   const sockets = new Set<Socket>()
   const server = createServer((client) => {
     const upstream = connect(port, '127.0.0.1')
@@ -16,8 +16,8 @@ export async function relay(port: number, answer: (piece: Buffer, client: Socket
       sockets.add(socket)
       socket.setNoDelay(true).on('error', () => {})
     }
-    client.on('data', (piece) => upstream.write(piece)).on('close', () => upstream.destroy())
-    upstream.on('data', (piece) => answer(piece, client)).on('close', () => client.destroy())
+    client.on('data', (chunk) => upstream.write(chunk)).on('close', () => upstream.destroy())
+    upstream.on('data', (chunk) => onResponse(chunk, client)).on('close', () => client.destroy())
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   return {

@@ -1,14 +1,14 @@
 /**
- * Work that makes promises by the million is done in a thread of its own: the test runner looks at every promise in its own, which makes it five times
- * as slow there. It takes only what the others leave of the processor: they may measure how soon something happens.
+ * Runs promise-heavy work in a worker thread. The test runner tracks every promise on the main thread, which makes such
+ * work five times slower. The low priority protects timing-sensitive tests that run concurrently.
  */
 import { readdirSync } from 'node:fs'
 import { constants, setPriority } from 'node:os'
 import { Worker } from 'node:worker_threads'
 
 /**
- * This process, and those that it starts from now on, take only what the others leave of the processor. On Linux each thread has a priority of its own,
- * those that collect garbage too; new ones have that of the thread that makes them.
+ * Gives this process and its future children the lowest CPU priority. On Linux, priority is set per thread, including
+ * the garbage collector's, and new threads inherit it.
  */
 export function lowerPriority(): void {
   const threads = process.platform === 'linux' ? readdirSync('/proc/self/task').map(Number) : [0]
@@ -16,12 +16,12 @@ export function lowerPriority(): void {
     try {
       setPriority(thread, constants.priority.PRIORITY_LOW)
     } catch {
-      // It has ended meanwhile.
+      // The thread has already exited.
     }
   }
 }
 
-/** Calls the function `name` that the module exports, and gives what it resolves with. Everything passed must be plain data. */
+/** Calls the module's export `name` in a worker thread. The arguments and result must be structured-cloneable. */
 export function runInWorker<T>(module: URL, name: string, ...args: readonly unknown[]): Promise<T> {
   const code = `
     const { workerData: { module, name, args }, parentPort } = require('node:worker_threads')

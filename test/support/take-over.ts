@@ -1,4 +1,4 @@
-/** kill -9 of a holder that uses the library or `holdfast run`, and how soon a waiter in another process holds. */
+/** Measures how soon a waiter in another process acquires a SQLite lease after the holder gets SIGKILL. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -13,20 +13,20 @@ import { LeaseWorker } from './lease-workers.js'
 const CLI = fileURLToPath(new URL('../../bundle/cli/main.js', import.meta.url))
 const { host } = systemEnvironment()
 
-/** `visible`: same pid namespace · `hidden`: a pid namespace of its own · `run`: the command line. */
+/** A library user in this PID namespace (`visible`) or in another (`hidden`), or `holdfast run`. */
 export type HolderKind = 'visible' | 'hidden' | 'run'
 
-/** Milliseconds from the kill to the next holder, kill by kill. */
+/** Returns the milliseconds from each kill to the next acquisition. */
 export async function takeOvers(kind: HolderKind, kills: number, ttlMs: number): Promise<number[]> {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-take-over-'))
-  const path = join(folder, 'leases.db')
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-take-over-'))
+  const path = join(directory, 'leases.db')
   const gaps: number[] = []
   try {
     for (let i = 0; i < kills; i++) {
       const holder = await startHolder(kind, path, ttlMs)
       const waiter = new LeaseWorker({ path, ttlMs })
       await waiter.hear('started')
-      // At a different moment of the heartbeat each time, which comes every third of the TTL.
+      // Spread the kills over the heartbeat interval, which is a third of the TTL.
       await sleep(150 + (i * ttlMs) / 3 / kills)
       const killedAt = host.now()
       await holder.kill()
@@ -36,7 +36,7 @@ export async function takeOvers(kind: HolderKind, kills: number, ttlMs: number):
     }
     return gaps
   } finally {
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -52,7 +52,7 @@ async function startHolder(kind: HolderKind, path: string, ttlMs: number): Promi
   return { kill: () => worker.kill() }
 }
 
-/** Ready when its command runs, and the store knows whose death frees the lease. */
+/** Resolves once the command is running and its processes are recorded in the lease. */
 async function startRun(path: string, ttlMs: number): Promise<Holder> {
   const args = [
     'run',

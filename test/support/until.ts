@@ -1,10 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Resolves once it is so. Where it cannot be asked, it is not. */
-export async function until(what: string, isSo: () => Promise<boolean>, withinMs = 20_000): Promise<void> {
-  const end = performance.now() + withinMs
-  while (!(await isSo().catch(() => false))) {
-    if (performance.now() > end) throw new Error(`not so within ${withinMs} ms: ${what}`)
+/** Polls until `condition` resolves to true. A rejection counts as false. */
+export async function until(description: string, condition: () => Promise<boolean>, timeoutMs = 20_000): Promise<void> {
+  const deadline = performance.now() + timeoutMs
+  while (!(await condition().catch(() => false))) {
+    if (performance.now() > deadline) throw new Error(`timed out after ${timeoutMs} ms waiting until: ${description}`)
     await sleep(10)
   }
 }

@@ -9,7 +9,7 @@ import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 const DROPPED = new URL('../../support/children/dropped.js', import.meta.url)
 
-onFixture('B024: an absurdly large TTL is refused at call time', async (here) => {
+onFixture('B024: an excessive TTL is rejected before the store is called', async (here) => {
   await assert.rejects(here.leases.acquire('k', { ttlMs: 1e19 }), {
     name: 'RangeError',
     message: /^ttlMs must be .* but got 1e?\d+/,
@@ -17,25 +17,27 @@ onFixture('B024: an absurdly large TTL is refused at call time', async (here) =>
   assert.equal(here.store.count('acquire'), 0)
 })
 
-test('B024: a dropped acquire leaves its own rejection and no other; a loss in a broken store leaves none', async () => {
+test('B024: the only unhandled rejections are those of promises that the caller ignores', async () => {
   const [dropped, loss] = await Promise.all([runChild(DROPPED, ['acquire']), runChild(DROPPED, ['loss'])])
   assert.deepEqual([dropped.code, dropped.stderr, dropped.stdout], [0, '', '["ERR_LEASE_HELD"]\n'])
   assert.deepEqual([loss.code, loss.stderr, loss.stdout], [0, '', '[]\n'])
 })
 
-test('B029: nothing but the command line ends the process or prints', () => {
+test('B029: library code never exits the process or writes to the console', () => {
   const src = fileURLToPath(new URL('../../../../src/', import.meta.url))
   const library = readdirSync(src, { recursive: true, encoding: 'utf8' }).filter(
     (file) => file.endsWith('.ts') && !file.startsWith('cli'),
   )
   assert.ok(library.length > 20)
+  // Examples in doc comments may use the console.
+  const readCode = (file: string) => readFileSync(join(src, file), 'utf8').replace(/^ *\/\*\*.*?\*\//gms, '')
   const offenders = library.filter((file) =>
-    /process\.(exit\b|abort\b|kill\(process\.pid)|console\./.test(readFileSync(join(src, file), 'utf8')),
+    /process\.(exit\b|abort\b|kill\(process\.pid)|console\./.test(readCode(file)),
   )
   assert.deepEqual(offenders, [])
 })
 
-onFixture('B029: leases with time left survive a blip of the store', async (here) => {
+onFixture('B029: a lease survives an outage that ends before its deadline', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.fail('unknown')
   await here.advance(800)
@@ -44,7 +46,7 @@ onFixture('B029: leases with time left survive a blip of the store', async (here
   assert.equal(lease.held, true)
 })
 
-onFixture('B095: a consumer whose key is deleted in one iteration loses that iteration and goes on', async (here) => {
+onFixture('B095: a consumer loop continues after losing its lease in one iteration', async (here) => {
   const results: string[] = []
   const consumer = async () => {
     for (let i = 0; i < 20; i++) {
@@ -62,37 +64,31 @@ onFixture('B095: a consumer whose key is deleted in one iteration loses that ite
   )
 })
 
-onFixture(
-  'B113: the store is down for a minute: waiters, holders and clean-up catch everything and recover',
-  async (here) => {
-    const holder = await here.runUntil(here.leases.acquire('k'))
-    const waiting = settling(here.leases.acquire('k'))
-    const bystander = await here.runUntil(here.others.acquire('other'))
-    await here.advance(100)
-    here.store.fail('unknown')
-    await here.advance(60_000)
-    assert.deepEqual([holder.held, waiting.state, bystander.held], [false, 'pending', true])
-    here.store.heal()
-    await here.advance(2000)
-    assert.equal(waiting.state, 'resolved')
-    await here.advance(10_000)
-    assert.equal(waiting.value?.held, true)
-  },
-)
+onFixture('B113: after a one-minute outage, the holder has lost its lease and the waiter acquires it', async (here) => {
+  const holder = await here.runUntil(here.leases.acquire('k'))
+  const waiting = settling(here.leases.acquire('k'))
+  const bystander = await here.runUntil(here.others.acquire('other'))
+  await here.advance(100)
+  here.store.fail('unknown')
+  await here.advance(60_000)
+  assert.deepEqual([holder.held, waiting.state, bystander.held], [false, 'pending', true])
+  here.store.heal()
+  await here.advance(2000)
+  assert.equal(waiting.state, 'resolved')
+  await here.advance(10_000)
+  assert.equal(waiting.value?.held, true)
+})
 
-onFixture(
-  'B149: the loop is blocked past the TTL with no competitor: the lease is lost by its signal, never by a throw',
-  async (here) => {
-    const lease = await here.runUntil(here.leases.acquire('k'))
-    here.env.clock.block(5000)
-    await here.advance(100)
-    assert.deepEqual([lease.signal.aborted, lease.held, lease.signal.reason.reason], [true, false, 'expired'])
-    assert.equal(await here.runUntil(lease.release()), 'lost')
-    assert.ok(await here.runUntil(here.leases.tryAcquire('k')), 'and the key can be had again, as another lease')
-  },
-)
+onFixture('B149: a blocked event loop aborts the signal without an uncaught exception', async (here) => {
+  const lease = await here.runUntil(here.leases.acquire('k'))
+  here.env.clock.block(5000)
+  await here.advance(100)
+  assert.deepEqual([lease.signal.aborted, lease.held, lease.signal.reason.reason], [true, false, 'expired'])
+  assert.equal(await here.runUntil(lease.release()), 'lost')
+  assert.ok(await here.runUntil(here.leases.tryAcquire('k')), 'the key must be available again')
+})
 
-test('B149: the same with a competitor: it has the key, and the late holder changes nothing for it', async () => {
+test('B149: a holder whose event loop was blocked does not affect its successor', async () => {
   const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   const next = here.others.acquire('k')

@@ -18,12 +18,12 @@ async function leaks(kind: string, load: Load, path?: string): Promise<string[]>
   return JSON.parse(ended.stdout) as string[]
 }
 
-/** Short forms; more of it is `npm run soak -- leaks`. */
-test('B087 B169: memory: 4,000 cycles, 500 losses, 20,000 keys, 500 refusals: heap, listeners, timers, handles and rows are as before', async () => {
+/** `npm run soak -- leaks` runs the same checks with a larger load. */
+test('B087 B169: the memory store leaks no heap, listeners, timers, handles or rows', async () => {
   assert.deepEqual(await leaks('memory', { cycles: 4000, lost: 500, keys: 20_000, refused: 500 }), [])
 })
 
-test('B087: the check finds what a leaky store leaves behind', async () => {
+test('B087: the check detects a leaky store', async () => {
   const found = await leaks('leaky', { cycles: 100, lost: 10, keys: 8000, refused: 10 })
   assert.ok(
     found.some((each) => /more bytes of heap/.test(each)),
@@ -35,14 +35,14 @@ test('B087: the check finds what a leaky store leaves behind', async () => {
   )
 })
 
-test('B087 B169: SQLite: 1,000 cycles, 100 losses, 200 refusals: the same', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-leak-'))
-  t.after(() => rmSync(folder, { recursive: true }))
+test('B087 B169: the SQLite store leaks no heap, listeners, timers, handles or rows', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-leak-'))
+  t.after(() => rmSync(directory, { recursive: true }))
   const load = { cycles: 1000, lost: 100, keys: 200, refused: 200 }
-  assert.deepEqual(await leaks('sqlite', load, join(folder, 'leases.db')), [])
+  assert.deepEqual(await leaks('sqlite', load, join(directory, 'leases.db')), [])
 })
 
-test('B091: keys whose holders never came back are gone after their TTL', async () => {
+test('B091: abandoned leases disappear after their TTL', async () => {
   const here = fixture()
   for (let n = 0; n < 1100; n++) await here.runUntil(here.leases.tryAcquire(`abandoned ${n}`, { heartbeat: false }))
   here.store.loseRequests('release')
@@ -58,11 +58,11 @@ test('B091: keys whose holders never came back are gone after their TTL', async 
 })
 
 for (const how of ['fail', 'hang'] as const) {
-  test(`B102: an outage (${how}) of 30 TTLs with 50 leases and 50 waiters: listeners, timers and calls do not pile up`, async () => {
+  test(`B102: listeners, timers and calls stay bounded during an outage of 30 TTLs (${how})`, async () => {
     const here = fixture()
     let open = 0
     let worst = 0
-    // A call is over when it is answered, or when its signal says that the answer can no longer matter.
+    // A call is pending until it settles or its signal aborts.
     const counted: Store = { ...here.store, traits: here.store.traits }
     counted.acquire = (claim, call) => {
       worst = Math.max(worst, ++open)
@@ -72,9 +72,9 @@ for (const how of ['fail', 'hang'] as const) {
         over = true
       }
       call.signal.addEventListener('abort', end)
-      const answer = here.store.acquire(claim, call)
-      answer.then(end, end)
-      return answer
+      const response = here.store.acquire(claim, call)
+      response.then(end, end)
+      return response
     }
     const leases = createLeases(counted, { ttlMs: 1000, environment: here.env })
     const signal = new AbortController().signal
@@ -88,8 +88,8 @@ for (const how of ['fail', 'hang'] as const) {
       await here.advance(10_000)
       assert.ok(here.env.clock.pendingTimers <= 50 * 20, `${here.env.clock.pendingTimers} timers`)
     }
-    // A waiter asks a few times in a TTL; an answer that comes later than that changes nothing.
-    assert.ok(worst <= 50 * 10, `${worst} questions were open at once`)
+    // Each waiter sends a few requests per TTL, and each request is cancelled after one TTL.
+    assert.ok(worst <= 50 * 10, `${worst} requests were pending at once`)
     assert.equal(getEventListeners(signal, 'abort').length, listeners)
     here.store.heal()
     await here.advance(10_000)
@@ -99,7 +99,7 @@ for (const how of ['fail', 'hang'] as const) {
   })
 }
 
-test('B158 B169: fifty waits at once, with one signal for all, print no warning', async () => {
+test('B158 B169: many waits that share a signal cause no listener warning', async () => {
   const warned: string[] = []
   const onWarning = (warning: Error) => warned.push(warning.message)
   process.on('warning', onWarning)

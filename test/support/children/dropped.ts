@@ -1,4 +1,4 @@
-/** Drops promises of this library on the floor, and prints which rejections nobody handled. */
+/** Ignores promises that the library returns, and prints the unhandled rejections. */
 import { faultyStore } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
@@ -12,11 +12,11 @@ const leases = createLeases(store, { ttlMs: process.argv[2] === 'loss' ? 300 : 6
 await leases.acquire('k')
 const cancel = new AbortController()
 const reason = new Error('cancelled')
-// A caller who drops a promise gets its rejection, and no other one.
+// An ignored promise must cause exactly one unhandled rejection.
 if (process.argv[2] === 'acquire') {
   void leases.acquire('k', { waitMs: 50 })
 }
-// Everything else here is handled by its caller, so nothing must be left.
+// Here the caller handles every promise, so there must be none.
 if (process.argv[2] === 'loss') {
   const cancelled = leases.acquire('k', { signal: cancel.signal }).catch(() => {})
   store.fail('unknown')

@@ -1,6 +1,6 @@
 /**
- * A process that holds one lease, TTL 3 s, while something happens to it (the first argument), and ends by itself.
- * With a second argument the store is that SQLite file, else memory. Prints one line of JSON: how it was told.
+ * Holds a lease, injects a fault, and prints as JSON how the loss was detected. Must then exit by itself.
+ * Usage: node holder.js FAULT [SQLITE_PATH]. Without a path, it uses the memory store.
  */
 import { performance } from 'node:perf_hooks'
 import { faultyStore } from '../../../src/faults/index.js'
@@ -8,7 +8,7 @@ import { createLeases, LeaseLostError, type Store, sleep, systemEnvironment } fr
 import { memoryStore } from '../../../src/stores/memory.js'
 
 const TTL_MS = 3000
-const [what = '', path] = process.argv.slice(2)
+const [fault = '', path] = process.argv.slice(2)
 const open = async (): Promise<Store> => {
   if (path === undefined) return memoryStore()
   const { sqliteStore } = await import('../../../src/stores/sqlite.js')
@@ -21,12 +21,12 @@ let lastSent = performance.now()
 const store: Store = { ...faulty, traits: faulty.traits }
 store.renew = async (held, call) => {
   const sentAt = performance.now()
-  const answer = await faulty.renew(held, call)
-  if (answer.kind === 'renewed') lastSent = Math.max(lastSent, sentAt)
-  return answer
+  const response = await faulty.renew(held, call)
+  if (response.kind === 'renewed') lastSent = Math.max(lastSent, sentAt)
+  return response
 }
 
-/** How late this machine runs timers, and what `held` was in the first tick after a long pause. */
+/** The value of `held` in the first tick after a long pause. */
 let heldAfterPause: boolean | null = null
 let worstLateness = 0
 let lastTick = 0
@@ -37,8 +37,8 @@ function tick(lease: { readonly held: boolean }): void {
   lastTick = now
 }
 
-async function happens(lease: { readonly held: boolean }): Promise<void> {
-  switch (what) {
+async function injectFault(lease: { readonly held: boolean }): Promise<void> {
+  switch (fault) {
     case 'hangs':
       return faulty.hang()
     case 'fails':
@@ -49,7 +49,7 @@ async function happens(lease: { readonly held: boolean }): Promise<void> {
       return
     }
     case 'is stopped':
-      // The process that started this one stops it when it reads this line, and lets it go on later.
+      // The parent responds to this line with SIGSTOP, and later SIGCONT.
       console.error('holding')
       return
     case 'is deleted':
@@ -58,7 +58,7 @@ async function happens(lease: { readonly held: boolean }): Promise<void> {
       faulty.hang('renew')
       const call = { signal: new AbortController().signal }
       await inner.revoke?.({ namespace: 'default', name: 'k' }, { force: true }, call)
-      if (what === 'is replaced') await others.tryAcquire('k')
+      if (fault === 'is replaced') await others.tryAcquire('k')
       faulty.heal()
     }
   }
@@ -79,7 +79,7 @@ const run = leases.run('k', async (lease) => {
   await sleep(systemEnvironment().clock, 400, { keepAlive: true })
   lastTick = performance.now()
   const watching = setInterval(tick, 5, lease)
-  await happens(lease)
+  await injectFault(lease)
   await aborted
   tick(lease)
   clearInterval(watching)
@@ -93,6 +93,6 @@ try {
   console.log(JSON.stringify({ error: error.code, reason: error.reason, ...(error.result as object) }))
 }
 faulty.heal()
-// In this order: closing the faulty store closes the inner one, on which the others still have to release.
+// Closing `leases` closes the inner store, which `others` needs for its release.
 await others.close()
 await leases.close()

@@ -1,4 +1,7 @@
-/** Prints what stays behind on memory, with a path on SQLite, or with a port on Redis. With `leaky`, on a store that does leave things behind. */
+/**
+ * Runs the leak check and prints its findings. The `leaky` store is a control that leaks on purpose.
+ * Usage: node --expose-gc leaks.js memory|leaky|sqlite|redis LOAD_AS_JSON [PATH|PORT]
+ */
 import type { Store } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { complaints, growth, type Load } from '../leaks.js'
@@ -13,7 +16,7 @@ const leaky = (store: Store): Store => ({
     remembered.set(claim.owner, claim)
     return store.acquire(claim, call)
   },
-  // Forgets some of the keys: rows stay.
+  // Skip some releases, so that their rows remain.
   release: async (ref, call) => (ref.key.name.includes('7 of') ? { kind: 'released' } : store.release(ref, call)),
 })
 const open = async (): Promise<Store> => {

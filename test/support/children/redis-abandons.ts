@@ -1,4 +1,4 @@
-/** Acquires keys on Redis, says so, and is killed. `node redis-abandons.js PORT TTL COUNT` */
+/** Acquires keys on Redis, prints `held`, and waits to be killed. Usage: node redis-abandons.js PORT TTL COUNT */
 import { Redis } from 'ioredis'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'

@@ -1,19 +1,19 @@
-/** A certificate authority of the test's own, and a certificate for a server on this machine. */
+/** Creates a temporary certificate authority and a server certificate for TLS tests. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 export interface Certificates {
-  /** PEM text: what a client has to trust. */
+  /** The CA certificate that clients must trust, in PEM format. */
   readonly ca: string
   readonly caFile: string
   readonly certFile: string
   readonly keyFile: string
 }
 
-/** For `localhost` and 127.0.0.1, good for a day. */
-export function makeCertificates(folder: string): Certificates {
-  const at = (name: string) => join(folder, name)
+/** Writes a certificate for `localhost` and 127.0.0.1 that is valid for one day. */
+export function makeCertificates(directory: string): Certificates {
+  const at = (name: string) => join(directory, name)
   const openssl = (...args: string[]) => execFileSync('openssl', args, { stdio: ['ignore', 'ignore', 'pipe'] })
   const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:prime256v1', '-nodes']
   openssl(

@@ -1,7 +1,7 @@
-/** A host of its own on this machine, whose cable a test can pull: a network namespace, joined with ours by a pair of virtual interfaces. */
+/** Simulates a remote host with a network namespace, connected by a veth pair that a test can disconnect. */
 import { spawnSync } from 'node:child_process'
 
-let made = 0
+let hostCount = 0
 
 const run = (command: string): boolean => {
   const [name = '', ...args] = command.split(' ')
@@ -9,25 +9,25 @@ const run = (command: string): boolean => {
 }
 
 export interface FarHost {
-  /** Where it reaches us. */
+  /** The address at which the simulated host reaches this one. */
   readonly address: string
-  /** Runs a command line there. */
+  /** The command prefix that runs a program on the simulated host. */
   readonly through: readonly string[]
-  /** Nothing arrives any more, and nobody is told. */
+  /** Takes the link down, which drops all packets without closing any connection. */
   pull(): void
   end(): void
 }
 
-/** `null` where none can be made: not as root, or in a container without the right. */
+/** Creates the host. Returns `null` if this process lacks the privileges to create a network namespace. */
 export function farHost(): FarHost | null {
-  const number = process.pid * 8 + made++
+  const number = process.pid * 8 + hostCount++
   const [name, near, far] = [`holdfast-${number}`, `hf${number}a`, `hf${number}b`]
   const net = `10.${200 + (number % 50)}.${Math.floor(number / 50) % 250}`
   const end = () => {
     run(`ip netns del ${name}`)
     run(`ip link del ${near}`)
   }
-  const isMade = [
+  const isCreated = [
     `ip netns add ${name}`,
     `ip link add ${near} type veth peer name ${far} netns ${name}`,
     `ip addr add ${net}.1/24 dev ${near}`,
@@ -36,7 +36,7 @@ export function farHost(): FarHost | null {
     `ip -n ${name} link set ${far} up`,
     `ip -n ${name} link set lo up`,
   ].every(run)
-  if (!isMade) {
+  if (!isCreated) {
     end()
     return null
   }

@@ -1,6 +1,6 @@
 /**
- * A server program as a child of the test process, which never outlives it: it is killed by the kernel when the test
- * process dies in whatever way (where `setpriv` is there to ask for that), and by us when it exits.
+ * Launches servers that do not outlive the test process. An exit handler kills them and, if `setpriv` is available, so
+ * does the kernel when the test process is killed.
  */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
@@ -12,23 +12,23 @@ process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
 })
 
-let canTie: boolean | undefined
+let hasSetpriv: boolean | undefined
 
 export interface Launched {
   readonly pid: number
-  /** The last of what it wrote, for the message of a failure. */
+  /** Returns the end of the server's output, for failure messages. */
   log(): string
   readonly exited: boolean
-  /** Resolves when it is dead. */
+  /** Sends the signal and waits for the server to exit. */
   signal(signal: 'SIGKILL' | 'SIGTERM' | 'SIGINT' | 'SIGQUIT'): Promise<void>
   pause(): void
   resume(): void
 }
 
 export async function launch(command: string, args: readonly string[], env: Record<string, string>): Promise<Launched> {
-  canTie ??= spawnSync('setpriv', ['--pdeathsig', 'KILL', 'true']).status === 0
-  const line = canTie ? ['setpriv', '--pdeathsig', 'KILL', command, ...args] : [command, ...args]
-  const child = spawn(line[0] ?? command, line.slice(1), {
+  hasSetpriv ??= spawnSync('setpriv', ['--pdeathsig', 'KILL', 'true']).status === 0
+  const argv = hasSetpriv ? ['setpriv', '--pdeathsig', 'KILL', command, ...args] : [command, ...args]
+  const child = spawn(argv[0] ?? command, argv.slice(1), {
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...process.env, ...env },
   })
@@ -56,7 +56,7 @@ export async function launch(command: string, args: readonly string[], env: Reco
     async signal(signal) {
       if (exited()) return
       child.kill(signal)
-      // A paused process gets SIGTERM only when it goes on.
+      // A stopped process handles SIGTERM only after it is resumed.
       child.kill('SIGCONT')
       await gone
     },
@@ -65,17 +65,17 @@ export async function launch(command: string, args: readonly string[], env: Reco
   }
 }
 
-/** Below those that the system gives to clients: none of their connections takes the port of a server that is about to start, or to come back. */
+/** Below the ephemeral port range, so that an outgoing connection cannot take the port of a restarting server. */
 const PORTS = { first: 10_000, end: 30_000 }
-/** Those of this process are never given twice. */
-const given = new Set<number>()
+/** This process never returns the same port twice. */
+const allocated = new Set<number>()
 
-/** A port that nobody uses now. Another process may before we do: whoever launches tries again. */
+/** Returns an unused port. Another process may take it first, so the caller must retry if the launch fails. */
 export async function freePort(): Promise<number> {
   for (;;) {
     const port = randomInt(PORTS.first, PORTS.end)
-    if (given.has(port)) continue
-    given.add(port)
+    if (allocated.has(port)) continue
+    allocated.add(port)
     const server = createServer().listen(port)
     const isFree = await once(server, 'listening').then(
       () => true,

@@ -1,4 +1,4 @@
-/** A server's wall clock that a test steps: `clock-shim.c`, compiled into the folder of the test. */
+/** Lets a test step a server's wall clock, by compiling and preloading `clock-shim.c`. */
 import { execFileSync } from 'node:child_process'
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,16 +7,16 @@ import { fileURLToPath } from 'node:url'
 const SOURCE = fileURLToPath(new URL('../../../../test/support/clock-shim.c', import.meta.url))
 
 export interface SteppedClock {
-  /** What the server has to be started with. */
+  /** The environment variables with which to start the server. */
   readonly env: Readonly<Record<string, string>>
-  /** Moves the wall clock by so much from where it is, forward or back, at once and for good. */
+  /** Moves the wall clock by `ms`, which may be negative. Steps accumulate. */
   step(ms: number): void
   close(): void
 }
 
-export function steppedClock(folder: string): SteppedClock {
-  const shim = join(folder, 'clock-shim.so')
-  const file = join(folder, 'clock-offset')
+export function steppedClock(directory: string): SteppedClock {
+  const shim = join(directory, 'clock-shim.so')
+  const file = join(directory, 'clock-offset')
   execFileSync('cc', ['-shared', '-fPIC', '-O2', '-o', shim, SOURCE])
   const fd = openSync(file, 'w+')
   let offsetMs = 0

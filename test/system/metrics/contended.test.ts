@@ -5,62 +5,62 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runChild } from '../../support/child.js'
 import { byLabel, lint, scrape, withPromtool } from '../../support/promtool.js'
-import type { Told } from './worker.js'
+import type { WorkerReport } from './worker.js'
 
 const PROCESSES = 4
 
-describe(`${PROCESSES} processes that contend on one SQLite file, and lose leases in every way`, () => {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'))
-  after(() => rmSync(folder, { recursive: true, force: true }))
-  let all: Told[] = []
+describe(`metrics of ${PROCESSES} processes that compete on one SQLite file and lose leases`, () => {
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-metrics-'))
+  after(() => rmSync(directory, { recursive: true, force: true }))
+  let all: WorkerReport[] = []
 
   before(async () => {
     const runs = Array.from({ length: PROCESSES }, (_, index) =>
-      runChild(new URL('./worker.js', import.meta.url), [join(folder, 'leases.db'), `w${index}`], {
+      runChild(new URL('./worker.js', import.meta.url), [join(directory, 'leases.db'), `w${index}`], {
         flags: ['--disable-warning=ExperimentalWarning'],
       }),
     )
     all = (await Promise.all(runs)).map(({ code, stdout, stderr }) => {
       assert.deepEqual([code, stderr], [0, ''])
-      return JSON.parse(stdout) as Told
+      return JSON.parse(stdout) as WorkerReport
     })
   })
 
-  test('promtool has nothing to say', withPromtool, () => {
+  test('promtool accepts the metrics', withPromtool, () => {
     for (const { during, text } of all) assert.deepEqual([lint(during), lint(text)], ['', ''])
   })
 
-  test('control: promtool finds a counter without help, and another that is not called a total', withPromtool, () => {
+  test('control: promtool rejects a counter without help text or the _total suffix', withPromtool, () => {
     const [{ text } = { text: '' }] = all
     assert.match(lint(text.replace(/^# HELP holdfast_lease_acquired_total .*\n/m, '')), /no help text/)
     assert.match(lint(text.replaceAll('holdfast_lease_acquired_total', 'holdfast_lease_acquired')), /"_total" suffix/)
   })
 
-  test('the numbers are those that each process counted', () => {
-    for (const told of all) {
-      const seen = scrape(told.text)
-      assert.equal(seen.get('holdfast_lease_acquired_total'), told.acquired)
-      assert.deepEqual(byLabel(seen, 'holdfast_lease_lost_total', 'reason'), told.lost)
-      assert.deepEqual(byLabel(seen, 'holdfast_acquire_attempts_total', 'outcome'), told.attempts)
-      assert.equal(seen.get('holdfast_heartbeat_latency_seconds_count'), told.renewed)
-      assert.equal(seen.get('holdfast_acquire_wait_seconds_count'), told.acquired)
-      assert.equal(seen.get('holdfast_lease_hold_seconds_count'), told.ended)
-      assert.equal(told.ended, told.acquired)
-      assert.equal(scrape(told.during).get('holdfast_leases_held'), told.heldDuring)
+  test('the metrics match the independent counts of each process', () => {
+    for (const report of all) {
+      const seen = scrape(report.text)
+      assert.equal(seen.get('holdfast_lease_acquired_total'), report.acquired)
+      assert.deepEqual(byLabel(seen, 'holdfast_lease_lost_total', 'reason'), report.lost)
+      assert.deepEqual(byLabel(seen, 'holdfast_acquire_attempts_total', 'outcome'), report.attempts)
+      assert.equal(seen.get('holdfast_heartbeat_latency_seconds_count'), report.renewed)
+      assert.equal(seen.get('holdfast_acquire_wait_seconds_count'), report.acquired)
+      assert.equal(seen.get('holdfast_lease_hold_seconds_count'), report.ended)
+      assert.equal(report.ended, report.acquired)
+      assert.equal(scrape(report.during).get('holdfast_leases_held'), report.heldDuring)
       assert.equal(seen.get('holdfast_leases_held'), 0)
     }
   })
 
-  test('it was a contended run, with losses of every kind that can be had here, and seconds are seconds', () => {
+  test('the run covers contention and five loss reasons, and reports hold times in seconds', () => {
     for (const { acquired, lost, attempts, renewed, text, heldForSeconds } of all) {
       assert.deepEqual(Object.keys(lost).sort(), ['closed', 'expired', 'max-hold', 'missing', 'revoked'])
       assert.ok(
         acquired > 30 && renewed > 0 && (attempts.held ?? 0) > 10,
         JSON.stringify({ acquired, renewed, attempts }),
       )
-      // From request to grant and from release to answer is counted by one and not by the other.
+      // The two measurements treat the acquire and release round trips differently.
       const sum = scrape(text).get('holdfast_lease_hold_seconds_sum') ?? 0
-      assert.ok(sum > heldForSeconds / 2 && sum < heldForSeconds * 2, `${sum} s, by the handles ${heldForSeconds} s`)
+      assert.ok(sum > heldForSeconds / 2 && sum < heldForSeconds * 2, `reported ${sum} s, measured ${heldForSeconds} s`)
     }
   })
 })

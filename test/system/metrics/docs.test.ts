@@ -1,4 +1,4 @@
-/** `docs/reference/metrics.md` says what there is, and its alerts go off when they should. */
+/** Checks the metric list and the alert rules in `docs/reference/metrics.md`. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -14,33 +14,33 @@ const page = readFileSync(new URL('../../../../docs/reference/metrics.md', impor
 const rules = codeBlocks('docs/reference/metrics.md', page).find(({ language }) => language === 'yaml')?.code ?? ''
 const metrics: Metric[] = [...Object.values(METRICS), ...Object.values(RUN_METRICS)]
 
-const folder = mkdtempSync(join(tmpdir(), 'holdfast-rules-'))
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(join(tmpdir(), 'holdfast-rules-'))
+after(() => rmSync(directory, { recursive: true, force: true }))
 
-test('every metric, and every value of its label, is on the page; and no other', () => {
+test('the page lists every metric and label value, and no unknown metric', () => {
   for (const { name, label } of metrics) {
     const written = label ? `\`${name}{${label.name}}\`` : `\`${name}\``
     assert.ok(page.includes(written), written)
     for (const value of label?.values ?? []) assert.ok(page.includes(`\`${value}\``), `${name} ${value}`)
   }
   const names = new Set(metrics.map(({ name }) => name))
-  const strange = [...page.matchAll(/holdfast_\w+/g)]
+  const unknownNames = [...page.matchAll(/holdfast_\w+/g)]
     .map(([name]) => name.replace(/_bucket$/, ''))
     .filter((name) => !names.has(name))
-  assert.deepEqual(strange, [])
+  assert.deepEqual(unknownNames, [])
 })
 
-/** The alerts that go off at the end of two hours of these series, which are given once a minute. */
+/** Returns the alerts that are firing after two hours of these series, sampled once a minute. */
 function alertsAfter(series: Record<string, string>): string[] {
   const alerts = [...rules.matchAll(/alert: (\w+)/g)].map(([, name = '']) => name)
-  writeFileSync(join(folder, 'rules.yaml'), rules)
+  writeFileSync(join(directory, 'rules.yaml'), rules)
   const input_series = Object.entries(series).map(([name, values]) => ({ series: name, values }))
   // Expect no alerts: promtool then reports each one that fires. JSON is valid YAML.
   const alert_rule_test = alerts.map((alertname) => ({ eval_time: '2h', alertname, exp_alerts: [] }))
   const tests = [{ interval: '1m', input_series, alert_rule_test }]
-  writeFileSync(join(folder, 'test.yaml'), JSON.stringify({ rule_files: ['rules.yaml'], tests }))
+  writeFileSync(join(directory, 'test.yaml'), JSON.stringify({ rule_files: ['rules.yaml'], tests }))
   const { status, stderr, stdout } = spawnSync('promtool', ['test', 'rules', 'test.yaml'], {
-    cwd: folder,
+    cwd: directory,
     encoding: 'utf8',
   })
   const firing = alerts.filter((name) => (stdout + stderr).includes(`alertname="${name}"`))
@@ -48,18 +48,18 @@ function alertsAfter(series: Record<string, string>): string[] {
   return firing
 }
 
-test('promtool takes the alerts', withPromtool, () => {
-  writeFileSync(join(folder, 'rules.yaml'), rules)
+test('promtool accepts the alert rules', withPromtool, () => {
+  writeFileSync(join(directory, 'rules.yaml'), rules)
   const { status, stdout, stderr } = spawnSync('promtool', ['check', 'rules', 'rules.yaml'], {
-    cwd: folder,
+    cwd: directory,
     encoding: 'utf8',
   })
   assert.equal(status, 0, stderr)
   assert.match(stdout, /6 rules found/)
 })
 
-test('all is well: none goes off. Each kind of trouble: the one that is meant', withPromtool, () => {
-  const well = {
+test('no alert fires on healthy data, and each problem fires only its own alert', withPromtool, () => {
+  const healthy = {
     'holdfast_last_success_timestamp_seconds{file="nightly",key="k"}': '0+60x130',
     'holdfast_lease_lost_total{reason="expired"}': '3x130',
     'holdfast_lease_lost_total{reason="closed"}': '0+1x130',
@@ -72,18 +72,20 @@ test('all is well: none goes off. Each kind of trouble: the one that is meant', 
     'holdfast_heartbeat_latency_seconds_bucket{le="+Inf"}': '0+20x130',
     'holdfast_acquire_attempts_total{outcome="unavailable"}': '7x130',
   }
-  assert.deepEqual(alertsAfter(well), [])
+  assert.deepEqual(alertsAfter(healthy), [])
   const success = 'holdfast_last_success_timestamp_seconds{file="nightly",key="k"}'
-  const { [success]: _, ...unseen } = well
-  assert.deepEqual(alertsAfter({ ...well, [success]: '-90000x130' }), ['JobNotDone'])
+  const { [success]: _, ...unseen } = healthy
+  assert.deepEqual(alertsAfter({ ...healthy, [success]: '-90000x130' }), ['JobNotDone'])
   assert.deepEqual(alertsAfter(unseen), ['JobNeverSeen'])
   const lost = { 'holdfast_lease_lost_total{reason="expired"}': '3x100 4x29' }
-  assert.deepEqual(alertsAfter({ ...well, ...lost }), ['LeaseLost'])
-  assert.deepEqual(alertsAfter({ ...well, 'holdfast_last_run_outcome{outcome="lost"}': '0x100 1x29' }), ['LeaseLost'])
+  assert.deepEqual(alertsAfter({ ...healthy, ...lost }), ['LeaseLost'])
+  assert.deepEqual(alertsAfter({ ...healthy, 'holdfast_last_run_outcome{outcome="lost"}': '0x100 1x29' }), [
+    'LeaseLost',
+  ])
   const late = { 'holdfast_acquire_wait_seconds_bucket{le="60"}': '0+8x130' }
-  assert.deepEqual(alertsAfter({ ...well, ...late }), ['WaitingLong'])
+  assert.deepEqual(alertsAfter({ ...healthy, ...late }), ['WaitingLong'])
   const slow = { 'holdfast_heartbeat_latency_seconds_bucket{le="0.5"}': '0+2x130' }
-  assert.deepEqual(alertsAfter({ ...well, ...slow }), ['HeartbeatSlow'])
-  const silent = { 'holdfast_acquire_attempts_total{outcome="unavailable"}': '0+5x130' }
-  assert.deepEqual(alertsAfter({ ...well, ...silent }), ['StoreUnavailable'])
+  assert.deepEqual(alertsAfter({ ...healthy, ...slow }), ['HeartbeatSlow'])
+  const unavailable = { 'holdfast_acquire_attempts_total{outcome="unavailable"}': '0+5x130' }
+  assert.deepEqual(alertsAfter({ ...healthy, ...unavailable }), ['StoreUnavailable'])
 })

@@ -8,9 +8,9 @@ import { exposeGc } from '../../support/expose-gc.js'
 import { onFixture } from '../../support/fixture.js'
 import { byLabel, lint, scrape, withPromtool } from '../../support/promtool.js'
 
-const textOf = async (register: Registry) => scrape(await register.metrics())
+const scrapeRegistry = async (register: Registry) => scrape(await register.metrics())
 
-/** The list in the design of the public face: names, types and labels that dashboards rely on. */
+/** The public names, types and labels that dashboards rely on. */
 const CONTRACT = [
   ['holdfast_acquire_attempts_total', 'counter', 'outcome'],
   ['holdfast_acquire_wait_seconds', 'histogram', 'le'],
@@ -21,8 +21,8 @@ const CONTRACT = [
   ['holdfast_leases_held', 'gauge', ''],
 ]
 
-/** Name, type and labels of what a registry writes. */
-async function written(register: Registry): Promise<string[][]> {
+/** Returns the name, type and label names of each metric in the registry. */
+async function describeMetrics(register: Registry): Promise<string[][]> {
   const metrics = await register.getMetricsAsJSON()
   return metrics
     .map(({ name, type, values }) => {
@@ -32,11 +32,11 @@ async function written(register: Registry): Promise<string[][]> {
     .sort(([a = ''], [b = '']) => (a < b ? -1 : 1))
 }
 
-test('names, types and labels are those of the contract, and are there before anything has happened', async () => {
+test('all metrics exist with their public names, types and labels before the first event', async () => {
   const register = new Registry()
   prometheus(createLeases(memoryStore()), register)
-  assert.deepEqual(await written(register), CONTRACT)
-  const seen = await textOf(register)
+  assert.deepEqual(await describeMetrics(register), CONTRACT)
+  const seen = await scrapeRegistry(register)
   assert.equal(seen.get('holdfast_lease_lost_total{reason="expired"}'), 0)
   assert.equal(seen.get('holdfast_acquire_attempts_total{outcome="unavailable"}'), 0)
 })
@@ -50,23 +50,23 @@ describe('10,000 keys', () => {
     const register = new Registry()
     const leases = createLeases(memoryStore())
     prometheus(leases, register)
-    const before = [...(await textOf(register)).keys()]
+    const before = [...(await scrapeRegistry(register)).keys()]
     await useKeys(leases, 10_000)
-    const after = await textOf(register)
+    const after = await scrapeRegistry(register)
     assert.deepEqual([...after.keys()], before)
     assert.equal(after.get('holdfast_lease_acquired_total'), 10_000)
     assert.ok(![...after.keys()].some((series) => series.includes('job')))
     await leases.close()
   })
 
-  test('control: with a label that is the key, each key adds its own; with one that groups them, each group', async () => {
+  test('control: keyLabel adds series for each distinct label value', async () => {
     const sizes: number[] = []
     for (const keyLabel of [(key: string) => key, (key: string) => key.split(':')[1] ?? '']) {
       const register = new Registry()
       const leases = createLeases(memoryStore())
       prometheus(leases, register, { keyLabel })
       await useKeys(leases, 100)
-      sizes.push((await textOf(register)).size)
+      sizes.push((await scrapeRegistry(register)).size)
       await leases.close()
     }
     const [each = 0, grouped = 0] = sizes
@@ -74,31 +74,27 @@ describe('10,000 keys', () => {
   })
 })
 
-test(
-  'with a label for the key, promtool has nothing to say either, and odd keys are told apart',
-  withPromtool,
-  async () => {
-    const register = new Registry()
-    const leases = createLeases(memoryStore())
-    prometheus(leases, register, { keyLabel: (key) => key })
-    const keys = ['a"b', 'a\\b', 'a\nb', 'größe', '{}']
-    for (const key of keys) await leases.run(key, () => {})
-    const kept = await leases.acquire('kept')
-    const text = await register.metrics()
-    assert.equal(lint(text), '')
-    const seen = scrape(text)
-    assert.equal([...seen.keys()].filter((series) => series.startsWith('holdfast_lease_acquired_total{')).length, 6)
-    assert.deepEqual(byLabel(seen, 'holdfast_leases_held', 'key'), { kept: 1 })
-    await kept.release()
-    assert.deepEqual(byLabel(await textOf(register), 'holdfast_leases_held', 'key'), {})
-  },
-)
+test('key labels with special characters stay distinct and pass promtool', withPromtool, async () => {
+  const register = new Registry()
+  const leases = createLeases(memoryStore())
+  prometheus(leases, register, { keyLabel: (key) => key })
+  const keys = ['a"b', 'a\\b', 'a\nb', 'größe', '{}']
+  for (const key of keys) await leases.run(key, () => {})
+  const kept = await leases.acquire('kept')
+  const text = await register.metrics()
+  assert.equal(lint(text), '')
+  const seen = scrape(text)
+  assert.equal([...seen.keys()].filter((series) => series.startsWith('holdfast_lease_acquired_total{')).length, 6)
+  assert.deepEqual(byLabel(seen, 'holdfast_leases_held', 'key'), { kept: 1 })
+  await kept.release()
+  assert.deepEqual(byLabel(await scrapeRegistry(register), 'holdfast_leases_held', 'key'), {})
+})
 
-onFixture('leases held before anybody listened are seen, and their end counts nothing below 0', async (here) => {
+onFixture('the gauge includes leases acquired before reporting started, and never goes negative', async (here) => {
   const early = await here.runUntil(here.leases.acquire('early'))
   const register = new Registry()
   prometheus(here.leases, register)
-  const held = async () => (await textOf(register)).get('holdfast_leases_held')
+  const held = async () => (await scrapeRegistry(register)).get('holdfast_leases_held')
   assert.equal(await held(), 1)
   const lost = await here.runUntil(here.leases.acquire('lost', { heartbeat: false }))
   assert.equal(await held(), 2)
@@ -107,12 +103,12 @@ onFixture('leases held before anybody listened are seen, and their end counts no
   await here.runUntil(early.release())
   await here.runUntil(lost.release())
   assert.equal(await held(), 0)
-  const seen = await textOf(register)
+  const seen = await scrapeRegistry(register)
   assert.equal(seen.get('holdfast_lease_acquired_total'), 1)
   assert.equal(seen.get('holdfast_lease_hold_seconds_count'), 2)
 })
 
-onFixture('seconds are seconds, and land in their buckets', async (here) => {
+onFixture('durations are recorded in seconds, in the correct buckets', async (here) => {
   const register = new Registry()
   prometheus(here.leases, register)
   const other = await here.runUntil(here.others.acquire('k'))
@@ -123,7 +119,7 @@ onFixture('seconds are seconds, and land in their buckets', async (here) => {
   here.store.delayReplies(20, 'renew')
   await here.advance(700)
   await here.runUntil(lease.release())
-  const seen = await textOf(register)
+  const seen = await scrapeRegistry(register)
   const wait = seen.get('holdfast_acquire_wait_seconds_sum') ?? 0
   assert.ok(wait >= 2 && wait < 2.3, `${wait}`)
   assert.equal(seen.get('holdfast_acquire_wait_seconds_bucket{le="1"}'), 0)
@@ -134,10 +130,10 @@ onFixture('seconds are seconds, and land in their buckets', async (here) => {
   assert.equal(seen.get('holdfast_heartbeat_latency_seconds_bucket{le="0.025"}'), 2)
 })
 
-describe('who reports to which registry', () => {
-  const acquired = async (register: Registry) => (await textOf(register)).get('holdfast_lease_acquired_total')
+describe('registries', () => {
+  const acquired = async (register: Registry) => (await scrapeRegistry(register)).get('holdfast_lease_acquired_total')
 
-  test('none given: the default registry of the copy that an import gets', async () => {
+  test('the default is the global registry of the imported prom-client', async () => {
     const leases = createLeases(memoryStore())
     const stop = prometheus(leases)
     await leases.run('k', () => {})
@@ -146,7 +142,7 @@ describe('who reports to which registry', () => {
     defaultRegistry.clear()
   })
 
-  test('the same again changes nothing; several add up', async () => {
+  test('registering an instance twice has no effect, and several instances are summed', async () => {
     const register = new Registry()
     const server = memoryServer()
     const [one, two] = [createLeases(server.connect()), createLeases(server.connect())]
@@ -156,12 +152,12 @@ describe('who reports to which registry', () => {
     await two.run('j', () => {})
     await two.acquire('m')
     assert.equal(await acquired(register), 3)
-    assert.equal((await textOf(register)).get('holdfast_leases_held'), 2)
+    assert.equal((await scrapeRegistry(register)).get('holdfast_leases_held'), 2)
     await lease.release()
-    assert.equal((await textOf(register)).get('holdfast_leases_held'), 1)
+    assert.equal((await scrapeRegistry(register)).get('holdfast_leases_held'), 1)
   })
 
-  test('one may report to several; what is stopped counts no more, and can begin again', async () => {
+  test('an instance can report to several registries, and can stop and restart reporting', async () => {
     const [first, second] = [new Registry(), new Registry()]
     const leases = createLeases(memoryStore())
     const stop = prometheus(leases, first)
@@ -170,14 +166,14 @@ describe('who reports to which registry', () => {
     stop()
     const lease = await leases.acquire('k')
     assert.deepEqual([await acquired(first), await acquired(second)], [1, 2])
-    assert.equal((await textOf(first)).get('holdfast_leases_held'), 0)
+    assert.equal((await scrapeRegistry(first)).get('holdfast_leases_held'), 0)
     prometheus(leases, first)
     await lease.release()
     await leases.run('k', () => {})
     assert.deepEqual([await acquired(first), await acquired(second)], [2, 3])
   })
 
-  test('after the registry was cleared, it is filled again; after a reset, counts begin again', async () => {
+  test('reporting works after the registry is reset or cleared', async () => {
     const register = new Registry()
     const leases = createLeases(memoryStore())
     prometheus(leases, register)
@@ -189,7 +185,7 @@ describe('who reports to which registry', () => {
     prometheus(leases, register)
     await leases.run('k', () => {})
     assert.equal(await acquired(register), 1)
-    assert.deepEqual(await written(register), CONTRACT)
+    assert.deepEqual(await describeMetrics(register), CONTRACT)
   })
 
   test('OpenMetrics', async () => {
@@ -202,7 +198,7 @@ describe('who reports to which registry', () => {
     assert.match(await register.metrics(), /^holdfast_lease_acquired_total 1$/m)
   })
 
-  test('a registry keeps no Leases alive', async () => {
+  test('a registry does not prevent garbage collection of a Leases instance', async () => {
     const collect = exposeGc()
     const register = new Registry()
     const make = async () => {
@@ -220,43 +216,43 @@ describe('who reports to which registry', () => {
     }
     assert.equal(gone.deref(), undefined)
     assert.equal(await acquired(register), 1)
-    assert.equal((await textOf(register)).get('holdfast_leases_held'), 0)
+    assert.equal((await scrapeRegistry(register)).get('holdfast_leases_held'), 0)
   })
 })
 
-describe('what is refused', () => {
+describe('validation', () => {
   const leases = createLeases(memoryStore())
 
-  test('what is no Leases, no registry, no function', () => {
+  test('rejects arguments of the wrong type', () => {
     assert.throws(
       () => prometheus({} as never),
-      /^TypeError: leases must be what createLeases\(\) gave, but got object/,
+      /^TypeError: leases must be the result of createLeases\(\), but got object/,
     )
-    assert.throws(() => prometheus(leases, {} as never), /^TypeError: register must be a Registry of prom-client/)
+    assert.throws(() => prometheus(leases, {} as never), /^TypeError: register must be a prom-client Registry/)
     assert.throws(
       () => prometheus(leases, new Registry(), { keyLabel: true } as never),
-      /^TypeError: keyLabel must be a function from a key to text, but got boolean/,
+      /^TypeError: keyLabel must be a function .*, but got boolean/,
     )
   })
 
-  test('a registry that has a metric of that name, of somebody else; nothing is left in it', async () => {
+  test('rejects a registry with a conflicting metric name, and leaves it unchanged', async () => {
     const register = new Registry()
     new Counter({ name: 'holdfast_lease_lost_total', help: 'theirs', registers: [register] })
     assert.throws(() => prometheus(leases, register), {
       code: 'ERR_LEASE_UNSUPPORTED',
-      message: /has a metric holdfast_lease_lost_total that is not ours/,
+      message: /holdfast_lease_lost_total is already registered/,
     })
     assert.equal(register.getMetricsAsArray().length, 1)
   })
 
-  test('keyLabel for some of one registry and not for others', () => {
+  test('rejects inconsistent use of keyLabel within a registry', () => {
     const register = new Registry()
     prometheus(leases, register)
     assert.throws(() => prometheus(createLeases(memoryStore()), register, { keyLabel: (key) => key }), /for all Leases/)
   })
 })
 
-test('a keyLabel that throws costs a warning, no count, no lease and no scrape', async () => {
+test('a keyLabel that throws causes a warning, but does not affect counts, leases or scrapes', async () => {
   const warnings: string[] = []
   const listener = (warning: Error) => void warnings.push(warning.message)
   process.on('warning', listener)
@@ -270,7 +266,7 @@ test('a keyLabel that throws costs a warning, no count, no lease and no scrape',
     })
     assert.equal(await leases.run('k', () => 7), 7)
     const lease = await leases.acquire('k')
-    const seen = await textOf(register)
+    const seen = await scrapeRegistry(register)
     assert.equal(seen.get('holdfast_lease_acquired_total{key=""}'), 2)
     assert.equal(seen.get('holdfast_leases_held{key=""}'), 1)
     await lease.release()

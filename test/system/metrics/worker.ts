@@ -1,6 +1,5 @@
 /**
- * An application with metrics, one of several that contend: counts for itself what happens to its leases, by what their
- * handles say, and at the end tells that beside what its registry says.
+ * A worker for `contended.test.ts`. Counts what happens to its leases independently of the metrics, and prints both.
  */
 import { subscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
@@ -10,8 +9,8 @@ import { createLeases, type Lease, type LeaseEvent, LeaseLostError } from '../..
 import { prometheus } from '../../../src/metrics/index.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 
-export interface Told {
-  /** While leases are held, and at the end. */
+export interface WorkerReport {
+  /** A scrape taken while leases are held. `text` is the final scrape. */
   readonly during: string
   readonly heldDuring: number
   readonly text: string
@@ -25,7 +24,7 @@ export interface Told {
 
 const LOOPS = 12
 const ROUNDS = 6
-// Leases alone keep no process running.
+// Holding a lease does not keep the process running.
 const alive = setInterval(() => {}, 1000)
 const [path = '', name = ''] = process.argv.slice(2)
 const leases = createLeases(sqliteStore({ path }), { ttlMs: 30_000, callTimeoutMs: 1_900, label: name })
@@ -38,13 +37,13 @@ const attempts: Record<string, number> = {}
 const bump = (counts: Record<string, number>, what: string) => {
   counts[what] = (counts[what] ?? 0) + 1
 }
-// What no handle tells.
+// Attempts and renewals are not visible on a Lease object.
 subscribe('holdfast:attempt', (event) => bump(attempts, (event as LeaseEvent & { type: 'attempt' }).outcome))
 subscribe('holdfast:renewed', () => {
   renewed++
 })
 
-/** One lease from its grant to its end. */
+/** Runs `work`, releases the lease and updates the counts. */
 async function use(lease: Lease, work: (lease: Lease) => Promise<unknown>): Promise<void> {
   acquired++
   const began = performance.now()
@@ -53,7 +52,7 @@ async function use(lease: Lease, work: (lease: Lease) => Promise<unknown>): Prom
     ended++
     heldForMs += performance.now() - began
   }
-  // Read once: each read looks at the clock, and may be what ends the lease.
+  // Read the signal only once, because each access checks the deadline and may end the lease.
   const { signal } = lease
   const onLost = () => {
     const { reason } = signal
@@ -99,7 +98,7 @@ async function lose(): Promise<void> {
         await untilLost(lease)
       }),
     ),
-    // Nobody tells it: its release finds nothing.
+    // Without a heartbeat, only the release detects this loss.
     leases
       .acquire(own('gone'), { heartbeat: false })
       .then((lease) => use(lease, () => leases.revoke(lease.key, { force: true }))),
@@ -107,18 +106,18 @@ async function lose(): Promise<void> {
 }
 
 const [first, second] = [await leases.acquire(`${name}-a`), await leases.acquire(`${name}-b`)]
-const letGo = new AbortController()
-const kept = [first, second].map((lease) => use(lease, () => once(letGo.signal, 'abort')))
+const finish = new AbortController()
+const kept = [first, second].map((lease) => use(lease, () => once(finish.signal, 'abort')))
 await Promise.all([...Array.from({ length: LOOPS }, (_, loop) => contend(loop)), lose()])
 await first.renew()
 const during = await register.metrics()
 const heldDuring = [first, second].filter((lease) => lease.held).length
 const closing = leases.close()
-letGo.abort()
+finish.abort()
 await Promise.all([...kept, closing])
 
 clearInterval(alive)
-const told: Told = {
+const report: WorkerReport = {
   during,
   heldDuring,
   text: await register.metrics(),
@@ -129,4 +128,4 @@ const told: Told = {
   renewed,
   heldForSeconds: heldForMs / 1000,
 }
-process.stdout.write(JSON.stringify(told))
+process.stdout.write(JSON.stringify(report))

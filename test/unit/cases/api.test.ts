@@ -7,7 +7,7 @@ const namesIn = async (holdings: AsyncIterable<{ readonly key: string }>) => {
   return names
 }
 
-onFixture('B013: a string is one key; a list, an empty list and an empty string are refused', async (here) => {
+onFixture('B013: a key must be a single non-empty string', async (here) => {
   await here.runUntil(here.leases.acquire('my-key'))
   assert.deepEqual(await here.runUntil(namesIn(here.others.list())), ['my-key'])
   for (const wrong of [['a', 'a', 'b'], [], undefined, null, 5, { key: 'a' }]) {
@@ -23,17 +23,17 @@ onFixture('B013: a string is one key; a list, an empty list and an empty string 
   assert.equal(here.store.count('acquire'), 1)
 })
 
-onFixture('B067: inspect reads the store, so any client sees a key that another one holds', async (here) => {
+onFixture('B067: inspect() shows a lease that another client holds', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(100)
   const seen = await here.runUntil(here.others.inspect('k'))
   assert.deepEqual([seen?.label, seen?.fence, seen?.state, seen?.heldForMs], ['we', lease.fence, 'held', 100])
-  assert.ok(!JSON.stringify(seen, (_, part) => String(part)).includes(lease.owner), 'and never the owner token')
+  assert.ok(!JSON.stringify(seen, (_, part) => String(part)).includes(lease.owner), 'the owner token leaked')
   await here.runUntil(lease.release())
   assert.equal(await here.runUntil(here.others.inspect('k')), null)
 })
 
-onFixture('B075: renew restores the whole TTL from now, it does not add to what is left', async (here) => {
+onFixture('B075: renew() resets the TTL instead of adding to the remaining time', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(400)
   assert.equal(lease.remainingMs, 988 - 400)
@@ -42,10 +42,10 @@ onFixture('B075: renew restores the whole TTL from now, it does not add to what 
   assert.equal((await here.runUntil(here.others.inspect('k')))?.remainingMs, 1000)
 })
 
-onFixture('B203: leases are not re-entrant, and the error of a nested acquire says so', async (here) => {
+onFixture('B203: the error of a nested acquire explains that leases are not reentrant', async (here) => {
   const nested = here.leases.run('k', () => here.leases.run('k', { waitMs: 200 }, () => assert.fail('never')))
   await assert.rejects(here.runUntil(nested), {
     code: 'ERR_LEASE_HELD',
-    message: /this process holds it itself, and leases are not re-entrant/,
+    message: /already holds the lease, and leases are not reentrant/,
   })
 })

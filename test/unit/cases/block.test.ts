@@ -4,7 +4,7 @@ import { LeaseLostError } from '../../../src/index.js'
 import { fixture, onFixture } from '../../support/fixture.js'
 
 onFixture(
-  'B035: after a block longer than the TTL the error names the key, how long it was held and how late it was noticed',
+  'B035: after a blocked event loop, the error reports the key, hold time and detection delay',
   async (here) => {
     const holder = await here.runUntil(here.leases.acquire('k'))
     const waiter = here.others.acquire('k')
@@ -14,12 +14,12 @@ onFixture(
     assert.ok(lost instanceof LeaseLostError)
     assert.deepEqual([lost.key, lost.fence, lost.reason], ['k', holder.fence, 'expired'])
     assert.ok(lost.heldForMs >= 988 && lost.lateByMs >= 500, lost.message)
-    assert.match(lost.message, /"k".*noticed 5\d\d ms late: this process was blocked or paused/)
+    assert.match(lost.message, /"k".*detected 5\d\d ms late because this process was blocked or paused/)
     assert.ok((await here.runUntil(waiter)).fence > holder.fence)
   },
 )
 
-test('B084: work in chunks of 50 ms that block the loop, back to back for five TTLs, keeps its lease', async () => {
+test('B084: a lease survives five TTLs of work that blocks the event loop in 50 ms chunks', async () => {
   const here = fixture({ ttlMs: 500 })
   const lease = await here.runUntil(here.leases.acquire('k'))
   for (let i = 0; i < 50; i++) {
@@ -31,7 +31,7 @@ test('B084: work in chunks of 50 ms that block the loop, back to back for five T
   await here.end()
 })
 
-test('B084: one chunk longer than the TTL loses it, and the loss says that the loop was blocked', async () => {
+test('B084: blocking for longer than the TTL loses the lease, and the error names the cause', async () => {
   const here = fixture({ ttlMs: 500 })
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.env.clock.block(600)

@@ -2,24 +2,21 @@ import assert from 'node:assert/strict'
 import { onFixture, settling } from '../../support/fixture.js'
 
 for (const step of [3_600_000, -3_600_000]) {
-  const way = step > 0 ? 'forward' : 'back'
-  onFixture(
-    `B079: the wall clock steps an hour ${way} while held: nothing is lost, nothing prolonged`,
-    async (here) => {
-      const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
-      here.env.clock.stepWall(step)
-      assert.equal(lease.remainingMs, 988)
-      await here.advance(987)
-      assert.deepEqual([lease.held, await here.runUntil(here.others.tryAcquire('k'))], [true, null])
-      await here.advance(1)
-      assert.equal(lease.held, false)
-      await here.advance(12)
-      assert.ok(await here.runUntil(here.others.tryAcquire('k')), 'free after its TTL, not sooner or later')
-    },
-  )
+  const direction = step > 0 ? 'forward' : 'back'
+  onFixture(`B079: setting the wall clock ${direction} by an hour does not change the deadline`, async (here) => {
+    const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
+    here.env.clock.stepWall(step)
+    assert.equal(lease.remainingMs, 988)
+    await here.advance(987)
+    assert.deepEqual([lease.held, await here.runUntil(here.others.tryAcquire('k'))], [true, null])
+    await here.advance(1)
+    assert.equal(lease.held, false)
+    await here.advance(12)
+    assert.ok(await here.runUntil(here.others.tryAcquire('k')), 'the key must be free after its TTL')
+  })
 
   onFixture(
-    `B152: the wall clock steps an hour ${way} during a wait: it ends when it should, and heartbeats go on`,
+    `B152: setting the wall clock ${direction} by an hour affects neither waits nor heartbeats`,
     async (here) => {
       const holder = await here.runUntil(here.leases.acquire('k'))
       const waiting = settling(here.others.acquire('k', { waitMs: 2000 }))
@@ -34,10 +31,10 @@ for (const step of [3_600_000, -3_600_000]) {
   )
 }
 
-onFixture('B193: a newcomer takes the key of a record that is long dead with its first question', async (here) => {
+onFixture('B193: a key whose lease expired long ago is acquired on the first attempt', async (here) => {
   await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(60_000)
-  const asked = here.env.clock.now()
+  const startedAt = here.env.clock.now()
   assert.ok(await here.runUntil(here.others.acquire('k')))
-  assert.equal(here.env.clock.now(), asked)
+  assert.equal(here.env.clock.now(), startedAt)
 })

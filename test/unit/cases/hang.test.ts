@@ -5,7 +5,7 @@ import { fixture, onFixture, settling } from '../../support/fixture.js'
 const CALL_MS = 166
 
 for (const waitMs of [0, 1000]) {
-  test(`B048 B100: the store goes silent; an acquire that may wait ${waitMs} ms settles within that and one call`, async () => {
+  test(`B048 B100: if the store hangs, acquire() settles within waitMs ${waitMs} plus one call timeout`, async () => {
     const here = fixture()
     await here.runUntil(here.leases.acquire('other'))
     here.store.hang()
@@ -15,7 +15,7 @@ for (const waitMs of [0, 1000]) {
     await here.end()
   })
 
-  test(`B048: the same when it goes silent during the wait of ${waitMs} ms`, async () => {
+  test(`B048: acquire() with waitMs ${waitMs} settles on time if the store hangs during the wait`, async () => {
     const here = fixture()
     await here.runUntil(here.others.acquire('k'))
     const code = waitMs === 0 ? 'ERR_LEASE_HELD' : 'ERR_LEASE_UNAVAILABLE'
@@ -29,7 +29,7 @@ for (const waitMs of [0, 1000]) {
   })
 }
 
-onFixture('B049: a wait of 0 is exactly one question, and never listens for hints', async (here) => {
+onFixture('B049: waitMs 0 sends exactly one request and does not subscribe to hints', async (here) => {
   await here.runUntil(here.others.acquire('k'))
   here.store.hang('watch')
   await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 0 })), { code: 'ERR_LEASE_HELD', attempts: 1 })
@@ -37,12 +37,12 @@ onFixture('B049: a wait of 0 is exactly one question, and never listens for hint
   assert.deepEqual([here.store.count('acquire'), here.store.count('watch'), here.env.clock.now()], [2, 0, 0])
 })
 
-test('B099 B118: no call waits for a store that never settles: each has a time-out of its own', async () => {
+test('B099 B118: every method times out if the store hangs', async () => {
   const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.hang()
   const list = async () => {
-    for await (const _ of here.leases.list()) assert.fail('nothing can come')
+    for await (const _ of here.leases.list()) assert.fail('a hung store returned a lease')
   }
   const unavailable = (call: Promise<unknown>) => assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE' })
   const calls = [
@@ -58,7 +58,7 @@ test('B099 B118: no call waits for a store that never settles: each has a time-o
   await here.end()
 })
 
-test('B100 B118: release of a held lease settles within two call time-outs when nobody answers', async () => {
+test('B100 B118: release() settles within two call timeouts if the store is unavailable', async () => {
   for (const how of ['hang', 'fail'] as const) {
     const here = fixture()
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -71,7 +71,7 @@ test('B100 B118: release of a held lease settles within two call time-outs when 
   }
 })
 
-test('B100: with a renewal in flight too, release settles within two call time-outs', async () => {
+test('B100: release() settles within two call timeouts even with a renewal in flight', async () => {
   const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.hang()
@@ -83,7 +83,7 @@ test('B100: with a renewal in flight too, release settles within two call time-o
   await here.end()
 })
 
-test('B118: after a call that hung, the next one works as soon as the store does', async () => {
+test('B118: after a hung call, requests succeed as soon as the store recovers', async () => {
   const here = fixture()
   here.store.hang()
   await assert.rejects(here.runUntil(here.leases.tryAcquire('k')))
@@ -92,12 +92,12 @@ test('B118: after a call that hung, the next one works as soon as the store does
   assert.ok(await here.runUntil(here.leases.tryAcquire('other')))
   assert.ok(
     await here.runUntil(here.leases.acquire('k', { waitMs: 2 * CALL_MS })),
-    'and what arrived late was given back',
+    'the late grant must have been released',
   )
   await here.end()
 })
 
-onFixture('B121: signal, held and remainingMs answer at once while a heartbeat hangs', async (here) => {
+onFixture('B121: signal, held and remainingMs do not wait for a hung heartbeat', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.hang()
   await here.advance(400)

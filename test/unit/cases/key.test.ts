@@ -2,17 +2,17 @@ import assert from 'node:assert/strict'
 import { createLeases } from '../../../src/index.js'
 import { type Fixture, onFixture } from '../../support/fixture.js'
 
-/** Every key must be free although all before it are held, and be the one that the store then names. */
-async function areDifferent(here: Fixture, keys: readonly string[]): Promise<void> {
+/** Acquires all the keys, and asserts that none collides with another or is altered by the store. */
+async function assertDistinct(here: Fixture, keys: readonly string[]): Promise<void> {
   for (const key of keys) {
     const lease = await here.runUntil(here.leases.tryAcquire(key))
-    assert.ok(lease, `${JSON.stringify(key)} must not be another key`)
+    assert.ok(lease, `${JSON.stringify(key)} collides with another key`)
     assert.equal((await here.runUntil(here.others.inspect(key)))?.key, key)
     assert.equal(await here.runUntil(here.others.tryAcquire(key)), null)
   }
 }
 
-onFixture('B068: two namespaces do not see each other, however their parts are cut', async (here) => {
+onFixture('B068: namespaces are isolated, even if the names contain separators', async (here) => {
   const inA = createLeases(here.store, { namespace: 'a', environment: here.env })
   const inAB = createLeases(here.store, { namespace: 'a:b', environment: here.env })
   assert.ok(await here.runUntil(inA.tryAcquire('b:c')))
@@ -25,8 +25,8 @@ onFixture('B068: two namespaces do not see each other, however their parts are c
   await here.runUntil(Promise.all([inA.close(), inAB.close()]))
 })
 
-onFixture('B137: keys that differ in case, trailing spaces, accents or their encoding are different keys', (here) =>
-  areDifferent(here, [
+onFixture('B137: keys that differ in case, whitespace, accents or normalization are distinct', (here) =>
+  assertDistinct(here, [
     'Job',
     'job',
     'JOB',
@@ -42,8 +42,8 @@ onFixture('B137: keys that differ in case, trailing spaces, accents or their enc
   ]),
 )
 
-onFixture('B159: a key never waits for another one that it is the beginning of', async (here) => {
-  await areDifferent(here, ['a', 'a/', 'a/b', 'ab', 'a/1', 'a\u0000', 'a*', 'a%', 'a_', 'a['])
+onFixture('B159: a key does not conflict with keys of which it is a prefix', async (here) => {
+  await assertDistinct(here, ['a', 'a/', 'a/b', 'ab', 'a/1', 'a\u0000', 'a*', 'a%', 'a_', 'a['])
   const under = async (prefix: string) => {
     const names: string[] = []
     for await (const { key } of here.leases.list(prefix)) names.push(key)
@@ -53,8 +53,8 @@ onFixture('B159: a key never waits for another one that it is the beginning of',
   assert.deepEqual(await here.runUntil(under('a%')), ['a%'])
 })
 
-onFixture('B184: odd keys are keys like all others', (here) =>
-  areDifferent(here, [
+onFixture('B184: keys can contain special characters and reserved names', (here) =>
+  assertDistinct(here, [
     'a//b',
     'a/b',
     '/',
@@ -75,8 +75,8 @@ onFixture('B184: odd keys are keys like all others', (here) =>
   ]),
 )
 
-onFixture('B184: at most 1,024 bytes of UTF-8, and nothing that has no UTF-8', async (here) => {
-  await areDifferent(here, [
+onFixture('B184: a key must be well-formed Unicode of at most 1,024 bytes', async (here) => {
+  await assertDistinct(here, [
     'k'.repeat(1024),
     'k'.repeat(1023),
     `${'😀'.repeat(255)}ab€`.slice(0, 511),

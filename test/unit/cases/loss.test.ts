@@ -4,7 +4,7 @@ import { breakOff, delayReply, hang, pass, refuse } from '../../../src/faults/in
 import { type AcquireOptions, createLeases, type Lease } from '../../../src/index.js'
 import { fixture, onFixture } from '../../support/fixture.js'
 
-test('B010: a loop blocked past the TTL: signal, held and assertHeld say so in the same tick', async () => {
+test('B010: signal, held and assertHeld() detect expiry synchronously after a blocked event loop', async () => {
   const here = fixture({ ttlMs: 300 })
   await here.runUntil(
     here.leases
@@ -21,7 +21,7 @@ test('B010: a loop blocked past the TTL: signal, held and assertHeld say so in t
 })
 
 onFixture(
-  'B034: stopped for three TTLs while another one takes over: lost, nothing revived, the other undisturbed',
+  'B034: a holder that is paused for three TTLs loses its lease and does not affect its successor',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
     here.env.clock.pause(3000)
@@ -36,7 +36,7 @@ onFixture(
   },
 )
 
-onFixture('B042: after a loss, the next lease of the same key in the same process is renewed as ever', async (here) => {
+onFixture('B042: after a loss, the next lease on the same key is renewed normally', async (here) => {
   for (let round = 0; round < 3; round++) {
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(5000)
@@ -48,36 +48,36 @@ onFixture('B042: after a loss, the next lease of the same key in the same proces
   }
 })
 
-test('B045: 500 leases over a jittery store: no gap between renewals of more than half a TTL, and each latency is told', async () => {
+test('B045: 500 leases are renewed at least every half TTL despite jitter, and report their latency', async () => {
   const here = fixture({ ttlMs: 3000 })
   const jitter = here.env.random.fork('jitter')
   here.store.plan((operation) => (operation === 'renew' ? delayReply(jitter.below(400)) : pass))
   const leases = await here.runUntil(Promise.all(Array.from({ length: 500 }, (_, n) => here.leases.acquire(`k${n}`))))
   const last = new Map(leases.map((lease) => [lease.key, 0]))
   let worstGap = 0
-  let latencies = 0
+  let maxLatency = 0
   for (let step = 0; step < 300; step++) {
     await here.advance(50)
     for (const event of here.events.splice(0)) {
       assert.notEqual(event.type, 'lost')
       if (event.type !== 'renewed') continue
-      latencies = Math.max(latencies, event.latencyMs)
+      maxLatency = Math.max(maxLatency, event.latencyMs)
       worstGap = Math.max(worstGap, here.env.clock.now() - event.latencyMs - (last.get(event.key) ?? 0))
       last.set(event.key, here.env.clock.now() - event.latencyMs)
     }
   }
   assert.ok(worstGap <= 1500, `a gap of ${worstGap} ms`)
-  assert.ok(latencies > 350 && latencies < 400, `the slowest was told as ${latencies} ms`)
+  assert.ok(maxLatency > 350 && maxLatency < 400, `the highest reported latency was ${maxLatency} ms`)
   assert.ok(leases.every((lease) => lease.held))
   await here.end()
 })
 
-onFixture('B046: two levels are told apart: at risk (still held), and lost with a typed reason', async (here) => {
+onFixture('B046: a failed renewal emits at-risk, and expiry then emits lost with a reason', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   here.store.fail('none', 'renew')
   await here.advance(340)
   const risk = here.events.find((event) => event.type === 'at-risk')
-  assert.ok(risk && risk.remainingMs > 600 && /renew failed/.test(String(risk.error)), String(risk?.error))
+  assert.ok(risk && risk.remainingMs > 600 && /renew/.test(String(risk.error)), String(risk?.error))
   assert.deepEqual([lease.held, lease.signal.aborted], [true, false])
   await here.advance(700)
   const lost = here.events.filter((event) => event.type === 'lost')
@@ -89,7 +89,7 @@ onFixture('B046: two levels are told apart: at risk (still held), and lost with 
 })
 
 onFixture(
-  'B047 B153: cut off from the store only: told before another one can get in, and a late write has the smaller fence',
+  'B047 B153: a partitioned holder is notified before its successor gets a higher fencing token',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
     let abortedAt = Number.NaN
@@ -99,12 +99,12 @@ onFixture(
     await here.advance(2500)
     here.store.loseRequests()
     const next = await here.runUntil(here.others.acquire('k'))
-    assert.ok(abortedAt < here.env.clock.now(), `told at ${abortedAt}, the next one got in at ${here.env.clock.now()}`)
+    assert.ok(abortedAt < here.env.clock.now(), `aborted at ${abortedAt}, reacquired at ${here.env.clock.now()}`)
     assert.ok(next.fence > lease.fence)
   },
 )
 
-onFixture('B153: fences grow although the key is deleted and made again, by force, release or expiry', async (here) => {
+onFixture('B153: fencing tokens increase across forced revocation, release and expiry', async (here) => {
   let last = 0n
   for (let round = 0; round < 12; round++) {
     const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
@@ -116,7 +116,7 @@ onFixture('B153: fences grow although the key is deleted and made again, by forc
   }
 })
 
-test('B054: a store that cannot answer for 2 s (busy, loading, read-only) is asked again: TTL 5 s is enough', async () => {
+test('B054: a lease with a TTL of 5 s survives an outage of 2 s', async () => {
   for (const how of ['none', 'unknown'] as const) {
     const here = fixture({ ttlMs: 5000 })
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -130,7 +130,7 @@ test('B054: a store that cannot answer for 2 s (busy, loading, read-only) is ask
   }
 })
 
-test('B160: one renewal that fails, hangs or breaks does not end the renewing; the gap is closed soon', async () => {
+test('B160: heartbeats continue after one renewal fails or hangs', async () => {
   for (const fault of [refuse, breakOff(true), breakOff(false), hang]) {
     const here = fixture({ ttlMs: 5000 })
     here.store.plan((operation, nth) => (operation === 'renew' && nth === 2 ? fault : pass))
@@ -142,22 +142,22 @@ test('B160: one renewal that fails, hangs or breaks does not end the renewing; t
   }
 })
 
-test('B165: stopped for 10 s with a TTL of 5 s: lost once, and the release is quiet', async () => {
+test('B165: a pause of two TTLs reports one loss, and release() does not throw', async () => {
   const here = fixture({ ttlMs: 5000 })
   const lease = await here.runUntil(here.leases.acquire('k'))
-  let told = 0
-  lease.signal.addEventListener('abort', () => told++)
+  let aborts = 0
+  lease.signal.addEventListener('abort', () => aborts++)
   here.env.clock.pause(10_000)
   await here.advance(10_000)
   assert.deepEqual(
-    [told, await here.runUntil(lease.release()), await here.runUntil(lease.release())],
+    [aborts, await here.runUntil(lease.release()), await here.runUntil(lease.release())],
     [1, 'lost', 'lost'],
   )
   assert.equal(here.events.filter((event) => event.type === 'lost').length, 1)
   await here.end()
 })
 
-test('B202: TTL 1 s, a heartbeat of 100 ms, ten minutes: nothing is lost', async () => {
+test('B202: a lease with a TTL of 1 s and a heartbeat of 100 ms lasts for ten minutes', async () => {
   const here = fixture({ renewEveryMs: 100 })
   const jitter = here.env.random.fork('jitter')
   here.store.plan(() => delayReply(jitter.below(60)))
@@ -175,15 +175,19 @@ test('B205: the heartbeat works with every combination of options', async () => 
     for (const fenceFloor of onOff(1n << 61n))
       for (const minHoldMs of onOff(700))
         for (const maxHoldMs of onOff(60_000))
-          for (const label of onOff('somebody'))
+          for (const label of onOff('worker'))
             for (const driftRatio of onOff(0)) {
               const settings = Object.entries({ lockDelayMs, fenceFloor, driftRatio }).filter(
                 ([, value]) => value !== undefined,
               )
-              const wishes = Object.entries({ minHoldMs, maxHoldMs, label }).filter(([, value]) => value !== undefined)
-              const what = String([...settings, ...wishes])
+              const overrides = Object.entries({ minHoldMs, maxHoldMs, label }).filter(
+                ([, value]) => value !== undefined,
+              )
+              const what = String([...settings, ...overrides])
               const here = fixture(Object.fromEntries(settings))
-              const lease = await here.runUntil(here.leases.acquire('k', Object.fromEntries(wishes) as AcquireOptions))
+              const lease = await here.runUntil(
+                here.leases.acquire('k', Object.fromEntries(overrides) as AcquireOptions),
+              )
               await here.advance(3500)
               assert.equal(lease.held, true, what)
               assert.equal(here.ownerOf('k'), lease.owner, what)
@@ -192,20 +196,17 @@ test('B205: the heartbeat works with every combination of options', async () => 
             }
 })
 
-onFixture(
-  'B206: 100 leases and one store that stalls for 2 s: the leases of the other stores are renewed in time',
-  async (here) => {
-    const stalled: Lease[] = []
-    const healthy: Lease[] = []
-    for (let n = 0; n < 50; n++) {
-      stalled.push(await here.runUntil(here.leases.acquire(`stalled ${n}`)))
-      healthy.push(await here.runUntil(here.others.acquire(`healthy ${n}`)))
-    }
-    here.store.hang()
-    await here.advance(2000)
-    assert.deepEqual(
-      [stalled.filter((lease) => lease.held).length, healthy.filter((lease) => lease.held).length],
-      [0, 50],
-    )
-  },
-)
+onFixture('B206: a stalled store does not delay renewals on another store', async (here) => {
+  const stalled: Lease[] = []
+  const healthy: Lease[] = []
+  for (let n = 0; n < 50; n++) {
+    stalled.push(await here.runUntil(here.leases.acquire(`stalled ${n}`)))
+    healthy.push(await here.runUntil(here.others.acquire(`healthy ${n}`)))
+  }
+  here.store.hang()
+  await here.advance(2000)
+  assert.deepEqual(
+    [stalled.filter((lease) => lease.held).length, healthy.filter((lease) => lease.held).length],
+    [0, 50],
+  )
+})

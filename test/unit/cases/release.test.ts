@@ -7,7 +7,7 @@ import { fixture, settling } from '../../support/fixture.js'
 
 const EXITS = new URL('../../support/children/exits.js', import.meta.url)
 
-test('B004 B028 B086: work that overran its TTL: run says so and keeps the result; an explicit release is a value', async () => {
+test('B004 B028 B086: after expiry, run() rejects with the result attached and release() returns lost', async () => {
   const here = fixture({ ttlMs: 200 })
   const overrun = here.leases.run('k', { heartbeat: false }, () => sleep(here.env.clock, 400).then(() => 42))
   const error = await here.runUntil(
@@ -25,7 +25,7 @@ test('B004 B028 B086: work that overran its TTL: run says so and keeps the resul
   await here.end()
 })
 
-test('B028: work that failed and work that overran are told apart', async () => {
+test('B028: if the work throws after its lease expired, run() rejects with that error', async () => {
   const here = fixture({ ttlMs: 200 })
   const failed = here.leases.run('k', { heartbeat: false }, async () => {
     await sleep(here.env.clock, 400)
@@ -35,12 +35,12 @@ test('B028: work that failed and work that overran are told apart', async () => 
   await here.end()
 })
 
-test('B069: process.exit while held is silent, and nothing waits for a collector', async () => {
+test('B069: process.exit() with a held lease exits cleanly and prints nothing', async () => {
   const ended = await runChild(EXITS, ['process.exit while held'])
   assert.deepEqual([ended.code, ended.stdout, ended.stderr], [0, '', ''])
 })
 
-test('B116 B157: close stops the waits, lets the work end, releases, and only then closes the store', async () => {
+test('B116 B157: close() cancels waits, waits for the work, releases, and then closes the store', async () => {
   const here = fixture()
   const order: string[] = []
   const leases = createLeases(
@@ -60,7 +60,7 @@ test('B116 B157: close stops the waits, lets the work end, releases, and only th
   const working = settling(
     leases.run('k', async (lease) => {
       await new Promise((resolve) => lease.signal.addEventListener('abort', resolve))
-      order.push(`told: ${lease.signal.reason.reason}`)
+      order.push(`aborted: ${lease.signal.reason.reason}`)
       await sleep(here.env.clock, 500)
       order.push('work ended')
     }),
@@ -71,13 +71,13 @@ test('B116 B157: close stops the waits, lets the work end, releases, and only th
   assert.equal((waiting.error as { code?: string }).code, 'ERR_LEASE_CLOSED')
   await assert.rejects(leases.acquire('other'), { code: 'ERR_LEASE_CLOSED' })
   await here.runUntil(closing)
-  assert.deepEqual(order, ['told: closed', 'work ended', 'release k', 'close the store'])
+  assert.deepEqual(order, ['aborted: closed', 'work ended', 'release k', 'close the store'])
   assert.equal((working.error as LeaseLostError).reason, 'closed')
   assert.equal(here.ownerOf('k'), null)
   await here.end()
 })
 
-test('B116: work that does not end holds up close until its deadline, and no longer', async () => {
+test('B116: close() waits for an unreleased lease only until its deadline', async () => {
   const here = fixture()
   await here.runUntil(here.leases.acquire('k'))
   await here.advance(100)
@@ -86,7 +86,7 @@ test('B116: work that does not end holds up close until its deadline, and no lon
   await here.end()
 })
 
-test('B122: releases whose connection breaks are each their own problem: every call settles, nothing is freed twice', async () => {
+test('B122: concurrent releases all settle despite lost and duplicated messages', async () => {
   const here = fixture()
   const random = here.env.random.fork('faults')
   here.store.plan((operation) =>
@@ -110,7 +110,7 @@ test('B122: releases whose connection breaks are each their own problem: every c
   await here.end()
 })
 
-test('B172: a release whose request or answer is lost is asked again within its time: the key is free soon', async () => {
+test('B172: a release is retried if its request or response is lost', async () => {
   for (const fault of [loseReply, loseRequest]) {
     const here = fixture()
     here.store.plan((operation, nth) => (operation === 'release' && nth === 1 ? fault : pass))
@@ -119,7 +119,7 @@ test('B172: a release whose request or answer is lost is asked again within its 
     assert.equal(
       await here.runUntil(lease.release()),
       'released',
-      `${fault.kind}: it was held to the end, and is free now`,
+      `${fault.kind}: the retry must report a successful release`,
     )
     assert.ok(here.env.clock.now() - began <= 2 * 166)
     assert.ok(await here.runUntil(here.others.tryAcquire('k')))
@@ -127,13 +127,13 @@ test('B172: a release whose request or answer is lost is asked again within its 
   }
 })
 
-test('B201: one release that fails does not stop close from releasing the others; the error lists it', async () => {
+test('B201: close() releases the other leases if one release fails, and reports that key', async () => {
   const here = fixture()
   for (let n = 0; n < 10; n++) await here.runUntil(here.leases.acquire(`k${n}`))
   here.store.plan((operation, _, key) => (operation === 'release' && key?.name === 'k3' ? loseRequest : pass))
   const error = await here.runUntil(
     here.leases.close().then(
-      () => assert.fail('one could not be released'),
+      () => assert.fail('close() must reject'),
       (reason) => reason,
     ),
   )
@@ -142,6 +142,6 @@ test('B201: one release that fails does not stop close from releasing the others
   assert.equal(error.errors.length, 1)
   for (let n = 0; n < 10; n++) if (n !== 3) assert.equal(here.ownerOf(`k${n}`), null)
   await here.advance(5000)
-  assert.deepEqual([here.ownerOf('k3'), here.env.clock.pendingTimers], [null, 0], 'no heartbeat has kept it')
+  assert.deepEqual([here.ownerOf('k3'), here.env.clock.pendingTimers], [null, 0], 'heartbeats must have stopped')
   await assert.rejects(here.leases.close(), (again) => again === error)
 })

@@ -3,7 +3,7 @@ import test from 'node:test'
 import { createLeases, sleep } from '../../../src/index.js'
 import { fixture, onFixture, settling } from '../../support/fixture.js'
 
-test('B008 B196: the work ends while a renewal is in flight: after it has settled no timer and no call is left', async () => {
+test('B008 B196: work that ends during a renewal leaves no timers or pending calls', async () => {
   const here = fixture()
   here.store.delayReplies(150, 'renew')
   await here.runUntil(here.leases.run('k', () => sleep(here.env.clock, 340)))
@@ -19,19 +19,19 @@ test('B008 B196: the work ends while a renewal is in flight: after it has settle
   await here.end()
 })
 
-test('B008 B196: the same when the answer comes only after the release: it re-arms nothing', async () => {
+test('B008 B196: a renewal response that arrives after the release does not restart the heartbeat', async () => {
   const here = fixture()
   here.store.delayReplies(600, 'renew')
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(340)
   assert.equal(await here.runUntil(lease.release()), 'released')
-  assert.equal(here.store.open, 1, 'the answer must still be on its way')
+  assert.equal(here.store.open, 1, 'the response must still be in flight')
   await here.advance(10_000)
   assert.deepEqual([here.store.count('renew'), here.env.clock.pendingTimers, lease.signal.aborted], [1, 0, false])
   await here.end()
 })
 
-test('B036: much contention and short work, released without waiting: no loss is reported, nobody crashes', async () => {
+test('B036: unawaited releases that race with renewals do not report a loss', async () => {
   const here = fixture({ ttlMs: 300 })
   const random = here.env.random.fork('work')
   here.store.plan((operation) =>
@@ -49,11 +49,11 @@ test('B036: much contention and short work, released without waiting: no loss is
     here.events.filter((event) => event.type === 'lost'),
     [],
   )
-  assert.ok(here.store.count('renew') > 125, 'renewals and releases must have met')
+  assert.ok(here.store.count('renew') > 125, 'renewals and releases must have overlapped')
   await here.end()
 })
 
-test('B043: after an acquire that failed nothing renews, and what it left in the store goes away', async () => {
+test('B043: a failed acquisition starts no heartbeat and leaves the key free', async () => {
   for (const how of ['delayReplies', 'delayRequests'] as const) {
     const here = fixture()
     here.store[how](5000, 'acquire')
@@ -66,7 +66,7 @@ test('B043: after an acquire that failed nothing renews, and what it left in the
   }
 })
 
-test('B083: a lease that is never released is renewed until maxHoldMs, where that was asked for', async () => {
+test('B083: a lease that is never released is renewed until maxHoldMs', async () => {
   const here = fixture()
   await here.runUntil(here.leases.acquire('k', { maxHoldMs: 10_000 }))
   await here.advance(9_999)
@@ -80,7 +80,7 @@ test('B083: a lease that is never released is renewed until maxHoldMs, where tha
   await here.end()
 })
 
-test('B151: the timers of a held lease do not keep a process running; a call, a wait and run do', async () => {
+test('B151: waiting and run() keep the process running, but merely holding a lease does not', async () => {
   const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(1000)
@@ -102,7 +102,7 @@ test('B151: the timers of a held lease do not keep a process running; a call, a 
   await here.end()
 })
 
-test('B157: closing without releasing ends the renewing and frees the key within a TTL', async () => {
+test('B157: close() without release() stops the heartbeat and frees the key within one TTL', async () => {
   const here = fixture()
   await here.runUntil(here.leases.acquire('k'))
   const leases = here.leases.close()
@@ -114,7 +114,7 @@ test('B157: closing without releasing ends the renewing and frees the key within
   await here.end()
 })
 
-test('B200: a lease taken at any moment after the last one was released is renewed', async () => {
+test('B200: a lease is renewed however soon after the previous release it was acquired', async () => {
   const here = fixture({ ttlMs: 300 })
   const random = here.env.random.fork('pauses')
   for (let round = 0; round < 200; round++) {
@@ -127,7 +127,7 @@ test('B200: a lease taken at any moment after the last one was released is renew
   await here.end()
 })
 
-onFixture('B200: two leases of one store are renewed each on its own', async (here) => {
+onFixture('B200: two leases on one store are renewed independently', async (here) => {
   const second = createLeases(here.store, { ttlMs: 1000, environment: here.env })
   const first = await here.runUntil(here.leases.acquire('a'))
   const other = await here.runUntil(second.acquire('b'))

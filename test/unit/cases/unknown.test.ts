@@ -4,27 +4,27 @@ import { breakOff, delayReply, delayRequest, loseReply, pass } from '../../../sr
 import { sleep } from '../../../src/index.js'
 import { fixture, settling } from '../../support/fixture.js'
 
-test('B060: the acquire was executed and its answer lost: the key is had all the same, or free soon, not after the TTL', async () => {
+test('B060: a grant whose response was lost is released long before its TTL ends', async () => {
   const here = fixture({ ttlMs: 30_000, callTimeoutMs: 50 })
   here.store.plan((operation, nth) => (operation === 'acquire' && nth === 1 ? loseReply : pass))
   const lease = await here.runUntil(here.leases.acquire('k', { waitMs: 0 }).catch(() => null))
-  assert.equal(lease, null, 'one question that may take 50 ms is over')
+  assert.equal(lease, null, 'the only attempt must time out')
   const began = here.env.clock.now()
   assert.ok(await here.runUntil(here.others.acquire('k')))
   assert.ok(here.env.clock.now() - began <= 1000, `${here.env.clock.now() - began} ms`)
   await here.end()
 })
 
-test('B060: with time left, the same owner is asked again and finds that the key is its own', async () => {
+test('B060: a retry with the same owner token recovers a grant whose response was lost', async () => {
   const here = fixture({ ttlMs: 30_000, callTimeoutMs: 50 })
   here.store.plan((operation, nth) => (operation === 'acquire' && nth === 1 ? loseReply : pass))
   const lease = await here.runUntil(here.leases.acquire('k', { waitMs: 1000 }))
   assert.deepEqual([here.store.count('acquire'), here.store.count('release'), here.ownerOf('k')], [2, 0, lease.owner])
-  assert.equal(lease.remainingMs, 30_000 * 0.99 - 2, 'counted from the question that was answered')
+  assert.equal(lease.remainingMs, 30_000 * 0.99 - 2, 'the TTL counts from the retry')
   await here.end()
 })
 
-test('B131 B173: whatever instant a wait ends or is cancelled at, the key is free for the next one after it failed', async () => {
+test('B131 B173: a wait that times out or is cancelled at any moment leaves the key free', async () => {
   for (let loop = 0; loop < 200; loop++) {
     const here = fixture({}, `B131/${loop}`)
     const random = here.env.random.fork('plan')
@@ -46,7 +46,7 @@ test('B131 B173: whatever instant a wait ends or is cancelled at, the key is fre
   }
 })
 
-test('B173: a request that arrives after its caller has given up is given back', async () => {
+test('B173: a request that reaches the store after cancellation is released', async () => {
   const here = fixture()
   here.store.delayRequests(700, 'acquire')
   const cancel = new AbortController()
@@ -58,11 +58,11 @@ test('B173: a request that arrives after its caller has given up is given back',
   await here.advance(649)
   assert.equal(here.ownerOf('k'), null)
   await here.advance(2)
-  assert.equal(here.ownerOf('k'), null, 'its answer came after the cancel, so it was released at once')
+  assert.equal(here.ownerOf('k'), null, 'the late grant must be released immediately')
   await here.end()
 })
 
-test('B198: a renewal that was executed although its answer was lost is no loss', async () => {
+test('B198: a lost renewal response does not end the lease', async () => {
   for (const fault of [loseReply, breakOff(true)]) {
     const here = fixture()
     here.store.plan((operation, nth) => (operation === 'renew' && nth % 2 === 1 ? fault : pass))
@@ -73,7 +73,7 @@ test('B198: a renewal that was executed although its answer was lost is no loss'
   }
 })
 
-test('B198: a release that was executed although its answer was lost is no loss: run gives the result', async () => {
+test('B198: run() still returns its result if a release response is lost', async () => {
   for (const fault of [loseReply, breakOff(true)]) {
     const here = fixture()
     here.store.plan((operation, nth) => (operation === 'release' && nth === 1 ? fault : pass))

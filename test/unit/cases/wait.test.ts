@@ -4,13 +4,13 @@ import { delayReply, loseReply, loseRequest, pass } from '../../../src/faults/in
 import { createLeases, sleep } from '../../../src/index.js'
 import { fixture, onFixture, settling } from '../../support/fixture.js'
 
-test('B040: a client that vanishes after any of its calls leaves a key that another one gets within a TTL', async () => {
+test('B040: if a client disappears after any call, its key becomes available within one TTL', async () => {
   for (const fault of [loseRequest, loseReply]) {
     for (let calls = 0; calls < 6; calls++) {
       const here = fixture()
       let left = calls
       here.store.plan((operation) => (operation === 'hint' || left-- > 0 ? pass : fault))
-      // It would acquire, renew, release, and acquire again.
+      // Without a fault, the client acquires, renews, releases and acquires again.
       const vanishing = here.leases.run('k', () => sleep(here.env.clock, 400)).then(() => here.leases.acquire('k'))
       vanishing.catch(() => {})
       for (let step = 0; step < 10; step++) {
@@ -30,8 +30,8 @@ test('B040: a client that vanishes after any of its calls leaves a key that anot
 })
 
 for (const lossy of [false, true]) {
-  const name = lossy ? 'with every second hint lost, it is found by polling' : 'it is heard at once'
-  test(`B051: a release at any moment around the start of a wait: ${name}`, async () => {
+  const name = lossy ? 'by polling if hints are lost' : 'immediately'
+  test(`B051: a release that races with the start of a wait is detected ${name}`, async () => {
     const here = fixture()
     const random = here.env.random.fork('offsets')
     here.store.plan((operation, nth) => {
@@ -54,7 +54,7 @@ for (const lossy of [false, true]) {
 }
 
 onFixture(
-  'B082: the holder is dead and nobody notifies: a waiter without a limit has the key within the TTL and a poll',
+  'B082: without hints, a waiter takes over from a dead holder within one TTL plus a poll interval',
   async (here) => {
     await here.runUntil(here.others.acquire('k', { heartbeat: false }))
     here.store.loseRequests('hint')
@@ -64,7 +64,7 @@ onFixture(
   },
 )
 
-onFixture('B088: a waiter that is woken and loses the race waits on: ten wait, ten are served', async (here) => {
+onFixture('B088: a waiter that is woken but loses the race keeps waiting', async (here) => {
   const holder = await here.runUntil(here.others.acquire('k'))
   const served: number[] = []
   const waiter = async (n: number) => {
@@ -80,34 +80,31 @@ onFixture('B088: a waiter that is woken and loses the race waits on: ten wait, t
   assert.equal(new Set(served).size, 10)
 })
 
-onFixture(
-  'B129: waiting for oneself ends when the wait does, with a hint; two managers of one process are two clients',
-  async (here) => {
-    const second = createLeases(here.store, { environment: here.env, label: 'we' })
-    await here.runUntil(here.leases.acquire('k'))
-    await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 100 })), {
-      code: 'ERR_LEASE_HELD',
-      message: /this process holds it itself/,
-    })
-    await assert.rejects(here.runUntil(second.acquire('k', { waitMs: 100 })), {
-      code: 'ERR_LEASE_HELD',
-      message: /is held by we/,
-    })
-    await assert.rejects(
-      here.runUntil(here.others.acquire('k', { waitMs: 100 })),
-      (error: Error) => !/itself/.test(error.message),
-    )
-    await here.runUntil(second.close())
-  },
-)
+onFixture('B129: waiting for a key that the same instance holds times out with an explanation', async (here) => {
+  const second = createLeases(here.store, { environment: here.env, label: 'we' })
+  await here.runUntil(here.leases.acquire('k'))
+  await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 100 })), {
+    code: 'ERR_LEASE_HELD',
+    message: /already holds the lease/,
+  })
+  await assert.rejects(here.runUntil(second.acquire('k', { waitMs: 100 })), {
+    code: 'ERR_LEASE_HELD',
+    message: /is held by we/,
+  })
+  await assert.rejects(
+    here.runUntil(here.others.acquire('k', { waitMs: 100 })),
+    (error: Error) => !/already holds/.test(error.message),
+  )
+  await here.runUntil(second.close())
+})
 
-test('B154: a waiter whose grant ran out while its own process was stopped is not told that it holds the key', async () => {
+test('B154: a grant that expired while the waiter was paused is not returned', async () => {
   const here = fixture()
   const server = createLeases(here.server.connect(), { ttlMs: 1000, environment: here.env })
   const holder = await here.runUntil(server.acquire('k'))
   const waiting = here.leases.acquire('k')
   await here.advance(100)
-  // The answer that grants it is on its way when the process is stopped for longer than the TTL.
+  // Pause the process for longer than the TTL while the grant is in flight.
   here.store.delayReplies(50, 'acquire')
   await here.runUntil(holder.release())
   await here.advance(10)
@@ -119,25 +116,22 @@ test('B154: a waiter whose grant ran out while its own process was stopped is no
   await here.end()
 })
 
-onFixture(
-  'B158: of fifty waiters 48 are cancelled at once; the two that are left are served, and nothing else stays',
-  async (here) => {
-    const holder = await here.runUntil(here.others.acquire('k'))
-    const cancel = new AbortController()
-    const cancelled = Array.from({ length: 48 }, () => settling(here.leases.acquire('k', { signal: cancel.signal })))
-    const left = [0, 1].map(() => here.leases.acquire('k').then((lease) => lease.release()))
-    await here.advance(100)
-    cancel.abort()
-    await here.advance(0)
-    assert.ok(cancelled.every(({ state }) => state === 'rejected'))
-    await here.runUntil(holder.release())
-    assert.deepEqual(await here.runUntil(Promise.all(left)), ['released', 'released'])
-    await here.advance(1)
-    assert.deepEqual([here.ownerOf('k'), here.env.clock.pendingTimers], [null, 0])
-  },
-)
+onFixture('B158: cancelling 48 of 50 waiters does not affect the other two and leaves nothing behind', async (here) => {
+  const holder = await here.runUntil(here.others.acquire('k'))
+  const cancel = new AbortController()
+  const cancelled = Array.from({ length: 48 }, () => settling(here.leases.acquire('k', { signal: cancel.signal })))
+  const left = [0, 1].map(() => here.leases.acquire('k').then((lease) => lease.release()))
+  await here.advance(100)
+  cancel.abort()
+  await here.advance(0)
+  assert.ok(cancelled.every(({ state }) => state === 'rejected'))
+  await here.runUntil(holder.release())
+  assert.deepEqual(await here.runUntil(Promise.all(left)), ['released', 'released'])
+  await here.advance(1)
+  assert.deepEqual([here.ownerOf('k'), here.env.clock.pendingTimers], [null, 0])
+})
 
-onFixture('B168: whatever is written to the record of a lease, it never outlives its TTL', async (here) => {
+onFixture('B168: neither renewal nor revocation extends the remaining time beyond the TTL', async (here) => {
   const left = async () => (await here.runUntil(here.others.inspect('k')))?.remainingMs ?? 0
   const bounded = async () => assert.ok((await left()) <= 1000, `${await left()} ms`)
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
@@ -154,7 +148,7 @@ onFixture('B168: whatever is written to the record of a lease, it never outlives
   assert.equal(await left(), 0)
 })
 
-test('B176: a try that failed in a broken moment leaves nothing that could hold the key later', async () => {
+test('B176: a tryAcquire() that fails during an outage cannot lock the key later', async () => {
   for (const fault of [loseReply, loseRequest]) {
     const here = fixture()
     const holder = await here.runUntil(here.others.acquire('k'))
@@ -167,20 +161,17 @@ test('B176: a try that failed in a broken moment leaves nothing that could hold 
   }
 })
 
-onFixture(
-  'B223: waiters that gave up are gone at once: after the release the key is free in the same tick',
-  async (here) => {
-    const holder = await here.runUntil(here.others.acquire('k'))
-    const waiters = [
-      settling(here.leases.acquire('k', { waitMs: 50 })),
-      settling(here.others.acquire('k', { waitMs: 50 })),
-    ]
-    await here.advance(60)
-    assert.ok(waiters.every(({ state }) => state === 'rejected'))
-    const released = holder.release()
-    const [seen, lease] = await here.runUntil(Promise.all([here.leases.inspect('k'), here.leases.tryAcquire('k')]))
-    assert.equal(seen, null)
-    assert.ok(lease?.held)
-    assert.equal(await here.runUntil(released), 'released')
-  },
-)
+onFixture('B223: waiters that timed out do not delay the next acquisition', async (here) => {
+  const holder = await here.runUntil(here.others.acquire('k'))
+  const waiters = [
+    settling(here.leases.acquire('k', { waitMs: 50 })),
+    settling(here.others.acquire('k', { waitMs: 50 })),
+  ]
+  await here.advance(60)
+  assert.ok(waiters.every(({ state }) => state === 'rejected'))
+  const released = holder.release()
+  const [seen, lease] = await here.runUntil(Promise.all([here.leases.inspect('k'), here.leases.tryAcquire('k')]))
+  assert.equal(seen, null)
+  assert.ok(lease?.held)
+  assert.equal(await here.runUntil(released), 'released')
+})

@@ -5,7 +5,7 @@ import { createLeases, type LeaseEvent } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { fixture, onFixture } from '../../support/fixture.js'
 
-onFixture('the life of a lease, as its observer hears it', async (here) => {
+onFixture('an observer receives the events of a lease in order, without the owner token', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   await here.advance(400)
   here.store.fail('none', 'renew')
@@ -31,7 +31,7 @@ onFixture('the life of a lease, as its observer hears it', async (here) => {
   )
 })
 
-onFixture('attempts say how they ended and how long they took', async (here) => {
+onFixture('attempt events report their outcome and duration', async (here) => {
   await here.runUntil(here.others.acquire('k', { heartbeat: false }))
   here.store.delayReplies(10, 'acquire')
   await here.runUntil(here.leases.tryAcquire('k'))
@@ -47,11 +47,11 @@ onFixture('attempts say how they ended and how long they took', async (here) => 
   )
 })
 
-test('the same facts come through the diagnostics channels', async () => {
-  const heard: LeaseEvent[] = []
-  const hear = (event: unknown) => void heard.push(event as LeaseEvent)
+test('the diagnostics channels receive the same events', async () => {
+  const received: LeaseEvent[] = []
+  const record = (event: unknown) => void received.push(event as LeaseEvent)
   const names = ['attempt', 'acquired', 'renewed', 'at-risk', 'lost', 'released'].map((type) => `holdfast:${type}`)
-  for (const name of names) subscribe(name, hear)
+  for (const name of names) subscribe(name, record)
   try {
     const here = fixture()
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -60,14 +60,14 @@ test('the same facts come through the diagnostics channels', async () => {
     await here.advance(2000)
     await here.runUntil(lease.release())
     await here.end()
-    assert.deepEqual(heard, here.events)
-    assert.deepEqual(new Set(heard.map(({ type }) => `holdfast:${type}`)), new Set(names))
+    assert.deepEqual(received, here.events)
+    assert.deepEqual(new Set(received.map(({ type }) => `holdfast:${type}`)), new Set(names))
   } finally {
-    for (const name of names) unsubscribe(name, hear)
+    for (const name of names) unsubscribe(name, record)
   }
 })
 
-test('an observer that throws changes nothing for the lease; its error becomes a warning', async () => {
+test('an observer that throws causes a warning and does not affect the lease', async () => {
   const warned: string[] = []
   const onWarning = (warning: Error) => warned.push(warning.message)
   process.on('warning', onWarning)
@@ -94,19 +94,19 @@ test('an observer that throws changes nothing for the lease; its error becomes a
     assert.equal(lease.signal.aborted, true)
     await here.end()
     await new Promise((resolve) => setImmediate(resolve))
-    assert.ok(warned.includes('an observer of holdfast threw: observing acquired'), String(warned))
-    assert.ok(warned.includes('an observer of holdfast threw: observing lost'))
+    assert.ok(warned.includes('a holdfast observer threw: observing acquired'), String(warned))
+    assert.ok(warned.includes('a holdfast observer threw: observing lost'))
   } finally {
     process.off('warning', onWarning)
   }
 })
 
-test('no event is made when nobody listens', async () => {
+test('no event is created without a listener', async () => {
   const { emit } = await import('../../../src/core/events.js')
-  emit(new Set(), 'renewed', () => assert.fail('made'))
+  emit(new Set(), 'renewed', () => assert.fail('an event was created'))
 })
 
-test('an async observer that rejects becomes a warning, and ends nothing', async () => {
+test('an observer that rejects causes a warning and does not affect the lease', async () => {
   const warnings: string[] = []
   const listener = (warning: Error) => warnings.push(warning.message)
   process.on('warning', listener)
@@ -119,44 +119,41 @@ test('an async observer that rejects becomes a warning, and ends nothing', async
     assert.equal(await leases.run('job', () => 7), 7)
     await leases.close()
     await new Promise((resolve) => setImmediate(resolve))
-    assert.ok(warnings.length > 0 && warnings.every((text) => text === 'an observer of holdfast threw: metrics down'))
+    assert.ok(warnings.length > 0 && warnings.every((text) => text === 'a holdfast observer threw: metrics down'))
   } finally {
     process.off('warning', listener)
   }
 })
 
-onFixture(
-  'whoever comes later hears of what follows, of leases that were held before too, until they have enough',
-  async (here) => {
-    const lease = await here.runUntil(here.leases.acquire('k'))
-    const heard: string[] = []
-    const hear = (event: LeaseEvent) => void heard.push(event.type)
-    const stop = here.leases.observe(hear)
-    const stopAgain = here.leases.observe(hear)
-    await here.advance(400)
-    stop()
-    await here.advance(400)
-    assert.deepEqual(heard, ['renewed', 'renewed', 'renewed'], 'twice the first, once the second')
-    stopAgain()
-    stopAgain()
-    await here.runUntil(lease.release())
-    assert.equal(heard.length, 3)
-    assert.equal(here.events.at(-1)?.type, 'released', 'the observer of the options hears to the end')
-    assert.throws(() => here.leases.observe(null as never), /listener must be a function, but got null/)
-  },
-)
+onFixture('observe() delivers later events, including those of existing leases, until unsubscribed', async (here) => {
+  const lease = await here.runUntil(here.leases.acquire('k'))
+  const received: string[] = []
+  const record = (event: LeaseEvent) => void received.push(event.type)
+  const stop = here.leases.observe(record)
+  const stopAgain = here.leases.observe(record)
+  await here.advance(400)
+  stop()
+  await here.advance(400)
+  assert.deepEqual(received, ['renewed', 'renewed', 'renewed'], 'two subscriptions, then one')
+  stopAgain()
+  stopAgain()
+  await here.runUntil(lease.release())
+  assert.equal(received.length, 3)
+  assert.equal(here.events.at(-1)?.type, 'released', 'the observe option stays subscribed')
+  assert.throws(() => here.leases.observe(null as never), /listener must be a function, but got null/)
+})
 
-onFixture('an observer may stop another, and itself, while an event is told', async (here) => {
-  const heard: string[] = []
+onFixture('observers can subscribe and unsubscribe while an event is being delivered', async (here) => {
+  const received: string[] = []
   const stops = ['a', 'b'].map((name) =>
     here.leases.observe(({ type }) => {
-      heard.push(`${name} ${type}`)
+      received.push(`${name} ${type}`)
       for (const stop of stops) stop()
-      here.leases.observe(({ type }) => void heard.push(`late ${type}`))
+      here.leases.observe(({ type }) => void received.push(`late ${type}`))
     }),
   )
   await here.runUntil(here.leases.tryAcquire('k').then((lease) => lease?.release()))
-  assert.deepEqual(heard, [
+  assert.deepEqual(received, [
     'a attempt',
     'b attempt',
     'late acquired',
@@ -166,7 +163,7 @@ onFixture('an observer may stop another, and itself, while an event is told', as
   ])
 })
 
-onFixture('a release that finds nothing is how a loss is learnt of; after another loss it is none', async (here) => {
+onFixture('a release that finds no lease emits a lost event, unless the loss was already reported', async (here) => {
   const gone = await here.runUntil(here.leases.acquire('gone', { heartbeat: false }))
   const revoked = await here.runUntil(here.leases.acquire('revoked'))
   await here.runUntil(here.others.revoke('gone', { force: true }))
@@ -187,7 +184,7 @@ onFixture('a release that finds nothing is how a loss is learnt of; after anothe
   ])
 })
 
-onFixture('the keys that are held are those of leases that would say so', async (here) => {
+onFixture('heldKeys() omits expired and released leases', async (here) => {
   const first = await here.runUntil(here.leases.acquire('first'))
   await here.runUntil(here.leases.acquire('second', { heartbeat: false }))
   assert.deepEqual(here.leases.heldKeys(), ['first', 'second'])

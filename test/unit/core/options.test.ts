@@ -9,8 +9,8 @@ const store = memoryServer({ environment }).connect()
 const create = (options: object) => createLeases(store, { environment, ...options } as LeasesOptions)
 const acquire = (options: object) => create({}).acquire('k', options as AcquireOptions)
 
-const NO_NUMBERS = ['500', '', true, {}, [], 5n, () => 1, Symbol('s')]
-const NO_DURATIONS = [
+const NON_NUMBERS = ['500', '', true, {}, [], 5n, () => 1, Symbol('s')]
+const INVALID_DURATIONS = [
   Number.NaN,
   0.5,
   123.45,
@@ -23,102 +23,102 @@ const NO_DURATIONS = [
   2 ** 31,
 ]
 
-/** Wrong values of each option, and what the message must say of it: option, expectation, value. */
-const WRONG: Record<
+/** Invalid values for each option, and the expectation that the error message must state. */
+const INVALID: Record<
   string,
-  { readonly at: 'create' | 'acquire'; readonly values: readonly unknown[]; readonly says: RegExp }
+  { readonly at: 'create' | 'acquire'; readonly values: readonly unknown[]; readonly expectation: RegExp }
 > = {
   namespace: {
     at: 'create',
     values: [5, '', 'a\ud800', 'x'.repeat(256), {}],
-    says: /a string|non-empty|well-formed|at most 255 bytes/,
+    expectation: /a string|non-empty|well-formed|at most 255 bytes/,
   },
   'ttlMs ': {
     at: 'create',
-    values: [...NO_NUMBERS, ...NO_DURATIONS, 0],
-    says: /a whole number of milliseconds between 1 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS, 0],
+    expectation: /a whole number of milliseconds between 1 and 2147483647/,
   },
   renewEveryMs: {
     at: 'create',
-    values: [...NO_NUMBERS, ...NO_DURATIONS, 0],
-    says: /a whole number of milliseconds between 1 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS, 0],
+    expectation: /a whole number of milliseconds between 1 and 2147483647/,
   },
   callTimeoutMs: {
     at: 'create',
-    values: [...NO_NUMBERS, ...NO_DURATIONS, 0],
-    says: /a whole number of milliseconds between 1 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS, 0],
+    expectation: /a whole number of milliseconds between 1 and 2147483647/,
   },
   marginMs: {
     at: 'create',
-    values: [...NO_NUMBERS, ...NO_DURATIONS],
-    says: /a whole number of milliseconds between 0 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS],
+    expectation: /a whole number of milliseconds between 0 and 2147483647/,
   },
   lockDelayMs: {
     at: 'create',
-    values: [...NO_NUMBERS, ...NO_DURATIONS],
-    says: /a whole number of milliseconds between 0 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS],
+    expectation: /a whole number of milliseconds between 0 and 2147483647/,
   },
   driftRatio: {
     at: 'create',
-    values: [...NO_NUMBERS, Number.NaN, -0.01, 0.51, 1, Number.POSITIVE_INFINITY],
-    says: /a number from 0 to 0.5/,
+    values: [...NON_NUMBERS, Number.NaN, -0.01, 0.51, 1, Number.POSITIVE_INFINITY],
+    expectation: /a number from 0 to 0.5/,
   },
   fenceFloor: {
     at: 'create',
     values: [5, '5', -1n, 2n ** 62n + 1n, Number.NaN],
-    says: /a bigint|between 0n and 4611686018427387904n/,
+    expectation: /a bigint|between 0n and 4611686018427387904n/,
   },
   label: {
     at: 'create',
     values: [5, '', 'a\udc00', 'x'.repeat(256)],
-    says: /a string|non-empty|well-formed|at most 255 bytes/,
+    expectation: /a string|non-empty|well-formed|at most 255 bytes/,
   },
-  observe: { at: 'create', values: [5, 'x', {}], says: /a function/ },
+  observe: { at: 'create', values: [5, 'x', {}], expectation: /a function/ },
   ttlMs: {
     at: 'acquire',
-    values: [...NO_NUMBERS, ...NO_DURATIONS, 0],
-    says: /a whole number of milliseconds between 1 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS, 0],
+    expectation: /a whole number of milliseconds between 1 and 2147483647/,
   },
   waitMs: {
     at: 'acquire',
-    values: [...NO_NUMBERS, ...NO_DURATIONS.filter((ms) => ms !== Number.POSITIVE_INFINITY)],
-    says: /a whole number of milliseconds between 0 and 2147483647, or Infinity/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS.filter((ms) => ms !== Number.POSITIVE_INFINITY)],
+    expectation: /a whole number of milliseconds between 0 and 2147483647, or Infinity/,
   },
-  signal: { at: 'acquire', values: [5, {}, new AbortController()], says: /an AbortSignal/ },
+  signal: { at: 'acquire', values: [5, {}, new AbortController()], expectation: /an AbortSignal/ },
   'label ': {
     at: 'acquire',
     values: [5, '', 'a\udc00', 'x'.repeat(256)],
-    says: /a string|non-empty|well-formed|at most 255 bytes/,
+    expectation: /a string|non-empty|well-formed|at most 255 bytes/,
   },
-  heartbeat: { at: 'acquire', values: [0, 1, 'false', {}], says: /true or false/ },
+  heartbeat: { at: 'acquire', values: [0, 1, 'false', {}], expectation: /true or false/ },
   minHoldMs: {
     at: 'acquire',
-    values: [...NO_NUMBERS, ...NO_DURATIONS],
-    says: /a whole number of milliseconds between 0 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS],
+    expectation: /a whole number of milliseconds between 0 and 2147483647/,
   },
   maxHoldMs: {
     at: 'acquire',
-    values: [...NO_NUMBERS, ...NO_DURATIONS, 0],
-    says: /a whole number of milliseconds between 1 and 2147483647/,
+    values: [...NON_NUMBERS, ...INVALID_DURATIONS, 0],
+    expectation: /a whole number of milliseconds between 1 and 2147483647/,
   },
   life: {
     at: 'acquire',
     values: ['forever', {}, { pids: [] }, { pids: [0] }, { pids: [1.5] }, { pids: ['1'] }, 5],
-    says: /"outlives-process" or \{ pids: \[positive whole numbers\] \}/,
+    expectation: /"outlives-process" or \{ pids: \[positive whole numbers\] \}/,
   },
 }
 
-/** How a value is shown: enough to find it in one's own code. */
-const shown = (value: unknown): RegExp => {
+/** Returns a pattern for how an error message displays the value. */
+const valuePattern = (value: unknown): RegExp => {
   if (typeof value === 'string') return /but got ("|\d+$)/
   if (typeof value === 'bigint') return new RegExp(`but got ${value}n$`)
   if (typeof value === 'object') return /but got an (array|object)$/
   return new RegExp(`but got ${String(value).replace(/[.*+?^${}()|[\]\\]/g, '\\$&')}$`)
 }
 
-for (const [name, { at, values, says }] of Object.entries(WRONG)) {
+for (const [name, { at, values, expectation }] of Object.entries(INVALID)) {
   const option = name.trim()
-  test(`B012: ${option} of ${at}: every wrong value is refused with option, expectation and value`, async () => {
+  test(`B012: ${at} rejects invalid values of ${option}, naming the option, expectation and value`, async () => {
     for (const value of values) {
       const call = async () => (at === 'create' ? create({ [option]: value }) : acquire({ [option]: value }))
       await assert.rejects(call, (error: Error) => {
@@ -127,35 +127,35 @@ for (const [name, { at, values, says }] of Object.entries(WRONG)) {
         if (isNumberOption)
           assert.equal(error.name, typeof value === 'number' ? 'RangeError' : 'TypeError', error.message)
         assert.match(error.message, new RegExp(`^${option} must be `))
-        assert.match(error.message, says)
-        assert.match(error.message, shown(value))
+        assert.match(error.message, expectation)
+        assert.match(error.message, valuePattern(value))
         return true
       })
     }
   })
 }
 
-test('B012: unknown names are refused wherever options are taken, and the message lists those that are known', async () => {
+test('B012: every method rejects unknown options and lists the valid ones', async () => {
   const leases = create({})
   assert.throws(() => create({ ttl: 5 }), {
     name: 'TypeError',
-    message: /^createLeases knows no option "ttl"; it knows namespace, ttlMs,/,
+    message: /^createLeases: unknown option "ttl"\. Valid options: namespace, ttlMs,/,
   })
-  assert.throws(() => create({ retryCount: 3 }), /knows no option "retryCount"/)
+  assert.throws(() => create({ retryCount: 3 }), /unknown option "retryCount"/)
   await assert.rejects(leases.acquire('k', { wait: 5 } as never), {
     name: 'TypeError',
-    message: /^acquire knows no option "wait"; it knows .*waitMs/,
+    message: /^acquire: unknown option "wait"\. Valid options: .*waitMs/,
   })
   await assert.rejects(leases.tryAcquire('k', { waitMs: 5 } as never), {
-    message: /^tryAcquire knows no option "waitMs"/,
+    message: /^tryAcquire: unknown option "waitMs"/,
   })
   await assert.rejects(
     leases.run('k', { timeout: 5 } as never, () => 1),
-    /knows no option "timeout"/,
+    /unknown option "timeout"/,
   )
   await assert.rejects(
     leases.revoke('k', { forced: true } as never),
-    /^TypeError: revoke knows no option "forced"; it knows force$/,
+    /^TypeError: revoke: unknown option "forced"\. Valid options: force$/,
   )
   await assert.rejects(leases.revoke('k', { force: 1 } as never), /^TypeError: force must be true or false, but got 1$/)
   for (const options of [5, 'x', null]) {

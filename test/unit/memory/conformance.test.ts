@@ -20,10 +20,10 @@ await conformance({
 })
 
 const call = { signal: new AbortController().signal }
-const claim = (name: string, owner: string, over: Partial<Claim> = {}): Claim =>
-  plainClaim(owner, { key: { namespace: 'default', name }, ttlMs: 100, ...over })
+const claim = (name: string, owner: string, overrides: Partial<Claim> = {}): Claim =>
+  plainClaim(owner, { key: { namespace: 'default', name }, ttlMs: 100, ...overrides })
 
-test('a lease ends at the very millisecond, and its refusals say when', async () => {
+test('a lease expires at the exact millisecond that retryAfterMs predicts', async () => {
   const store = server.connect()
   await store.acquire(claim('edge', 'a', { label: 'me', lockDelayMs: 20 }), call)
   await environment.advance(119)
@@ -33,7 +33,7 @@ test('a lease ends at the very millisecond, and its refusals say when', async ()
   assert.equal((await store.acquire(claim('edge', 'b'), call)).kind, 'granted')
 })
 
-test('losses are told apart: missing, taken, revoked', async () => {
+test('renew distinguishes missing, taken and revoked leases', async () => {
   const store = server.connect()
   const granted = await store.acquire(claim('losses', 'a'), call)
   const held = { ...claim('losses', 'a'), fence: granted.kind === 'granted' ? granted.fence : 0n }
@@ -48,7 +48,7 @@ test('losses are told apart: missing, taken, revoked', async () => {
   assert.deepEqual(await store.renew(held, call), { kind: 'lost', reason: 'taken' })
 })
 
-test('a release says how long the key is kept, also before its minimal hold has passed', async () => {
+test('keepMs overrides the remaining minimum hold', async () => {
   const store = server.connect()
   for (const [keepMs, remainingMs] of [
     [0, undefined],
@@ -61,7 +61,7 @@ test('a release says how long the key is kept, also before its minimal hold has 
   }
 })
 
-test('fences grow from one process to the next as long as the wall clock does, and `fencing` only declares', async () => {
+test('fencing tokens increase across restarts, and the fencing option changes only the trait', async () => {
   const first = memoryStore({ environment })
   await first.acquire(claim('k', 'a'), call)
   await environment.advance(1)
@@ -71,7 +71,7 @@ test('fences grow from one process to the next as long as the wall clock does, a
   assert.deepEqual([first.traits.fencing, next.traits.fencing], ['volatile', 'durable'])
 })
 
-test('10,000 leases that were lost and keys that were watched leave nothing behind', async () => {
+test('10,000 expired leases and closed watches do not accumulate', async () => {
   const own = memoryServer({ environment })
   const store = own.connect()
   for (let i = 0; i < 10_000; i++) {

@@ -26,7 +26,7 @@ await conformance({
   slackMs: 0,
 })
 
-test('every call is reported once it has ended, with its verdict and its duration, and without the owner', async () => {
+test('reports each completed call with its outcome and duration, but not the owner token', async () => {
   const calls: StoreCall[] = []
   const slow: Store = { ...memoryServer({ environment }).connect() }
   const { acquire } = slow
@@ -55,10 +55,21 @@ test('every call is reported once it has ended, with its verdict and its duratio
   })
 
   const seen = calls.map(({ operation, outcome, effect }) => `${operation} ${outcome ?? effect}`)
-  // biome-ignore format: a list
   assert.deepEqual(seen, [
-    'acquire granted', 'acquire held', 'renew renewed', 'renew lost', 'inspect held', 'list done', 'revoke refusing', 'watch done',
-    'release released', 'inspect free', 'probe done', 'close done', 'inspect none', 'list none',
+    'acquire granted',
+    'acquire held',
+    'renew renewed',
+    'renew lost',
+    'inspect held',
+    'list done',
+    'revoke refusing',
+    'watch done',
+    'release released',
+    'inspect free',
+    'probe done',
+    'close done',
+    'inspect none',
+    'list none',
   ])
   assert.deepEqual(
     calls.slice(0, 3).map(({ durationMs }) => durationMs),
@@ -70,11 +81,11 @@ test('every call is reported once it has ended, with its verdict and its duratio
   assert.ok(!text.includes('secret'), text)
 })
 
-test('an error goes through as it is; one that says nothing of its effect is reported as unknown', async () => {
+test('errors pass through unchanged, and their effect defaults to unknown', async () => {
   const calls: StoreCall[] = []
   const errors = [
-    new StoreError('no answer', 'unknown'),
-    new StoreError('given back', 'released'),
+    new StoreError('timed out', 'unknown'),
+    new StoreError('released', 'released'),
     new TypeError('broken'),
   ]
   const failing: Store = { ...server.connect(), probe: () => Promise.reject(errors[calls.length]) }
@@ -90,7 +101,7 @@ test('an error goes through as it is; one that says nothing of its effect is rep
   )
 })
 
-test('optional members are there only where the inner store has them', () => {
+test('has the same optional members as the wrapped store', () => {
   const { list: _l, revoke: _r, watch: _w, ...bare } = server.connect()
   const observed = observedStore({ ...bare, location: 'somewhere' }, () => {})
   assert.ok(!('list' in observed) && !('revoke' in observed) && !('watch' in observed))

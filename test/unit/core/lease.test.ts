@@ -4,7 +4,7 @@ import { inspect } from 'node:util'
 
 import { type Fixture, fixture, onFixture, settling } from '../../support/fixture.js'
 
-onFixture('a lease shows its fence as text in JSON, and its owner nowhere', async (here) => {
+onFixture('a lease serializes its fencing token as a string and omits its owner token', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   assert.deepEqual(JSON.parse(JSON.stringify(lease)), {
     key: 'k',
@@ -25,18 +25,15 @@ onFixture('a lease shows its fence as text in JSON, and its owner nowhere', asyn
   assert.match(inspect(lease), /^Lease "k" \{ fence: \d+n, remainingMs: 988 \}$/)
 })
 
-onFixture(
-  'after a release it is not held, its signal is quiet, and a second release is the same release',
-  async (here) => {
-    const lease = await here.runUntil(here.leases.acquire('k'))
-    const first = lease.release()
-    assert.deepEqual([lease.held, lease.remainingMs], [false, 0])
-    assert.equal(await here.runUntil(lease.release()), await here.runUntil(first))
-    assert.throws(() => lease.assertHeld(), { code: 'ERR_LEASE_LOST', message: /was released/ })
-    await here.advance(5000)
-    assert.deepEqual([here.store.count('release'), lease.signal.aborted], [1, false])
-  },
-)
+onFixture('release() ends the lease without aborting its signal, and is idempotent', async (here) => {
+  const lease = await here.runUntil(here.leases.acquire('k'))
+  const first = lease.release()
+  assert.deepEqual([lease.held, lease.remainingMs], [false, 0])
+  assert.equal(await here.runUntil(lease.release()), await here.runUntil(first))
+  assert.throws(() => lease.assertHeld(), { code: 'ERR_LEASE_LOST', message: /was released/ })
+  await here.advance(5000)
+  assert.deepEqual([here.store.count('release'), lease.signal.aborted], [1, false])
+})
 
 onFixture('await using releases', async (here) => {
   const scope = async () => {
@@ -47,7 +44,7 @@ onFixture('await using releases', async (here) => {
   assert.equal(here.ownerOf('k'), null)
 })
 
-onFixture('run passes on what the work returns, with and without options, and releases', async (here) => {
+onFixture('run() returns the result of the work and releases the lease, with or without options', async (here) => {
   assert.equal(await here.runUntil(here.leases.run('k', () => 5)), 5)
   assert.equal(await here.runUntil(here.leases.run('k', { waitMs: 10 }, async (lease) => lease.key)), 'k')
   assert.equal(here.ownerOf('k'), null)
@@ -57,7 +54,7 @@ onFixture('run passes on what the work returns, with and without options, and re
   )
 })
 
-onFixture('minHoldMs: released early, the key stays taken for the rest of it, and then is free', async (here) => {
+onFixture('minHoldMs: after an early release, the key stays locked for the remaining time', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { minHoldMs: 3000 }))
   await here.advance(500)
   assert.equal(await here.runUntil(lease.release()), 'released')
@@ -67,14 +64,14 @@ onFixture('minHoldMs: released early, the key stays taken for the rest of it, an
   assert.ok(here.env.clock.now() >= 3000 && here.env.clock.now() <= 3020, `${here.env.clock.now()} ms`)
 })
 
-onFixture('minHoldMs: work that took longer releases at once', async (here) => {
+onFixture('minHoldMs: a later release frees the key immediately', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { minHoldMs: 3000 }))
   await here.advance(3001)
   await here.runUntil(lease.release())
   assert.ok(await here.runUntil(here.others.tryAcquire('k')))
 })
 
-test('lockDelayMs: a release while held frees at once; after a loss the key stays taken for the delay, not longer', async () => {
+test('lockDelayMs: delays the next holder after a loss, but not after a release', async () => {
   const here = fixture({ lockDelayMs: 2000 })
   const first = await here.runUntil(here.leases.acquire('k'))
   await here.runUntil(first.release())
@@ -92,7 +89,7 @@ test('lockDelayMs: a release while held frees at once; after a loss the key stay
   await here.end()
 })
 
-test('lockDelayMs: the holder that vanished: taken for the TTL and the delay', async () => {
+test('lockDelayMs: the key of a dead holder stays locked for the TTL plus the delay', async () => {
   const here = fixture({ lockDelayMs: 2000 })
   await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   here.store.loseRequests()
@@ -101,25 +98,22 @@ test('lockDelayMs: the holder that vanished: taken for the TTL and the delay', a
   await here.end()
 })
 
-onFixture(
-  'maxHoldMs: lost with that reason, however well the heartbeat works, and freed when the work has let go',
-  async (here) => {
-    const run = settling(
-      here.leases.run('k', { maxHoldMs: 2500 }, async (lease) => {
-        await new Promise((resolve) => lease.signal.addEventListener('abort', resolve))
-        return here.env.clock.now()
-      }),
-    )
-    await here.advance(2500)
-    assert.deepEqual(
-      [(run.error as { reason?: string }).reason, (run.error as { result?: unknown }).result],
-      ['max-hold', 2500],
-    )
-    assert.equal(here.ownerOf('k'), null)
-  },
-)
+onFixture('maxHoldMs: ends the lease despite renewals, and frees the key when the work returns', async (here) => {
+  const run = settling(
+    here.leases.run('k', { maxHoldMs: 2500 }, async (lease) => {
+      await new Promise((resolve) => lease.signal.addEventListener('abort', resolve))
+      return here.env.clock.now()
+    }),
+  )
+  await here.advance(2500)
+  assert.deepEqual(
+    [(run.error as { reason?: string }).reason, (run.error as { result?: unknown }).result],
+    ['max-hold', 2500],
+  )
+  assert.equal(here.ownerOf('k'), null)
+})
 
-test('maxHoldMs: in the same tick after a block that outlasted it, it is not held', async () => {
+test('maxHoldMs: expiry is detected synchronously after a blocked event loop', async () => {
   const here = fixture({ ttlMs: 10_000 })
   const lease = await here.runUntil(here.leases.acquire('k', { maxHoldMs: 1000 }))
   here.env.clock.block(1500)
@@ -128,64 +122,61 @@ test('maxHoldMs: in the same tick after a block that outlasted it, it is not hel
   await here.end()
 })
 
-onFixture(
-  'a plain revoke: the holder is told at its next heartbeat or hint, and the key is free when it lets go',
-  async (here) => {
-    const lease = await here.runUntil(here.leases.acquire('k'))
-    assert.deepEqual(await here.runUntil(here.others.revoke('k')), { kind: 'refusing' })
-    await here.advance(120)
-    assert.deepEqual([lease.signal.aborted, lease.signal.reason.reason], [true, 'revoked'])
-    assert.equal(await here.runUntil(here.others.tryAcquire('k')), null, 'it stays taken until its holder lets go')
-    await here.runUntil(lease.release())
-    assert.ok(await here.runUntil(here.others.tryAcquire('k')))
-  },
-)
+onFixture('revoke() notifies the holder, and the key stays locked until it is released', async (here) => {
+  const lease = await here.runUntil(here.leases.acquire('k'))
+  assert.deepEqual(await here.runUntil(here.others.revoke('k')), { kind: 'refusing' })
+  await here.advance(120)
+  assert.deepEqual([lease.signal.aborted, lease.signal.reason.reason], [true, 'revoked'])
+  assert.equal(await here.runUntil(here.others.tryAcquire('k')), null, 'the key must stay locked')
+  await here.runUntil(lease.release())
+  assert.ok(await here.runUntil(here.others.tryAcquire('k')))
+})
 
-onFixture('a forced revoke: free at once, the old holder is told', async (here) => {
+onFixture('a forced revocation frees the key immediately and notifies the holder', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
   assert.deepEqual(await here.runUntil(here.others.revoke('k', { force: true })), { kind: 'freed' })
   assert.ok(await here.runUntil(here.others.tryAcquire('k')))
   await here.advance(120)
   assert.equal(lease.signal.reason.reason, 'taken')
-  assert.deepEqual(await here.runUntil(here.others.revoke('nobody has it')), { kind: 'absent' })
+  assert.deepEqual(await here.runUntil(here.others.revoke('unused')), { kind: 'absent' })
 })
 
-/** What each renewal from now on says of whose death frees the lease. */
-function livesTold({ store }: Fixture): unknown[] {
-  const told: unknown[] = []
+/** Records the `life` field of every later renewal. */
+function recordLifeUpdates({ store }: Fixture): unknown[] {
+  const updates: unknown[] = []
   const { renew } = store
   store.renew = (held, call) => {
-    told.push(held.life)
+    updates.push(held.life)
     return renew.call(store, held, call)
   }
-  return told
+  return updates
 }
 
-onFixture('setLife is told with a renewal, again until one gets through, and then no more', async (here) => {
+onFixture('setLife() is sent with each renewal until one succeeds', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k'))
-  const told = livesTold(here)
+  const updates = recordLifeUpdates(here)
   here.store.fail('none', 'renew')
   await assert.rejects(here.runUntil(lease.setLife({ pids: [7, 8] })), { code: 'ERR_LEASE_UNAVAILABLE' })
   here.store.heal()
   await here.advance(700)
-  assert.ok(told.length >= 3)
+  assert.ok(updates.length >= 3)
   assert.deepEqual(
-    told.map((life) => life !== undefined),
-    [true, true, ...told.slice(2).map(() => false)],
+    updates.map((life) => life !== undefined),
+    [true, true, ...updates.slice(2).map(() => false)],
   )
-  assert.deepEqual(told[1], { pids: [7, 8] })
+  assert.deepEqual(updates[1], { pids: [7, 8] })
   await assert.rejects(lease.setLife({ pids: [] }), TypeError)
   await here.runUntil(lease.release())
   await assert.rejects(lease.setLife({ pids: [7] }), { code: 'ERR_LEASE_LOST' })
 })
 
 onFixture(
-  'with a lock delay no death frees it, whatever setLife says',
+  'a lock delay overrides setLife()',
   async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
-    const told = livesTold(here)
+    const updates = recordLifeUpdates(here)
     await here.runUntil(lease.setLife({ pids: [7] }))
-    assert.deepEqual(told, ['outlives-process'])
+    assert.deepEqual(updates, ['outlives-process'])
     await here.runUntil(lease.release())
   },
   { lockDelayMs: 100 },

@@ -1,4 +1,4 @@
-/** The system's clock on fake timers: waits longer than Node's longest timer, and what a mocked process cannot reach. */
+/** Tests how the system clock uses Node.js timers, by replacing them before the clock is loaded. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 
@@ -47,7 +47,7 @@ Object.assign(globalThis, {
 })
 performance.now = original.performanceNow
 
-/** Lets the only armed timer fire when its time has come, less what Node's timers are early by. */
+/** Advances to `earlyMs` before the only pending timer is due, and fires it. */
 function fire(earlyMs = 0): void {
   const [timer, ...more] = armed.filter(({ cleared }) => !cleared)
   assert.ok(timer && more.length === 0, 'exactly one timer must be armed')
@@ -56,7 +56,7 @@ function fire(earlyMs = 0): void {
   timer.callback()
 }
 
-test('a wait beyond 2^31-1 ms is a chain of timers, none of them longer, and ends when it should', () => {
+test('a delay above 2^31-1 ms uses a chain of timers and ends on time', () => {
   armed.length = 0
   const began = clock.now()
   let firedAfter = Number.NaN
@@ -75,7 +75,7 @@ test('a wait beyond 2^31-1 ms is a chain of timers, none of them longer, and end
   )
 })
 
-test('a timer that Node fires early is armed again for the rest', () => {
+test('a Node.js timer that fires early is set again for the remaining time', () => {
   armed.length = 0
   const began = clock.now()
   let firedAfter = Number.NaN
@@ -88,7 +88,7 @@ test('a timer that Node fires early is armed again for the rest', () => {
   assert.ok(firedAfter >= 50 && firedAfter < 53, String(firedAfter))
 })
 
-test('fractions of a millisecond are rounded up, and one is added for the turn of the loop', () => {
+test('delays are rounded up, plus one millisecond', () => {
   for (const [ms, expected] of [
     [0.2, 2],
     [10.1, 12],
@@ -104,7 +104,7 @@ test('fractions of a millisecond are rounded up, and one is added for the turn o
   }
 })
 
-test('timers keep a process running only where that was asked for, and as long as one of those is to come', () => {
+test('the process is kept running only while a keepAlive timer is pending', () => {
   armed.length = 0
   const unrefed = () => armed.filter(({ cleared }) => !cleared).map((each) => each.unrefed)
   const weak = [clock.timer(10, () => {}), clock.timer(20, () => {}, { keepAlive: false })]
@@ -121,7 +121,7 @@ test('timers keep a process running only where that was asked for, and as long a
   assert.deepEqual(unrefed(), [])
 })
 
-test('Node has one timer, for the earliest: it is left alone when that is cancelled, and fires once for nothing', () => {
+test('all timers share one Node.js timer, which is not reset when the earliest is cancelled', () => {
   armed.length = 0
   const fired: string[] = []
   const cancelled = clock.timer(10, () => fired.push('cancelled'))
@@ -138,7 +138,7 @@ test('Node has one timer, for the earliest: it is left alone when that is cancel
   assert.deepEqual([fired.length, armed.length], [3, 3])
 })
 
-test('a timer for now, made while those that are due are called, waits for the next turn', () => {
+test('a due timer that is created in a callback waits for the next round', () => {
   armed.length = 0
   const fired: string[] = []
   clock.timer(5, () => {
@@ -152,7 +152,7 @@ test('a timer for now, made while those that are due are called, waits for the n
   assert.deepEqual(fired, ['first', 'second', 'for now'])
 })
 
-test('one that throws keeps none of the others from being called', () => {
+test('a callback that throws does not prevent the others from running', () => {
   armed.length = 0
   let fired = 0
   clock.timer(5, () => {
@@ -165,7 +165,7 @@ test('one that throws keeps none of the others from being called', () => {
   assert.equal(fired, 1)
 })
 
-test('thousands that are cancelled are not kept: the rest fire in their order', () => {
+test('timers still fire in order after thousands were cancelled', () => {
   armed.length = 0
   const fired: number[] = []
   const timers = Array.from({ length: 5000 }, (_, i) => clock.timer(((i * 7919) % 5000) + 1, () => fired.push(i)))
@@ -178,11 +178,11 @@ test('thousands that are cancelled are not kept: the rest fire in their order', 
   )
 })
 
-test('B152: mocking Date.now, performance.now or the timers later reaches no deadline', () => {
+test('B152: mocking Date.now, performance.now or setTimeout later does not affect the clock', () => {
   armed.length = 0
   Date.now = () => 0
   performance.now = () => 0
-  globalThis.setTimeout = (() => assert.fail('the mocked one')) as never
+  globalThis.setTimeout = (() => assert.fail('the mocked setTimeout was called')) as never
   try {
     const began = clock.now()
     clock.timer(5, () => {}).cancel()

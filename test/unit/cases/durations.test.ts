@@ -3,26 +3,23 @@ import test from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import { fixture, onFixture, settling } from '../../support/fixture.js'
 
-const NEVER = [123.45, 0, -1, Number.NaN, Number.POSITIVE_INFINITY, '500', 1e21, 2 ** 53, 2 ** 31, null, {}, 5n]
+const INVALID_TTLS = [123.45, 0, -1, Number.NaN, Number.POSITIVE_INFINITY, '500', 1e21, 2 ** 53, 2 ** 31, null, {}, 5n]
 
-onFixture(
-  'B012 B032: a TTL that is no whole number of milliseconds is refused at call time, and never reaches the store',
-  async (here) => {
-    for (const ttlMs of NEVER as readonly unknown[] as number[]) {
-      const name = typeof ttlMs === 'number' ? 'RangeError' : 'TypeError'
-      const expected = {
-        name,
-        message: /^ttlMs must be a whole number of milliseconds between 1 and 2147483647, but got /,
-      }
-      assert.throws(() => createLeases(here.store, { ttlMs, environment: here.env }), expected)
-      await assert.rejects(here.leases.acquire('k', { ttlMs }), expected)
-      await assert.rejects(here.leases.tryAcquire('k', { ttlMs }), expected)
+onFixture('B012 B032: an invalid TTL is rejected before the store is called', async (here) => {
+  for (const ttlMs of INVALID_TTLS as readonly unknown[] as number[]) {
+    const name = typeof ttlMs === 'number' ? 'RangeError' : 'TypeError'
+    const expected = {
+      name,
+      message: /^ttlMs must be a whole number of milliseconds between 1 and 2147483647, but got /,
     }
-    assert.equal(here.store.count('acquire'), 0)
-  },
-)
+    assert.throws(() => createLeases(here.store, { ttlMs, environment: here.env }), expected)
+    await assert.rejects(here.leases.acquire('k', { ttlMs }), expected)
+    await assert.rejects(here.leases.tryAcquire('k', { ttlMs }), expected)
+  }
+  assert.equal(here.store.count('acquire'), 0)
+})
 
-onFixture('B012: the same for the wait; it alone may be Infinity, and 0', async (here) => {
+onFixture('B012: an invalid waitMs is rejected before the store is called, but Infinity is allowed', async (here) => {
   await here.runUntil(here.others.acquire('k'))
   for (const waitMs of [0.5, -1, Number.NaN, '500', 1e21, 2 ** 53] as number[]) {
     await assert.rejects(here.leases.acquire('k', { waitMs }), {
@@ -33,7 +30,7 @@ onFixture('B012: the same for the wait; it alone may be Infinity, and 0', async 
   assert.equal(settling(here.leases.acquire('j', { waitMs: Number.POSITIVE_INFINITY })).state, 'pending')
 })
 
-test('B019: a TTL too short to be kept alive is refused, with its reason; the shortest that is not works', async () => {
+test('B019: a very short TTL is either rejected with a reason or renewed successfully', async () => {
   const here = fixture()
   for (let ttlMs = 1; ttlMs <= 20; ttlMs++) {
     const tiny = (() => {
@@ -58,7 +55,7 @@ test('B019: a TTL too short to be kept alive is refused, with its reason; the sh
   await here.end()
 })
 
-test('B019: with an answer slower than a tiny TTL, it fails soon and leaves nothing behind', async () => {
+test('B019: if responses take longer than the TTL, acquire() fails and leaves the key free', async () => {
   const here = fixture({ ttlMs: 20 })
   here.store.delayReplies(25)
   await assert.rejects(here.runUntil(here.leases.acquire('k', { waitMs: 500 })), { code: 'ERR_LEASE_UNAVAILABLE' })
@@ -67,7 +64,7 @@ test('B019: with an answer slower than a tiny TTL, it fails soon and leaves noth
   await here.end()
 })
 
-test('B070: the store keeps a lease for exactly the TTL that was asked for, the lock delay beside it', async () => {
+test('B070: the store keeps a lease for exactly the requested TTL plus the lock delay', async () => {
   for (const lockDelayMs of [0, 250]) {
     const here = fixture({ ttlMs: 1500, lockDelayMs })
     const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))

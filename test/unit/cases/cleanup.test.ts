@@ -1,4 +1,4 @@
-/** Whatever a store answers, a claim that may stand for an owner is given back when the owner is let go (I8, I11). */
+/** A discarded owner token is released if the store may have a record of it (invariants I8 and I11). */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { type AcquireOutcome, createLeases, type Store, StoreError, sleep } from '../../../src/index.js'
@@ -24,28 +24,28 @@ function variant(change: (inner: Store) => Partial<Store>) {
   return { store: { name, traits, ...bound, ...change(inner) }, inner, environment }
 }
 
-describe('the first question landed and its answer was lost; the second is told "not ready"', () => {
+describe('the first request is granted but its response is lost, and the retry returns not-ready', () => {
   const notReady: AcquireOutcome = { kind: 'not-ready', why: 'starting', retryAfterMs: 20 }
   for (const [ending, next] of [
     ['the wait ends', () => notReady],
     ['it is cancelled', () => notReady],
     [
-      'the next question is refused',
+      'the next request fails',
       () => {
         throw new StoreError('refused', 'none')
       },
     ],
   ] as [string, () => AcquireOutcome][]) {
     test(`${ending}: nothing is left in the store`, async () => {
-      let asked = 0
+      let requests = 0
       const { store, inner, environment } = variant((memory) => ({
         acquire: async (claim, call) => {
-          asked++
-          if (asked === 1) {
+          requests++
+          if (requests === 1) {
             await memory.acquire(claim, call)
             throw new StoreError('reply lost', 'unknown')
           }
-          return asked === 2 ? notReady : next()
+          return requests === 2 ? notReady : next()
         },
       }))
       const leases = createLeases(store, { environment, ttlMs: 10_000 })
@@ -62,14 +62,14 @@ describe('the first question landed and its answer was lost; the second is told 
   }
 })
 
-test('a grant that comes in the same turn as the answer that decided is given back', async () => {
-  const answers: ((outcome: AcquireOutcome) => void)[] = []
+test('a late grant that arrives in the same tick as the deciding response is released', async () => {
+  const responders: ((outcome: AcquireOutcome) => void)[] = []
   const claims: Parameters<Store['acquire']>[] = []
   const { store, inner, environment } = variant(() => ({
-    acquire: (...question) =>
+    acquire: (...request) =>
       new Promise((resolve) => {
-        claims.push(question)
-        answers.push(resolve)
+        claims.push(request)
+        responders.push(resolve)
       }),
   }))
   const leases = createLeases(store, { environment, ttlMs: 10_000, callTimeoutMs: 50 })
@@ -78,32 +78,32 @@ test('a grant that comes in the same turn as the answer that decided is given ba
   const [first] = claims
   assert.ok(first)
   const late = await inner.acquire(...first)
-  answers[1]?.({ kind: 'held', queued: false })
-  answers[0]?.(late)
+  responders[1]?.({ kind: 'held', queued: false })
+  responders[0]?.(late)
   while (claims.length < 3 && (await inspect(inner)) !== null) await environment.advance(5)
-  answers[2]?.({ kind: 'held', queued: false })
+  responders[2]?.({ kind: 'held', queued: false })
   await environment.runUntil(waiting)
   await environment.advance(50)
   assert.equal(await inspect(inner), null)
   await leases.close()
 })
 
-test("a store that answers nonsense to a release does not take the place of the work's own error, nor of close", async () => {
+test('an invalid release response neither replaces the error of the work nor fails close()', async () => {
   const { store, environment } = variant(() => ({ release: async () => undefined as never }))
   const leases = createLeases(store, { environment, ttlMs: 600 })
-  const own = new Error('own')
+  const workError = new Error('own')
   await assert.rejects(
     environment.runUntil(
       leases.run('k', () => {
-        throw own
+        throw workError
       }),
     ),
-    own,
+    workError,
   )
   await leases.close()
 })
 
-test("a watch that cannot be closed does not take the place of the work's own error, and the key is freed", async () => {
+test('a watch that fails to close neither replaces the error of the work nor prevents the release', async () => {
   const { store, inner, environment } = variant(() => ({
     watch: async () => ({
       close() {
@@ -112,15 +112,15 @@ test("a watch that cannot be closed does not take the place of the work's own er
     }),
   }))
   const leases = createLeases(store, { environment, ttlMs: 10_000 })
-  const own = new Error('own')
+  const workError = new Error('own')
   await assert.rejects(
     environment.runUntil(
       leases.run('k', async () => {
         await sleep(environment.clock, 5)
-        throw own
+        throw workError
       }),
     ),
-    own,
+    workError,
   )
   assert.equal(await inspect(inner), null)
   await leases.close()

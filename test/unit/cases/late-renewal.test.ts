@@ -4,7 +4,7 @@ import { delayRequest, pass } from '../../../src/faults/index.js'
 import { fixture } from '../../support/fixture.js'
 
 for (const taken of [true, false]) {
-  test(`B037: a heartbeat that arrives after expiry never takes the key again, ${taken ? 'nor when somebody had it in between' : 'free as it is'}`, async () => {
+  test(`B037: a heartbeat that arrives after expiry does not reacquire the key (other holder: ${taken})`, async () => {
     const here = fixture({ ttlMs: 200 })
     here.store.plan((operation) => (operation === 'renew' ? delayRequest(400) : pass))
     const lease = await here.runUntil(here.leases.acquire('k'))
@@ -15,7 +15,7 @@ for (const taken of [true, false]) {
       between = other.fence
       assert.equal(await here.runUntil(other.release()), 'released')
     }
-    assert.ok(here.store.open > 0, 'a heartbeat must still be on its way')
+    assert.ok(here.store.open > 0, 'a heartbeat must still be in flight')
     await here.advance(1000)
     assert.deepEqual([lease.signal.aborted, lease.held, here.ownerOf('k')], [true, false, null])
     const next = await here.runUntil(here.leases.acquire('k'))
@@ -24,7 +24,7 @@ for (const taken of [true, false]) {
   })
 }
 
-test('B037: a manual renewal that arrives after expiry does not either', async () => {
+test('B037: a manual renewal that arrives after expiry does not reacquire the key', async () => {
   const here = fixture({ ttlMs: 200 })
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(100)

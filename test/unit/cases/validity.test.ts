@@ -4,7 +4,7 @@ import { delayReply, pass } from '../../../src/faults/index.js'
 import { createLeases, type Store } from '../../../src/index.js'
 import { fixture, onFixture } from '../../support/fixture.js'
 
-test('B002: a lease had after waiting counts from the question that won, not from the first one', async () => {
+test('B002: after a wait, the TTL counts from the successful request', async () => {
   const here = fixture()
   here.store.plan((operation) => (operation === 'acquire' ? delayReply(40) : pass))
   const holder = await here.runUntil(here.others.acquire('k'))
@@ -18,20 +18,20 @@ test('B002: a lease had after waiting counts from the question that won, not fro
   await here.end()
 })
 
-test('B002 B058: a renewal that needs two attempts counts from the send of the one that worked', async () => {
+test('B002 B058: after a failed renewal, the TTL counts from when the successful one was sent', async () => {
   const here = fixture()
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(300)
   here.store.fail('unknown')
   await assert.rejects(here.runUntil(lease.renew()), { code: 'ERR_LEASE_UNAVAILABLE' })
-  assert.equal(lease.remainingMs, 688, 'the old deadline stands')
+  assert.equal(lease.remainingMs, 688, 'the deadline must be unchanged')
   here.store.delayReplies(100, 'renew')
   await here.runUntil(lease.renew())
   assert.equal(lease.remainingMs, 988 - 100)
   await here.end()
 })
 
-test('B058: an answer after the call time-out but before the deadline counts by its send time; one after it does not', async () => {
+test('B058: a renewal response after the call timeout counts only if it arrives before the deadline', async () => {
   for (const [late, held] of [
     [500, true],
     [1100, false],
@@ -42,13 +42,13 @@ test('B058: an answer after the call time-out but before the deadline counts by 
     )
     const lease = await here.runUntil(here.leases.acquire('k'))
     await here.advance(1000)
-    assert.equal(lease.held, held, `an answer ${late} ms late`)
+    assert.equal(lease.held, held, `response delayed by ${late} ms`)
     if (held) assert.ok(Math.abs(lease.remainingMs - (333 + 988 - 1000)) < 1, `${lease.remainingMs} ms`)
     await here.end()
   }
 })
 
-test('B058 B071: a grant that arrives when nothing is left of it is not handed out', async () => {
+test('B058 B071: a grant that has expired on arrival is not returned', async () => {
   const here = fixture({ ttlMs: 100, renewEveryMs: 20, callTimeoutMs: 76 })
   here.store.plan((operation, nth) =>
     operation === 'acquire' && nth === 1 ? delayReply(97) : operation === 'acquire' ? { kind: 'lose-request' } : pass,
@@ -59,7 +59,7 @@ test('B058 B071: a grant that arrives when nothing is left of it is not handed o
   await here.end()
 })
 
-onFixture('B071 B110: at the deadline exactly it is not held; strictly before it, it is', async (here) => {
+onFixture('B071 B110: a lease is held until just before its deadline, but not at it', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.advance(987.9)
   assert.deepEqual([lease.held, lease.signal.aborted], [true, false])
@@ -68,14 +68,14 @@ onFixture('B071 B110: at the deadline exactly it is not held; strictly before it
   assert.deepEqual([lease.remainingMs, lease.held, lease.signal.aborted], [0, false, true])
 })
 
-onFixture('B071: a renewal that the store refuses is unmistakable', async (here) => {
+onFixture('B071: renew() throws ERR_LEASE_LOST if the store rejects the renewal', async (here) => {
   const lease = await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
   await here.others.revoke('k', { force: true })
   await assert.rejects(here.runUntil(lease.renew()), { code: 'ERR_LEASE_LOST', reason: 'missing' })
   assert.deepEqual([lease.held, lease.remainingMs], [false, 0])
 })
 
-test('B110: where a store grants less than was asked for (whole seconds), the deadline follows what it granted', async () => {
+test('B110: if the store grants a shorter TTL than requested, the deadline uses the granted one', async () => {
   const here = fixture({ ttlMs: 1900 })
   const inSeconds: Store = {
     ...here.store,
@@ -90,7 +90,7 @@ test('B110: where a store grants less than was asked for (whole seconds), the de
   for (let i = 0; i < 500; i++) {
     await here.advance(7)
     const left = (await here.runUntil(here.others.inspect('k')))?.remainingMs ?? 0
-    assert.ok(lease.held && lease.remainingMs < left, `we believe ${lease.remainingMs} ms, the store ${left} ms`)
+    assert.ok(lease.held && lease.remainingMs < left, `remaining: holder ${lease.remainingMs} ms, store ${left} ms`)
   }
   await here.runUntil(leases.close())
   await here.end()

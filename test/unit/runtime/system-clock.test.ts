@@ -6,14 +6,14 @@ import os from 'node:os'
 import test from 'node:test'
 import { until } from '../../support/until.js'
 
-/** Seconds that the machine "slept", as `/proc/uptime` would show; set before the clock is made, which reads it then. */
+/** Simulated suspend time in seconds. `os.uptime` must be patched before the clock is created. */
 let sleptS = 0
 const uptime = os.uptime
 os.uptime = () => uptime() + sleptS
 syncBuiltinESMExports()
 const { sleep, systemEnvironment } = await import('../../../src/runtime/environment.js')
 const { clock, host, random } = systemEnvironment()
-/** False where the boot clock cannot be trusted; then nothing about suspend can be shown here. */
+/** Suspend can be tested only if this machine has a reliable boot clock. */
 const before = clock.now()
 sleptS += 100
 await new Promise((resolve) => setTimeout(resolve, 300))
@@ -21,18 +21,18 @@ const countsSuspend = clock.now() - before > 50_000
 const skip = countsSuspend ? false : 'the boot clock of this machine cannot be read'
 
 const ALIVE = { keepAlive: true }
-const real = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
+const realSleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 
-test('now() counts a suspend within 250 ms of the resume, timers or not', { skip }, async () => {
+test('now() includes a suspend within 250 ms of the resume, even without timers', { skip }, async () => {
   const start = clock.now()
   sleptS += 3600
-  await real(260)
+  await realSleep(260)
   assert.ok(clock.now() - start >= 3_600_000)
 })
 
 for (const reads of [false, true]) {
-  const who = reads ? 'while the clock is read all the time' : 'while nobody reads the clock'
-  test(`suspend: a timer that came due during it fires soon after the resume, ${who}`, { skip }, async () => {
+  const variant = reads ? 'with frequent clock readings' : 'without other clock readings'
+  test(`a timer that became due during a suspend fires soon after the resume, ${variant}`, { skip }, async () => {
     let fired = false
     clock.timer(
       600_000,
@@ -42,18 +42,18 @@ for (const reads of [false, true]) {
       { prompt: true },
     )
     // Not at a multiple of the ticker's period, so that a reader is the first to notice.
-    await real(230)
+    await realSleep(230)
     sleptS += 3600
     const reading = setInterval(() => reads && clock.now(), 3)
     await until('the timer fires', async () => fired).finally(() => clearInterval(reading))
   })
 }
 
-test('suspend: a timer made after the resume is not held up by one from before it', { skip }, async () => {
+test('a timer created after a resume is not delayed by an older timer', { skip }, async () => {
   const earlier = clock.timer(60_000, () => {})
-  await real(260)
+  await realSleep(260)
   sleptS += 3600
-  await real(260)
+  await realSleep(260)
   let fired = false
   clock.timer(50, () => {
     fired = true
@@ -62,7 +62,7 @@ test('suspend: a timer made after the resume is not held up by one from before i
   earlier.cancel()
 })
 
-test('timers never fire early, whatever the fraction, and in the order of their times', async () => {
+test('timers with fractional delays never fire early', async () => {
   const late: number[] = []
   const timers = Array.from({ length: 300 }, (_, i) => {
     const due = clock.now() + (i % 37) * 1.37
@@ -82,7 +82,7 @@ test('timers never fire early, whatever the fraction, and in the order of their 
   assert.ok(Math.min(...late) >= 0, `${Math.min(...late)} ms`)
 })
 
-test('a cancelled timer does not fire; cancelling twice, or after it fired, is nothing', async () => {
+test('a cancelled timer does not fire, and cancelling again or after firing has no effect', async () => {
   let fired = 0
   const cancelled = clock.timer(5, () => fired++)
   cancelled.cancel()
@@ -93,7 +93,7 @@ test('a cancelled timer does not fire; cancelling twice, or after it fired, is n
   assert.equal(fired, 1)
 })
 
-test('a timer is called in the async context of whoever wanted it', async () => {
+test('a timer callback runs in the async context of its creator', async () => {
   const storage = new AsyncLocalStorage<number>()
   const seen = await Promise.all(
     [30, 10, 20].map((ms) =>
@@ -124,7 +124,7 @@ test('an afterIo timer lets a reply that arrived during a stall cancel it; other
   assert.deepEqual(order, ['deadline', 'reply'])
 })
 
-test('now() never goes back, and is not the wall clock', () => {
+test('now() is monotonic and independent of the wall clock', () => {
   let last = clock.now()
   for (let i = 0; i < 20_000; i++) {
     const now = clock.now()
@@ -135,7 +135,7 @@ test('now() never goes back, and is not the wall clock', () => {
   assert.ok(last < 1e11)
 })
 
-test('sleep ends with its signal at once, resolves, and leaves no listener', async () => {
+test('sleep() resolves as soon as its signal aborts, and removes its listener', async () => {
   const cancel = new AbortController()
   const sleeping = sleep(clock, 60_000, { signal: cancel.signal, keepAlive: true })
   cancel.abort()
@@ -149,7 +149,7 @@ test('sleep ends with its signal at once, resolves, and leaves no listener', asy
   )
 })
 
-test('randomness: 160 bits of text that never repeats, and numbers in [0, 1)', () => {
+test('random IDs have 160 bits and are unique, and random numbers are in [0, 1)', () => {
   const ids = new Set(Array.from({ length: 10_000 }, () => random.id()))
   assert.equal(ids.size, 10_000)
   for (const id of ids) assert.match(id, /^[\w-]{27}$/)
@@ -159,7 +159,7 @@ test('randomness: 160 bits of text that never repeats, and numbers in [0, 1)', (
   }
 })
 
-test('the host clock is the one that other processes of this host read', {
+test('the host clock is shared with other processes', {
   skip: process.platform !== 'linux' && 'Linux only',
 }, async () => {
   const { execFileSync } = await import('node:child_process')

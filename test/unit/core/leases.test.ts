@@ -3,13 +3,13 @@ import test from 'node:test'
 import { createLeases, type Store } from '../../../src/index.js'
 import { fixture, onFixture, settling } from '../../support/fixture.js'
 
-test('list, inspect and revoke on a store that lacks them say so', async () => {
+test('list() and revoke() report ERR_LEASE_UNSUPPORTED if the store lacks them', async () => {
   const here = fixture()
   const { list: _list, revoke: _revoke, watch: _watch, ...bare } = here.server.connect()
   const leases = createLeases(bare as Store, { environment: here.env, ttlMs: 1000 })
   await assert.rejects(leases.revoke('k'), { code: 'ERR_LEASE_UNSUPPORTED' })
   await assert.rejects(leases.list().next(), { code: 'ERR_LEASE_UNSUPPORTED' })
-  // And without hints, waiting works by polling.
+  // Without hints, the waiter falls back to polling.
   const holder = await here.runUntil(here.others.acquire('k'))
   const waiting = leases.acquire('k')
   await here.advance(1000)
@@ -21,7 +21,7 @@ test('list, inspect and revoke on a store that lacks them say so', async () => {
   await here.end()
 })
 
-test('not ready: waits for what the store names, then asks again; at the end of the wait it says why', async () => {
+test('a waiter retries a store that is not ready, and reports the reason if the wait ends first', async () => {
   const here = fixture()
   const readyAt = 3000
   const restarted: Store = {
@@ -47,7 +47,7 @@ test('not ready: waits for what the store names, then asks again; at the end of 
   await here.end()
 })
 
-onFixture('the store is down: never reached, acquire throws at once; reached before, it waits', async (here) => {
+onFixture('acquire() waits through an outage only if the store has responded before', async (here) => {
   here.store.fail('none')
   const began = here.env.clock.now()
   await assert.rejects(here.runUntil(here.leases.acquire('k')), { code: 'ERR_LEASE_UNAVAILABLE' })
@@ -67,11 +67,11 @@ onFixture('the store is down: never reached, acquire throws at once; reached bef
   await assert.rejects(here.runUntil(here.leases.tryAcquire('j')), { code: 'ERR_LEASE_UNAVAILABLE' })
 })
 
-onFixture('a store that has said nothing yet is given some seconds, whatever the time-out of a call', async (here) => {
+onFixture('timeouts are retried for a few seconds before the first response', async (here) => {
   here.store.hang()
   const began = here.env.clock.now()
   const late = settling(here.leases.acquire('k'))
-  await assert.rejects(here.runUntil(here.leases.acquire('silent', { waitMs: 500 })), { code: 'ERR_LEASE_UNAVAILABLE' })
+  await assert.rejects(here.runUntil(here.leases.acquire('other', { waitMs: 500 })), { code: 'ERR_LEASE_UNAVAILABLE' })
   assert.ok(here.env.clock.now() < began + 1000)
   await here.advance(2000 - (here.env.clock.now() - began))
   here.store.heal()
@@ -79,7 +79,7 @@ onFixture('a store that has said nothing yet is given some seconds, whatever the
   assert.equal(late.state, 'resolved')
 })
 
-onFixture('a store that never says anything: unavailable within some seconds', async (here) => {
+onFixture('acquire() fails after a few seconds if the store never responds', async (here) => {
   here.store.hang()
   const began = here.env.clock.now()
   await assert.rejects(here.runUntil(here.leases.acquire('k')), { code: 'ERR_LEASE_UNAVAILABLE' })
@@ -87,7 +87,7 @@ onFixture('a store that never says anything: unavailable within some seconds', a
   assert.ok(tookMs >= 3000 && tookMs < 4500, `${tookMs} ms`)
 })
 
-test('fenceFloor: the first fence is at least that, and the next ones go on from it', async () => {
+test('fenceFloor: fencing tokens start at the floor and increase from there', async () => {
   const floor = 2n ** 61n
   const here = fixture({ fenceFloor: floor })
   const first = await here.runUntil(here.leases.acquire('k'))
@@ -96,12 +96,12 @@ test('fenceFloor: the first fence is at least that, and the next ones go on from
   await here.end()
 })
 
-test('I5: a renewal that answers with another fence is a loss: somebody may have held the key in between', async () => {
+test('I5: a renewal that returns a different fencing token ends the lease', async () => {
   const here = fixture()
   const store: Store = { ...here.store, traits: here.store.traits }
   store.renew = async (held, call) => {
-    const answer = await here.store.renew(held, call)
-    return answer.kind === 'renewed' ? { ...answer, fence: answer.fence + 1n } : answer
+    const response = await here.store.renew(held, call)
+    return response.kind === 'renewed' ? { ...response, fence: response.fence + 1n } : response
   }
   const leases = createLeases(store, { environment: here.env, ttlMs: 1000 })
   const lease = await here.runUntil(leases.acquire('k'))
@@ -111,18 +111,15 @@ test('I5: a renewal that answers with another fence is a loss: somebody may have
   await here.end()
 })
 
-onFixture(
-  'after a loss that nobody cleans up, one owner-checked release is sent when a TTL store would have freed the key',
-  async (here) => {
-    await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
-    await here.advance(999)
-    assert.equal(here.store.count('release'), 0)
-    await here.advance(2)
-    assert.equal(here.store.count('release'), 1)
-  },
-)
+onFixture('a lost lease is released automatically when its TTL ends', async (here) => {
+  await here.runUntil(here.leases.acquire('k', { heartbeat: false }))
+  await here.advance(999)
+  assert.equal(here.store.count('release'), 0)
+  await here.advance(2)
+  assert.equal(here.store.count('release'), 1)
+})
 
-test('close is idempotent, and the store is closed by the last Leases that uses it', async () => {
+test('close() is idempotent, and the last instance to close also closes the store', async () => {
   const here = fixture()
   let closed = 0
   const store: Store = { ...here.store, traits: here.store.traits, close: async () => void closed++ }
@@ -155,7 +152,7 @@ test('a manual renewal in flight when release is called is not reported as a los
   assert.equal(await here.runUntil(lease.release()), 'released')
   await here.advance(200)
   assert.ok(renewing.state !== 'pending')
-  if (renewing.state === 'rejected') assert.doesNotMatch(String(renewing.error), /lost the lease|Leases was closed/)
+  if (renewing.state === 'rejected') assert.doesNotMatch(String(renewing.error), /lost the lease|was closed/)
   assert.equal(lease.signal.aborted, false)
   await here.end()
 })
