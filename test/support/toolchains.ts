@@ -14,7 +14,7 @@ export const TOOLCHAINS = {
 
 export type Toolchain = keyof typeof TOOLCHAINS
 
-/** Not in the home directory: when root runs the tests, PostgreSQL runs as another user, who must be able to read it. */
+/** Outside the home directory, because PostgreSQL runs as a different user when the tests run as root. */
 export const TOOLS_DIRECTORY = process.env.HOLDFAST_TEST_TOOLS ?? `/var/tmp/holdfast-test-tools-${process.getuid?.()}`
 
 export function isInstalled(name: Toolchain): boolean {
