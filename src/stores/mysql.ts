@@ -1,21 +1,21 @@
 import type { Store, StoreTraits } from '../store.js'
 import * as check from '../util/validate.js'
+import { MysqlAdmin } from './mysql/admin.js'
 import { mysqlBackend } from './mysql/backend.js'
-import { checkedConnect, type MysqlConnect } from './mysql/client.js'
-import { BlockingLine } from './mysql/line.js'
-import { lockOf } from './mysql/lock.js'
-import { MysqlOperator } from './mysql/operator.js'
+import { type MysqlConnect, validateConnect } from './mysql/driver.js'
+import { lockOf } from './mysql/keys.js'
 import { WaitConnections } from './mysql/wait-connections.js'
+import { MysqlWaitQueue } from './mysql/wait-queue.js'
 import {
-  checkedSettings,
   DEFAULTS,
+  resolveSessionOptions,
   type SessionSettings,
   type SessionStoreOptions,
   sessionTraits,
 } from './sql-session/options.js'
 import { SessionStore } from './sql-session/store.js'
 
-export type { MysqlConnect, MysqlConnectionLike } from './mysql/client.js'
+export type { MysqlConnect, MysqlConnectionLike } from './mysql/driver.js'
 
 export type MysqlOptions = SessionStoreOptions & {
   /**
@@ -33,35 +33,47 @@ const traitsOf = (settings: Pick<SessionSettings, 'maxTtlMs' | 'isFenced'>): Sto
   listsNames: false,
 })
 
-/** What a store of the default settings declares. */
+/** The traits of a MySQL store with default options. */
 export const mysqlTraits: StoreTraits = traitsOf(DEFAULTS)
 
 /**
- * Leases as named locks (`GET_LOCK`) of MySQL (5.7 or newer) or MariaDB (10.2 or newer), through the library `mysql2`. Leases share one connection of
- * their own, which `connect` makes: `() => mysql.createConnection(url)`; those that were waited for have one each, up to `maxConnections`. They end with it, which is loss at once.
+ * Creates a store that uses named locks (`GET_LOCK`) on MySQL 5.7, MariaDB 10.2 or later. Leases share one dedicated
+ * connection, and waiting opens more, up to `maxConnections`. A lease is lost when its connection ends. The first
+ * acquisition creates the table `holdfast_lease_fences` in the connection's database.
+ * See `docs/stores/mysql.md` for the behaviour during restarts and failovers.
  *
- * A lease is exclusive on one server; a failover, a restart and a process that hangs are in `docs/stores/mysql.md`.
- * Fences are kept in a table, `holdfast_lease_fences`, which the first acquisition makes in the connection's database.
- * @throws TypeError for anything but such a function, RangeError for an option out of bounds.
+ * @param connect Returns a new `mysql2` connection on every call. Pools are not accepted.
+ * @throws TypeError if `connect` is not a function or an option is invalid, RangeError if an option is out of range.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { mysqlStore } from 'holdfast/mysql'
+ * import mysql from 'mysql2/promise'
+ *
+ * const store = mysqlStore(() => mysql.createConnection('mysql://app@localhost/shop'))
+ * const leases = createLeases(store, { namespace: 'shop' })
+ * await leases.run('report', async (lease) => console.log(lease.fence))
+ * await leases.close()
+ * ```
  */
 export function mysqlStore(connect: MysqlConnect, options: MysqlOptions = {}): Store {
-  const makes = checkedConnect(connect)
-  const settings = checkedSettings('mysqlStore', options, ['maxConnections'])
+  const validConnect = validateConnect(connect)
+  const settings = resolveSessionOptions('mysqlStore', options, ['maxConnections'])
   const { maxConnections = MAX_CONNECTIONS.default } = options
   check.integer('maxConnections', maxConnections, [1, MAX_CONNECTIONS.max], 'a whole number')
   const { clock } = settings.environment
   return new SessionStore({
-    backend: mysqlBackend(makes, settings),
+    backend: mysqlBackend(validConnect, settings),
     traits: traitsOf(settings),
     location: settings.location,
     clock,
     lockOf,
-    line: (sessionFor, sessions) =>
-      new BlockingLine(
+    createQueue: (getSession, sessions) =>
+      new MysqlWaitQueue(
         clock,
-        sessionFor,
+        getSession,
         new WaitConnections(settings.environment, maxConnections - 1, () => sessions.open()),
       ),
-    operator: (holds, letGo) => new MysqlOperator(clock, holds, letGo),
+    createAdmin: (heldLocks, release) => new MysqlAdmin(clock, heldLocks, release),
   })
 }

@@ -1,50 +1,46 @@
-import type { Backend, Statement } from '../sql-session/backend.js'
+import { type Backend, INITIAL_TTL_MS } from '../sql-session/backend.js'
 import type { SessionSettings } from '../sql-session/options.js'
-import { type MysqlConnect, open } from './client.js'
-import { numberOf, textOf } from './errors.js'
-import { lacksFences, needFences } from './fences.js'
-import { questionsOf } from './questions.js'
-import { inspectServer } from './server-life.js'
+import { type MysqlConnect, open } from './driver.js'
+import { describeError, ERRNO, errnoOf } from './errors.js'
+import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
+import { lockOperations } from './queries.js'
+import { inspectServer } from './server-info.js'
 
-/** What the bounds of a session are set for at first. */
-const SHORTEST_REACH_MS = 1_000
-
-/** Whatever the user's, or the server's, own settings are. Not every server knows all of them. */
+/** Overrides the server's defaults. A setting that the server does not support is skipped. */
 const SETTINGS = [
-  // Strict: a fence that has no room in its column is refused, not cut.
+  // UTC keeps UNIX_TIMESTAMP(NOW()) from going back when daylight saving time ends. Strict mode rejects a fencing token
+  // that overflows its column instead of truncating it.
   "time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', autocommit = 1",
-  // For the table of fences. Heartbeats wait behind that.
+  // Limits waits for the fence table, which delay renewals on the same connection.
   'lock_wait_timeout = 1, innodb_lock_wait_timeout = 1',
-  // A wait for a lock is a statement.
+  // A statement timeout would interrupt a blocking GET_LOCK.
   'max_statement_time = 0',
   'max_execution_time = 0',
 ]
-const UNKNOWN_VARIABLE = 1193
 
 export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): Backend => ({
   name: 'mysql',
   product: 'MySQL',
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
-  isAnswer: (error) => numberOf(error) !== null,
-  textOf,
-  lacksFences,
+  isServerError: (error) => errnoOf(error) !== null,
+  describeError,
+  isFenceTableUnavailable,
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },
 
-  async begin(session, wire) {
-    await wire.connect()
-    const run = (statement: Statement) => session.run(statement)
+  async begin(session, connection) {
+    await connection.connect()
     for (const setting of SETTINGS)
-      await run({ text: `SET SESSION ${setting}` }).catch((error) => {
-        if (numberOf(error.cause) !== UNKNOWN_VARIABLE) throw error
+      await session.run({ text: `SET SESSION ${setting}` }).catch((error) => {
+        if (errnoOf(error.cause) !== ERRNO.unknownVariable) throw error
       })
-    const life = await inspectServer(run, wire.place, wire.pid, settings)
-    session.begin(life, questionsOf(session, settings.isFenced), async (before) => {
-      if (settings.isFenced) await needFences(run, wire.place)
-      return before
+    const server = await inspectServer(session, connection.pid, settings)
+    session.begin(server, lockOperations(settings.isFenced), async () => {
+      if (settings.isFenced) await ensureFenceTable(session)
+      return server
     })
-    if (!life.refusal) session.reach(SHORTEST_REACH_MS)
+    if (!server.refusal) session.coverTtl(INITIAL_TTL_MS)
   },
 
-  silence: (ms) => ({ text: `SET SESSION wait_timeout = ${Math.ceil(ms / 1_000)}` }),
+  setIdleTimeout: (ms) => ({ text: `SET SESSION wait_timeout = ${Math.ceil(ms / 1_000)}` }),
 })

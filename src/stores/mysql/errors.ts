@@ -1,50 +1,79 @@
-/** What an error of `mysql2` means. */
+import { errorMessage } from '../../util/error-message.js'
 
-interface Told {
+/** Server error numbers. */
+export const ERRNO = {
+  tooManyConnections: 1040,
+  databaseAccessDenied: 1044,
+  accessDenied: 1045,
+  noDatabaseSelected: 1046,
+  unknownDatabase: 1049,
+  serverShutdown: 1053,
+  parseError: 1064,
+  noSuchThread: 1094,
+  killDenied: 1095,
+  hostNotPrivileged: 1130,
+  tableAccessDenied: 1142,
+  columnAccessDenied: 1143,
+  noSuchTable: 1146,
+  unknownVariable: 1193,
+  tooManyUserConnections: 1203,
+  lockWaitTimeout: 1205,
+  userLimitReached: 1226,
+  privilegeRequired: 1227,
+  optionPreventsStatement: 1290,
+  readOnlyTransaction: 1792,
+  mustChangePassword: 1820,
+  readOnlyMode: 1836,
+  mustChangePasswordLogin: 1862,
+  connectionKilled: 1927,
+  serverOffline: 3032,
+  accountLocked: 3118,
+  idleTimeout: 4031,
+  accountLockedMariadb: 4151,
+}
+
+interface DriverError {
   readonly errno?: unknown
   readonly sqlState?: unknown
   readonly code?: unknown
 }
 
-/** These come ahead of the end of the connection: shutting down, killed, silent for too long. */
-const LAST_WORDS = [1053, 1927, 3032, 4031]
+/** The server closes the connection after these errors, so they count as connection failures. */
+const FATAL = [ERRNO.serverShutdown, ERRNO.connectionKilled, ERRNO.serverOffline, ERRNO.idleTimeout]
 
-/** The number by which the server says what is wrong, or `null`: a broken connection, the library's own error. */
-export function numberOf(error: unknown): number | null {
-  const { errno, sqlState } = (error ?? {}) as Told
-  return typeof errno === 'number' && typeof sqlState === 'string' && !LAST_WORDS.includes(errno) ? errno : null
+/** Returns the number of a server error, or `null` for a connection or driver error. */
+export function errnoOf(error: unknown): number | null {
+  const { errno, sqlState } = (error ?? {}) as DriverError
+  return typeof errno === 'number' && typeof sqlState === 'string' && !FATAL.includes(errno) ? errno : null
 }
 
-const PASSWORD =
-  "this user's password has expired: give it a new one (ALTER USER … IDENTIFIED BY …), or one that does not expire (PASSWORD EXPIRE NEVER)"
-const LOCKED = 'this user is locked: ALTER USER … ACCOUNT UNLOCK'
-const EACH =
-  'each process takes a connection, and one more for each key that it waits for, or got by waiting, up to its connection limit'
+const PASSWORD = 'the password has expired; run ALTER USER with IDENTIFIED BY or PASSWORD EXPIRE NEVER'
+const LOCKED = 'the account is locked; run ALTER USER … ACCOUNT UNLOCK'
+const CONNECTION_USAGE = 'each process uses one connection, plus one per contended key, up to its connection limit'
 
-const MEANINGS: Readonly<Record<number, string>> = {
-  1040: `it has too many clients: raise max_connections (${EACH})`,
-  1044: 'this user may not use this database',
-  1045: 'the user name or the password is wrong',
-  1049: 'there is no such database',
-  1130: 'it does not let this host in',
-  1203: `this user has too many connections: raise max_user_connections (${EACH})`,
-  1226: `this user has used up what it may: raise that, with ALTER USER … WITH MAX_USER_CONNECTIONS 100, say (${EACH})`,
-  1290: 'it is read-only',
-  1820: PASSWORD,
-  1862: PASSWORD,
-  3118: LOCKED,
-  4151: LOCKED,
+const EXPLANATIONS: Readonly<Record<number, string>> = {
+  [ERRNO.tooManyConnections]: `too many connections; raise max_connections (${CONNECTION_USAGE})`,
+  [ERRNO.databaseAccessDenied]: 'permission denied for the database',
+  [ERRNO.accessDenied]: 'authentication failed: wrong user name or password',
+  [ERRNO.unknownDatabase]: 'the database does not exist',
+  [ERRNO.hostNotPrivileged]: 'the server does not allow connections from this host',
+  [ERRNO.tooManyUserConnections]: `too many user connections; raise max_user_connections (${CONNECTION_USAGE})`,
+  [ERRNO.userLimitReached]:
+    'the account has reached a resource limit; raise it, for example with ' +
+    `ALTER USER … WITH MAX_USER_CONNECTIONS 100 (${CONNECTION_USAGE})`,
+  [ERRNO.optionPreventsStatement]: 'the server is read-only',
+  [ERRNO.mustChangePassword]: PASSWORD,
+  [ERRNO.mustChangePasswordLogin]: PASSWORD,
+  [ERRNO.accountLocked]: LOCKED,
+  [ERRNO.accountLockedMariadb]: LOCKED,
 }
 
-/** For people, without what the statement carried. */
-export function textOf(error: unknown): string {
-  const message = error instanceof Error ? messageOf(error) : String(error)
-  const meaning = MEANINGS[numberOf(error) ?? 0]
-  if (meaning) return `${meaning} (${message})`
-  return (error as Told | null)?.code === 'HANDSHAKE_NO_SSL_SUPPORT'
-    ? `${message}: leave ssl out, or switch it on there`
+/** Returns a human-readable message that omits the statement's values. */
+export function describeError(error: unknown): string {
+  const message = errorMessage(error)
+  const explanation = EXPLANATIONS[errnoOf(error) ?? 0]
+  if (explanation) return `${explanation} (${message})`
+  return (error as DriverError | null)?.code === 'HANDSHAKE_NO_SSL_SUPPORT'
+    ? `${message}; enable TLS on the server, or remove ssl`
     : message
 }
-
-const messageOf = (error: Error): string =>
-  error.message === '' && error instanceof AggregateError ? error.errors.map(textOf).join('; ') : error.message

@@ -1,122 +1,227 @@
-/** The one table of the store: a few rows that outlive every lease. Made by the first acquisition, never by who only looks. */
+/** Creates, updates and diagnoses the fence table. It is created by the first acquisition, never by inspection. */
 
-import { type StoreError, StoreUnsafeError } from '../../errors.js'
+import { StoreError, StoreUnsafeError } from '../../errors.js'
 import { forAudience } from '../../util/message-style.js'
-import type { Statement } from '../sql-session/backend.js'
-import { damageText, explained, grantTo, type Run } from './damage.js'
-import { numberOf } from './errors.js'
-import { BUCKETS, bucketOf, TABLE } from './lock.js'
+import { FenceTableLockedError } from '../sql-session/backend.js'
+import type { QueryResult } from '../sql-session/driver.js'
+import type { Executor, FenceRequest } from '../sql-session/operations.js'
+import { ERRNO, errnoOf } from './errors.js'
+import { BUCKETS, bucketOf, TABLE } from './keys.js'
 
-const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE} (bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL) ENGINE = InnoDB`
-const FILL = `INSERT IGNORE INTO ${TABLE} (bucket, fence) VALUES ${Array.from({ length: BUCKETS }, (_, bucket) => `(${bucket}, 0)`).join(', ')}`
+const COLUMNS = 'bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL'
+const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE} (${COLUMNS}) ENGINE = InnoDB`
+const INITIAL_ROWS = Array.from({ length: BUCKETS }, (_, bucket) => `(${bucket}, 0)`).join(', ')
+const FILL = `INSERT IGNORE INTO ${TABLE} (bucket, fence) VALUES ${INITIAL_ROWS}`
+const COUNT = `SELECT COUNT(*) FROM ${TABLE} WHERE bucket BETWEEN 0 AND ${BUCKETS - 1} AND fence IS NOT NULL`
 
-/** No table, no right to it, no database. */
-const LACKS = [1142, 1143, 1146, 1044, 1046]
-export const lacksFences = (error: unknown): boolean =>
-  LACKS.includes(numberOf((error as StoreError | undefined)?.cause) ?? 0)
+const DENIED = [ERRNO.tableAccessDenied, ERRNO.columnAccessDenied]
+const UNAVAILABLE = [...DENIED, ERRNO.noSuchTable, ERRNO.databaseAccessDenied, ERRNO.noDatabaseSelected]
+const READ_ONLY = [ERRNO.optionPreventsStatement, ERRNO.readOnlyTransaction, ERRNO.readOnlyMode]
 
-/** @throws StoreUnsafeError with what an administrator has to run. */
-export async function needFences(run: Run, place: string): Promise<void> {
-  const isThere = async () =>
-    Number(
-      await run({
-        text: `SELECT COUNT(*) FROM ${TABLE} WHERE bucket BETWEEN 0 AND ${BUCKETS - 1} AND fence IS NOT NULL`,
-      }),
-    ) >= BUCKETS
+/** The server's time in µs since the Unix epoch. It is constant within a statement. */
+const CLOCK = 'CAST(UNIX_TIMESTAMP(NOW(6)) * 1000000 AS SIGNED)'
+/** A value over a minute ahead of the clock is not shared in a batch: it would permanently raise other keys' tokens. */
+const SHARING_LIMIT = `${CLOCK} + 60000000`
+const MAX_BIGINT = 9_223_372_036_854_775_807n
+/** Exceeds the session's lock wait timeout, so that a locked table is not mistaken for a stalled connection. */
+const STALL_MS = 2_000
+/** A batched update can lose a race with another client on every attempt. */
+const MAX_BATCH_ATTEMPTS = 4
+
+export const TABLE_LOCKED =
+  `table ${TABLE} is locked by another session (LOCK TABLES, mysqldump without --single-transaction, or an open ` +
+  'transaction), so fencing tokens cannot be issued; find the session with SHOW PROCESSLIST'
+
+export const isFenceTableUnavailable = (error: unknown): boolean =>
+  UNAVAILABLE.includes(errnoOf((error as StoreError | undefined)?.cause) ?? 0)
+
+/**
+ * Creates the table and any missing rows.
+ * @throws StoreUnsafeError if the table is unusable. The message contains the statements that fix it.
+ */
+export async function ensureFenceTable(session: Executor): Promise<void> {
+  const isComplete = async () => Number(await session.run({ text: COUNT })) >= BUCKETS
   try {
-    const found = await isThere().catch((error) => {
-      if (lacksFences(error)) return false
+    const found = await isComplete().catch((error) => {
+      if (isFenceTableUnavailable(error)) return false
       throw error
     })
     if (found) return
-    await run({ text: CREATE })
-    await run({ text: FILL })
-    if (await isThere()) return
+    await session.run({ text: CREATE })
+    await session.run({ text: FILL })
+    if (await isComplete()) return
   } catch (cause) {
-    if (!lacksFences(cause)) throw await explained(run, place, cause)
+    if (!isFenceTableUnavailable(cause)) throw await diagnose(session, cause)
     throw new StoreUnsafeError(
-      `${place}: ${await lackText(run, cause)} (or do without fences: ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
-      {
-        cause,
-      },
+      `${session.location}: ${await describeUnavailable(session, cause)} ` +
+        `(or disable fencing tokens with ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
+      { cause },
     )
   }
+  const damage = await describeDamage(session)
   throw new StoreUnsafeError(
-    `${place}: ${(await damageText(run)) ?? `rows of ${TABLE} are missing, and cannot be made`}`,
+    `${session.location}: ${damage ?? `could not insert the missing rows of ${TABLE}; check the table's definition`}`,
   )
 }
 
-async function lackText(run: Run, cause: unknown): Promise<string> {
-  if (numberOf((cause as StoreError).cause) === 1046)
-    return 'the connection names no database, and fences need a table in one; name one'
-  return `there is no table for fences that its user may use, or it is not whole; somebody who may has to run: ${CREATE}; ${FILL}; ${await grantTo(run)}`
+/**
+ * Durably issues the token `max(stored + 1, clock, floor)`. Returns 0 if the session does not hold the lock or the row
+ * is missing.
+ */
+export async function issueFence(session: Executor, { id, floor }: FenceRequest): Promise<bigint> {
+  const { insertId = 0n } = await queryTable(
+    session,
+    `UPDATE ${TABLE} SET fence = LAST_INSERT_ID(GREATEST(fence + 1, ${CLOCK}, ${BigInt(floor)})) ` +
+      `WHERE bucket = ${bucketOf(id)} AND IS_USED_LOCK('${id}') = CONNECTION_ID()`,
+  )
+  return insertId
 }
 
-/** In µs since 1970; the same wherever it stands in one statement. */
-const CLOCK = 'CAST(UNIX_TIMESTAMP(NOW(6)) * 1000000 AS SIGNED)'
+/** Issues as many tokens as possible with one disk write, and returns them by lock ID. The rest need `issueFence`. */
+export async function issueFenceBatch(
+  session: Executor,
+  requests: readonly FenceRequest[],
+): Promise<Map<string, bigint>> {
+  let batch = requests
+  let minimum = 0n
+  for (let attempt = 0; batch.length > 1 && attempt < MAX_BATCH_ATTEMPTS; attempt++) {
+    const fences = await updateBuckets(session, batch, minimum)
+    if (fences) return fences
+    // Another client has just written, or some values are too far ahead of the clock.
+    const { limit, highest, overLimit } = await readBuckets(session, batch)
+    batch = batch.filter(({ id, floor }) => !overLimit.has(bucketOf(id)) && floor <= limit)
+    minimum = highest
+  }
+  return new Map()
+}
 
 /**
- * `max(stored + 1, clock, floor)`, durable when it is answered; the driver gets the number with the answer. 0 where the connection does not have the lock
- * (or there is no such row): no fence is given without it.
+ * Sets the rows of all requests to the same value, because an update can return only one number. Locks that share a row
+ * count down from it. Returns `null` unless every row was updated.
  */
-export const raised = (id: string, floor: string): Statement => ({
-  text: `UPDATE ${TABLE} SET fence = LAST_INSERT_ID(GREATEST(fence + 1, ${CLOCK}, ${BigInt(floor)})) WHERE bucket = ${bucketOf(id)} AND IS_USED_LOCK('${id}') = CONNECTION_ID()`,
-})
-
-/** In µs. A floor further ahead of the clock than this is for its own key alone. */
-const NEAR = 60_000_000
-
-/** Each with its values: the lock, and for a claim the least fence, and whether the session has it already, since it has waited for it. */
-export type Asked = readonly (readonly string[])[]
-
-/**
- * The same for several locks that were taken together, with one write to disk: all their rows get one number, above each of them and above `floor`, and
- * the locks that share a row count down from it.
- */
-export function raisedTogether(asked: Asked, floor: bigint) {
-  const locks = new Map<number, string[]>()
-  let least = floor
-  for (const [id = '', own = '0'] of asked) {
+async function updateBuckets(
+  session: Executor,
+  requests: readonly FenceRequest[],
+  minimum: bigint,
+): Promise<Map<string, bigint> | null> {
+  const buckets = new Map<number, string[]>()
+  let highestFloor = minimum
+  for (const { id, floor } of requests) {
     const bucket = bucketOf(id)
-    locks.set(bucket, [...(locks.get(bucket) ?? []), id])
-    if (BigInt(own) > least) least = BigInt(own)
+    buckets.set(bucket, [...(buckets.get(bucket) ?? []), id])
+    if (floor > highestFloor) highestFloor = BigInt(floor)
   }
-  const below = `GREATEST(${CLOCK}, ${least})`
-  const text = `UPDATE ${TABLE} SET fence = LAST_INSERT_ID(${below} + ${asked.length}) WHERE bucket IN (${[...locks.keys()].join(', ')}) AND fence <= ${below} AND ${least} <= ${CLOCK} + ${NEAR} AND IS_USED_LOCK('${asked[0]?.[0]}') = CONNECTION_ID()`
-  // Others see by the names that nobody has these yet.
-  const names = asked.map(([id]) => id).join(' ')
-  return {
-    statement: { text: `${text} /* ${names} */` },
-    /** By lock. `null` where a row was left as it was, since it is ahead of the clock. */
-    fences(answer: string): ReadonlyMap<string, string> | null {
-      const [top = '0', rows] = answer.split(' ')
-      if (Number(rows) !== locks.size) return null
-      return new Map([...locks.values()].flatMap((ids) => ids.map((id, i) => [id, String(BigInt(top) - BigInt(i))])))
-    },
+  const base = `GREATEST(${CLOCK}, ${highestFloor})`
+  // The SQL comment shows other clients, through the process list, that these locks are not leases yet.
+  const { insertId = 0n, affectedRows } = await queryTable(
+    session,
+    `UPDATE ${TABLE} SET fence = LAST_INSERT_ID(${base} + ${requests.length}) ` +
+      `WHERE bucket IN (${[...buckets.keys()].join(', ')}) AND fence <= ${base} ` +
+      `AND ${highestFloor} <= ${SHARING_LIMIT} AND IS_USED_LOCK('${requests[0]?.id}') = CONNECTION_ID() ` +
+      `/* ${requests.map(({ id }) => id).join(' ')} */`,
+  )
+  if (affectedRows !== buckets.size) return null
+  return new Map([...buckets.values()].flatMap((ids) => ids.map((id, index) => [id, insertId - BigInt(index)])))
+}
+
+/** Reads the current sharing limit, the highest stored token within it, and the buckets that exceed it. */
+async function readBuckets(session: Executor, requests: readonly FenceRequest[]) {
+  const isShareable = `fence <= ${SHARING_LIMIT}`
+  // The values are concatenated because the driver may round a BIGINT column.
+  const { rows } = await queryTable(
+    session,
+    `SELECT CONCAT_WS(',', ${SHARING_LIMIT}, MAX(IF(${isShareable}, fence, 0)), ` +
+      `GROUP_CONCAT(IF(${isShareable}, NULL, bucket))) AS a ` +
+      `FROM ${TABLE} WHERE bucket IN (${requests.map(({ id }) => bucketOf(id)).join(', ')})`,
+  )
+  const [limit = '0', highest = '0', ...overLimit] = rows[0]?.[0]?.split(',') ?? []
+  return { limit: BigInt(limit), highest: BigInt(highest), overLimit: new Set(overLimit.map(Number)) }
+}
+
+/** Ensures that later tokens of the key exceed `floor`. */
+export async function raiseFence(session: Executor, { id, floor }: FenceRequest): Promise<void> {
+  await queryTable(
+    session,
+    `UPDATE ${TABLE} SET fence = GREATEST(fence, ${BigInt(floor)}) WHERE bucket = ${bucketOf(id)}`,
+  )
+}
+
+async function queryTable(session: Executor, text: string): Promise<QueryResult> {
+  try {
+    return await session.query({ text }, STALL_MS)
+  } catch (error) {
+    throw await diagnose(session, error)
   }
 }
 
-/** How far the rows of several locks are. */
-export function rowsOf(asked: Asked) {
-  const isNear = `fence <= ${CLOCK} + ${NEAR}`
-  const text = `SELECT CONCAT_WS(',', ${CLOCK} + ${NEAR}, MAX(IF(${isNear}, fence, 0)), GROUP_CONCAT(IF(${isNear}, NULL, bucket))) AS a FROM ${TABLE} WHERE bucket IN (${asked.map(([id = '']) => bucketOf(id)).join(', ')})`
-  return {
-    statement: { text },
-    read(answer: string) {
-      const [limit = '0', newest = '0', ...far] = answer.split(',')
-      const buckets = new Set(far.map(Number))
-      return {
-        /** Of those that are not far ahead of the clock. */
-        newest: BigInt(newest),
-        /** Its row, or the least fence that was asked for. */
-        isFar: ([id = '', floor = '0']: readonly string[]) =>
-          buckets.has(bucketOf(id)) || BigInt(floor) > BigInt(limit),
-      }
-    },
-  }
+/** Returns an error that explains what is wrong with the table, or the original error if no cause is found. */
+async function diagnose(session: Executor, error: unknown): Promise<unknown> {
+  const cause = error instanceof StoreError ? error.cause : null
+  const errno = errnoOf(cause)
+  if (errno === null) return error
+  if (errno === ERRNO.lockWaitTimeout) return new FenceTableLockedError(session.location, TABLE_LOCKED, { cause })
+  const found = await (DENIED.includes(errno) ? describeDenied(session) : describeDamage(session)).catch(() => null)
+  const problem = READ_ONLY.includes(errno)
+    ? 'the server has become read-only and may be a replica; connect to the primary'
+    : found
+  return problem === null ? error : new StoreUnsafeError(`${session.location}: ${problem}`, { cause })
 }
 
-/** No later fence of the key is below this. */
-export const atLeast = (bucket: number, floor: string): Statement => ({
-  text: `UPDATE ${TABLE} SET fence = GREATEST(fence, ${BigInt(floor)}) WHERE bucket = ${bucket}`,
-})
+async function describeUnavailable(session: Executor, error: unknown): Promise<string> {
+  if (errnoOf((error as StoreError).cause) === ERRNO.noDatabaseSelected)
+    return `no database is selected for table ${TABLE}; add one to the connection settings`
+  return (
+    `permission denied to create or use table ${TABLE}. ` +
+    `Ask an administrator to run: ${CREATE}; ${FILL}; ${await buildGrant(session)}`
+  )
+}
+
+const describeDenied = async (session: Executor): Promise<string> =>
+  `permission denied for table ${TABLE}. Ask an administrator to run: ${await buildGrant(session)}`
+
+const quote = (text: string): string => `'${text.replaceAll("'", "''")}'`
+
+/** Builds the GRANT statement for the session's user. */
+async function buildGrant(session: Executor): Promise<string> {
+  const { rows } = await session.query({ text: 'SELECT DATABASE(), CURRENT_USER()' })
+  const [database = '', user = ''] = rows[0] ?? []
+  const at = user.lastIndexOf('@')
+  const table = `\`${database.replaceAll('`', '``')}\`.${TABLE}`
+  return `GRANT SELECT, INSERT, UPDATE ON ${table} TO ${quote(user.slice(0, at))}@${quote(user.slice(at + 1))};`
+}
+
+/** Returns repair instructions, or `null` if the table is intact or missing. A repair must never lower a token. */
+async function describeDamage(session: Executor): Promise<string | null> {
+  const { rows } = await session.query({
+    text: `SELECT column_name, data_type, table_type
+      FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
+      WHERE table_schema = DATABASE() AND table_name = '${TABLE}'`,
+  })
+  if (rows.length === 0) return null
+  const columns = rows.map((row) => row.map((value) => value.toLowerCase()))
+  const types = new Map(columns.map(([name = '', type = '']) => [name, type]))
+  const missing = ['bucket', 'fence'].filter((name) => !types.has(name))
+  if (columns.some(([, , kind]) => kind === 'view')) return describeForeignTable('is a view, not a table')
+  if (missing.length > 0) return describeForeignTable(`lacks the column ${missing.join(' and ')}`)
+  // Finds values that are not numbers or cannot be incremented.
+  const invalid = await session.run({
+    text: `SELECT GROUP_CONCAT(bucket) AS a FROM ${TABLE}
+      WHERE fence IS NULL OR fence >= ${MAX_BIGINT} OR CAST(fence AS CHAR) REGEXP '^$|[^0-9.e+]'`,
+  })
+  const repairs: string[] = []
+  if (invalid !== '')
+    repairs.push(`UPDATE ${TABLE} SET fence = N WHERE bucket IN (${invalid.split(',').map(quote).join(', ')});`)
+  if (types.get('fence') !== 'bigint' || !types.get('bucket')?.endsWith('int'))
+    repairs.push(
+      // Without strict mode, the conversion would replace non-numeric values with 0.
+      "SET sql_mode = 'STRICT_ALL_TABLES';",
+      `ALTER TABLE ${TABLE} MODIFY bucket SMALLINT NOT NULL, MODIFY fence BIGINT NOT NULL;`,
+    )
+  if (repairs.length === 0) return null
+  const choice = invalid === '' ? '' : 'choose an N at least as high as every fencing token issued so far, and '
+  return `table ${TABLE} is damaged. Ask an administrator to ${choice}run: ${repairs.join(' ')}`
+}
+
+const describeForeignTable = (problem: string): string =>
+  `${TABLE} ${problem}. If it held fencing tokens, restore it, because tokens must never decrease. ` +
+  `Otherwise, to let holdfast create its own table, run: RENAME TABLE ${TABLE} TO ${TABLE}_other;`

@@ -20,13 +20,13 @@ export class WaitConnections {
     this.#open = open
   }
 
-  /** Reserves a connection, which the caller returns with `carry(-1)`. Returns `null` if none is available now. */
+  /** Reserves a connection, which the caller returns with `removeRef()`. Returns `null` if none is available now. */
   reserve(): Promise<Session> | null {
     if (this.#environment.clock.now() < this.#retryAt) return null
     for (const session of this.#sessions) {
       if (session.hasEnded) this.#sessions.delete(session)
-      else if (session.isUsable && session.carriesNothing) {
-        session.carry(1)
+      else if (session.isUsable && session.isUnused) {
+        session.addRef()
         return Promise.resolve(session)
       }
     }
@@ -49,14 +49,14 @@ export class WaitConnections {
     try {
       const session = await this.#open()
       // Since the shared connection was checked, the address may have moved to a replica or a restarted server.
-      const { refusal, readyAt, why } = session.life
+      const { refusal, readyAt, why } = session.server
       const error = refusal ?? (readyAt > this.#environment.clock.now() ? new Error(why) : null)
       if (error) {
         session.end(error)
         throw error
       }
       this.#sessions.add(session)
-      session.carry(1)
+      session.addRef()
       session.closeWhenIdle()
       return session
     } finally {

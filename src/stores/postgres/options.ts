@@ -1,10 +1,8 @@
-/** What `postgresStore` is given besides what all databases are. */
-
 import type { StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
 import {
-  checkedSettings,
   DEFAULTS,
+  resolveSessionOptions,
   type SessionSettings,
   type SessionStoreOptions,
   sessionTraits,
@@ -12,8 +10,8 @@ import {
 
 export interface PostgresOptions extends SessionStoreOptions {
   /**
-   * `'session'`: a pooler stands between, and each of its clients has a server session of its own (PgBouncer: `pool_mode = session`). In any
-   * other mode several clients share the locks of one session, and two hold one key. Default: a pooler is refused.
+   * Declares that the connection goes through a pooler in session mode (PgBouncer: `pool_mode = session`). Other modes
+   * share a session's locks between clients, which allows two holders. By default, poolers are refused.
    */
   readonly pooler?: 'session'
 }
@@ -22,16 +20,17 @@ export interface Settings extends SessionSettings {
   readonly pooler: 'session' | undefined
 }
 
-/** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
-export function checked(options: PostgresOptions): Settings {
-  const settings = checkedSettings('postgresStore', options, ['pooler'])
+/** @throws TypeError for an unknown option or a wrong type, RangeError for a value out of range. */
+export function resolveOptions(options: PostgresOptions): Settings {
+  const settings = resolveSessionOptions('postgresStore', options, ['pooler'])
   const { pooler } = options
   if (pooler !== undefined && pooler !== 'session')
     throw new TypeError(
-      `pooler must be 'session' or left out, but got ${check.describeValue(pooler)}: no other mode can hold locks`,
+      `pooler must be 'session' or undefined, but got ${check.describeValue(pooler)}; ` +
+        'other pool modes cannot hold session locks',
     )
   return { ...settings, pooler }
 }
 
-/** What a store of the default settings declares. */
+/** The traits of a PostgreSQL store with default options. */
 export const postgresTraits: StoreTraits = sessionTraits(DEFAULTS)

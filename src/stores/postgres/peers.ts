@@ -1,46 +1,49 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { Session } from '../sql-session/session.js'
-import { UNWRITTEN } from './steps.js'
+import { ASYNC_COMMIT } from './queries.js'
 
-/** The server knows numbers of locks and who holds them. Names, fences and labels are known to the holder alone, which is asked. */
-export interface Question {
+/**
+ * A request to a lease holder. The server knows only lock numbers; names, fencing tokens and labels stay with the
+ * holder. The field names of these messages are a wire format.
+ */
+export interface PeerRequest {
   readonly what: 'show' | 'revoke' | 'free' | 'list'
-  /** The lock; the hash of the namespace for a list. */
+  /** The lock ID or, for `list`, the hash of the namespace. */
   readonly about: string
 }
 
-interface Asked extends Question {
+interface RequestMessage extends PeerRequest {
   readonly number: number
   readonly replyTo: number
 }
 
-interface Told {
+interface ReplyMessage {
   readonly number: number
   readonly answers: readonly unknown[]
   readonly isLast: boolean
 }
 
-/** Notifications end at 8,000 bytes; a name may take 6 for each of its own 1,024. */
+/** A notification is limited to 8,000 bytes. One key always fits: 1,024 bytes take at most 6,144 in JSON. */
 const MAX_BYTES = 7_900
 
-/** How long a holder has to answer. One that is stopped never does. */
-const ANSWER_WITHIN_MS = 1_000
+/** How long to wait for a holder, which may be paused. */
+const REPLY_TIMEOUT_MS = 1_000
 
-/** Sessions of holdfast that ask each other, through notifications of the server: each listens on a channel with the number of its process. */
+/** Exchanges requests between holdfast sessions with NOTIFY. Each listens on the channel `holdfast_<pid>`. */
 export class Peers {
   readonly #clock: Clock
-  readonly #answer: (question: Question) => Promise<readonly unknown[]>
-  readonly #waiting = new Map<number, (told: Told) => void>()
-  #number = 0
+  readonly #handle: (request: PeerRequest) => Promise<readonly unknown[]>
+  readonly #waiting = new Map<number, (reply: ReplyMessage) => void>()
+  #lastNumber = 0
 
-  constructor(clock: Clock, answer: (question: Question) => Promise<readonly unknown[]>) {
+  constructor(clock: Clock, handle: (request: PeerRequest) => Promise<readonly unknown[]>) {
     this.#clock = clock
-    this.#answer = answer
+    this.#handle = handle
   }
 
-  /** What the process has to say; `null` where it says nothing in time: it hangs, or is none of ours. */
-  ask(session: Session, pid: number, question: Question): Promise<readonly unknown[] | null> {
-    const number = ++this.#number
+  /** Sends a request. Returns `null` on timeout, which means that the peer is hung or is not a holdfast client. */
+  send(session: Session, pid: number, request: PeerRequest): Promise<readonly unknown[] | null> {
+    const number = ++this.#lastNumber
     const answers: unknown[] = []
     return new Promise((resolve, reject) => {
       const done = (result: readonly unknown[] | null) => {
@@ -48,24 +51,24 @@ export class Peers {
         this.#waiting.delete(number)
         resolve(result)
       }
-      const timer = this.#clock.timer(ANSWER_WITHIN_MS, () => done(null), { keepAlive: true, afterIo: true })
-      this.#waiting.set(number, (told) => {
-        answers.push(...told.answers)
-        if (told.isLast) done(answers)
+      const timer = this.#clock.timer(REPLY_TIMEOUT_MS, () => done(null), { keepAlive: true, afterIo: true })
+      this.#waiting.set(number, (reply) => {
+        answers.push(...reply.answers)
+        if (reply.isLast) done(answers)
       })
-      const asked: Asked = { ...question, number, replyTo: session.life.pid }
-      send(session, pid, asked).catch((error) => {
+      const message: RequestMessage = { ...request, number, replyTo: session.server.pid }
+      notify(session, pid, message).catch((error) => {
         reject(error)
         done(null)
       })
     })
   }
 
-  /** A notification that is either a question or an answer. What is neither comes from somebody else. */
-  heard(text: string, session: Session): void {
-    let message: Partial<Asked & Told>
+  /** Dispatches a request or a reply. Other notifications are ignored. */
+  handleNotification(text: string, session: Session): void {
+    let message: Partial<RequestMessage & ReplyMessage>
     try {
-      message = JSON.parse(text) as Partial<Asked & Told>
+      message = JSON.parse(text) as Partial<RequestMessage & ReplyMessage>
     } catch {
       return
     }
@@ -75,23 +78,23 @@ export class Peers {
       void this.#reply(session, { what, about, number, replyTo }).catch(() => {})
   }
 
-  async #reply(session: Session, { number, replyTo, ...question }: Asked): Promise<void> {
-    const answers = await this.#answer(question)
+  async #reply(session: Session, { number, replyTo, ...request }: RequestMessage): Promise<void> {
+    const answers = await this.#handle(request)
     let part: unknown[] = []
-    for (const answer of answers) {
-      if (Buffer.byteLength(JSON.stringify([...part, answer])) > MAX_BYTES - 100 && part.length > 0) {
-        await send(session, replyTo, { number, answers: part, isLast: false })
+    for (const item of answers) {
+      if (Buffer.byteLength(JSON.stringify([...part, item])) > MAX_BYTES - 100 && part.length > 0) {
+        await notify(session, replyTo, { number, answers: part, isLast: false })
         part = []
       }
-      part.push(answer)
+      part.push(item)
     }
-    await send(session, replyTo, { number, answers: part, isLast: true })
+    await notify(session, replyTo, { number, answers: part, isLast: true })
   }
 }
 
-const send = (session: Session, pid: number, message: Asked | Told): Promise<string> =>
+const notify = (session: Session, pid: number, message: RequestMessage | ReplyMessage): Promise<string> =>
   session.run({
-    name: 'holdfast tell',
-    text: `select pg_notify('holdfast_' || $1, $2), ${UNWRITTEN}`,
+    name: 'holdfast notify',
+    text: `select pg_notify('holdfast_' || $1, $2), ${ASYNC_COMMIT}`,
     values: [String(pid), JSON.stringify(message)],
   })

@@ -1,131 +1,83 @@
+/** What a database implements in order to be used by `SessionStore`. */
 import { StoreError } from '../../errors.js'
-import type { Finding } from '../../store.js'
-import { formatMs, optionMs, optionName } from '../../util/message-style.js'
+import type { Cancellation, Claim, ClaimRef, Holding, Key, RevokeOutcome } from '../../store.js'
+import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './driver.js'
+import type { Lock } from './operations.js'
 import type { Session } from './session.js'
 
-/** One server, from a start to the next crash or restart, as one session sees it. */
-export interface ServerLife {
-  /** The number by which the server knows the session. */
-  readonly pid: number
-  /** Two sessions with the same one meet at the same locks. */
-  readonly id: string
-  readonly incarnation: string
-  readonly version: string
-  readonly serverTimeMs: number
-  readonly isDurable: boolean
-  /** Its user has given the session a name. */
-  readonly isNamed: boolean
-  /** Why it must not be used. */
-  readonly refusal: Error | null
-  /** From when it may grant, by our clock, and why not before. */
-  readonly readyAt: number
-  readonly why: string
-  readonly findings: readonly Finding[]
+/** The TTL that a new session's idle timeout covers, until a lease needs a longer one. */
+export const INITIAL_TTL_MS = 1_000
+
+export interface Backend extends Dialect {
+  /** The store name, such as `postgres`. */
+  readonly name: string
+  /** The product name for messages, such as `PostgreSQL`. */
+  readonly product: string
+  readonly connectTimeoutMs: number
+  /** Selects the server's time in milliseconds since the Unix epoch. */
+  readonly time: Statement
+  open(events: ConnectionEvents): Promise<DriverConnection>
+  /** Connects, checks the server and calls `session.begin`. */
+  begin(session: Session, connection: DriverConnection): Promise<void>
+  /** Returns whether an error means that the fence table is missing or access to it was denied. */
+  isFenceTableUnavailable(error: unknown): boolean
 }
 
-export interface Statement {
-  readonly text: string
-  readonly values?: readonly string[]
-  /** Prepared by this name, once for each connection, where the server has that. */
-  readonly name?: string
-  /** No caller awaits the reply, so the statement does not keep the process running. */
-  readonly isBackground?: boolean
-}
-
-export interface WireEvents {
-  /** It is of no use from now on. May come several times. */
-  ended(error: unknown): void
-  notified(text: string): void
-}
-
-/** Nobody need hold the key, and yet it cannot be granted for as long as somebody locks what grants need. */
-export class LockedError extends StoreError {
+/** Another session has locked the fence table, so even a free key cannot be granted. */
+export class FenceTableLockedError extends StoreError {
   readonly why: string
 
-  constructor(place: string, why: string, options?: ErrorOptions) {
-    super(`${place}: ${why}`, 'none', options)
+  constructor(location: string, why: string, options?: ErrorOptions) {
+    super(`${location}: ${why}`, 'none', options)
     this.why = why
   }
 }
 
-/** One connection. What is asked waits for what was asked before. */
-export interface Wire {
-  readonly place: string
-  /** By what the server, or a pooler, has said when the connection was made. */
-  readonly pid: number | undefined
-  connect(): Promise<unknown>
-  /** One value, as text: the answer has no more. */
-  query(statement: Statement): Promise<string>
-  hold(keepsRunning: boolean): void
-  /** What another process can have a copy of. */
-  readonly descriptor: number | null
-  /** Says goodbye, where nothing is under way. */
+/** A local caller that is waiting for a key, with or without a queue entry. */
+export interface Waiter {
+  readonly lock: Lock
+  /** Called when another attempt may succeed. */
+  hint: () => void
+}
+
+export interface QueueEntry extends Waiter {
+  readonly owner: string
+  /** The session on which the waiter will acquire the key. */
+  readonly session: Session
+  readonly queueEntryTtlMs: number
+  /** When the entry expires. Each attempt by the waiter extends it. */
+  until: number
+  /** Whether the waiter may now try to acquire the key. */
+  isNext: boolean
+  /** The server has not reserved the key for this waiter, which competes for it like a new caller. */
+  readonly isPolling?: boolean
+}
+
+/** Tracks a store's waiters and their positions in the server's queues. */
+export interface WaitQueue {
+  findEntry(ref: ClaimRef): QueueEntry | undefined
+  /** Returns whether a local waiter is queued. The server cannot distinguish callers that share a session. */
+  hasWaiters(lock: Lock): boolean
+  join(claim: Claim, lock: Lock, session: Session, signal: Cancellation): Promise<QueueEntry>
+  leave(entry: QueueEntry): void
+  /** Removes the entry of a waiter that has acquired the key on `session`. */
+  markAcquired(entry: QueueEntry, session: Session): void
+  /** Removes the entries of a session that has ended, and wakes their waiters so that they rejoin. */
+  leaveAll(session: Session): void
+  /** Notifies a waiter without a queue entry when the key is free. Returns a function that unsubscribes. */
+  listen(waiter: Waiter): () => void
+  /** Updates `entry.isNext` from the server's current state. */
+  refresh(entry: QueueEntry): Promise<void>
+  /** Returns `false` if the notification is not about the queue. */
+  handleNotification?(payload: string): boolean
   close(): void
-  destroy(): void
 }
 
-/** What is asked of the server about locks; each answers with a text. */
-export interface Questions {
-  ask(name: string, values: readonly string[], signal?: { readonly aborted: boolean }): Promise<string>
-  /** Of what was not sent yet nothing will come. */
-  end(error: Error): void
-}
-
-/** What one kind of database has of its own. */
-export interface Backend {
-  /** Of the store: `postgres`. */
-  readonly name: string
-  /** For people: `PostgreSQL`. */
-  readonly product: string
-  readonly connectTimeoutMs: number
-  open(events: WireEvents): Promise<Wire>
-  /** Connects, looks at the server, and calls `session.begin`. */
-  begin(session: Session, wire: Wire): Promise<void>
-  /** The server has refused the statement: nothing of it lasts. */
-  isAnswer(error: unknown): boolean
-  /** For people, without what the statement carried. */
-  textOf(error: unknown): string
-  /** What was prepared for grants is not there any more. */
-  lacksFences(error: unknown): boolean
-  /** The server's clock, in ms since 1970. */
-  readonly time: Statement
-  /** From now on the server ends the session when it is silent for so long. */
-  silence(ms: number): Statement
-  /** Shows others who it is. */
-  introduce?(label: string): Statement
-}
-
-/** Clocks and times are told in whole ms, or s, and each of two hosts has its own rate. */
-const MARGIN = { rate: 1.02, ms: 1_000 }
-
-/** Delayed restart: who has forgotten all locks grants nothing until every lease from before must have ended. */
-export function readinessOf(
-  ageMs: number,
-  what: string,
-  now: number,
-  { trustRestart, maxTtlMs }: { readonly trustRestart: boolean; readonly maxTtlMs: number },
-): Pick<ServerLife, 'readyAt' | 'why'> {
-  const neededMs = trustRestart ? 0 : maxTtlMs * MARGIN.rate + MARGIN.ms
-  // A server of unknown age counts as just started.
-  const knownAgeMs = Number.isFinite(ageMs) ? Math.max(ageMs, 0) : 0
-  return {
-    readyAt: now + neededMs - knownAgeMs,
-    why:
-      `${what} ${Math.round(knownAgeMs / 1_000)} s ago, and knows no lock from before; it grants once every lease from before must have ended ` +
-      `(${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). No wait, for development only, with ${optionName('trustRestart')}`,
-  }
-}
-
-/** What doctor says of a server that is young, or trusted to be none. */
-export function readinessFinding(
-  readyAt: number,
-  now: number,
-  { trustRestart }: { readonly trustRestart: boolean },
-): readonly [Finding['level'], string] | null {
-  if (trustRestart)
-    return [
-      'warning',
-      `${optionName('trustRestart')} is set: after a restart, a holder from before that was cut off may still be at work`,
-    ]
-  return readyAt > now ? ['warning', `not ready for another ${formatMs(Math.ceil(readyAt - now))}`] : null
+/** Inspects, lists and revokes leases, including those of other processes. */
+export interface Admin {
+  inspect(session: Session, key: Key): Promise<Holding | null>
+  revoke(session: Session, key: Key, force: boolean): Promise<RevokeOutcome>
+  /** Absent if key names cannot be recovered from their locks. */
+  list?(session: Session, namespace: string, prefix: string): Promise<readonly Holding[]>
+  handleNotification?(payload: string, session: Session): void
 }

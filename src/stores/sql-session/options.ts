@@ -1,25 +1,26 @@
-/** What stores of databases are given, checked on entry, and what they promise. */
+/** The options and traits common to the PostgreSQL and MySQL stores. */
 
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
+import { MAX_TTL_MS } from '../shared/options.js'
 
 export interface SessionStoreOptions {
   /**
-   * The longest TTL, in ms: **one number for everybody who uses the server**, since it is also how long a server that was restarted, and so has
-   * forgotten all locks, grants nothing. Default 30,000; from 1,000 to 86,400,000.
+   * The maximum TTL in ms. **All clients of a server must use the same value**, because it also determines the restart
+   * grace period. Default 30,000; from 1,000 to 86,400,000.
    */
   readonly maxTtlMs?: number
   /**
-   * Grant at once after a restart: a holder from before that was cut off may still be at work, so two may hold. For development.
-   * Default `false`.
+   * Skips the restart grace period. For development only: a holder that has not noticed the restart can overlap with a
+   * new one. Default `false`.
    */
   readonly trustRestart?: boolean
-  /** `'none'`: leases without fences, for users who may not have a table. Every fence is then 0. */
+  /** `'none'` disables fencing tokens, so that no table is needed. Every `fence` is then 0. */
   readonly fencing?: 'none'
   /**
-   * Where the server is, for people, without a password: `'mysql at db-1:3306'`. Default: what a connection says of itself once there was one. A
-   * quorum names its members before that.
+   * The server's name in messages until a connection reports its address, such as `'mysql at db-1:3306'`. Useful for
+   * quorum members. Must not contain a password.
    */
   readonly location?: string
   /**
@@ -42,22 +43,24 @@ export interface SessionSettings {
 
 const NAMES = ['maxTtlMs', 'trustRestart', 'fencing', 'location', 'connectTimeoutMs', 'environment']
 const CONNECT_TIMEOUT_MS = { default: 3_000, max: 600_000 }
-const MAX_TTL_MS = { default: 30_000, min: 1_000, max: 86_400_000 }
 
-/** @throws TypeError for the wrong kind and for unknown names, RangeError for a value out of bounds. */
-export function checkedSettings(
-  where: string,
+/**
+ * Validates the options and applies defaults.
+ * @throws TypeError for an unknown option or a wrong type, RangeError for a value out of range.
+ */
+export function resolveSessionOptions(
+  caller: string,
   options: SessionStoreOptions,
-  more: readonly string[] = [],
+  extraNames: readonly string[] = [],
 ): SessionSettings {
-  check.knownOptions(where, options, [...NAMES, ...more])
+  check.knownOptions(caller, options, [...NAMES, ...extraNames])
   const { maxTtlMs = MAX_TTL_MS.default, trustRestart = false, fencing, location } = options
   check.duration('maxTtlMs', maxTtlMs, MAX_TTL_MS.max, MAX_TTL_MS.min)
   check.boolean('trustRestart', trustRestart)
   if (fencing !== undefined && fencing !== 'none')
-    throw new TypeError(`fencing must be 'none' or left out, but got ${check.describeValue(fencing)}`)
+    throw new TypeError(`fencing must be 'none' or undefined, but got ${check.describeValue(fencing)}`)
   if (location !== undefined && (typeof location !== 'string' || location === ''))
-    throw new TypeError(`location must be a text that is not empty, but got ${check.describeValue(location)}`)
+    throw new TypeError(`location must be a non-empty string, but got ${check.describeValue(location)}`)
   const { environment = systemEnvironment(), connectTimeoutMs = CONNECT_TIMEOUT_MS.default } = options
   check.positiveDuration('connectTimeoutMs', connectTimeoutMs, CONNECT_TIMEOUT_MS.max)
   return { maxTtlMs, trustRestart, isFenced: fencing === undefined, location, connectTimeoutMs, environment }

@@ -1,87 +1,103 @@
 import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
-import type { Backend, Questions, ServerLife, Statement, Wire } from './backend.js'
+import { Batcher } from './batcher.js'
+import type { Dialect, DriverConnection, QueryResult, Statement } from './driver.js'
+import type {
+  AcquireRequest,
+  AcquireResult,
+  Executor,
+  FenceRequest,
+  Lock,
+  LockOperations,
+  Operation,
+  ReleaseRequest,
+} from './operations.js'
+import type { ServerInfo } from './server-info.js'
 
-/** An answer that takes longer than this is better not waited for by what is asked next. */
-const PATIENCE_MS = 1_000
-/** A connection of which nobody has wanted anything for so long is closed. */
-const KEPT_FOR_MS = 30_000
+/** If a reply takes longer than this, the session is stalled and new requests use another one. */
+const STALL_MS = 1_000
+/** The shared connection is closed after it has been unused for this long. */
+const SHARED_IDLE_MS = 30_000
 /** An additional connection is closed after it has been idle for this long. */
 const EXTRA_IDLE_MS = 1_000
 /** An unresponsive connection keeps the process running for this long. The core's own timers cover longer calls. */
 const UNREF_AFTER_MS = 2_000
-/** The server ends a session that was silent for this much longer than its longest lease lasts. */
-const SILENCE = { rate: 1.02, ms: 1_000 }
+/** Added to the longest TTL to obtain the server-side idle timeout. */
+const IDLE_TIMEOUT_MARGIN = { rate: 1.02, ms: 1_000 }
 
-interface Asked {
-  readonly patienceMs: number
+interface PendingStatement {
+  readonly stallMs: number
   readonly reject: (error: StoreError) => void
 }
 
-/**
- * One session at the server, with all the locks that it holds. It is never mended: when its connection ends, so do they. What is asked while the same
- * step is under way travels together.
- */
-export class Session {
-  readonly place: string
-  readonly #wire: Wire
-  readonly #backend: Backend
+/** A database session. It never reconnects, because its locks end with its connection. */
+export class Session implements Executor {
+  readonly location: string
+  readonly #connection: DriverConnection
+  readonly #dialect: Dialect
   readonly #clock: Clock
   readonly #onEnd: (session: Session) => void
-  readonly #asked = new Set<Asked>()
-  #questions: Questions | undefined
-  #life: ServerLife | undefined
-  #prepare: (life: ServerLife) => Promise<ServerLife> = async (life) => life
+  readonly #pending = new Set<PendingStatement>()
+  /** One batcher per operation, created on first use. */
+  readonly #batchers = new Map<object, { end(error: StoreError): void }>()
+  #lockOperations: LockOperations | undefined
+  #server: ServerInfo | undefined
+  #prepare: (server: ServerInfo) => Promise<ServerInfo> = async (server) => server
   #preparing: Promise<void> | null = null
   #isPrepared = false
   #ended: StoreError | null = null
-  #reachMs = 0
+  #longestTtlMs = 0
   #configured: Promise<unknown> = Promise.resolve()
   #label: string | undefined
   #usedAt: number
-  #rest: Timer | undefined
+  #keepaliveTimer: Timer | undefined
   #stallTimer: Timer | undefined
   #idleTimer: Timer | undefined
-  #isSilent = false
+  #isStalled = false
   #closesWhenIdle = false
   /** The number of pending statements that keep the process running. */
   #foreground = 0
-  /** Leases and places in line that it carries. */
-  #carried = 0
+  /** The number of leases and queue entries that depend on this session. */
+  #refs = 0
 
-  constructor(wire: Wire, backend: Backend, clock: Clock, onEnd: (session: Session) => void) {
-    this.place = wire.place
-    this.#wire = wire
-    this.#backend = backend
+  constructor(connection: DriverConnection, dialect: Dialect, clock: Clock, onEnd: (session: Session) => void) {
+    this.location = connection.location
+    this.#connection = connection
+    this.#dialect = dialect
     this.#clock = clock
     this.#onEnd = onEnd
     this.#usedAt = clock.now()
   }
 
-  /** Of its connection; `null` once it has ended. */
+  /** The socket's file descriptor, or `null` once the session has ended. */
   get descriptor(): number | null {
-    return this.#ended ? null : this.#wire.descriptor
+    return this.#ended ? null : this.#connection.descriptor
   }
 
-  get life(): ServerLife {
-    if (!this.#life) throw new Error('the server was not looked at yet')
-    return this.#life
+  get server(): ServerInfo {
+    if (!this.#server) throw new Error('internal error: the session was used before begin()')
+    return this.#server
   }
 
-  /** `prepare`: what has to be there before the first grant. */
-  begin(life: ServerLife, questions: Questions, prepare: (life: ServerLife) => Promise<ServerLife>): void {
-    this.#life = life
-    this.#questions = questions
+  get #operations(): LockOperations {
+    if (!this.#lockOperations) throw new Error('internal error: the session was used before begin()')
+    return this.#lockOperations
+  }
+
+  /** Completes initialization. `prepare` is deferred until the first acquisition, because it may create a table. */
+  begin(server: ServerInfo, operations: LockOperations, prepare: (server: ServerInfo) => Promise<ServerInfo>): void {
+    this.#server = server
+    this.#lockOperations = operations
     this.#prepare = prepare
   }
 
-  /** `null` once it is. */
+  /** Starts or joins the preparation for granting leases. `null` if it is complete. */
   get preparing(): Promise<void> | null {
     if (this.#isPrepared) return null
-    this.#preparing ??= this.#prepare(this.life)
-      .then((life) => {
-        this.#life = life
+    this.#preparing ??= this.#prepare(this.server)
+      .then((server) => {
+        this.#server = server
         this.#isPrepared = true
       })
       .finally(() => {
@@ -90,8 +106,8 @@ export class Session {
     return this.#preparing
   }
 
-  /** What was prepared is gone. */
-  prepareAnew(): void {
+  /** Makes the next acquisition prepare again, for example after the fence table was dropped. */
+  invalidatePreparation(): void {
     this.#isPrepared = false
   }
 
@@ -99,20 +115,27 @@ export class Session {
     return this.#ended !== null
   }
 
-  /** May be asked something now: it neither ended nor keeps somebody waiting. */
   get isUsable(): boolean {
-    return this.#ended === null && !this.isSilent
+    return this.#ended === null && !this.isStalled
   }
 
-  get isSilent(): boolean {
-    return this.#isSilent
+  get isStalled(): boolean {
+    return this.#isStalled
   }
 
-  /** What must not end with the connection. */
-  carry(change: 1 | -1): void {
-    this.#carried += change
+  /** Registers a lease or queue entry that needs the connection to stay open. */
+  addRef(): void {
+    this.#changeRefs(1)
+  }
+
+  removeRef(): void {
+    this.#changeRefs(-1)
+  }
+
+  #changeRefs(change: 1 | -1): void {
+    this.#refs += change
     this.#usedAt = this.#clock.now()
-    if (this.#carried === 0 && this.isSilent) this.end(new Error('it does not answer, and carries nothing any more'))
+    if (this.#refs === 0 && this.isStalled) this.end(new Error('the server stopped responding'))
     if (this.#closesWhenIdle) this.closeWhenIdle()
   }
 
@@ -120,75 +143,103 @@ export class Session {
   closeWhenIdle(): void {
     this.#closesWhenIdle = true
     this.#idleTimer?.cancel()
-    if (this.#carried > 0 || this.#ended) return
+    if (this.#refs > 0 || this.#ended) return
     this.#idleTimer = this.#clock.timer(EXTRA_IDLE_MS, () => {
-      if (this.#foreground > 0 && !this.#isSilent) this.closeWhenIdle()
+      if (this.#foreground > 0 && !this.#isStalled) this.closeWhenIdle()
       else this.end(new Error('the connection was idle'))
     })
   }
 
-  get carriesNothing(): boolean {
-    return this.#carried === 0
+  get isUnused(): boolean {
+    return this.#refs === 0
   }
 
   /**
-   * The server ends a silent session by itself, later than a lease of this TTL ends for its holder: a host that vanished, or a process that hangs,
-   * keeps no key for long.
+   * Raises the server-side idle timeout to slightly more than `ttlMs`. The server then frees the locks of a hung or
+   * unreachable client, but only after the client considers its leases expired.
    */
-  reach(ttlMs: number): void {
-    if (ttlMs <= this.#reachMs || this.#ended) return
-    this.#reachMs = ttlMs
-    const silentMs = Math.ceil(ttlMs * SILENCE.rate) + SILENCE.ms
-    // Where it cannot be set, its leases could end before their time.
-    this.#configured = this.run(this.#backend.silence(silentMs)).catch((error) => this.end(error))
-    this.#restLater()
+  coverTtl(ttlMs: number): void {
+    if (ttlMs <= this.#longestTtlMs || this.#ended) return
+    this.#longestTtlMs = ttlMs
+    const timeoutMs = Math.ceil(ttlMs * IDLE_TIMEOUT_MARGIN.rate) + IDLE_TIMEOUT_MARGIN.ms
+    // With the old timeout, the server could free a lock before its lease expires.
+    this.#configured = this.run(this.#dialect.setIdleTimeout(timeoutMs)).catch((error) => this.end(error))
+    this.#scheduleKeepalive()
   }
 
-  /** Resolves when the latest `reach` has taken effect, or the session has ended. */
+  /** Resolves when the latest `coverTtl` call has taken effect, or the session has ended. */
   get configured(): Promise<unknown> {
     return this.#configured
   }
 
-  /** What others see as the holder, where its user has given it no name: the label of its latest lease. */
-  introduce(label = 'holdfast'): void {
-    if (this.life.isNamed || label === this.#label || !this.#backend.introduce) return
+  /** Names the session after its latest lease, unless the application has named it. */
+  setLabel(label = 'holdfast'): void {
+    if (this.server.isNamed || label === this.#label || !this.#dialect.setLabel) return
     this.#label = label
-    this.run(this.#backend.introduce(label)).catch(() => {})
+    this.run(this.#dialect.setLabel(label)).catch(() => {})
   }
 
-  /** One question, which travels with others of its kind. `none` when it is cancelled before it was sent; then its fate. */
-  ask(name: string, values: readonly string[], signal?: Cancellation): Promise<string> {
-    if (!this.#questions) throw new Error('the server was not looked at yet')
-    return this.#questions.ask(name, values, signal)
+  acquire(request: AcquireRequest, signal: Cancellation): Promise<AcquireResult> {
+    return this.submit(this.#operations.acquire, request, signal)
   }
 
-  /**
-   * One statement. `patienceMs`: it is no sign of trouble when it takes so long.
-   * @throws StoreError: `none` where the server refused it, or the session had ended before.
-   */
-  run(statement: Statement, patienceMs = PATIENCE_MS): Promise<string> {
+  check(lock: Lock, signal: Cancellation): Promise<boolean> {
+    return this.submit(this.#operations.check, lock, signal)
+  }
+
+  release(request: ReleaseRequest): Promise<boolean> {
+    return this.submit(this.#operations.release, request)
+  }
+
+  raiseFence(request: FenceRequest, signal: Cancellation): Promise<void> {
+    return this.submit(this.#operations.raiseFence, request, signal)
+  }
+
+  /** Sends a request, batched with concurrent requests for the same operation. */
+  submit<Request, Result>(
+    operation: Operation<Request, Result>,
+    request: Request,
+    signal?: Cancellation,
+  ): Promise<Result> {
+    let batcher = this.#batchers.get(operation) as Batcher<Request, Result> | undefined
+    if (!batcher) {
+      batcher = new Batcher((requests) => operation(this, requests))
+      this.#batchers.set(operation, batcher)
+    }
+    return batcher.submit(request, signal)
+  }
+
+  run(statement: Statement, stallMs = STALL_MS): Promise<string> {
+    return this.#execute(statement, stallMs, ({ rows }) => rows[0]?.[0] ?? '')
+  }
+
+  query(statement: Statement, stallMs = STALL_MS): Promise<QueryResult> {
+    return this.#execute(statement, stallMs, (result) => result)
+  }
+
+  #execute<T>(statement: Statement, stallMs: number, read: (result: QueryResult) => T): Promise<T> {
     if (this.#ended) return Promise.reject(this.#ended)
     return new Promise((resolve, reject) => {
-      const asked = { patienceMs, reject }
+      const pending = { stallMs, reject }
       if (!statement.isBackground) {
         this.#usedAt = this.#clock.now()
-        if (this.#foreground++ === 0 && !this.#isSilent) this.#wire.hold(true)
+        if (this.#foreground++ === 0 && !this.#isStalled) this.#connection.keepProcessAlive(true)
       }
-      this.#asked.add(asked)
-      if (this.#asked.size === 1) this.#timeNextReply()
+      this.#pending.add(pending)
+      if (this.#pending.size === 1) this.#timeNextReply()
       const settled = () => {
-        if (!this.#asked.delete(asked)) return false
+        if (!this.#pending.delete(pending)) return false
         if (!statement.isBackground) this.#foreground--
-        this.#wire.hold(this.#foreground > 0)
+        this.#connection.keepProcessAlive(this.#foreground > 0)
         this.#timeNextReply()
         return true
       }
-      this.#wire.query(statement).then(
-        (text) => settled() && resolve(text),
+      this.#connection.query(statement).then(
+        (result) => settled() && resolve(read(result)),
         (error) => {
-          // Where the connection broke, its end is told as well, and with a better reason.
-          if (!this.#backend.isAnswer(error)) this.end(error)
-          if (settled()) reject(this.#refusal(error))
+          // A connection failure ends the session, which rejects all pending statements.
+          if (!this.#dialect.isServerError(error)) this.end(error)
+          if (settled()) reject(this.#toStoreError(error))
         },
       )
     })
@@ -196,56 +247,60 @@ export class Session {
 
   /** Statements run in order, so only the oldest is timed: a long backlog does not make the server unresponsive. */
   #timeNextReply(): void {
-    this.#isSilent = false
+    this.#isStalled = false
     this.#stallTimer?.cancel()
-    const [oldest] = this.#asked
-    if (!oldest || oldest.patienceMs === Number.POSITIVE_INFINITY) return
+    const [oldest] = this.#pending
+    if (!oldest || oldest.stallMs === Number.POSITIVE_INFINITY) return
     this.#stallTimer = this.#clock.timer(
-      oldest.patienceMs,
+      oldest.stallMs,
       () => {
-        this.#isSilent = true
-        this.#stallTimer = this.#clock.timer(UNREF_AFTER_MS, () => this.#wire.hold(false))
+        this.#isStalled = true
+        this.#stallTimer = this.#clock.timer(UNREF_AFTER_MS, () => this.#connection.keepProcessAlive(false))
       },
       { afterIo: true },
     )
   }
 
-  /** At once; where nothing is under way the server is told. */
+  /** Ends the session immediately. The connection is closed gracefully if no statement is in flight. */
   end(error: unknown): void {
     if (this.#ended) return
-    const why = this.#backend.textOf(error)
-    this.#ended = new StoreError(`${this.place}: ${why}`, 'none', { cause: error })
-    const lost = new StoreError(`${this.place}: the connection ended before the answer: ${why}`, 'unknown', {
-      cause: error,
-    })
-    const asked = [...this.#asked]
-    this.#asked.clear()
-    this.#isSilent = false
-    for (const timer of [this.#rest, this.#stallTimer, this.#idleTimer]) timer?.cancel()
-    if (asked.length === 0 && this.#life) this.#wire.close()
-    else this.#wire.destroy()
-    for (const { reject } of asked) reject(lost)
-    this.#questions?.end(this.#ended)
+    const why = this.#dialect.describeError(error)
+    this.#ended = new StoreError(`${this.location}: ${why}`, 'none', { cause: error })
+    const lost = new StoreError(
+      `${this.location}: the connection closed before the response arrived: ${why}`,
+      'unknown',
+      {
+        cause: error,
+      },
+    )
+    const pending = [...this.#pending]
+    this.#pending.clear()
+    this.#isStalled = false
+    for (const timer of [this.#keepaliveTimer, this.#stallTimer, this.#idleTimer]) timer?.cancel()
+    if (pending.length === 0 && this.#server) this.#connection.close()
+    else this.#connection.destroy()
+    for (const { reject } of pending) reject(lost)
+    for (const batcher of this.#batchers.values()) batcher.end(this.#ended)
     this.#onEnd(this)
   }
 
-  /** A statement that the server refused had no effect that lasts, but for locks, which are undone. Anything else is of unknown fate. */
-  #refusal(error: unknown): StoreError {
+  /** A rejected statement has no effect, apart from locks that its operation then releases. */
+  #toStoreError(error: unknown): StoreError {
     if (error instanceof StoreError) return error
-    const effect = this.#backend.isAnswer(error) ? 'none' : 'unknown'
-    return new StoreError(`${this.place}: ${this.#backend.textOf(error)}`, effect, { cause: error })
+    const effect = this.#dialect.isServerError(error) ? 'none' : 'unknown'
+    return new StoreError(`${this.location}: ${this.#dialect.describeError(error)}`, effect, { cause: error })
   }
 
-  /** Kept for a while when nobody needs it, though the server ends what is silent; then closed. */
-  #restLater(): void {
-    this.#rest?.cancel()
-    this.#rest = this.#clock.timer(this.#reachMs / 2, () => {
-      // It is not silent to the server.
-      if (this.#asked.size > 0) return this.#restLater()
-      if (this.#carried === 0 && this.#clock.now() - this.#usedAt > KEPT_FOR_MS)
-        return this.end(new Error('nobody needed it'))
+  /** Pings the server often enough to avoid its idle timeout, and closes a connection that stays unused. */
+  #scheduleKeepalive(): void {
+    this.#keepaliveTimer?.cancel()
+    this.#keepaliveTimer = this.#clock.timer(this.#longestTtlMs / 2, () => {
+      // The server does not count a session with a running statement as idle.
+      if (this.#pending.size > 0) return this.#scheduleKeepalive()
+      if (this.#refs === 0 && this.#clock.now() - this.#usedAt > SHARED_IDLE_MS)
+        return this.end(new Error('the connection was idle'))
       this.run({ text: 'select 1', isBackground: true }).catch(() => {})
-      this.#restLater()
+      this.#scheduleKeepalive()
     })
   }
 }

@@ -17,173 +17,171 @@ import type {
   Watch,
 } from '../../store.js'
 import { awaitResponse, cancellationOf, cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
-import type { Backend, Statement } from './backend.js'
-import { Claims } from './claims.js'
-import { type Hold, Holds } from './holds.js'
-import { Keys } from './keys.js'
-import type { Line } from './line.js'
-import type { LockOf } from './lock.js'
+import { ABSENT, RELEASED } from '../shared/outcomes.js'
+import { Acquirer } from './acquire.js'
+import type { Admin, Backend, WaitQueue } from './backend.js'
+import type { Statement } from './driver.js'
+import { type HeldLock, HeldLocks, LockManager } from './held-locks.js'
+import type { LockOf } from './operations.js'
 import type { Session } from './session.js'
-import { Sessions } from './sessions.js'
+import { SessionManager } from './session-manager.js'
 
-/** What people ask: who holds what, and to have it back. */
-export interface Operator {
-  inspect(session: Session, key: Key): Promise<Holding | null>
-  revoke(session: Session, key: Key, force: boolean): Promise<RevokeOutcome>
-  /** Where the server, or the holders, know names. */
-  list?(session: Session, namespace: string, prefix: string): Promise<readonly Holding[]>
-  /** Another process has said something. */
-  heard?(text: string, session: Session): void
-}
-
-/** What makes a store of a database whose locks belong to sessions. */
-export interface Parts {
+/** The database-specific parts of a `SessionStore`. */
+export interface SessionStoreParts {
   readonly backend: Backend
   readonly traits: StoreTraits
-  /** Where it is, before a connection has said so. */
+  /** The server's name in messages until a connection reports its address. */
   readonly location: string | undefined
   readonly clock: Clock
   readonly lockOf: LockOf
-  /** `sessionFor`: the one that is preferred, if it can be used, or the one that everybody uses. */
-  line(sessionFor: (preferred: Session | null) => Promise<Session>, sessions: Sessions): Line
-  operator(holds: Holds, letGo: (hold: Hold) => Promise<boolean>): Operator
+  /** `getSession` returns the preferred session if it is usable, and otherwise the shared one. */
+  createQueue(getSession: (preferred: Session | null) => Promise<Session>, sessions: SessionManager): WaitQueue
+  createAdmin(heldLocks: HeldLocks, release: (held: HeldLock) => Promise<boolean>): Admin
 }
 
-const ABSENT = { kind: 'absent' } as const
-const RELEASED = { kind: 'released' } as const
-/** Leases as locks of sessions at a database. All leases share one connection, unless they were waited for elsewhere; they end with it, which is loss at once. */
+/** Implements leases as session-level database locks. When a connection ends, all its leases are lost. */
 export class SessionStore implements Store {
   readonly name: string
   readonly traits: StoreTraits
   readonly list?: NonNullable<Store['list']>
-  readonly #place: string
+  readonly #location: string
   readonly #clock: Clock
   readonly #lockOf: LockOf
   readonly #time: Statement
-  readonly #sessions: Sessions
-  readonly #holds: Holds
-  readonly #keys: Keys
-  readonly #claims: Claims
-  readonly #line: Line
-  readonly #operator: Operator
+  readonly #sessions: SessionManager
+  readonly #heldLocks: HeldLocks
+  readonly #locks: LockManager
+  readonly #acquirer: Acquirer
+  readonly #queue: WaitQueue
+  readonly #admin: Admin
 
-  constructor({ backend, traits, location, clock, lockOf, line, operator }: Parts) {
+  constructor({ backend, traits, location, clock, lockOf, createQueue, createAdmin }: SessionStoreParts) {
     this.name = backend.name
     this.traits = traits
-    this.#place = location ?? backend.name
+    this.#location = location ?? backend.name
     this.#clock = clock
     this.#lockOf = lockOf
     this.#time = backend.time
-    this.#sessions = new Sessions(backend, clock, {
+    this.#sessions = new SessionManager(backend, clock, {
       ended: (session) => {
-        this.#holds.loseAll(session)
-        this.#line.leaveAll(session)
+        this.#heldLocks.loseAll(session)
+        this.#queue.leaveAll(session)
       },
       notified: (text, session) => {
-        if (!this.#line.heard?.(text)) this.#operator.heard?.(text, session)
+        if (!this.#queue.handleNotification?.(text)) this.#admin.handleNotification?.(text, session)
       },
     })
-    this.#holds = new Holds(clock, (hold) => void this.#keys.expire(hold))
-    const sessionFor = async (preferred: Session | null) =>
+    this.#heldLocks = new HeldLocks(clock, (held) => void this.#locks.expire(held))
+    const getSession = async (preferred: Session | null) =>
       preferred?.isUsable ? preferred : this.#use(NEVER_CANCELLED)
-    this.#line = line(sessionFor, this.#sessions)
-    this.#keys = new Keys(clock, this.#holds, this.#line)
-    const books = { holds: this.#holds, keys: this.#keys, line: this.#line }
-    this.#claims = new Claims(clock, backend, lockOf, (signal) => this.#use(signal), books)
-    const asked = operator(this.#holds, (hold) => this.#keys.letGo(hold))
-    this.#operator = asked
-    if (asked.list) {
+    this.#queue = createQueue(getSession, this.#sessions)
+    this.#locks = new LockManager(clock, this.#heldLocks, this.#queue)
+    this.#acquirer = new Acquirer({
+      clock,
+      backend,
+      lockOf,
+      getSession: (signal) => this.#use(signal),
+      heldLocks: this.#heldLocks,
+      locks: this.#locks,
+      queue: this.#queue,
+    })
+    const admin = createAdmin(this.#heldLocks, (held) => this.#locks.release(held))
+    this.#admin = admin
+    if (admin.list) {
       this.list = async function* (this: SessionStore, namespace, prefix, call) {
-        yield* (await asked.list?.(await this.#use(cancellationOf(call)), namespace, prefix)) ?? []
+        yield* (await admin.list?.(await this.#use(cancellationOf(call)), namespace, prefix)) ?? []
       }
     }
   }
 
   get location(): string {
-    return this.#sessions.place ?? this.#place
+    return this.#sessions.location ?? this.#location
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return this.#claims.acquire(claim, cancellationOf(call))
+    return this.#acquirer.acquire(claim, cancellationOf(call))
   }
 
-  async renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
+  async renew(ref: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)
-    this.#sessions.refuseWhenClosed()
-    const lock = this.#lockOf(held.key)
-    const hold = this.#holds.of(held, lock)
-    if (!hold || hold.letGo) return { kind: 'lost', reason: this.#holds.reasonFor(held, lock) }
-    if (this.#clock.now() >= hold.until) return { kind: 'lost', reason: 'expired' }
-    if (hold.isRevoked) return { kind: 'lost', reason: 'revoked' }
-    if (hold.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
-    const { session, fence } = hold
-    const raised = held.fenceFloor > fence ? session.ask('raise', [lock.id, String(held.fenceFloor)], signal) : null
-    const [isHeld] = await Promise.all([this.#keys.confirm(hold, held.ttlMs, signal), raised])
-    if (!isHeld) return { kind: 'lost', reason: this.#holds.reasonFor(held, lock) }
-    return { kind: 'renewed', fence, ttlMs: held.ttlMs }
+    this.#sessions.assertOpen()
+    const lock = this.#lockOf(ref.key)
+    const held = this.#heldLocks.of(ref, lock)
+    if (!held || held.releasing) return { kind: 'lost', reason: this.#heldLocks.reasonFor(ref, lock) }
+    if (this.#clock.now() >= held.until) return { kind: 'lost', reason: 'expired' }
+    if (held.isRevoked) return { kind: 'lost', reason: 'revoked' }
+    if (held.fence !== ref.fence) return { kind: 'lost', reason: 'taken' }
+    const { session, fence } = held
+    const raised = ref.fenceFloor > fence ? session.raiseFence({ id: lock.id, floor: ref.fenceFloor }, signal) : null
+    const [isHeld] = await Promise.all([this.#locks.confirm(held, ref.ttlMs, signal), raised])
+    if (!isHeld) return { kind: 'lost', reason: this.#heldLocks.reasonFor(ref, lock) }
+    return { kind: 'renewed', fence, ttlMs: ref.ttlMs }
   }
 
   async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)
-    this.#sessions.refuseWhenClosed()
-    const place = this.#line.placeOf(ref)
-    if (place) this.#line.leave(place)
-    const hold = this.#holds.of(ref, this.#lockOf(ref.key))
-    if (!hold) return ABSENT
-    return (await awaitResponse(this.#keys.letGo(hold), signal)) ? RELEASED : ABSENT
+    this.#sessions.assertOpen()
+    const entry = this.#queue.findEntry(ref)
+    if (entry) this.#queue.leave(entry)
+    const held = this.#heldLocks.of(ref, this.#lockOf(ref.key))
+    if (!held) return ABSENT
+    return (await awaitResponse(this.#locks.release(held), signal)) ? RELEASED : ABSENT
   }
 
   async inspect(key: Key, call: CallOptions): Promise<Holding | null> {
-    return this.#operator.inspect(await this.#use(cancellationOf(call)), key)
+    return this.#admin.inspect(await this.#use(cancellationOf(call)), key)
   }
 
   async revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
-    return this.#operator.revoke(await this.#use(cancellationOf(call)), key, force)
+    return this.#admin.revoke(await this.#use(cancellationOf(call)), key, force)
   }
 
   async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)
-    this.#sessions.refuseWhenClosed()
+    this.#sessions.assertOpen()
     const lock = this.#lockOf(ref.key)
     if ('fence' in ref) {
-      const hold = this.#holds.of(ref, lock)
-      // It may have been lost before anybody could listen.
-      if (!hold) onHint()
-      hold?.ears.add(onHint)
-      return { close: () => void hold?.ears.delete(onHint) }
+      const held = this.#heldLocks.of(ref, lock)
+      // The lease may have been lost before the watch began.
+      if (!held) onHint()
+      held?.listeners.add(onHint)
+      return { close: () => void held?.listeners.delete(onHint) }
     }
-    const place = this.#line.placeOf(ref)
-    if (!place) return { close: this.#line.listen({ lock, hint: onHint }) }
-    return { sinceAsked: true, close: this.#claims.listen(place, onHint) }
+    const entry = this.#queue.findEntry(ref)
+    if (!entry) return { close: this.#queue.listen({ lock, hint: onHint }) }
+    return { sinceAsked: true, close: this.#acquirer.listen(entry, onHint) }
   }
 
   carrier(ref: ClaimRef): number | null {
-    return this.#holds.of(ref, this.#lockOf(ref.key))?.session.descriptor ?? null
+    return this.#heldLocks.of(ref, this.#lockOf(ref.key))?.session.descriptor ?? null
   }
 
   async probe(call: CallOptions): Promise<Probe> {
-    // Told also of a server that must not be used.
+    // Bypasses the check in #use, because a probe must also describe an unsafe server.
     const session = await this.#sessions.use(cancellationOf(call))
-    const { id, incarnation, version, findings, isDurable } = session.life
-    // The connection may be old, and a quorum compares the clocks of its members.
+    const { id, incarnation, version, findings, isDurable } = session.server
+    // A quorum compares its members' clocks, so the time read when connecting is too old.
     const serverTimeMs = Number(await session.run(this.#time))
     const fencing = isDurable || this.traits.fencing === 'none' ? this.traits.fencing : 'volatile'
     return { id, incarnation, serverTimeMs, version, findings, traits: { ...this.traits, fencing } }
   }
 
   async close(): Promise<void> {
-    this.#line.close()
+    this.#queue.close()
     this.#sessions.close()
   }
 
-  /** @throws StoreUnsafeError where the server must not be asked for leases. It is looked at anew the next time. */
+  /**
+   * Returns the shared session.
+   * @throws StoreUnsafeError if the server is unsafe. The next call reconnects and checks it again.
+   */
   async #use(signal: Cancellation): Promise<Session> {
     if (signal.aborted) throw cancelledError(signal)
     const session = this.#sessions.usable ?? (await this.#sessions.use(signal))
-    const { refusal } = session.life
+    const { refusal } = session.server
     if (!refusal) return session
     session.end(refusal)
     throw refusal

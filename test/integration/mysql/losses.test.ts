@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { createConnection, createPool } from 'mysql2/promise'
 import { StoreUnsafeError } from '../../../src/index.js'
-import { questionsOf } from '../../../src/stores/mysql/questions.js'
+import { lockOperations } from '../../../src/stores/mysql/queries.js'
 import { type MysqlConnect, mysqlStore } from '../../../src/stores/mysql.js'
 import type { Session } from '../../../src/stores/sql-session/session.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
@@ -80,8 +80,9 @@ describe('a lease on MySQL', () => {
       assert.equal(await lease.release(), 'released')
     }
     // A statement that was killed answers NULL.
-    const nothing = { place: 'mysql', run: async () => '' } as unknown as Session
-    await assert.rejects(questionsOf(nothing, true).ask('acquire', ['hf:1', '0', 'false']), /gave no verdict/)
+    const session = { location: 'mysql', run: async () => '' } as unknown as Session
+    const [result] = await lockOperations(true).acquire(session, [{ id: 'hf:1', floor: 0n, hasReservation: false }])
+    await assert.rejects(async () => result, /GET_LOCK returned NULL/)
   })
 
   test("B135 B138: the server's own time-outs are none of its business", async (t) => {

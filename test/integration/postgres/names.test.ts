@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
 import { describe, test } from 'node:test'
-import { lockOf } from '../../../src/stores/postgres/lock.js'
+import { lockOf } from '../../../src/stores/postgres/keys.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 
 const fixture = await postgresFixture()

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
-import { lockOf } from '../../../src/stores/postgres/lock.js'
+import { lockOf } from '../../../src/stores/postgres/keys.js'
 import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
 import { plainClaim } from '../claims.js'
 import type { PostgresServer } from '../servers/postgres.js'

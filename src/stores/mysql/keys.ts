@@ -1,16 +1,16 @@
 import { createHash } from 'node:crypto'
 import type { Key } from '../../store.js'
-import type { Lock } from '../sql-session/lock.js'
+import type { Lock } from '../sql-session/operations.js'
 
 /**
- * The name by which the server knows a key: part of the wire format, for other clients. `hf:` and 60 hex digits of SHA-256(`length:namespace` + `name`). The server
- * takes 64 characters, and some servers take `A` for `a`.
+ * Maps a key to a lock name. All clients must agree on this mapping; see `docs/internals/formats/mysql.md`. Keys are
+ * hashed because lock names are limited to 64 characters and are case-insensitive on some servers.
  */
 export function lockOf({ namespace, name }: Key): Lock {
   const hash = createHash('sha256')
     .update(`${Buffer.byteLength(namespace)}:${namespace}${name}`)
     .digest('hex')
-  return { id: `hf:${hash.slice(0, 60)}`, line: '' }
+  return { id: `hf:${hash.slice(0, 60)}`, queueId: '' }
 }
 
 /**
@@ -20,8 +20,8 @@ export function lockOf({ namespace, name }: Key): Lock {
  */
 export const SESSION_LOCK = "CONCAT('hf-session:', CONNECTION_ID())"
 
-/** Where fences are kept, in the connection's database. */
+/** The fence table, in the connection's database. */
 export const TABLE = 'holdfast_lease_fences'
-/** For how many numbers there is a row: keys that share one wait for each other while their fences are written. */
+/** The number of rows in the fence table. Token updates for keys that share a row are serialized. */
 export const BUCKETS = 64
 export const bucketOf = (id: string): number => Number.parseInt(id.slice(-2), 16) % BUCKETS

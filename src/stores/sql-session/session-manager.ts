@@ -3,10 +3,12 @@ import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
 import { cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { formatMs, optionName } from '../../util/message-style.js'
-import type { Backend, Wire } from './backend.js'
+import { closedError } from '../shared/outcomes.js'
+import type { Backend } from './backend.js'
+import type { DriverConnection } from './driver.js'
 import { Session } from './session.js'
 
-/** After a failure, calls share its error for this long instead of trying again each by itself. */
+/** After a failed connection attempt, calls reuse its error for this long instead of each reconnecting. */
 const FAILED_FOR_MS = 25
 
 export interface SessionEvents {
@@ -15,10 +17,10 @@ export interface SessionEvents {
 }
 
 /**
- * The session for what is asked now: one for everything, unless it keeps silent. Then another takes its place, and the silent one is kept for as long
- * as it carries leases that may still be good.
+ * Provides the shared session and replaces it when it ends or stalls. A stalled session stays open while it has leases
+ * that may still be valid.
  */
-export class Sessions {
+export class SessionManager {
   readonly #backend: Backend
   readonly #clock: Clock
   readonly #events: SessionEvents
@@ -29,7 +31,7 @@ export class Sessions {
   #opening: Promise<Session> | null = null
   #failed: { readonly error: unknown; readonly until: number } | null = null
   #isClosed = false
-  #place: string | undefined
+  #location: string | undefined
 
   constructor(backend: Backend, clock: Clock, events: SessionEvents) {
     this.#backend = backend
@@ -37,23 +39,26 @@ export class Sessions {
     this.#events = events
   }
 
-  /** For people, without a password; known after the first connection was tried. */
-  get place(): string | undefined {
-    return this.#place
+  /** The server's address for messages, available once a driver connection has been created. */
+  get location(): string | undefined {
+    return this.#location
   }
 
-  refuseWhenClosed(): void {
-    if (this.#isClosed) throw new StoreError(`${this.#place ?? this.#backend.name}: the store is closed`, 'none')
+  assertOpen(): void {
+    if (this.#isClosed) throw closedError(this.#location ?? this.#backend.name)
   }
 
-  /** Where nothing needs to be waited for. */
+  /** The shared session, if it can be used immediately. */
   get usable(): Session | null {
     return !this.#isClosed && this.#current?.isUsable ? this.#current : null
   }
 
-  /** @throws StoreError `none` when there is none, the store is closed, or `signal` aborts first. */
+  /**
+   * Returns the shared session, connecting if necessary.
+   * @throws StoreError with effect `none` if connecting fails, the store is closed or `signal` aborts.
+   */
   async use(signal: Cancellation): Promise<Session> {
-    this.refuseWhenClosed()
+    this.assertOpen()
     if (signal.aborted) throw cancelledError(signal)
     const { usable } = this
     if (usable) return usable
@@ -75,29 +80,30 @@ export class Sessions {
 
   close(): void {
     this.#isClosed = true
-    for (const abandon of this.#attempts) abandon(new Error('the store was closed'))
-    for (const session of this.#all) session.end(new Error('the store was closed'))
+    for (const abandon of this.#attempts) abandon(new Error('the store is closed'))
+    for (const session of this.#all) session.end(new Error('the store is closed'))
   }
 
   #replace(session: Session): void {
-    const before = this.#current
+    const previous = this.#current
     this.#current = session
-    // It answers nobody, and nobody would miss it.
-    if (before?.carriesNothing) before.end(new Error('it did not answer'))
-    else before?.closeWhenIdle()
-    if (this.#isClosed) session.end(new Error('the store was closed'))
+    if (previous?.isUnused) previous.end(new Error('the server stopped responding'))
+    else previous?.closeWhenIdle()
+    if (this.#isClosed) session.end(new Error('the store is closed'))
   }
 
-  /** One more, for whoever needs one alone. It ends with the store. */
+  /** Opens a new session, which ends at the latest when the store is closed. */
   async open(): Promise<Session> {
-    this.refuseWhenClosed()
+    this.assertOpen()
     const backend = this.#backend
     const { connectTimeoutMs, product } = backend
     let abandon: (error: Error) => void = () => {}
     const abandoned = new Promise<never>((_, reject) => {
       abandon = reject
     })
-    const timedOut = `not connected within ${formatMs(connectTimeoutMs)}: check that it is a ${product} server, or raise ${optionName('connectTimeoutMs')}`
+    const timedOut =
+      `connection timed out after ${formatMs(connectTimeoutMs)}; ` +
+      `check that the address is a ${product} server, or raise ${optionName('connectTimeoutMs')}`
     const timer = this.#clock.timer(connectTimeoutMs, () => abandon(new Error(timedOut)), {
       keepAlive: true,
       afterIo: true,
@@ -109,21 +115,23 @@ export class Sessions {
         ended: (error) => session?.end(error),
         notified: (text) => session && this.#events.notified(text, session),
       })
-      // Who is too late is not wanted any more.
-      const wire = await Promise.race([opening, abandoned]).catch((error) => {
+      // Destroy a connection that arrives after the attempt was abandoned.
+      const connection = await Promise.race([opening, abandoned]).catch((error) => {
         opening.then((unwanted) => unwanted.destroy()).catch(() => {})
         throw error
       })
-      this.#place = wire.place
-      session = this.#sessionOf(wire)
-      await Promise.race([backend.begin(session, wire), abandoned])
+      this.#location = connection.location
+      session = this.#createSession(connection)
+      await Promise.race([backend.begin(session, connection), abandoned])
       return session
     } catch (error) {
       session?.end(error)
       if (error instanceof StoreUnsafeError) throw error
       const text =
-        error instanceof StoreError ? error.message : `${this.#place ?? backend.name}: ${backend.textOf(error)}`
-      // Nothing that matters was asked.
+        error instanceof StoreError
+          ? error.message
+          : `${this.#location ?? backend.name}: ${backend.describeError(error)}`
+      // No lease has been requested yet, so the failure has no effect.
       throw new StoreError(text, 'none', { cause: error })
     } finally {
       timer.cancel()
@@ -131,8 +139,8 @@ export class Sessions {
     }
   }
 
-  #sessionOf(wire: Wire): Session {
-    const session = new Session(wire, this.#backend, this.#clock, () => {
+  #createSession(connection: DriverConnection): Session {
+    const session = new Session(connection, this.#backend, this.#clock, () => {
       this.#all.delete(session)
       this.#events.ended(session)
     })

@@ -1,0 +1,175 @@
+/** The server checks that run on every new connection. */
+
+import { StoreUnsafeError } from '../../errors.js'
+import type { Finding } from '../../store.js'
+import { optionName } from '../../util/message-style.js'
+import type { Executor } from '../sql-session/operations.js'
+import type { SessionSettings } from '../sql-session/options.js'
+import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-session/server-info.js'
+import { ERRNO, errnoOf } from './errors.js'
+import { SESSION_LOCK } from './keys.js'
+
+type Facts = ReadonlyMap<string, string>
+
+const VARIABLES = [
+  'version',
+  'hostname',
+  'port',
+  'datadir',
+  'server_id',
+  'server_uuid',
+  'server_uid',
+  'read_only',
+  'super_read_only',
+  'innodb_read_only',
+  'tx_read_only',
+  'transaction_read_only',
+  'wsrep_on',
+  'group_replication_group_name',
+  'group_replication_single_primary_mode',
+  'innodb_flush_log_at_trx_commit',
+]
+
+/** Reads the server's identity and checks its configuration. `announcedId` is the handshake's connection ID. */
+export async function inspectServer(
+  session: Executor,
+  announcedId: number | undefined,
+  settings: SessionSettings,
+): Promise<ServerInfo> {
+  const { location } = session
+  const names = VARIABLES.map((name) => `'${name}'`).join(', ')
+  const facts = await readFacts(session, `SHOW GLOBAL VARIABLES WHERE Variable_name IN (${names})`)
+  const replica = await isReplica(session)
+  const { rows } = await session.query({ text: 'SELECT CONNECTION_ID(), FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' })
+  const [pid = 0, serverTimeMs = 0] = rows[0]?.map(Number) ?? []
+  let refusal = detectProxy(pid, announcedId, location) ?? checkSafety(facts, replica, location, settings)
+  if (!refusal) await session.run({ text: `SELECT GET_LOCK(${SESSION_LOCK}, 0) AS a` })
+  const uptime = (await readFacts(session, "SHOW GLOBAL STATUS LIKE 'Uptime'")).get('uptime') ?? ''
+  const receivedAt = settings.environment.clock.now()
+  const upS = /^\d+$/.test(uptime) ? Number(uptime) : null
+  if (upS === null && !settings.trustRestart)
+    refusal ??= new StoreUnsafeError(
+      `${location} does not report its Uptime (SHOW GLOBAL STATUS), so a restart cannot be detected. ` +
+        'Connect to the server directly, or accept the risk of two holders after a restart with ' +
+        optionName('trustRestart'),
+    )
+  const id = idOf(facts)
+  const readiness = restartGrace((upS ?? 0) * 1_000, 'started', receivedAt, settings)
+  const findings: Finding[] = []
+  const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
+  if (refusal) findings.push({ level: 'unsafe', message: refusal.message })
+  if (replica === null)
+    add(
+      'info',
+      'cannot check whether the server is a replica, which would not share locks with its primary; ' +
+        'grant REPLICATION CLIENT (MariaDB: REPLICA MONITOR), or check it yourself',
+    )
+  const isDurable = facts.get('innodb_flush_log_at_trx_commit') === '1'
+  if (!isDurable)
+    add(
+      'warning',
+      'innodb_flush_log_at_trx_commit is not 1, so fencing tokens can repeat after a host crash; set it to 1',
+    )
+  const grace = restartGraceFinding(readiness.readyAt, settings.environment.clock.now(), settings)
+  if (grace) add(...grace)
+  add(
+    'info',
+    `all databases on this server share the same keys; give each application its own ${optionName('namespace')}`,
+  )
+  return {
+    pid,
+    id,
+    incarnation: `${id} ${upS === null ? 'unknown' : stableStartTime(id, serverTimeMs - upS * 1_000)}`,
+    version: facts.get('version') ?? 'unknown',
+    serverTimeMs,
+    isDurable,
+    isNamed: true,
+    refusal,
+    ...readiness,
+    findings,
+  }
+}
+
+/** Runs a `SHOW` statement and returns its names and values in lower case. */
+async function readFacts(session: Executor, text: string): Promise<Facts> {
+  const { rows } = await session.query({ text })
+  return new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
+}
+
+const idOf = (facts: Facts): string => {
+  const fallback = ['hostname', 'port', 'datadir', 'server_id'].map((name) => facts.get(name)).join(' ')
+  return `mysql ${facts.get('server_uuid') ?? `${facts.get('server_uid') ?? ''} ${fallback}`}`
+}
+
+/** Start times by server ID. Uptime is in whole seconds, so the computed start time varies between readings. */
+const starts = new Map<string, number>()
+function stableStartTime(id: string, ms: number): number {
+  const known = starts.get(id)
+  if (known !== undefined && Math.abs(known - ms) < 2_500) return known
+  starts.set(id, ms)
+  return ms
+}
+
+/** Returns `null` if the user lacks the privilege to check. */
+async function isReplica(session: Executor): Promise<boolean | null> {
+  // MySQL 8.4 removed the first statement, and older servers lack the second.
+  for (const text of ['SHOW SLAVE STATUS', 'SHOW REPLICA STATUS']) {
+    try {
+      return (await session.query({ text })).rows.length > 0
+    } catch (error) {
+      const errno = errnoOf((error as Error).cause)
+      if (errno === ERRNO.privilegeRequired) return null
+      if (errno !== ERRNO.parseError) throw error
+    }
+  }
+  return null
+}
+
+/** Compares only the low 32 bits of the connection IDs, because the handshake carries no more. */
+const detectProxy = (pid: number, announcedId: number | undefined, location: string): StoreUnsafeError | null =>
+  announcedId === undefined || pid % 2 ** 32 === announcedId % 2 ** 32
+    ? null
+    : new StoreUnsafeError(
+        `${location}: a proxy was detected (connection ${announcedId} was announced, but ${pid} responded). ` +
+          'It may share locks between clients; connect to the server directly',
+      )
+
+const isOn = (value: string | undefined): boolean => value !== undefined && !['off', '0', ''].includes(value)
+
+function checkSafety(
+  facts: Facts,
+  replica: boolean | null,
+  location: string,
+  { isFenced }: SessionSettings,
+): StoreUnsafeError | null {
+  const refuse = (what: string) => new StoreUnsafeError(`${location} ${what}`)
+  const version = facts.get('version') ?? ''
+  const [major = 0, minor = 0] = version.split('.').map(Number)
+  const isMaria = version.includes('mariadb')
+  // On older versions, taking a second lock silently releases the first.
+  const isOld = isMaria ? major < 10 || (major === 10 && minor < 2) : major < 5 || (major === 5 && minor < 7)
+  if (version === '' || isOld)
+    return refuse(`has unsupported version ${JSON.stringify(version)}; use MySQL 5.7, MariaDB 10.2 or later`)
+  if (isOn(facts.get('wsrep_on')))
+    return refuse(
+      'belongs to a Galera cluster (wsrep_on), and nodes do not share named locks; ' +
+        'use a standalone server, or a quorum of three',
+    )
+  // Unlike the membership tables in performance_schema, these variables need no privileges.
+  if (facts.get('group_replication_group_name') && !isOn(facts.get('group_replication_single_primary_mode')))
+    return refuse(
+      'is configured for multi-primary Group Replication (group_replication_single_primary_mode is OFF), and members ' +
+        'do not share named locks; use the primary of a single-primary group, or a standalone server',
+    )
+  const readOnly = ['read_only', 'super_read_only', 'innodb_read_only'].find((name) => isOn(facts.get(name)))
+  if (readOnly)
+    return refuse(`is read-only (${readOnly}) and may be a replica, which has separate locks; connect to the primary`)
+  const readOnlyWrites = ['tx_read_only', 'transaction_read_only'].find((name) => isOn(facts.get(name)))
+  if (readOnlyWrites && isFenced)
+    return refuse(
+      `is read-only (${readOnlyWrites}), so fencing tokens cannot be written. If it is a replica, connect to the ` +
+        `primary. Otherwise ask an administrator to run: SET GLOBAL ${readOnlyWrites} = 0;`,
+    )
+  if (replica) return refuse('is a replica (SHOW REPLICA STATUS) and has separate locks; connect to the primary')
+  return null
+}

@@ -1,0 +1,337 @@
+import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
+import type { Claim, ClaimRef } from '../../store.js'
+import { backoff } from '../../util/backoff.js'
+import { queueEntryTtl } from '../shared/options.js'
+import type { QueueEntry, Waiter, WaitQueue } from '../sql-session/backend.js'
+import type { Lock } from '../sql-session/operations.js'
+import type { Session } from '../sql-session/session.js'
+import { isLockFree, releaseLock, waitForLock } from './queries.js'
+import type { WaitConnections } from './wait-connections.js'
+
+class MysqlQueueEntry implements QueueEntry {
+  readonly owner: string
+  readonly lock: Lock
+  readonly ttlMs: number
+  readonly queueEntryTtlMs: number
+  readonly #queue: KeyQueue
+  readonly #shared: Session
+  hint: () => void = () => {}
+  isNext = false
+  until: number
+  timer: Timer | undefined
+
+  constructor({ owner, ttlMs }: Claim, queue: KeyQueue, shared: Session, now: number) {
+    this.owner = owner
+    this.lock = queue.lock
+    this.#queue = queue
+    this.#shared = shared
+    this.ttlMs = ttlMs
+    this.queueEntryTtlMs = queueEntryTtl(ttlMs)
+    this.until = now + this.queueEntryTtlMs
+  }
+
+  get session(): Session {
+    return this.isNext && this.#queue.hasLock && this.#queue.session ? this.#queue.session : this.#shared
+  }
+
+  get isPolling(): boolean {
+    return !this.#queue.hasLock
+  }
+}
+
+/** The local waiters for one key. A single connection waits for all of them, and the first receives the lock. */
+interface KeyQueue {
+  readonly lock: Lock
+  readonly entries: Set<MysqlQueueEntry>
+  /** The connection that is waiting for the lock or has just obtained it. */
+  session: Session | null
+  /** Resolves when `GET_LOCK` has been sent. */
+  sent: Promise<void>
+  /** Resolves to whether `GET_LOCK` succeeded. */
+  reply: Promise<boolean>
+  hasLock: boolean
+}
+
+/** The `GET_LOCK` timeout in seconds. No value means "forever" on every server version. */
+const WAIT_S = 1_000_000
+/** How long to wait for a reply that should already be in flight. */
+const GRACE_MS = 500
+const DONE = Promise.resolve()
+/** Limits the attempts to interrupt a wait before its connection is closed instead. */
+const CANCEL_WAIT = { attempts: 5, everyMs: 20 }
+/** The polling interval grows with the number of keys, and after failures. */
+const POLL = { baseMs: 50, capMs: 1_000, msPerKey: 0.25 }
+
+/**
+ * The server queues connections that block in `GET_LOCK`, so each awaited key takes a connection, and the lease stays
+ * on it. If no connection is available, the key is polled on the shared connection until one is.
+ */
+export class MysqlWaitQueue implements WaitQueue {
+  readonly #clock: Clock
+  readonly #getSession: (preferred: Session | null) => Promise<Session>
+  readonly #connections: WaitConnections
+  readonly #entries = new Map<string, MysqlQueueEntry>()
+  readonly #queues = new Map<string, KeyQueue>()
+  /** Queues without a connection, oldest first. */
+  readonly #polled = new Set<KeyQueue>()
+  readonly #listeners = new Set<Waiter>()
+  #pollTimer: Timer | undefined
+  #pollFailures = 0
+
+  constructor(clock: Clock, shared: (preferred: Session | null) => Promise<Session>, connections: WaitConnections) {
+    this.#clock = clock
+    this.#getSession = shared
+    this.#connections = connections
+  }
+
+  findEntry({ owner }: ClaimRef): MysqlQueueEntry | undefined {
+    return this.#entries.get(owner)
+  }
+
+  hasWaiters({ id }: Lock): boolean {
+    return this.#queues.has(id)
+  }
+
+  async join(claim: Claim, lock: Lock, session: Session): Promise<MysqlQueueEntry> {
+    const known = this.#queues.get(lock.id)
+    const queue = known ?? {
+      lock,
+      entries: new Set(),
+      session: null,
+      sent: DONE,
+      reply: Promise.resolve(false),
+      hasLock: false,
+    }
+    const entry = new MysqlQueueEntry(claim, queue, session, this.#clock.now())
+    queue.entries.add(entry)
+    this.#entries.set(entry.owner, entry)
+    this.#scheduleExpiry(entry)
+    if (!known) {
+      this.#queues.set(lock.id, queue)
+      this.#wait(queue)
+      await queue.sent
+    }
+    return entry
+  }
+
+  leave(entry: MysqlQueueEntry): void {
+    const queue = this.#queues.get(entry.lock.id)
+    const [first] = queue?.entries ?? []
+    if (!this.#remove(entry) || !queue) return
+    // The connection keeps waiting for the remaining entries, unless it already has the lock for this one. In that case
+    // an acquisition may be in flight and will be released, so the others must queue again.
+    if (queue.entries.size > 0 && !(queue.hasLock && first === entry)) return
+    const { session, reply, hasLock } = queue
+    if (!session) return
+    queue.session = null
+    queue.hasLock = false
+    if (queue.entries.size > 0) this.#wait(queue)
+    const cancelled = hasLock ? Promise.resolve() : this.#cancelWait(session, reply)
+    // Always release: an interrupted GET_LOCK can return NULL even though it took the lock.
+    cancelled
+      .then(() => releaseLock(session, entry.lock.id))
+      .then(
+        () => session.removeRef(),
+        (error) => session.end(error),
+      )
+  }
+
+  /** The lease keeps the connection that waited for it, so the remaining waiters need another. */
+  markAcquired(entry: MysqlQueueEntry, session: Session): void {
+    const queue = this.#queues.get(entry.lock.id)
+    // Acquired by polling. The queue may have been given a connection meanwhile.
+    if (queue?.session !== session) return this.leave(entry)
+    if (!this.#remove(entry)) return
+    session.removeRef()
+    queue.session = null
+    queue.hasLock = false
+    if (queue.entries.size > 0) this.#wait(queue)
+  }
+
+  leaveAll(session: Session): void {
+    for (const queue of [...this.#queues.values()]) if (queue.session === session) this.#dropQueue(queue)
+  }
+
+  listen(waiter: Waiter): () => void {
+    this.#listeners.add(waiter)
+    this.#schedulePoll()
+    return () => this.#listeners.delete(waiter)
+  }
+
+  /** A blocked connection sends nothing, so the shared connection checks that it is still waiting. */
+  async refresh(entry: MysqlQueueEntry): Promise<void> {
+    const queue = this.#queues.get(entry.lock.id)
+    const [first] = queue?.entries ?? []
+    if (!queue || first !== entry) return
+    await queue.sent
+    const { session, reply } = queue
+    if (!session) return this.#pollQueue(queue, await this.#getSession(null))
+    // The waiter's previous attempt to take its turn may have failed.
+    if (queue.hasLock) return this.#wakeFirst(queue)
+    const shared = await this.#getSession(null)
+    if (queue.session !== session || queue.hasLock) return
+    const { pid } = session.server
+    const isDue = `IFNULL(IS_USED_LOCK('${queue.lock.id}'), ${pid}) = ${pid}`
+    const state = await shared.run({
+      text: `SELECT ${isDue} AS a FROM information_schema.processlist WHERE id = ${pid}`,
+    })
+    if (state === '') session.end(new Error('the waiting connection no longer exists on the server'))
+    // The lock is free or already ours, so the grant is on its way.
+    else if (state === '1') await this.#awaitBriefly(reply)
+  }
+
+  #awaitBriefly(reply: Promise<unknown>): Promise<void> {
+    return new Promise((resolve) => {
+      const done = (): void => {
+        timer.cancel()
+        resolve()
+      }
+      const timer = this.#clock.timer(GRACE_MS, done, { keepAlive: true, afterIo: true })
+      reply.then(done, done)
+    })
+  }
+
+  close(): void {
+    this.#pollTimer?.cancel()
+    this.#polled.clear()
+    for (const { entries } of this.#queues.values()) entries.clear()
+    for (const { timer } of this.#entries.values()) timer?.cancel()
+    this.#entries.clear()
+    this.#queues.clear()
+    this.#listeners.clear()
+  }
+
+  /** Waits on a connection if one is available. Otherwise polls, and returns `false`. */
+  #wait(queue: KeyQueue): boolean {
+    const reserved = this.#connections.reserve()
+    if (!reserved) {
+      this.#startPolling(queue)
+      return false
+    }
+    this.#polled.delete(queue)
+    queue.sent = reserved.then(
+      (session) => this.#block(queue, session),
+      () => {
+        this.#connections.backOff()
+        this.#startPolling(queue)
+      },
+    )
+    return true
+  }
+
+  async #block(queue: KeyQueue, session: Session): Promise<void> {
+    const [first] = queue.entries
+    if (!first) return session.removeRef()
+    first.isNext = false
+    session.coverTtl(first.ttlMs)
+    const { configured } = session
+    queue.session = session
+    queue.reply = waitForLock(session, queue.lock.id, WAIT_S)
+    queue.reply.then(
+      (hasLock) => {
+        if (queue.session !== session) return
+        queue.hasLock = hasLock
+        // An interrupted wait may still have taken the lock. Closing the connection releases it.
+        if (!queue.hasLock) return session.end(new Error('the wait for the lock was interrupted'))
+        this.#connections.resetBackoff()
+        this.#wakeFirst(queue)
+      },
+      (error) => queue.session === session && session.end(error),
+    )
+    // The driver sends GET_LOCK only after the settings, and until then a later waiter could overtake this one.
+    await this.#awaitBriefly(configured)
+  }
+
+  /** Wakes the first waiter once the connection has the lock. */
+  #wakeFirst(queue: KeyQueue): void {
+    const [first] = queue.entries
+    if (!queue.hasLock || !first || first.isNext) return
+    first.isNext = true
+    first.hint()
+  }
+
+  /** Interrupts a blocked `GET_LOCK`. Retries, because a `KILL QUERY` that arrives before it has no effect. */
+  async #cancelWait(session: Session, reply: Promise<unknown>): Promise<void> {
+    const shared = await this.#getSession(null)
+    const hasReplied = reply.then(
+      () => true,
+      () => true,
+    )
+    for (let attempt = 0; attempt < CANCEL_WAIT.attempts; attempt++) {
+      await shared.run({ text: `KILL QUERY ${session.server.pid}` })
+      const waited = sleep(this.#clock, CANCEL_WAIT.everyMs, { keepAlive: true }).then(() => false)
+      if (await Promise.race([hasReplied, waited])) return
+    }
+    throw new Error('could not cancel the wait for the lock with KILL QUERY')
+  }
+
+  /** Removes all entries and wakes their waiters, so that they rejoin. */
+  #dropQueue(queue: KeyQueue): void {
+    this.#connections.backOff()
+    const entries = [...queue.entries]
+    queue.session = null
+    for (const entry of entries) this.#remove(entry)
+    for (const { hint } of entries) hint()
+  }
+
+  #remove(entry: MysqlQueueEntry): boolean {
+    if (this.#entries.get(entry.owner) !== entry) return false
+    entry.timer?.cancel()
+    this.#entries.delete(entry.owner)
+    const queue = this.#queues.get(entry.lock.id)
+    queue?.entries.delete(entry)
+    if (queue?.entries.size === 0) {
+      this.#queues.delete(entry.lock.id)
+      this.#polled.delete(queue)
+    }
+    return true
+  }
+
+  #scheduleExpiry(entry: MysqlQueueEntry): void {
+    entry.timer = this.#clock.timer(Math.max(0, entry.until - this.#clock.now()), () => {
+      if (this.#clock.now() < entry.until) this.#scheduleExpiry(entry)
+      else this.leave(entry)
+    })
+  }
+
+  #startPolling(queue: KeyQueue): void {
+    if (queue.entries.size > 0) this.#polled.add(queue)
+    this.#schedulePoll()
+  }
+
+  #schedulePoll(): void {
+    const keys = this.#polled.size + this.#listeners.size
+    if (keys === 0 || this.#pollTimer) return
+    const ms = Math.max(backoff(this.#pollFailures, 1, POLL), Math.min(keys * POLL.msPerKey, POLL.capMs))
+    this.#pollTimer = this.#clock.timer(ms, () => void this.#poll())
+  }
+
+  async #poll(): Promise<void> {
+    try {
+      if (this.#polled.size + this.#listeners.size === 0) return
+      const shared = await this.#getSession(null)
+      for (const queue of this.#polled) if (!this.#wait(queue)) break
+      await Promise.all([
+        ...[...this.#polled].map((queue) => this.#pollQueue(queue, shared)),
+        ...[...this.#listeners].map(async (waiter) => {
+          if ((await shared.submit(isLockFree, waiter.lock)) && this.#listeners.has(waiter)) waiter.hint()
+        }),
+      ])
+      this.#pollFailures = 0
+    } catch {
+      // The waiters' own attempts report the error.
+      this.#pollFailures++
+    } finally {
+      this.#pollTimer = undefined
+      this.#schedulePoll()
+    }
+  }
+
+  async #pollQueue(queue: KeyQueue, shared: Session): Promise<void> {
+    if (!(await shared.submit(isLockFree, queue.lock)) || queue.session) return
+    const [first] = queue.entries
+    if (!first) return
+    first.isNext = true
+    first.hint()
+  }
+}

@@ -1,0 +1,115 @@
+/** Adapts the `pg` driver. */
+import { StoreUnsafeError } from '../../errors.js'
+import { markPermanent } from '../../util/permanent-error.js'
+import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
+
+/** An unconnected `Client` from `pg` 8 or later. */
+export interface PgClientLike {
+  // biome-ignore-start lint/suspicious/noExplicitAny: the library's own types differ in every version
+  connect(...given: any[]): any
+  query(...given: any[]): any
+  end(...given: any[]): any
+  on(event: any, listener: (...told: any[]) => void): any
+  // biome-ignore-end lint/suspicious/noExplicitAny: as above
+}
+
+/** Creates a new client on every call: `() => new pg.Client(url)`. May be async, for example to fetch a password. */
+export type Connect = () => PgClientLike | Promise<PgClientLike>
+
+interface Stream {
+  destroy(): void
+  /** Undocumented in Node.js, but the only way to obtain the file descriptor. */
+  readonly _handle?: { readonly fd?: number } | null
+}
+
+/** The other members of `pg.Client` that the store uses. */
+interface Client extends PgClientLike {
+  readonly host?: string
+  readonly port?: number
+  readonly database?: string
+  /** The backend process ID announced during the handshake. */
+  readonly processID?: number | null
+  /** `stream` is replaced when the connection is upgraded to TLS. */
+  readonly connection?: { readonly stream?: Stream }
+  /** Present on clients that belong to a pool. */
+  release?(destroy: boolean): void
+  ref?(): void
+  unref?(): void
+}
+
+const noop = (): void => {}
+
+const EXPECTED = 'postgresStore: connect must be a function that returns a new pg.Client'
+const POOL = 'a Pool, whose users would share connections and therefore locks'
+
+/** @throws TypeError if `connect` is not a function. */
+export function validateConnect(connect: unknown): Connect {
+  if (typeof connect === 'function') {
+    // A client of the `postgres` package is also a function.
+    if ('begin' in connect && 'unsafe' in connect)
+      throw new TypeError(`${EXPECTED}, but got a client of the "postgres" package; use the "pg" package`)
+    return connect as Connect
+  }
+  const isPool = typeof connect === 'object' && connect !== null && 'totalCount' in connect
+  throw new TypeError(
+    `${EXPECTED}, but got ${isPool ? POOL : connect === null ? 'null' : `a value of type ${typeof connect}`}`,
+  )
+}
+
+/** @throws StoreUnsafeError if `connect` does not return a new client. */
+export async function open(connect: Connect, events: ConnectionEvents): Promise<DriverConnection> {
+  const client = requireUnused(await connect())
+  client.on('error', (error) => events.ended(error))
+  client.on('end', () => events.ended(new Error('the connection was closed')))
+  client.on('notification', ({ payload }: { payload?: string }) => events.notified(payload ?? ''))
+  const socket = client.connection?.stream
+  let last: Promise<unknown> = Promise.resolve()
+  return {
+    location: formatLocation(client),
+    // The original socket still carries the connection after a TLS upgrade.
+    get descriptor() {
+      return socket?._handle?.fd ?? null
+    },
+    get pid() {
+      return client.processID ?? undefined
+    },
+    connect: async () => client.connect(),
+    query({ text, values, name }) {
+      const request = { text, rowMode: 'array', ...(values && { values }), ...(name && { name }) }
+      // Serialize statements here, because pg 9 is due to drop its own query queue.
+      const reply = last.then(() => client.query(request))
+      last = reply.then(noop, noop)
+      return reply.then(toQueryResult)
+    },
+    keepProcessAlive: (keepsRunning) => (keepsRunning ? client.ref?.() : client.unref?.()),
+    close: () => void Promise.resolve(client.end()).catch(() => {}),
+    destroy() {
+      client.connection?.stream?.destroy()
+      void Promise.resolve(client.end()).catch(() => {})
+    },
+  }
+}
+
+function requireUnused(given: unknown): Client {
+  const client = given as Client | undefined
+  const refuse = (what: string) => markPermanent(new StoreUnsafeError(`${EXPECTED}, but it ${what}`))
+  if (typeof client !== 'object' || client === null || typeof client.query !== 'function')
+    throw refuse('did not return a client')
+  if ('totalCount' in client) throw refuse(`returned ${POOL}`)
+  if (!client.processID) return client
+  // Return a pooled client, so that the pool is not exhausted.
+  client.release?.(false)
+  throw refuse('returned a client that is already connected')
+}
+
+function formatLocation({ host, port, database }: Client): string {
+  const at = host?.startsWith('/') ? `${host}, port ${port}` : `${host?.includes(':') ? `[${host}]` : host}:${port}`
+  return `postgres at ${at}${database ? `, database ${database}` : ''}`
+}
+
+/** Converts a `pg` result. For a multi-statement query, only the last result is used. */
+function toQueryResult(result: unknown): QueryResult {
+  const last = Array.isArray(result) ? result.at(-1) : result
+  const rows = (last as { rows?: unknown[] })?.rows ?? []
+  return { rows: rowsAsText(rows.filter(Array.isArray)) }
+}

@@ -1,0 +1,234 @@
+/**
+ * The SQL for lock and queue operations. No statement waits for a lease, so a cancelled wait cannot be granted later,
+ * and waiters hold no snapshot that would delay other sessions.
+ *
+ * Each statement handles a batch. It takes one array per column and returns a text with one line per request.
+ */
+import { StoreError } from '../../errors.js'
+import type {
+  AcquireRequest,
+  AcquireResult,
+  FenceRequest,
+  Lock,
+  LockOperations,
+  Operation,
+  ReleaseRequest,
+} from '../sql-session/operations.js'
+
+/** A queue ticket: the server's time in milliseconds, truncated to 31 bits. */
+const TICKET = '((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647)'
+const MICROSECONDS = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'
+
+const LOCKS = `locks as materialized (
+  select classid, objid, objsubid, pid from pg_locks
+  where locktype = 'advisory' and granted
+    and database = (select oid from pg_database where datname = current_database())
+)`
+/** The queue entries among `locks`. */
+const ENTRIES = 'entries as materialized (select classid, objid, pid from locks where objsubid = 2)'
+const LOCK_ID = '((classid::bigint << 32) | objid::bigint)'
+/**
+ * The process that holds the lock `id`, as text, or null. The subquery is uncorrelated, so `locks` is scanned at most
+ * once per statement rather than once per request. `is true` makes the planner hash the requested IDs.
+ */
+const HOLDER = `((select jsonb_object_agg(${LOCK_ID}::text, pid) from locks
+  where objsubid = 1 and (${LOCK_ID} in (select unnest($1::bigint[]))) is true) ->> id::text)`
+
+/** The number of token rows in the fence table. Updates for keys that share a row are serialized. */
+const BUCKETS = 64
+const BUCKET = `((id >> 1) & ${BUCKETS - 1})::smallint`
+
+/**
+ * A promoted standby may lack the latest tokens and have a slow clock, so each timeline adds 2^36 µs (19 hours).
+ * Tokens then stay below 2^53, the limit of exact integers in JavaScript and Lua, for about 100,000 promotions.
+ */
+const TIMELINE_BITS = 36n
+
+/** NOTIFY makes a commit wait for the disk. Notifications need no durability, so their transactions skip the wait. */
+export const ASYNC_COMMIT = "set_config('synchronous_commit', 'off', true)"
+
+interface BatchStatement<Request, Result> {
+  readonly name: string
+  /** The request fields to send, with their SQL types. The first must be `id`. */
+  readonly columns: readonly (readonly [field: keyof Request & string, type: string])[]
+  /** Builds the SQL. `requests` is a FROM item that has the columns and the row number `i`. */
+  sql(requests: string): string
+  decode(line: string): Result
+  /** Releases the locks that a failed statement may have taken. Its parameter is the array of IDs. */
+  readonly undo?: string
+}
+
+function defineOperation<Request, Result>(statement: BatchStatement<Request, Result>): Operation<Request, Result> {
+  const { name, columns, sql, decode, undo } = statement
+  const arrays = columns.map(([, type], index) => `$${index + 1}::${type}[]`).join(', ')
+  const text = sql(`unnest(${arrays}) with ordinality as t (${columns.map(([field]) => field).join(', ')}, i)`)
+  return async (session, requests) => {
+    const values = columns.map(([field]) => `{${requests.map((request) => request[field]).join(',')}}`)
+    try {
+      const reply = await session.run({ name: `holdfast ${name}`, text, values })
+      const lines = reply.split('\n')
+      if (lines.length !== requests.length) throw invalidResponseError(session.location, reply)
+      return lines.map(decode)
+    } catch (error) {
+      // Session-level locks survive the rollback of the statement that took them.
+      if (undo && !session.hasEnded)
+        await session.run({ text: undo, values: values.slice(0, 1) }).catch((cause) => session.end(cause))
+      throw error
+    }
+  }
+}
+
+const invalidResponseError = (location: string, reply: string): StoreError =>
+  new StoreError(
+    `${location}: invalid response ${JSON.stringify(reply.slice(0, 60))}; check that the server is PostgreSQL`,
+    'unknown',
+  )
+
+const ID = ['id', 'bigint'] as const
+const QUEUE_ID = ['queueId', 'int'] as const
+const FLOOR = ['floor', 'bigint'] as const
+
+/**
+ * Takes each lock that is free, provided that no other session is queued for it or the caller has a reservation.
+ *
+ * The same transaction durably raises the token to `max(stored + 1, clock, floor)`. Rows are locked in order, so
+ * concurrent batches cannot deadlock.
+ */
+const defineAcquire = (timeline: number, isFenced: boolean) =>
+  defineOperation<AcquireRequest, AcquireResult>({
+    name: 'acquire',
+    columns: [ID, FLOOR, ['hasReservation', 'boolean']],
+    sql(requests) {
+      const offset = BigInt(timeline) << TIMELINE_BITS
+      const attempts = `${LOCKS}, attempts as materialized (
+        select i, id, floor, case when hasReservation or pg_try_advisory_xact_lock(id | 1)
+          then pg_try_advisory_lock(id) else false end as got
+        from ${requests}
+      )`
+      const holder = `'h ' || coalesce((select application_name from pg_stat_activity where pid = ${HOLDER}::int), '')`
+      if (!isFenced)
+        return `with ${attempts}
+          select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i) from attempts`
+      return `with ${attempts}, raised as (
+        insert into holdfast.fences as f (bucket, step, fence)
+        select bucket, count(*), greatest(${MICROSECONDS} + ${offset}, max(floor) - 1) + count(*)
+        from (select ${BUCKET} as bucket, floor from attempts where got) wanted group by bucket order by bucket
+        on conflict (bucket) do update
+        set step = excluded.step, fence = greatest(f.fence, excluded.fence - excluded.step) + excluded.step
+        returning bucket, step, fence
+      )
+      select string_agg(case when got then 'g ' || fence - step + number else ${holder} end, E'\\n' order by i)
+      from (
+        select i, id, got, row_number() over (partition by ${BUCKET}, got order by i) as number from attempts
+      ) numbered
+      left join raised on got and bucket = ${BUCKET}`
+    },
+    decode: (line) =>
+      line.startsWith('g ')
+        ? { kind: 'granted', fence: BigInt(line.slice(2)) }
+        : { kind: 'held', holder: line.slice(2) },
+    undo: 'select count(pg_advisory_unlock(id)) from unnest($1::bigint[]) as t (id)',
+  })
+
+/** Releases each lock and notifies its first waiter, if any. */
+const release = defineOperation<ReleaseRequest, boolean>({
+  name: 'release',
+  columns: [ID, QUEUE_ID, ['hasLocalWaiters', 'boolean']],
+  sql: (requests) => `with ${LOCKS}, ${ENTRIES}, freed as materialized (
+      select i, id, queueId, pg_advisory_unlock(id) as was_held,
+        hasLocalWaiters or not pg_try_advisory_xact_lock(id | 1) as awaited
+      from ${requests}
+    )
+    select string_agg(case when was_held then 'y' else 'n' end || case when awaited then coalesce((
+      select case when ${ASYNC_COMMIT} = 'off'
+        and pg_notify('holdfast_' || pid, 'turn ' || id || ' ' || objid) is not null then ' notified' end
+      from (
+        select pid, objid from entries where classid = queueId::oid
+        order by (objid::bigint - ${TICKET} + 1073741824) & 2147483647, pid limit 1
+      ) first), '') else '' end, E'\\n' order by i)
+    from freed`,
+  decode: (line) => line.startsWith('y'),
+})
+
+const check = defineOperation<Lock, boolean>({
+  name: 'check',
+  columns: [ID],
+  sql: (requests) => `with mine as materialized (
+      select ${LOCK_ID} as held from pg_locks
+      where locktype = 'advisory' and objsubid = 1 and granted and pid = pg_backend_pid()
+    )
+    select string_agg(case when id in (select held from mine) then 'y' else 'n' end, E'\\n' order by i)
+    from ${requests}`,
+  decode: (line) => line === 'y',
+})
+
+const raiseFence = defineOperation<FenceRequest, void>({
+  name: 'raise',
+  columns: [ID, FLOOR],
+  sql: (requests) => `with raised as (
+      insert into holdfast.fences as f (bucket, step, fence)
+      select ${BUCKET} as bucket, 0, max(floor) from ${requests} group by 1 order by 1
+      on conflict (bucket) do update set fence = greatest(f.fence, excluded.fence)
+    )
+    select string_agg('y', E'\\n') from unnest($1::bigint[])`,
+  decode: () => {},
+})
+
+/** Creates the operations for a session on the given WAL timeline. */
+export const lockOperations = (timeline: number, isFenced: boolean): LockOperations => ({
+  acquire: defineAcquire(timeline, isFenced),
+  check,
+  release,
+  raiseFence,
+})
+
+/** Adds an entry to the end of a wait queue, and reports whether the key has become free. */
+export const joinQueue = defineOperation<Lock, { readonly ticket: number; readonly isFree: boolean }>({
+  name: 'join',
+  columns: [ID, QUEUE_ID],
+  sql: (requests) => `with ${LOCKS}
+    select string_agg(
+      case when pg_try_advisory_lock_shared(queueId, ticket) and pg_advisory_lock_shared(id | 1) is not null
+      then ticket || case when ${HOLDER} is not null then '' else ' free' end end, E'\\n' order by i)
+    from (select i, id, queueId, ${TICKET}::int as ticket from ${requests}) tickets`,
+  decode: (line) => ({ ticket: Number.parseInt(line, 10), isFree: line.endsWith(' free') }),
+})
+
+export const leaveQueue = defineOperation<Lock & { readonly ticket: number }, void>({
+  name: 'leave',
+  columns: [ID, QUEUE_ID, ['ticket', 'int']],
+  sql: (requests) => `select string_agg(
+      pg_advisory_unlock_shared(queueId, ticket)::text || pg_advisory_unlock_shared(id | 1), E'\\n' order by i)
+    from ${requests}`,
+  decode: () => {},
+})
+
+export interface QueuePosition {
+  readonly ticket: number
+  readonly pid: number
+}
+
+export interface LockState {
+  /** The holder's backend process ID, or `null` if the lock is free. */
+  readonly holderPid: number | null
+  /** The queue entries of all sessions, unsorted. */
+  readonly waiters: readonly QueuePosition[]
+}
+
+export const inspectLock = defineOperation<Lock, LockState>({
+  name: 'inspect',
+  columns: [ID, QUEUE_ID],
+  sql: (requests) => `with ${LOCKS}, ${ENTRIES}
+    select string_agg(coalesce(${HOLDER}, '-') || coalesce((
+      select string_agg(' ' || objid || ':' || pid, '') from entries where classid = queueId::oid
+    ), ''), E'\\n' order by i)
+    from ${requests}`,
+  decode(line) {
+    const [holder, ...entries] = line.split(' ')
+    const waiters = entries.map((entry) => {
+      const [ticket = 0, pid = 0] = entry.split(':').map(Number)
+      return { ticket, pid }
+    })
+    return { holderPid: holder === '-' ? null : Number(holder), waiters }
+  },
+})

@@ -1,0 +1,223 @@
+import type { Clock, Timer } from '../../runtime/environment.js'
+import type { Cancellation, Claim, ClaimRef } from '../../store.js'
+import { backoff } from '../../util/backoff.js'
+import { queueEntryTtl } from '../shared/options.js'
+import type { QueueEntry, Waiter, WaitQueue } from '../sql-session/backend.js'
+import type { Lock } from '../sql-session/operations.js'
+import type { Session } from '../sql-session/session.js'
+import { inspectLock, joinQueue, type LockState, leaveQueue, type QueuePosition } from './queries.js'
+
+/**
+ * How long each waiter has to take a free key before the next one may try. The waiter may be paused, or may be waiting
+ * for another key with the same queue ID.
+ */
+const HANDOFF_MS = 250
+/** Polling intervals. Waiters at the front poll more often, because a holder that dies sends no notification. */
+const POLL_MS = { next: 100, others: 1_000 }
+/** Tickets are millisecond timestamps that wrap around at 2^31. */
+const TICKET_MASK = 0x7fff_ffff
+
+class PostgresQueueEntry implements QueueEntry {
+  readonly owner: string
+  readonly lock: Lock
+  readonly session: Session
+  readonly queueEntryTtlMs: number
+  hint: () => void = () => {}
+  /** 0 until the server has assigned a ticket. */
+  ticket = 0
+  joined: Promise<unknown> = Promise.resolve()
+  isNext = false
+  /** The number of waiters ahead of this one. */
+  rank = Number.POSITIVE_INFINITY
+  /** When the key was first seen to be free, or `null` while it is held. */
+  freeAt: number | null = null
+  until: number
+
+  constructor({ owner, ttlMs }: Claim, lock: Lock, session: Session, now: number) {
+    this.owner = owner
+    this.lock = lock
+    this.session = session
+    this.queueEntryTtlMs = queueEntryTtl(ttlMs)
+    this.until = now + this.queueEntryTtlMs
+  }
+
+  wake(): void {
+    this.isNext = true
+    this.hint()
+  }
+}
+
+/**
+ * A wait queue whose entries are shared advisory locks, numbered by arrival time. Entries disappear with their session,
+ * and all clients can read their order from `pg_locks`. A release notifies the first waiter; polling detects a holder
+ * that has died.
+ */
+export class PostgresWaitQueue implements WaitQueue {
+  readonly #clock: Clock
+  readonly #getSession: (session: Session | null) => Promise<Session>
+  /** Entries by owner token. */
+  readonly #entries = new Map<string, PostgresQueueEntry>()
+  /** Entries by lock ID, in arrival order. */
+  readonly #queues = new Map<string, Set<PostgresQueueEntry>>()
+  readonly #listeners = new Set<Waiter>()
+  #timer: Timer | undefined
+  #failures = 0
+  #nextPollAt = Number.POSITIVE_INFINITY
+  #refreshing: Promise<void> | null = null
+
+  constructor(clock: Clock, getSession: (preferred: Session | null) => Promise<Session>) {
+    this.#clock = clock
+    this.#getSession = getSession
+  }
+
+  findEntry({ owner }: ClaimRef): PostgresQueueEntry | undefined {
+    return this.#entries.get(owner)
+  }
+
+  hasWaiters({ id }: Lock): boolean {
+    return this.#queues.has(id)
+  }
+
+  async join(claim: Claim, lock: Lock, session: Session, signal: Cancellation): Promise<PostgresQueueEntry> {
+    const entry = new PostgresQueueEntry(claim, lock, session, this.#clock.now())
+    this.#entries.set(entry.owner, entry)
+    const queue = this.#queues.get(lock.id)
+    if (queue) queue.add(entry)
+    else this.#queues.set(lock.id, new Set([entry]))
+    session.addRef()
+    // The holder may release the key before this entry is visible, and then sends no notification.
+    let isFree = false
+    entry.joined = session.submit(joinQueue, lock, signal).then((result) => {
+      isFree = result.isFree
+      entry.ticket = result.ticket
+    })
+    try {
+      await entry.joined
+    } catch (error) {
+      this.#remove(entry)
+      throw error
+    }
+    this.#schedulePoll(isFree ? 0 : POLL_MS.next)
+    return entry
+  }
+
+  leave(entry: PostgresQueueEntry): void {
+    const { lock, session, joined } = entry
+    if (!this.#remove(entry)) return
+    joined.then(() => session.submit(leaveQueue, { ...lock, ticket: entry.ticket })).catch(() => {})
+  }
+
+  #remove(entry: PostgresQueueEntry): boolean {
+    if (this.#entries.get(entry.owner) !== entry) return false
+    this.#entries.delete(entry.owner)
+    const queue = this.#queues.get(entry.lock.id)
+    queue?.delete(entry)
+    if (queue?.size === 0) this.#queues.delete(entry.lock.id)
+    entry.session.removeRef()
+    return true
+  }
+
+  leaveAll(session: Session): void {
+    for (const entry of [...this.#entries.values()]) {
+      if (entry.session === session && this.#remove(entry)) entry.hint()
+    }
+  }
+
+  markAcquired(entry: PostgresQueueEntry): void {
+    this.leave(entry)
+  }
+
+  /** Handles the notification that a releasing holder sends to the first waiter. */
+  handleNotification(payload: string): boolean {
+    const [, id = '', ticket] = /^turn (-?\d+) (\d+)$/.exec(payload) ?? []
+    if (ticket === undefined) return false
+    // Waiters that joined in the same millisecond share a ticket. Wake only the first.
+    for (const entry of this.#queues.get(id) ?? [])
+      if (entry.ticket === Number(ticket)) {
+        entry.wake()
+        break
+      }
+    return true
+  }
+
+  listen(waiter: Waiter): () => void {
+    this.#listeners.add(waiter)
+    this.#schedulePoll(POLL_MS.next)
+    return () => this.#listeners.delete(waiter)
+  }
+
+  /** Refreshes all entries at once. Concurrent calls share one refresh. */
+  refresh(): Promise<void> {
+    this.#refreshing ??= this.#refresh().finally(() => {
+      this.#refreshing = null
+    })
+    return this.#refreshing
+  }
+
+  close(): void {
+    this.#timer?.cancel()
+    this.#entries.clear()
+    this.#queues.clear()
+    this.#listeners.clear()
+  }
+
+  async #refresh(): Promise<void> {
+    const now = this.#clock.now()
+    for (const entry of [...this.#entries.values()]) if (now >= entry.until) this.leave(entry)
+    const waiters: readonly Waiter[] = [...this.#entries.values(), ...this.#listeners]
+    const locks = new Map(waiters.map(({ lock }) => [lock.id, lock]))
+    if (locks.size === 0) return
+    const [first] = this.#entries.values()
+    const session = await this.#getSession(first?.session ?? null)
+    const states = await Promise.all(
+      [...locks.values()].map(async (lock) => [lock.id, await session.submit(inspectLock, lock)] as const),
+    )
+    for (const [id, state] of states) this.#updateRanks(id, state)
+    const free = new Set(states.filter(([, { holderPid }]) => holderPid === null).map(([id]) => id))
+    for (const { lock, hint } of [...this.#listeners]) if (free.has(lock.id)) hint()
+  }
+
+  #updateRanks(id: string, { holderPid, waiters }: LockState): void {
+    const isFree = holderPid === null
+    const now = this.#clock.now()
+    const local = [...(this.#queues.get(id) ?? [])].filter(({ ticket }) => ticket !== 0)
+    const [first] = local
+    const before = first ? waiters.filter((waiter) => isBefore(waiter, first)).length : 0
+    for (const [index, entry] of local.entries()) {
+      entry.rank = before + index
+      entry.freeAt = isFree ? (entry.freeAt ?? now) : null
+      if (entry.freeAt !== null && now - entry.freeAt >= entry.rank * HANDOFF_MS) entry.wake()
+      else entry.isNext = false
+    }
+  }
+
+  /** Schedules a poll in `ms`, unless one is due sooner. */
+  #schedulePoll(ms: number): void {
+    const at = this.#clock.now() + ms
+    if (at >= this.#nextPollAt) return
+    this.#nextPollAt = at
+    this.#timer?.cancel()
+    this.#timer = this.#clock.timer(ms, () => {
+      this.#nextPollAt = Number.POSITIVE_INFINITY
+      void this.refresh()
+        .then(
+          () => 0,
+          () => this.#failures + 1,
+        )
+        .then((failures) => {
+          this.#failures = failures
+          if (this.#entries.size + this.#listeners.size === 0) return
+          const isNext = this.#listeners.size > 0 || [...this.#entries.values()].some(({ rank }) => rank <= 1)
+          this.#schedulePoll(
+            isNext ? backoff(failures, 1, { baseMs: POLL_MS.next, capMs: POLL_MS.others }) : POLL_MS.others,
+          )
+        })
+    })
+  }
+}
+
+/** Orders waiters by ticket, allowing for wraparound, and then by backend process ID. */
+function isBefore(other: QueuePosition, { ticket, session }: PostgresQueueEntry): boolean {
+  if (other.ticket === ticket) return other.pid < session.server.pid
+  return ((ticket - other.ticket) & TICKET_MASK) < TICKET_MASK / 2
+}

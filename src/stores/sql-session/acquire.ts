@@ -1,0 +1,175 @@
+import { StoreError } from '../../errors.js'
+import { type Clock, sleep } from '../../runtime/environment.js'
+import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
+import { awaitResponse, cancelledError, cancelledInFlightError, unlessAborted } from '../../util/cancellation.js'
+import type { QueueEntry, WaitQueue } from './backend.js'
+import { type Backend, FenceTableLockedError } from './backend.js'
+import type { HeldLock, HeldLocks, LockManager } from './held-locks.js'
+import type { Lock, LockOf } from './operations.js'
+import type { Session } from './session.js'
+
+/** The server takes a moment to release the locks of a closed connection. */
+const SESSION_CLEANUP = { pollMs: 10, timeoutMs: 1_000 }
+/** An attempt on a locked fence table blocks the connection, including renewals, so attempts pause for this long. */
+const TABLE_LOCKED_RETRY_MS = 500
+
+interface AcquirerContext {
+  readonly clock: Clock
+  readonly backend: Backend
+  readonly lockOf: LockOf
+  readonly getSession: (signal: Cancellation) => Promise<Session>
+  readonly heldLocks: HeldLocks
+  readonly locks: LockManager
+  readonly queue: WaitQueue
+}
+
+/** Decides whether an acquire request is granted, refused or queued. */
+export class Acquirer {
+  readonly #clock: Clock
+  readonly #backend: Backend
+  readonly #lockOf: LockOf
+  readonly #getSession: (signal: Cancellation) => Promise<Session>
+  readonly #heldLocks: HeldLocks
+  readonly #locks: LockManager
+  readonly #queue: WaitQueue
+  /** The wake-up callbacks of queued waiters, by owner token. */
+  readonly #hints = new Map<string, () => void>()
+  #tableLock: { readonly why: string; readonly until: number } | null = null
+
+  constructor({ clock, backend, lockOf, getSession, heldLocks, locks, queue }: AcquirerContext) {
+    this.#clock = clock
+    this.#backend = backend
+    this.#lockOf = lockOf
+    this.#getSession = getSession
+    this.#heldLocks = heldLocks
+    this.#locks = locks
+    this.#queue = queue
+  }
+
+  async acquire(claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+    try {
+      return await this.#acquire(claim, signal)
+    } catch (error) {
+      if (!(error instanceof FenceTableLockedError)) throw error
+      this.#tableLock = { why: error.why, until: this.#clock.now() + TABLE_LOCKED_RETRY_MS }
+      return { kind: 'not-ready', why: error.why, retryAfterMs: TABLE_LOCKED_RETRY_MS }
+    }
+  }
+
+  async #acquire(claim: Claim, signal: Cancellation, isRetry = false): Promise<AcquireOutcome> {
+    const session = await this.#getSession(signal)
+    if (session.preparing) await unlessAborted(session.preparing, signal)
+    const leftMs = session.server.readyAt - this.#clock.now()
+    if (leftMs > 0) return { kind: 'not-ready', why: session.server.why, retryAfterMs: Math.ceil(leftMs) }
+    const lock = this.#lockOf(claim.key)
+    const held = this.#heldLocks.at(lock)
+    if (held?.owner === claim.owner) return this.#repeatAcquire(held, claim, signal)
+    const lockedMs = (this.#tableLock?.until ?? 0) - this.#clock.now()
+    if (this.#tableLock && lockedMs > 0)
+      return { kind: 'not-ready', why: this.#tableLock.why, retryAfterMs: Math.ceil(lockedMs) }
+    // This store is already releasing the key, so wait for that instead of reporting it as held.
+    if (held?.releasing && held.session.isUsable) {
+      await unlessAborted(
+        held.releasing.catch(() => {}),
+        signal,
+      )
+      if (this.#heldLocks.at(lock) !== held) return this.#acquire(claim, signal, isRetry)
+    }
+    const entry = this.#queue.findEntry(claim)
+    if (entry?.session.isUsable) return this.#acquireQueued(entry, claim, signal)
+    // A queue entry on an unresponsive connection cannot advance.
+    if (entry) this.#queue.leave(entry)
+    if (held || this.#queue.hasWaiters(lock)) return this.#refuseOrEnqueue(claim, lock, session, held?.label, signal)
+    try {
+      const outcome = await this.#locks.acquire(claim, lock, session, false, signal)
+      return outcome.kind === 'held' ? this.#refuseOrEnqueue(claim, lock, session, outcome.holder, signal) : outcome
+    } catch (error) {
+      if (isRetry || !this.#backend.isFenceTableUnavailable(error)) throw error
+      session.invalidatePreparation()
+      return this.#acquire(claim, signal, true)
+    }
+  }
+
+  /** Handles a repeated request from an owner that may already hold the lock. */
+  async #repeatAcquire(held: HeldLock, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+    // The lock may have been granted and the reply lost. Ending the session releases it either way.
+    if (this.#locks.endIfStalled(held.session)) return this.#acquireAfterSessionEnd(claim, signal)
+    await unlessAborted(held.settled, signal, cancelledInFlightError)
+    const { lock, fence } = held
+    if (held.error instanceof FenceTableLockedError) throw held.error
+    if (this.#heldLocks.at(lock) !== held) return this.#acquire(claim, signal)
+    const isLost = held.isRevoked || held.releasing || fence === null
+    if (isLost || !(await this.#locks.confirm(held, claim.ttlMs, signal))) return { kind: 'held', queued: false }
+    return { kind: 'granted', fence, ttlMs: claim.ttlMs }
+  }
+
+  /** Retries until the server has released the locks of a session that this store has just ended. */
+  async #acquireAfterSessionEnd(claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+    const until = this.#clock.now() + SESSION_CLEANUP.timeoutMs
+    for (;;) {
+      const outcome = await this.#acquire({ ...claim, queue: false }, signal)
+      if (outcome.kind !== 'held' || this.#clock.now() >= until || signal.aborted) return outcome
+      await sleep(this.#clock, SESSION_CLEANUP.pollMs, { signal, keepAlive: true })
+    }
+  }
+
+  async #acquireQueued(entry: QueueEntry, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+    entry.until = this.#clock.now() + entry.queueEntryTtlMs
+    if (!entry.isNext) await unlessAborted(this.#queue.refresh(entry), signal)
+    // Let pending local operations finish. A handoff notification can arrive before the reply to this store's own
+    // release, and an attempt by a caller that is not queued may be about to fail.
+    const held = this.#heldLocks.at(entry.lock)
+    if (held?.fence === null) await unlessAborted(held.settled, signal, cancelledInFlightError)
+    await held?.releasing?.catch(() => {})
+    if (entry.isNext && !this.#heldLocks.at(entry.lock)) {
+      // Read the session before clearing isNext: on MySQL that flag selects the connection that waited.
+      const { session } = entry
+      entry.isNext = false
+      const outcome = await this.#locks.acquire(claim, entry.lock, session, !entry.isPolling, signal)
+      if (outcome.kind === 'granted') this.#queue.markAcquired(entry, session)
+      if (outcome.kind !== 'held') return outcome
+    }
+    return {
+      kind: 'held',
+      queued: this.#queue.findEntry(claim) === entry,
+      retryAfterMs: Math.ceil(entry.queueEntryTtlMs / 3),
+    }
+  }
+
+  async #refuseOrEnqueue(
+    claim: Claim,
+    lock: Lock,
+    session: Session,
+    holder: string | undefined,
+    signal: Cancellation,
+  ): Promise<AcquireOutcome> {
+    const known = holder ? { holder } : {}
+    if (!claim.queue) return { kind: 'held', queued: false, ...known }
+    // A cancelled caller may already have called release(), so nothing would remove a new entry.
+    if (signal.aborted) throw cancelledError(signal)
+    let entry: QueueEntry
+    try {
+      entry = await awaitResponse(this.#queue.join(claim, lock, session, signal), signal)
+    } catch (error) {
+      // Queueing failed, but "held" is still a correct result, and the caller will retry.
+      if (signal.aborted || !(error instanceof StoreError) || error.effect !== 'none') throw error
+      return { kind: 'held', queued: false, ...known }
+    }
+    // If the waiter lost an earlier entry with its connection, move its callback to the new one.
+    const hint = this.#hints.get(claim.owner)
+    if (hint) this.#attachHint(entry, hint)
+    return { kind: 'held', queued: true, retryAfterMs: Math.ceil(entry.queueEntryTtlMs / 3), ...known }
+  }
+
+  /** Calls `hint` when the owner reaches the front of the queue, even if its entry is replaced meanwhile. */
+  listen(entry: QueueEntry, hint: () => void): () => void {
+    this.#hints.set(entry.owner, hint)
+    this.#attachHint(entry, hint)
+    return () => void (this.#hints.get(entry.owner) === hint && this.#hints.delete(entry.owner))
+  }
+
+  #attachHint(entry: QueueEntry, hint: () => void): void {
+    entry.hint = () => this.#hints.get(entry.owner) === hint && hint()
+    if (entry.isNext) hint()
+  }
+}

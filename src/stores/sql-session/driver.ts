@@ -1,0 +1,55 @@
+/** The interface through which a session uses `pg` or `mysql2`. */
+
+export interface Statement {
+  readonly text: string
+  readonly values?: readonly string[]
+  /** If the driver supports it, the statement is prepared under this name once per connection. */
+  readonly name?: string
+  /** No caller awaits the reply, so the statement does not keep the process running. */
+  readonly isBackground?: boolean
+}
+
+export interface QueryResult {
+  /** Values are text, regardless of how the driver is configured. NULL is the empty string. */
+  readonly rows: readonly (readonly string[])[]
+  /** For a MySQL update: the value passed to `LAST_INSERT_ID()`. */
+  readonly insertId?: bigint
+  /** For a MySQL update: the number of matching rows. */
+  readonly affectedRows?: number
+}
+
+export const rowsAsText = (rows: readonly (readonly unknown[])[]): QueryResult['rows'] =>
+  rows.map((row) => row.map((value) => String(value ?? '')))
+
+export interface ConnectionEvents {
+  /** Reports that the connection is no longer usable. May be called more than once. */
+  ended(error: unknown): void
+  notified(payload: string): void
+}
+
+/** A database connection. Statements run one at a time, in order. */
+export interface DriverConnection {
+  readonly location: string
+  /** The session ID that the server, or a pooler, announced during the handshake. */
+  readonly pid: number | undefined
+  /** The socket's file descriptor, which a child process can inherit to keep the session open. */
+  readonly descriptor: number | null
+  connect(): Promise<unknown>
+  query(statement: Statement): Promise<QueryResult>
+  keepProcessAlive(keepsRunning: boolean): void
+  /** Closes the connection gracefully. No statement may be in flight. */
+  close(): void
+  destroy(): void
+}
+
+/** The database-specific statements and error handling that a session needs. */
+export interface Dialect {
+  /** Returns whether the server rejected a statement, as opposed to a connection or driver failure. */
+  isServerError(error: unknown): boolean
+  /** Returns a human-readable message that omits the statement's values. */
+  describeError(error: unknown): string
+  /** Builds a statement that makes the server end the session after `ms` of inactivity. */
+  setIdleTimeout(ms: number): Statement
+  /** Builds a statement that sets the session name that other clients see. */
+  setLabel?(label: string): Statement
+}

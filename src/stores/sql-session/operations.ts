@@ -1,0 +1,60 @@
+/** The lock operations that each database implements. None of them waits for another holder. */
+import type { Key } from '../../store.js'
+import type { BatchResults } from './batcher.js'
+import type { QueryResult, Statement } from './driver.js'
+
+/** The server-side names of a key. */
+export interface Lock {
+  readonly id: string
+  /** Identifies the key's wait queue. Empty for MySQL, where the server queues waiters itself. */
+  readonly queueId: string
+}
+
+export type LockOf = (key: Key) => Lock
+
+/** The part of a session that runs statements. */
+export interface Executor {
+  readonly location: string
+  readonly hasEnded: boolean
+  /**
+   * Runs a statement. The session counts as stalled if the reply takes longer than `stallMs`.
+   * @throws StoreError with effect `none` if the server rejected the statement or the session had already ended.
+   */
+  query(statement: Statement, stallMs?: number): Promise<QueryResult>
+  /** Like `query`, but returns only the first value, or the empty string if there is none. */
+  run(statement: Statement, stallMs?: number): Promise<string>
+  /** Closes the connection, which releases all its locks. */
+  end(error: unknown): void
+}
+
+/** Executes a batch of requests. If it rejects, it must first release any locks that it took. */
+export type Operation<Request, Result> = (session: Executor, requests: readonly Request[]) => BatchResults<Result>
+
+export interface FenceRequest {
+  readonly id: string
+  /** The minimum fencing token. */
+  readonly floor: bigint
+}
+
+export interface AcquireRequest extends FenceRequest {
+  /** The caller has reached the front of the wait queue. On MySQL, its session already holds the lock. */
+  readonly hasReservation: boolean
+}
+
+export type AcquireResult =
+  | { readonly kind: 'granted'; readonly fence: bigint }
+  | { readonly kind: 'held'; readonly holder?: string }
+
+export interface ReleaseRequest extends Lock {
+  readonly hasLocalWaiters: boolean
+}
+
+export interface LockOperations {
+  readonly acquire: Operation<AcquireRequest, AcquireResult>
+  /** Returns whether the session holds the lock. */
+  readonly check: Operation<Lock, boolean>
+  /** Returns whether the session held the lock. */
+  readonly release: Operation<ReleaseRequest, boolean>
+  /** Ensures that later fencing tokens of the key exceed `floor`. */
+  readonly raiseFence: Operation<FenceRequest, void>
+}

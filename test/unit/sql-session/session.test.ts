@@ -1,0 +1,58 @@
+/** The parts shared by the PostgreSQL and MySQL stores, without a server. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { systemEnvironment } from '../../../src/index.js'
+import { Batcher } from '../../../src/stores/sql-session/batcher.js'
+import { HeldLock, HeldLocks } from '../../../src/stores/sql-session/held-locks.js'
+import { restartGrace } from '../../../src/stores/sql-session/server-info.js'
+import type { Session } from '../../../src/stores/sql-session/session.js'
+import { plainClaim } from '../../support/claims.js'
+
+for (const count of [255, 256, 1_000])
+  test(`a request queued behind ${count} cancelled ones is sent`, async () => {
+    const sent: string[] = []
+    const batcher = new Batcher<string, string>(async (requests) => {
+      sent.push(...requests)
+      return requests
+    })
+    void batcher.submit('first')
+    for (let index = 0; index < count; index++) {
+      const controller = new AbortController()
+      batcher.submit('cancelled', controller.signal).catch(() => {})
+      controller.abort()
+    }
+    void batcher.submit('live')
+    await new Promise(setImmediate)
+    assert.deepEqual(sent, ['first', 'live'])
+  })
+
+test('a server of unknown age gets the whole restart grace period', () => {
+  assert.equal(restartGrace(Number.NaN, 'started', 0, { trustRestart: false, maxTtlMs: 1_000 }).readyAt, 2_020)
+})
+
+test("checking or ending a session does not visit other sessions' leases", () => {
+  const { clock } = systemEnvironment()
+  const heldLocks = new HeldLocks(clock, () => {})
+  const [busy, idle] = [{ addRef() {} }, { addRef() {} }] as unknown as [Session, Session]
+  const held = new HeldLock(plainClaim('owner', { ttlMs: 600_000 }), { id: '1', queueId: '' }, busy, clock.now())
+  let reads = 0
+  const counted = new Proxy(held, {
+    get(target, name) {
+      reads++
+      return Reflect.get(target, name)
+    },
+  })
+  heldLocks.add(counted)
+  reads = 0
+  assert.equal(heldLocks.hasLiveLease(idle), false)
+  heldLocks.loseAll(idle)
+  assert.equal(reads, 0)
+
+  assert.equal(heldLocks.hasLiveLease(busy), false, 'not granted yet')
+  heldLocks.grant(counted, 1n)
+  assert.equal(heldLocks.hasLiveLease(busy), true)
+  held.until = clock.now()
+  assert.equal(heldLocks.hasLiveLease(busy), false, 'expired')
+  heldLocks.extend(counted, clock.now() + 600_000)
+  assert.equal(heldLocks.hasLiveLease(busy), true, 'renewed by a late reply')
+})
