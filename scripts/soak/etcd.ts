@@ -1,9 +1,9 @@
 import { underFailover } from '../../test/support/etcd/failover.js'
-import { killed, partition, released } from '../../test/support/etcd/take-over.js'
+import { measureTakeovers, partition, measureHandoffs } from '../../test/support/etcd/take-over.js'
 import { type EtcdCluster, etcdCluster } from '../../test/support/servers/etcd.js'
 
 export const summary =
-  'etcd: kill -9 and silent partition of a holder, a leader killed, all members restarted in turn: [KILLS, 20] [CUTS, 20]'
+  'etcd: killed and partitioned holders, leader failure, rolling restart: [KILLS, 20] [CUTS, 20]'
 
 const TTL_MS = 2_000
 
@@ -28,22 +28,22 @@ export async function run([kills = '20', cuts = '20']: readonly string[]): Promi
 }
 
 async function oneMember(cluster: EtcdCluster, kills: number, cuts: number): Promise<void> {
-  const releases = await released(cluster, 200)
+  const releases = await measureHandoffs(cluster, 200)
   console.log(
-    `released: the next one holds after best / median / worst ${spread(releases)} ms, ${releases.length} times`,
+    `handoff after release (min / median / max): ${spread(releases)} ms, ${releases.length} runs`,
   )
   const gaps: number[] = []
-  for (let number = 0; number < kills; number++) gaps.push(...(await killed(cluster, TTL_MS, 1)))
+  for (let number = 0; number < kills; number++) gaps.push(...(await measureTakeovers(cluster, TTL_MS, 1)))
   console.log(
-    `killed with -9, TTL ${TTL_MS} ms: the next one holds after ${spread(gaps)} ms, ${kills} times (bound ${TTL_MS + 1_000})`,
+    `takeover after SIGKILL, TTL ${TTL_MS} ms: ${spread(gaps)} ms, ${kills} runs (limit ${TTL_MS + 1_000})`,
   )
-  if (Math.max(...gaps) > TTL_MS + 1_000) throw new Error('too late')
+  if (Math.max(...gaps) > TTL_MS + 1_000) throw new Error('a takeover exceeded the limit')
   for (let number = 0; number < cuts; number++) {
     const { stoppedMs, freedMs } = await partition(cluster, TTL_MS)
     console.log(
-      `cut off: stopped believing after ${stoppedMs.toFixed(0)} ms, the next one holds after ${freedMs.toFixed(0)} ms`,
+      `partition: lease lost after ${stoppedMs.toFixed(0)} ms, taken over after ${freedMs.toFixed(0)} ms`,
     )
-    if (!(stoppedMs < freedMs)) throw new Error('two at once')
+    if (!(stoppedMs < freedMs)) throw new Error('two clients held the key at the same time')
   }
 }
 
@@ -62,15 +62,15 @@ async function threeMembers(cluster: EtcdCluster): Promise<void> {
       await cluster.ready()
     }
   }
-  for (const [what, ttlMs, strike, mustHold] of [
+  for (const [what, ttlMs, injectFault, mustHold] of [
     ['the leader is killed', 15_000, killLeader, true],
     ['the leader is killed', 6_000, killLeader, false],
-    ['all members are restarted in turn', 15_000, restartAll, true],
+    ['rolling restart', 15_000, restartAll, true],
   ] as const) {
-    const { lost, doubled, backwards, acquired } = await underFailover(cluster, ttlMs, strike)
+    const { lost, overlaps, backwards, acquired } = await underFailover(cluster, ttlMs, injectFault)
     console.log(
-      `${what}, TTL ${ttlMs} ms: of 20 leases ${lost} lost; ${acquired} acquisitions besides, ${doubled} at once with another, ${backwards} fences that did not grow`,
+`${what}, TTL ${ttlMs} ms: ${lost} of 20 leases lost; ${acquired} contended acquisitions, ` + `${overlaps} overlaps, ${backwards} fencing tokens out of order`,
     )
-    if (doubled + backwards > 0 || (mustHold && lost > 0)) throw new Error('the promise is broken')
+    if (overlaps + backwards > 0 || (mustHold && lost > 0)) throw new Error('a lease guarantee was violated')
   }
 }

@@ -5,89 +5,88 @@ import { SeededRandom } from '../../src/simulation/index.js'
 import { getData } from '../../src/stores/zookeeper/client/messages.js'
 import { type ZookeeperServer, zookeeperServer } from '../../test/support/servers/zookeeper.js'
 import { zookeeperEnsemble } from '../../test/support/servers/zookeeper-ensemble.js'
-import { crowd } from '../../test/support/zookeeper/crowd.js'
+import { runContention } from '../../test/support/zookeeper/crowd.js'
 import { fuzz } from '../../test/support/zookeeper/fuzz.js'
 import { outage } from '../../test/support/zookeeper/outage.js'
 import { rawClient } from '../../test/support/zookeeper/raw.js'
-import { silences, takeOvers } from '../../test/support/zookeeper/take-over.js'
+import { measurePartitions, measureTakeovers } from '../../test/support/zookeeper/take-over.js'
 
 export const summary =
-  'ZooKeeper: kills, silent partitions beside the usual client, an ensemble that fails, 100 waiters, broken answers: [kills|silence|outage|crowd|fuzz]'
+  'ZooKeeper: killed holders, partitions, failover, 100 waiters, corrupt responses: [kills|silence|outage|crowd|fuzz]'
 
 const TICK_MS = 500
 const TIMES = 20
-const AT_ONCE = 4
+const CONCURRENCY = 4
 const FRAMES = 100_000
 
-const shown = (all: readonly number[]): string => {
+const formatSpread = (all: readonly number[]): string => {
   const sorted = [...all].sort((a, b) => a - b)
   return [0, sorted.length >> 1, sorted.length - 1].map((at) => sorted[at]?.toFixed(0)).join(' / ')
 }
-const must = (isSo: boolean, what: string): void => {
-  if (!isSo) throw new Error(what)
+const ensure = (condition: boolean, what: string): void => {
+  if (!condition) throw new Error(what)
 }
-async function inTurns<T>(work: (count: number) => Promise<T[]>): Promise<T[]> {
+async function inBatches<T>(work: (count: number) => Promise<T[]>): Promise<T[]> {
   const all: T[] = []
-  while (all.length < TIMES) all.push(...(await work(AT_ONCE)))
+  while (all.length < TIMES) all.push(...(await work(CONCURRENCY)))
   return all
 }
 
 const PARTS: Record<string, (server: ZookeeperServer) => Promise<void>> = {
   async kills(server) {
     const timeoutMs = 4_000
-    const gaps = await inTurns((count) => takeOvers(server, timeoutMs, count))
+    const gaps = await inBatches((count) => measureTakeovers(server, timeoutMs, count))
     const boundMs = timeoutMs + TICK_MS + 500
     console.log(
-      `${TIMES} kills, time-out ${timeoutMs} ms: the next holds after best / median / worst ${shown(gaps)} ms (bound ${boundMs})`,
+      `${TIMES} kills, timeout ${timeoutMs} ms: takeover min / median / max ${formatSpread(gaps)} ms (limit ${boundMs})`,
     )
-    must(Math.max(...gaps) <= boundMs, 'later than that')
+    ensure(Math.max(...gaps) <= boundMs, 'a takeover exceeded the limit')
   },
   async silence(server) {
     const timeoutMs = 2 * TICK_MS
-    const all = await inTurns((count) => silences(server, timeoutMs, count))
+    const all = await inBatches((count) => measurePartitions(server, timeoutMs, count))
     console.log(
-      `${TIMES} silent partitions, time-out ${timeoutMs} ms; ms after the cut: stopped believing → freed by the server`,
+      `${TIMES} partitions, timeout ${timeoutMs} ms; ms until the holder lost the lease → the server freed the key`,
     )
     console.log(all.map(({ stoppedMs, freedMs }) => `${stoppedMs.toFixed(0)} → ${freedMs.toFixed(0)}`).join(', '))
     installPeers()
-    const peer = await peerSilence(server, timeoutMs)
+    const peer = await partitionPeer(server, timeoutMs)
     console.log(
-      `node-zookeeper-client: freed after ${peer.freedMs.toFixed(0)}, and it believed until ${peer.stoppedMs}`,
+      `node-zookeeper-client: freed after ${peer.freedMs.toFixed(0)} ms, reported connected until ${peer.stoppedMs}`,
     )
-    must(
+    ensure(
       all.every(({ stoppedMs, freedMs }) => stoppedMs < freedMs),
-      'believed in a lease that was free',
+      'a holder considered its lease valid after the key was freed',
     )
   },
   async outage() {
     const ensemble = await zookeeperEnsemble({ tickMs: 1_000, syncs: true })
     try {
-      const { lost, doubled, fencesGrow, sessions, longestGapMs, turns } = await outage(
+      const { lost, overlaps, fencesGrow, sessions, longestGapMs, acquisitions } = await outage(
         ensemble,
         { servers: ensemble.servers },
         TIMES,
       )
       console.log(
-        `leader killed, then three members restarted: of ${TIMES} leases lost ${lost.length}, doubled ${doubled}, sessions resumed ${sessions}; ` +
-          `${turns} turns of another key meanwhile, fences ${fencesGrow ? 'grow' : 'DO NOT GROW'}, the longest wait ${longestGapMs.toFixed(0)} ms`,
+`leader killed, then rolling restart: ${lost.length} of ${TIMES} leases lost, ${overlaps} overlaps, ` + `${sessions} sessions resumed; ${acquisitions} contended acquisitions, ` + `fencing tokens ${fencesGrow ? 'increase' : 'DO NOT INCREASE'}, longest wait ${longestGapMs.toFixed(0)} ms`,
       )
-      must(lost.length + doubled === 0 && fencesGrow && sessions === TIMES, lost.join('; '))
+      ensure(lost.length + overlaps === 0 && fencesGrow && sessions === TIMES, lost.join('; '))
     } finally {
       await ensemble.end()
     }
   },
   async crowd(server) {
-    const { watches, told, order, medianMs, longestMs, left } = await crowd(server, 100)
+    const { watches, notifications, order, medianMs, longestMs, left } = await runContention(server, 100)
     console.log(
-      `100 waiters: ${watches} watches; ${order.length} hand-overs, ${told} clients told; median ${medianMs.toFixed(1)} ms, ${longestMs.toFixed(0)} across one who was killed; nodes left ${left.length}`,
+`100 waiters: ${watches} watches, ${order.length} handoffs, ${notifications} notifications; ` + `median ${medianMs.toFixed(1)} ms, ${longestMs.toFixed(0)} ms behind a killed waiter; ` + `${left.length} znodes left`,
     )
-    must(watches === 100 && left.length === 0, 'not as it should be')
+    ensure(watches === 100 && left.length === 0, 'expected 100 watches and no remaining znodes')
   },
   async fuzz(server) {
     const random = new SeededRandom(Date.now())
     const { frames, ends, grownMib, slowestMs } = await fuzz(server, FRAMES, () => random.next())
     console.log(
-      `${frames} broken answers (seed ${random.seed}): every question ended, the slowest connection after ${slowestMs.toFixed(0)} ms; memory grew by ${grownMib.toFixed(0)} MiB`,
+`${frames} fuzzed responses (seed ${random.seed}): every request settled; ` + `slowest connection ${slowestMs.toFixed(0)} ms, memory growth ${grownMib.toFixed(0)} MiB`,
     )
     for (const [end, count] of ends) console.log(`  ${count} × ${end}`)
   },
@@ -110,8 +109,8 @@ interface Peer {
   create(path: string, mode: number, done: (error: Error | null, path: string) => void): void
 }
 
-/** The same with the usual client: until when it says that it is connected, for ten seconds at most. */
-async function peerSilence(server: ZookeeperServer, sessionTimeout: number) {
+/** Partitions node-zookeeper-client and measures how long it reports being connected, up to ten seconds. */
+async function partitionPeer(server: ZookeeperServer, sessionTimeout: number) {
   const { createClient, CreateMode } = load<{
     createClient(servers: string, options: object): Peer
     CreateMode: { EPHEMERAL: number }
@@ -127,14 +126,14 @@ async function peerSilence(server: ZookeeperServer, sessionTimeout: number) {
   )
   const cutAt = performance.now()
   const freed = new Promise<number>((resolve, reject) => {
-    const told = () => resolve(performance.now() - cutAt)
-    admin.client.watch(getData(path, true), 'data', path, told).catch(reject)
+const onDelete = () => resolve(performance.now() - cutAt)
+admin.client.watch(getData(path, true), 'data', path, onDelete).catch(reject)
   })
   link.hole()
   while (peer.getState().name === 'SYNC_CONNECTED' && performance.now() - cutAt < 10_000) await sleep(10)
-  const believedMs = performance.now() - cutAt
+  const connectedMs = performance.now() - cutAt
   const freedMs = await freed
   peer.close()
   await Promise.all([admin.close(), link.close()])
-  return { freedMs, stoppedMs: believedMs >= 10_000 ? 'the end of the test, 10 s' : `${believedMs.toFixed(0)} ms` }
+  return { freedMs, stoppedMs: connectedMs >= 10_000 ? 'the end of the test, 10 s' : `${connectedMs.toFixed(0)} ms` }
 }

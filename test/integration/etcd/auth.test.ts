@@ -72,7 +72,7 @@ describe('etcd authentication', { concurrency: true }, () => {
       Authenticate: { error: [3, 'etcdserver: authentication failed, invalid user ID or password'] },
     })
     const store = fixture.store(t, { endpoints })
-    for (let i = 0; i < 30; i++) await assert.rejects(store.probe(call()), /password is wrong/)
+    for (let i = 0; i < 30; i++) await assert.rejects(store.probe(call()), /authentication failed/)
     assert.ok(count('Authenticate') < 15, `${count('Authenticate')} logins`)
     rules.Authenticate = {}
     await until('the login succeeds', () => store.probe(call()).then(() => true))

@@ -1,4 +1,4 @@
-/** The command on a real etcd member, with TLS and users. */
+/** The CLI against a real etcd member with TLS and authentication. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
@@ -15,14 +15,14 @@ describe('etcds://', () => {
   test('run, ls, show, revoke and doctor', async () => {
     const doctor = await everyCommand(cli, env)
     assert.match(doctor, /^etcd at localhost:\d+, version 3\./)
-    assert.match(doctor, /3\.4\.31/, 'Debian has a version with known faults')
+    assert.match(doctor, /3\.4\.31/, 'the Debian release has known bugs')
   })
 
-  test('what was wrong is told in one line, without the password', async () => {
+  test('reports errors in one line without the password', async () => {
     for (const [url, code, expected] of [
-      [store.replace(/:[^:@/]*@/, ':secret@'), 69, /user name or the password is wrong/],
+[store.replace(/:[^:@/]*@/, ':secret@'), 69, /authentication failed/],
       [store.replace(/\?.*$/, ''), 69, /certificate is not trusted/],
-      [store.replace(/^etcds/, 'etcd').replace(/\?.*$/, ''), 69, /expects TLS/],
+      [store.replace(/^etcds/, 'etcd').replace(/\?.*$/, ''), 69, /requires TLS/],
       [`${store}&cert=/none`, 64, /takes both/],
     ] as const) {
       const { code: got, stderr } = await cli.run(['run', '--store', url, 'k', '--', 'true'])

@@ -1,4 +1,4 @@
-/** The whole suite on real clusters: of one member, with TLS and users, and of three. */
+/** Runs the conformance suite against a single member with TLS and authentication, and a three-member cluster. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { etcdHarness } from '../../support/etcd/harness.js'

@@ -1,4 +1,4 @@
-/** Three members, of which some are killed, hang or are restarted in turn while leases are held. */
+/** Member failures in a three-member cluster while leases are held. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -9,20 +9,20 @@ import { until } from '../../support/until.js'
 
 const fixture = await etcdFixture({ members: 3 })
 
-describe('a cluster of three', () => {
-  test('B162 B208: the leader is killed while 20 leases are held: none is lost, none doubled, fences grow', async (t) => {
-    const { lost, doubled, backwards, acquired } = await underFailover(fixture.cluster, 15_000, async () => {
+describe('etcd failover', () => {
+  test('B162 B208: killing the leader preserves leases, mutual exclusion and token order', async (t) => {
+    const { lost, overlaps, backwards, acquired } = await underFailover(fixture.cluster, 15_000, async () => {
       const leader = await fixture.cluster.leader()
       await leader.kill()
       await sleep(4_000)
       await leader.start()
       await fixture.cluster.ready()
     })
-    t.diagnostic(`${acquired} acquisitions besides`)
-    assert.deepEqual({ lost, doubled, backwards }, { lost: 0, doubled: 0, backwards: 0 })
+    t.diagnostic(`${acquired} contended acquisitions`)
+    assert.deepEqual({ lost, overlaps, backwards }, { lost: 0, overlaps: 0, backwards: 0 })
   })
 
-  test('B160: the member in use hangs: others are asked, and the lease goes on', async (t) => {
+  test('B160: renewals move to another member when the current one hangs', async (t) => {
     // Followers only: this etcd release can revoke live leases when a paused leader resumes (etcd-io/etcd#15247).
     const leader = await fixture.cluster.leader()
     const followers = fixture.cluster.members.filter((member) => member !== leader)

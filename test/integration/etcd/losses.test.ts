@@ -1,4 +1,4 @@
-/** A holder's key is deleted, its lease revoked, its connection cut or silent; the server is restarted. */
+/** Lease loss and cleanup: deleted keys, revoked etcd leases, broken connections and server restarts. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -13,26 +13,26 @@ import { until } from '../../support/until.js'
 const fixture = await etcdFixture()
 
 describe('a lease on etcd', { concurrency: 6 }, () => {
-  for (const [what, strike] of [
+  for (const [what, injectFault] of [
     ['deletes its key', async (key: string) => fixture.cluster.ctl('del', key)],
     [
       'revokes its etcd lease',
       async (key: string) => {
-        return fixture.cluster.ctl('lease', 'revoke', await fixture.carrierOf(key))
+        return fixture.cluster.ctl('lease', 'revoke', await fixture.etcdLeaseOf(key))
       },
     ],
   ] as const) {
-    test(`an operator ${what}: the holder is notified before its next renewal`, async (t) => {
+    test(`an administrator ${what}: the holder is notified before its next renewal`, async (t) => {
       const lease = await fixture.leases(t, { ttlMs: 600_000 }).acquire(what)
       const [key = ''] = await fixture.keys(`holdfast/default/${what}/`)
-      await strike(key)
+      await injectFault(key)
       await until('the holder is notified', async () => lease.signal.aborted)
       assert.equal((lease.signal.reason as LeaseLostError).reason, 'missing')
       assert.equal(await lease.release(), 'lost')
     })
   }
 
-  test('B160: its connection is reset in the midst of a heartbeat: it goes on over a new one', async (t) => {
+  test('B160: survives a connection reset during a renewal', async (t) => {
     const proxy = await fixture.proxy(t)
     const lease = await fixture.leases(t, {}, { endpoints: proxy.endpoints }).acquire('reset')
     for (let cut = 0; cut < 3; cut++) {
@@ -49,71 +49,71 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
     assert.equal(await lease.release(), 'released')
   })
 
-  test('B118 B153: everything is dropped silently: it stops believing before the server gives the key away', async (t) => {
+  test('B118 B153: a partitioned holder loses the lease before the server frees the key', async (t) => {
     const { stoppedMs, freedMs } = await partition(fixture.cluster, 5_000)
-    t.diagnostic(`after the cut: stopped believing at ${stoppedMs.toFixed(0)} ms, free at ${freedMs.toFixed(0)} ms`)
+    t.diagnostic(`lease lost after ${stoppedMs.toFixed(0)} ms, key freed after ${freedMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < freedMs)
   })
 
-  test('B012: whole seconds are asked for, and no more than were wanted are believed', async (t) => {
+  test('B012: the TTL is rounded up to whole seconds, and the validity period does not exceed it', async (t) => {
     const lease = await fixture.leases(t, { ttlMs: 44_500 }).acquire('seconds')
     const [key = ''] = await fixture.keys('holdfast/default/seconds/')
     assert.match(
-      await fixture.cluster.ctl('lease', 'timetolive', await fixture.carrierOf(key)),
+      await fixture.cluster.ctl('lease', 'timetolive', await fixture.etcdLeaseOf(key)),
       /granted with TTL\(45s\)/,
     )
     assert.ok(lease.remainingMs <= 45_000)
     await lease.release()
   })
 
-  test('B157: leases that were closed without a release end, and nothing is left behind', async (t) => {
+  test('B157: close() removes the keys of unreleased leases', async (t) => {
     const leases = fixture.leases(t, { ttlMs: 5_000 })
     await leases.acquire('closed')
     await leases.close()
     assert.deepEqual(await fixture.keys('holdfast/default/closed/'), [])
   })
 
-  test('waits that are cancelled at once leave no etcd lease for its whole time', async (t) => {
+  test('immediately cancelled acquires leak no etcd leases', async (t) => {
     const leases = fixture.leases(t, { ttlMs: 3_600_000, callTimeoutMs: 5_000 })
-    await (await leases.acquire('hurried')).release()
+    await (await leases.acquire('cancelled')).release()
     for (let round = 0; round < 20; round++) {
       const cancel = new AbortController()
-      const asked = leases.acquire('hurried', { signal: cancel.signal })
+      const acquiring = leases.acquire('cancelled', { signal: cancel.signal })
       setImmediate(() => cancel.abort())
-      await asked.then((lease) => lease.release()).catch(() => {})
+      await acquiring.then((lease) => lease.release()).catch(() => {})
     }
-    const long = async () => {
+    const countLongLeases = async () => {
       const { leases: all = [] } = await fixture.cluster.post('lease/leases', {})
       const details = await Promise.all(
         (all as object[]).map((lease) => fixture.cluster.post('lease/timetolive', lease)),
       )
       return details.filter(({ grantedTTL }) => grantedTTL === '3600').length
     }
-    await until('they are gone', async () => (await long()) === 0)
+    await until('the etcd leases are revoked', async () => (await countLongLeases()) === 0)
   })
 
-  test('a question that comes to the server after the release of its claim takes nothing', async (t) => {
-    const ways = await Promise.all([fixture.proxy(t), fixture.proxy(t)])
-    const store = fixture.store(t, { endpoints: ways.map((way) => way.endpoints) })
+  test('an acquire request that arrives after the release has no effect', async (t) => {
+    const proxies = await Promise.all([fixture.proxy(t), fixture.proxy(t)])
+    const store = fixture.store(t, { endpoints: proxies.map((proxy) => proxy.endpoints) })
     const call = { signal: new AbortController().signal }
     const key = { namespace: 'late', name: 'k' }
-    const claimed = (owner: string) => plainClaim(owner, { key, ttlMs: 30_000 })
-    // Its etcd lease is used again: the next question is the one that takes the key.
-    await store.acquire(claimed('first'), call)
-    await store.release(claimed('first'), call)
-    const used = () => ways.filter((way) => way.open > 0)
-    await until('it goes one way', async () => used().length === 1)
+    const claimOf = (owner: string) => plainClaim(owner, { key, ttlMs: 30_000 })
+    // Pool an etcd lease, so that the delayed request is the transaction and not a lease grant.
+    await store.acquire(claimOf('first'), call)
+    await store.release(claimOf('first'), call)
+    const used = () => proxies.filter((proxy) => proxy.open > 0)
+    await until('only one proxy is in use', async () => used().length === 1)
     used()[0]?.delay({ requests: 5_000 })
-    const late = store.acquire(claimed('slow'), call).catch((error) => error)
-    // Who gives up sends the next questions another way.
+    const late = store.acquire(claimOf('slow'), call).catch((error) => error)
+    // A timeout makes the client switch to the other proxy.
     await assert.rejects(store.probe({ signal: AbortSignal.timeout(200) }))
-    assert.equal((await store.acquire(claimed('slow'), call)).kind, 'granted')
-    assert.equal((await store.release(claimed('slow'), call)).kind, 'released')
+    assert.equal((await store.acquire(claimOf('slow'), call)).kind, 'granted')
+    assert.equal((await store.release(claimOf('slow'), call)).kind, 'released')
     assert.match(`${await late}`, /released before/)
     assert.equal(await store.inspect(key, call), null)
   })
 
-  test('B169: 300 attempts that fail leave no key and no etcd lease', async (t) => {
+  test('B169: 300 failed attempts leak no keys or etcd leases', async (t) => {
     const holder = await fixture.leases(t, { namespace: 'busy', ttlMs: 30_000 }).acquire('k')
     const leasesOf = async () => (await fixture.cluster.ctl('lease', 'list')).split('\n').length
     const others = fixture.leases(t, { namespace: 'busy', ttlMs: 30_000 })
@@ -123,14 +123,14 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
       assert.ok(got.every((lease) => lease === null))
     }
     const after = await leasesOf()
-    // Those of as many as asked at once are kept to be used again, and end by themselves.
+    // One etcd lease per concurrent attempt stays pooled until it expires.
     assert.ok(after - before <= 150, `${after} leases, ${before} before`)
     assert.equal((await fixture.keys('holdfast/busy/k/')).length, 1)
     await holder.release()
     assert.deepEqual(await fixture.keys('holdfast/busy/'), [])
   })
 
-  test('names with slashes, dots and more stay below the prefix, and namespaces do not see each other (B132, B159)', async (t) => {
+  test('B132 B159: special characters in names cannot escape the prefix or namespace', async (t) => {
     const names = [
       'a',
       'a/',
@@ -165,19 +165,19 @@ describe('a lease on etcd', { concurrency: 6 }, () => {
   })
 })
 
-describe('a lease on etcd, alone', () => {
-  test('B165: a process that was blocked for longer than its lease learns it once, and releases quietly', async (t) => {
+describe('a lease on etcd (serial tests)', () => {
+  test('B165: blocking the event loop past the TTL reports one loss, and release does not throw', async (t) => {
     const lease = await fixture.leases(t, { ttlMs: 3_000 }).acquire('blocked')
-    let told = 0
-    lease.signal.addEventListener('abort', () => told++)
+    let aborts = 0
+    lease.signal.addEventListener('abort', () => aborts++)
     blockEventLoop(4_000)
     assert.equal(lease.held, false)
     await sleep(50)
-    assert.equal(told, 1)
+    assert.equal(aborts, 1)
     assert.equal(await lease.release(), 'lost')
   })
 
-  test('its server is killed and restarted: nobody has lost anything, and fences grow', async (t) => {
+  test('leases, waiters and token order survive a server crash', async (t) => {
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k')
     const waiting = fixture.leases(t).acquire('k')
@@ -186,7 +186,7 @@ describe('a lease on etcd, alone', () => {
     await member?.kill()
     await sleep(500)
     await member?.start()
-    await until('it renews', async () => lease.renew().then(() => true))
+    await until('a renewal succeeds', async () => lease.renew().then(() => true))
     assert.equal(lease.held, true)
     await lease.release()
     const next = await waiting

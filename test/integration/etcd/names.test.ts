@@ -1,4 +1,4 @@
-/** Entries of etcd have names that are used again, since etcd passes all that ever were. Nothing may rest on them. */
+/** Entry names are reused to keep etcd's index small. Safety must not depend on their being unique. */
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { systemEnvironment } from '../../../src/index.js'
@@ -11,18 +11,18 @@ const call = { signal: new AbortController().signal }
 const claimOf = (owner: string, name: string) =>
   plainClaim(owner, { key: { namespace: 'default', name }, ttlMs: 60_000 })
 
-/** Clients that all begin with the same name, and find another one where they have to. */
-function namesake(t: TestContext) {
+/** Creates a store whose first entry name is always `0-0`, to provoke collisions. */
+function collidingStore(t: TestContext) {
   const environment = systemEnvironment()
-  let isMade = false
-  const random = { id: () => environment.random.id(), next: () => (isMade ? environment.random.next() : 0) }
+  let isCreated = false
+  const random = { id: () => environment.random.id(), next: () => (isCreated ? environment.random.next() : 0) }
   const store = fixture.store(t, { environment: { ...environment, random } })
-  isMade = true
+  isCreated = true
   return store
 }
 
-describe('names of entries on etcd', () => {
-  test('one after the other has the same, also while others wait; waiters have few', async (t) => {
+describe('etcd entry names', () => {
+  test('names are reused by sequential and concurrent claims', async (t) => {
     const leases = fixture.leases(t)
     const seen = new Set<string>()
     for (let round = 0; round < 5; round++) {
@@ -38,8 +38,8 @@ describe('names of entries on etcd', () => {
     await lease.release()
   })
 
-  test('clients that choose the same: each has its place, each is released alone, and nobody has what another has', async (t) => {
-    const stores = Array.from({ length: 4 }, () => namesake(t))
+  test('clients with colliding names get separate entries and cannot affect each other', async (t) => {
+    const stores = Array.from({ length: 4 }, () => collidingStore(t))
     const [first, ...others] = stores
     const held = await first?.acquire(claimOf('owner 0', 'same'), call)
     assert.equal(held?.kind, 'granted')
@@ -52,9 +52,9 @@ describe('names of entries on etcd', () => {
     assert.equal(new Set(keys).size, 4)
     assert.ok(keys.includes('holdfast/default/same/0-0'), keys.join(' '))
 
-    // Whose name another has by now does not take that away.
+    // A repeated release must not delete another client's entry that has reused the name.
     assert.equal((await first?.release(claimOf('owner 0', 'same'), call))?.kind, 'released')
-    const late = namesake(t)
+    const late = collidingStore(t)
     const queued = await late.acquire({ ...claimOf('late', 'same'), queue: true }, call)
     assert.ok(queued.kind === 'held' && queued.queued)
     assert.ok(
@@ -65,14 +65,14 @@ describe('names of entries on etcd', () => {
     const fence = held?.kind === 'granted' ? held.fence : 0n
     const renewed = await first?.renew({ ...claimOf('owner 0', 'same'), fence }, call)
     assert.deepEqual(renewed, { kind: 'lost', reason: 'taken' })
-    assert.equal((await fixture.keys('holdfast/default/same/')).length, 4, 'all of them still stand in line')
+    assert.equal((await fixture.keys('all four waiters are still queued')).length, 4, 'all of them still stand in line')
 
-    // Each in turn, and then nobody.
+    // Drain the queue in order.
     for (const [owner, store] of [
       ...others.map((each, i) => [`owner ${i + 1}`, each] as const),
       ['late', late] as const,
     ]) {
-      await until(`${owner} has it`, async () => {
+      await until(`${owner} acquires the key`, async () => {
         return (await store.acquire({ ...claimOf(owner, 'same'), queue: true }, call)).kind === 'granted'
       })
       assert.equal((await store.release(claimOf(owner, 'same'), call)).kind, 'released')
@@ -80,14 +80,14 @@ describe('names of entries on etcd', () => {
     assert.deepEqual(await fixture.keys('holdfast/default/same/'), [])
   })
 
-  test('another client lets go of it, and renews it, by the owner alone', async (t) => {
+  test('another client can renew and release a lease with its owner token', async (t) => {
     const [mine, theirs] = [fixture.store(t), fixture.store(t)]
     const claim = claimOf('handed over', 'detached')
     const outcome = await mine.acquire(claim, call)
     assert.ok(outcome.kind === 'granted')
     const held = { ...claim, fence: outcome.fence }
     assert.equal((await theirs.renew(held, call)).kind, 'renewed')
-    assert.equal((await theirs.release({ ...claim, owner: 'somebody else' }, call)).kind, 'absent')
+    assert.equal((await theirs.release({ ...claim, owner: 'wrong owner' }, call)).kind, 'absent')
     assert.equal((await theirs.release(claim, call)).kind, 'released')
     assert.equal((await mine.renew(held, call)).kind, 'lost')
   })

@@ -1,4 +1,4 @@
-/** What people see when it cannot work: one clear line, soon, and it works once the cause is gone. */
+/** Error messages for misconfiguration and server problems, and recovery once the cause is fixed. */
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -22,7 +22,7 @@ const [plain, secure, small] = await Promise.all([
 ])
 
 /** Returns the message of a failed acquire, which must be a single line without the password. */
-async function refusal(leases: Leases): Promise<string> {
+async function acquireErrorMessage(leases: Leases): Promise<string> {
   const error = await leases.tryAcquire('k').then(
     () => assert.fail('granted'),
     (reason: Error) => reason,
@@ -31,81 +31,81 @@ async function refusal(leases: Leases): Promise<string> {
   return error.message
 }
 
-async function speaking(greet: (socket: Socket) => void): Promise<string> {
+async function fakeServer(onConnection: (socket: Socket) => void): Promise<string> {
   const server: Server = createServer((socket) => {
     socket.on('error', () => {})
-    greet(socket)
+    onConnection(socket)
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   after(() => server.close())
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-describe('etcd refuses, or is none', () => {
+describe('etcd errors', () => {
   const tls = secure.cluster.options.tls
   const of = (port: number, scheme = 'http') => ({ endpoints: `${scheme}://localhost:${port}` })
 
-  test('each with its reason', async (t) => {
-    const redis = await speaking(
+  test('connection and authentication errors name their cause', async (t) => {
+    const redis = await fakeServer(
       (socket) => void socket.on('data', () => socket.write("-ERR unknown command 'PRI'\r\n")),
     )
-    const web = await speaking((socket) => void socket.on('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')))
-    const mysql = await speaking((socket) => void socket.write('J\0\0\0\n5.5.5-10.11'))
-    const silent = await speaking(() => {})
+    const web = await fakeServer((socket) => void socket.on('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')))
+    const mysql = await fakeServer((socket) => void socket.write('J\0\0\0\n5.5.5-10.11'))
+    const unresponsive = await fakeServer(() => {})
     const cases: [string, Parameters<typeof plain.leases>[2], RegExp][] = [
-      ['a port where nobody listens', { endpoints: `http://127.0.0.1:${await freePort()}` }, /ECONNREFUSED/],
-      ['another protocol', { endpoints: redis }, /is no etcd, or expects TLS/],
-      ['a web server', { endpoints: web }, /is no etcd, or expects TLS/],
-      ['one that speaks first', { endpoints: mysql }, /is no etcd, or expects TLS/],
-      ['one that says nothing', { endpoints: silent }, /within 5000 ms/],
-      ['TLS expected', of(secure.cluster.port), /is no etcd, or expects TLS/],
-      ['TLS not spoken', of(plain.cluster.port, 'https'), /does not speak TLS/],
-      ['a certificate of nobody known', of(secure.cluster.port, 'https'), /certificate is not trusted/],
-      ['no password', { ...of(secure.cluster.port, 'https'), tls: tls ?? {} }, /wants a user name and a password/],
+      ['a closed port', { endpoints: `http://127.0.0.1:${await freePort()}` }, /ECONNREFUSED/],
+      ['another protocol', { endpoints: redis }, /is not etcd, or requires TLS/],
+      ['a web server', { endpoints: web }, /is not etcd, or requires TLS/],
+['a MySQL server', { endpoints: mysql }, /is not etcd, or requires TLS/],
+['an unresponsive server', { endpoints: unresponsive }, /no response within 5000 ms/],
+      ['TLS expected', of(secure.cluster.port), /is not etcd, or requires TLS/],
+['TLS not enabled', of(plain.cluster.port, 'https'), /does not use TLS/],
+      ['an untrusted certificate', of(secure.cluster.port, 'https'), /certificate is not trusted/],
+      ['no password', { ...of(secure.cluster.port, 'https'), tls: tls ?? {} }, /authentication required/],
       [
         'a wrong password',
         { ...secure.cluster.options, auth: { username: 'app', password: 'secret' } },
-        /the user name or the password is wrong/,
+/authentication failed/,
       ],
       [
-        'another prefix than the user may use',
+        'a forbidden prefix',
         { ...secure.cluster.options, prefix: 'other' },
-        /no right to these keys/,
+/permission denied.*key prefix/,
       ],
     ]
     for (const [what, options, expected] of cases) {
-      const message = await refusal(plain.leases(t, {}, { ...options }))
+      const message = await acquireErrorMessage(plain.leases(t, {}, { ...options }))
       t.diagnostic(`${what}: ${message}`)
       assert.match(message, expected, what)
     }
   })
 
-  test('a password where there are no users is no matter', async (t) => {
+  test('credentials are ignored if authentication is disabled', async (t) => {
     const auth = { username: 'a', password: 'b' }
     assert.equal(await (await plain.leases(t, {}, { auth }).acquire('free')).release(), 'released')
   })
 
-  test('B161: the token has run out, and the member was restarted: it logs in again, and the lease goes on', async (t) => {
+  test('B161: logs in again and keeps the lease when a restart invalidates the token', async (t) => {
     const lease = await secure.leases(t).acquire('token')
     const [member] = secure.cluster.members
     await member?.kill()
     await member?.start()
     await secure.cluster.ready()
-    await until('it renews', async () => lease.renew().then(() => true))
+    await until('a renewal succeeds', async () => lease.renew().then(() => true))
     assert.equal(await lease.release(), 'released')
   })
 
-  test('its space is used up: told what to do, and all is well once that was done', async (t) => {
+  test('a full database is reported with a remedy that works', async (t) => {
     const leases = small.leases(t)
     const held = await leases.acquire('before')
     const value = 'x'.repeat(1_000_000)
-    for (let answer = '', number = 0; !/space exceeded/.test(answer); number++)
-      answer = JSON.stringify(await small.cluster.post('kv/put', { key: btoa(`fill ${number}`), value }))
-    assert.match(await refusal(leases), /full and takes no writes .*alarm disarm/)
+    for (let response = '', number = 0; !/space exceeded/.test(response); number++)
+      response = JSON.stringify(await small.cluster.post('kv/put', { key: btoa(`fill ${number}`), value }))
+    assert.match(await acquireErrorMessage(leases), /database is full .*alarm disarm/)
     const { findings } = await small.store(t).probe({ signal: new AbortController().signal })
-    assert.ok(findings.some(({ message }) => /full and takes no writes/.test(message)))
+    assert.ok(findings.some(({ message }) => /database is full/.test(message)))
     assert.equal(held.held, true)
-    assert.equal(await held.release(), 'released', 'what frees is still done')
+    assert.equal(await held.release(), 'released', 'a release succeeds on a full database')
     await small.cluster.ctl('del', '--prefix', 'fill')
     const revision = /"revision":(\d+)/.exec(await small.cluster.ctl('get', 'none', '-w', 'json'))?.[1] ?? ''
     await small.cluster.ctl('compact', revision)
@@ -114,30 +114,30 @@ describe('etcd refuses, or is none', () => {
     await (await leases.acquire('k')).release()
   })
 
-  test('a history that is never compacted fills the server: the probe says so', async (t) => {
+  test('probe warns if the cluster has never been compacted', async (t) => {
     const { cluster } = plain
     const { servers, environment } = resolveOptions({ endpoints: cluster.urlOf(cluster.port) })
     const client = new Client(servers, environment)
     t.after(() => client.close())
-    const hoards = async () => {
+    const warnsOfCompaction = async () => {
       const { findings } = await probe(client, new KeySpace('holdfast'), new AbortController().signal, 1n)
       return findings.some(({ message }) => /never been compacted in \d+ revisions/.test(message))
     }
     await (await plain.leases(t).acquire('k')).release()
-    assert.equal(await hoards(), true)
+    assert.equal(await warnsOfCompaction(), true)
     const revision = /"revision":(\d+)/.exec(await cluster.ctl('get', 'none', '-w', 'json'))?.[1] ?? ''
     await cluster.ctl('compact', revision)
-    assert.equal(await hoards(), false)
+    assert.equal(await warnsOfCompaction(), false)
   })
 
-  test('members of different clusters, of which each would grant', async (t) => {
+  test('rejects endpoints from different clusters', async (t) => {
     const endpoints = [plain, small].map(({ cluster }) => cluster.urlOf(cluster.port))
     const leases = plain.leases(t, {}, { endpoints })
-    // One that is slow to answer is noticed a moment later.
-    await until('it is refused', async () => {
+    // If one member responds slowly, the mismatch is only detected after the first call.
+    await until('the store is refused', async () => {
       const refused = await leases.tryAcquire('mixed').catch((error) => error)
       await refused?.release?.()
-      return refused?.code === 'ERR_LEASE_UNSAFE' && /are of different clusters/.test(refused.message)
+      return refused?.code === 'ERR_LEASE_UNSAFE' && /different clusters/.test(refused.message)
     })
   })
 
@@ -148,20 +148,20 @@ describe('etcd refuses, or is none', () => {
     await until('the store is refused', () =>
       store.probe({ signal: new AbortController().signal }).then(
         () => false,
-        ({ message }) => /are of different clusters/.test(message),
+        ({ message }) => /different clusters/.test(message),
       ),
     )
   })
 
-  test('garbage where a lease should be: said, and left as it is', async (t) => {
+  test('an unreadable value is reported and left unchanged', async (t) => {
     await plain.cluster.ctl('put', 'holdfast/default/garbage/x', 'not ours')
     const leases = plain.leases(t)
     await assert.rejects(
       leases.acquire('garbage'),
-      /at the key "holdfast\/default\/garbage\/x" stands .* no lease .*left as it is/,
+/"holdfast\/default\/garbage\/x" does not contain a lease record.*left unchanged/,
     )
     assert.equal((await plain.keys('holdfast/default/garbage/')).length, 1)
-    // It hides no others.
+    // Other keys are still listed.
     const lease = await leases.acquire('garbled')
     const listed: string[] = []
     for await (const { key } of leases.list('garb')) listed.push(key)
@@ -170,20 +170,20 @@ describe('etcd refuses, or is none', () => {
 
     await plain.cluster.ctl('put', 'holdfast/littered/@ahead', 'not ours')
     const littered = plain.leases(t, { namespace: 'littered' })
-    await assert.rejects(littered.tryAcquire('k'), /at the key "holdfast\/littered\/@ahead", .* stands no number/)
+    await assert.rejects(littered.tryAcquire('k'), /"holdfast\/littered\/@ahead" .* not a number/)
   })
 
-  test('options that are wrong are refused at once', () => {
+  test('rejects invalid options', () => {
     const wrong: [unknown, RegExp][] = [
-      [{}, /endpoints must name a member/],
-      [{ endpoints: [] }, /endpoints must name a member/],
-      [{ endpoints: 'localhost:2379' }, /an endpoint is a URL such as/],
-      [{ endpoints: 'http://a:secret@b' }, /give them as auth/],
+      [{}, /endpoints must be one or more URLs/],
+      [{ endpoints: [] }, /endpoints must be one or more URLs/],
+      [{ endpoints: 'localhost:2379' }, /an endpoint must be a URL/],
+      [{ endpoints: 'http://a:secret@b' }, /pass them as auth/],
       [{ endpoints: ['http://a', 'https://b'] }, /all begin with https/],
-      [{ endpoints: 'http://a', tls: {} }, /tls is for endpoints that begin with https/],
+      [{ endpoints: 'http://a', tls: {} }, /tls option requires endpoints that begin with https/],
       [{ endpoints: 'http://a', auth: 'secret' }, /auth must be an object/],
       [{ endpoints: 'http://a', prefix: '' }, /prefix must be a non-empty string/],
-      [{ endpoints: 'http://a', endpoint: 'b' }, /knows no option "endpoint"/],
+      [{ endpoints: 'http://a', endpoint: 'b' }, /unknown option "endpoint"/],
     ]
     for (const [options, expected] of wrong)
       assert.throws(

@@ -1,4 +1,4 @@
-/** Many wait for one key, and what may befall those in line. */
+/** The wait queue: ordering, notifications, and waiters that cancel or die. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { Lease } from '../../../src/index.js'
@@ -7,10 +7,10 @@ import { etcdFixture } from '../../support/etcd/fixture.js'
 import { until } from '../../support/until.js'
 
 const fixture = await etcdFixture()
-const inLine = async (key: string): Promise<number> => (await fixture.cluster.count(`holdfast/default/${key}/`)) - 1
+const countWaiters = async (key: string): Promise<number> => (await fixture.cluster.count(`holdfast/default/${key}/`)) - 1
 
 describe('waiting on etcd', () => {
-  test('30 waiters on one key: in order, one watch each, and a release wakes one of them; compaction is no matter', async (t) => {
+  test('30 waiters acquire in order with one watch and one wakeup each, despite compaction', async (t) => {
     const clients = Array.from({ length: 4 }, () => fixture.leases(t, { ttlMs: 60_000 }))
     const first = await clients[0]?.acquire('k')
     const order: number[] = []
@@ -23,9 +23,9 @@ describe('waiting on etcd', () => {
           await lease.release()
         }),
       )
-      await until('it stands in line', async () => (await inLine('k')) === number + 1)
+      await until('the waiter is queued', async () => (await countWaiters('k')) === number + 1)
     }
-    await until('all watch', async () => (await fixture.cluster.metric('etcd_debugging_mvcc_watcher_total')) >= 30)
+    await until('all watches exist', async () => (await fixture.cluster.metric('etcd_debugging_mvcc_watcher_total')) >= 30)
     const watchers = await fixture.cluster.metric('etcd_debugging_mvcc_watcher_total')
     assert.ok(watchers <= 35, `${watchers} watches`)
     const revision = /"revision":(\d+)/.exec(await fixture.cluster.ctl('get', 'none', '-w', 'json'))?.[1] ?? ''
@@ -35,7 +35,7 @@ describe('waiting on etcd', () => {
     await Promise.all(waits)
     const events = (await fixture.cluster.metric('etcd_debugging_mvcc_events_total')) - before
     t.diagnostic(`${watchers} watches; ${events} events for 31 releases`)
-    // Its successor hears of a release, and the holder itself, unless it has stopped listening before. A herd would be 465.
+    // A release notifies the next waiter and possibly the holder. Waking every waiter would send 465 events.
     assert.ok(events <= 2 * 31, `${events} events were sent`)
     assert.deepEqual(
       order,
@@ -44,39 +44,39 @@ describe('waiting on etcd', () => {
     assert.equal((await fixture.keys('holdfast/default/k/')).length, 0)
   })
 
-  test('one in line is cancelled, another is gone for good: neither leaves a key, nor holds up the next for longer than its time', async (t) => {
-    const holder = await fixture.leases(t).acquire('line')
+  test('cancelled and dead waiters leave no keys and do not block the queue', async (t) => {
+    const holder = await fixture.leases(t).acquire('queue')
     const cancel = new AbortController()
-    const cancelled = fixture.leases(t).acquire('line', { signal: cancel.signal })
-    await until('the first stands in line', async () => (await inLine('line')) === 1)
-    // As a killed process leaves it: nobody asks for it again.
+    const cancelled = fixture.leases(t).acquire('queue', { signal: cancel.signal })
+    await until('the first waiter is queued', async () => (await countWaiters('queue')) === 1)
+    // Simulate a killed process: this entry is never refreshed.
     const dead = fixture.store(t)
-    const claim = plainClaim('dead', { key: { namespace: 'default', name: 'line' }, ttlMs: 4_000, queue: true })
+    const claim = plainClaim('dead', { key: { namespace: 'default', name: 'queue' }, ttlMs: 4_000, queue: true })
     assert.equal((await dead.acquire(claim, { signal: new AbortController().signal })).kind, 'held')
-    const last = fixture.leases(t).acquire('line')
-    await until('the last stands in line', async () => (await inLine('line')) === 3)
+    const last = fixture.leases(t).acquire('queue')
+    await until('the last waiter is queued', async () => (await countWaiters('queue')) === 3)
     cancel.abort(new Error('enough'))
     await assert.rejects(cancelled, /enough/)
-    await until('its key is gone', async () => (await inLine('line')) <= 2)
+    await until('the cancelled entry is removed', async () => (await countWaiters('queue')) <= 2)
     await holder.release()
     await (await last).release()
-    assert.deepEqual(await fixture.keys('holdfast/default/line/'), [])
+    assert.deepEqual(await fixture.keys('holdfast/default/queue/'), [])
   })
 
-  test('a waiter whose etcd lease has ended in line is not told that it holds', async (t) => {
+  test('a waiter whose queue entry has expired is not granted the lease', async (t) => {
     const ours = await fixture.leases(t).acquire('ours')
-    const place = fixture.store(t)
+    const slowStore = fixture.store(t)
     const claim = plainClaim('slow', { key: { namespace: 'default', name: 'ours' }, ttlMs: 2_000, queue: true })
     const call = { signal: new AbortController().signal }
-    assert.equal((await place.acquire(claim, call)).kind, 'held')
-    await until('its queue entry expires', async () => (await inLine('ours')) === 0)
+    assert.equal((await slowStore.acquire(claim, call)).kind, 'held')
+    await until('its queue entry expires', async () => (await countWaiters('ours')) === 0)
     const other = fixture.leases(t).acquire('ours')
-    await until('somebody came after it', async () => (await inLine('ours')) === 1)
+    await until('another waiter is queued', async () => (await countWaiters('ours')) === 1)
     await ours.release()
     const next = await other
-    const answer = await place.acquire(claim, call)
-    assert.ok(answer.kind === 'held' && answer.queued, 'it is in line again, at the end')
+    const outcome = await slowStore.acquire(claim, call)
+    assert.ok(outcome.kind === 'held' && outcome.queued, 'the expired waiter rejoins at the back')
     await next.release()
-    await place.release(claim, call)
+    await slowStore.release(claim, call)
   })
 })

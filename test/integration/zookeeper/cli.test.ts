@@ -1,4 +1,4 @@
-/** The command on a real ZooKeeper server. */
+/** The CLI against a real ZooKeeper server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
@@ -17,20 +17,20 @@ describe('zookeeper://', () => {
   test('run, ls, show, revoke and doctor', async () => {
     const doctor = await everyCommand(cli, env, TTL)
     assert.match(doctor, /^zookeeper at 127\.0\.0\.1:\d+/)
-    assert.match(doctor, /warning: the password goes over the network/)
+    assert.match(doctor, /warning: the password is sent unencrypted/)
     assert.doesNotMatch(doctor, /secret/)
   })
 
-  test('holdfast is killed with -9: its command is dead before the next one starts', () => killedWith(cli, env, TTL))
+  test('after SIGKILL of holdfast, its command ends before the next one starts', () => killedWith(cli, env, TTL))
 
-  test('what is wrong is told in one line, without the password', async () => {
-    const nobody = `127.0.0.1:${await freePort()}`
+  test('reports errors in one line without the password', async () => {
+    const closedAddress = `127.0.0.1:${await freePort()}`
     const at = `127.0.0.1:${server.port}`
-    for (const [args, code, said] of [
-      [['--store', store.replace(at, nobody)], 69, /ECONNREFUSED/],
-      [['--store', store.replace(':secret', ':guessed')], 69, /are the user and the password right/],
+    for (const [args, code, expected] of [
+      [['--store', store.replace(at, closedAddress)], 69, /ECONNREFUSED/],
+      [['--store', store.replace(':secret', ':guessed')], 69, /permission denied.*user name and password/],
       [['--store', `${store}&tls=yes`], 69, /TLS/],
-      [['--store', `${store}&tick=1`], 64, /knows no parameter "tick"/],
+      [['--store', `${store}&tick=1`], 64, /unknown parameter "tick"/],
       [['--store', store, '--ttl', '10s'], 64, /--ttl must lie between .* and 4s .*max-ttl=30s/],
       [['--store', store, '--store', store], 64, /a quorum by themselves/],
       [['--store', store, '--trust-restart'], 64, /keeps its leases/],
@@ -46,7 +46,7 @@ describe('zookeeper://', () => {
       ])
       assert.equal(got, code, stderr)
       assert.match(stderr, ONE_LINE)
-      assert.match(stderr, said)
+      assert.match(stderr, expected)
       assert.doesNotMatch(stderr, /secret|guessed/)
     }
   })

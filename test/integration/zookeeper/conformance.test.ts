@@ -1,4 +1,4 @@
-/** The whole suite on a real server. */
+/** Runs the conformance suite against a standalone server. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'

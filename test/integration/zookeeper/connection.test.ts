@@ -28,7 +28,7 @@ test('a blocked event loop times out neither a handshake nor a request', async (
   t.after(() => connected.close())
   connected.client.lowerStallThreshold(500)
   await setImmediate()
-  const request = connected.ask(getData('/zookeeper'))
+  const request = connected.send(getData('/zookeeper'))
   const connecting = rawClient(server).then((client) => client.close())
   // The request is written two ticks later.
   process.nextTick(() => process.nextTick(() => blockEventLoop(3_200)))

@@ -1,4 +1,4 @@
-/** Three members, over TLS, for one user, below a chroot: the whole suite, and then the members fail one by one. */
+/** Conformance and member failures on a three-member ensemble with TLS, authentication and a chroot. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,13 +14,13 @@ import { zookeeperHarness } from '../../support/zookeeper/harness.js'
 import { outage } from '../../support/zookeeper/outage.js'
 import { rawClient } from '../../support/zookeeper/raw.js'
 
-const ensemble = await zookeeperEnsemble({ tls: true, tickMs: 1_000 }, { isLastFar: true })
+const ensemble = await zookeeperEnsemble({ tls: true, tickMs: 1_000 }, { proxyLastMember: true })
 after(() => ensemble.end())
 const auth = { user: 'app', password: 'never shown' }
 const tls = { ca: ensemble.members.map(({ certificates }) => certificates?.ca ?? '') }
-const given = { servers: `${ensemble.servers}/some/where`, auth, tls }
-const [near, , far] = ensemble.members
-assert.ok(near && far)
+const storeOptions = { servers: `${ensemble.servers}/some/where`, auth, tls }
+const [direct, , proxied] = ensemble.members
+assert.ok(direct && proxied)
 
 // A cold JVM can take seconds for its first TLS handshake.
 await Promise.all(
@@ -37,33 +37,33 @@ await Promise.all(
 )
 
 const checks: [string, () => Promise<void>][] = []
-const harness = zookeeperHarness('three members', near, { ...given, sessionTimeoutMs: 20_000 })
+const harness = zookeeperHarness('three members', direct, { ...storeOptions, sessionTimeoutMs: 20_000 })
 await conformance({ ...harness, ttlMs: 3_000, slackMs: 1_000, test: (name, run) => checks.push([name, run]) })
 describe('conformance', { concurrency: 8 }, () => {
   for (const [name, run] of checks) it(name, run)
 })
 
-test('what one user has written is for nobody else', async () => {
-  const [other, stranger] = [await rawClient(near, { user: 'app', password: 'guessed' }), await rawClient(near)]
+test('other users cannot access the znodes', async () => {
+  const [other, stranger] = [await rawClient(direct, { user: 'app', password: 'guessed' }), await rawClient(direct)]
   for (const raw of [other, stranger]) {
-    await assert.rejects(raw.ask(getChildren('/some/where/holdfast')), /not for this user/)
+    await assert.rejects(raw.send(getChildren('/some/where/holdfast')), /permission denied/)
     await raw.close()
   }
-  const store = zookeeperStore({ ...given, auth: { user: 'app', password: 'guessed' } })
+  const store = zookeeperStore({ ...storeOptions, auth: { user: 'app', password: 'guessed' } })
   await assert.rejects(createLeases(store).acquire('k'), (error: Error) => {
-    assert.match(error.message, /not for this user: are the user and the password right\?/)
+    assert.match(error.message, /permission denied.*check the user name and password/)
     assert.doesNotMatch(error.message, /guessed|never shown|\n/)
     return true
   })
   await store.close()
 })
 
-test('TLS on one side only, and an authority that nobody trusts, are told apart', async () => {
+test('distinguishes a TLS mismatch from an untrusted certificate', async () => {
   const open = (options: Partial<ZookeeperOptions>) =>
-    createLeases(zookeeperStore({ servers: near.address, ...options }), { callTimeoutMs: 5_000 })
-  const plainPort = /clientPort=(\d+)/.exec(readFileSync(join(near.home, 'zoo.cfg'), 'utf8'))?.[1]
+    createLeases(zookeeperStore({ servers: direct.address, ...options }), { callTimeoutMs: 5_000 })
+  const plainPort = /clientPort=(\d+)/.exec(readFileSync(join(direct.home, 'zoo.cfg'), 'utf8'))?.[1]
   for (const [options, expected] of [
-    [{}, /closed the connection at once: .*does it want TLS/],
+    [{}, /closed the connection during the handshake .*require TLS/],
     [{ tls: true }, /self-signed certificate|unable to/],
     [{ tls, servers: `127.0.0.1:${plainPort}` }, /TLS|SSL/],
   ] as const) {
@@ -77,21 +77,21 @@ test('TLS on one side only, and an authority that nobody trusts, are told apart'
   }
 })
 
-test('a member that has lost the others goes on answering: whoever trusts only it stops in time', async () => {
+test('a holder connected only to a partitioned member loses the lease before the key is freed', async () => {
   const timeout = { sessionTimeoutMs: 4_000 }
-  const cutOff = createLeases(zookeeperStore({ ...given, ...timeout, servers: `${far.address}/some/where` }), {
+  const cutOff = createLeases(zookeeperStore({ ...storeOptions, ...timeout, servers: `${proxied.address}/some/where` }), {
     ttlMs: 4_000,
     callTimeoutMs: 2_000,
   })
   const others = Array.from({ length: 6 }, () =>
-    createLeases(zookeeperStore({ ...given, sessionTimeoutMs: 15_000 }), { ttlMs: 15_000 }),
+    createLeases(zookeeperStore({ ...storeOptions, sessionTimeoutMs: 15_000 }), { ttlMs: 15_000 }),
   )
-  const admin = await rawClient(near, auth)
+  const admin = await rawClient(direct, auth)
   const key = { namespace: 'default', name: 'cut off' }
   const lease = await cutOff.acquire(key.name)
   const kept = await Promise.all(others.map((leases, number) => leases.acquire(`kept ${number}`)))
-  const folder = keyPath('/some/where/holdfast', key)
-  const path = `${folder}/${(await admin.children(folder))[0]}`
+  const parentPath = keyPath('/some/where/holdfast', key)
+  const path = `${parentPath}/${(await admin.children(parentPath))[0]}`
   const stopped = new Promise<number>((resolve) =>
     lease.signal.addEventListener('abort', () => resolve(performance.now())),
   )
@@ -100,8 +100,8 @@ test('a member that has lost the others goes on answering: whoever trusts only i
   })
   for (const link of ensemble.links) link.hole()
   const [stoppedAt, freedAt] = await Promise.all([stopped, freed])
-  assert.ok(stoppedAt < freedAt, `believed for ${stoppedAt - freedAt} ms after the key was free`)
-  // Those who know other members, too, have turned to them.
+  assert.ok(stoppedAt < freedAt, `the lease stayed valid for ${stoppedAt - freedAt} ms after the key was freed`)
+  // Clients configured with all members fail over and keep their leases.
   await until('their leases are renewed', () => Promise.all(kept.map((each) => each.renew())).then(() => true))
   assert.deepEqual(
     kept.map(({ signal }) => signal.reason?.message),
@@ -110,11 +110,11 @@ test('a member that has lost the others goes on answering: whoever trusts only i
   for (const link of ensemble.links) link.heal()
   await Promise.all(kept.map((each) => each.release()))
   await Promise.all([admin.close(), ...[cutOff, ...others].map((leases) => leases.close().catch(() => {}))])
-  await until('it is back', async () => (await far.mode()) === 'follower', 60_000)
+  await until('the member rejoins', async () => (await proxied.mode()) === 'follower', 60_000)
 })
 
-test('the leader is killed, then a member is restarted: no lease is lost, and none is doubled', async () => {
-  const { lost, doubled, fencesGrow, sessions } = await outage(ensemble, given, 8, 1)
-  assert.deepEqual({ lost, doubled, fencesGrow }, { lost: [], doubled: 0, fencesGrow: true })
+test('killing the leader and restarting a member preserves leases and mutual exclusion', async () => {
+  const { lost, overlaps, fencesGrow, sessions } = await outage(ensemble, storeOptions, 8, 1)
+  assert.deepEqual({ lost, overlaps, fencesGrow }, { lost: [], overlaps: 0, fencesGrow: true })
   assert.equal(sessions, 8, 'a session was not resumed')
 })

@@ -1,4 +1,4 @@
-/** The line for a key on ZooKeeper: who is told, in which order, and what is left behind. */
+/** The wait queue: notifications, ordering and cleanup. */
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { after, describe, test } from 'node:test'
@@ -8,11 +8,11 @@ import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { crowd } from '../../support/zookeeper/crowd.js'
+import { runContention } from '../../support/zookeeper/crowd.js'
 import { rawClient } from '../../support/zookeeper/raw.js'
-import { HIGHEST, wornFolder } from '../../support/zookeeper/worn.js'
+import { MAX_SEQUENCE, createParentWithCounter } from '../../support/zookeeper/worn.js'
 
-// Empty folders are looked for every minute otherwise.
+// By default, the server removes empty containers only once a minute.
 const properties = { 'znode.container.checkIntervalMs': '500' }
 const server = await zookeeperServer({ properties, settings: ['maxSessionTimeout=60000'] })
 after(() => server.end())
@@ -20,28 +20,28 @@ const open = () => zookeeperStore({ servers: server.address, sessionTimeoutMs: 6
 const call = { signal: new AbortController().signal }
 setMaxListeners(0, call.signal)
 
-describe('ZooKeeper: the line', () => {
-  test('30 waiters: one watch each, one told for each hand-over, in order; nobody who left or was killed is in the way (B180)', async () => {
-    const { watches, told, order, left } = await crowd(server, 30)
+describe('ZooKeeper wait queue', () => {
+  test('B180: 30 waiters acquire in order with one watch each, skipping cancelled and killed ones', async () => {
+    const { watches, notifications, order, left } = await runContention(server, 30)
     assert.equal(watches, 30)
     assert.equal(order.length, 28)
     assert.deepEqual(
       order,
       [...order].sort((a, b) => a - b),
     )
-    // One hears of each release; who left in the midst made one more hear.
-    assert.ok(told <= 32, `${told} were told`)
+    // One notification per release, plus a few for the waiters that left.
+    assert.ok(notifications <= 32, `${notifications} notifications`)
     assert.deepEqual(left, [])
   })
 
-  test('numbers that have come to their end: the order is right, and fences grow (B179)', async () => {
-    const key = { namespace: 'line', name: 'worn' }
-    const folder = keyPath('/holdfast', key)
-    const keeper = await wornFolder(server, folder, HIGHEST - 3)
+  test('B179: queue order and token order survive sequence number overflow', async () => {
+    const key = { namespace: 'queue', name: 'overflow' }
+    const parentPath = keyPath('/holdfast', key)
+    const placeholder = await createParentWithCounter(server, parentPath, MAX_SEQUENCE - 3)
     const store = open()
     const owners = Array.from({ length: 12 }, (_, number) => `owner ${number}`)
     const claims = owners.map((owner) => plainClaim(owner, { key, queue: true, ttlMs: 50_000 }))
-    // One after the other the server gives the same number again; at once it may go on below zero.
+    // At overflow, sequential creates repeat the maximum, and concurrent ones may get negative numbers.
     const joined = []
     for (const claim of claims.slice(0, 7)) joined.push(await store.acquire(claim, call))
     joined.push(...(await Promise.all(claims.slice(7).map((claim) => store.acquire(claim, call)))))
@@ -50,13 +50,13 @@ describe('ZooKeeper: the line', () => {
       owners.map((_, index) => (index === 0 ? 'granted' : 'held')),
     )
     const admin = await rawClient(server)
-    await admin.ask(deleteNode(keeper))
-    const numbers = (await admin.children(folder)).map((name) => Number(name.slice(33)))
-    assert.ok(new Set(numbers).size < numbers.length, `no such trouble: ${numbers}`)
+    await admin.send(deleteNode(placeholder))
+    const numbers = (await admin.children(parentPath)).map((name) => Number(name.slice(33)))
+    assert.ok(new Set(numbers).size < numbers.length, `expected duplicate sequence numbers: ${numbers}`)
     const fences: bigint[] = []
     for (const [index, claim] of claims.entries()) {
       for (const later of claims.slice(index + 1)) assert.equal((await store.acquire(later, call)).kind, 'held')
-      await until(`turn ${index}`, async () => {
+      await until(`waiter ${index} acquires the key`, async () => {
         const outcome = await store.acquire(claim, call)
         if (outcome.kind === 'granted') fences.push(outcome.fence)
         return outcome.kind === 'granted'
@@ -67,15 +67,15 @@ describe('ZooKeeper: the line', () => {
       fences,
       [...fences].sort((a, b) => (a < b ? -1 : 1)),
     )
-    // With the folder the count begins anew, and the fence goes on.
-    await until('the folder goes', async () => (await admin.children('/holdfast/line')).length === 0)
+    // Recreating the parent resets the sequence, but fencing tokens keep increasing.
+    await until('the parent is deleted', async () => (await admin.children('/holdfast/queue')).length === 0)
     const next = await store.acquire(plainClaim('next', { key, ttlMs: 50_000 }), call)
     assert.ok(next.kind === 'granted' && next.fence > (fences.at(-1) ?? 0n))
-    assert.match((await admin.children(folder))[0] ?? '', /-0000000000$/)
+    assert.match((await admin.children(parentPath))[0] ?? '', /-0000000000$/)
     await Promise.all([store.close(), admin.close()])
   })
 
-  test('200 keys of any name: nothing outside the root, and nothing is left of them (B175, B184)', async () => {
+  test('B175 B184: 200 unusual key names stay under the root and leave no znodes behind', async () => {
     const store = open()
     const admin = await rawClient(server)
     const outside = async () => (await admin.below('/')).filter((path) => !path.startsWith('/holdfast')).sort()
@@ -115,7 +115,7 @@ describe('ZooKeeper: the line', () => {
     for await (const { key } of store.list?.('/..', '', call) ?? []) assert.fail(`another namespace shows ${key}`)
     assert.deepEqual(await outside(), before)
     await Promise.all(keys.map((key) => store.release({ key, owner: key.name }, call)))
-    await until('the server removes the folders', async () => (await admin.children('/holdfast')).length === 0, 60_000)
+    await until('the containers are removed', async () => (await admin.children('/holdfast')).length === 0, 60_000)
     await Promise.all([store.close(), admin.close()])
   })
 

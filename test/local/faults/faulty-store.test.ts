@@ -24,90 +24,90 @@ const KEY = { namespace: 'n', name: 'k' }
 const call = { signal: new AbortController().signal }
 const claim = (owner: string): Claim => plainClaim(owner, { key: KEY, life: { pids: [1] } })
 
-interface Seen {
+interface PendingAcquire {
   readonly env: VirtualEnvironment
   readonly server: MemoryServer
   readonly store: FaultyStore
-  readonly seen: ReturnType<typeof settling<unknown>>
+  readonly result: ReturnType<typeof settling<unknown>>
   taken(): boolean
 }
 
-/** An acquire to which the fault happens, right after it was sent. */
-async function acquiring(fault: Fault): Promise<Seen> {
+/** Starts an acquire with the given fault and returns the state just after it was sent. */
+async function startAcquire(fault: Fault): Promise<PendingAcquire> {
   const env = virtualEnvironment(1)
   const server = memoryServer({ environment: env })
   const store = faultyStore(server.connect(), {
     clock: env.clock,
     plan: (operation) => (operation === 'acquire' ? fault : pass),
   })
-  const seen = settling<unknown>(store.acquire(claim('o'), call))
+  const result = settling<unknown>(store.acquire(claim('o'), call))
   await env.advance(0)
-  return { env, server, store, seen, taken: () => server.truth(KEY) !== null }
+  return { env, server, store, result, taken: () => server.truth(KEY) !== null }
 }
 
-test('pass: executed and answered', async () => {
-  const { seen, taken, store } = await acquiring(pass)
-  assert.deepEqual([seen.state, taken(), store.open], ['resolved', true, 0])
+test('pass: executes and resolves', async () => {
+  const { result, taken, store } = await startAcquire(pass)
+  assert.deepEqual([result.state, taken(), store.open], ['resolved', true, 0])
 })
 
-test('delay-request: executed and answered later', async () => {
-  const { env, seen, taken, store } = await acquiring(delayRequest(50))
-  assert.deepEqual([seen.state, taken(), store.open], ['pending', false, 1])
+test('delay-request: executes and resolves after the delay', async () => {
+  const { env, result, taken, store } = await startAcquire(delayRequest(50))
+  assert.deepEqual([result.state, taken(), store.open], ['pending', false, 1])
   await env.advance(50)
-  assert.deepEqual([seen.state, taken(), store.open], ['resolved', true, 0])
+  assert.deepEqual([result.state, taken(), store.open], ['resolved', true, 0])
 })
 
-test('delay-reply: executed now, answered later', async () => {
-  const { env, seen, taken } = await acquiring(delayReply(50))
-  assert.deepEqual([seen.state, taken()], ['pending', true])
+test('delay-reply: executes immediately and resolves after the delay', async () => {
+  const { env, result, taken } = await startAcquire(delayReply(50))
+  assert.deepEqual([result.state, taken()], ['pending', true])
   await env.advance(50)
-  assert.equal(seen.state, 'resolved')
+  assert.equal(result.state, 'resolved')
 })
 
-test('lose-request and lose-reply: never answered; executed or not', async () => {
+test('lose-request and lose-reply never settle, and only lose-reply executes', async () => {
   for (const [fault, executed] of [
     [loseRequest, false],
     [loseReply, true],
   ] as const) {
-    const { env, seen, taken, store } = await acquiring(fault)
+    const { env, result, taken, store } = await startAcquire(fault)
     const before = taken()
     store.heal()
     await env.advance(500)
-    assert.deepEqual([seen.state, before, taken()], ['pending', executed, executed])
+    assert.deepEqual([result.state, before, taken()], ['pending', executed, executed])
   }
 })
 
-test('hang: arrives, and is answered, when the store heals', async () => {
-  const { env, seen, taken, store } = await acquiring(hang)
+test('hang: executes and resolves after heal()', async () => {
+  const { env, result, taken, store } = await startAcquire(hang)
   await env.advance(500)
-  assert.deepEqual([seen.state, taken()], ['pending', false])
+  assert.deepEqual([result.state, taken()], ['pending', false])
   store.heal()
   await env.advance(0)
-  assert.deepEqual([seen.state, taken()], ['resolved', true])
+  assert.deepEqual([result.state, taken()], ['resolved', true])
 })
 
-test('fail: the effect is what it says, and what it says of it is true', async () => {
+test('fail: rejects with the given effect and executes only if configured to', async () => {
   for (const [fault, effect, executed] of [
     [refuse, 'none', false],
     [breakOff(true), 'unknown', true],
     [breakOff(false), 'unknown', false],
   ] as const) {
-    const { seen, taken } = await acquiring(fault)
-    assert.ok(seen.error instanceof StoreError)
-    assert.deepEqual([seen.error.effect, taken()], [effect, executed])
+    const { result, taken } = await startAcquire(fault)
+    assert.ok(result.error instanceof StoreError)
+    assert.deepEqual([result.error.effect, taken()], [effect, executed])
   }
 })
 
 test('duplicate: arrives a second time, even after a release', async () => {
-  const { env, store, seen, taken } = await acquiring(duplicate(50))
-  assert.equal(seen.state, 'resolved')
+  const { env, store, result, taken } = await startAcquire(duplicate(50))
+  assert.equal(result.state, 'resolved')
   await store.release({ key: KEY, owner: 'o' }, call)
   assert.equal(taken(), false)
   await env.advance(50)
   assert.equal(taken(), true)
 })
 
-test('commands name the operations they are for; counts go by operation; heal ends them', async () => {
+test('faults and counts are per operation, and heal() removes faults', async () => {
   const env = virtualEnvironment(1)
   const store = faultyStore(memoryServer({ environment: env }).connect(), { clock: env.clock })
   store.fail('none', 'renew', 'inspect')
@@ -117,8 +117,8 @@ test('commands name the operations they are for; counts go by operation; heal en
   assert.equal((await store.inspect(KEY, call))?.state, 'held')
   assert.deepEqual([store.count('acquire'), store.count('inspect'), store.count('renew')], [1, 2, 0])
   const calls: unknown[] = []
-  store.plan((...facts) => {
-    calls.push(facts)
+  store.plan((...args) => {
+    calls.push(args)
     return pass
   })
   await store.release({ key: KEY, owner: 'o' }, call)
@@ -129,7 +129,7 @@ test('commands name the operations they are for; counts go by operation; heal en
   ])
 })
 
-test('hints are lost, late, doubled or kept like everything else', async () => {
+test('notifications can be dropped, delayed, duplicated or buffered', async () => {
   for (const [fault, expected] of [
     [pass, 1],
     [loseRequest, 0],
@@ -149,7 +149,7 @@ test('hints are lost, late, doubled or kept like everything else', async () => {
   }
 })
 
-test('optional members are there where the inner store has them, and what it is passes through', () => {
+test('mirrors the optional members and traits of the wrapped store', () => {
   const env = virtualEnvironment(1)
   const inner = memoryServer({ environment: env }).connect()
   const { list: _list, revoke: _revoke, watch: _watch, ...bare } = inner

@@ -11,9 +11,9 @@ async function settle(ms = 30): Promise<void> {
   for (let turn = 0; turn < 10; turn++) await sleep(1)
 }
 
-/** Answers every byte by its capital letter, and remembers what it got. */
+/** A server that records its input and echoes it in upper case. */
 class Echo {
-  heard = ''
+  received = ''
   readonly sockets = new Set<Socket>()
   readonly ends: string[] = []
   #server: Server | undefined
@@ -23,7 +23,7 @@ class Echo {
     this.#server = createServer((socket) => {
       this.sockets.add(socket)
       socket.on('data', (bytes) => {
-        this.heard += `${bytes}`
+        this.received += `${bytes}`
         socket.write(`${bytes}`.toUpperCase())
       })
       socket.on('end', () => this.ends.push('end'))
@@ -45,22 +45,22 @@ class Echo {
 }
 
 class Client {
-  heard = ''
-  over = ''
+  received = ''
+  closeReason = ''
   readonly socket: Socket
   constructor(port: number) {
     this.socket = connect(port, '127.0.0.1').setNoDelay(true)
     this.socket.on('data', (bytes) => {
-      this.heard += `${bytes}`
+      this.received += `${bytes}`
     })
     this.socket.on('end', () => {
-      this.over ||= 'end'
+      this.closeReason ||= 'end'
     })
     this.socket.on('error', (error: NodeJS.ErrnoException) => {
-      this.over ||= error.code ?? 'error'
+      this.closeReason ||= error.code ?? 'error'
     })
   }
-  say(text: string): void {
+  send(text: string): void {
     this.socket.write(text)
   }
 }
@@ -90,71 +90,71 @@ const newClient = () => {
 
 async function until(what: string, holds: () => boolean): Promise<void> {
   for (const end = performance.now() + 20_000; !holds(); await sleep(2))
-    if (performance.now() > end) assert.fail(`never: ${what}; heard ${clients.map((each) => each.heard)}`)
+    if (performance.now() > end) assert.fail(`timed out waiting for ${what}; received ${clients.map((each) => each.received)}`)
 }
 
-/** A client that has had one answer. */
-async function talking(): Promise<Client> {
+/** Returns a client that has completed one round trip. */
+async function connectClient(): Promise<Client> {
   const client = newClient()
-  client.say('a')
-  await until('the first answer', () => client.heard === 'A')
+  client.send('a')
+  await until('the first reply', () => client.received === 'A')
   return client
 }
 
-/** The proxy works for whoever comes now. */
+/** Asserts that a new connection works. */
 async function assertServes(): Promise<void> {
   const client = newClient()
-  client.say('z')
-  await until('an answer on a new connection', () => client.heard === 'Z')
+  client.send('z')
+  await until('a reply on a new connection', () => client.received === 'Z')
 }
 
-test('passes bytes and ends both ways, and counts them', async () => {
-  const first = await talking()
-  const second = await talking()
-  first.say('bc')
-  await until('both letters', () => first.heard === 'ABC')
+test('forwards and counts data, and forwards FIN and RST', async () => {
+  const first = await connectClient()
+  const second = await connectClient()
+  first.send('bc')
+  await until('both letters', () => first.received === 'ABC')
   assert.deepEqual([proxy.open, proxy.counts.connections], [2, 2])
   assert.deepEqual([proxy.counts.requestBytes, proxy.counts.replyBytes], [4, 4])
   first.socket.end()
   await until('the end at the server', () => echo.ends.length === 1)
-  await until('the end at the client', () => first.over === 'end')
+  await until('the end at the client', () => first.closeReason === 'end')
   await until('one left', () => proxy.open === 1)
   for (const each of echo.sockets) each.resetAndDestroy()
-  await until('the reset at the client', () => second.over === 'ECONNRESET')
+  await until('the reset at the client', () => second.closeReason === 'ECONNRESET')
   await until('none left', () => proxy.open === 0)
 })
 
-test('much at once arrives whole', async () => {
+test('forwards a large payload intact', async () => {
   const client = newClient()
-  client.say('x'.repeat(3_000_000))
-  await until('all', () => client.heard.length === 3_000_000)
-  assert.ok(/^X+$/.test(client.heard))
+  client.send('x'.repeat(3_000_000))
+  await until('the whole payload', () => client.received.length === 3_000_000)
+  assert.ok(/^X+$/.test(client.received))
 })
 
-test('hole: nothing either way, nobody is told; healed, what lost something stays dead and all else works', async () => {
-  const talker = await talking()
-  const silent = await talking()
-  const told = await talking()
+test('hole: drops all traffic, and only connections that lost nothing recover after heal()', async () => {
+  const active = await connectClient()
+  const idle = await connectClient()
+  const dropped = await connectClient()
   proxy.hole()
-  talker.say('b')
+  active.send('b')
   const late = newClient()
-  late.say('c')
+  late.send('c')
   for (const each of [...echo.sockets].slice(2)) each.destroy()
   await until('both bytes are dropped', () => proxy.counts.lostRequestBytes === 2)
   await settle()
-  assert.deepEqual([echo.heard, talker.heard, late.heard, told.over], ['aaa', 'A', '', ''])
+  assert.deepEqual([echo.received, active.received, late.received, dropped.closeReason], ['aaa', 'A', '', ''])
   assert.deepEqual([proxy.counts.lostRequestBytes, proxy.open], [2, 4])
   proxy.heal()
-  for (const each of [talker, late, silent]) each.say('d')
-  await until('the one that lost nothing', () => silent.heard === 'AD')
+  for (const each of [active, late, idle]) each.send('d')
+  await until('a reply on the idle connection', () => idle.received === 'AD')
   await assertServes()
   await settle()
-  assert.deepEqual([echo.heard, talker.heard, late.heard], ['aaadz', 'A', ''])
-  assert.deepEqual([talker.over, late.over, told.over], ['', '', ''], 'and is not told')
+  assert.deepEqual([echo.received, active.received, late.received], ['aaadz', 'A', ''])
+  assert.deepEqual([active.closeReason, late.closeReason, dropped.closeReason], ['', '', ''], 'no client sees a close')
 })
 
-test('hole: a client that leaves is not missed by the server', async () => {
-  const client = await talking()
+test('hole: the server does not see a client disconnect', async () => {
+  const client = await connectClient()
   proxy.hole()
   client.socket.destroy()
   await settle()
@@ -163,163 +163,163 @@ test('hole: a client that leaves is not missed by the server', async () => {
   assert.deepEqual([echo.ends, echo.sockets.size], [[], 1])
 })
 
-test('loseReplies: the request arrives, on a new connection too, its reply never does', async () => {
-  const client = await talking()
+test('loseReplies: forwards requests and drops replies, also on new connections', async () => {
+  const client = await connectClient()
   proxy.loseReplies()
-  client.say('b')
-  newClient().say('c')
-  await until('both requests', () => echo.heard.length === 3)
-  client.say('d')
-  await until('and the next', () => echo.heard.length === 4)
+  client.send('b')
+  newClient().send('c')
+  await until('both requests', () => echo.received.length === 3)
+  client.send('d')
+  await until('the next request', () => echo.received.length === 4)
   await until('the replies are dropped', () => proxy.counts.lostReplyBytes === 3)
-  assert.deepEqual([client.heard, proxy.counts.lostReplyBytes], ['A', 3])
+  assert.deepEqual([client.received, proxy.counts.lostReplyBytes], ['A', 3])
   proxy.heal()
-  client.say('e')
+  client.send('e')
   await assertServes()
-  assert.deepEqual([client.heard, echo.heard.includes('e')], ['A', false])
+  assert.deepEqual([client.received, echo.received.includes('e')], ['A', false])
 })
 
-test('a reply is never taken for that of another request: after a loss no later one passes, whatever the fault', async () => {
-  const client = await talking()
+test('after a dropped reply, later replies are dropped too, so none is mismatched', async () => {
+  const client = await connectClient()
   proxy.loseReplies()
-  client.say('b')
+  client.send('b')
   await until('the reply is dropped', () => proxy.counts.lostReplyBytes === 1)
   proxy.delay(1)
-  client.say('c')
+  client.send('c')
   await settle()
-  assert.equal(client.heard, 'A')
+  assert.equal(client.received, 'A')
 })
 
-test('loseRequests: nothing arrives; what the server says unasked does', async () => {
-  const client = await talking()
+test('loseRequests: drops requests and forwards unsolicited server data', async () => {
+  const client = await connectClient()
   proxy.loseRequests()
-  client.say('b')
+  client.send('b')
   for (const each of echo.sockets) each.write('!')
-  await until('what was said unasked', () => client.heard === 'A!')
+  await until('the unsolicited data', () => client.received === 'A!')
   await settle()
-  assert.deepEqual([echo.heard, proxy.counts.lostRequestBytes], ['a', 1])
+  assert.deepEqual([echo.received, proxy.counts.lostRequestBytes], ['a', 1])
   proxy.heal()
   await assertServes()
 })
 
-test('hang: what was held up arrives at heal, in order, from whoever has left meanwhile too', async () => {
-  const client = await talking()
+test('hang: delivers buffered data in order at heal(), even from disconnected clients', async () => {
+  const client = await connectClient()
   proxy.hang()
-  client.say('b')
-  client.say('c')
+  client.send('b')
+  client.send('c')
   const left = newClient()
-  left.say('d')
+  left.send('d')
   await settle()
   left.socket.destroy()
   await settle()
-  assert.equal(echo.heard, 'a')
+  assert.equal(echo.received, 'a')
   proxy.heal()
-  await until('all of it', () => client.heard === 'ABC' && /d/.test(echo.heard))
+  await until('the buffered data', () => client.received === 'ABC' && /d/.test(echo.received))
   await until('no more than one left', () => proxy.open === 1)
 })
 
-test('delay: each way, by as much as was said, in order', async () => {
-  const client = await talking()
+test('delay: applies per direction and preserves order', async () => {
+  const client = await connectClient()
   for (const ms of [{ requests: 80 }, { replies: 80 }, { requests: 40, replies: 40 }]) {
-    const [heard, replied] = [echo.heard, client.heard]
+    const [received, replied] = [echo.received, client.received]
     const began = performance.now()
     proxy.delay(ms)
-    client.say('b')
-    await until('the request', () => echo.heard === `${heard}b`)
+    client.send('b')
+    await until('the request', () => echo.received === `${received}b`)
     const arrived = performance.now() - began
-    await until('the reply', () => client.heard === `${replied}B`)
+    await until('the reply', () => client.received === `${replied}B`)
     const back = performance.now() - began
     assert.ok(arrived >= (ms.requests ?? 0), `the request took ${arrived} ms`)
-    assert.ok(back >= 80, `there and back took ${back} ms`)
+    assert.ok(back >= 80, `the round trip took ${back} ms`)
   }
   proxy.delay(40)
-  client.say('c')
+  client.send('c')
   proxy.delay(0)
-  client.say('d')
-  await until('both', () => client.heard.endsWith('CD'))
+  client.send('d')
+  await until('both', () => client.received.endsWith('CD'))
 })
 
-test('a delayed request arrives when it is due although its client has left, and after heal', async () => {
-  const client = await talking()
+test('a delayed request arrives on schedule despite a disconnect and heal()', async () => {
+  const client = await connectClient()
   proxy.delay({ requests: 150 })
   const began = performance.now()
-  client.say('b')
+  client.send('b')
   await settle(0)
   client.socket.destroy()
   proxy.heal()
   await assertServes()
-  await until('the late request', () => echo.heard.includes('b'))
+  await until('the late request', () => echo.received.includes('b'))
   assert.ok(performance.now() - began >= 150)
   await until('the end after it', () => echo.ends.length > 0)
 })
 
 test('cut: every connection is reset at once, on both sides; new ones work', async () => {
-  const client = await talking()
+  const client = await connectClient()
   proxy.delay(2_000)
-  client.say('b')
+  client.send('b')
   await settle(0)
   proxy.cut()
-  await until('the reset at the client', () => client.over === 'ECONNRESET')
+  await until('the reset at the client', () => client.closeReason === 'ECONNRESET')
   await until('the reset at the server', () => echo.ends.join() === 'reset')
   assert.equal(proxy.open, 0)
   proxy.heal()
   await assertServes()
   await settle(2_000)
-  assert.equal(echo.heard, 'az', 'what was under way is gone')
+  assert.equal(echo.received, 'az', 'buffered data is discarded')
 })
 
-test('refuse: new connections are reset, the others go on', async () => {
-  const client = await talking()
+test('refuse: resets new connections and keeps existing ones', async () => {
+  const client = await connectClient()
   proxy.refuse()
   const refused = newClient()
-  await until('refused', () => refused.over === 'ECONNRESET')
-  client.say('b')
-  await until('an answer', () => client.heard === 'AB')
+  await until('refused', () => refused.closeReason === 'ECONNRESET')
+  client.send('b')
+  await until('a reply', () => client.received === 'AB')
   assert.deepEqual([proxy.counts.refused, proxy.open], [1, 1])
   proxy.heal()
   await assertServes()
 })
 
-test('halfOpen: the server is gone, the client is not told', async () => {
-  const client = await talking()
+test('halfOpen: closes the server side without notifying the client', async () => {
+  const client = await connectClient()
   proxy.halfOpen()
-  await until('gone at the server', () => echo.sockets.size === 0)
-  client.say('b')
+  await until('the close at the server', () => echo.sockets.size === 0)
+  client.send('b')
   await assertServes()
   await settle()
-  assert.deepEqual([client.heard, client.over], ['A', ''])
+  assert.deepEqual([client.received, client.closeReason], ['A', ''])
 })
 
-test('a server that ends: the client is told, and with keepClients it is not, and has the next server', async () => {
-  const told = await talking()
+test('a server restart disconnects clients unless keepClients is set', async () => {
+  const dropped = await connectClient()
   await echo.stop()
-  await until('told', () => told.over !== '')
+  await until('the disconnect', () => dropped.closeReason !== '')
   const refused = newClient()
-  await until('nobody there', () => refused.over === 'ECONNRESET')
+  await until('the reset of a new connection', () => refused.closeReason === 'ECONNRESET')
   await echo.start()
 
   proxy.keepClients()
-  const kept = await talking()
+  const kept = await connectClient()
   await echo.stop()
   await settle()
-  kept.say('b')
+  kept.send('b')
   await settle()
-  assert.deepEqual([kept.heard, kept.over], ['A', ''])
+  assert.deepEqual([kept.received, kept.closeReason], ['A', ''])
   await echo.start()
-  await until('the next server', () => kept.heard === 'AB')
-  kept.say('c')
-  await until('and the same', () => kept.heard === 'ABC')
+  await until('the next server', () => kept.received === 'AB')
+  kept.send('c')
+  await until('a second reply', () => kept.received === 'ABC')
   assert.ok(proxy.counts.reconnections >= 1)
 
   proxy.keepClients(false)
   await echo.stop()
-  await until('told again', () => kept.over !== '')
+  await until('the disconnect', () => kept.closeReason !== '')
 })
 
-test('close: resets what there is, and nobody listens any more', async () => {
-  const client = await talking()
+test('close: resets connections and stops listening', async () => {
+  const client = await connectClient()
   await proxy.close()
-  await until('reset', () => client.over === 'ECONNRESET')
+  await until('reset', () => client.closeReason === 'ECONNRESET')
   const late = newClient()
-  await until('refused', () => late.over === 'ECONNREFUSED')
+  await until('refused', () => late.closeReason === 'ECONNREFUSED')
 })

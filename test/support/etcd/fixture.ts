@@ -1,4 +1,4 @@
-/** One cluster for the tests of a file, and clients of it that end with each test. */
+/** Provides one cluster per test file, and clients that are closed after each test. */
 
 import { after, type TestContext } from 'node:test'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
@@ -7,7 +7,7 @@ import { type EtcdOptions, etcdStore } from '../../../src/stores/etcd.js'
 import { withLongTimeout } from '../long-timeout.js'
 import { type EtcdCluster, type EtcdClusterOptions, etcdCluster } from '../servers/etcd.js'
 
-type Ending = Pick<TestContext, 'after'>
+type Cleanup = Pick<TestContext, 'after'>
 
 export class EtcdFixture {
   readonly cluster: EtcdCluster
@@ -16,32 +16,32 @@ export class EtcdFixture {
     this.cluster = cluster
   }
 
-  store(t: Ending, options: Partial<EtcdOptions> = {}): Store {
+  store(t: Cleanup, options: Partial<EtcdOptions> = {}): Store {
     const store = etcdStore({ ...this.cluster.options, ...options })
     t.after(() => store.close())
     return store
   }
 
-  leases(t: Ending, options: LeasesOptions = {}, of: Partial<EtcdOptions> = {}): Leases {
-    const leases = createLeases(etcdStore({ ...this.cluster.options, ...of }), withLongTimeout(options, 60_000))
+  leases(t: Cleanup, options: LeasesOptions = {}, storeOptions: Partial<EtcdOptions> = {}): Leases {
+    const leases = createLeases(etcdStore({ ...this.cluster.options, ...storeOptions }), withLongTimeout(options, 60_000))
     t.after(() => leases.close().catch(() => {}))
     return leases
   }
 
-  /** In front of the first member. */
-  async proxy(t: Ending): Promise<TcpProxy & { readonly endpoints: string }> {
+  /** Starts a fault proxy in front of the first member. */
+  async proxy(t: Cleanup): Promise<TcpProxy & { readonly endpoints: string }> {
     const proxy = await tcpProxy({ port: this.cluster.port })
     t.after(() => proxy.close())
     return Object.assign(proxy, { endpoints: this.cluster.urlOf(proxy.port) })
   }
 
-  /** The etcd lease that a key ends with, as etcdctl writes it. JSON.parse would round it. */
-  async carrierOf(key: string): Promise<string> {
+  /** Returns the ID of a key's etcd lease in hexadecimal. Avoids `JSON.parse`, which would round it. */
+  async etcdLeaseOf(key: string): Promise<string> {
     const text = await this.cluster.ctl('get', key, '-w', 'json')
     return BigInt(/"lease":(\d+)/.exec(text)?.[1] ?? 0).toString(16)
   }
 
-  /** The keys of everything below, by the server's own client. */
+  /** Lists the keys with this prefix, using etcdctl. */
   async keys(prefix = 'holdfast/'): Promise<string[]> {
     const text = await this.cluster.ctl('get', '--prefix', '--keys-only', prefix)
     return text.split('\n').filter((line) => line !== '')

@@ -1,4 +1,4 @@
-/** How the conformance suite reaches one etcd cluster. */
+/** The conformance harness for an etcd cluster. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -9,16 +9,16 @@ export function etcdHarness(name: string, cluster: EtcdCluster): Omit<Harness, '
   return {
     name,
     ttlMs: 3_000,
-    // What has ended is looked for every half second, and taken away by a decision of the cluster; and what is to be kept for 1 s is kept for 2.
+    // etcd checks for expiry every 500 ms and then commits the deletion. It also raises a 1 s TTL to 2 s.
     slackMs: 2_000,
     open: async () => etcdStore(cluster.options),
     wait: (ms) => sleep(ms),
     async lostReply() {
       const [first] = cluster.members
-      if (!first) throw new Error('a cluster has members')
+      if (!first) throw new Error('the cluster has no members')
       const proxy = await tcpProxy({ port: first.port })
       const store = etcdStore({ ...cluster.options, endpoints: cluster.urlOf(proxy.port) })
-      // Connected: what is lost before that was never asked.
+      // Connect first, so that the dropped reply belongs to the request and not the handshake.
       await store.probe({ signal: new AbortController().signal })
       const close = store.close.bind(store)
       return {

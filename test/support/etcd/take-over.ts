@@ -1,4 +1,4 @@
-/** When the next one holds on etcd: after a kill -9 of the holder, after a release, and when the holder is cut off. */
+/** Measures takeover times on etcd after the holder is killed, releases, or is partitioned. */
 
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,8 +13,8 @@ import type { EtcdCluster } from '../servers/etcd.js'
 const HOLDER = fileURLToPath(new URL('./holder.js', import.meta.url))
 const now = () => performance.now()
 
-/** Milliseconds from a kill -9 of the holder to the next one, for so many keys that are held by one process. */
-export async function killed(cluster: EtcdCluster, ttlMs: number, keys: number): Promise<number[]> {
+/** Kills a process that holds `keys` keys, and returns each key's takeover time in milliseconds. */
+export async function measureTakeovers(cluster: EtcdCluster, ttlMs: number, keys: number): Promise<number[]> {
   const names = Array.from({ length: keys }, (_, number) => `killed ${number}`)
   const holder = fork(HOLDER, [JSON.stringify({ options: cluster.options, ttlMs, names })])
   await once(holder, 'message')
@@ -27,7 +27,7 @@ export async function killed(cluster: EtcdCluster, ttlMs: number, keys: number):
       return heldAt - killedAt
     })
     let killedAt = 0
-    // At a different moment between its heartbeats each time.
+    // Vary the time since the last renewal.
     await sleep(500 + Math.random() * (ttlMs / 3))
     holder.kill('SIGKILL')
     killedAt = now()
@@ -37,10 +37,10 @@ export async function killed(cluster: EtcdCluster, ttlMs: number, keys: number):
   }
 }
 
-/** Milliseconds from the beginning of each release to the next holder, who waited in line. */
-export async function released(cluster: EtcdCluster, rounds: number): Promise<number[]> {
+/** Returns the milliseconds from the start of each release until the queued waiter acquires the key. */
+export async function measureHandoffs(cluster: EtcdCluster, rounds: number): Promise<number[]> {
   const [one, other] = [0, 1].map(() => createLeases(etcdStore(cluster.options), { ttlMs: 10_000 }))
-  if (!one || !other) throw new Error('two clients')
+  if (!one || !other) throw new Error('expected two clients')
   const gaps: number[] = []
   let lease = await one.acquire('released')
   for (let round = 0; round < rounds; round++) {
@@ -57,7 +57,7 @@ export async function released(cluster: EtcdCluster, rounds: number): Promise<nu
   return gaps
 }
 
-/** The holder is cut off without a word: when it stops believing, and when somebody else has the key, both on one clock. */
+/** Partitions a holder. Returns the times until it loses the lease and until a waiter acquires the key. */
 export async function partition(
   cluster: EtcdCluster,
   ttlMs: number,

@@ -1,4 +1,4 @@
-/** Real etcd members of the test's own: their data in a temporary folder, their ports free on the loopback interface. */
+/** Starts real etcd members with temporary data directories and free loopback ports. */
 
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
@@ -17,27 +17,24 @@ const PASSWORD = 'pass word'
 export interface EtcdClusterOptions {
   /** Default 1. */
   readonly members?: number
-  /** Clients speak TLS. Default `false`. */
+  /** Requires TLS for client connections. Default `false`. */
   readonly tls?: boolean
-  /** Users `root` and `app`, who may touch what begins with `holdfast/`. Default `false`. */
+  /** Creates the users `root` and `app`, the latter restricted to `holdfast/`. Default `false`. */
   readonly auth?: boolean
-  /**
-   * Waits for the disk with each write, as a server should. Default `false`: a machine full of databases keeps it waiting for seconds, and what a process has
-   * written outlives its death all the same.
-   */
+  /** Enables fsync. Default `false`: it can take seconds under load, and is not needed to survive a process crash. */
   readonly syncs?: boolean
   /** Issues JWTs with this lifetime. Unlike simple tokens, they expire even while in use. */
   readonly jwtTtlMs?: number
   /** Default 4, the minimum. At etcd's own default of 10, a login takes about 100 ms of CPU time. */
   readonly bcryptCost?: number
-  /** More of each member's command line. */
+  /** Extra command-line arguments for each member. */
   readonly args?: readonly string[]
 }
 
 export class EtcdMember {
   readonly port: number
   readonly #args: readonly string[]
-  #life: Launched | undefined
+  #process: Launched | undefined
 
   constructor(port: number, args: readonly string[]) {
     this.port = port
@@ -45,32 +42,32 @@ export class EtcdMember {
   }
 
   async start(): Promise<void> {
-    this.#life = await launch('etcd', this.#args, {})
+    this.#process = await launch('etcd', this.#args, {})
   }
 
   get log(): string {
-    return this.#life?.log() ?? ''
+    return this.#process?.log() ?? ''
   }
 
   get exited(): boolean {
-    return this.#life?.exited ?? true
+    return this.#process?.exited ?? true
   }
 
   async kill(): Promise<void> {
-    await this.#life?.signal('SIGKILL')
+    await this.#process?.signal('SIGKILL')
   }
 
-  /** `SIGTERM`: a leader hands over first. */
+  /** Sends `SIGTERM`, which makes a leader transfer leadership before exiting. */
   async stop(): Promise<void> {
-    await this.#life?.signal('SIGTERM')
+    await this.#process?.signal('SIGTERM')
   }
 
   pause(): void {
-    this.#life?.pause()
+    this.#process?.pause()
   }
 
   resume(): void {
-    this.#life?.resume()
+    this.#process?.resume()
   }
 }
 
@@ -86,12 +83,12 @@ export class EtcdCluster {
     this.#certificates = certificates
   }
 
-  /** Of the first member. */
+  /** The client port of the first member. */
   get port(): number {
     return this.members[0]?.port ?? 0
   }
 
-  /** What a store needs to reach it. */
+  /** The `etcdStore` options for this cluster. */
   get options(): EtcdOptions {
     return {
       endpoints: this.members.map(({ port }) => this.urlOf(port)),
@@ -100,7 +97,7 @@ export class EtcdCluster {
     }
   }
 
-  /** For the command line. */
+  /** The `--store` URL for this cluster. */
   get cliUrl(): string {
     const user = this.#hasUsers ? `app:${encodeURIComponent(PASSWORD)}@` : ''
     const hosts = this.members.map(({ port }) => `localhost:${port}`).join(',')
@@ -111,7 +108,7 @@ export class EtcdCluster {
     return this.#certificates ? `https://localhost:${port}` : `http://127.0.0.1:${port}`
   }
 
-  /** What the server's own client says, as `root` where there are users. */
+  /** Runs etcdctl, as `root` if authentication is enabled, and returns its output. */
   async ctl(...args: readonly string[]): Promise<string> {
     const tls = this.#certificates ? [`--cacert=${this.#certificates.caFile}`] : []
     const user = this.#hasUsers ? [`--user=root:${PASSWORD}`] : []
@@ -128,10 +125,10 @@ export class EtcdCluster {
   async ready(): Promise<void> {
     const until = performance.now() + STARTED_WITHIN_MS
     for (;;) {
-      const answer = await this.ctl('endpoint', 'health', '--command-timeout=2s').catch((error: Error) => error)
-      if (typeof answer === 'string') return
+      const response = await this.ctl('endpoint', 'health', '--command-timeout=2s').catch((error: Error) => error)
+      if (typeof response === 'string') return
       const dead = this.members.find(({ exited }) => exited)
-      if (dead || performance.now() > until) throw new Error(`etcd did not start: ${dead?.log ?? answer}`)
+      if (dead || performance.now() > until) throw new Error(`etcd did not start: ${dead?.log ?? response}`)
       await sleep(50)
     }
   }
@@ -158,7 +155,6 @@ export class EtcdCluster {
     if (error) throw new Error(`could not change the password: ${error}`)
   }
 
-  /** Which of them the others follow. */
   async leader(): Promise<EtcdMember> {
     const status = JSON.parse(await this.ctl('endpoint', 'status', '-w', 'json')) as {
       Endpoint: string
@@ -170,18 +166,18 @@ export class EtcdCluster {
     return member
   }
 
-  /** One request to the JSON gateway of the first member. */
+  /** Sends a request to the JSON gateway of the first member. */
   async post(
     path: string,
     body: object,
     headers: Record<string, string> = {},
   ): Promise<Readonly<Record<string, unknown>>> {
     const url = `${this.urlOf(this.port)}/v3/${path}`
-    const answer = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
-    return JSON.parse((await answer.text()).split('\n')[0] ?? '')
+    const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
+    return JSON.parse((await response.text()).split('\n')[0] ?? '')
   }
 
-  /** How many keys begin so. Needs a cluster without TLS and users. */
+  /** Counts the keys with this prefix. Requires a cluster without TLS or authentication. */
   async count(prefix: string): Promise<number> {
     const end = Buffer.from(prefix)
     end[end.length - 1] = (end.at(-1) as number) + 1
@@ -189,7 +185,7 @@ export class EtcdCluster {
     return Number((await this.post('kv/range', range)).count ?? 0)
   }
 
-  /** The sum of a counter of all members, from their own metrics. */
+  /** Sums a Prometheus metric over all members. */
   async metric(name: string): Promise<number> {
     const texts = await Promise.all(
       this.members.map(async ({ port }) => (await fetch(`http://127.0.0.1:${port}/metrics`)).text()),
@@ -198,7 +194,7 @@ export class EtcdCluster {
     return lines.reduce((sum, line) => sum + Number(line.split(' ').at(-1)), 0)
   }
 
-  /** Kills them, and removes all that they left. Idempotent. */
+  /** Kills all members and deletes their data. Idempotent. */
   async end(): Promise<void> {
     await Promise.all(this.members.map((member) => member.kill()))
     rmSync(this.#home, { recursive: true, force: true })

@@ -1,4 +1,4 @@
-/** Real ZooKeeper servers of the test's own: their data in a temporary folder, their ports free on the loopback interface. */
+/** Starts real ZooKeeper servers with temporary data directories and free loopback ports. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -12,17 +12,17 @@ const JARS = '/usr/share/java'
 const PARTS = ['zookeeper', 'netty-all', 'netty-codec', 'netty-resolver', 'slf4j-simple']
 const CLASSPATH = PARTS.map((name) => `${JARS}/${name}.jar`).join(':')
 
-/** A Java machine starts in half a second, and on a busy one in many. */
+/** The JVM normally starts in half a second, but takes much longer under load. */
 const STARTED_WITHIN_MS = 60_000
 const PASSWORD = 'changeit'
 
 export interface ZookeeperOptions {
-  /** Time-outs of sessions are between 2 and 20 of them. Default 500 ms. */
+  /** The tick time. Session timeouts are limited to between 2 and 20 ticks. Default 500 ms. */
   readonly tickMs?: number
   readonly tls?: boolean
-  /** Of its heap. Default 128: a bench leaves more nodes behind than fit. */
+  /** The JVM heap size. Default 128, which is too small for benchmarks. */
   readonly heapMib?: number
-  /** Waits for the disk with each write, as a server should. Default `false`: what a process has written outlives its death. */
+  /** Enables fsync. Default `false`: it is not needed to survive a process crash. */
   readonly syncs?: boolean
   /** More lines of `zoo.cfg`. */
   readonly settings?: readonly string[]
@@ -42,9 +42,9 @@ export class ZookeeperServer {
   readonly #plainPort: number
   readonly #options: ZookeeperOptions
   readonly #member: Member | null
-  #life: Launched | undefined
+  #process: Launched | undefined
 
-  /** `plainPort`: for its commands, where `port` speaks TLS. */
+  /** @param plainPort The port for four-letter commands. It differs from `port` if that uses TLS. */
   constructor(port: number, plainPort: number, options: ZookeeperOptions, member: Member | null = null) {
     this.port = port
     this.#plainPort = plainPort
@@ -52,14 +52,14 @@ export class ZookeeperServer {
     this.#options = options
     this.#member = member
     this.certificates = options.tls ? makeCertificates(this.home) : null
-    if (this.certificates) this.#makeStores(this.certificates)
+    if (this.certificates) this.#createKeyStore(this.certificates)
   }
 
   get address(): string {
     return `127.0.0.1:${this.port}`
   }
 
-  /** Resolves when it answers; a member of several, when those are there that it needs. */
+  /** Resolves when the server is ready. An ensemble member needs a quorum for that. */
   async start(): Promise<void> {
     this.#configure()
     const properties = {
@@ -68,13 +68,13 @@ export class ZookeeperServer {
       'zookeeper.digest.enabled': 'false',
       'zookeeper.extendedTypesEnabled': 'true',
       'zookeeper.4lw.commands.whitelist': '*',
-      // An empty file of 64 MiB for each server is of no use here.
+      // Avoid preallocating a 64 MiB transaction log per server.
       'zookeeper.preAllocSize': '64',
       'org.slf4j.simpleLogger.defaultLogLevel': 'warn',
       ...(this.certificates && { 'zookeeper.serverCnxnFactory': 'org.apache.zookeeper.server.NettyServerCnxnFactory' }),
       ...this.#options.properties,
     }
-    const life = await launch(
+    const launched = await launch(
       'java',
       [
         ...[
@@ -94,56 +94,56 @@ export class ZookeeperServer {
       ],
       {},
     )
-    this.#life = life
+    this.#process = launched
     const until = performance.now() + STARTED_WITHIN_MS
-    while (!(await this.#answers())) {
-      if (life.exited || performance.now() > until) throw new Error(`ZooKeeper did not answer: ${life.log()}`)
+    while (!(await this.#isReady())) {
+      if (launched.exited || performance.now() > until) throw new Error(`ZooKeeper did not start: ${launched.log()}`)
       await sleep(100)
     }
   }
 
-  /** A command of four letters: `srvr`, `cons`, `wchs`, `mntr`, `dump`. */
-  async tell(command: string, timeoutMs = 20_000): Promise<string> {
+  /** Runs a four-letter command, such as `srvr`, `wchs` or `mntr`. */
+  async command(command: string, timeoutMs = 20_000): Promise<string> {
     const socket = connect(this.#plainPort, '127.0.0.1')
-    // A server that is about to start may take a connection and forget it.
-    socket.setTimeout(timeoutMs, () => socket.destroy(new Error('no answer to a command')))
-    let answer = ''
+    // During startup, the server may accept a connection and never respond.
+    socket.setTimeout(timeoutMs, () => socket.destroy(new Error(`the ${command} command timed out`)))
+    let response = ''
     socket.end(command)
-    for await (const chunk of socket.setEncoding('utf8')) answer += chunk
-    return answer
+    for await (const chunk of socket.setEncoding('utf8')) response += chunk
+    return response
   }
 
   async mode(): Promise<string> {
-    return /Mode: (\w+)/.exec(await this.tell('srvr', 2_000))?.[1] ?? 'none'
+    return /Mode: (\w+)/.exec(await this.command('srvr', 2_000))?.[1] ?? 'none'
   }
 
   get log(): string {
-    return this.#life?.log() ?? ''
+    return this.#process?.log() ?? ''
   }
 
   pause(): void {
-    this.#life?.pause()
+    this.#process?.pause()
   }
 
   resume(): void {
-    this.#life?.resume()
+    this.#process?.resume()
   }
 
   async kill(): Promise<void> {
-    await this.#life?.signal('SIGKILL')
+    await this.#process?.signal('SIGKILL')
   }
 
   async stop(): Promise<void> {
-    await this.#life?.signal('SIGTERM')
+    await this.#process?.signal('SIGTERM')
   }
 
-  /** Kills it, and removes all that it left. Idempotent. */
+  /** Kills the server and deletes its data. Idempotent. */
   async end(): Promise<void> {
     await this.kill()
     rmSync(this.home, { recursive: true, force: true, maxRetries: 10 })
   }
 
-  async #answers(): Promise<boolean> {
+  async #isReady(): Promise<boolean> {
     return ['standalone', 'leader', 'follower'].includes(await this.mode().catch(() => 'none'))
   }
 
@@ -174,7 +174,7 @@ export class ZookeeperServer {
     writeFileSync(join(this.home, 'zoo.cfg'), `${lines.join('\n')}\n`)
   }
 
-  #makeStores({ certFile, keyFile }: Certificates): void {
+  #createKeyStore({ certFile, keyFile }: Certificates): void {
     execFileSync('openssl', [
       ...['pkcs12', '-export', '-in', certFile, '-inkey', keyFile, '-name', 'server'],
       ...['-out', join(this.home, 'server.p12'), '-passout', `pass:${PASSWORD}`],
@@ -182,7 +182,7 @@ export class ZookeeperServer {
   }
 }
 
-/** Resolves when it answers. The caller ends it. */
+/** Starts a standalone server and waits until it is ready. The caller must call `end()`. */
 export async function zookeeperServer(options: ZookeeperOptions = {}): Promise<ZookeeperServer> {
   const port = await freePort()
   const server = new ZookeeperServer(port, options.tls ? await freePort() : port, options)

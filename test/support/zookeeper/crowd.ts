@@ -1,4 +1,4 @@
-/** Many clients that want one key, counted by the server itself. */
+/** Queues many clients on one key and reads the server's watch counters. */
 
 import { createLeases, type Leases } from '../../../src/index.js'
 import { keyPath } from '../../../src/stores/zookeeper/keys.js'
@@ -8,30 +8,30 @@ import { SessionWorker } from '../sql-session/workers.js'
 import { until } from '../until.js'
 import { rawClient } from './raw.js'
 
-export interface Crowd {
-  /** That the server keeps while all wait. */
+export interface ContentionResult {
+  /** The number of waiter watches while all are queued. */
   readonly watches: number
-  /** Clients that the server has told of a deleted node, in all. */
-  readonly told: number
-  /** Who had the key, by the order of asking. */
+  /** The total number of deletion notifications that the server sent. */
+  readonly notifications: number
+  /** The waiters' queue positions, in the order in which they acquired the key. */
   readonly order: readonly number[]
-  /** From a release to the next holder. */
+  /** The median time from a release to the next acquisition. */
   readonly medianMs: number
-  /** The same across the place of one who was killed. */
+  /** The longest such time, which is the wait behind the killed waiter. */
   readonly longestMs: number
-  /** Nodes for the key when all have gone. */
+  /** The key's znodes that remain at the end. */
   readonly left: readonly string[]
 }
 
 const counter = async (server: ZookeeperServer, name: string): Promise<number> =>
-  Number(new RegExp(`^${name}\\s+(\\d+)`, 'm').exec(await server.tell('mntr'))?.[1])
-const TOLD = 'zk_sum_node_deleted_watch_count'
+  Number(new RegExp(`^${name}\\s+(\\d+)`, 'm').exec(await server.command('mntr'))?.[1])
+const NOTIFICATION_COUNTER = 'zk_sum_node_deleted_watch_count'
 
-/** Until the server knows that a process is dead. */
+/** The session timeout of the waiter that is killed. */
 const DEAD_AFTER_MS = 4_000
 
-/** Each is a client of its own. One in the midst gives up; one is a process of its own, and is killed with -9 where it stands. */
-export async function crowd(server: ZookeeperServer, count: number): Promise<Crowd> {
+/** Queues `count` separate clients. One cancels its wait, and another runs in a child process that is killed. */
+export async function runContention(server: ZookeeperServer, count: number): Promise<ContentionResult> {
   const key = { namespace: 'default', name: 'crowd' }
   const admin = await rawClient(server)
   const nodes = () => admin.children(keyPath('/holdfast', key))
@@ -42,7 +42,7 @@ export async function crowd(server: ZookeeperServer, count: number): Promise<Cro
     })
   const first = open()
   const held = await first.acquire(key.name)
-  const [killed, weary] = [Math.floor(count / 3), count >> 1]
+  const [killed, cancelled] = [Math.floor(count / 3), count >> 1]
   const config = { host: '127.0.0.1', port: server.port, user: '', database: '' }
   const worker = () =>
     new SessionWorker({
@@ -53,13 +53,13 @@ export async function crowd(server: ZookeeperServer, count: number): Promise<Cro
   const clients: Leases[] = []
   const order: number[] = []
   const gaps: number[] = []
-  const given = new AbortController()
+  const controller = new AbortController()
   let freedAt = 0
-  const turns: Promise<void>[] = []
-  const turn = async (number: number) => {
+  const waits: Promise<void>[] = []
+  const waitAndRelease = async (number: number) => {
     const leases = open()
     clients.push(leases)
-    const signal = number === weary ? { signal: given.signal } : {}
+    const signal = number === cancelled ? { signal: controller.signal } : {}
     const lease = await leases.acquire(key.name, { waitMs: 300_000, ...signal })
     gaps.push(performance.now() - freedAt)
     order.push(number)
@@ -68,28 +68,28 @@ export async function crowd(server: ZookeeperServer, count: number): Promise<Cro
   }
   for (let number = 0; number < count; number++) {
     if (number === killed) victim = worker()
-    turns.push(number === killed ? Promise.resolve() : turn(number))
+    waits.push(number === killed ? Promise.resolve() : waitAndRelease(number))
     await until(`${number} waits`, async () => (await nodes()).length === number + 2)
   }
   let watches = 0
-  await until('the last one watches too', async () => {
-    // Besides those who wait, the holder watches its own node.
-    watches = Number(/Total watches:(\d+)/.exec(await server.tell('wchs'))?.[1]) - 1
+  await until('all watches exist', async () => {
+    // Exclude the holder's watch on its own znode.
+    watches = Number(/Total watches:(\d+)/.exec(await server.command('wchs'))?.[1]) - 1
     return watches >= count
   })
-  given.abort(new Error('enough'))
-  await turns[weary]?.catch(() => {})
-  await until('who gave up has left', async () => (await nodes()).length === count)
+  controller.abort(new Error('enough'))
+  await waits[cancelled]?.catch(() => {})
+  await until('the cancelled waiter has left', async () => (await nodes()).length === count)
   await victim?.kill()
-  const before = await counter(server, TOLD)
+  const before = await counter(server, NOTIFICATION_COUNTER)
   freedAt = performance.now()
   await held.release()
-  await Promise.allSettled(turns)
-  const told = (await counter(server, TOLD)) - before
+  await Promise.allSettled(waits)
+  const notifications = (await counter(server, NOTIFICATION_COUNTER)) - before
   const left = await nodes()
   await Promise.all([first, ...clients].map((leases) => leases.close()))
   await admin.close()
   gaps.sort((a, b) => a - b)
   const [medianMs = Number.NaN, longestMs = Number.NaN] = [gaps[gaps.length >> 1], gaps.at(-1)]
-  return { watches, told, order, medianMs, longestMs, left }
+  return { watches, notifications, order, medianMs, longestMs, left }
 }

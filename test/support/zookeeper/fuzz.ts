@@ -1,4 +1,4 @@
-/** A server whose answers are those of a real one with errors in them: whatever arrives, every question ends. */
+/** Replays corrupted copies of real responses to check that every request settles. */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,26 +18,26 @@ import { relay } from '../relay.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { rawClient } from './raw.js'
 
-const A_CONNECTION = 40
+const REQUESTS_PER_CONNECTION = 40
 const FRESH = { sessionId: 0n, password: Buffer.alloc(16), lastZxid: 0n }
-const QUESTIONS: readonly Request<unknown>[] = [
+const REQUESTS: readonly Request<unknown>[] = [
   ...[getChildren('/'), getData('/zookeeper'), check('/zookeeper', 0), check('/zookeeper', 1), getData('/none')],
   createSequential('/fuzz-', Buffer.from('data'), 'anyone'),
 ]
-/** Far longer than the end of a connection takes. */
+/** A request that is still pending after this long is considered hung. */
 const HANGS_MS = 20_000
 
 export interface Fuzzed {
   readonly frames: number
-  /** How often each kind of end came, by its text without numbers. */
+  /** Counts of request outcomes, keyed by message with the numbers removed. */
   readonly ends: ReadonlyMap<string, number>
-  /** The largest that the heap and buffers have grown by, in MiB. */
+  /** The peak growth of heap and buffer memory, in MiB. */
   readonly grownMib: number
   readonly slowestMs: number
 }
 
-/** What a real server answers to a bit of everything, the greeting first. */
-async function recorded(server: ZookeeperServer): Promise<Buffer[]> {
+/** Records a real server's responses to the handshake and to `REQUESTS`. */
+async function recordResponses(server: ZookeeperServer): Promise<Buffer[]> {
   const messages: Buffer[] = []
   const frames = new FrameDecoder()
   const through = await relay(server.port, (piece, client) => {
@@ -45,8 +45,8 @@ async function recorded(server: ZookeeperServer): Promise<Buffer[]> {
     client.write(piece)
   })
   const raw = await rawClient(server, undefined, { servers: [{ host: '127.0.0.1', port: through.port }] })
-  // In the order in which they are asked later.
-  for (const question of QUESTIONS) await raw.ask(question).catch(() => {})
+  // Use the same order as the replay.
+  for (const request of REQUESTS) await raw.send(request).catch(() => {})
   await raw.close()
   through.close()
   return messages
@@ -54,9 +54,9 @@ async function recorded(server: ZookeeperServer): Promise<Buffer[]> {
 
 /** `random`: uniform in [0, 1). */
 export async function fuzz(server: ZookeeperServer, count: number, random: () => number): Promise<Fuzzed> {
-  const [greeting = Buffer.alloc(0), ...all] = await recorded(server)
-  // Without those to pings.
-  const answers = all.filter((message) => message.readInt32BE(0) > 0)
+  const [handshake = Buffer.alloc(0), ...all] = await recordResponses(server)
+  // Exclude ping responses.
+  const responses = all.filter((message) => message.readInt32BE(0) > 0)
   const below = (bound: number) => Math.floor(random() * bound)
   const mutated = (message: Buffer): Buffer => {
     const bytes = Buffer.from(message)
@@ -68,28 +68,28 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
     return framed
   }
   let frames = 0
-  const liar = createServer((socket) => {
+  const fakeServer = createServer((socket) => {
     socket.on('error', () => {})
     socket.once('data', () => {
       frames++
-      socket.write(below(10) === 0 ? mutated(greeting) : frame(greeting))
-      socket.once('data', lie)
+      socket.write(below(10) === 0 ? mutated(handshake) : frame(handshake))
+      socket.once('data', respond)
     })
-    const lie = () => {
-      const lies: Buffer[] = []
-      for (let xid = 1; xid <= A_CONNECTION; xid++) {
-        // Most are as they should be: a connection ends with its first great error.
-        const which = below(50) === 0 ? below(answers.length) : (xid - 1) % QUESTIONS.length
-        const answer = Buffer.from(answers[which] ?? greeting)
-        if (below(50) > 0) answer.writeInt32BE(xid, 0)
-        lies.push(below(3) === 0 ? mutated(answer) : frame(answer))
+    const respond = () => {
+      const output: Buffer[] = []
+      for (let xid = 1; xid <= REQUESTS_PER_CONNECTION; xid++) {
+        // Keep most responses valid, because the first protocol error closes the connection.
+        const which = below(50) === 0 ? below(responses.length) : (xid - 1) % REQUESTS.length
+        const response = Buffer.from(responses[which] ?? handshake)
+        if (below(50) > 0) response.writeInt32BE(xid, 0)
+        output.push(below(3) === 0 ? mutated(response) : frame(response))
       }
-      frames += lies.length
-      socket.end(Buffer.concat(lies))
+      frames += output.length
+      socket.end(Buffer.concat(output))
     }
   }).listen(0, '127.0.0.1')
-  await once(liar, 'listening')
-  const { port } = liar.address() as AddressInfo
+  await once(fakeServer, 'listening')
+  const { port } = fakeServer.address() as AddressInfo
   const ends = new Map<string, number>()
   const note = (text: string) => {
     const kind = text.replace(/-?\d+/g, 'n').slice(0, 70)
@@ -100,17 +100,17 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
   let [grown, slowestMs] = [0, 0]
   const one = async () => {
     const from = performance.now()
-    const told = (from: Reader) => void decodeEvent(from)
+    const onEvent = (from: Reader) => void decodeEvent(from)
     const connection = new Connection(systemEnvironment().clock, { host: '127.0.0.1', port }, null, {
-      ...{ onEvent: told, onZxid: () => {}, onSend: () => {}, onEnd: () => {} },
+      ...{ onEvent: onEvent, onZxid: () => {}, onSend: () => {}, onEnd: () => {} },
     })
     try {
       await connection.handshake(FRESH, 4_000, 1_000)
-      const asked = Array.from({ length: A_CONNECTION }, (_, index) =>
-        connection.send(QUESTIONS[index % QUESTIONS.length] as Request<unknown>),
+      const pending = Array.from({ length: REQUESTS_PER_CONNECTION }, (_, index) =>
+        connection.send(REQUESTS[index % REQUESTS.length] as Request<unknown>),
       )
-      for (const result of await Promise.allSettled(asked))
-        note(result.status === 'fulfilled' ? 'answered' : result.reason.message)
+      for (const result of await Promise.allSettled(pending))
+        note(result.status === 'fulfilled' ? 'succeeded' : result.reason.message)
     } catch (error) {
       note((error as Error).message)
     }
@@ -120,12 +120,12 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
   }
   try {
     while (frames < count) {
-      const hangs = sleep(HANGS_MS, null, { ref: false }).then(() => Promise.reject(new Error('a question has no end')))
+      const hangs = sleep(HANGS_MS, null, { ref: false }).then(() => Promise.reject(new Error('a request never settled')))
       await Promise.race([Promise.all(Array.from({ length: 8 }, one)), hangs])
       hangs.catch(() => {})
     }
   } finally {
-    liar.close()
+    fakeServer.close()
   }
   return { frames, ends, grownMib: grown / 2 ** 20, slowestMs }
 }

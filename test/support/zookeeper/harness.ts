@@ -1,4 +1,4 @@
-/** How the conformance suite reaches one ensemble. */
+/** The conformance harness for a ZooKeeper server or ensemble. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -8,7 +8,7 @@ import { plainClaim } from '../claims.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
 import { rawClient } from './raw.js'
 
-/** `servers`: with their chroot, as the store is given them. */
+/** `options.servers` may include a chroot. */
 export function zookeeperHarness(
   name: string,
   server: ZookeeperServer,
@@ -29,7 +29,7 @@ export function zookeeperHarness(
     async lostReply() {
       const proxy = await tcpProxy({ port: server.port })
       const store = zookeeperStore({ ...given, servers: `127.0.0.1:${proxy.port}${chroot}` })
-      // A connection takes more than the request.
+      // Connect first, so that the dropped reply belongs to the request and not the handshake.
       const call = { signal: new AbortController().signal }
       const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })
       await store.acquire(claim, call)

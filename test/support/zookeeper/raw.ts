@@ -1,4 +1,4 @@
-/** An administrator's eyes and hands at a server: our own client of the protocol, without any store. */
+/** A protocol client without a store, for inspecting and changing znodes in tests. */
 
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { Client, type ClientOptions } from '../../../src/stores/zookeeper/client/client.js'
@@ -11,8 +11,8 @@ type Auth = { readonly user: string; readonly password: string } | undefined
 
 export interface RawClient {
   readonly client: Client
-  ask<T>(question: Request<T>): Promise<T>
-  /** As of now, at whichever server; none where the node is not there. */
+  send<T>(request: Request<T>): Promise<T>
+  /** Lists a znode's children after syncing with the leader. Returns none if it does not exist. */
   children(path: string): Promise<string[]>
   /** Every path below this one. */
   below(path: string): Promise<string[]>
@@ -46,5 +46,5 @@ export async function rawClient(
     const paths = (await children(path)).map((name) => `${path === '/' ? '' : path}/${name}`)
     return [...paths, ...(await Promise.all(paths.map(below))).flat()]
   }
-  return { client, ask: (question) => client.send(question), children, below, close: () => client.close(1_000) }
+  return { client, send: (request) => client.send(request), children, below, close: () => client.close(1_000) }
 }

@@ -1,4 +1,4 @@
-/** Who holds next on ZooKeeper, and when: after a kill -9 of the holder, and when its host has fallen silent. */
+/** Measures takeover times on ZooKeeper after the holder is killed or partitioned. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -12,11 +12,11 @@ import { rawClient } from './raw.js'
 
 const { host } = systemEnvironment()
 
-/** Milliseconds from the kill of a holder to the next one, for `count` keys at once. */
-export async function takeOvers(server: ZookeeperServer, sessionTimeoutMs: number, count: number): Promise<number[]> {
+/** Kills the holders of `count` keys concurrently, and returns each takeover time in milliseconds. */
+export async function measureTakeovers(server: ZookeeperServer, sessionTimeoutMs: number, count: number): Promise<number[]> {
   const one = async (_: unknown, number: number): Promise<number> => {
     const config = { host: '127.0.0.1', port: server.port, user: '', database: '' }
-    // Its first questions go to a server that starts four others at once.
+    // Allow for slow first requests while several workers start at once.
     const callTimeoutMs = Math.floor(sessionTimeoutMs / 2)
     const job = { kind: 'zookeeper', config, key: `killed ${number}`, ttlMs: sessionTimeoutMs, callTimeoutMs } as const
     const options = { sessionTimeoutMs }
@@ -33,34 +33,35 @@ export async function takeOvers(server: ZookeeperServer, sessionTimeoutMs: numbe
   return Promise.all(Array.from({ length: count }, one))
 }
 
-export interface Silence {
-  /** After the cut: the holder stops believing, and the server removes its node. */
+export interface PartitionResult {
+  /** The time from the partition until the holder lost its lease. */
   readonly stoppedMs: number
+  /** The time from the partition until the server deleted the znode. */
   readonly freedMs: number
 }
 
-/** Nothing arrives any more, and nobody is told: `count` holders at once, each on a line of its own. */
-export async function silences(server: ZookeeperServer, sessionTimeoutMs: number, count: number): Promise<Silence[]> {
+/** Partitions `count` holders concurrently, each through its own proxy. */
+export async function measurePartitions(server: ZookeeperServer, sessionTimeoutMs: number, count: number): Promise<PartitionResult[]> {
   const admin = await rawClient(server)
-  const one = async (_: unknown, number: number): Promise<Silence> => {
+  const one = async (_: unknown, number: number): Promise<PartitionResult> => {
     const link = await tcpProxy({ port: server.port })
     const store = zookeeperStore({ servers: `127.0.0.1:${link.port}`, sessionTimeoutMs })
-    // Nobody has to be quick before the cut.
+    // Connect first, so that the handshake does not count towards the call timeout.
     await store.probe({ signal: new AbortController().signal })
     const leases = createLeases(store, { ttlMs: sessionTimeoutMs, callTimeoutMs: Math.floor(sessionTimeoutMs / 3) })
     try {
-      const key = { namespace: 'default', name: `silent ${number}` }
+      const key = { namespace: 'default', name: `partitioned ${number}` }
       const lease = await leases.acquire(key.name)
       const stopped = new Promise<number>((resolve) =>
         lease.signal.addEventListener('abort', () => resolve(host.now())),
       )
-      const folder = keyPath('/holdfast', key)
-      const [node] = await admin.ask(getChildren(folder))
-      const path = `${folder}/${node}`
+      const parentPath = keyPath('/holdfast', key)
+      const [node] = await admin.send(getChildren(parentPath))
+      const path = `${parentPath}/${node}`
       const freed = new Promise<number>((resolve, reject) => {
         admin.client.watch(getData(path, true), 'data', path, () => resolve(host.now())).catch(reject)
       })
-      // At a different moment of its heartbeats each time.
+      // Vary the time since the last renewal.
       await sleep((sessionTimeoutMs * (1 + number / count)) / 2)
       lease.signal.throwIfAborted()
       const cutAt = host.now()
@@ -68,7 +69,7 @@ export async function silences(server: ZookeeperServer, sessionTimeoutMs: number
       const [stoppedAt, freedAt] = await Promise.all([stopped, freed])
       return { stoppedMs: stoppedAt - cutAt, freedMs: freedAt - cutAt }
     } finally {
-      // What is silent cannot be let go of.
+      // The release is expected to fail during the partition.
       await leases.close().catch(() => {})
       await link.close()
     }

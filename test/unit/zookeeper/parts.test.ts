@@ -1,4 +1,4 @@
-/** What of the ZooKeeper store needs no server. */
+/** Tests of the ZooKeeper store that need no server. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -11,7 +11,7 @@ import { decode, encode } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 
 describe('ZooKeeper: frames', () => {
-  test('messages are cut out of any pieces', () => {
+  test('reassembles messages from chunks of any size', () => {
     const messages = ['', 'a', 'b'.repeat(70_000), 'c'].map((each) => Buffer.from(each))
     const bytes = Buffer.concat(messages.map((message) => frame(message)))
     for (const size of [1, 3, 4, 5, 4_096, bytes.length]) {
@@ -22,40 +22,40 @@ describe('ZooKeeper: frames', () => {
     }
   })
 
-  test('a length that no message has is refused before anything is kept', () => {
+  test('rejects an invalid frame length', () => {
     for (const length of [-1, 2 ** 26 + 1, 2 ** 31 - 1])
       assert.throws(() => new FrameDecoder().push(int(length)), MalformedError, String(length))
   })
 
-  test('a message that is shorter than it says, or longer than itself, is refused', () => {
+  test('rejects truncated fields and invalid field lengths', () => {
     assert.throws(() => new Reader(text('abc').subarray(0, 6)).text(), MalformedError)
     assert.throws(() => new Reader(int(-2)).buffer(), MalformedError)
-    // Four thousand million names would fit into nothing.
+    // The count must be rejected before an array of that size is allocated.
     assert.throws(() => new Reader(int(2 ** 31 - 1)).texts(), MalformedError)
     assert.equal(new Reader(int(-1)).text(), '')
   })
 })
 
-describe('ZooKeeper: how long a session certainly lives', () => {
+describe('ZooKeeper: guaranteed session lifetime', () => {
   const TIMEOUT_MS = 4_000
 
-  test('a time-out from its beginning, and pings alone do not prolong it', () => {
+  test('starts at one timeout and is not extended by pings alone', () => {
     const lifetime = new SessionLifetime(TIMEOUT_MS, 1_000)
     for (let at = 1_000; at < 9_000; at += 300) lifetime.recordSend(at)
     assert.equal(lifetime.certainUntil, 5_000)
   })
 
-  test('what a majority has agreed to proves what was sent a quarter of the time-out before', () => {
+  test('a commit confirms messages sent a quarter of the timeout earlier', () => {
     const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
     for (let at = 0; at <= 3_000; at += 250) lifetime.recordSend(at)
     lifetime.recordCommit(3_000)
     // The last ping before 3,000 - 1,000 - 50.
     assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS)
     lifetime.recordCommit(2_000)
-    assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS, 'it went back')
+    assert.equal(lifetime.certainUntil, 1_750 + TIMEOUT_MS, 'the lifetime must not decrease')
   })
 
-  test('another connection begins anew: what the old one has sent may have reached nobody', () => {
+  test('reconnecting discards the send times of the old connection', () => {
     const lifetime = new SessionLifetime(TIMEOUT_MS, 0)
     lifetime.recordSend(2_000)
     lifetime.recordResume(3_500)
@@ -65,7 +65,7 @@ describe('ZooKeeper: how long a session certainly lives', () => {
   })
 })
 
-test('ZooKeeper: names are encoded without a loss, and none has a meaning there', () => {
+test('ZooKeeper: name encoding is reversible and yields valid path segments', () => {
   const names = [
     '',
     '.',
@@ -90,7 +90,7 @@ test('ZooKeeper: names are encoded without a loss, and none has a meaning there'
   for (const foreign of ['a b', '%zz', '%2e', '%61']) assert.equal(decode(foreign), null)
 })
 
-test('ZooKeeper: options are refused with what is wrong, and without a password', () => {
+test('ZooKeeper: invalid options are reported without the password', () => {
   const refused = (options: object, expected: RegExp) =>
     assert.throws(
       () => zookeeperStore(options as Parameters<typeof zookeeperStore>[0]),
@@ -101,14 +101,14 @@ test('ZooKeeper: options are refused with what is wrong, and without a password'
       },
     )
   refused({}, /servers must be a string/)
-  refused({ servers: 'h', port: 1 }, /knows no option "port"/)
+  refused({ servers: 'h', port: 1 }, /unknown option "port"/)
   refused({ servers: 'h1,,h2' }, /servers must be 'host:port,host:port\/chroot'/)
   refused({ servers: 'zookeeper://user:secret@h' }, /servers/)
   refused({ servers: 'h:0' }, /"h:0"/)
   for (const chroot of ['/../x', '//', '/a//b', '/zookeeper', '/a\u0000'])
-    refused({ servers: `h${chroot}` }, /can be no chroot/)
+    refused({ servers: `h${chroot}` }, /not a valid chroot/)
   refused({ servers: 'h', sessionTimeoutMs: 10 }, /sessionTimeoutMs must be .* between 100 and/)
-  refused({ servers: 'h', auth: { user: 'a:b', password: 'secret' } }, /no colon/)
+  refused({ servers: 'h', auth: { user: 'a:b', password: 'secret' } }, /must not contain a colon/)
   refused({ servers: 'h', auth: { user: 'a' } }, /auth.password must be a string/)
   refused({ servers: 'h', tls: 'yes' }, /tls must be true or false/)
   assert.equal(
@@ -140,9 +140,9 @@ test('ZooKeeper: inspect and revoke back off and give up if the first node keeps
     node: async () => null,
     delete: async () => false,
   }
-  const operator = new Admin(null as never, tree as never, null as never, clock)
+  const admin = new Admin(null as never, tree as never, null as never, clock)
   const key = { namespace: 'default', name: 'k' }
-  await assert.rejects(operator.inspect(key), /each of 50 attempts/)
+  await assert.rejects(admin.inspect(key), /each of 50 attempts/)
   assert.deepEqual(pauses.slice(0, 6), [4, 8, 16, 32, 50, 50])
-  for (const force of [false, true]) await assert.rejects(operator.revoke(key, force), /each of 50 attempts/)
+  for (const force of [false, true]) await assert.rejects(admin.revoke(key, force), /each of 50 attempts/)
 })
