@@ -1,9 +1,8 @@
 import { underFailover } from '../../test/support/etcd/failover.js'
-import { measureTakeovers, partition, measureHandoffs } from '../../test/support/etcd/take-over.js'
+import { measureHandoffs, measureTakeovers, partition } from '../../test/support/etcd/takeover.js'
 import { type EtcdCluster, etcdCluster } from '../../test/support/servers/etcd.js'
 
-export const summary =
-  'etcd: killed and partitioned holders, leader failure, rolling restart: [KILLS, 20] [CUTS, 20]'
+export const summary = 'etcd: killed and partitioned holders, leader failure, rolling restart: [KILLS, 20] [CUTS, 20]'
 
 const TTL_MS = 2_000
 
@@ -29,20 +28,14 @@ export async function run([kills = '20', cuts = '20']: readonly string[]): Promi
 
 async function oneMember(cluster: EtcdCluster, kills: number, cuts: number): Promise<void> {
   const releases = await measureHandoffs(cluster, 200)
-  console.log(
-    `handoff after release (min / median / max): ${spread(releases)} ms, ${releases.length} runs`,
-  )
+  console.log(`handoff after release (min / median / max): ${spread(releases)} ms, ${releases.length} runs`)
   const gaps: number[] = []
   for (let number = 0; number < kills; number++) gaps.push(...(await measureTakeovers(cluster, TTL_MS, 1)))
-  console.log(
-    `takeover after SIGKILL, TTL ${TTL_MS} ms: ${spread(gaps)} ms, ${kills} runs (limit ${TTL_MS + 1_000})`,
-  )
+  console.log(`takeover after SIGKILL, TTL ${TTL_MS} ms: ${spread(gaps)} ms, ${kills} runs (limit ${TTL_MS + 1_000})`)
   if (Math.max(...gaps) > TTL_MS + 1_000) throw new Error('a takeover exceeded the limit')
   for (let number = 0; number < cuts; number++) {
     const { stoppedMs, freedMs } = await partition(cluster, TTL_MS)
-    console.log(
-      `partition: lease lost after ${stoppedMs.toFixed(0)} ms, taken over after ${freedMs.toFixed(0)} ms`,
-    )
+    console.log(`partition: lease lost after ${stoppedMs.toFixed(0)} ms, taken over after ${freedMs.toFixed(0)} ms`)
     if (!(stoppedMs < freedMs)) throw new Error('two clients held the key at the same time')
   }
 }
@@ -69,7 +62,8 @@ async function threeMembers(cluster: EtcdCluster): Promise<void> {
   ] as const) {
     const { lost, overlaps, backwards, acquired } = await underFailover(cluster, ttlMs, injectFault)
     console.log(
-`${what}, TTL ${ttlMs} ms: ${lost} of 20 leases lost; ${acquired} contended acquisitions, ` + `${overlaps} overlaps, ${backwards} fencing tokens out of order`,
+      `${what}, TTL ${ttlMs} ms: ${lost} of 20 leases lost; ${acquired} contended acquisitions, ` +
+        `${overlaps} overlaps, ${backwards} fencing tokens out of order`,
     )
     if (overlaps + backwards > 0 || (mustHold && lost > 0)) throw new Error('a lease guarantee was violated')
   }

@@ -5,11 +5,11 @@ import { SeededRandom } from '../../src/simulation/index.js'
 import { getData } from '../../src/stores/zookeeper/client/messages.js'
 import { type ZookeeperServer, zookeeperServer } from '../../test/support/servers/zookeeper.js'
 import { zookeeperEnsemble } from '../../test/support/servers/zookeeper-ensemble.js'
-import { runContention } from '../../test/support/zookeeper/crowd.js'
+import { runContention } from '../../test/support/zookeeper/contention.js'
 import { fuzz } from '../../test/support/zookeeper/fuzz.js'
 import { outage } from '../../test/support/zookeeper/outage.js'
 import { rawClient } from '../../test/support/zookeeper/raw.js'
-import { measurePartitions, measureTakeovers } from '../../test/support/zookeeper/take-over.js'
+import { measurePartitions, measureTakeovers } from '../../test/support/zookeeper/takeover.js'
 
 export const summary =
   'ZooKeeper: killed holders, partitions, failover, 100 waiters, corrupt responses: [kills|silence|outage|crowd|fuzz]'
@@ -68,7 +68,9 @@ const PARTS: Record<string, (server: ZookeeperServer) => Promise<void>> = {
         TIMES,
       )
       console.log(
-`leader killed, then rolling restart: ${lost.length} of ${TIMES} leases lost, ${overlaps} overlaps, ` + `${sessions} sessions resumed; ${acquisitions} contended acquisitions, ` + `fencing tokens ${fencesGrow ? 'increase' : 'DO NOT INCREASE'}, longest wait ${longestGapMs.toFixed(0)} ms`,
+        `leader killed, then rolling restart: ${lost.length} of ${TIMES} leases lost, ${overlaps} overlaps, ` +
+          `${sessions} sessions resumed; ${acquisitions} contended acquisitions, ` +
+          `fencing tokens ${fencesGrow ? 'increase' : 'DO NOT INCREASE'}, longest wait ${longestGapMs.toFixed(0)} ms`,
       )
       ensure(lost.length + overlaps === 0 && fencesGrow && sessions === TIMES, lost.join('; '))
     } finally {
@@ -78,7 +80,9 @@ const PARTS: Record<string, (server: ZookeeperServer) => Promise<void>> = {
   async crowd(server) {
     const { watches, notifications, order, medianMs, longestMs, left } = await runContention(server, 100)
     console.log(
-`100 waiters: ${watches} watches, ${order.length} handoffs, ${notifications} notifications; ` + `median ${medianMs.toFixed(1)} ms, ${longestMs.toFixed(0)} ms behind a killed waiter; ` + `${left.length} znodes left`,
+      `100 waiters: ${watches} watches, ${order.length} handoffs, ${notifications} notifications; ` +
+        `median ${medianMs.toFixed(1)} ms, ${longestMs.toFixed(0)} ms behind a killed waiter; ` +
+        `${left.length} znodes left`,
     )
     ensure(watches === 100 && left.length === 0, 'expected 100 watches and no remaining znodes')
   },
@@ -86,7 +90,8 @@ const PARTS: Record<string, (server: ZookeeperServer) => Promise<void>> = {
     const random = new SeededRandom(Date.now())
     const { frames, ends, grownMib, slowestMs } = await fuzz(server, FRAMES, () => random.next())
     console.log(
-`${frames} fuzzed responses (seed ${random.seed}): every request settled; ` + `slowest connection ${slowestMs.toFixed(0)} ms, memory growth ${grownMib.toFixed(0)} MiB`,
+      `${frames} fuzzed responses (seed ${random.seed}): every request settled; ` +
+        `slowest connection ${slowestMs.toFixed(0)} ms, memory growth ${grownMib.toFixed(0)} MiB`,
     )
     for (const [end, count] of ends) console.log(`  ${count} × ${end}`)
   },
@@ -126,8 +131,8 @@ async function partitionPeer(server: ZookeeperServer, sessionTimeout: number) {
   )
   const cutAt = performance.now()
   const freed = new Promise<number>((resolve, reject) => {
-const onDelete = () => resolve(performance.now() - cutAt)
-admin.client.watch(getData(path, true), 'data', path, onDelete).catch(reject)
+    const onDelete = () => resolve(performance.now() - cutAt)
+    admin.client.watch(getData(path, true), 'data', path, onDelete).catch(reject)
   })
   link.hole()
   while (peer.getState().name === 'SYNC_CONNECTED' && performance.now() - cutAt < 10_000) await sleep(10)

@@ -20,7 +20,7 @@ describe('etcds://', () => {
 
   test('reports errors in one line without the password', async () => {
     for (const [url, code, expected] of [
-[store.replace(/:[^:@/]*@/, ':secret@'), 69, /authentication failed/],
+      [store.replace(/:[^:@/]*@/, ':secret@'), 69, /authentication failed/],
       [store.replace(/\?.*$/, ''), 69, /certificate is not trusted/],
       [store.replace(/^etcds/, 'etcd').replace(/\?.*$/, ''), 69, /requires TLS/],
       [`${store}&cert=/none`, 64, /takes both/],

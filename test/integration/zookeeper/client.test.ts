@@ -28,7 +28,7 @@ const server = await zookeeperServer({ settings: ['maxSessionTimeout=60000'] })
 after(() => server.end())
 const at = (port: number) => ({ servers: [{ host: '127.0.0.1', port }] })
 const resultCode = async (response: Promise<unknown>) =>
-response.then(
+  response.then(
     () => 'done',
     (error) => codeOf(error),
   )
@@ -71,7 +71,7 @@ describe('ZooKeeper client', { concurrency: true }, () => {
     await raw.close()
   })
 
-  test("maps server errors to codes", async () => {
+  test('maps server errors to codes', async () => {
     const raw = await rawClient(server)
     const other = await rawClient(server, { user: 'a', password: 'b' })
     const make = (path: string): Request<unknown> => createPersistent(path, Buffer.alloc(0), 'anyone')
@@ -134,7 +134,10 @@ describe('ZooKeeper client', { concurrency: true }, () => {
     const first = raw.client.session
     const mine = await raw.send(createSequential('/expired-', Buffer.alloc(0), 'anyone'))
     link.hole()
-    await until('the ephemeral znode is deleted', async () => (await resultCode(other.send(getData(mine.path)))) === 'no-node')
+    await until(
+      'the ephemeral znode is deleted',
+      async () => (await resultCode(other.send(getData(mine.path)))) === 'no-node',
+    )
     assert.deepEqual(ended, [])
     link.heal()
     await until('the expiry is reported', async () => ended.length === 1)
@@ -175,7 +178,7 @@ describe('ZooKeeper client', { concurrency: true }, () => {
     ['a web server', 'HTTP/1.1 400 Bad Request\r\n\r\n', /invalid response .*ZooKeeper server/],
     ['SSH', 'SSH-2.0-OpenSSH_9.2\r\n', /invalid response .*ZooKeeper server/],
     ['a server that hangs up', null, /closed the connection/],
-['an unresponsive server', '', /no response within \d+ ms/],
+    ['an unresponsive server', '', /no response within \d+ ms/],
   ] as const) {
     test(`reports a connection to ${what}`, async () => {
       const otherServer = createServer((socket) => {
@@ -197,6 +200,6 @@ describe('ZooKeeper client', { concurrency: true }, () => {
   test('every request settles when responses are corrupted', async () => {
     const random = new SeededRandom('zookeeper')
     const { ends } = await fuzz(server, 4_000, () => random.next())
-assert.ok((ends.get('succeeded') ?? 0) > 50 && ends.size > 5, 'expected a mix of successes and different errors')
+    assert.ok((ends.get('succeeded') ?? 0) > 50 && ends.size > 5, 'expected a mix of successes and different errors')
   })
 })

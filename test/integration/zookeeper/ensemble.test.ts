@@ -79,10 +79,13 @@ test('distinguishes a TLS mismatch from an untrusted certificate', async () => {
 
 test('a holder connected only to a partitioned member loses the lease before the key is freed', async () => {
   const timeout = { sessionTimeoutMs: 4_000 }
-  const cutOff = createLeases(zookeeperStore({ ...storeOptions, ...timeout, servers: `${proxied.address}/some/where` }), {
-    ttlMs: 4_000,
-    callTimeoutMs: 2_000,
-  })
+  const cutOff = createLeases(
+    zookeeperStore({ ...storeOptions, ...timeout, servers: `${proxied.address}/some/where` }),
+    {
+      ttlMs: 4_000,
+      callTimeoutMs: 2_000,
+    },
+  )
   const others = Array.from({ length: 6 }, () =>
     createLeases(zookeeperStore({ ...storeOptions, sessionTimeoutMs: 15_000 }), { ttlMs: 15_000 }),
   )

@@ -11,7 +11,7 @@ import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
 import { rawClient } from '../../support/zookeeper/raw.js'
-import { measurePartitions, measureTakeovers } from '../../support/zookeeper/take-over.js'
+import { measurePartitions, measureTakeovers } from '../../support/zookeeper/takeover.js'
 
 const TICK_MS = 500
 const server = await zookeeperServer({ tickMs: TICK_MS })

@@ -90,7 +90,8 @@ const newClient = () => {
 
 async function until(what: string, holds: () => boolean): Promise<void> {
   for (const end = performance.now() + 20_000; !holds(); await sleep(2))
-    if (performance.now() > end) assert.fail(`timed out waiting for ${what}; received ${clients.map((each) => each.received)}`)
+    if (performance.now() > end)
+      assert.fail(`timed out waiting for ${what}; received ${clients.map((each) => each.received)}`)
 }
 
 /** Returns a client that has completed one round trip. */

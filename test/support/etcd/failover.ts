@@ -17,7 +17,11 @@ export interface FailoverResult {
 const HELD = 20
 const CONTENDERS = 4
 
-export async function underFailover(cluster: EtcdCluster, ttlMs: number, injectFault: () => Promise<void>): Promise<FailoverResult> {
+export async function underFailover(
+  cluster: EtcdCluster,
+  ttlMs: number,
+  injectFault: () => Promise<void>,
+): Promise<FailoverResult> {
   const clients = Array.from({ length: CONTENDERS }, () => createLeases(etcdStore(cluster.options), { ttlMs }))
   const [first] = clients
   if (!first) throw new Error('expected at least one client')

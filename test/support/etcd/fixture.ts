@@ -23,7 +23,10 @@ export class EtcdFixture {
   }
 
   leases(t: Cleanup, options: LeasesOptions = {}, storeOptions: Partial<EtcdOptions> = {}): Leases {
-    const leases = createLeases(etcdStore({ ...this.cluster.options, ...storeOptions }), withLongTimeout(options, 60_000))
+    const leases = createLeases(
+      etcdStore({ ...this.cluster.options, ...storeOptions }),
+      withLongTimeout(options, 60_000),
+    )
     t.after(() => leases.close().catch(() => {}))
     return leases
   }

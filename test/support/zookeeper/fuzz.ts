@@ -102,7 +102,7 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
     const from = performance.now()
     const onEvent = (from: Reader) => void decodeEvent(from)
     const connection = new Connection(systemEnvironment().clock, { host: '127.0.0.1', port }, null, {
-      ...{ onEvent: onEvent, onZxid: () => {}, onSend: () => {}, onEnd: () => {} },
+      ...{ onEvent, onZxid: () => {}, onSend: () => {}, onEnd: () => {} },
     })
     try {
       await connection.handshake(FRESH, 4_000, 1_000)
@@ -120,7 +120,9 @@ export async function fuzz(server: ZookeeperServer, count: number, random: () =>
   }
   try {
     while (frames < count) {
-      const hangs = sleep(HANGS_MS, null, { ref: false }).then(() => Promise.reject(new Error('a request never settled')))
+      const hangs = sleep(HANGS_MS, null, { ref: false }).then(() =>
+        Promise.reject(new Error('a request never settled')),
+      )
       await Promise.race([Promise.all(Array.from({ length: 8 }, one)), hangs])
       hangs.catch(() => {})
     }

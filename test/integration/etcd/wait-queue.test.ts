@@ -7,7 +7,8 @@ import { etcdFixture } from '../../support/etcd/fixture.js'
 import { until } from '../../support/until.js'
 
 const fixture = await etcdFixture()
-const countWaiters = async (key: string): Promise<number> => (await fixture.cluster.count(`holdfast/default/${key}/`)) - 1
+const countWaiters = async (key: string): Promise<number> =>
+  (await fixture.cluster.count(`holdfast/default/${key}/`)) - 1
 
 describe('waiting on etcd', () => {
   test('30 waiters acquire in order with one watch and one wakeup each, despite compaction', async (t) => {
@@ -25,7 +26,10 @@ describe('waiting on etcd', () => {
       )
       await until('the waiter is queued', async () => (await countWaiters('k')) === number + 1)
     }
-    await until('all watches exist', async () => (await fixture.cluster.metric('etcd_debugging_mvcc_watcher_total')) >= 30)
+    await until(
+      'all watches exist',
+      async () => (await fixture.cluster.metric('etcd_debugging_mvcc_watcher_total')) >= 30,
+    )
     const watchers = await fixture.cluster.metric('etcd_debugging_mvcc_watcher_total')
     assert.ok(watchers <= 35, `${watchers} watches`)
     const revision = /"revision":(\d+)/.exec(await fixture.cluster.ctl('get', 'none', '-w', 'json'))?.[1] ?? ''

@@ -11,7 +11,11 @@ export const MAX_SEQUENCE = 2 ** 31 - 1
  * Creates a container whose sequence counter is `count`, restarting the server. Returns the path of a placeholder child
  * that prevents the container's removal.
  */
-export async function createParentWithCounter(server: ZookeeperServer, parentPath: string, count: number): Promise<string> {
+export async function createParentWithCounter(
+  server: ZookeeperServer,
+  parentPath: string,
+  count: number,
+): Promise<string> {
   const raw = await rawClient(server)
   const [, root, namespace] = parentPath.split('/')
   // The ancestors may already exist.

@@ -49,29 +49,27 @@ describe('etcd errors', () => {
     const redis = await fakeServer(
       (socket) => void socket.on('data', () => socket.write("-ERR unknown command 'PRI'\r\n")),
     )
-    const web = await fakeServer((socket) => void socket.on('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')))
+    const web = await fakeServer(
+      (socket) => void socket.on('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n')),
+    )
     const mysql = await fakeServer((socket) => void socket.write('J\0\0\0\n5.5.5-10.11'))
     const unresponsive = await fakeServer(() => {})
     const cases: [string, Parameters<typeof plain.leases>[2], RegExp][] = [
       ['a closed port', { endpoints: `http://127.0.0.1:${await freePort()}` }, /ECONNREFUSED/],
       ['another protocol', { endpoints: redis }, /is not etcd, or requires TLS/],
       ['a web server', { endpoints: web }, /is not etcd, or requires TLS/],
-['a MySQL server', { endpoints: mysql }, /is not etcd, or requires TLS/],
-['an unresponsive server', { endpoints: unresponsive }, /no response within 5000 ms/],
+      ['a MySQL server', { endpoints: mysql }, /is not etcd, or requires TLS/],
+      ['an unresponsive server', { endpoints: unresponsive }, /no response within 5000 ms/],
       ['TLS expected', of(secure.cluster.port), /is not etcd, or requires TLS/],
-['TLS not enabled', of(plain.cluster.port, 'https'), /does not use TLS/],
+      ['TLS not enabled', of(plain.cluster.port, 'https'), /does not use TLS/],
       ['an untrusted certificate', of(secure.cluster.port, 'https'), /certificate is not trusted/],
       ['no password', { ...of(secure.cluster.port, 'https'), tls: tls ?? {} }, /authentication required/],
       [
         'a wrong password',
         { ...secure.cluster.options, auth: { username: 'app', password: 'secret' } },
-/authentication failed/,
+        /authentication failed/,
       ],
-      [
-        'a forbidden prefix',
-        { ...secure.cluster.options, prefix: 'other' },
-/permission denied.*key prefix/,
-      ],
+      ['a forbidden prefix', { ...secure.cluster.options, prefix: 'other' }, /permission denied.*key prefix/],
     ]
     for (const [what, options, expected] of cases) {
       const message = await acquireErrorMessage(plain.leases(t, {}, { ...options }))
@@ -158,7 +156,7 @@ describe('etcd errors', () => {
     const leases = plain.leases(t)
     await assert.rejects(
       leases.acquire('garbage'),
-/"holdfast\/default\/garbage\/x" does not contain a lease record.*left unchanged/,
+      /"holdfast\/default\/garbage\/x" does not contain a lease record.*left unchanged/,
     )
     assert.equal((await plain.keys('holdfast/default/garbage/')).length, 1)
     // Other keys are still listed.

@@ -13,7 +13,11 @@ import { rawClient } from './raw.js'
 const { host } = systemEnvironment()
 
 /** Kills the holders of `count` keys concurrently, and returns each takeover time in milliseconds. */
-export async function measureTakeovers(server: ZookeeperServer, sessionTimeoutMs: number, count: number): Promise<number[]> {
+export async function measureTakeovers(
+  server: ZookeeperServer,
+  sessionTimeoutMs: number,
+  count: number,
+): Promise<number[]> {
   const one = async (_: unknown, number: number): Promise<number> => {
     const config = { host: '127.0.0.1', port: server.port, user: '', database: '' }
     // Allow for slow first requests while several workers start at once.
@@ -41,7 +45,11 @@ export interface PartitionResult {
 }
 
 /** Partitions `count` holders concurrently, each through its own proxy. */
-export async function measurePartitions(server: ZookeeperServer, sessionTimeoutMs: number, count: number): Promise<PartitionResult[]> {
+export async function measurePartitions(
+  server: ZookeeperServer,
+  sessionTimeoutMs: number,
+  count: number,
+): Promise<PartitionResult[]> {
   const admin = await rawClient(server)
   const one = async (_: unknown, number: number): Promise<PartitionResult> => {
     const link = await tcpProxy({ port: server.port })

@@ -8,9 +8,9 @@ import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
-import { runContention } from '../../support/zookeeper/crowd.js'
+import { runContention } from '../../support/zookeeper/contention.js'
 import { rawClient } from '../../support/zookeeper/raw.js'
-import { MAX_SEQUENCE, createParentWithCounter } from '../../support/zookeeper/worn.js'
+import { createParentWithCounter, MAX_SEQUENCE } from '../../support/zookeeper/sequence-overflow.js'
 
 // By default, the server removes empty containers only once a minute.
 const properties = { 'znode.container.checkIntervalMs': '500' }
