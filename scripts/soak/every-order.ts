@@ -1,14 +1,14 @@
 import { everyOrder, type Scope } from '../../src/simulation/index.js'
 
 export const summary =
-  'the quorum: two processes on three servers, every order of the first messages [depth 9] [with mishaps: depth 6]'
+  'explore all interleavings of two processes on three members [depth: 9] [depth with faults: 6]'
 
-export async function run([depth = '9', withMishaps = '6']: readonly string[]): Promise<void> {
+export async function run([depth = '9', faultDepth = '6']: readonly string[]): Promise<void> {
   const base = { processes: 2, members: 3, rounds: 1 }
   const scopes: readonly Scope[] = [
     { ...base, depth: Number(depth), mishaps: 0 },
     { ...base, rounds: 2, depth: Number(depth) - 1, mishaps: 0 },
-    { ...base, depth: Number(withMishaps), mishaps: 1 },
+    { ...base, depth: Number(faultDepth), mishaps: 1 },
   ]
   for (const scope of scopes) {
     const { violation, ...explored } = await everyOrder(scope)

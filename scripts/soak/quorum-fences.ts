@@ -1,14 +1,15 @@
 import { fencesOverRestarts } from '../../test/support/quorum/fences.js'
 
 export const summary =
-  'fences of a quorum of three Redis servers that come back empty in turn: 10000 leases, or as many as given'
+  'check fencing tokens on a Redis quorum during rolling restarts with data loss [leases: 10000]'
 
-export async function run([turns = '10000']: readonly string[]): Promise<void> {
-  const report = await fencesOverRestarts({ turns: Number(turns), restarts: 3 })
+export async function run([grants = '10000']: readonly string[]): Promise<void> {
+  const report = await fencesOverRestarts({ grants: Number(grants), restarts: 3 })
   const { overlaps, fencesOutOfOrder, errors } = report
   console.log(
-    `${report.turns} leases by 4 processes on 4 keys, ${report.restarts} members came back empty; fences that did not grow: ${fencesOutOfOrder.length}; ` +
-      `two held at once: ${overlaps.length}; no verdict: ${errors.length}; longest free while all wanted it: ${report.longestFreeMs.toFixed(0)} ms`,
+`${report.grants} leases by 4 processes on 4 keys, ${report.restarts} restarts; ` +
+`tokens out of order: ${fencesOutOfOrder.length}; overlaps: ${overlaps.length}; errors: ${errors.length}; ` +
+`longest idle time under contention: ${report.longestFreeMs.toFixed(0)} ms`,
   )
   if (overlaps.length + fencesOutOfOrder.length > 0) throw new Error([...overlaps, ...fencesOutOfOrder].join('\n'))
 }

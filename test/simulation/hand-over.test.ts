@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { runInWorker } from '../support/run-in-worker.js'
-import { handOver } from '../support/simulation/hand-over.js'
+import { simulateHandoff } from '../support/simulation/hand-over.js'
 
 const SCHEDULES = 10_000
 const only = process.env.HOLDFAST_SEED
 
-test(`B222: cancel and hand-over in ${SCHEDULES} random interleavings: one outcome each, nobody left behind`, async () => {
+test(`B222: cancellation during a handoff settles every waiter in ${SCHEDULES} random interleavings`, async () => {
   const seeds = only === undefined ? Array.from({ length: SCHEDULES }, (_, n) => n + 1) : [Number(only)]
   const problem = await runInWorker(
     new URL('../support/simulation/hand-over.js', import.meta.url),
@@ -16,16 +16,16 @@ test(`B222: cancel and hand-over in ${SCHEDULES} random interleavings: one outco
   assert.equal(problem, null, `${problem}; set HOLDFAST_SEED to run only that seed`)
 })
 
-test('B222: the check finds a store that grants a held key, a release that never arrives, a cancel that is ignored', async () => {
-  const found = async (wrong: Parameters<typeof handOver>[1], expected: RegExp) => {
+test('B222 control: a double grant, a dropped release and an ignored cancellation are detected', async () => {
+  const assertDetected = async (defect: Parameters<typeof simulateHandoff>[1], expected: RegExp) => {
     for (let seed = 1; seed <= 200; seed++) {
-      const problem = await handOver(seed, wrong)
+      const problem = await simulateHandoff(seed, defect)
       if (problem && expected.test(problem)) return
     }
-    assert.fail(`200 schedules have not shown ${expected}`)
+    assert.fail(`none of 200 schedules reported ${expected}`)
   }
   let fence = 10n ** 18n
-  await found(
+  await assertDetected(
     {
       store: (store) => ({
         ...store,
@@ -33,13 +33,13 @@ test('B222: the check finds a store that grants a held key, a release that never
         acquire: async ({ ttlMs }) => ({ kind: 'granted', fence: ++fence, ttlMs }),
       }),
     },
-    /two hold it/,
+    /two simultaneous holders/,
   )
-  await found(
+  await assertDetected(
     { store: (store) => ({ ...store, traits: store.traits, release: async () => ({ kind: 'released' }) }) },
-    /the key is left taken|not settled|rejected with/,
+    /the key was not released|not settled|rejected with/,
   )
-  await found(
+  await assertDetected(
     {
       acquire: (leases, signal) =>
         Promise.race([
@@ -47,6 +47,6 @@ test('B222: the check finds a store that grants a held key, a release that never
           new Promise<never>((_, reject) => signal.addEventListener('abort', () => reject(signal.reason))),
         ]),
     },
-    /the key is left taken|not settled|held/,
+    /the key was not released|not settled|held/,
   )
 })

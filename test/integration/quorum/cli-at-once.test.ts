@@ -1,4 +1,4 @@
-/** Jobs of several hosts that begin in the same moment, and one whose network is slow: somebody runs, and nobody's failure stands in the way. */
+/** Concurrent `holdfast run` jobs on a quorum: one of them runs, and a failed job does not block the others. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { CliFixture } from '../../support/cli/fixture.js'
@@ -9,8 +9,8 @@ const cli = new CliFixture()
 after(() => cli.end())
 const urlsOf = (ports: readonly number[]) => ports.map((port) => `redis://127.0.0.1:${port}`).join(' ')
 
-describe('a quorum of three, asked once', { concurrency: true }, () => {
-  test('a run that got no verdict in time leaves the key free for others, also where its release overtook its claim', async (t) => {
+describe('holdfast run -n on a quorum of three', { concurrency: true }, () => {
+  test('a run that times out leaves the key free, even if its release overtakes its acquire', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const proxies = await quorum.proxies()
     const [slow, direct] = [proxies, quorum.servers].map((all) => urlsOf(all.map(({ port }) => port)))
@@ -25,7 +25,7 @@ describe('a quorum of three, asked once', { concurrency: true }, () => {
     }
   })
 
-  test('three begin at once while one server is silent: one of them runs', async (t) => {
+  test('exactly one of three concurrent jobs runs while a server is hung', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const env = { HOLDFAST_STORE: urlsOf(quorum.servers.map(({ port }) => port)) }
     quorum.servers[1]?.pause()

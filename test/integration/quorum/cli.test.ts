@@ -1,4 +1,4 @@
-/** Several stores on one command line: a quorum of real Redis servers, and what cannot be one. */
+/** Tests the CLI with several `--store` URLs, on real Redis servers. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
@@ -8,29 +8,29 @@ import { until } from '../../support/until.js'
 
 const cli = cliFixture()
 const NESTED = { NODE: process.execPath, MAIN }
-const given = (urls: readonly string[]): string[] => urls.flatMap((url) => ['--store', url])
+const storeArgs = (urls: readonly string[]): string[] => urls.flatMap((url) => ['--store', url])
 
-describe('what cannot be a quorum is refused before anything is asked', () => {
+describe('an invalid quorum is rejected before connecting', () => {
   const [a, b, c] = ['redis://:secret@a', 'redis://:secret@b', 'redis://:secret@c'] as const
   for (const [what, urls, message] of [
-    ['two', [a, b], /two stores are worse than one.*--allow-fewer/],
-    ['one twice', [a, b, a], /redis at a:6379 was given twice/],
-    ['two databases of one', [a, b, `${b}/1?prefix=x`], /redis at b:6379 was given twice/],
-    ['a file among them', [a, b, 'sqlite:x.db'], /x\.db: a lease file is for one host and cannot be one of several/],
+    ['two members', [a, b], /two stores are worse than one.*--allow-fewer/],
+    ['a repeated server', [a, b, a], /redis at a:6379 was given twice/],
+    ['two databases on one server', [a, b, `${b}/1?prefix=x`], /redis at b:6379 was given twice/],
+    ['a SQLite member', [a, b, 'sqlite:x.db'], /x\.db: a lease file is for one host and cannot be one of several/],
     [
-      'an ensemble',
+      'a ZooKeeper member',
       [a, b, 'zookeeper://app:secret@c'],
       /zookeeper at c:2181: ZooKeeper servers are a quorum by themselves/,
     ],
     ['refuse:', [a, b, c, 'refuse:'], /refuse: /],
-    ['sixteen', Array.from({ length: 16 }, (_, i) => `redis://:secret@h${i}`), /a quorum has 1 to 15 members/],
+    ['sixteen members', Array.from({ length: 16 }, (_, i) => `redis://:secret@h${i}`), /a quorum must have 1 to 15 members/],
   ] as const) {
     test(what, async () => {
-      for (const how of [
-        { args: given(urls), env: {} },
+      for (const input of [
+        { args: storeArgs(urls), env: {} },
         { args: [], env: { HOLDFAST_STORE: urls.join(' ') } },
       ]) {
-        const { code, stderr } = await cli.run(['run', ...how.args, 'k', '--', 'true'], { env: how.env })
+        const { code, stderr } = await cli.run(['run', ...input.args, 'k', '--', 'true'], { env: input.env })
         assert.equal(code, 64, stderr)
         assert.match(stderr, ONE_LINE)
         assert.match(stderr, message)
@@ -39,7 +39,7 @@ describe('what cannot be a quorum is refused before anything is asked', () => {
     })
   }
 
-  test('a HOLDFAST_STORE that only allows fewer names no store', async () => {
+  test('HOLDFAST_STORE with --allow-fewer but no URL', async () => {
     const { code, stderr } = await cli.run(['ls'], { env: { HOLDFAST_STORE: '--allow-fewer' } })
     assert.deepEqual([code, /HOLDFAST_STORE is set but names none/.test(stderr)], [64, true], stderr)
   })
@@ -51,41 +51,41 @@ describe('three Redis servers', () => {
   let env: NodeJS.ProcessEnv = {}
   before(async () => {
     servers = await establishedServers(3)
-    // No password is asked for; one that is given to the default user is taken all the same.
-    urls = servers.map(({ port }) => `redis://default:geheim@127.0.0.1:${port}?max-ttl=20s`)
+    // These servers need no password, but they accept any password for the default user.
+    urls = servers.map(({ port }) => `redis://default:hunter2@127.0.0.1:${port}?max-ttl=20s`)
     env = { HOLDFAST_STORE: urls.join('\n'), ...NESTED }
   })
   after(() => Promise.all(servers.map((server) => server.end())))
-  const place = () => `the quorum of ${servers.map(({ port }) => `redis at 127.0.0.1:${port}`).join(', ')}`
+  const location = () => `the quorum of ${servers.map(({ port }) => `redis at 127.0.0.1:${port}`).join(', ')}`
 
-  test('run, ls, show, revoke: what they say names every server and no password, and can be typed again', async () => {
-    const holder = cli.start(['run', ...given(urls), 'k', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
+  test('run, ls, show and revoke name every server and redact passwords', async () => {
+    const holder = cli.start(['run', ...storeArgs(urls), 'k', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
     await holder.saw(/up/)
     const [refused, show, json, ls] = await Promise.all([
-      cli.run(['run', '-n', ...given(urls), 'k', '--', 'true']),
-      cli.run(['show', ...given(urls), 'k']),
+      cli.run(['run', '-n', ...storeArgs(urls), 'k', '--', 'true']),
+      cli.run(['show', ...storeArgs(urls), 'k']),
       cli.run(['show', '--json', 'k'], { env }),
       cli.run(['ls', '--keys'], { env }),
     ])
     assert.equal(refused.code, 75, refused.stderr)
-    assert.ok(refused.stderr.includes(`(asked ${place()})`), refused.stderr)
-    assert.ok(show.stdout.includes(`store     ${place()}\n`), show.stdout)
-    const again = urls.map((url) => `--store '${url.replace('default:geheim', '***')}'`).join(' ')
+    assert.ok(refused.stderr.includes(`(asked ${location()})`), refused.stderr)
+    assert.ok(show.stdout.includes(`store     ${location()}\n`), show.stdout)
+    const again = urls.map((url) => `--store '${url.replace('default:hunter2', '***')}'`).join(' ')
     assert.ok(show.stdout.includes(`holdfast revoke ${again} k\n`), show.stdout)
-    assert.equal((JSON.parse(json.stdout) as { store: string }).store, place())
+    assert.equal((JSON.parse(json.stdout) as { store: string }).store, location())
     assert.equal(ls.stdout, 'k\n')
     assert.equal((await cli.run(['revoke', 'k'], { env })).code, 0)
     const { code, stderr } = await holder.ended
     assert.equal(code, 76, stderr)
-    for (const { stdout, stderr } of [refused, show, json, ls]) assert.doesNotMatch(stdout + stderr, /geheim/)
+    for (const { stdout, stderr } of [refused, show, json, ls]) assert.doesNotMatch(stdout + stderr, /hunter2/)
   })
 
-  test('the command inherits all of them, and that two may do', async () => {
+  test('the command inherits all store URLs and --allow-fewer', async () => {
     const nested = '"$NODE" "$MAIN" ls --keys outer; "$NODE" "$MAIN" run inner -- echo "inside"; echo "$HOLDFAST_STORE"'
     const two = urls.slice(0, 2)
     for (const [args, inherited] of [
-      [given(urls), urls.join(' ')],
-      [[...given(two), '--allow-fewer'], `${two.join(' ')} --allow-fewer`],
+      [storeArgs(urls), urls.join(' ')],
+      [[...storeArgs(two), '--allow-fewer'], `${two.join(' ')} --allow-fewer`],
     ] as const) {
       const { code, stdout, stderr } = await cli.run(['run', ...args, 'outer', '--', 'sh', '-c', nested], {
         env: NESTED,
@@ -94,31 +94,31 @@ describe('three Redis servers', () => {
     }
   })
 
-  test('a --ttl above the smallest max-ttl is refused, and the message tells where it stands', async () => {
+  test('a --ttl above the lowest max-ttl is rejected with a remedy', async () => {
     const { code, stderr } = await cli.run(['run', '--ttl', '25s', 'k', '--', 'true'], { env })
     assert.equal(code, 64)
     assert.match(stderr, /--ttl must lie between .* and 20s .*end the URL of each store in \?max-ttl=5m/)
   })
 
-  test('one server by two names is unsafe: 78', async () => {
+  test('one server under two names exits 78', async () => {
     const twice = [...urls.slice(0, 2), `redis://localhost:${servers[0]?.port}`]
     for (const args of [
-      // A member that is late to answer could not be told from one that is down.
-      ['run', '--ttl', '20s', ...given(twice), 'k', '--', 'true'],
-      ['show', ...given(twice), 'k'],
+      // A long TTL gives both names time to reply. Otherwise a slow one would be treated as down.
+      ['run', '--ttl', '20s', ...storeArgs(twice), 'k', '--', 'true'],
+      ['show', ...storeArgs(twice), 'k'],
     ]) {
       const { code, stderr } = await cli.run(args)
       assert.equal(code, 78, stderr)
-      assert.match(stderr, /are one server, whose vote would count twice/)
+      assert.match(stderr, /are the same server, so its vote would count twice/)
     }
   })
 
-  // The last one: from here on servers are missing.
-  test('B215: one server dies under a held key: no loss, and others are refused; with two dead there is no verdict: 69', async () => {
+  // This test kills servers, so it must run last.
+  test('B215: a lease survives the loss of one server, and commands exit 69 after the loss of two', async () => {
     const holder = cli.start(['run', '--ttl', '8s', 'k', '--', 'sh', '-c', 'echo up; cat'], { env, stdin: 'open' })
     await holder.saw(/up/)
-    // Who was late at first is taken in with a renewal.
-    await until('all have it', async () =>
+    // A renewal extends the lease to any member that missed the acquisition.
+    await until('every member has the lease', async () =>
       (await Promise.all(servers.map((server) => server.send('EXISTS', 'holdfast:lease:default:k')))).every(
         (count) => count === 1,
       ),
@@ -129,7 +129,7 @@ describe('three Redis servers', () => {
     const [refused, show, empty] = await Promise.all([
       cli.run(['run', '-n', 'k', '--', 'true'], { env }),
       cli.run(['show', 'k'], { env }),
-      // It has lost its memory; with the flag that does not matter.
+      // --trust-restart skips the grace period of the empty server.
       servers[1]
         ?.start({ empty: true })
         .then(() => cli.run(['run', '--trust-restart', '--quiet', 'other', '--', 'true'], { env })),
@@ -146,7 +146,7 @@ describe('three Redis servers', () => {
       assert.match(stderr, ONE_LINE)
       for (const { port } of servers)
         assert.match(stderr, new RegExp(`no majority.*redis at 127.0.0.1:${port}(: | and )`))
-      assert.doesNotMatch(stderr, /geheim/)
+      assert.doesNotMatch(stderr, /hunter2/)
     }
   })
 })

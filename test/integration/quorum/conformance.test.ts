@@ -1,28 +1,28 @@
-/** The whole suite on a quorum of three real Redis servers. */
+/** Runs the conformance suite on a quorum of three real Redis servers. */
 import { after } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim, Key } from '../../../src/store.js'
 import { conformanceSharedBy, killedHolder } from '../../support/redis/harness.js'
-import { forgetfulServers, introduced, openQuorum, QUORUM_LIBRARY } from '../../support/redis/quorum.js'
+import { volatileServers, waitForAllVotes, openQuorum, QUORUM_LIBRARY } from '../../support/redis/quorum.js'
 import { rawLease } from '../../support/redis/raw.js'
 
-/** Each with keys and fences of its own on the same servers. */
-const LANES = ['a', 'b', 'c', 'd']
-/** The leases of the suite are so short that a busy machine would look like a silent member. */
-const PATIENT = { memberTimeoutMs: 3_000 }
+/** Key prefixes that let parts of the suite run concurrently on the same servers. */
+const PREFIXES = ['a', 'b', 'c', 'd']
+/** The suite's TTLs are so short that the default member timeout would expire on a loaded machine. */
+const LONG_TIMEOUT = { memberTimeoutMs: 3_000 }
 const TTL_MS = 600
 
-const servers = await forgetfulServers(3)
+const servers = await volatileServers(3)
 after(() => Promise.all(servers.map((server) => server.end())))
 const ports = servers.map(({ port }) => port)
 
-await conformanceSharedBy(LANES.map(harness))
+await conformanceSharedBy(PREFIXES.map(harness))
 
 function harness(prefix: string) {
-  // They were started a moment ago.
+  // The servers have just started, so skip the restart grace period.
   const options = { trustRestart: true, prefix }
 
-  /** The owner that more than half of the servers have. Each has a fence of its own for it. */
+  /** Returns the owner on a majority of the servers. Fencing tokens are omitted, since they can differ by server. */
   const truth = async (key: Key) => {
     const rows = await Promise.all(servers.map((server) => rawLease(server, key, prefix)))
     const [held] = rows.filter(
@@ -35,9 +35,9 @@ function harness(prefix: string) {
     const proxies = await Promise.all(ports.map((port) => tcpProxy({ port })))
     after(() => Promise.all(proxies.map((proxy) => proxy.close())))
     const proxied = proxies.map(({ port }) => port)
-    const store = await openQuorum(proxied, options, PATIENT)
-    // Connected: what is lost before that was never asked.
-    await introduced(store)
+    const store = await openQuorum(proxied, options, LONG_TIMEOUT)
+    // Connect first. Otherwise the proxies would drop the handshake instead of the reply under test.
+    await waitForAllVotes(store)
     return {
       store,
       lose: () => {
@@ -51,7 +51,7 @@ function harness(prefix: string) {
 
   return {
     name: `quorum of 3 on Redis, ${prefix}`,
-    open: () => openQuorum(ports, options, PATIENT).then(introduced),
+    open: () => openQuorum(ports, options, LONG_TIMEOUT).then(waitForAllVotes),
     wait: (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms)),
     ttlMs: TTL_MS,
     truth,

@@ -1,4 +1,4 @@
-/** Many who want one key of a quorum at the same moment. */
+/** Tests concurrent contenders for one key on a quorum. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { contest } from '../../support/quorum/contest.js'
@@ -7,7 +7,7 @@ import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
 import { until } from '../../support/until.js'
 
 describe('contenders', { concurrency: true }, () => {
-  test('four processes take turns on three members without errors', async (t) => {
+  test('four processes share a key on three members without errors', async (t) => {
     const { servers } = await redisQuorum(t, establishedServers(3))
     const { overlaps, fencesOutOfOrder, errors } = await contest({
       processes: 4,
@@ -16,14 +16,14 @@ describe('contenders', { concurrency: true }, () => {
       ttlMs: 30_000,
       maxTtlMs: 30_000,
       holdMs: 5,
-      during: (turns) => until('40 leases were granted', async () => turns() >= 40, 60_000),
+      during: (grants) => until('40 leases were granted', async () => grants() >= 40, 60_000),
     })
     assert.deepEqual([overlaps, fencesOutOfOrder, errors], [[], [], []])
   })
 
-  test('fences grow and leases never overlap while each member in turn restarts empty', async () => {
+  test('fencing tokens increase and leases never overlap during rolling restarts with data loss', async () => {
     const { overlaps, fencesOutOfOrder } = await fencesOverRestarts(
-      { turns: 100, restarts: 3 },
+      { grants: 100, restarts: 3 },
       { processes: 2, holdMs: 100 },
     )
     assert.deepEqual([overlaps, fencesOutOfOrder], [[], []])
@@ -44,7 +44,7 @@ describe('contenders', { concurrency: true }, () => {
     assert.ok(winners >= rounds * 0.9, `only ${winners} of ${rounds} rounds had a winner`)
   })
 
-  test('4 members whose votes are split 2 to 2 by others: held', async (t) => {
+  test('a key whose four votes are split between two other owners is reported as held', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(4))
     const ports = quorum.servers.map(({ port }) => port)
     const halves = [ports.slice(0, 2), ports.slice(2)]

@@ -1,4 +1,4 @@
-/** Real members that hang, refuse, die or lose their memory: a minority costs a time-out at most, a majority the verdict. */
+/** Real members hang, refuse writes, crash or lose data. Operations must succeed unless a majority is affected. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
@@ -10,7 +10,7 @@ import { until } from '../../support/until.js'
 
 /** The default for the TTL of 30 s. */
 const MEMBER_TIMEOUT_MS = 1_500
-/** Enough for each member to be the chair of some. */
+/** Enough keys for every member to be an arbiter. */
 const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
 
 const FAULTS: readonly (readonly [string, (server: RedisServer) => unknown])[] = [
@@ -30,15 +30,15 @@ async function acquireEachKey(leases: Leases): Promise<void> {
 const leasesAt = async (server: RedisServer) => (await server.send('KEYS', 'holdfast:lease:*')) as string[]
 
 describe('members that fail', { concurrency: 5 }, () => {
-  for (const [what, strike] of FAULTS) {
-    for (const [count, few] of [
+  for (const [what, inject] of FAULTS) {
+    for (const [count, failing] of [
       [3, 1],
       [5, 2],
     ] as const) {
-      test(`${few} of ${count} ${what}: every operation succeeds at the first attempt`, async (t) => {
+      test(`${failing} of ${count} ${what}: every operation succeeds at the first attempt`, async (t) => {
         const quorum = await redisQuorum(t, establishedServers(count))
         const known = await quorum.connected({}, { quorum: { memberTimeoutMs: 2_000 } })
-        for (const server of quorum.servers.slice(0, few)) await strike(server)
+        for (const server of quorum.servers.slice(0, failing)) await inject(server)
         await acquireEachKey(known)
         await acquireEachKey(await quorum.leases())
         const lease = await known.acquire('shown')
@@ -51,14 +51,14 @@ describe('members that fail', { concurrency: 5 }, () => {
       })
     }
 
-    test(`2 of 3 ${what}: no verdict, with the answer of each, and nothing is left on the third`, async (t) => {
+    test(`2 of 3 ${what}: acquire fails with each member's result and releases its grant`, async (t) => {
       const quorum = await redisQuorum(t, establishedServers(3))
-      const [sound, ...others] = quorum.servers as [RedisServer, ...RedisServer[]]
+      const [healthy, ...others] = quorum.servers as [RedisServer, ...RedisServer[]]
       const leases = await quorum.connected()
       const holder = await quorum.held(leases, 'held by another', { heartbeat: false })
-      for (const server of others) await strike(server)
-      const asking = await quorum.leases({ callTimeoutMs: 10_000 })
-      const error = await asking.acquire('k', { waitMs: 0 }).then(
+      for (const server of others) await inject(server)
+      const contender = await quorum.leases({ callTimeoutMs: 10_000 })
+      const error = await contender.acquire('k', { waitMs: 0 }).then(
         () => assert.fail('granted by one of three'),
         (reason) => reason,
       )
@@ -68,7 +68,7 @@ describe('members that fail', { concurrency: 5 }, () => {
           assert.match(
             error.message,
             new RegExp(
-              `too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: it started`,
+              `too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: .*started`,
             ),
           )
       else {
@@ -76,27 +76,27 @@ describe('members that fail', { concurrency: 5 }, () => {
           assert.match(error.message, new RegExp(`no majority.*127.0.0.1:${port}[:, ]`))
         assert.equal(error.errors.length, 3)
       }
-      await until('it has given back what the third granted', async () => {
-        const [, ...more] = await leasesAt(sound)
+      await until('the partial grant is released', async () => {
+        const [, ...more] = await leasesAt(healthy)
         return more.length === 0
       })
-      assert.match(`${await leasesAt(sound)}`, /held by another$/)
-      assert.equal(holder.held, true, 'who held before goes on until its deadline')
+      assert.match(`${await leasesAt(healthy)}`, /held by another$/)
+      assert.equal(holder.held, true, 'an existing lease stays valid until its deadline')
     })
   }
 
-  test('one of three is down, another restarted empty: not ready, and what each of them said', async (t) => {
+  test('one member down and one restarted empty: the not-ready error describes both', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
-    const [down, young] = quorum.servers as [RedisServer, RedisServer]
+    const [down, restarted] = quorum.servers as [RedisServer, RedisServer]
     await down.kill()
-    await young.kill()
-    await young.start({ empty: true })
+    await restarted.kill()
+    await restarted.start({ empty: true })
     const leases = await quorum.leases()
-    const told = new RegExp(`:${down.port}: .*ECONNREFUSED.*; .*:${young.port}: not ready: it started`)
-    await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: told })
+    const expected = new RegExp(`:${down.port}: .*ECONNREFUSED.*; .*:${restarted.port}: not ready: .*started`)
+    await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: expected })
   })
 
-  test('two of three hang: whoever looks, or asks the lease back, is told what each of them said', async (t) => {
+  test('two of three hung: inspect and revoke fail with the result of each member', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const leases = await quorum.connected()
     await quorum.held(leases, 'k', { heartbeat: false })
@@ -107,16 +107,16 @@ describe('members that fail', { concurrency: 5 }, () => {
       () => leases.revoke('k', { force: true }),
     ]) {
       const error = await request().then(
-        () => assert.fail('a verdict of one of three'),
+        () => assert.fail('succeeded with one of three members'),
         (reason) => reason,
       )
       assert.ok(error instanceof StoreUnavailableError)
-      assert.match(error.message, /no majority \(2 of 3 are needed\): redis at .*: no answer/)
+      assert.match(error.message, /no majority \(2 of 3 are needed\): redis at .*: no response/)
       assert.equal(error.errors.length, 3)
     }
   })
 
-  test('one of three is down and two hold: held, and by whom', async (t) => {
+  test('one of three hung: a held key is reported with its holder', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const holder = await quorum.connected({ label: 'the holder' })
     for (const key of KEYS) await quorum.held(holder, key)
@@ -126,7 +126,7 @@ describe('members that fail', { concurrency: 5 }, () => {
       await assert.rejects(others.acquire(key, { waitMs: 0 }), { code: 'ERR_LEASE_HELD', holder: 'the holder' })
   })
 
-  test('a member that comes back with the leases of before does not keep their keys from others', async (t) => {
+  test('stale leases on a restarted member do not block their keys', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const leases = await quorum.connected()
     const held = await Promise.all(KEYS.map((key) => leases.acquire(key, { heartbeat: false })))
@@ -137,26 +137,26 @@ describe('members that fail', { concurrency: 5 }, () => {
     await quorum.servers[0]?.kill()
     for (const lease of held) assert.equal(await lease.release(), 'released')
     await quorum.servers[0]?.start()
-    assert.ok(quorum.servers[0] && (await leasesAt(quorum.servers[0])).length > 0, 'it still has them')
-    // Younger than this, they could be those of somebody who is about to ask the others.
-    await until('they are older than a time-out', async () =>
+    assert.ok(quorum.servers[0] && (await leasesAt(quorum.servers[0])).length > 0, 'the leases were not persisted')
+    // A younger lease could belong to a contender that is about to contact the other members.
+    await until('the leases are older than the member timeout', async () =>
       held.every(({ fence }) => Date.now() - Number(fence) / 1000 > MEMBER_TIMEOUT_MS),
     )
     await acquireEachKey(await quorum.leases())
   })
 
-  test('one server by two names, the second of which answers late, does not vote twice', async (t) => {
+  test('a duplicate member whose probe is delayed does not vote twice', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(2))
-    const [server, silent] = quorum.servers as [RedisServer, RedisServer]
+    const [server, hung] = quorum.servers as [RedisServer, RedisServer]
     const [late] = await quorum.proxies()
     late?.delay(100)
-    silent.pause()
-    const ports = [server.port, late?.port ?? 0, silent.port]
+    hung.pause()
+    const ports = [server.port, late?.port ?? 0, hung.port]
     const leases = await quorum.leases({}, { ports })
-    await assert.rejects(leases.acquire('k', { waitMs: 0 }), /are one server, whose vote would count twice/)
+    await assert.rejects(leases.acquire('k', { waitMs: 0 }), /are the same server, so its vote would count twice/)
   })
 
-  test('a lease of two members, one of which falls silent: it is still shown as held', async (t) => {
+  test('a lease on two members is still shown as held when one of them hangs', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     await quorum.servers[0]?.kill()
     const leases = await quorum.leases()

@@ -1,4 +1,4 @@
-/** `holdfast simulate` as it ships; and what it says of a holdfast that is broken, which is a patched copy of the built files. */
+/** Tests `holdfast simulate`. Violation reports are tested on a patched copy of the build. */
 import assert from 'node:assert/strict'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -9,39 +9,39 @@ import { codeBlocks } from '../../support/repository/markdown.js'
 const cli = cliFixture()
 const simulate = (...args: string[]): Promise<Result> => cli.run(['simulate', ...args])
 
-interface Told {
+interface Report {
   readonly settings: readonly { readonly schedules: number; readonly leases: number; readonly fingerprint: string }[]
   readonly violations: readonly { readonly check: string; readonly message: string; readonly again: string }[]
 }
 
-/** A copy of the command with the simulator's program changed. */
-function changed(name: string, from: RegExp, to: string): (...args: string[]) => Promise<Result> {
-  const folder = join(cli.folder, name)
-  cpSync(dirname(MAIN), folder, { recursive: true })
-  const program = join(folder, 'simulate-main.js')
+/** Copies the CLI, patches its simulator, and returns a function that runs the copy. */
+function patchCli(name: string, from: RegExp, to: string): (...args: string[]) => Promise<Result> {
+  const directory = join(cli.folder, name)
+  cpSync(dirname(MAIN), directory, { recursive: true })
+  const program = join(directory, 'simulate-main.js')
   const text = readFileSync(program, 'utf8')
-  assert.match(text, from, 'what is to be changed is not there any more')
+  assert.match(text, from, 'the pattern to patch no longer matches')
   writeFileSync(program, text.replace(from, to))
-  return (...args) => cli.spawn(process.execPath, [join(folder, 'main.js'), 'simulate', ...args]).ended
+  return (...args) => cli.spawn(process.execPath, [join(directory, 'main.js'), 'simulate', ...args]).ended
 }
 
 describe('many schedules', () => {
-  test('the same seeds give the same, however many jobs play them', async () => {
-    const told = await Promise.all(
+  test('the result does not depend on --jobs', async () => {
+    const reports = await Promise.all(
       ['1', '2'].map(async (jobs) => {
         const { code, stdout, stderr } = await simulate('--seeds', '12', '--jobs', jobs, '--memory', 'lost', '--json')
         assert.deepEqual([code, stderr], [0, ''])
-        return JSON.parse(stdout) as Told
+        return JSON.parse(stdout) as Report
       }),
     )
-    const [one, two] = told.map(({ settings }) => settings.map((row) => ({ ...row, perSecond: 0 })))
+    const [one, two] = reports.map(({ settings }) => settings.map((row) => ({ ...row, perSecond: 0 })))
     assert.deepEqual(one, two)
     assert.equal(one?.[0]?.schedules, 12)
     assert.ok((one?.[0]?.leases ?? 0) > 25)
     assert.match(one?.[0]?.fingerprint ?? '', /^[\da-f]{8}$/)
   })
 
-  test('a row for each setting, and the sum in words', async () => {
+  test('prints one row per setting and a summary', async () => {
     const { code, stdout } = await simulate('--seeds', '2', '--first', '7', '--members', '3,5')
     assert.equal(code, 0)
     const rows = stdout.split('\n\n')[0]?.split('\n').slice(1) ?? []
@@ -52,15 +52,15 @@ describe('many schedules', () => {
     assert.match(stdout, /\nNo violation in 8 schedules: /)
   })
 
-  test('an assumption broken on purpose: two at once are counted, and are no failure', async () => {
+  test('--break counts overlaps without failing', async () => {
     const { code, stdout } = await simulate('--seeds', '8', '--memory', 'lost', '--break', 'pause')
     assert.equal(code, 0)
-    assert.match(stdout, /TWO AT ONCE/)
-    assert.match(stdout, /\nTwo acted at once in [1-9]\d* of 8 schedules\. That is expected/)
-    assert.match(stdout, /\nEvery write that came too late was refused for its fence: [1-9]\d* of them\.\n$/)
+    assert.match(stdout, /OVERLAPS/)
+    assert.match(stdout, /\nA client wrote during another lease in [1-9]\d* of 8 schedules/)
+    assert.match(stdout, /\nFencing refused every stale write \([1-9]\d* in total\)\.\n$/)
   })
 
-  test('a signal ends it, and what was seen until then is shown', async () => {
+  test('a signal stops the run and prints partial results', async () => {
     const running = cli.start(['simulate', '--seeds', '1000000', '--jobs', '1', '--memory', 'lost'])
     // SIGHUP, the lowest bit of the mask, is the last signal to get its handler.
     const status = () => readFileSync(`/proc/${running.pid}/status`, 'utf8')
@@ -72,26 +72,26 @@ describe('many schedules', () => {
   })
 })
 
-test('what the page shows is what is printed, but for the speed', async () => {
-  const page = 'docs/reference/cli.md'
+test('the documented output matches, except for the speed', async () => {
+  const page = 'docs/reference/simulator.md'
   const blocks = codeBlocks(page, readFileSync(new URL(`../../../../${page}`, import.meta.url), 'utf8'))
   const withoutSpeed = (line: string) => line.replace(/\d+( +[0-9a-f]{8})$/, '$1').replace(/ +/g, ' ')
   let shown = 0
   for (const [index, { code }] of blocks.entries()) {
     const [, args] = /^holdfast simulate (.*)\n$/.exec(code) ?? []
-    const answer = blocks[index + 1]
-    if (args === undefined || answer?.language !== 'text') continue
+    const output = blocks[index + 1]
+    if (args === undefined || output?.language !== 'text') continue
     const { stdout } = await simulate(...args.split(' '))
     const lines = stdout.split('\n').map(withoutSpeed)
-    for (const line of answer.code.split('\n'))
-      assert.ok(line.trim() === '…' || lines.includes(withoutSpeed(line)), `${page}:${answer.line}: ${line}\n${stdout}`)
+    for (const line of output.code.split('\n'))
+      assert.ok(line.trim() === '…' || lines.includes(withoutSpeed(line)), `${page}:${output.line}: ${line}\n${stdout}`)
     shown++
   }
   assert.equal(shown, 2)
 })
 
 describe('one schedule', () => {
-  test('line by line, and again the same', async () => {
+  test('prints a deterministic timeline', async () => {
     const [one, two] = await Promise.all([simulate('--seed', '3'), simulate('--seed', '3')])
     assert.equal(one.code, 0)
     assert.equal(one.stdout, two.stdout)
@@ -102,7 +102,7 @@ describe('one schedule', () => {
     assert.ok(texts.length > 20 && texts.every((line) => line[first.search(/[ABC] /)] !== undefined))
   })
 
-  test('only a part of what goes wrong, and the picture of it', async () => {
+  test('--only selects faults and --svg writes a well-formed image', async () => {
     const play = async (...args: string[]) => {
       const { code, stdout, stderr } = await simulate('--seed', '18', '--break', 'failover', ...args)
       assert.equal(code, 0, stderr)
@@ -124,7 +124,7 @@ describe('one schedule', () => {
   })
 })
 
-/** Elements that are not closed in their order. */
+/** Returns the tags that are unclosed or incorrectly nested. */
 function unclosed(svg: string): string[] {
   const open: string[] = []
   for (const [, end, name = '', alone] of svg.matchAll(/<(\/?)([a-z]+)[^<>]*?(\/?)>/g)) {
@@ -134,55 +134,56 @@ function unclosed(svg: string): string[] {
   return open
 }
 
-test('a violation: exit 1, the rule, and a line that shows it again', async () => {
-  // Whoever gives up waiting frees the key of whoever holds it.
-  const broken = changed('careless', /row\?\.owner\s*!==\s*ref\.owner/, 'row===undefined')
+test('a violation exits 1 and prints the failed check with a replay command', async () => {
+  // Without the owner check, a failed contender's release removes the holder's lease.
+  const broken = patchCli('careless', /row\?\.owner\s*!==\s*ref\.owner/, 'row===undefined')
   const { code, stdout } = await broken('--seeds', '6', '--memory', 'lost')
   assert.equal(code, 1)
   const [, message, again = ''] = /^Violation \(exclusion\): (.+)\n {2}holdfast simulate (.+)$/m.exec(stdout) ?? []
-  assert.match(message ?? '', /^. \(fence \d+\) believed until .* ms, and . \(fence \d+\) from .* ms$/, stdout)
+  assert.match(message ?? '', /^. \(fence \d+\) held the key until .* ms, and . \(fence \d+\) from .* ms$/, stdout)
   assert.match(again, /^--seed \d+ --members 3 --memory lost --only (none|[\w,]+)$/)
   const shown = await broken(...again.split(' '))
   assert.equal(shown.code, 1)
   assert.ok(shown.stdout.includes(`\nViolation (exclusion): ${message}\n`), shown.stdout)
-  assert.equal((await simulate(...again.split(' '))).code, 0, 'what ships has no such fault')
+  assert.equal((await simulate(...again.split(' '))).code, 0, 'the unmodified build passes this schedule')
 })
 
-test('a scenario: exit 0 when it comes out as expected, else 1', async () => {
+test('a scenario exits 0 on the expected outcome and 1 otherwise', async () => {
   const tiny = (name: string, outcome: string) =>
     `{name:'${name}',claim:'Locks are hard.',experiment:'Nothing is done.',expected:'It holds.',
-      run:async()=>({outcome:'${outcome}',moments:[{at:1,who:'A',what:'asks: held'},{at:2.5,who:'A',what:'asks: granted'}]})},`
+      run:async()=>({outcome:'${outcome}',
+      moments:[{at:1,who:'A',what:'attempt: held'},{at:2.5,who:'A',what:'attempt: granted'}]})},`
   const scenarios = `SCENARIOS=[${tiny('tiny', 'It holds.')}${tiny('other', 'It breaks.')}`
-  const with2 = changed('scenarios', /\bSCENARIOS\s*=\s*\[/, scenarios)
+  const patched = patchCli('scenarios', /\bSCENARIOS\s*=\s*\[/, scenarios)
   const [list, right, wrong, near] = await Promise.all([
-    with2('--scenario', 'list'),
-    with2('--scenario', 'tiny'),
-    with2('--scenario', 'other'),
-    with2('--scenario', 'tinny'),
+    patched('--scenario', 'list'),
+    patched('--scenario', 'tiny'),
+    patched('--scenario', 'other'),
+    patched('--scenario', 'tinny'),
   ])
   assert.match(list?.stdout ?? '', /^tiny\n {2}Locks are hard\.\n\nother\n/)
   assert.deepEqual([right?.code, wrong?.code, near?.code], [0, 1, 64])
   assert.match(
     right?.stdout ?? '',
-    /^Outcome +It holds\.\nExpected +this outcome\n\n.*\n1\.0 {2}A +asks: held, granted \(2 times/m,
+    /^Outcome +It holds\.\nExpected +this outcome\n\n.*\n1\.0 {2}A +attempt: held, granted \(2 times/m,
   )
   assert.match(wrong?.stdout ?? '', /^Outcome +It breaks\.\nExpected +another outcome: It holds\.$/m)
-  assert.match(near?.stderr ?? '', /there is no scenario "tinny"; did you mean tiny\?/)
+  assert.match(near?.stderr ?? '', /unknown scenario "tinny"; did you mean tiny\?/)
 })
 
-describe('what cannot be meant is refused with 64, in one line', () => {
+describe('invalid options exit 64 with a one-line message', () => {
   for (const [line, message] of [
     ['--seeds 0', /--seeds must be a whole number from 1 to \d+, but got "0"/],
     ['--seed x', /--seed must be a whole number/],
     ['--members 3,0', /--members must be a whole number from 1 to 9, but got "0"/],
     ['--memory some', /--memory must be one of kept, lost, but got "some"/],
     ['--break all', /--break must be one of clock-jump, /],
-    ['--seed 3 --only 99', /names incident 99, but this schedule has \d+/],
-    ['--seed 3 --only x', /--only must be numbers of incidents/],
-    ['--seed 3 --svg nowhere/a.svg', /--svg must be a file .* its folder does not exist/],
-    ['--svg a.svg', /--svg is for one seed/],
-    ['--seed 3 --jobs 2', /--jobs does not go with --seed/],
-    ['--nothing', /simulate knows no option --nothing; see holdfast simulate --help\n/],
+    ['--seed 3 --only 99', /unknown fault 99 \(this schedule has \d+\)/],
+    ['--seed 3 --only x', /--only must be a comma-separated list/],
+    ['--seed 3 --svg nowhere/a.svg', /--svg must be a writable file.* directory does not exist/],
+    ['--svg a.svg', /--svg requires --seed/],
+    ['--seed 3 --jobs 2', /--jobs cannot be used with --seed/],
+    ['--nothing', /unknown option "?--nothing"?.*holdfast simulate --help\n/],
   ] as const) {
     test(line, async () => {
       const { code, stdout, stderr } = await simulate(...line.split(' '))

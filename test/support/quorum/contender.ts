@@ -1,6 +1,6 @@
 /**
- * One process that takes the same keys again and again through a quorum, each as soon as it can. Tells each turn on stdout, one line of
- * JSON, on the clock that all processes of the host share. Begins and ends when it is told to.
+ * A child process that repeatedly acquires keys on a quorum. It prints one JSON line per lease, with times from the
+ * shared host clock. IPC messages start and stop it.
  */
 import { once } from 'node:events'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
@@ -16,11 +16,11 @@ export interface Contender {
   readonly trustRestart?: boolean
 }
 
-export interface Turn {
+export interface Grant {
   readonly key: string
-  readonly askedAt: number
+  readonly requestedAt: number
   readonly from: number
-  /** Just before it let go, or when it stopped believing. */
+  /** The time just before the release, or `from` if the lease had already expired. */
   readonly until: number
   readonly fence: string
 }
@@ -28,7 +28,7 @@ export interface Turn {
 const { ports, keys, ttlMs, holdMs, maxTtlMs, trustRestart = false } = JSON.parse(process.argv[2] ?? '{}') as Contender
 const { clock, host } = systemEnvironment()
 const pause = (ms: number) => new Promise<void>((resolve) => clock.timer(ms, resolve, { keepAlive: true }))
-const tell = (line: Turn | { readonly error: string }) => process.stdout.write(`${JSON.stringify(line)}\n`)
+const report = (line: Grant | { readonly error: string }) => process.stdout.write(`${JSON.stringify(line)}\n`)
 
 const store = await openQuorum(ports, { maxTtlMs, trustRestart }, { allowFewer: true })
 const leases = createLeases(store, { ttlMs })
@@ -36,23 +36,22 @@ let isOver = false
 
 async function contend(key: string): Promise<void> {
   while (!isOver) {
-    const askedAt = host.now()
+    const requestedAt = host.now()
     try {
       const lease = await leases.acquire(key, { waitMs: 10_000 })
       const from = host.now()
       await pause(holdMs)
-      // Read in this order: what is left may only be less by now.
       const [leftMs, now] = [lease.remainingMs, host.now()]
-      tell({ key, askedAt, from, until: leftMs > 0 ? now : from, fence: `${lease.fence}` })
+      report({ key, requestedAt, from, until: leftMs > 0 ? now : from, fence: `${lease.fence}` })
       await lease.release()
     } catch (error) {
-      tell({ error: `${error}` })
+      report({ error: `${error}` })
       await pause(20)
     }
   }
 }
 
-// Connected, and acquainted with the members, before it begins.
+// Connect and probe the members before reporting readiness.
 await leases.inspect('nothing').catch(() => null)
 process.on('disconnect', () => process.exit(0))
 process.send?.('ready')

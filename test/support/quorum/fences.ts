@@ -1,23 +1,23 @@
-/** Four processes take leases over three Redis servers that keep nothing, while one after the other is killed and comes back empty. */
+/** Runs contenders on three Redis servers without persistence, which are killed and restarted one at a time. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { forgetfulServers } from '../redis/quorum.js'
+import { volatileServers } from '../redis/quorum.js'
 import { type ContestReport, contest } from './contest.js'
 
-/** The longest lease. A server that came back is silent for a second more. */
+/** The restart grace period is one second longer than this. */
 const MAX_TTL_MS = 1_000
 const READY_AFTER_MS = MAX_TTL_MS + 1_000
-/** For its clients to notice. */
-const NOTICED_MS = 300
+/** Extra time for clients to detect that a server is ready. */
+const DETECTION_MS = 300
 
-/** Goes on until there were so many turns and so many restarts. Restarts are never trusted: a wrong grant would show. */
+/** Runs until both minimums are reached. `trustRestart` is off, so any overlap is a bug. */
 export async function fencesOverRestarts(
-  least: {
-    readonly turns: number
+  minimum: {
+    readonly grants: number
     readonly restarts: number
   },
   load = { processes: 4, holdMs: 1 },
 ): Promise<ContestReport & { readonly restarts: number }> {
-  const servers = await forgetfulServers(3)
+  const servers = await volatileServers(3)
   let restarts = 0
   try {
     await sleep(READY_AFTER_MS)
@@ -27,12 +27,12 @@ export async function fencesOverRestarts(
       keys: ['a', 'b', 'c', 'd'],
       ttlMs: MAX_TTL_MS,
       maxTtlMs: MAX_TTL_MS,
-      during: async (turns) => {
-        while (restarts < least.restarts || turns() < least.turns) {
+      during: async (grants) => {
+        while (restarts < minimum.restarts || grants() < minimum.grants) {
           const server = servers[restarts++ % servers.length]
           await server?.kill()
           await server?.start({ empty: true })
-          await sleep(READY_AFTER_MS + NOTICED_MS)
+          await sleep(READY_AFTER_MS + DETECTION_MS)
         }
       },
     })

@@ -1,6 +1,6 @@
 /**
- * One random schedule of waiters that are cancelled while the key is handed over, in simulated time. Moments are few, so
- * that actions meet in one tick, and each begins after a random number of microtasks.
+ * Simulates waiters that are cancelled during a handoff. Actions use only a few distinct times so that they collide in
+ * one tick, and each starts after a random number of microtasks.
  */
 import { delayReply, type FaultPlan, faultyStore, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease, type Leases, type Store } from '../../../src/index.js'
@@ -8,16 +8,16 @@ import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 
 const WAITERS = 4
-const MOMENTS = 5
+const TIME_SLOTS = 5
 
-export interface Break {
-  /** Puts something wrong between the core and the store, to see whether it is noticed. */
+export interface Defect {
+  /** Wraps the store with a deliberate bug, to verify that it is detected. */
   readonly store?: (store: Store) => Store
   readonly acquire?: (leases: Leases, signal: AbortSignal) => Promise<Lease>
 }
 
-/** What went wrong with this seed; null when nothing did. */
-export async function handOver(seed: number, wrong: Break = {}): Promise<string | null> {
+/** Runs one seed and returns its violations, or `null` if there are none. */
+export async function simulateHandoff(seed: number, defect: Defect = {}): Promise<string | null> {
   const env = virtualEnvironment(seed)
   const random = env.random.fork('schedule')
   const server = memoryServer({ environment: env })
@@ -25,24 +25,24 @@ export async function handOver(seed: number, wrong: Break = {}): Promise<string 
   const plan: FaultPlan = random.chance(0.5) ? slow : () => pass
   const client = () => {
     const store = faultyStore(server.connect(), { clock: env.clock, plan })
-    return createLeases(wrong.store?.(store) ?? store, { ttlMs: 10_000, environment: env })
+    return createLeases(defect.store?.(store) ?? store, { ttlMs: 10_000, environment: env })
   }
   const clients: [Leases, Leases] = [client(), client()]
-  const acquire = wrong.acquire ?? ((leases: Leases, signal: AbortSignal) => leases.acquire('k', { signal }))
+  const acquire = defect.acquire ?? ((leases: Leases, signal: AbortSignal) => leases.acquire('k', { signal }))
   let holders = 0
   let lastFence = 0n
   const problems: string[] = []
 
   const hold = async (lease: Lease, ms: number) => {
-    if (++holders > 1) problems.push('two hold it')
+    if (++holders > 1) problems.push('two simultaneous holders')
     if (lease.fence <= lastFence) problems.push(`fence ${lease.fence} after ${lastFence}`)
     lastFence = lease.fence
-    if (!lease.held) problems.push('handed out although it is not held')
-    if (ms > 0) await moment(ms)
+    if (!lease.held) problems.push('acquire returned a lease that is not held')
+    if (ms > 0) await delay(ms)
     holders--
     await lease.release()
   }
-  const moment = async (ms: number) => {
+  const delay = async (ms: number) => {
     await new Promise<void>((resolve) => env.clock.timer(ms, resolve))
     for (let hops = random.below(6); hops > 0; hops--) await null
   }
@@ -50,16 +50,16 @@ export async function handOver(seed: number, wrong: Break = {}): Promise<string 
     const cancel = new AbortController()
     const reason = new Error('cancelled')
     const [from, until, holdMs, cancels] = [
-      random.below(MOMENTS),
-      random.below(MOMENTS),
+      random.below(TIME_SLOTS),
+      random.below(TIME_SLOTS),
       random.below(3),
       random.chance(0.6),
     ]
-    if (cancels) void moment(from + until).then(() => cancel.abort(reason))
-    await moment(from)
+    if (cancels) void delay(from + until).then(() => cancel.abort(reason))
+    await delay(from)
     try {
       const lease = await acquire(leases, cancel.signal)
-      // Cancelled in the very tick of the grant: the caller has the lease all the same, and lets go of it.
+      // A caller that cancels in the same tick as the grant still receives the lease and must release it.
       await hold(lease, holdMs)
       return 'served'
     } catch (error) {
@@ -69,11 +69,11 @@ export async function handOver(seed: number, wrong: Break = {}): Promise<string 
   }
   try {
     const first = await env.runUntil(clients[0].acquire('k'))
-    const holding = hold(first, random.below(MOMENTS) + 1)
+    const holding = hold(first, random.below(TIME_SLOTS) + 1)
     const waiting = Array.from({ length: WAITERS }, () => waiter(random.pick(clients)))
     await env.runUntil(Promise.all([holding, ...waiting]), 5000)
     await env.advance(20)
-    if (server.truth({ namespace: 'default', name: 'k' })) problems.push('the key is left taken')
+    if (server.truth({ namespace: 'default', name: 'k' })) problems.push('the key was not released')
     await env.runUntil(Promise.all(clients.map((leases) => leases.close())), 5000)
     if (env.clock.pendingTimers > 0) problems.push(`${env.clock.pendingTimers} timers are left`)
   } catch (error) {
@@ -84,7 +84,7 @@ export async function handOver(seed: number, wrong: Break = {}): Promise<string 
 
 export async function firstProblem(seeds: readonly number[]): Promise<string | null> {
   for (const seed of seeds) {
-    const problem = await handOver(seed)
+    const problem = await simulateHandoff(seed)
     if (problem !== null) return `seed ${seed}: ${problem}`
   }
   return null

@@ -1,4 +1,4 @@
-/** The guards that are taken away one at a time, and the check that must notice; see `test/simulation/mutants.test.ts`. */
+/** The mutants for `test/simulation/mutants.test.ts`, each with the check that must detect it. */
 import type { CheckName, Incident, Schedule, Setting } from '../../../src/simulation/index.js'
 import { TTL_MS } from '../../../src/simulation/setting.js'
 import { type Edit, mutate } from './mutants.js'
@@ -8,18 +8,18 @@ export interface Mutant {
   readonly check: CheckName
   readonly edits: readonly Edit[]
   readonly setting?: Partial<Setting>
-  /** Where only a rare meeting of faults shows it, the schedules are bent towards that. */
+  /** Adjusts the schedules if the mutant is exposed only by a rare combination of faults. */
   readonly bias?: Bias
 }
 
 type Bias = (schedule: Schedule) => Schedule
 
-/** More of these in each schedule. */
-const more =
+/** Adds these faults to every schedule. */
+const addFaults =
   (...incidents: readonly Incident[]): Bias =>
   (schedule) => ({ ...schedule, incidents: [...schedule.incidents, ...incidents] })
 
-/** Claims propose fences above all clocks, which hides most of what a missing write-back does: this takes it away. */
+/** Disables clock-based token proposals, which would hide most effects of a missing write-back. */
 const NO_PROPOSALS: Edit = {
   file: 'stores/quorum/members.js',
   from: 'if (this.#aheadMs === null)',
@@ -30,22 +30,22 @@ const edit = (file: string, from: string, to: string): Edit => ({ file, from, to
 
 export const MUTANTS: readonly Mutant[] = [
   {
-    name: 'a server that restarted without its memory grants at once',
+    name: 'a server that lost its data skips the restart grace period',
     check: 'exclusion',
     edits: [edit('simulation/world.js', "schedule.breaks === 'restart' ? 0", 'true ? 0')],
   },
   {
-    name: 'a lease is counted from the answer',
+    name: 'validity is counted from the reply instead of the request',
     check: 'exclusion',
     edits: [
-      edit('waiting.js', 'grant: { sentAt, answeredAt', 'grant: { sentAt: answeredAt, answeredAt'),
-      edit('keeper.js', 'granted(this.#beat, sentAt, outcome', 'granted(this.#beat, this.#clock.now(), outcome'),
+edit('core/acquisition.js', 'grant: { sentAt, receivedAt', 'grant: { sentAt: receivedAt, receivedAt'),
+edit('core/renewer.js', 'stateAfterGrant(this.#state, sentAt,', 'stateAfterGrant(this.#state, this.#clock.now(),'),
     ],
   },
   {
-    name: 'the largest fence is not written back',
+    name: 'the highest fencing token is not written back',
     check: 'fences',
-    edits: [edit('stores/quorum/bid.js', 'if (missing <= 0)', 'if (true)'), NO_PROPOSALS],
+    edits: [edit('stores/quorum/acquire.js', 'if (missing <= 0)', 'if (true)'), NO_PROPOSALS],
   },
   {
     name: 'a write-back is capped',
@@ -60,27 +60,27 @@ export const MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: 'a release deletes whatever is there',
+    name: 'a release does not check the owner token',
     check: 'exclusion',
     edits: [edit('stores/memory.js', 'if (row?.owner !== ref.owner)', 'if (!row)')],
   },
   {
-    name: 'a renewal after the deadline makes the lease anew',
+    name: 'a renewal after the deadline recreates the lease',
     check: 'exclusion',
     edits: [
-      edit('keeper.js', 'if (now >= beat.deadline)', 'if (now >= beat.deadline + 400)'),
+edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline + 400)'),
       edit(
-        'keeper.js',
-        'const { deadline, renewAt } = this.#beat',
-        'const { renewAt } = this.#beat, deadline = this.#beat.deadline + 400',
+        'core/renewer.js',
+        'const { deadline, renewAt } = this.#state',
+        'const { renewAt } = this.#state, deadline = this.#state.deadline + 400',
       ),
       edit(
         'stores/memory.js',
         "return { kind: 'lost', reason: 'missing' };",
-        "return this.acquire({ ...held, minHoldMs: 0 }).kind && { kind: 'renewed', fence: held.fence, ttlMs: held.ttlMs };",
+'return this.acquire({ ...held, minHoldMs: 0 }).kind && ' + "{ kind: 'renewed', fence: held.fence, ttlMs: held.ttlMs };",
       ),
     ],
-    // The renewals of one who stays do not arrive for longer than the lease lasts; meanwhile others come and go.
+    // Drop a long-running holder's renewals for more than one TTL while the other clients take short leases.
     bias: (schedule) => {
       const cuts = [0, 1, 2, 3].flatMap((onHold) =>
         [0, 1, 2].map((server): Incident => {
@@ -88,59 +88,59 @@ export const MUTANTS: readonly Mutant[] = [
           return { onHold, at: 100 - TTL_MS, what }
         }),
       )
-      const clients = schedule.clients.map((habits, client) => ({ ...habits, holdMs: client === 0 ? 4 * TTL_MS : 50 }))
-      return more(...cuts)({ ...schedule, clients })
+      const clients = schedule.clients.map((profile, client) => ({ ...profile, holdMs: client === 0 ? 4 * TTL_MS : 50 }))
+      return addFaults(...cuts)({ ...schedule, clients })
     },
   },
   {
-    name: 'nothing is taken off for clocks that run at different rates',
+    name: 'the deadline has no allowance for clock drift',
     check: 'exclusion',
-    edits: [edit('validity.js', '(1 - validity.driftRatio) - validity.marginMs', '1')],
+    edits: [edit('core/deadline.js', '(1 - validity.driftRatio) - validity.marginMs', '1')],
   },
   {
-    name: 'held is a flag that a timer clears, and nobody looks at the clock',
+    name: 'lease.held relies on a timer instead of reading the clock',
     check: 'exclusion',
     edits: [
-      edit('active-lease.js', 'Math.max(this.#keeper.deadline - this.#now(), 0)', '1'),
-      edit('keeper.js', 'if (!this.#stopped && next(', 'if (false && next('),
+edit('core/active-lease.js', 'Math.max(this.#renewer.deadline - this.#now(), 0)', '1'),
+edit('core/renewer.js', 'if (!this.#stopped && nextAction(', 'if (false && nextAction('),
     ],
   },
   {
-    name: 'an owner token is used again after it was released',
+    name: 'an owner token is reused after a release',
     check: 'exclusion',
     edits: [
       edit(
-        'waiting.js',
-        'new Owner(this.#key, this.#wish.environment.random.id())',
-        'new Owner(this.#key, this.#owner?.owner ?? this.#wish.environment.random.id())',
+        'core/acquisition.js',
+        'new Owner(this.#key, this.#options.environment.random.id())',
+        'new Owner(this.#key, this.#owner?.owner ?? this.#options.environment.random.id())',
       ),
     ],
   },
   {
-    name: 'an owner token is used again after a quorum that was not ready has released it',
+    name: 'an owner token is reused after a not-ready quorum released it',
     check: 'exclusion',
-    edits: [edit('waiting.js', 'else if (this.#owner.suspect || !this.#queued)', 'else if (this.#owner.suspect)')],
-    bias: more(
+edits: [edit('core/acquisition.js', 'else if (this.#owner.needsRelease || !this.#queued)', 'else if (this.#owner.needsRelease)')],
+    bias: addFaults(
       { at: 600, what: { kind: 'crash', server: 0, forMs: 10 } },
       { at: 1_200, what: { kind: 'crash', server: 1, forMs: 10 } },
       { at: 1_800, what: { kind: 'crash', server: 2, forMs: 10 } },
     ),
   },
   {
-    name: 'counters begin at nothing after a restart',
+    name: 'fencing counters restart from zero',
     check: 'fences',
     edits: [edit('stores/memory.js', 'BigInt(Math.max(0, Math.floor(clock.wall() * 1000)))', '0n'), NO_PROPOSALS],
   },
   {
-    name: 'a member from which the lease was taken away is asked for it again',
+    name: 'a lease is immediately reacquired at a member that revoked it',
     check: 'revoked',
-    edits: [edit('stores/quorum/renewal.js', 'now < (tenure.barred?.get(member) ?? now)', 'false')],
+edits: [edit('stores/quorum/renew.js', 'now < (state.repairAfter?.get(member) ?? now)', 'false')],
   },
   {
-    name: 'an attempt that a later one of the same owner has overtaken goes on asking',
+    name: 'an attempt keeps sending requests after a later attempt has won',
     check: 'revoked',
-    edits: [edit('stores/quorum/claims.js', 'this.#tenure.isWon && !this.#wasWon', 'false')],
-    // Many questions are lost, whoever waits is held up and asks again, and an operator frees the key over and over.
+edits: [edit('stores/quorum/acquire.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false')],
+    // Combine heavy message loss, pauses that make waiters retry, and frequent forced revocations.
     bias: (schedule) => ({
       ...schedule,
       weather: { ...schedule.weather, loss: 0.3 },
@@ -158,13 +158,13 @@ export const MUTANTS: readonly Mutant[] = [
     }),
   },
   {
-    name: 'the same owner with another fence is taken for the same grant',
+    name: 'a renewal accepts a grant with the same owner but a different fencing token',
     check: 'revoked',
     edits: [
       edit('stores/memory.js', ' || row.fence !== held.fence', ''),
-      edit('stores/quorum/renewal.js', ' || said.fence !== own', ''),
+edit('stores/quorum/renew.js', ' || result.fence !== memberFence', ''),
     ],
-    // A claim that arrives twice makes the lease anew where it was taken away in between.
+    // A duplicated request recreates the lease if it was revoked between the two deliveries.
     bias: (schedule) => ({
       ...schedule,
       weather: { ...schedule.weather, duplicates: 0.6 },
@@ -172,7 +172,7 @@ export const MUTANTS: readonly Mutant[] = [
     }),
   },
   {
-    name: 'the resource looks at no fence',
+    name: 'the resource ignores fencing tokens',
     check: 'resource',
     edits: [
       edit('simulation/resource.js', 'const isStale = fence < this.#fence', 'const isStale = false'),
@@ -181,21 +181,21 @@ export const MUTANTS: readonly Mutant[] = [
   },
 ]
 
-const asItIs: Bias = (schedule) => schedule
+const unbiased: Bias = (schedule) => schedule
 
-export interface Hunted {
+export interface Detection {
   readonly after: number
-  /** What the check said; `null`: nothing in all these schedules. */
+  /** The violation message, or `null` if the mutant survived. */
   readonly message: string | null
-  /** Other checks that noticed something before. */
+  /** Other checks that failed in earlier schedules. */
   readonly others: readonly CheckName[]
 }
 
-/** Plays up to `limit` schedules until the check that is meant for the mutant notices it. */
-export async function hunt(name: string, limit: number): Promise<Hunted> {
+/** Runs up to `limit` schedules, until the mutant's check fails. */
+export async function detectMutant(name: string, limit: number): Promise<Detection> {
   const mutant = MUTANTS.find((each) => each.name === name)
-  if (!mutant) throw new Error(`there is no mutant ${name}`)
-  const { check, edits, setting, bias = asItIs } = mutant
+  if (!mutant) throw new Error(`unknown mutant "${name}"`)
+  const { check, edits, setting, bias = unbiased } = mutant
   const { simulation, end } = await mutate(edits)
   const others = new Set<CheckName>()
   Error.stackTraceLimit = 0

@@ -1,6 +1,6 @@
 /**
- * The shipped code with one guard taken away. Each mutant is a copy of the build in a temporary folder with a few words changed; where
- * those words are not there any more, or not only once, that is an error: the mutant would prove nothing.
+ * Builds a mutant: a temporary copy of the compiled code with a safeguard removed by text replacement. Each pattern
+ * must match exactly once, so that a refactoring cannot disable a mutant unnoticed.
  */
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,34 +11,34 @@ import type * as Simulation from '../../../src/simulation/index.js'
 const built = fileURLToPath(new URL('../../../src', import.meta.url))
 
 export interface Edit {
-  /** A file of `src/`, as built. */
+  /** The path of a compiled file, relative to `dist/src`. */
   readonly file: string
   readonly from: string
   readonly to: string
 }
 
-/** The simulator of the mutant, with the code that it plays. `end` removes it. */
+/** Applies the edits to a copy of the build and loads its simulator. `end` deletes the copy. */
 export async function mutate(edits: readonly Edit[]): Promise<{
   readonly module: URL
   readonly simulation: typeof Simulation
   end(): void
 }> {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-mutant-'))
-  const end = () => rmSync(folder, { recursive: true, force: true })
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-mutant-'))
+  const end = () => rmSync(directory, { recursive: true, force: true })
   try {
-    cpSync(built, join(folder, 'src'), { recursive: true, filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path) })
-    writeFileSync(join(folder, 'package.json'), '{"type":"module"}')
+    cpSync(built, join(directory, 'src'), { recursive: true, filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path) })
+    writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
     for (const { file, from, to } of edits) {
-      const path = join(folder, 'src', file)
+      const path = join(directory, 'src', file)
       const text = readFileSync(path, 'utf8')
       const found = text.split(from).length - 1
-      if (found !== 1) throw new Error(`${file} has ${found} times what the mutant changes: ${from}`)
+      if (found !== 1) throw new Error(`expected one match in ${file}, but found ${found}; update: ${from}`)
       writeFileSync(
         path,
         text.replace(from, () => to),
       )
     }
-    const module = pathToFileURL(join(folder, 'src/simulation/index.js'))
+    const module = pathToFileURL(join(directory, 'src/simulation/index.js'))
     return { module, simulation: await import(module.href), end }
   } catch (error) {
     end()

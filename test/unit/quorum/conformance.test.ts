@@ -1,4 +1,4 @@
-/** The whole suite on quorums of memory stores: three, five, and a quorum of quorums. */
+/** Runs the conformance suite on quorums of three to five memory stores, and on a nested quorum. */
 import { test } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
@@ -11,7 +11,7 @@ const servers = (count: number, name: string) =>
   Array.from({ length: count }, (_, i) => memoryServer({ environment: environment.machine(`${name} ${i}`) }))
 const quorum = (members: readonly Store[]) => quorumStore(members, { allowLocalMembers: true, environment })
 
-/** What a majority of the servers has: the owner, and the largest fence. */
+/** Returns the key's owner if a majority of the servers has a lease. */
 function truth(all: readonly MemoryServer[], key: Key) {
   const rows = all.flatMap((server) => server.truth(key) ?? [])
   if (rows.length <= all.length / 2) return null

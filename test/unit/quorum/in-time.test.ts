@@ -1,4 +1,4 @@
-/** Answers that come late, or not at all: what whoever asked is told. */
+/** Tests the outcome that a caller gets when members reply late or never. */
 import assert from 'node:assert/strict'
 import { delayRequest, type FaultPlan, faultyStore, hang, pass, refuse } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
@@ -8,7 +8,7 @@ import { plainClaim } from '../../support/claims.js'
 import { virtualTest } from './virtual-test.js'
 
 virtualTest(
-  'a majority whose fences cannot be raised in time grants nothing, and is not called none',
+  'a write-back timeout releases the grants and is reported as "no majority in time"',
   async (environment) => {
     const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
     const call = { signal: new AbortController().signal }
@@ -28,14 +28,14 @@ virtualTest(
     })
     await assert.rejects(leases.acquire('k', { waitMs: 0 }), {
       code: 'ERR_LEASE_UNAVAILABLE',
-      message: /no majority in time \(2 of 3 are needed\): .*granted it, and was given it back/,
+      message: /no majority in time \(2 of 3 are needed\): .*granted, then released/,
     })
     for (const server of servers) assert.equal(server.truth({ namespace: 'default', name: 'k' }), null)
     await leases.close()
   },
 )
 
-virtualTest('one member is down and another slow: a key that is held is held, and no outage', async (environment) => {
+virtualTest('a held key is reported as held while one member is down and another is slow', async (environment) => {
   const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
   const holder = createLeases(
     quorumStore(
@@ -44,12 +44,12 @@ virtualTest('one member is down and another slow: a key that is held is held, an
     ),
     { environment },
   )
-  // Each member is the chair of some.
+  // Use enough keys for every member to be an arbiter.
   const held = await Promise.all(Array.from({ length: 8 }, (_, number) => holder.acquire(`k${number}`)))
-  const ask = async (key: string, down: number) => {
+  const assertHeld = async (key: string, down: number) => {
     const members = servers.map((server, index) => {
       const [slow, late] = [index === (down + 1) % 3 ? delayRequest(200) : pass, delayRequest(300)]
-      // Nobody has said who it is when the question goes out: whose vote decides is anybody's guess.
+      // No probe has finished when the request is sent, so any member may be selected as the arbiter.
       const plan: FaultPlan = (operation) => (index === down ? refuse : operation === 'probe' ? late : slow)
       return faultyStore(server.connect(), { clock: environment.clock, plan })
     })
@@ -57,7 +57,7 @@ virtualTest('one member is down and another slow: a key that is held is held, an
     assert.equal(await leases.tryAcquire(key), null, `${key}, without member ${down}`)
     await leases.close()
   }
-  await Promise.all(held.flatMap(({ key }) => [0, 1, 2].map((down) => ask(key, down))))
+  await Promise.all(held.flatMap(({ key }) => [0, 1, 2].map((down) => assertHeld(key, down))))
   await Promise.all(held.map((lease) => lease.release()))
   await holder.close()
 })

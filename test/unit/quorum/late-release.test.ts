@@ -1,4 +1,4 @@
-/** One member is slower than the others to hear that a key was let go: nobody may find it taken there afterwards. */
+/** A release that reaches one member late must not leave the key blocked there. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { delayRequest, faultyStore, pass } from '../../../src/faults/index.js'
@@ -8,7 +8,7 @@ import { quorumStore } from '../../../src/stores/quorum.js'
 import { plainClaim } from '../../support/claims.js'
 
 const call = { signal: new AbortController().signal }
-/** Less than a member has for an answer; a revocation is longer waited for. */
+/** Both delays are below the member timeout, which is longer for a revocation. */
 const LATE_MS: Readonly<Record<string, number>> = { release: 20, revoke: 100 }
 
 function fixture(slow: number) {
@@ -29,11 +29,11 @@ function fixture(slow: number) {
   return { env, servers, connect }
 }
 
-// Enough for each member to be the chair of some.
+// Use enough keys for every member to be an arbiter.
 const CASES = [0, 1, 2].flatMap((slow) => Array.from({ length: 6 }, (_, number) => ({ slow, name: `key ${number}` })))
 
-describe('a member that hears of a release later than the others', () => {
-  test('who asks right after a release is granted the key', async () => {
+describe('one member receives a release late', () => {
+  test('an acquire immediately after the release succeeds', async () => {
     for (const { slow, name } of CASES) {
       const { env, connect } = fixture(slow)
       const [first, second] = [connect(), connect()]
@@ -47,15 +47,15 @@ describe('a member that hears of a release later than the others', () => {
     }
   })
 
-  for (const how of ['release', 'revoke'] as const)
-    test(`who closes the store right after a ${how} leaves nothing behind`, async () => {
+  for (const method of ['release', 'revoke'] as const)
+    test(`closing the store immediately after a ${method} leaves no lease behind`, async () => {
       for (const { slow, name } of CASES) {
         const { env, servers, connect } = fixture(slow)
         const store = connect()
         const claim = plainClaim('owner', { key: { namespace: 'default', name } })
         assert.equal((await env.runUntil(store.acquire(claim, call))).kind, 'granted')
         await env.runUntil(
-          (how === 'release'
+          (method === 'release'
             ? store.release(claim, call)
             : store.revoke?.(claim.key, { force: true }, call)) as Promise<unknown>,
         )

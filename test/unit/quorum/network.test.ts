@@ -1,4 +1,4 @@
-/** The whole suite on a quorum whose members are reached over the simulated network, where each message takes its time. */
+/** Runs the conformance suite on a quorum with simulated network delays. */
 import { after, test } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { sleep } from '../../../src/index.js'
@@ -10,12 +10,12 @@ const options = { memory: 'kept', silenceMs: 0 } as const
 const servers = [1, 2, 3].map((i) => new SimulatedServer(`server ${i}`, world.machine(`server ${i}`), options))
 let clients = 0
 
-/** Time passes by itself, as on a real network: the suite awaits what takes time. */
+/** Time advances continuously until the tests end, because the suite awaits calls without driving the clock. */
 let isOver = false
-async function pass(): Promise<void> {
+async function advanceForever(): Promise<void> {
   while (!isOver) await world.advance(1)
 }
-void pass()
+void advanceForever()
 after(() => {
   isOver = true
 })

@@ -1,6 +1,7 @@
 /**
- * An owner is asked for twice, since the first answer took too long, and one member's answer is lost: its claim stands there unheard. What an operator
- * takes away there must stay away, whatever the second question comes to. Found by the simulator, once in a million schedules.
+ * An acquire is retried with the same owner token while one member's replies are lost, so that member has an
+ * unconfirmed grant. If it is revoked there, the holder must not recreate it. Only about one random schedule in a
+ * million reaches this case.
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,15 +14,15 @@ import { plainClaim } from '../../support/claims.js'
 const TTL_MS = 1_000
 const call = { signal: new AbortController().signal }
 
-/** Whether the member whose answers were lost has the lease again after it was freed there; `null` where it never came so far. */
-async function comesBack(name: string, silent: number, secondAfterMs: number): Promise<boolean | null> {
+/** Returns whether the revoked grant was recreated, or `null` if the timing did not produce an unconfirmed grant. */
+async function isRecreated(name: string, lossyMember: number, secondAfterMs: number): Promise<boolean | null> {
   const env = virtualEnvironment(name)
   const servers = [0, 1, 2].map((index) => memoryServer({ environment: env.machine(`${index}`) }))
-  let isBad = false
+  let isFaulty = false
   const members = servers.map((server, index) =>
     faultyStore(server.connect(), {
       clock: env.clock,
-      plan: (operation) => (!isBad || operation !== 'acquire' ? pass : index === silent ? loseReply : delayReply(30)),
+      plan: (operation) => (!isFaulty || operation !== 'acquire' ? pass : index === lossyMember ? loseReply : delayReply(30)),
     }),
   )
   const store = quorumStore(members, { allowLocalMembers: true, environment: env })
@@ -29,30 +30,30 @@ async function comesBack(name: string, silent: number, secondAfterMs: number): P
   const claim = plainClaim('owner', { key, ttlMs: TTL_MS, queue: true })
   await env.runUntil(store.acquire(plainClaim('earlier', { key: { ...key, name: 'earlier' } }), call))
   await env.runUntil(store.watch?.(claim, () => {}, call) ?? Promise.reject())
-  isBad = true
+  isFaulty = true
   const first = store.acquire(claim, call)
   await env.advance(secondAfterMs)
   const second = store.acquire(claim, call).catch(() => null)
   const outcome = await env.runUntil(first)
   await env.runUntil(second)
-  isBad = false
-  const taken = servers[silent]
-  if (outcome.kind !== 'granted' || !taken?.truth(key)) return null
-  await taken.connect().revoke?.(key, { force: true }, call)
+  isFaulty = false
+  const lossyServer = servers[lossyMember]
+  if (outcome.kind !== 'granted' || !lossyServer?.truth(key)) return null
+  await lossyServer.connect().revoke?.(key, { force: true }, call)
   const held = { ...claim, fence: outcome.fence }
   assert.equal((await env.runUntil(store.renew(held, call))).kind, 'renewed')
   await env.advance(TTL_MS / 3)
-  return taken.truth(key) !== null
+  return lossyServer.truth(key) !== null
 }
 
-test('a lease that was freed where its grant went unheard is not taken again there', async () => {
-  let came = 0
-  for (const silent of [0, 1, 2])
+test('an unconfirmed grant is not recreated after it is revoked', async () => {
+  let exercised = 0
+  for (const lossyMember of [0, 1, 2])
     for (const secondAfterMs of [55, 60, 70, 80])
       for (let number = 0; number < 6; number++) {
-        const isBack = await comesBack(`key ${number}`, silent, secondAfterMs)
-        assert.notEqual(isBack, true, `key ${number}, member ${silent}, asked again after ${secondAfterMs} ms`)
-        if (isBack === false) came++
+        const recreated = await isRecreated(`key ${number}`, lossyMember, secondAfterMs)
+        assert.notEqual(recreated, true, `key ${number}, member ${lossyMember}, retried after ${secondAfterMs} ms`)
+        if (recreated === false) exercised++
       }
-  assert.ok(came > 10, `only ${came} of them came so far`)
+  assert.ok(exercised > 10, `only ${exercised} runs produced an unconfirmed grant`)
 })

@@ -1,4 +1,4 @@
-/** Votes that are split among those who come at once, while a member says nothing: nobody has a majority, and one of them must have the key. */
+/** When concurrent contenders split the vote, exactly one of them must still acquire the key. */
 import assert from 'node:assert/strict'
 import { delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
@@ -8,28 +8,28 @@ import { quorumStore } from '../../../src/stores/quorum.js'
 import { awaitResponse } from '../../../src/util/cancellation.js'
 import { virtualTest } from './virtual-test.js'
 
-/** Enough for each member to be the chair of some, the silent one too. */
+/** Enough keys for every member, including the unresponsive one, to be an arbiter. */
 const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
 
 virtualTest(
-  'each of two has one of three members first, and the third is silent: one of them is granted the key',
+  'one contender wins when two members split the vote and the third is unresponsive',
   async (environment) => {
     const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
-    const clients = [0, 1].map((mine) => {
+    const clients = [0, 1].map((nearest) => {
       const members = servers.map((server, index) =>
         faultyStore(server.connect(), {
           clock: environment.clock,
           plan: (operation) => {
             if (index === 2) return hang
-            return operation === 'acquire' && index !== mine ? delayRequest(100) : pass
+            return operation === 'acquire' && index !== nearest ? delayRequest(100) : pass
           },
         }),
       )
       return createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
     })
-    const ask = (key: string) =>
+    const contend = (key: string) =>
       Promise.all(clients.map((leases) => leases.acquire(key, { waitMs: 0 }).catch((error: Error) => error)))
-    const outcomes = await Promise.all(KEYS.map(ask))
+    const outcomes = await Promise.all(KEYS.map(contend))
     const leases = outcomes.flat().filter((outcome): outcome is Lease => !(outcome instanceof Error))
     assert.deepEqual(leases.map(({ key }) => key).sort(), KEYS, `${outcomes}`)
     for (const outcome of outcomes.flat())
@@ -38,43 +38,43 @@ virtualTest(
   },
 )
 
-virtualTest('a member whose answer was not waited for is not silent: it goes on to decide', async (environment) => {
+virtualTest('a member remains the arbiter after a request to it was cancelled', async (environment) => {
   const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
-  /** The three with these delays of claims and releases, in ms; who gives a claim up hears of it at once, as from a real client. */
+  /** Connects with a delay per member, in ms. Cancelled requests reject immediately, as with a real driver. */
   const client = (...delays: number[]) => {
-    let givenUp = 0
+    let cancelled = 0
     const members = servers.map((server, index): Store => {
       const plan = () => delayRequest(delays[index] ?? 0)
       const slow = faultyStore(server.connect(), { clock: environment.clock, plan })
       const acquire: Store['acquire'] = (claim, call) => {
-        const answer = awaitResponse(slow.acquire(claim, call), call.signal)
-        answer.catch(() => givenUp++)
-        return answer
+        const reply = awaitResponse(slow.acquire(claim, call), call.signal)
+        reply.catch(() => cancelled++)
+        return reply
       }
       return { ...slow, acquire }
     })
     const leases = createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
-    return { leases, delays, givenUp: () => givenUp }
+    return { leases, delays, cancelled: () => cancelled }
   }
   const [first, second] = [client(0, 0, 30), client(20, 20, 40)]
-  /** Refused by the first two members, while the third has yet to answer. */
+  /** Returns whether the attempt lost before the third member replied. */
   const isRefusedEarly = async (key: string) => {
-    const before = first.givenUp()
+    const before = first.cancelled()
     await assert.rejects(first.leases.acquire(key, { waitMs: 0 }), { code: 'ERR_LEASE_HELD' })
-    return first.givenUp() > before
+    return first.cancelled() > before
   }
   const taken = KEYS.map((key) => `taken ${key}`)
   const held = await Promise.all(taken.map((key) => second.leases.acquire(key)))
   let early: string | undefined
   for (const key of taken) if (await isRefusedEarly(key)) early = key
-  assert.ok(early, 'the third was waited for each time')
+  assert.ok(early, 'every attempt waited for the third member')
   for (const key of KEYS) {
     first.delays.splice(0, 3, 0, 0, 30)
-    assert.ok(await isRefusedEarly(early), 'the third was waited for')
-    // It is first at the third member, and the other one at the others.
+    assert.ok(await isRefusedEarly(early), 'the attempt waited for the third member')
+    // The first client wins the third member, and the second client wins the other two.
     first.delays.splice(0, 3, 60, 60, 0)
-    const asked = [first, second].map(({ leases }) => leases.acquire(key, { waitMs: 0 }))
-    const outcomes = await Promise.allSettled(asked)
+    const attempts = [first, second].map(({ leases }) => leases.acquire(key, { waitMs: 0 }))
+    const outcomes = await Promise.allSettled(attempts)
     const won = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []))
     assert.equal(won.length, 1, `${key} was granted to ${won.length}`)
     held.push(...won)

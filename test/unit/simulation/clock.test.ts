@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 
-test('a clock has a rate and an offset of its own, and its timers follow it', async () => {
+test('a clock and its timers follow the configured rate and offset', async () => {
   const env = virtualEnvironment(1)
   const fast = env.machine('fast', { rate: 1.25, offsetMs: 1000 })
   const fired: number[] = []
@@ -13,7 +13,7 @@ test('a clock has a rate and an offset of its own, and its timers follow it', as
   assert.deepEqual([fired, fast.clock.now()], [[80], 1100])
 })
 
-test('a timer never fires before its time by its own clock, whatever the rounding', async () => {
+test('rounding never makes a timer fire early', async () => {
   const env = virtualEnvironment(1)
   const odd = env.machine('odd', { rate: 1.000123456789, offsetMs: 0.1 })
   for (let i = 0; i < 2000; i++) {
@@ -37,7 +37,7 @@ test('a change of rate moves pending timers, and the clock does not jump', async
   assert.deepEqual([fired, env.clock.now()], [[150], 100])
 })
 
-test('a step of the wall clock moves nothing but the wall clock', async () => {
+test('stepWall affects only the wall clock', async () => {
   const env = virtualEnvironment(1)
   const [now, wall] = [env.clock.now(), env.clock.wall()]
   let fired = 0
@@ -51,7 +51,7 @@ test('a step of the wall clock moves nothing but the wall clock', async () => {
   assert.equal(fired, 1)
 })
 
-test('paused: callbacks are held while others go on, then come in their order', async () => {
+test('pause defers callbacks in order while other machines continue', async () => {
   const env = virtualEnvironment(1)
   const other = env.machine('other')
   const ran: string[] = []
@@ -66,7 +66,7 @@ test('paused: callbacks are held while others go on, then come in their order', 
   assert.deepEqual(ran, ['other at 30', 'first at 100', 'second at 100'])
 })
 
-test('suspended: now() has counted the sleep, the host clock has not', async () => {
+test('suspend advances now() but not the host clock', async () => {
   const env = virtualEnvironment(1)
   const host = env.host.now()
   env.clock.suspend(3_600_000)
@@ -78,7 +78,7 @@ test('suspended: now() has counted the sleep, the host clock has not', async () 
   assert.equal(env.host.now() - host, 5)
 })
 
-test('blocked: time passes within one tick and nothing runs', async () => {
+test('block advances time without running timers', async () => {
   const env = virtualEnvironment(1)
   let ran = 0
   env.clock.timer(10, () => ran++)
@@ -88,7 +88,7 @@ test('blocked: time passes within one tick and nothing runs', async () => {
   assert.equal(ran, 1)
 })
 
-test('pending timers are counted, those that would keep a process running apart', () => {
+test('pending timers and keep-alive timers are counted separately', () => {
   const env = virtualEnvironment(1)
   const kept = env.clock.timer(10, () => {}, { keepAlive: true })
   env.clock.timer(10, () => {})

@@ -14,7 +14,7 @@ import { createLeases, LeaseError, type LeaseEvent, sleep } from '../../../src/i
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 
-/** Three clients with faulty connections and drifting clocks on one key; every event with its time, as text. */
+/** Runs three clients with faulty connections and drifting clocks, and returns their timestamped events. */
 async function trace(seed: number): Promise<string[]> {
   const world = virtualEnvironment(seed)
   const server = memoryServer({ environment: world.machine('server') })
@@ -53,10 +53,10 @@ async function trace(seed: number): Promise<string[]> {
   return lines
 }
 
-test('the core, unchanged, in simulated time: the same seed gives the same trace, another seed another', async () => {
+test('the event trace of the core is determined by the seed', async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const first = await trace(seed)
-    assert.ok(first.length > 50, `seed ${seed} did too little: ${first.length} events`)
+    assert.ok(first.length > 50, `seed ${seed} produced only ${first.length} events`)
     assert.deepEqual(await trace(seed), first, `seed ${seed}`)
   }
   assert.notDeepEqual(await trace(1), await trace(2))

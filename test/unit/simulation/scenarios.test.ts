@@ -1,4 +1,4 @@
-/** The debate about Redlock, run: what each scenario gives, what it gives without its guard, and that its page tells the same. */
+/** Checks the outcome of each Redlock scenario, with and without its safeguard, and against the documentation. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
@@ -7,7 +7,7 @@ import { SCENARIOS, type Tampering } from '../../../src/simulation/index.js'
 
 const page = readFileSync(new URL('../../../../docs/concepts/redlock-safety.md', import.meta.url), 'utf8')
 
-describe('each scenario gives what it expects, and twice the same', () => {
+describe('each scenario is deterministic and has its expected outcome', () => {
   for (const scenario of SCENARIOS) {
     test(scenario.name, async () => {
       const finding = await scenario.run()
@@ -40,8 +40,8 @@ function equalFences(store: Store): Store {
   }
 }
 
-/** It says that what it grants lasts for a minute. */
-const boasts = (store: Store): Store => ({
+/** Reports a TTL of one minute for every grant. */
+const overstateTtl = (store: Store): Store => ({
   ...store,
   async acquire(claim, call) {
     const outcome = await store.acquire(claim, call)
@@ -49,13 +49,13 @@ const boasts = (store: Store): Store => ({
   },
 })
 
-/** The largest fence of a majority is written back to nobody. */
+/** Disables the write-back of the highest fencing token. */
 const noWriteBack = (store: Store): Store => ({
   ...store,
   renew: (held, call) => store.renew({ ...held, fenceFloor: 0n }, call),
 })
 
-const tellsNoTime = (store: Store): Store => ({
+const hideServerTime = (store: Store): Store => ({
   ...store,
   async probe(call) {
     const { serverTimeMs: _, ...probe } = await store.probe(call)
@@ -63,21 +63,21 @@ const tellsNoTime = (store: Store): Store => ({
   },
 })
 
-const WITHOUT: readonly (readonly [guard: string, scenario: string, Tampering, outcome: RegExp])[] = [
+const CONTROLS: readonly (readonly [guard: string, scenario: string, Tampering, outcome: RegExp])[] = [
   ['fences', 'pause-after-check', { member: equalFences }, /quorum .* accepted\. .* server .* accepted\.$/],
-  ['the look at the clock', 'pause-before-check', { member: boasts }, /two held it at once/],
-  ['the look at the servers’ clocks', 'clock-jump-noticed', { member: tellsNoTime }, /^Two held the key at once/],
-  ['the allowance for drift', 'clock-drift', { leases: { driftRatio: 0, marginMs: 0 } }, /At 0\.9 %: yes/],
-  ['the delay', 'restart-delayed', { silenceMs: 0 }, /^Two held the key at once/],
-  ['the write-back', 'fences-without-consensus', { member: noWriteBack }, /the fences did not/],
-  ['fences', 'random-token-latecomer', { member: equalFences }, /by fence the old holder is accepted/],
+  ['the expiry check', 'pause-before-check', { member: overstateTtl }, /accepted the expired grants/],
+  ['the clock comparison', 'clock-jump-noticed', { member: hideServerTime }, /^The leases overlapped/],
+  ['the allowance for drift', 'clock-drift', { leases: { driftRatio: 0, marginMs: 0 } }, /at 0\.9% drift: yes/],
+  ['the delay', 'restart-delayed', { silenceMs: 0 }, /^The leases overlapped/],
+  ['the write-back', 'fences-without-consensus', { member: noWriteBack }, /fencing tokens did not increase/],
+  ['fences', 'random-token-latecomer', { member: equalFences }, /Fence: old holder accepted/],
   ['fences', 'order-of-use', { member: equalFences }, /accepted both/],
-  ['a TTL', 'no-automatic-release', { leases: { ttlMs: 2 ** 31 - 1 } }, /^With a TTL the next one still waited/],
-  ['the lock delay', 'lock-delay', { leases: { lockDelayMs: 0 } }, /with one it came while another held the key/],
+  ['a TTL', 'no-automatic-release', { leases: { ttlMs: 2 ** 31 - 1 } }, /^With a TTL the waiter timed out/],
+  ['the lock delay', 'lock-delay', { leases: { lockDelayMs: 0 } }, /with one, during the next lease/],
 ]
 
-describe('control: without its guard a scenario gives something else', () => {
-  for (const [guard, name, tampering, expected] of WITHOUT) {
+describe('control: removing a safeguard changes the outcome', () => {
+  for (const [guard, name, tampering, expected] of CONTROLS) {
     test(`${name} without ${guard}`, async () => {
       const scenario = SCENARIOS.find((each) => each.name === name)
       assert.match((await scenario?.run(tampering))?.outcome ?? '', expected)
@@ -85,7 +85,7 @@ describe('control: without its guard a scenario gives something else', () => {
   }
 })
 
-test('docs/concepts/redlock-safety.md has the command and the outcome of every scenario, and of no other', () => {
+test('docs/concepts/redlock-safety.md lists exactly these scenarios, with their outcomes', () => {
   const names = [...page.matchAll(/^holdfast simulate --scenario (\S+)$/gm)].map(([, name]) => name)
   assert.deepEqual(
     names,

@@ -3,7 +3,7 @@ import test from 'node:test'
 import { sleep } from '../../../src/index.js'
 import { Scheduler, SeededRandom, virtualEnvironment } from '../../../src/simulation/index.js'
 
-test('events run in the order of their times, and of their making where the times are equal', async () => {
+test('events run in time order, with ties in scheduling order', async () => {
   const scheduler = new Scheduler()
   const random = new SeededRandom(7)
   const made = Array.from({ length: 2000 }, (_, n) => ({ n, time: random.below(50) }))
@@ -16,7 +16,7 @@ test('events run in the order of their times, and of their making where the time
   )
 })
 
-test('what is settled runs to its end before the next event, through any number of steps', async () => {
+test('all microtasks finish before the next event', async () => {
   const scheduler = new Scheduler()
   const ran: string[] = []
   const long = async (name: string) => {
@@ -33,7 +33,7 @@ test('what is settled runs to its end before the next event, through any number 
   assert.deepEqual(ran, Array.from({ length: 200 }, (_, n) => [`end of ${n}`, `after ${n}`]).flat())
 })
 
-test('advance stops exactly where it was told, and what was due later has not run', async () => {
+test('advance stops at the target time and leaves later events pending', async () => {
   const scheduler = new Scheduler()
   const ran: number[] = []
   for (const time of [5, 10, 10.5]) scheduler.at(time, () => ran.push(time))
@@ -41,7 +41,7 @@ test('advance stops exactly where it was told, and what was due later has not ru
   assert.deepEqual([scheduler.now, ran, scheduler.pending], [10, [5, 10], 1])
 })
 
-test('a cancelled event does not run, and does not stay in memory until its time', async () => {
+test('a cancelled event does not run and is removed from the queue', async () => {
   const scheduler = new Scheduler()
   const ran: number[] = []
   scheduler.at(2, () => ran.push(2))
@@ -51,7 +51,7 @@ test('a cancelled event does not run, and does not stay in memory until its time
   assert.deepEqual(ran, [2])
 })
 
-test('runUntil gives the result or the error of the work, at the time when it settles', async () => {
+test('runUntil returns the result or error as soon as the promise settles', async () => {
   const env = virtualEnvironment(1)
   const slow = sleep(env.clock, 250).then(() => 'done')
   assert.equal(await env.runUntil(slow), 'done')
@@ -59,7 +59,7 @@ test('runUntil gives the result or the error of the work, at the time when it se
   await assert.rejects(env.runUntil(Promise.reject(new Error('no'))), /^Error: no$/)
 })
 
-test('runUntil says "stuck" when nothing is left that could settle the work, and gives up at its limit', async () => {
+test('runUntil fails when no events remain or the time limit is reached', async () => {
   const env = virtualEnvironment(1)
   const never = new Promise<void>(() => {})
   await assert.rejects(env.runUntil(never), /stuck at 0 ms/)
@@ -68,14 +68,14 @@ test('runUntil says "stuck" when nothing is left that could settle the work, and
   await assert.rejects(env.runUntil(never, 500), /not settled within 500 ms/)
 })
 
-test('two drivers at once are refused', async () => {
+test('overlapping calls to advance are rejected', async () => {
   const scheduler = new Scheduler()
   const first = scheduler.advance(10)
-  await assert.rejects(scheduler.advance(10), /already being driven/)
+  await assert.rejects(scheduler.advance(10), /already running/)
   await first
 })
 
-test('randomness comes again with its seed; a fork depends on the seed and its name only', () => {
+test('random values depend only on the seed and the fork name', () => {
   const draw = (random: SeededRandom) => [random.next(), random.id(), random.below(1000), random.chance(0.5)]
   assert.deepEqual(draw(new SeededRandom(3)), draw(new SeededRandom('3')))
   assert.notDeepEqual(draw(new SeededRandom(3)), draw(new SeededRandom(4)))
