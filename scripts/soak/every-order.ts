@@ -1,7 +1,6 @@
 import { everyOrder, type Scope } from '../../src/simulation/index.js'
 
-export const summary =
-  'explore all interleavings of two processes on three members [depth: 9] [depth with faults: 6]'
+export const summary = 'explore all interleavings of two processes on three members [depth: 9] [depth with faults: 6]'
 
 export async function run([depth = '9', faultDepth = '6']: readonly string[]): Promise<void> {
   const base = { processes: 2, members: 3, rounds: 1 }

@@ -11,11 +11,7 @@ const TWO_ON_THREE: Scope = { processes: 2, members: 3, rounds: 1, depth: 6, mis
 for (const [what, scope, ways] of [
   ['every order of the first 6 messages', TWO_ON_THREE, 700],
   ['two rounds each', { ...TWO_ON_THREE, rounds: 2, depth: 5 }, 300],
-  [
-    'one lost message, restart or expiry among the first 4 events',
-    { ...TWO_ON_THREE, depth: 4, mishaps: 1 },
-    1_000,
-  ],
+  ['one lost message, restart or expiry among the first 4 events', { ...TWO_ON_THREE, depth: 4, mishaps: 1 }, 1_000],
 ] as const) {
   test(`two processes on three servers, ${what}: no overlaps, increasing tokens`, async (t) => {
     const { violation, ...explored } = await runInWorker<Explored>(SIMULATION, 'everyOrder', scope)

@@ -10,7 +10,7 @@ import type { QuorumOptions } from '../../../src/stores/quorum.js'
 import { now, ownerAt } from '../../support/redis/fixture.js'
 import {
   establishedServers,
-  volatileServers,
+  forgetfulServers,
   openQuorum,
   type RedisQuorum,
   redisQuorum,
@@ -111,7 +111,7 @@ describe('a quorum', { concurrency: 6 }, () => {
     [3, 1],
   ] as const) {
     test(`${count} members have just started, ${down} down: not ready, then granted`, async (t) => {
-      const quorum = await redisQuorum(t, volatileServers(count))
+      const quorum = await redisQuorum(t, forgetfulServers(count))
       await Promise.all(quorum.servers.slice(count - down).map((server) => server.kill()))
       // Each member is the arbiter of some of these.
       const keys = Array.from({ length: 12 }, (_, number) => `k${number}`)
@@ -129,7 +129,8 @@ describe('a quorum', { concurrency: 6 }, () => {
   test('B064: fewer than three members and duplicate servers are rejected', async (t) => {
     const { servers } = await startQuorum(t, 4)
     const ports = servers.map(({ port }) => port)
-    for (const count of [1, 2]) await assert.rejects(openQuorum(ports.slice(0, count)), /a quorum must have 3 to 15 members/)
+    for (const count of [1, 2])
+      await assert.rejects(openQuorum(ports.slice(0, count)), /a quorum must have 3 to 15 members/)
     const twice = await openQuorum([...ports.slice(0, 2), ports[0] as number])
     const call = { signal: new AbortController().signal }
     await until('both names have replied', () =>

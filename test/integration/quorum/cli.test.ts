@@ -23,7 +23,11 @@ describe('an invalid quorum is rejected before connecting', () => {
       /zookeeper at c:2181: ZooKeeper servers are a quorum by themselves/,
     ],
     ['refuse:', [a, b, c, 'refuse:'], /refuse: /],
-    ['sixteen members', Array.from({ length: 16 }, (_, i) => `redis://:secret@h${i}`), /a quorum must have 1 to 15 members/],
+    [
+      'sixteen members',
+      Array.from({ length: 16 }, (_, i) => `redis://:secret@h${i}`),
+      /a quorum must have 1 to 15 members/,
+    ],
   ] as const) {
     test(what, async () => {
       for (const input of [

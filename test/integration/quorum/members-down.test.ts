@@ -67,9 +67,7 @@ describe('members that fail', { concurrency: 5 }, () => {
         for (const { port } of others)
           assert.match(
             error.message,
-            new RegExp(
-              `too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: .*started`,
-            ),
+            new RegExp(`too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: .*started`),
           )
       else {
         for (const { port } of quorum.servers)

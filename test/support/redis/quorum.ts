@@ -1,4 +1,4 @@
-/** A fixture for quorums of real Redis servers. It cleans up when the test ends. */
+/** Several real Redis servers, and quorums over them. All of it ends with the test. */
 import type { TestContext } from 'node:test'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import {
@@ -15,14 +15,14 @@ import { establishedRedis, type RedisServer, redisServer } from '../servers/redi
 import { CLIENTS } from '../servers/redis-clients.js'
 import { until } from '../until.js'
 
-/** One driver is enough, because the single-server tests cover the differences between drivers. */
+/** One is enough: what differs between them is tested on one server. */
 export const QUORUM_LIBRARY = 'ioredis 6'
 
-export interface OpenOptions {
-  /** The options of every member. */
+export interface Opening {
+  /** Of each member. */
   readonly redis?: RedisOptions
   readonly quorum?: QuorumOptions
-  /** Ports to use instead of the servers' own, such as those of proxies. */
+  /** Where they are reached, where that is not the servers themselves. */
   readonly ports?: readonly number[]
 }
 
@@ -34,20 +34,20 @@ export class RedisQuorum {
     this.servers = servers
   }
 
-  async store({ redis = {}, quorum = {}, ports }: OpenOptions = {}): Promise<Store> {
+  async store({ redis = {}, quorum = {}, ports }: Opening = {}): Promise<Store> {
     const store = await openQuorum(ports ?? this.servers.map(({ port }) => port), redis, quorum)
     this.atEnd(() => store.close())
     return store
   }
 
   /** The default TTL of 30 s gives each member 1.5 s to reply, so that a stall does not look like an outage. */
-  async leases(options: LeasesOptions = {}, openOptions: OpenOptions = {}): Promise<Leases> {
-    return this.#leasesOn(await this.store(openOptions), options)
+  async leases(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await this.store(opening), options)
   }
 
   /** Like `leases`, but resolves when every member has a vote. */
-  async connected(options: LeasesOptions = {}, openOptions: OpenOptions = {}): Promise<Leases> {
-    return this.#leasesOn(await waitForAllVotes(await this.store(openOptions)), options)
+  async connected(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await introduced(await this.store(opening)), options)
   }
 
   #leasesOn(store: Store, options: LeasesOptions): Leases {
@@ -56,21 +56,21 @@ export class RedisQuorum {
     return leases
   }
 
-  /** Starts one proxy per server. */
+  /** One before each server, for clients that are given their ports. */
   async proxies(): Promise<readonly TcpProxy[]> {
     const proxies = await Promise.all(this.servers.map(({ port }) => tcpProxy({ port })))
     this.atEnd(() => Promise.all(proxies.map((proxy) => proxy.close())))
     return proxies
   }
 
-  /** Acquires a lease and releases it during cleanup, so that `close()` does not wait for its deadline. */
+  /** Let go at the end: to close its `Leases` would wait for its deadline. */
   async held(leases: Leases, key: string, options: AcquireOptions = {}): Promise<Lease> {
     const lease = await leases.acquire(key, options)
     this.atEnd(() => lease.release())
     return lease
   }
 
-  /** Registers a cleanup function. They run in reverse order. */
+  /** In reverse order. */
   atEnd(undo: () => unknown): void {
     this.#undo.push(undo)
   }
@@ -82,7 +82,7 @@ export class RedisQuorum {
   }
 }
 
-/** Opens a quorum of the servers on these ports. Closing it also closes the clients. */
+/** Over the servers of these ports, through one client library. */
 export async function openQuorum(
   ports: readonly number[],
   redis: RedisOptions = {},
@@ -105,12 +105,12 @@ export async function openQuorum(
   })
 }
 
-/** Starts persistent servers that are past their restart grace period. */
+/** Servers that may grant at once, and keep what they know through a restart. */
 export const establishedServers = (count: number): Promise<RedisServer[]> =>
   Promise.all(Array.from({ length: count }, () => establishedRedis()))
 
-/** Starts servers without persistence. */
-export const volatileServers = (count: number): Promise<RedisServer[]> =>
+/** Servers that forget. */
+export const forgetfulServers = (count: number): Promise<RedisServer[]> =>
   Promise.all(Array.from({ length: count }, () => redisServer()))
 
 export async function redisQuorum(
@@ -123,7 +123,7 @@ export async function redisQuorum(
 }
 
 /** Waits until every member has a vote. A new quorum otherwise starts as soon as a majority has connected. */
-export async function waitForAllVotes(store: Store): Promise<Store> {
+export async function introduced(store: Store): Promise<Store> {
   await until('every member has a vote', async () => {
     const { findings } = await store.probe({ signal: new AbortController().signal })
     return !findings.some(({ message }) => message.includes('no vote'))

@@ -38,8 +38,12 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'validity is counted from the reply instead of the request',
     check: 'exclusion',
     edits: [
-edit('core/acquisition.js', 'grant: { sentAt, receivedAt', 'grant: { sentAt: receivedAt, receivedAt'),
-edit('core/renewer.js', 'stateAfterGrant(this.#state, sentAt,', 'stateAfterGrant(this.#state, this.#clock.now(),'),
+      edit('core/acquisition.js', 'grant: { sentAt, receivedAt', 'grant: { sentAt: receivedAt, receivedAt'),
+      edit(
+        'core/renewer.js',
+        'stateAfterGrant(this.#state, sentAt,',
+        'stateAfterGrant(this.#state, this.#clock.now(),',
+      ),
     ],
   },
   {
@@ -68,7 +72,7 @@ edit('core/renewer.js', 'stateAfterGrant(this.#state, sentAt,', 'stateAfterGrant
     name: 'a renewal after the deadline recreates the lease',
     check: 'exclusion',
     edits: [
-edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline + 400)'),
+      edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline + 400)'),
       edit(
         'core/renewer.js',
         'const { deadline, renewAt } = this.#state',
@@ -77,7 +81,8 @@ edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline
       edit(
         'stores/memory.js',
         "return { kind: 'lost', reason: 'missing' };",
-'return this.acquire({ ...held, minHoldMs: 0 }).kind && ' + "{ kind: 'renewed', fence: held.fence, ttlMs: held.ttlMs };",
+        'return this.acquire({ ...held, minHoldMs: 0 }).kind && ' +
+          "{ kind: 'renewed', fence: held.fence, ttlMs: held.ttlMs };",
       ),
     ],
     // Drop a long-running holder's renewals for more than one TTL while the other clients take short leases.
@@ -88,7 +93,10 @@ edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline
           return { onHold, at: 100 - TTL_MS, what }
         }),
       )
-      const clients = schedule.clients.map((profile, client) => ({ ...profile, holdMs: client === 0 ? 4 * TTL_MS : 50 }))
+      const clients = schedule.clients.map((profile, client) => ({
+        ...profile,
+        holdMs: client === 0 ? 4 * TTL_MS : 50,
+      }))
       return addFaults(...cuts)({ ...schedule, clients })
     },
   },
@@ -101,8 +109,8 @@ edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline
     name: 'lease.held relies on a timer instead of reading the clock',
     check: 'exclusion',
     edits: [
-edit('core/active-lease.js', 'Math.max(this.#renewer.deadline - this.#now(), 0)', '1'),
-edit('core/renewer.js', 'if (!this.#stopped && nextAction(', 'if (false && nextAction('),
+      edit('core/active-lease.js', 'Math.max(this.#renewer.deadline - this.#now(), 0)', '1'),
+      edit('core/renewer.js', 'if (!this.#stopped && nextAction(', 'if (false && nextAction('),
     ],
   },
   {
@@ -119,7 +127,13 @@ edit('core/renewer.js', 'if (!this.#stopped && nextAction(', 'if (false && nextA
   {
     name: 'an owner token is reused after a not-ready quorum released it',
     check: 'exclusion',
-edits: [edit('core/acquisition.js', 'else if (this.#owner.needsRelease || !this.#queued)', 'else if (this.#owner.needsRelease)')],
+    edits: [
+      edit(
+        'core/acquisition.js',
+        'else if (this.#owner.needsRelease || !this.#queued)',
+        'else if (this.#owner.needsRelease)',
+      ),
+    ],
     bias: addFaults(
       { at: 600, what: { kind: 'crash', server: 0, forMs: 10 } },
       { at: 1_200, what: { kind: 'crash', server: 1, forMs: 10 } },
@@ -134,12 +148,12 @@ edits: [edit('core/acquisition.js', 'else if (this.#owner.needsRelease || !this.
   {
     name: 'a lease is immediately reacquired at a member that revoked it',
     check: 'revoked',
-edits: [edit('stores/quorum/renew.js', 'now < (state.repairAfter?.get(member) ?? now)', 'false')],
+    edits: [edit('stores/quorum/renew.js', 'now < (state.repairAfter?.get(member) ?? now)', 'false')],
   },
   {
     name: 'an attempt keeps sending requests after a later attempt has won',
     check: 'revoked',
-edits: [edit('stores/quorum/acquire.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false')],
+    edits: [edit('stores/quorum/acquire.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false')],
     // Combine heavy message loss, pauses that make waiters retry, and frequent forced revocations.
     bias: (schedule) => ({
       ...schedule,
@@ -162,7 +176,7 @@ edits: [edit('stores/quorum/acquire.js', 'this.#state.isAcquired && !this.#wasAc
     check: 'revoked',
     edits: [
       edit('stores/memory.js', ' || row.fence !== held.fence', ''),
-edit('stores/quorum/renew.js', ' || result.fence !== memberFence', ''),
+      edit('stores/quorum/renew.js', ' || result.fence !== memberFence', ''),
     ],
     // A duplicated request recreates the lease if it was revoked between the two deliveries.
     bias: (schedule) => ({

@@ -26,7 +26,10 @@ export async function mutate(edits: readonly Edit[]): Promise<{
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-mutant-'))
   const end = () => rmSync(directory, { recursive: true, force: true })
   try {
-    cpSync(built, join(directory, 'src'), { recursive: true, filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path) })
+    cpSync(built, join(directory, 'src'), {
+      recursive: true,
+      filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path),
+    })
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
     for (const { file, from, to } of edits) {
       const path = join(directory, 'src', file)

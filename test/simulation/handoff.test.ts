@@ -1,18 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { runInWorker } from '../support/run-in-worker.js'
-import { simulateHandoff } from '../support/simulation/hand-over.js'
+import { simulateHandoff } from '../support/simulation/handoff.js'
 
 const SCHEDULES = 10_000
 const only = process.env.HOLDFAST_SEED
 
 test(`B222: cancellation during a handoff settles every waiter in ${SCHEDULES} random interleavings`, async () => {
   const seeds = only === undefined ? Array.from({ length: SCHEDULES }, (_, n) => n + 1) : [Number(only)]
-  const problem = await runInWorker(
-    new URL('../support/simulation/hand-over.js', import.meta.url),
-    'firstProblem',
-    seeds,
-  )
+  const problem = await runInWorker(new URL('../support/simulation/handoff.js', import.meta.url), 'firstProblem', seeds)
   assert.equal(problem, null, `${problem}; set HOLDFAST_SEED to run only that seed`)
 })
 

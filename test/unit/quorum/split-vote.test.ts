@@ -11,32 +11,29 @@ import { virtualTest } from './virtual-test.js'
 /** Enough keys for every member, including the unresponsive one, to be an arbiter. */
 const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
 
-virtualTest(
-  'one contender wins when two members split the vote and the third is unresponsive',
-  async (environment) => {
-    const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
-    const clients = [0, 1].map((nearest) => {
-      const members = servers.map((server, index) =>
-        faultyStore(server.connect(), {
-          clock: environment.clock,
-          plan: (operation) => {
-            if (index === 2) return hang
-            return operation === 'acquire' && index !== nearest ? delayRequest(100) : pass
-          },
-        }),
-      )
-      return createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
-    })
-    const contend = (key: string) =>
-      Promise.all(clients.map((leases) => leases.acquire(key, { waitMs: 0 }).catch((error: Error) => error)))
-    const outcomes = await Promise.all(KEYS.map(contend))
-    const leases = outcomes.flat().filter((outcome): outcome is Lease => !(outcome instanceof Error))
-    assert.deepEqual(leases.map(({ key }) => key).sort(), KEYS, `${outcomes}`)
-    for (const outcome of outcomes.flat())
-      if (outcome instanceof Error) assert.equal((outcome as { code?: string }).code, 'ERR_LEASE_HELD')
-    await Promise.all(leases.map((lease) => lease.release()))
-  },
-)
+virtualTest('one contender wins when two members split the vote and the third is unresponsive', async (environment) => {
+  const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
+  const clients = [0, 1].map((nearest) => {
+    const members = servers.map((server, index) =>
+      faultyStore(server.connect(), {
+        clock: environment.clock,
+        plan: (operation) => {
+          if (index === 2) return hang
+          return operation === 'acquire' && index !== nearest ? delayRequest(100) : pass
+        },
+      }),
+    )
+    return createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
+  })
+  const contend = (key: string) =>
+    Promise.all(clients.map((leases) => leases.acquire(key, { waitMs: 0 }).catch((error: Error) => error)))
+  const outcomes = await Promise.all(KEYS.map(contend))
+  const leases = outcomes.flat().filter((outcome): outcome is Lease => !(outcome instanceof Error))
+  assert.deepEqual(leases.map(({ key }) => key).sort(), KEYS, `${outcomes}`)
+  for (const outcome of outcomes.flat())
+    if (outcome instanceof Error) assert.equal((outcome as { code?: string }).code, 'ERR_LEASE_HELD')
+  await Promise.all(leases.map((lease) => lease.release()))
+})
 
 virtualTest('a member remains the arbiter after a request to it was cancelled', async (environment) => {
   const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))

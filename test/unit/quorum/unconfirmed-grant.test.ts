@@ -22,7 +22,8 @@ async function isRecreated(name: string, lossyMember: number, secondAfterMs: num
   const members = servers.map((server, index) =>
     faultyStore(server.connect(), {
       clock: env.clock,
-      plan: (operation) => (!isFaulty || operation !== 'acquire' ? pass : index === lossyMember ? loseReply : delayReply(30)),
+      plan: (operation) =>
+        !isFaulty || operation !== 'acquire' ? pass : index === lossyMember ? loseReply : delayReply(30),
     }),
   )
   const store = quorumStore(members, { allowLocalMembers: true, environment: env })
