@@ -4,9 +4,9 @@ import { exposeGc } from '../test/support/expose-gc.js'
 import { medianOf } from './support/median.js'
 
 export const summary =
-  'what the core costs, on the memory store: CPU a lease, heap a held lease: [pairs, 20000] [rounds, 5]'
+  'CPU and heap overhead of the core per lease, on the memory store: [pairs, 20000] [rounds, 5]'
 
-/** The goals: µs of CPU beyond the store's own at concurrency 1, and bytes of heap beyond the store's own. */
+/** Targets for the core's overhead per lease: µs of CPU at concurrency 1, and bytes of heap. */
 const GOAL_US = 10
 const GOAL_BYTES = 2_048
 const CONCURRENCY = [1, 16, 256, 2_048]
@@ -17,20 +17,20 @@ type Pair = (name: string) => Promise<unknown>
 export async function run([pairs = '20000', rounds = '5']: readonly string[]): Promise<void> {
   const store = memoryStore()
   const leases = createLeases(store)
-  const ways: Record<string, Pair> = {
-    'the store alone': alone(store),
+  const variants: Record<string, Pair> = {
+    'the store alone': storeOnly(store),
     'tryAcquire + release': async (name) => (await leases.tryAcquire(name))?.release(),
     'acquire + release': async (name) => (await leases.acquire(name)).release(),
     run: (name) => leases.run(name, () => {}),
   }
   console.log(`µs of CPU for each pair; ${rounds} rounds of ${pairs} pairs, interleaved; medians\n`)
   console.log(`${'in flight'.padEnd(24)}${CONCURRENCY.map((count) => String(count).padStart(8)).join('')}`)
-  const costs = await measure(ways, Number(pairs), Number(rounds))
+  const costs = await measure(variants, Number(pairs), Number(rounds))
   for (const [name, row] of costs)
     console.log(`${name.padEnd(24)}${row.map((us) => us.toFixed(1).padStart(8)).join('')}`)
   const bytes = await heapOfHeld(store, leases)
   console.log(
-    `\nheap of a held lease: ${bytes.all.toFixed(0)} bytes, of which the store's own are ${bytes.store.toFixed(0)}`,
+    `\nheap per held lease: ${bytes.all.toFixed(0)} bytes, including ${bytes.store.toFixed(0)} in the store`,
   )
   await leases.close()
 
@@ -38,14 +38,14 @@ export async function run([pairs = '20000', rounds = '5']: readonly string[]): P
   const worst = Math.max(...[...costs].map(([, row]) => (row[0] ?? Number.NaN) - own))
   const isMet = worst <= GOAL_US && bytes.all - bytes.store <= GOAL_BYTES
   console.log(
-    `goal: the core adds at most ${GOAL_US} µs at concurrency 1, and ${GOAL_BYTES} bytes; it adds ${worst.toFixed(1)} µs ` +
+    `goal: overhead of at most ${GOAL_US} µs at concurrency 1 and ${GOAL_BYTES} bytes; got ${worst.toFixed(1)} µs ` +
       `and ${(bytes.all - bytes.store).toFixed(0)} bytes; goal met: ${isMet ? 'yes' : 'no'}`,
   )
   if (!isMet) process.exitCode = 1
 }
 
-/** The two calls that a lease takes, without a core. */
-function alone(store: Store): Pair {
+/** Acquires and releases directly on the store, bypassing the core. */
+function storeOnly(store: Store): Pair {
   const call = { signal: new AbortController().signal }
   return async (name) => {
     const claim = claimOn('default', name)
@@ -59,7 +59,7 @@ const OWN_LIFE = { pids: [process.pid] }
 function claimOn(namespace: string, name: string): Claim {
   return {
     key: { namespace, name },
-    owner: 'whoever',
+    owner: 'bencher',
     ttlMs: 60_000,
     lockDelayMs: 0,
     minHoldMs: 0,
@@ -70,13 +70,13 @@ function claimOn(namespace: string, name: string): Claim {
   }
 }
 
-/** By way, the median for each concurrency. One way after the other in every round: what disturbs one disturbs all. */
-async function measure(ways: Record<string, Pair>, pairs: number, rounds: number): Promise<Map<string, number[]>> {
-  const times = new Map(Object.keys(ways).map((name) => [name, CONCURRENCY.map(() => [] as number[])]))
-  // The first round is for the compiler.
+/** Returns each variant's median per concurrency level. Variants are interleaved so that noise affects all alike. */
+async function measure(variants: Record<string, Pair>, pairs: number, rounds: number): Promise<Map<string, number[]>> {
+  const times = new Map(Object.keys(variants).map((name) => [name, CONCURRENCY.map(() => [] as number[])]))
+  // The first round warms up the JIT compiler.
   for (let round = 0; round <= rounds; round++) {
     for (const [column, inFlight] of CONCURRENCY.entries()) {
-      for (const [name, pair] of Object.entries(ways)) {
+      for (const [name, pair] of Object.entries(variants)) {
         const before = process.cpuUsage()
         await inParallel(pair, inFlight, Math.ceil(pairs / inFlight))
         const { user, system } = process.cpuUsage(before)

@@ -1,25 +1,25 @@
 import { etcdCluster } from '../test/support/servers/etcd.js'
 import { ETCD } from './contestants/etcd.js'
-import { type Compared, crash, handOver, uncontended } from './support/databases.js'
+import { type Compared, crash, handoff, uncontended } from './support/databases.js'
 import { installPeers } from './support/peers.js'
 import { quickOrRounds } from './support/quick-or-rounds.js'
 
-export const summary = 'leases on etcd beside etcd3, etcdctl and the recipe by hand: [--quick] [ROUNDS, 5]'
+export const summary = 'etcd leases compared with etcd3, etcdctl and the standard recipe: [--quick] [ROUNDS, 5]'
 
 const LIBRARIES: Compared = ['etcd-recipe', 'etcd-holdfast', 'etcd-lock']
-const EVERYBODY: Compared = [...LIBRARIES, 'etcd-etcdctl']
+const WITH_ETCDCTL: Compared = [...LIBRARIES, 'etcd-etcdctl']
 
 export async function run(args: readonly string[]): Promise<void> {
   const { isQuick, rounds, ms } = quickOrRounds(args)
   installPeers()
   const cluster = await etcdCluster({ syncs: true })
   try {
-    console.log('Only the ratios within one run mean anything.\n')
+    console.log('Compare figures only within one run.\n')
     for (const { name, note } of Object.values(ETCD)) console.log(`- ${name}: ${note}`)
     for (const inFlight of [1, 16, 256])
-      await uncontended(cluster, inFlight === 1 ? EVERYBODY : LIBRARIES, inFlight, rounds, ms)
+      await uncontended(cluster, inFlight === 1 ? WITH_ETCDCTL : LIBRARIES, inFlight, rounds, ms)
     for (const waiters of isQuick ? [8] : [8, 64])
-      await handOver(cluster, waiters === 8 ? EVERYBODY : LIBRARIES, waiters, rounds, 2 * ms)
+      await handoff(cluster, waiters === 8 ? WITH_ETCDCTL : LIBRARIES, waiters, rounds, 2 * ms)
     await crash(cluster, LIBRARIES, isQuick ? 1 : 2)
   } finally {
     await cluster.end()

@@ -4,12 +4,12 @@ import { EMPTY, KINDS, migrate, openResource } from '../test/support/fencing/fen
 import { Stage } from '../test/support/fencing/paused-holders.js'
 import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
-import { figure, table } from './support/table.js'
+import { formatNumber, table } from './support/table.js'
 
 export const summary =
-  'a write with its fence checked, beside the plain one, on every resource that has a guard: [ROUNDS, 9]'
+  'guarded writes compared with plain writes, for every guard: [ROUNDS, 9]'
 
-/** Writes of one kind, one after the other, before those of the other kind have their turn. */
+/** The number of consecutive writes per sample. */
 const IN_A_ROW = 50
 
 export async function run([rounds = '9']: readonly string[]): Promise<void> {
@@ -34,12 +34,12 @@ export async function run([rounds = '9']: readonly string[]): Promise<void> {
       await guarded()
       const pairs: [number, number][] = []
       for (let round = 0; round < Number(rounds); round++) {
-        // In turn, beginning with the one and then with the other.
+        // Alternate the order, so that neither variant always runs first.
         const first = round % 2 ? await guarded() : await plain()
         const second = round % 2 ? await plain() : await guarded()
         pairs.push(round % 2 ? [second, first] : [first, second])
       }
-      const middle = (index: 0 | 1) => figure(medianOf(pairs.map((pair) => pair[index])).median)
+      const middle = (index: 0 | 1) => formatNumber(medianOf(pairs.map((pair) => pair[index])).median)
       rows.push([kind, middle(0), middle(1), interval(medianOf(pairs.map(([plain, guarded]) => guarded / plain)))])
       await lease.release()
       await resource.end?.()

@@ -1,12 +1,12 @@
 import { parseArgs } from 'node:util'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
 import { POSTGRES } from './contestants/postgres.js'
-import { alone, type Compared, handOver, uncontended } from './support/databases.js'
-import { inRounds, middle, nameOf, timesRaw } from './support/rounds.js'
-import { figure, table } from './support/table.js'
+import { withWorker, type Compared, handoff, uncontended } from './support/databases.js'
+import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
+import { formatNumber, table } from './support/table.js'
 
 export const summary =
-  'leases on PostgreSQL beside raw statements, and beside the table that many write by hand: [--quick] [--rounds N] [--only uncontended,hand-over,crowd]'
+'PostgreSQL leases compared with plain advisory locks and a lock table: ' + '[--quick] [--rounds N] [--only uncontended,hand-over,crowd]'
 
 const RAW = 'postgres-raw'
 const OURS = 'postgres-holdfast'
@@ -25,7 +25,7 @@ export async function run(args: readonly string[]): Promise<void> {
   })
   const rounds = values.rounds === undefined ? (values.quick ? 1 : 5) : Number(values.rounds)
   if (!Number.isInteger(rounds) || rounds < 1)
-    throw new Error(`--rounds must be a whole number above 0, but got ${values.rounds}`)
+    throw new Error(`--rounds must be a positive integer, but got ${values.rounds}`)
   const parts = values.only.split(',')
   const wrong = parts.find((part) => !PARTS.includes(part))
   if (wrong !== undefined)
@@ -33,49 +33,49 @@ export async function run(args: readonly string[]): Promise<void> {
   const ms = values.quick ? 250 : 1_000
   const server = await postgresServer()
   try {
-    console.log('Only the ratios within one run mean anything.\n')
+    console.log('Compare figures only within one run.\n')
     for (const { name, note } of Object.values(POSTGRES)) console.log(`- ${name}: ${note}`)
     if (parts.includes('uncontended'))
       for (const inFlight of [1, 16, 256]) await uncontended(server, PAIR, inFlight, rounds, ms)
     if (parts.includes('hand-over'))
-      for (const waiters of values.quick ? [8] : [8, 64]) await handOver(server, PAIR, waiters, rounds, 2 * ms)
+      for (const waiters of values.quick ? [8] : [8, 64]) await handoff(server, PAIR, waiters, rounds, 2 * ms)
     if (parts.includes('crowd'))
       for (const keys of [1, 1_000])
-        for (const clients of values.quick ? [8] : [1, 8, 32, 64]) await crowd(server, clients, keys, rounds, ms)
+        for (const clients of values.quick ? [8] : [1, 8, 32, 64]) await contention(server, clients, keys, rounds, ms)
   } finally {
     await server.end()
   }
 }
 
-async function crowd(server: PostgresServer, clients: number, keys: number, rounds: number, ms: number): Promise<void> {
-  const what = `${clients} ${clients === 1 ? 'client' : 'clients'}, ${keys === 1 ? 'one key' : `${keys} keys`}, held for no time`
+async function contention(server: PostgresServer, clients: number, keys: number, rounds: number, ms: number): Promise<void> {
+  const what = `${clients} client${clients === 1 ? '' : 's'}, ${keys} key${keys === 1 ? '' : 's'}, immediate release`
   const results = await inRounds(rounds, [RAW, OURS, TABLE], what, async (id) => {
     const before = await transactions(server)
-    const [warm, storm] = await alone(server, id, async (worker) => [
-      await worker.ask('storm', { clients, keys, ms: ms / 2 }),
-      await worker.ask('storm', { clients, keys, ms }),
+    const [warm, storm] = await withWorker(server, id, async (worker) => [
+      await worker.run('storm', { clients, keys, ms: ms / 2 }),
+      await worker.run('storm', { clients, keys, ms }),
     ])
     const statements = ((await transactions(server)) - before) / (warm.taken + storm.taken)
     return { ...storm, statements }
   })
   const rows = [...results].map(([id, all]) => [
     nameOf(id),
-    figure(middle(all, (each) => each.perSecond)),
-    timesRaw(results, id, (each) => each.perSecond, RAW),
+    formatNumber(middle(all, (each) => each.perSecond)),
+    ratioToBaseline(results, id, (each) => each.perSecond, RAW),
     ...[
       middle(all, (each) => each.p50Ms),
       middle(all, (each) => each.p99Ms),
       Math.max(...all.map((each) => each.longestMs)),
       middle(all, (each) => each.statements),
-    ].map(figure),
+    ].map(formatNumber),
   ])
-  console.log(`\nA crowd: ${what}\n`)
+  console.log(`\nContention: ${what}\n`)
   console.log(
     table(['', 'acquisitions/s', '× raw', 'wait p50 ms', 'wait p99 ms', 'longest ms', 'statements/acquisition'], rows),
   )
 }
 
-/** Of the whole server. Each session reports its last ones when it ends, so nobody else may be connected. */
+/** Counts the server's transactions. Waits for other sessions to end, because that flushes their statistics. */
 async function transactions(server: PostgresServer): Promise<number> {
   while (
     Number((await server.sql(`select count(*) from pg_stat_activity where backend_type = 'client backend'`))[0]) > 1

@@ -5,18 +5,18 @@ import { hostNow } from './support/host-clock.js'
 import { commandCounts, executed } from './support/redis-counters.js'
 import { redisOptions, USAGE } from './support/redis-options.js'
 import { inRounds, middle, nameOf, type Results } from './support/rounds.js'
-import { figure, table } from './support/table.js'
-import { type Turns, turnsBetween } from './support/turns.js'
+import { formatNumber, table } from './support/table.js'
+import { type HandoffStats, summarizeHandoffs } from './support/turns.js'
 import { Worker } from './support/workers.js'
 
-export const summary = `many waiters of several processes on one key, on one Redis server: ${USAGE}`
+export const summary = `handoffs of one key between waiters in several processes, on one Redis server: ${USAGE}`
 
 const TTL_MS = 10_000
 const HOLD_MS = 5
 const THINK_MS = 20
 const WARM_MS = 2_000
 
-interface HandOver extends Turns {
+interface Handoff extends HandoffStats {
   readonly sent: number
   readonly executed: number
 }
@@ -29,43 +29,43 @@ export async function run(args: readonly string[]): Promise<void> {
       const rounds = options.rounds ?? (isQuick ? 1 : 3)
       const processes = count <= 8 ? 2 : 4
       const what = `${count} waiters in ${processes} processes`
-      const measure = (id: Id) => handOver(server, id, { waiters: count, processes, ms: isQuick ? 500 : 2000 })
-      report(what, await inRounds(rounds, ids, `hand-over, ${what}`, measure))
+      const measure = (id: Id) => handoff(server, id, { waiters: count, processes, ms: isQuick ? 500 : 2000 })
+      report(what, await inRounds(rounds, ids, `handoff, ${what}`, measure))
     }
   } finally {
     await server.end()
   }
 }
 
-async function handOver(
+async function handoff(
   server: RedisServer,
   id: Id,
   { waiters, processes, ms }: { readonly waiters: number; readonly processes: number; readonly ms: number },
-): Promise<HandOver> {
+): Promise<Handoff> {
   const workers = Array.from({ length: processes }, () => new Worker(id, { ports: [server.port], ttlMs: TTL_MS }))
   try {
-    // Thousands of hand-overs first: code that is still being compiled is measured otherwise, and on two cores for seconds.
+    // Warm up with thousands of handoffs. JIT compilation takes seconds on two cores.
     const warm = { key: 'warm', waiters: waiters / processes, holdMs: 0, thinkMs: 0, until: hostNow() + WARM_MS }
-    await Promise.all(workers.map((worker) => worker.ask('contend', warm)))
-    // Everyone has asked once by the time that counting begins.
+    await Promise.all(workers.map((worker) => worker.run('contend', warm)))
+    // Start measuring after every waiter has made its first request.
     const from = hostNow() + 10 * THINK_MS
     const until = from + ms
-    const wish = { ...warm, key: 'bench', holdMs: HOLD_MS, thinkMs: THINK_MS, until }
-    const turns = workers.map((worker) => worker.ask('contend', wish))
+    const params = { ...warm, key: 'bench', holdMs: HOLD_MS, thinkMs: THINK_MS, until }
+    const acquisitions = workers.map((worker) => worker.run('contend', params))
     await sleep(from - hostNow())
     const before = await commandCounts(server)
     await sleep(until - hostNow())
     const after = await commandCounts(server)
-    const seen = turnsBetween((await Promise.all(turns)).flat(), waiters, from, until)
+    const seen = summarizeHandoffs((await Promise.all(acquisitions)).flat(), waiters, from, until)
     const { sent, all } = executed(before, after, CONTESTANTS[id].sends)
-    if (seen.overlaps > 0) console.log(`\n${nameOf(id)}: two held the key at once, ${seen.overlaps} times`)
-    return { ...seen, sent: sent / seen.turns, executed: all / seen.turns }
+    if (seen.overlaps > 0) console.log(`\n${nameOf(id)}: holders overlapped ${seen.overlaps} times`)
+    return { ...seen, sent: sent / seen.acquisitions, executed: all / seen.acquisitions }
   } finally {
     await Promise.all(workers.map((worker) => worker.end()))
   }
 }
 
-function report(what: string, results: Results<HandOver>): void {
+function report(what: string, results: Results<Handoff>): void {
   const rows = [...results].map(([id, rounds]) => [
     nameOf(id),
     ...[
@@ -73,13 +73,13 @@ function report(what: string, results: Results<HandOver>): void {
       middle(rounds, (each) => each.gapP50Ms),
       middle(rounds, (each) => each.gapP99Ms),
       Math.max(...rounds.map((each) => each.longestWaitMs)),
-    ].map(figure),
+    ].map(formatNumber),
     `${Math.round(middle(rounds, (each) => each.most))} / ${Math.round(middle(rounds, (each) => each.fewest))}`,
     `${Math.max(...rounds.map((each) => each.starved))}`,
-    figure(middle(rounds, (each) => each.sent)),
-    figure(middle(rounds, (each) => each.executed)),
+    formatNumber(middle(rounds, (each) => each.sent)),
+    formatNumber(middle(rounds, (each) => each.executed)),
   ])
-  console.log(`\nHand-over: ${what}, one key held ${HOLD_MS} ms, asked for again ${THINK_MS} ms later\n`)
-  const head = ['acquisitions/s', 'gap p50 ms', 'gap p99 ms', 'longest wait ms', 'most / fewest turns', 'starved']
-  console.log(table(['', ...head, 'commands/acquisition', 'with those in scripts'], rows))
+  console.log(`\nHandoff: ${what}, one key held ${HOLD_MS} ms, requested again ${THINK_MS} ms later\n`)
+  const head = ['acquisitions/s', 'gap p50 ms', 'gap p99 ms', 'longest wait ms', 'most / fewest grants', 'starved']
+  console.log(table(['', ...head, 'commands/acquisition', 'including scripts'], rows))
 }

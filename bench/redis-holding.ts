@@ -3,10 +3,10 @@ import { CONTESTANTS, type Id } from './contestants/index.js'
 import { commandCounts, executed, serverMemory } from './support/redis-counters.js'
 import { redisOptions, USAGE } from './support/redis-options.js'
 import { inRounds, middle, nameOf, type Results } from './support/rounds.js'
-import { figure, table } from './support/table.js'
+import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
-export const summary = `what it costs to go on holding many leases, on one Redis server: ${USAGE}`
+export const summary = `the cost of holding many leases, on one Redis server: ${USAGE}`
 
 const TTL_MS = 10_000
 const HEARTBEAT_MS = TTL_MS / 3
@@ -32,16 +32,16 @@ async function holding(id: Id, count: number, ms: number): Promise<Holding> {
   const server = await redisServer()
   const worker = new Worker(id, { ports: [server.port], ttlMs: TTL_MS })
   try {
-    await worker.ask('cycles', { inFlight: 16, warmMs: 0, ms: 200 })
+    await worker.run('cycles', { inFlight: 16, warmMs: 0, ms: 200 })
     const memory = await serverMemory(server)
     const keys = Array.from({ length: count }, (_, number) => `bench:${number}`)
-    // As many come in any moment of a heartbeat: leases that were all taken at once would all be renewed at once.
-    const { bytes } = await worker.ask('keep', { keys, spreadMs: HEARTBEAT_MS })
+    // Spread the acquisitions over one renewal interval, so that renewals do not all coincide.
+    const { bytes } = await worker.run('keep', { keys, spreadMs: HEARTBEAT_MS })
     const serverBytes = ((await serverMemory(server)) - memory) / count
     const before = await commandCounts(server)
-    const { load } = await worker.ask('rest', { ms })
+    const { load } = await worker.run('rest', { ms })
     const { sent, all } = executed(before, await commandCounts(server), CONTESTANTS[id].sends)
-    await demandAllHeld(server, id, keys)
+    await warnAboutLostLeases(server, id, keys)
     const seconds = ms / 1000
     return { load, sentPerSecond: sent / seconds, executedPerSecond: all / seconds, clientBytes: bytes, serverBytes }
   } finally {
@@ -50,10 +50,10 @@ async function holding(id: Id, count: number, ms: number): Promise<Holding> {
   }
 }
 
-/** Whoever has lost some on the way has held the rest too cheaply. */
-async function demandAllHeld(server: RedisServer, id: Id, keys: readonly string[]): Promise<void> {
+/** Lost leases need no renewal, so they would make the cost appear too low. */
+async function warnAboutLostLeases(server: RedisServer, id: Id, keys: readonly string[]): Promise<void> {
   const held = await server.send('EXISTS', ...keys.map(CONTESTANTS[id].serverKey))
-  if (held !== keys.length) console.log(`\n${nameOf(id)}: of ${keys.length} leases only ${held} were held to the end`)
+  if (held !== keys.length) console.log(`\n${nameOf(id)}: only ${held} of ${keys.length} leases were still held`)
 }
 
 function report(count: number, results: Results<Holding>): void {
@@ -65,9 +65,9 @@ function report(count: number, results: Results<Holding>): void {
       middle(rounds, (each) => each.executedPerSecond),
       middle(rounds, (each) => each.clientBytes / 1000),
       middle(rounds, (each) => each.serverBytes / 1000),
-    ].map(figure),
+    ].map(formatNumber),
   ])
   console.log(`\nHolding ${count.toLocaleString('en')} leases, TTL ${TTL_MS / 1000} s\n`)
-  const head = ['client CPU % of a core', 'commands/s', 'with those in scripts', 'client kB/lease', 'server kB/lease']
+  const head = ['client CPU % of a core', 'commands/s', 'including scripts', 'client kB/lease', 'server kB/lease']
   console.log(table(['', ...head], rows))
 }

@@ -4,26 +4,26 @@ import { availableParallelism, cpus } from 'node:os'
 import { redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS } from './contestants/index.js'
 import * as crash from './redis-crash.js'
-import * as handOver from './redis-hand-over.js'
+import * as handoff from './redis-hand-over.js'
 import * as holding from './redis-holding.js'
 import * as uncontended from './redis-uncontended.js'
 import { redisOptions, USAGE } from './support/redis-options.js'
 
-export const summary = `all tables of one Redis server, which is what is run without a name: ${USAGE}`
+export const summary = `all benchmarks for one Redis server (the default): ${USAGE}`
 
 export async function run(args: readonly string[]): Promise<void> {
-  // Refuses wrong options, and installs the peers, before anything is printed.
+  // Validate the options and install the peers before printing anything.
   const { ids, isQuick } = redisOptions(args)
-  console.log(await where())
-  console.log('Only the ratios within one run mean anything.')
+  console.log(await describeMachine())
+  console.log('Compare figures only within one run.')
   if (isQuick)
-    console.log('A glance: one short round of everything. These numbers say that the bench works, and no more.')
+    console.log('Quick mode runs one short round as a smoke test. Its figures are not reliable.')
   console.log()
   for (const id of ids) console.log(`- ${CONTESTANTS[id].name}: ${CONTESTANTS[id].note}`)
-  for (const part of [uncontended, handOver, crash, holding]) await part.run(args)
+  for (const part of [uncontended, handoff, crash, holding]) await part.run(args)
 }
 
-async function where(): Promise<string> {
+async function describeMachine(): Promise<string> {
   const server = await redisServer()
   const redis = /^redis_version:(\S+)/m.exec(`${await server.send('INFO', 'server')}`)?.[1]
   await server.end()

@@ -1,11 +1,11 @@
 import { spawnSync } from 'node:child_process'
 import { MAIN } from '../test/support/cli/fixture.js'
 import { type Median, medianOf } from './support/median.js'
-import { inFolder, type Surroundings } from './support/surroundings.js'
+import { withSandbox, type Sandbox } from './support/surroundings.js'
 
-export const summary = 'what holdfast run costs beside flock and node -e 0: [rounds, 40]'
+export const summary = 'startup time of holdfast run compared with flock and node -e 0: [rounds, 40]'
 
-/** The goal: at most this many times `node -e 0`, and this many milliseconds. */
+/** The target is `TIMES` times the duration of `node -e 0`, plus `PLUS_MS`. */
 const TIMES = 1.5
 const PLUS_MS = 30
 
@@ -20,19 +20,19 @@ const NODE = 'node -e 0'
 const RUN = 'holdfast run k -- true'
 
 export async function run([rounds = '40']: readonly string[]): Promise<void> {
-  await inFolder((where) => report(measure(Number(rounds), where)))
+  await withSandbox((sandbox) => report(measure(Number(rounds), sandbox)))
 }
 
-/** Milliseconds by command, one of each round. One after the other in every round: what disturbs one disturbs all. */
-function measure(rounds: number, where: Surroundings): Map<string, number[]> {
+/** Returns each command's durations in ms. Commands are interleaved so that noise affects all alike. */
+function measure(rounds: number, sandbox: Sandbox): Map<string, number[]> {
   const times = new Map(Object.keys(COMMANDS).map((name) => [name, [] as number[]]))
-  // The first round, which makes the lease file and warms the disk cache, does not count.
+  // Discard the first round, which creates the lease file and warms the disk cache.
   for (let round = 0; round <= rounds; round++) {
     const order = Object.entries(COMMANDS)
     if (round % 2) order.reverse()
     for (const [name, [file, ...args]] of order) {
       const began = performance.now()
-      const { status, error, stderr } = spawnSync(file, args, { ...where, stdio: ['ignore', 'ignore', 'pipe'] })
+      const { status, error, stderr } = spawnSync(file, args, { ...sandbox, stdio: ['ignore', 'ignore', 'pipe'] })
       const ms = performance.now() - began
       if (status !== 0) throw new Error(`${name} ended with ${status}: ${error?.message ?? stderr}`)
       if (round > 0) times.get(name)?.push(ms)
@@ -43,7 +43,7 @@ function measure(rounds: number, where: Surroundings): Map<string, number[]> {
 
 function report(times: Map<string, number[]>): void {
   const ofNode = times.get(NODE) ?? []
-  console.log(`${ofNode.length} rounds, interleaved; medians, with the interval that holds the true one at 95 %\n`)
+  console.log(`${ofNode.length} rounds, interleaved; medians with 95% confidence intervals\n`)
   console.log(`${''.padEnd(24)}${'ms'.padEnd(26)}times node -e 0`)
   for (const [name, all] of times) {
     const ratios = all.map((ms, round) => ms / (ofNode[round] ?? Number.NaN))

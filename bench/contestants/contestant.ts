@@ -1,4 +1,4 @@
-/** What is measured, as every measurement sees it. */
+/** The interface that every benchmarked lock implementation provides. */
 
 export interface Held {
   release(): PromiseLike<unknown>
@@ -6,27 +6,27 @@ export interface Held {
 
 /** One client of the server, in one process. */
 export interface Contestant {
-  /** Waits for its turn, as long as it takes. */
+  /** Acquires the key, waiting indefinitely. */
   acquire(key: string): Promise<Held>
-  /** As `acquire`, and keeps the lease alive, by a heartbeat every third of the TTL where that can be chosen. */
+  /** Like `acquire`, but also renews the lease: every third of the TTL, if the library allows that. */
   hold(key: string): Promise<Held>
 }
 
 export interface Setup {
-  /** One server, or several that are a quorum. */
+  /** The port of one server, or the ports of a quorum. */
   readonly ports: readonly [number, ...number[]]
   readonly ttlMs: number
 }
 
 export interface Entry {
   readonly name: string
-  /** What comes out of the tables differently for reasons that they do not show. */
+  /** Describes the features and settings that affect the results. */
   readonly note: string
-  /** The commands that it sends; the server counts those within scripts too, but those are of other names. */
+  /** The Redis commands that the client sends, as opposed to those that its scripts call. */
   readonly sends: readonly string[]
-  /** Can be a quorum over several servers. */
+  /** Whether it supports a quorum of servers. */
   readonly isRedlock: boolean
-  /** Comes from `bench/peers`. */
+  /** Whether it needs the packages in `bench/peers`. */
   readonly isPeer: boolean
   /** The key on the server that expires when the lease does. */
   serverKey(key: string): string

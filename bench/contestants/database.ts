@@ -1,6 +1,6 @@
 import type { Contestant, Entry, Setup } from './contestant.js'
 
-/** Of databases only the clients are compared. */
+/** Creates an entry for a store other than Redis, for which no server-side counters are collected. */
 export const entry = (name: string, note: string, open: (setup: Setup) => Promise<Contestant>): Entry => ({
   name,
   note,

@@ -1,4 +1,4 @@
-/** Ways to have one holder at a time on etcd. */
+/** Lock implementations for etcd. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -43,7 +43,7 @@ const etcd3 = ({ ports }: Setup): Etcd3 => {
   return new Client({ hosts: ports.map((port) => `http://127.0.0.1:${port}`) })
 }
 
-/** The recipe of etcd's own client: an entry for each claim, the oldest holds, each waits for the one before it. */
+/** The standard etcd recipe: each caller writes a key and watches its predecessor. The oldest key holds the lock. */
 const recipe = async (setup: Setup): Promise<Contestant> => {
   const client = etcd3(setup)
   const acquire = async (name: string): Promise<Held> => {
@@ -52,13 +52,13 @@ const recipe = async (setup: Setup): Promise<Contestant> => {
     const [all, own] = [`${name}/`, `${name}/${id}`]
     await client.if(own, 'Create', '==', 0).then(client.put(own).value('').lease(id)).commit()
     for (;;) {
-      const inLine = (await client.getAll().prefix(all).sort('Create', 'Ascend').exec()).kvs.map(({ key }) => `${key}`)
-      const before = inLine[inLine.indexOf(own) - 1]
+      const queue = (await client.getAll().prefix(all).sort('Create', 'Ascend').exec()).kvs.map(({ key }) => `${key}`)
+      const before = queue[queue.indexOf(own) - 1]
       if (before === undefined) return { release: () => lease.revoke() }
       const watcher = await client.watch().key(before).create()
       await new Promise<void>((resolve) => {
         watcher.on('delete', resolve)
-        // It may have gone before we watched.
+        // The predecessor may have been deleted before the watch began.
         void client
           .get(before)
           .exec()
@@ -110,16 +110,16 @@ const etcdctl = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> => 
 }
 
 const leases = async ({ ports, ttlMs }: Setup): Promise<Contestant> => {
-  const made = createLeases(etcdStore({ endpoints: ports.map((port) => `http://127.0.0.1:${port}`) }), { ttlMs })
-  const acquire = (key: string) => made.acquire(key)
+  const manager = createLeases(etcdStore({ endpoints: ports.map((port) => `http://127.0.0.1:${port}`) }), { ttlMs })
+  const acquire = (key: string) => manager.acquire(key)
   return { acquire, hold: acquire }
 }
 
 const peer = versionOf('etcd3')
 
 export const ETCD = {
-  'etcd-recipe': entry('recipe', `The recipe of etcd's own client, by hand on etcd3 ${peer}.`, recipe),
-  'etcd-holdfast': entry('holdfast', 'With what it always does: a place in line, a heartbeat, a deadline.', leases),
-  'etcd-lock': entry('etcd3 lock', `Of etcd3 ${peer}. It does not wait: it is asked every ${POLL_MS} ms.`, lock),
+  'etcd-recipe': entry('recipe', `The standard etcd lock recipe, implemented on etcd3 ${peer}.`, recipe),
+  'etcd-holdfast': entry('holdfast', 'Default settings: wait queue, renewal and deadline.', leases),
+  'etcd-lock': entry('etcd3 lock', `The lock of etcd3 ${peer}, retried every ${POLL_MS} ms.`, lock),
   'etcd-etcdctl': entry('etcdctl lock', 'A process for each lease.', etcdctl),
 } as const satisfies Record<string, Entry>

@@ -1,6 +1,6 @@
 import type { Held } from './contestant.js'
 
-/** A lease from a library that gives one only for as long as some work takes. */
+/** Adapts a callback-scoped API such as `using()` to separate acquire and release calls. */
 export function heldWhile(using: (work: () => Promise<void>) => Promise<unknown>): Promise<Held> {
   return new Promise((resolve, reject) => {
     const end = using(

@@ -6,7 +6,7 @@ import type { Contestant, Entry, Setup } from './contestant.js'
 
 export const holdfast: Entry = {
   name: 'holdfast',
-  note: 'With what it always does: a fence, an owner check, a heartbeat and a deadline for each lease.',
+  note: 'Default settings: fencing token, owner check, renewal and deadline.',
   sends: ['evalsha', 'eval', 'subscribe', 'unsubscribe'],
   isRedlock: true,
   isPeer: false,
@@ -15,7 +15,7 @@ export const holdfast: Entry = {
 }
 
 async function open({ ports, ttlMs }: Setup): Promise<Contestant> {
-  // The server was started a moment ago, and never held a lease before: there is nothing to wait for.
+  // The server is new and has never held a lease, so the restart grace period is unnecessary.
   const stores = (await connectAll(ports)).map((client) => redisStore(client, { trustRestart: true }))
   const [only] = stores
   const leases = createLeases(only && stores.length === 1 ? only : quorumStore(stores), { ttlMs })

@@ -10,7 +10,7 @@ import { redlock4, redlock5, sesamecare } from './redlock.js'
 import { redlockUniversal } from './redlock-universal.js'
 import { ZOOKEEPER } from './zookeeper.js'
 
-/** By the names of the option `--only`, in the order of the tables. */
+/** The Redis contestants, keyed by their `--only` names, in table order. */
 export const CONTESTANTS = {
   raw,
   'raw-queue': rawQueue,
@@ -24,6 +24,6 @@ export const CONTESTANTS = {
 
 export type Id = keyof typeof CONTESTANTS
 
-/** On whatever server. */
-export const EVERYBODY = { ...CONTESTANTS, ...POSTGRES, ...MYSQL, ...ETCD, ...ZOOKEEPER }
-export type AnyId = keyof typeof EVERYBODY
+/** The contestants for all stores. */
+export const ALL_CONTESTANTS = { ...CONTESTANTS, ...POSTGRES, ...MYSQL, ...ETCD, ...ZOOKEEPER }
+export type AnyId = keyof typeof ALL_CONTESTANTS

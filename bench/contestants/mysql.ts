@@ -1,4 +1,4 @@
-/** Ways to have one holder at a time on MySQL. */
+/** Lock implementations for MySQL. */
 import { createConnection, createPool, type ResultSetHeader } from 'mysql2/promise'
 import { createLeases } from '../../src/index.js'
 import { mysqlStore } from '../../src/stores/mysql.js'
@@ -9,7 +9,7 @@ const POOL = 70
 
 const configOf = ({ ports: [port = 0] }: Setup) => ({ host: '127.0.0.1', port, user: 'root', database: 'test' })
 
-/** Each lease needs a connection of its own, since a session may take a lock twice. */
+/** The baseline. Each lease needs its own connection, because locks are reentrant within a session. */
 const locks = async (setup: Setup): Promise<Contestant> => {
   const pool = createPool({ ...configOf(setup), connectionLimit: POOL })
   await pool.query('CREATE TABLE IF NOT EXISTS raw_fences (name VARCHAR(64) PRIMARY KEY, fence BIGINT NOT NULL)')
@@ -30,16 +30,16 @@ const locks = async (setup: Setup): Promise<Contestant> => {
 
 const leases = async (setup: Setup): Promise<Contestant> => {
   const store = mysqlStore(() => createConnection(configOf(setup)), { trustRestart: true })
-  const made = createLeases(store, { ttlMs: setup.ttlMs })
-  const acquire = (key: string) => made.acquire(key)
+  const manager = createLeases(store, { ttlMs: setup.ttlMs })
+  const acquire = (key: string) => manager.acquire(key)
   return { acquire, hold: acquire }
 }
 
 export const MYSQL = {
   'mysql-raw': entry(
     'raw mysql2',
-    `GET_LOCK on a connection from a pool of ${POOL}, and a fence in a row for each key`,
+    `GET_LOCK on a pool of ${POOL} connections, with one fencing token row per key.`,
     locks,
   ),
-  'mysql-holdfast': entry('holdfast', 'With what it always does: a fence, a heartbeat, a deadline.', leases),
+  'mysql-holdfast': entry('holdfast', 'Default settings: fencing token, renewal and deadline.', leases),
 } as const satisfies Record<string, Entry>

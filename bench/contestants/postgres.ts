@@ -1,4 +1,4 @@
-/** Ways to have one holder at a time on PostgreSQL. */
+/** Lock implementations for PostgreSQL. */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
@@ -7,7 +7,7 @@ import { postgresStore } from '../../src/stores/postgres.js'
 import type { Contestant, Entry, Setup } from './contestant.js'
 import { entry } from './database.js'
 
-/** So many connections a pool has here: the server allows 100 in all. */
+/** The pool size. The server allows 100 connections in total. */
 const POOL = 70
 
 const configOf = ({ ports: [port] }: Setup): pg.ClientConfig => ({
@@ -16,7 +16,7 @@ const configOf = ({ ports: [port] }: Setup): pg.ClientConfig => ({
   user: 'postgres',
   database: 'postgres',
 })
-/** What one would write by hand: the measure of all others. Each lease needs a connection of its own, since a session may take a lock twice. */
+/** The baseline. Each lease needs its own connection, because locks are reentrant within a session. */
 const locks = async (setup: Setup): Promise<Contestant> => {
   const pool = new pg.Pool({ ...configOf(setup), max: POOL })
   await pool.query('create table if not exists raw_fences (key text primary key, fence bigint not null)')
@@ -40,10 +40,7 @@ const locks = async (setup: Setup): Promise<Contestant> => {
   return { acquire, hold: acquire }
 }
 
-/**
- * The pattern of many tutorials: a row with the time of the last heartbeat, which others may take over when it is old, a sweeper, and everybody asks again
- * every 5 ms.
- */
+/** A lock table, as in many tutorials: a row per lock with a heartbeat time, a sweeper, and polling every 5 ms. */
 const rows = async (setup: Setup): Promise<Contestant> => {
   const pool = new pg.Pool({ ...configOf(setup), max: POOL })
   await pool.query(
@@ -70,25 +67,25 @@ const rows = async (setup: Setup): Promise<Contestant> => {
 
 const leases = async (setup: Setup): Promise<Contestant> => {
   const store = postgresStore(() => new pg.Client(configOf(setup)), { trustRestart: true })
-  const made = createLeases(store, { ttlMs: setup.ttlMs })
-  const acquire = (key: string) => made.acquire(key)
+  const manager = createLeases(store, { ttlMs: setup.ttlMs })
+  const acquire = (key: string) => manager.acquire(key)
   return { acquire, hold: acquire }
 }
 
 export const POSTGRES = {
   'postgres-raw': entry(
     'raw pg',
-    'pg_advisory_lock on a connection from a pool of 70, and a fence in a row; blocks while it waits',
+    `Blocking pg_advisory_lock on a pool of ${POOL} connections, with one fencing token row per key.`,
     locks,
   ),
   'postgres-holdfast': entry(
     'holdfast',
-    'With what it always does: a fence, a heartbeat, a deadline; one connection.',
+    'Default settings: fencing token, renewal and deadline, on one connection.',
     leases,
   ),
   'postgres-table': entry(
-    'a table',
-    'INSERT … ON CONFLICT, a heartbeat column, a sweeper, asking again every 5 ms. No fence.',
+    'lock table',
+    'INSERT … ON CONFLICT with a heartbeat column and a sweeper; polls every 5 ms. No fencing token.',
     rows,
   ),
 } as const satisfies Record<string, Entry>

@@ -2,10 +2,10 @@ import { randomUUID } from 'node:crypto'
 import { connect } from '../support/connect.js'
 import type { Contestant, Entry, Held, Setup } from './contestant.js'
 
-/** The line that one would write by hand: the measure of waiting. */
+/** A minimal wait queue, the baseline for handoffs. */
 export const rawQueue: Entry = {
   name: 'raw queue',
-  note: 'A list of waiters and a script for each step; the first one is told by a message, or by a timer for the end of the TTL. No fence; who dies in line blocks it.',
+  note: 'A Redis list of waiters, woken by pub/sub or at expiry. No fencing token; a dead waiter blocks the queue.',
   sends: ['evalsha', 'subscribe'],
   isRedlock: false,
   isPeer: false,
@@ -23,27 +23,27 @@ return redis.call('pttl', KEYS[1])`
 const RELEASE = `if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
 redis.call('del', KEYS[1])
 local first = redis.call('lindex', KEYS[2], 0)
-if first then redis.call('publish', 'turn:' .. string.match(first, '^[^ ]+'), first) end
+if first then redis.call('publish', 'wake:' .. string.match(first, '^[^ ]+'), first) end
 return 1`
 
 async function open({ ports: [port], ttlMs }: Setup): Promise<Contestant> {
   const [redis, subscriber] = [await connect(port), await connect(port)]
-  const acquireStep = (await redis.script('LOAD', ACQUIRE)) as string
-  const releaseStep = (await redis.script('LOAD', RELEASE)) as string
+  const acquireSha = (await redis.script('LOAD', ACQUIRE)) as string
+  const releaseSha = (await redis.script('LOAD', RELEASE)) as string
   const process = randomUUID()
   const waiting = new Map<string, () => void>()
-  await subscriber.subscribe(`turn:${process}`)
+  await subscriber.subscribe(`wake:${process}`)
   subscriber.on('message', (_: string, owner: string) => waiting.get(owner)?.())
 
   async function acquire(key: string): Promise<Held> {
     const owner = `${process} ${randomUUID()}`
     for (let isFirst = 1; ; isFirst = 0) {
       let timer: NodeJS.Timeout | undefined
-      const told = new Promise<void>((resolve) => waiting.set(owner, resolve))
-      const left = (await redis.evalsha(acquireStep, 2, key, `${key}:line`, owner, ttlMs, isFirst)) as number
+      const notified = new Promise<void>((resolve) => waiting.set(owner, resolve))
+      const left = (await redis.evalsha(acquireSha, 2, key, `${key}:queue`, owner, ttlMs, isFirst)) as number
       if (left === -1) break
       await Promise.race([
-        told,
+        notified,
         new Promise((resolve) => {
           timer = setTimeout(resolve, Math.max(left, 0) + 1)
         }),
@@ -51,8 +51,8 @@ async function open({ ports: [port], ttlMs }: Setup): Promise<Contestant> {
       clearTimeout(timer)
     }
     waiting.delete(owner)
-    return { release: () => redis.evalsha(releaseStep, 2, key, `${key}:line`, owner) }
+    return { release: () => redis.evalsha(releaseSha, 2, key, `${key}:queue`, owner) }
   }
-  // It has no heartbeat: what it costs to hold is not compared.
+  // There is no renewal, so the cost of holding is not comparable.
   return { acquire, hold: acquire }
 }

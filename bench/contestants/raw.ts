@@ -4,10 +4,10 @@ import type { Redis } from 'ioredis'
 import { connect, connectAll } from '../support/connect.js'
 import type { Contestant, Entry, Held, Setup } from './contestant.js'
 
-/** What one would write by hand: the measure of all others. */
+/** The baseline: a minimal lock on plain ioredis. */
 export const raw: Entry = {
   name: 'raw ioredis',
-  note: 'SET NX PX, and a script that compares and deletes; polls every 5 ms; renews by one script per lease. No fence.',
+  note: 'SET NX PX and a compare-and-delete script. Polls every 5 ms; renews each lease separately. No fencing token.',
   sends: ['set', 'evalsha'],
   isRedlock: true,
   isPeer: false,
@@ -16,7 +16,8 @@ export const raw: Entry = {
 }
 
 const RELEASE = `if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end`
-const RENEW = `if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) else return 0 end`
+const RENEW = `if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2])
+else return 0 end`
 
 async function open({ ports, ttlMs }: Setup): Promise<Contestant> {
   const [port, ...others] = ports
@@ -37,10 +38,10 @@ async function open({ ports, ttlMs }: Setup): Promise<Contestant> {
     },
     async hold(key): Promise<Held> {
       const owner = await owned(key)
-      const beat = setInterval(() => void redis.evalsha(renew, 1, key, owner, ttlMs), ttlMs / 3)
+      const heartbeat = setInterval(() => void redis.evalsha(renew, 1, key, owner, ttlMs), ttlMs / 3)
       return {
         release() {
-          clearInterval(beat)
+          clearInterval(heartbeat)
           return redis.evalsha(release, 1, key, owner)
         },
       }
@@ -48,19 +49,19 @@ async function open({ ports, ttlMs }: Setup): Promise<Contestant> {
   }
 }
 
-/** Redlock, written by hand: all at once, a majority has it, and who has none gives back what it got. */
+/** A minimal Redlock: sets the key on all servers, and releases it and retries unless a majority succeeded. */
 async function openRedlock(clients: readonly Redis[], ttlMs: number): Promise<Contestant> {
   const release = (await Promise.all(clients.map((redis) => redis.script('LOAD', RELEASE)))) as string[]
   async function acquire(key: string): Promise<Held> {
     const owner = randomUUID()
     const free = () => Promise.all(clients.map((redis, i) => redis.evalsha(release[i] ?? '', 1, key, owner)))
     for (;;) {
-      const answers = await Promise.all(clients.map((redis) => redis.set(key, owner, 'PX', ttlMs, 'NX')))
-      if (answers.filter((answer) => answer === 'OK').length > clients.length / 2) return { release: free }
+      const replies = await Promise.all(clients.map((redis) => redis.set(key, owner, 'PX', ttlMs, 'NX')))
+      if (replies.filter((reply) => reply === 'OK').length > clients.length / 2) return { release: free }
       await free()
       await sleep(3 + Math.random() * 4)
     }
   }
-  // It has no heartbeat: what it costs to hold is not compared.
+  // There is no renewal, so the cost of holding is not comparable.
   return { acquire, hold: acquire }
 }

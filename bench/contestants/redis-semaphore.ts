@@ -4,7 +4,7 @@ import type { Contestant, Entry, Held, Setup } from './contestant.js'
 
 export const redisSemaphore: Entry = {
   name: `redis-semaphore ${versionOf('redis-semaphore')}`,
-  note: 'Its Mutex; RedlockMutex over several servers. Polls every 10 ms. Renews, no fence.',
+  note: 'Mutex, or RedlockMutex for a quorum. Polls every 10 ms and renews automatically. No fencing token.',
   sends: ['set', 'evalsha', 'eval'],
   isRedlock: true,
   isPeer: true,

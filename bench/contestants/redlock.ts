@@ -3,12 +3,12 @@ import { load, versionOf } from '../support/peers.js'
 import type { Contestant, Entry, Held, Setup } from './contestant.js'
 import { heldWhile } from './held-while.js'
 
-/** The callers of these wait for their turn as long as it takes; the delay between two tries is the default, 200 ms. */
+/** Retries indefinitely, with the default delay of 200 ms. */
 const retryCount = -1
 
 export const redlock4: Entry = {
   name: `redlock ${versionOf('redlock-4')}`,
-  note: 'Polls every 100 to 300 ms. No renewal (here: by hand, extend every third of the TTL), no fence.',
+  note: 'Polls every 100 to 300 ms. The benchmark calls extend() every third of the TTL. No fencing token.',
   sends: ['evalsha', 'eval'],
   isRedlock: true,
   isPeer: true,
@@ -34,10 +34,10 @@ async function openRedlock4({ ports, ttlMs }: Setup): Promise<Contestant> {
     },
     async hold(key): Promise<Held> {
       const lock = await redlock.lock(key, ttlMs)
-      const beat = setInterval(() => lock.extend(ttlMs), ttlMs / 3)
+      const heartbeat = setInterval(() => lock.extend(ttlMs), ttlMs / 3)
       return {
         release() {
-          clearInterval(beat)
+          clearInterval(heartbeat)
           return lock.unlock()
         },
       }
@@ -47,7 +47,7 @@ async function openRedlock4({ ports, ttlMs }: Setup): Promise<Contestant> {
 
 export const redlock5: Entry = {
   name: `redlock ${versionOf('redlock-5')}`,
-  note: 'Polls every 100 to 300 ms. Renews only within using(), no fence.',
+  note: 'Polls every 100 to 300 ms. Renews only within using(). No fencing token.',
   sends: ['evalsha', 'eval'],
   isRedlock: true,
   isPeer: true,
@@ -57,7 +57,7 @@ export const redlock5: Entry = {
 
 export const sesamecare: Entry = {
   name: `@sesamecare-oss/redlock ${versionOf('@sesamecare-oss/redlock')}`,
-  note: 'As redlock 5, of which it is a fork.',
+  note: 'A fork of redlock 5, with the same settings.',
   sends: ['evalsha', 'eval'],
   isRedlock: true,
   isPeer: true,
@@ -72,7 +72,7 @@ interface Redlock5 {
 type MakeRedlock5 = new (clients: unknown[], settings: object) => Redlock5
 
 async function openRedlock5(Redlock: MakeRedlock5, { ports, ttlMs }: Setup): Promise<Contestant> {
-  // The default renews half a second before the end, at which one slow answer loses the lease.
+  // By default, renewal starts 500 ms before expiry, so one slow reply would lose the lease.
   const automaticExtensionThreshold = Math.floor((ttlMs * 2) / 3)
   const redlock = new Redlock(await connectAll(ports), { retryCount, automaticExtensionThreshold })
   return {

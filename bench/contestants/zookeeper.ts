@@ -1,4 +1,4 @@
-/** Ways to have one holder at a time on ZooKeeper. */
+/** Lock implementations for ZooKeeper. */
 import { createLeases } from '../../src/index.js'
 import { zookeeperStore } from '../../src/stores/zookeeper.js'
 import { load, versionOf } from '../support/peers.js'
@@ -20,29 +20,29 @@ interface PeerClient {
   remove(path: string, done: Done<void>): void
 }
 
-const asked = <T>(ask: (done: Done<T>) => void): Promise<T> =>
-  new Promise((resolve, reject) => ask((error, value) => (error ? reject(error) : resolve(value))))
+const call = <T>(start: (done: Done<T>) => void): Promise<T> =>
+  new Promise((resolve, reject) => start((error, value) => (error ? reject(error) : resolve(value))))
 
-/** The recipe of ZooKeeper's own pages: a node in line, and a watch on the one before it. */
+/** The recipe from the ZooKeeper manual: create a sequential znode and watch its predecessor. */
 const recipe = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> => {
   const { createClient, CreateMode } = load<Peer>('node-zookeeper-client')
   const client = createClient(`127.0.0.1:${port}`, { sessionTimeout: ttlMs })
   const connected = new Promise<void>((resolve) => client.once('connected', resolve))
   client.connect()
   await connected
-  const made = new Set<string>()
+  const created = new Set<string>()
   const acquire = async (key: string) => {
-    const folder = `/recipe/${key}`
-    if (!made.has(folder)) await asked<string>((done) => client.mkdirp(folder, done))
-    made.add(folder)
-    const path = await asked<string>((done) => client.create(`${folder}/lock-`, CreateMode.EPHEMERAL_SEQUENTIAL, done))
-    const name = path.slice(folder.length + 1)
+    const parent = `/recipe/${key}`
+    if (!created.has(parent)) await call<string>((done) => client.mkdirp(parent, done))
+    created.add(parent)
+    const path = await call<string>((done) => client.create(`${parent}/lock-`, CreateMode.EPHEMERAL_SEQUENTIAL, done))
+    const name = path.slice(parent.length + 1)
     for (;;) {
-      const names = (await asked<string[]>((done) => client.getChildren(folder, done))).sort()
+      const names = (await call<string[]>((done) => client.getChildren(parent, done))).sort()
       const index = names.indexOf(name)
-      if (index === 0) return { release: () => asked<void>((done) => client.remove(path, done)) }
+      if (index === 0) return { release: () => call<void>((done) => client.remove(path, done)) }
       await new Promise<void>((resolve, reject) => {
-        const before = `${folder}/${names[index - 1]}`
+        const before = `${parent}/${names[index - 1]}`
         client.exists(before, resolve, (error, stat) => (error ? reject(error) : stat || resolve()))
       })
     }
@@ -51,8 +51,8 @@ const recipe = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> => {
 }
 
 const leases = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> => {
-  const made = createLeases(zookeeperStore({ servers: `127.0.0.1:${port}`, sessionTimeoutMs: ttlMs }), { ttlMs })
-  const acquire = (key: string) => made.acquire(key)
+const manager = createLeases(zookeeperStore({ servers: `127.0.0.1:${port}`, sessionTimeoutMs: ttlMs }), { ttlMs })
+const acquire = (key: string) => manager.acquire(key)
   return { acquire, hold: acquire }
 }
 
@@ -60,10 +60,10 @@ export const ZOOKEEPER = {
   'zookeeper-recipe': {
     ...entry(
       `node-zookeeper-client ${versionOf('node-zookeeper-client')}`,
-      'The recipe of an ephemeral sequential node and a watch on the one before it, by hand. No deadline, no fence.',
+      'The standard recipe with ephemeral sequential znodes. No deadline or fencing token.',
       recipe,
     ),
     isPeer: true,
   },
-  'zookeeper-holdfast': entry('holdfast', 'With what it always does: a fence, a heartbeat, a deadline.', leases),
+  'zookeeper-holdfast': entry('holdfast', 'Default settings: fencing token, renewal and deadline.', leases),
 } as const satisfies Record<string, Entry>

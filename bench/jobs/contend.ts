@@ -2,13 +2,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Contestant } from '../contestants/contestant.js'
 import { hostNow } from '../support/host-clock.js'
 
-/** One turn of one waiter, by the clock of the host. */
-export interface Turn {
+/** One acquisition by one waiter, timed by the host's monotonic clock. */
+export interface Acquisition {
   readonly waiter: string
-  readonly asked: number
-  /** Infinity: not before the end. */
+  readonly requested: number
+  /** When the key was acquired, or `Number.MAX_VALUE` if that was after the measurement ended. */
   readonly held: number
-  /** When it began to let go. */
+  /** When the release began. */
   readonly freed: number
 }
 
@@ -20,27 +20,27 @@ export interface Contention {
   readonly until: number
 }
 
-/** Waiters of one process that want one key again and again. Whoever gets it after the end lets go at once. */
+/** Runs waiters that repeatedly acquire one key. A lease acquired after `until` is released immediately. */
 export async function contend(
   contestant: Contestant,
   { key, waiters, holdMs, thinkMs, until }: Contention,
-): Promise<Turn[]> {
-  const turns: Turn[] = []
+): Promise<Acquisition[]> {
+  const acquisitions: Acquisition[] = []
 
   async function wait(waiter: string): Promise<void> {
     for (;;) {
       await sleep(thinkMs * (0.5 + Math.random()))
-      const asked = hostNow()
-      if (asked >= until) return
+      const requested = hostNow()
+      if (requested >= until) return
       const lease = await contestant.acquire(key)
       const held = hostNow()
       const isLate = held >= until
       if (!isLate) await sleep(holdMs)
       const freed = hostNow()
       await lease.release()
-      turns.push(isLate ? { waiter, asked, held: Number.MAX_VALUE, freed } : { waiter, asked, held, freed })
+      acquisitions.push(isLate ? { waiter, requested, held: Number.MAX_VALUE, freed } : { waiter, requested, held, freed })
     }
   }
   await Promise.all(Array.from({ length: waiters }, (_, number) => wait(`${process.pid}:${number}`)))
-  return turns
+  return acquisitions
 }

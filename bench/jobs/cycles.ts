@@ -7,14 +7,14 @@ export interface Cycles {
   readonly perSecond: number
   readonly p50Ms: number
   readonly p99Ms: number
-  /** Processor time of this process, all threads, for one lease. */
+  /** The process's CPU time per lease, across all threads. */
   readonly cpuUs: number
 }
 
-/** Names are used again after so many, as the names of jobs are; at no time is one asked for twice. */
+/** Each loop cycles through this many keys, since real applications reuse keys too. */
 const NAMES = 1024
 
-/** `inFlight` loops at once, each acquiring and releasing a key of its own, over and over. */
+/** Runs `inFlight` concurrent loops that acquire and release uncontended keys. */
 export async function cycles(
   contestant: Contestant,
   { inFlight, warmMs, ms }: { readonly inFlight: number; readonly warmMs: number; readonly ms: number },
@@ -37,7 +37,7 @@ export async function cycles(
   const cpu = process.cpuUsage()
   const from = performance.now()
   await Promise.race([loops, sleep(ms)])
-  // A copy: what ends after this line is not counted.
+  // Copy the samples to exclude cycles that finish later.
   const counted = took.slice()
   const seconds = (performance.now() - from) / 1000
   const { user, system } = process.cpuUsage(cpu)

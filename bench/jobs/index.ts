@@ -1,4 +1,4 @@
-/** What a process of the bench can be asked to do with its contestant. */
+/** The jobs that a worker process can run. */
 import { contend } from './contend.js'
 import { cycles } from './cycles.js'
 import { inherit } from './inherit.js'

@@ -1,6 +1,6 @@
 import type { Contestant } from '../contestants/contestant.js'
 
-/** Waits for all of these keys at once: when each was got, in milliseconds of the wall clock, which the server reads too. */
+/** Waits for all keys and returns when each was acquired, in wall-clock time to match the server's expiry times. */
 export function inherit(contestant: Contestant, { keys }: { readonly keys: readonly string[] }): Promise<number[]> {
   return Promise.all(
     keys.map(async (key) => {

@@ -2,10 +2,10 @@ import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Contestant, Held } from '../contestants/contestant.js'
 
-/** Everything held until this process ends. */
+/** Keeps the leases reachable until the process exits. */
 const held: Held[] = []
 
-/** Takes these keys, spread evenly over a while, and keeps them alive: the memory of this process for one of them. */
+/** Acquires the keys evenly over `spreadMs` and keeps renewing them. Returns the memory used per lease. */
 export async function keep(
   contestant: Contestant,
   { keys, spreadMs }: { readonly keys: readonly string[]; readonly spreadMs: number },
@@ -23,7 +23,7 @@ export async function keep(
   return { bytes: ((await usedBytes()) - before) / keys.length }
 }
 
-/** Does nothing but what keeping alive needs: the part of one core that this takes. */
+/** Idles while leases are renewed. Returns the CPU load as a fraction of one core. */
 export async function rest(_: Contestant, { ms }: { readonly ms: number }): Promise<{ readonly load: number }> {
   const cpu = process.cpuUsage()
   const from = performance.now()
@@ -33,7 +33,7 @@ export async function rest(_: Contestant, { ms }: { readonly ms: number }): Prom
 }
 
 async function usedBytes(): Promise<number> {
-  // What has just ended is let go only when the event loop has turned.
+  // Finished operations become collectable only in a later event loop iteration.
   await sleep(20)
   globalThis.gc?.()
   const { heapUsed, external } = process.memoryUsage()

@@ -8,11 +8,11 @@ export interface Storm {
   readonly p50Ms: number
   readonly p99Ms: number
   readonly longestMs: number
-  /** All that were taken, those after the end included. */
+  /** The total number of acquisitions, including those after the measurement ended. */
   readonly taken: number
 }
 
-/** So many clients want one of so many keys, hold it for no time at all, and want the next. */
+/** Runs `clients` loops that each acquire a random key and release it immediately. */
 export async function storm(
   contestant: Contestant,
   { clients, keys, ms }: { readonly clients: number; readonly keys: number; readonly ms: number },
@@ -23,10 +23,10 @@ export async function storm(
   let isOver = false
   const work = async () => {
     while (!isOver) {
-      const asked = performance.now()
+      const requested = performance.now()
       const held = await contestant.acquire(`storm:${Math.floor(Math.random() * keys)}`)
       taken++
-      if (!isOver) waits.push(performance.now() - asked)
+      if (!isOver) waits.push(performance.now() - requested)
       await held.release()
     }
   }

@@ -1,6 +1,6 @@
 import { Redis } from 'ioredis'
 
-/** Everyone gets a client of the same version, with the defaults of the library. */
+/** All contestants use the same ioredis version, with its default settings. */
 export const connectAll = (ports: readonly number[]): Promise<Redis[]> => Promise.all(ports.map(connect))
 
 export async function connect(port: number): Promise<Redis> {

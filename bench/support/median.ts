@@ -1,11 +1,11 @@
 export interface Median {
   readonly median: number
-  /** The median of whatever made these values lies between them, with a probability of at least 95 % (94 % for five values). */
+  /** The bounds of a confidence interval for the median: at least 95% from six values, 94% for five. */
   readonly low: number
   readonly high: number
 }
 
-/** The interval counts ranks, and so assumes nothing about how the values are spread. */
+/** Computes the median and a rank-based confidence interval, which assumes no particular distribution. */
 export function medianOf(values: readonly number[]): Median {
   const sorted = [...values].sort((a, b) => a - b)
   const middle = sorted.length / 2
@@ -18,7 +18,7 @@ export function medianOf(values: readonly number[]): Median {
   }
 }
 
-/** How many of the smallest, and of the largest, can be left out: a coin says of each value on which side it lies. */
+/** Returns how many values to exclude at each end. The number of values below the true median is binomial. */
 function ranksToCut(count: number): number {
   let probability = 0.5 ** count
   let below = probability

@@ -1,6 +1,6 @@
 import type { RedisServer } from '../../test/support/servers/redis.js'
 
-/** How often the server has executed each command so far, those within scripts too. */
+/** Returns the server's call count per command, including calls from scripts. */
 export async function commandCounts(server: RedisServer): Promise<Map<string, number>> {
   const text = `${await server.send('INFO', 'commandstats')}`
   return new Map(
@@ -8,7 +8,7 @@ export async function commandCounts(server: RedisServer): Promise<Map<string, nu
   )
 }
 
-/** What was executed in between: all of it, and the part that came over a connection as one of these commands. */
+/** Counts the commands between two snapshots: in total, and those named in `sends`. */
 export function executed(
   before: ReadonlyMap<string, number>,
   after: ReadonlyMap<string, number>,
@@ -18,7 +18,7 @@ export function executed(
   let all = 0
   for (const [name, calls] of after) {
     const times = calls - (before.get(name) ?? 0)
-    // Our own question.
+    // Exclude the benchmark's own INFO calls.
     if (name === 'info') continue
     all += times
     if (sends.includes(name)) sent += times

@@ -3,7 +3,7 @@ import { CONTESTANTS, type Id } from '../contestants/index.js'
 import { installPeers } from './peers.js'
 
 export interface RedisOptions {
-  /** A glance: one short round of everything. Its numbers say that the bench works, and no more. */
+  /** Runs one short round as a smoke test. */
   readonly isQuick: boolean
   readonly ids: readonly Id[]
   readonly rounds: number | undefined
@@ -15,7 +15,7 @@ export interface RedisOptions {
 export const USAGE =
   '[--quick] [--only raw,holdfast,…] [--rounds N] [--conc 1,16,256,2048] [--waiters 8,64] [--leases 1000,10000]'
 
-/** The same for every part, so that `npm run bench` can hand them on; each takes what concerns it. */
+/** Parses the options of all Redis benchmarks. Each benchmark ignores those that it does not need. */
 export function redisOptions(args: readonly string[]): RedisOptions {
   const { values } = parseArgs({
     args: [...args],
@@ -47,5 +47,5 @@ const counts = (option: string, text: string): number[] => text.split(',').map((
 
 function count(option: string, text: string): number {
   if (/^[1-9]\d*$/.test(text)) return Number(text)
-  throw new Error(`${option} must be a whole number above 0, but got ${JSON.stringify(text)}`)
+  throw new Error(`${option} must be a positive integer, but got ${JSON.stringify(text)}`)
 }

@@ -1,13 +1,10 @@
-import { type AnyId, EVERYBODY } from '../contestants/index.js'
+import { type AnyId, ALL_CONTESTANTS } from '../contestants/index.js'
 import { type Median, medianOf } from './median.js'
-import { figure } from './table.js'
+import { formatNumber } from './table.js'
 
 export type Results<T, I extends AnyId = AnyId> = ReadonlyMap<I, readonly T[]>
 
-/**
- * Every contestant once in each round, each round beginning with another one and every second one running backwards:
- * what disturbs the machine for a while disturbs all.
- */
+/** Measures every contestant once per round. The order rotates and alternates, so that noise affects all alike. */
 export async function inRounds<T, I extends AnyId>(
   rounds: number,
   ids: readonly I[],
@@ -25,13 +22,13 @@ export async function inRounds<T, I extends AnyId>(
   return results
 }
 
-export const nameOf = (id: AnyId): string => EVERYBODY[id].name
+export const nameOf = (id: AnyId): string => ALL_CONTESTANTS[id].name
 
 /** The median of all rounds. */
 export const middle = <T>(values: readonly T[], of: (value: T) => number): number => medianOf(values.map(of)).median
 
-/** `0.83 (0.79 to 0.90)`: how many times as much as `measure` in the same round; the median of all rounds, and its interval. */
-export function timesRaw<T, I extends AnyId>(
+/** Formats the median per-round ratio to the baseline `measure`, with its interval: `0.83 (0.79 to 0.90)`. */
+export function ratioToBaseline<T, I extends AnyId>(
   results: Results<T, I>,
   id: I,
   of: (value: T) => number,
@@ -40,7 +37,7 @@ export function timesRaw<T, I extends AnyId>(
   const raw = results.get(measure as I)
   if (!raw) return '-'
   const times = (results.get(id) ?? []).map((value, round) => of(value) / of(raw[round] as T))
-  return id === measure ? figure(1) : interval(medianOf(times))
+  return id === measure ? formatNumber(1) : interval(medianOf(times))
 }
 
 export function interval({ median, low, high }: Median): string {

@@ -2,13 +2,13 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-export interface Surroundings {
+export interface Sandbox {
   readonly cwd: string
   readonly env: NodeJS.ProcessEnv
 }
 
-/** A folder with a lease file of its own; else what the shell has, since its variables are a part of what a start costs. */
-export async function inFolder(work: (where: Surroundings) => Promise<void> | void): Promise<void> {
+/** Runs `work` with a temporary home and lease file. Other variables are kept, because they affect startup time. */
+export async function withSandbox(work: (sandbox: Sandbox) => Promise<void> | void): Promise<void> {
   const cwd = mkdtempSync(join(tmpdir(), 'holdfast-bench-'))
   const { HOLDFAST_STORE: _, ...env } = process.env
   try {

@@ -1,18 +1,18 @@
-/** A process with one contestant: `worker.js ID SETUP`. Does what it is asked, one job after the other or at once. */
-import { type AnyId, EVERYBODY } from '../contestants/index.js'
+/** A child process that runs jobs for one contestant: `worker.js ID SETUP`. */
+import { type AnyId, ALL_CONTESTANTS } from '../contestants/index.js'
 import { JOBS } from '../jobs/index.js'
-import type { Answer, Question } from './workers.js'
+import type { JobReply, JobRequest } from './workers.js'
 
 const [id, setup] = process.argv.slice(2)
-const opened = EVERYBODY[id as AnyId].open(JSON.parse(setup ?? ''))
+const opened = ALL_CONTESTANTS[id as AnyId].open(JSON.parse(setup ?? ''))
 
-process.on('message', async ({ number, job, wish }: Question) => {
-  const answer = (reply: Answer) => process.send?.(reply)
+process.on('message', async ({ number, job, params }: JobRequest) => {
+  const respond = (reply: JobReply) => process.send?.(reply)
   try {
-    const work = JOBS[job] as (contestant: Awaited<typeof opened>, wish: unknown) => Promise<unknown>
-    answer({ number, value: await work(await opened, wish) })
+    const work = JOBS[job] as (contestant: Awaited<typeof opened>, params: unknown) => Promise<unknown>
+    respond({ number, value: await work(await opened, params) })
   } catch (error) {
-    answer({ number, error: error instanceof Error ? (error.stack ?? error.message) : String(error) })
+    respond({ number, error: error instanceof Error ? (error.stack ?? error.message) : String(error) })
   }
 })
 process.on('disconnect', () => process.exit())

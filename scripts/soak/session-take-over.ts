@@ -1,11 +1,11 @@
 import { mariadbServer } from '../../test/support/servers/mariadb.js'
 import { postgresServer } from '../../test/support/servers/postgres.js'
-import { cutOff, type Database, freedWithinMs, takeOvers } from '../../test/support/sql-session/take-over.js'
+import { cutOff, type Database, freedWithinMs, measureTakeovers } from '../../test/support/sql-session/take-over.js'
 
 export const summary =
-  'PostgreSQL and MariaDB: kill -9 of a holder, and a host that vanishes: when the next one holds: [KILLS, 20] [CUTS, 5] [postgres|mysql]'
+  'takeover from killed and unreachable holders on PostgreSQL and MariaDB: [KILLS, 20] [CUTS, 5] [postgres|mysql]'
 
-/** A command that holdfast ran is killed first, and looked for once more, before its lease can be another's. */
+/** `holdfast run` takes longer, because its watchdog must first kill the command and confirm that it is gone. */
 const BOUND_MS = { library: 250, run: 1_000 }
 const TTL_MS = 3_000
 const SERVERS = {
@@ -28,10 +28,10 @@ export async function run([kills = '20', cuts = '5', only]: readonly string[]): 
 
 async function measure(database: Database, kills: number, cuts: number): Promise<void> {
   for (const kind of ['library', 'run'] as const) {
-    const gaps = (await takeOvers(database, kind, kills)).sort((a, b) => a - b)
+    const gaps = (await measureTakeovers(database, kind, kills)).sort((a, b) => a - b)
     const shown = [0, gaps.length >> 1, gaps.length - 1].map((at) => gaps[at]?.toFixed(0)).join(' / ')
     console.log(
-      `${kind.padEnd(8)} ${gaps.length} kills: the next holds after best / median / worst ${shown} ms (bound ${BOUND_MS[kind]})`,
+      `${kind.padEnd(8)} ${gaps.length} kills: takeover min / median / max ${shown} ms (limit ${BOUND_MS[kind]})`,
     )
     if (!((gaps.at(-1) ?? Number.NaN) <= BOUND_MS[kind])) throw new Error(`${kind}: later than ${BOUND_MS[kind]} ms`)
   }
@@ -39,9 +39,9 @@ async function measure(database: Database, kills: number, cuts: number): Promise
     const { by, stoppedMs, nextMs } = await cutOff(database, TTL_MS, true)
     const bound = freedWithinMs(TTL_MS, database.kind)
     console.log(
-      `cut off by ${by}, TTL ${TTL_MS} ms: its holder stopped after ${stoppedMs.toFixed(0)} ms, the next one holds after ${nextMs.toFixed(0)} ms (bound ${bound})`,
+`isolated by ${by}, TTL ${TTL_MS} ms: lost after ${stoppedMs.toFixed(0)} ms, ` + `taken over after ${nextMs.toFixed(0)} ms (limit ${bound})`,
     )
-    if (!(stoppedMs < nextMs)) throw new Error('two at once')
-    if (nextMs > bound) throw new Error('freed too late')
+    if (!(stoppedMs < nextMs)) throw new Error('two holders overlapped')
+    if (nextMs > bound) throw new Error(`the takeover took longer than ${bound} ms`)
   }
 }

@@ -166,7 +166,7 @@ export class MysqlWaitQueue implements WaitQueue {
     await queue.sent
     const { session, reply } = queue
     if (!session) return this.#pollQueue(queue, await this.#getSession(null))
-    // The waiter's previous attempt to take its turn may have failed.
+    // The waiter's previous attempt to use the lock may have failed.
     if (queue.hasLock) return this.#wakeFirst(queue)
     const shared = await this.#getSession(null)
     if (queue.session !== session || queue.hasLock) return

@@ -1,4 +1,4 @@
-/** The command on a real MariaDB server. */
+/** The CLI against a real MariaDB server. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
@@ -14,19 +14,19 @@ const server = await mariadbServer()
 after(() => server.end())
 const store = server.database.url
 const env = { HOLDFAST_STORE: store }
-const FRESH = '--trust-restart'
+const TRUST_RESTART = '--trust-restart'
 
 describe('mysql://', () => {
-  test('run, show, revoke and doctor; ls is refused', async () => {
+  test('run, show, revoke and doctor work, and ls is refused', async () => {
     const holder = cli.start(
-      ['run', FRESH, '--quiet', 'job', '--', 'sh', '-c', 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'],
+      ['run', TRUST_RESTART, '--quiet', 'job', '--', 'sh', '-c', 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'],
       { env },
     )
     await holder.saw(/fence \d{16}/)
     const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
     assert.deepEqual([shown.key, shown.state], ['job', 'held'])
     assert.match(shown.label, /^connection \d+ of app@/)
-    const refused = await cli.run(['run', FRESH, '-n', 'job', '--', 'true'], { env })
+    const refused = await cli.run(['run', TRUST_RESTART, '-n', 'job', '--', 'true'], { env })
     assert.equal(refused.code, 75)
     assert.match(
       refused.stderr,
@@ -36,9 +36,9 @@ describe('mysql://', () => {
     assert.equal(listed.code, 64)
     assert.match(listed.stderr, ONE_LINE)
     assert.match(listed.stderr, /cannot list leases: it knows keys by their hashes only; .*: holdfast show KEY/)
-    const asked = await cli.run(['revoke', 'job'], { env })
-    assert.equal(asked.code, 64)
-    assert.match(asked.stderr, /cannot ask for a lease back; free it by force: holdfast revoke/)
+    const unforced = await cli.run(['revoke', 'job'], { env })
+    assert.equal(unforced.code, 64)
+    assert.match(unforced.stderr, /cannot ask for a lease back; free it by force: holdfast revoke/)
     const freed = await cli.run(['revoke', '--force', '--yes', 'job'], { env })
     assert.equal(freed.code, 0)
     assert.match(freed.stderr, /freed with it: whatever else connection \d+ held; whoever held it is told at once/)
@@ -53,58 +53,58 @@ describe('mysql://', () => {
     assert.match(doctor.stdout, /all databases on this server share the same keys.*--namespace/)
   })
 
-  test('holdfast is killed with -9: its command is dead before the next one starts', () =>
-    killedWith(cli, env, [FRESH]))
+  test('after a SIGKILL of holdfast, its command dies before the next holder starts', () =>
+    killedWith(cli, env, [TRUST_RESTART]))
 
-  test('members of a quorum that do not answer are named, without their passwords', async (t) => {
+  test('unresponsive quorum members are named without their passwords', async (t) => {
     const servers = ['mysql', 'mysql', 'postgres'].map((kind) => ({
       kind,
-      silent: createServer().listen(0, '127.0.0.1'),
+      listener: createServer().listen(0, '127.0.0.1'),
     }))
-    await Promise.all(servers.map(({ silent }) => once(silent, 'listening')))
-    t.after(() => servers.map(({ silent }) => silent.close()))
-    const places = servers.map(({ kind, silent }) => ({
+    await Promise.all(servers.map(({ listener }) => once(listener, 'listening')))
+    t.after(() => servers.map(({ listener }) => listener.close()))
+    const addresses = servers.map(({ kind, listener }) => ({
       kind,
-      at: `127.0.0.1:${(silent.address() as AddressInfo).port}`,
+      at: `127.0.0.1:${(listener.address() as AddressInfo).port}`,
     }))
-    const stores = places.flatMap(({ kind, at }) => ['--store', `${kind}://app:secret@${at}/test`])
+    const stores = addresses.flatMap(({ kind, at }) => ['--store', `${kind}://app:secret@${at}/test`])
     const { code, stderr } = await cli.run(['show', ...stores, 'k'])
     assert.equal(code, 69, stderr)
-    const named = places.map(({ kind, at }) => `${kind} at ${at}, database test`)
+    const named = addresses.map(({ kind, at }) => `${kind} at ${at}, database test`)
     assert.ok(stderr.endsWith(`: ${named.join(' and ')}: no answer\n`), stderr)
     assert.doesNotMatch(stderr, /secret/)
   })
 
-  test('a locked table of fences is said to be that, while run waits', async (t) => {
-    const running = () => cli.start(['run', FRESH, '--ttl', '20s', 'nobodyhas', '--', 'true'], { env })
+  test('run reports a locked fence table while it waits', async (t) => {
+    const running = () => cli.start(['run', TRUST_RESTART, '--ttl', '20s', 'nobodyhas', 'free-key', 'true'], { env })
     assert.equal(await running().exited, 0)
     const locker = await createConnection(server.config)
     t.after(() => locker.destroy())
     await locker.query('LOCK TABLES holdfast_lease_fences READ')
     const waiter = running()
-    await until('it reports the locked table', async () => /has locked the table/.test(waiter.stderr()))
+    await until('it reports the locked table', async () => /is locked by another session/.test(waiter.stderr()))
     await locker.end()
     const { code, stderr } = await waiter.ended
     assert.equal(code, 0)
-    assert.match(stderr, /is not ready to grant "nobodyhas": somebody has locked the table of fences/)
+    assert.match(stderr, /"free-key".*table holdfast_lease_fences is locked/)
     assert.doesNotMatch(stderr, /held by|revoke|does not answer/)
   })
 
-  test('a young server is waited for; a wrong password and a URL without a database are told in one line, without the password', async () => {
-    const told = (stderr: string) => stderr.replace(/^holdfast: --trust-restart.*\n/, '')
-    const young = await cli.run(['run', '-n', 'young', '--', 'true'], {
+  test('the restart grace period and connection errors are reported without the password', async () => {
+    const withoutWarning = (stderr: string) => stderr.replace(/^holdfast: --trust-restart.*\n/, '')
+    const restarted = await cli.run(['run', '-n', 'young', '--', 'true'], {
       env: { HOLDFAST_STORE: `${store}?max-ttl=1h` },
     })
-    assert.equal(young.code, 75, young.stderr)
-    assert.match(young.stderr, /is not ready/)
+    assert.equal(restarted.code, 75, restarted.stderr)
+    assert.match(restarted.stderr, /restart grace period/)
     for (const [url, code] of [
       [store.replace('app@', 'app:secret@'), 69],
       [store.replace(/\/test$/, ''), 64],
       [`${store}?ssl=verify`, 69],
     ] as const) {
-      const { code: got, stderr } = await cli.run(['run', FRESH, '--store', url, 'k', '--', 'true'])
+      const { code: got, stderr } = await cli.run(['run', TRUST_RESTART, '--store', url, 'k', '--', 'true'])
       assert.equal(got, code, stderr)
-      assert.match(told(stderr), ONE_LINE)
+      assert.match(withoutWarning(stderr), ONE_LINE)
       assert.doesNotMatch(stderr, /secret/)
     }
   })

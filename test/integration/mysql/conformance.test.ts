@@ -1,4 +1,4 @@
-/** The whole suite on a real server. */
+/** The conformance suite against a real MariaDB server. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { mysqlHarness } from '../../support/mysql/harness.js'

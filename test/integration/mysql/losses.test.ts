@@ -1,4 +1,4 @@
-/** A holder's connection is killed, cut or silent, and the server is restarted while somebody believes; and which servers are refused. */
+/** Lease loss through connection failures and restarts, and the rejection of unsafe servers. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
@@ -9,7 +9,7 @@ import { type MysqlConnect, mysqlStore } from '../../../src/stores/mysql.js'
 import type { Session } from '../../../src/stores/sql-session/session.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { freePort } from '../../support/servers/launched.js'
-import { cutOff, takeOvers } from '../../support/sql-session/take-over.js'
+import { cutOff, measureTakeovers } from '../../support/sql-session/take-over.js'
 
 const now = () => performance.now()
 const call = { signal: new AbortController().signal }
@@ -17,20 +17,20 @@ const TTL_MS = 3_000
 const fixture = await mysqlFixture()
 
 describe('a lease on MySQL', () => {
-  test('B119 B133: KILL of its connection: told at once, the process lives, and the next acquisition works', async (t) => {
+  test('B119 B133: KILL aborts the lease without crashing the process, and the store reconnects', async (t) => {
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k')
-    const told = once(lease.signal, 'abort')
+    const aborted = once(lease.signal, 'abort')
     const id = await fixture.holderOf('k')
     await fixture.server.sql(`KILL ${id}`)
-    await told
+    await aborted
     assert.equal((lease.signal.reason as { reason: string }).reason, 'session')
     const next = await leases.acquire('k')
     assert.ok(next.fence > lease.fence)
     assert.deepEqual([await next.release(), await lease.release()], ['released', 'lost'])
   })
 
-  test('B109: the server is restarted while a holder is cut off: nobody else holds before it has stopped believing', async (t) => {
+  test('B109: after a restart, the key is not granted until a partitioned holder has lost its lease', async (t) => {
     const proxy = await fixture.proxy(t)
     const settings = { maxTtlMs: 3_000, trustRestart: false }
     await (await fixture.leases(t, { ttlMs: 3_000 }, settings).acquire('young')).release()
@@ -45,28 +45,28 @@ describe('a lease on MySQL', () => {
     await fixture.server.start()
     const next = await fixture.leases(t, { ttlMs: 3_000 }, settings).acquire('k')
     const heldAt = now()
-    t.diagnostic(`the next one holds ${(heldAt - lostAt).toFixed(0)} ms after the first had stopped`)
+    t.diagnostic(`acquired ${(heldAt - lostAt).toFixed(0)} ms after the previous lease was lost`)
     assert.ok(heldAt > lostAt, `held at ${heldAt}, lost at ${lostAt}`)
     assert.ok(next.fence > lease.fence)
     await Promise.all([lease.release(), next.release()])
   })
 
-  // Twenty and five are `npm run soak -- session-take-over`.
+  // `npm run soak -- session-takeover` repeats these scenarios.
   for (const kind of ['library', 'run'] as const) {
-    test(`${kind}: after a kill -9 the next one holds`, async (t) => {
-      const gaps = await takeOvers(fixture.server.database, kind, 1)
+    test(`${kind}: a waiter takes over after the holder is killed`, async (t) => {
+      const gaps = await measureTakeovers(fixture.server.database, kind, 1)
       t.diagnostic(`${gaps.map((gap) => gap.toFixed(0)).join(', ')} ms after the kill`)
       assert.ok(Math.min(...gaps) > 0, 'not before the kill')
     })
   }
 
-  test('B120: the host of the holder vanishes: it stops believing first, and the server frees the key', async (t) => {
+  test('B120: an unreachable holder loses its lease before the server frees the key', async (t) => {
     const { by, stoppedMs, nextMs } = await cutOff(fixture.server.database, TTL_MS)
-    t.diagnostic(`${by}: stopped after ${stoppedMs.toFixed(0)} ms, the next holds after ${nextMs.toFixed(0)} ms`)
+    t.diagnostic(`${by}: lost after ${stoppedMs.toFixed(0)} ms, taken over after ${nextMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < nextMs)
   })
 
-  test('B140: one and null are told apart, in whatever form the connection gives numbers and rows', async (t) => {
+  test('B140: 1 and NULL are distinguished regardless of the driver\'s result options', async (t) => {
     for (const config of [
       { supportBigNumbers: true, bigNumberStrings: true },
       { rowsAsArray: true },
@@ -79,13 +79,13 @@ describe('a lease on MySQL', () => {
       assert.equal(await fixture.leases(t).tryAcquire('forms'), null)
       assert.equal(await lease.release(), 'released')
     }
-    // A statement that was killed answers NULL.
+    // GET_LOCK returns NULL when its statement is killed.
     const session = { location: 'mysql', run: async () => '' } as unknown as Session
     const [result] = await lockOperations(true).acquire(session, [{ id: 'hf:1', floor: 0n, hasReservation: false }])
     await assert.rejects(async () => result, /GET_LOCK returned NULL/)
   })
 
-  test("B135 B138: the server's own time-outs are none of its business", async (t) => {
+  test("B135 B138: the server's default timeouts do not affect leases or waits", async (t) => {
     await fixture.server.sql('SET GLOBAL wait_timeout = 2', 'SET GLOBAL max_statement_time = 0.5')
     t.after(() => fixture.server.sql('SET GLOBAL wait_timeout = 28800', 'SET GLOBAL max_statement_time = 0'))
     const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
@@ -100,10 +100,10 @@ describe('a lease on MySQL', () => {
 
 interface Core {
   threadId: number
-  query(asked: object, done: (error: unknown, rows: unknown) => void): void
+  query(request: object, done: (error: unknown, rows: unknown) => void): void
 }
 
-describe('servers that cannot hold leases', () => {
+describe('unsafe or unreachable servers', () => {
   const refused = async (connect: MysqlConnect, message: RegExp) => {
     const store = mysqlStore(connect, { trustRestart: true })
     const claim = {
@@ -124,26 +124,26 @@ describe('servers that cannot hold leases', () => {
   }
   const connect = () => createConnection(fixture.server.config)
 
-  test('read-only', async (t) => {
+  test('a read-only server is refused', async (t) => {
     await fixture.server.sql('SET GLOBAL read_only = 1')
     t.after(() => fixture.server.sql('SET GLOBAL read_only = 0'))
-    await refused(connect, /is read-only \(read_only\).*give the primary's address/)
+    await refused(connect, /is read-only \(read_only\).*connect to the primary/)
   })
 
-  test('a replica', async (t) => {
+  test('a replica is refused', async (t) => {
     await fixture.server.sql("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1, MASTER_USER = 'nobody'")
     t.after(() => fixture.server.sql('RESET SLAVE ALL'))
-    await refused(connect, /is a replica.*give the primary's address/)
+    await refused(connect, /is a replica.*connect to the primary/)
   })
 
-  // No such server can run here: what this one says of itself, with one word changed.
+  // These servers are simulated by changing one variable in the real server's response.
   for (const [what, name, value, message] of [
-    ['a node of Galera', 'wsrep_on', 'ON', /Galera cluster \(wsrep_on\)/],
+    ['a Galera node is refused', 'wsrep_on', 'ON', /Galera cluster \(wsrep_on\)/],
     [
-      'B141: a MySQL on which a second lock frees the first',
+      'B141: a version that allows only one lock per session is refused',
       'version',
       '5.6.51',
-      /is no MySQL 5\.7, MariaDB 10\.2 or newer: it is "5\.6\.51"/,
+      /unsupported version "5\.6\.51"/,
     ],
   ] as const)
     test(what, () =>
@@ -151,40 +151,40 @@ describe('servers that cannot hold leases', () => {
         const connection = await connect()
         const { connection: core } = connection as unknown as { connection: Core }
         const query = core.query.bind(core)
-        core.query = (asked, done) =>
-          query(asked, (error, rows) =>
+        core.query = (request, done) =>
+          query(request, (error, rows) =>
             done(error, Array.isArray(rows) ? rows.map((row) => (row[0] === name ? [name, value] : row)) : rows),
           )
         return connection
       }, message),
     )
 
-  test('B144: a proxy that may move the session to another connection', () =>
+  test('B144: a proxy that may switch server connections is refused', () =>
     refused(async () => {
       const connection = await connect()
       const { connection: core } = connection as unknown as { connection: Core }
       core.threadId += 1
       return connection
-    }, /a proxy stands between \(it named connection \d+, and connection \d+ answers\)/))
+    }, /a proxy was detected \(connection \d+ was announced, but \d+ responded\)/))
 
-  test('a pool, and a connection of one', async (t) => {
+  test('pools, pooled connections and reused connections are refused', async (t) => {
     const pool = createPool(fixture.server.config)
     t.after(() => pool.end())
     assert.throws(() => mysqlStore(pool as never), /but got a pool/)
-    await refused(() => pool, /made a pool/)
-    await refused(() => pool.getConnection(), /gave one of a pool/)
+    await refused(() => pool, /returned a pool,/)
+    await refused(() => pool.getConnection(), /returned a pooled connection/)
     const one = await connect()
     const shared = [
       mysqlStore(() => one, { trustRestart: true }),
       mysqlStore(() => one, { trustRestart: true }),
     ] as const
     await shared[0].probe(call)
-    await assert.rejects(shared[1].probe(call), /gave the same one again/)
+    await assert.rejects(shared[1].probe(call), /returned the same connection twice/)
     await Promise.all(shared.map((store) => store.close()))
     assert.throws(() => mysqlStore(undefined as never), TypeError)
   })
 
-  test('what is down, wants another password, has no such database, or is no MySQL: one line', async (t) => {
+  test('connection and login failures are explained in one line', async (t) => {
     const port = fixture.server.port
     await fixture.server.sql("CREATE USER IF NOT EXISTS secret@'%' IDENTIFIED BY 'secret'")
     await fixture.server.sql(
@@ -201,12 +201,12 @@ describe('servers that cannot hold leases', () => {
     const otherPort = (other.address() as { port: number }).port
     for (const [config, message] of [
       [{ port: await freePort() }, /ECONNREFUSED/],
-      [{ port, user: 'secret', password: 'wrong' }, /the user name or the password is wrong/],
-      [{ port, database: 'nowhere' }, /there is no such database/],
+      [{ port, user: 'secret', password: 'wrong' }, /authentication failed/],
+      [{ port, database: 'nowhere' }, /the database does not exist/],
       [{ port: otherPort }, /mysql/],
       [{ port, user: 'old', password: 'old' }, /password has expired: .*ALTER USER/],
-      [{ port, user: 'locked' }, /this user is locked: ALTER USER … ACCOUNT UNLOCK/],
-      [{ port, user: 'one' }, /MAX_USER_CONNECTIONS .*one more for each key that it waits for/],
+      [{ port, user: 'locked' }, /account is locked.*ACCOUNT UNLOCK/],
+      [{ port, user: 'one' }, /MAX_USER_CONNECTIONS .*one per contended key/],
     ] as const) {
       const error = await fixture
         .leases(t, {}, {}, config)

@@ -8,17 +8,17 @@ import type { Store } from '../../../src/store.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { FRESH } from '../../support/mysql/harness.js'
+import { TRUST_RESTART } from '../../support/mysql/harness.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
 const databases = await Promise.all([1, 2].map(() => mariadbServer(['max-connections=500'])))
 const cache = await redisServer()
 after(() => Promise.all([...databases, cache].map((server) => server.end())))
-const mysql = (server: MariadbServer) => mysqlStore(() => createConnection(server.config), FRESH)
+const mysql = (server: MariadbServer) => mysqlStore(() => createConnection(server.config), TRUST_RESTART)
 const redis = (server: RedisServer): Store => {
   const client = new Redis(server.url(), { lazyConnect: true })
-  return redisStore(client, FRESH)
+  return redisStore(client, TRUST_RESTART)
 }
 const checks: [string, () => Promise<void>][] = []
 await conformance({

@@ -1,14 +1,14 @@
-/** What is asked at once goes out together: few statements, and each key has what it would have alone. */
+/** Concurrent requests are batched into few statements, with the same results as individual requests. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { createLeases, type Lease, type Leases } from '../../../src/index.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 
 const fixture = await mysqlFixture()
-/** More than there are rows for fences. */
+/** More keys than the fence table has rows. */
 const KEYS = Array.from({ length: 200 }, (_, number) => `key ${number}`)
-/** A busy machine may take long over so many. */
-const PATIENT = { ttlMs: 30_000 }
+/** Allows for a slow machine. */
+const LONG_TTL = { ttlMs: 30_000 }
 const MINUTE_IN_US = 60_000_000n
 
 const statements = async () => {
@@ -16,36 +16,36 @@ const statements = async () => {
   return Number((await fixture.server.sql(text))[0])
 }
 
-/** Each key once, all at the same time; more than one question is under way when most of them come. */
+/** Acquires all keys concurrently, so that most requests are batched. */
 const acquireAll = (leases: Leases): Promise<Lease[]> =>
   Promise.all(KEYS.map((key) => leases.acquire(key, { heartbeat: false })))
 const releaseAll = (all: readonly Lease[]) => Promise.all(all.map((lease) => lease.release()))
 
-describe('many leases at once on MySQL', () => {
-  test('200 are taken, renewed and released in a few statements, and others see each of them held', async (t) => {
-    const leases = fixture.leases(t, PATIENT)
+describe('batching on MySQL', () => {
+  test('200 exclusive leases are acquired, renewed and released in few statements', async (t) => {
+    const leases = fixture.leases(t, LONG_TTL)
     await (await leases.acquire('first')).release()
     const before = await statements()
     const all = await acquireAll(leases)
     await Promise.all(all.map((lease) => lease.renew()))
-    const others = fixture.leases(t, PATIENT)
+    const others = fixture.leases(t, LONG_TTL)
     const taken = await Promise.all(KEYS.map((key) => others.tryAcquire(key)))
     assert.ok(taken.every((lease) => lease === null))
     assert.deepEqual(new Set(await releaseAll(all)), new Set(['released']))
-    const asked = (await statements()) - before
-    t.diagnostic(`${asked} statements`)
-    // Who is refused asks who holds the key, one by one.
-    assert.ok(asked < KEYS.length + 100)
+const count = (await statements()) - before
+t.diagnostic(`${count} statements`)
+    // Each refused attempt needs its own statement to identify the holder.
+assert.ok(count < KEYS.length + 100)
     assert.deepEqual(await fixture.locked(KEYS), [])
   })
 
-  test('fences grow for each key, also beside one that is far ahead of the clock', async (t) => {
+  test('a token far ahead of the clock affects only the keys that share its row', async (t) => {
     const ahead = BigInt(Date.now()) * 1_000n + 100n * MINUTE_IN_US
     const store = fixture.store(t)
     const [leases, withFloor, others] = [
-      createLeases(store, PATIENT),
-      createLeases(store, { ...PATIENT, fenceFloor: ahead }),
-      fixture.leases(t, PATIENT),
+      createLeases(store, LONG_TTL),
+      createLeases(store, { ...LONG_TTL, fenceFloor: ahead }),
+      fixture.leases(t, LONG_TTL),
     ]
     const last = new Map<string, bigint>()
     for (let round = 0; round < 6; round++) {
@@ -63,8 +63,8 @@ describe('many leases at once on MySQL', () => {
     assert.ok(isAhead.length > 0 && isAhead.length < 20, `${isAhead.length} keys share its row`)
   })
 
-  test('few statements also where other processes write at the same moment', async (t) => {
-    const clients = Array.from({ length: 4 }, () => fixture.leases(t, PATIENT))
+  test('batching stays effective when other clients write concurrently', async (t) => {
+    const clients = Array.from({ length: 4 }, () => fixture.leases(t, LONG_TTL))
     await Promise.all(clients.map(async (leases) => (await leases.acquire('first')).release()))
     const before = await statements()
     const rounds = 4
@@ -81,13 +81,13 @@ describe('many leases at once on MySQL', () => {
     assert.ok(each < KEYS.length / 4)
   })
 
-  test('where the server refuses the fences nobody has a lease, and no lock is left', async (t) => {
-    const leases = fixture.leases(t, PATIENT)
+  test('a failed token update grants no lease and leaves no lock behind', async (t) => {
+    const leases = fixture.leases(t, LONG_TTL)
     await (await leases.acquire('first')).release()
     const trigger = 'BEFORE UPDATE ON holdfast_lease_fences FOR EACH ROW SIGNAL SQLSTATE'
     await fixture.server.sql(`CREATE TRIGGER full ${trigger} '45000' SET MESSAGE_TEXT = 'the disk is full'`)
-    const asked = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
-    for (const each of asked) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
+const results = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
+for (const each of results) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
     assert.deepEqual(await fixture.locked(KEYS), [])
     await fixture.server.sql('DROP TRIGGER full')
     await releaseAll(await acquireAll(leases))

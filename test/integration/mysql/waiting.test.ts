@@ -1,4 +1,4 @@
-/** Who waits for a key on MySQL stands in the server's own line, and leaves it for good; fences and names. */
+/** The MySQL wait queue, fencing tokens and lock names. */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { describe, test } from 'node:test'
@@ -8,56 +8,56 @@ import { createLeases } from '../../../src/index.js'
 import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
-import { manyKeys, processesTakeTurns } from '../../support/sql-session/crowds.js'
+import { assertFencesIncrease, assertFifoAcrossProcesses } from '../../support/sql-session/crowds.js'
 import { SessionWorker } from '../../support/sql-session/workers.js'
 import { until } from '../../support/until.js'
 
 const fixture = await mysqlFixture()
 
 describe('waiting on MySQL', () => {
-  test('several processes wait for one key: each is served in the order of asking', async (t) => {
+  test('waiters in several processes are served in arrival order', async (t) => {
     const first = await fixture.leases(t).acquire('k', { ttlMs: 30_000 })
-    await processesTakeTurns(t, fixture.server.database, first, () => fixture.waiting())
+    await assertFifoAcrossProcesses(t, fixture.server.database, first, () => fixture.waiting())
   })
 
-  test('B128: a wait that was cancelled, or whose time is over, never has the lock afterwards: 66 rounds', async (t) => {
+  test('B128: a cancelled or timed-out wait never leaves the lock held', async (t) => {
     const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
-    let had = 0
+    let acquired = 0
     for (let round = 0; round < 66; round++) {
       const lease = await holder.acquire('k', { heartbeat: false })
       const cancel = new AbortController()
       const waitMs = round % 3 === 0 ? 5 : 1_000
-      const asked = waiter.acquire('k', { signal: cancel.signal, waitMs, heartbeat: false })
+      const request = waiter.acquire('k', { signal: cancel.signal, waitMs, heartbeat: false })
       setTimeout(() => cancel.abort(), round % 13)
       setTimeout(() => void lease.release(), round % 11)
-      const got = await asked.catch(() => null)
-      if (got) had++
+      const got = await request.catch(() => null)
+      if (got) acquired++
       await got?.release()
       await lease.release()
     }
-    t.diagnostic(`${had} of 66 had it before they gave up`)
+    t.diagnostic(`${acquired} of 66 waits succeeded before they were cancelled`)
     await until(
-      'nobody has the lock, or waits for it',
+      'the lock is free and has no waiters',
       async () => (await fixture.holderOf('k')) === null && (await fixture.waiting()) === 0,
     )
   })
 
-  test('the first of two waiters is cancelled while its grant is under way: the second waits for the lock itself, and nobody holds beside it', async (t) => {
+  test('if the first waiter is cancelled during its grant, the second still gets an exclusive lock', async (t) => {
     let cancel = new AbortController()
     let isArmed = false
-    // The connections of the two tell when a fence is asked for.
+    // Cancels the first waiter when its fencing token is requested.
     const watched = async () => {
       const connection = await createConnection(fixture.server.config)
       const { connection: core } = connection as unknown as {
-        connection: { query(asked: { sql: string }, done: unknown): void }
+        connection: { query(request: { sql: string }, done: unknown): void }
       }
       const query = core.query.bind(core)
-      core.query = (asked, done) => {
-        if (isArmed && /holdfast_lease_fences/.test(asked.sql)) {
+      core.query = (request, done) => {
+        if (isArmed && /holdfast_lease_fences/.test(request.sql)) {
           isArmed = false
           setImmediate(() => cancel.abort())
         }
-        query(asked, done)
+        query(request, done)
       }
       return connection
     }
@@ -70,7 +70,7 @@ describe('waiting on MySQL', () => {
       cancel = new AbortController()
       const held = await holder.acquire('two')
       const first = both.acquire('two', { signal: cancel.signal }).catch(() => null)
-      await until('it stands in line', async () => (await fixture.waiting()) === 1)
+      await until('the first waiter is queued', async () => (await fixture.waiting()) === 1)
       const second = both.acquire('two')
       await sleep(50)
       isArmed = true
@@ -82,11 +82,11 @@ describe('waiting on MySQL', () => {
     }
   })
 
-  test('the connection on which four wait is killed: they wait on, and are served when the key is free', async (t) => {
+  test('waiters rejoin the queue after their connection is killed', async (t) => {
     const [holder, waiters] = [fixture.leases(t), fixture.leases(t)]
     const lease = await holder.acquire('k')
     const waits = Array.from({ length: 4 }, () => waiters.run('k', async ({ fence }) => fence))
-    await until('one stands in line for them', async () => (await fixture.waiting()) === 1)
+    await until('one connection is queued', async () => (await fixture.waiting()) === 1)
     const [id] = await fixture.server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")
     await fixture.server.sql(`KILL ${id}`)
     await until('another connection waits', async () => {
@@ -97,15 +97,15 @@ describe('waiting on MySQL', () => {
     for (const fence of await Promise.all(waits)) assert.ok(fence > lease.fence)
   })
 
-  test('a waiter that is killed with -9 leaves the line; 100 waiters of one process take one connection for each key', async (t) => {
+  test('a killed waiter leaves the queue, and 100 local waiters share one connection', async (t) => {
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k', { ttlMs: 30_000 })
     const killed = new SessionWorker(fixture.server.database)
     t.after(() => killed.kill())
-    await until('it stands in line', async () => (await fixture.waiting()) === 1)
+    await until('the worker is queued', async () => (await fixture.waiting()) === 1)
     let served = 0
     const waits = Array.from({ length: 100 }, () => leases.run('k', async () => void served++))
-    await until('both stand in line', async () => (await fixture.waiting()) === 2)
+    await until('both processes are queued', async () => (await fixture.waiting()) === 2)
     await killed.kill()
     await lease.release()
     await Promise.all(waits)
@@ -113,26 +113,26 @@ describe('waiting on MySQL', () => {
   })
 })
 
-describe('fences on MySQL', () => {
-  test('they grow through kill -9 of the server', async (t) => {
+describe('fencing tokens on MySQL', () => {
+  test('tokens increase across server crashes', async (t) => {
     let last = 0n
-    for (let life = 0; life < 3; life++) {
-      if (life > 0) await fixture.server.kill().then(() => fixture.server.start())
+    for (let restarts = 0; restarts < 3; restarts++) {
+      if (restarts > 0) await fixture.server.kill().then(() => fixture.server.start())
       const leases = fixture.leases(t)
       for (let round = 0; round < 5; round++) {
         const lease = await leases.acquire('k', { heartbeat: false })
-        assert.ok(lease.fence > last, `${lease.fence} after ${last}, in life ${life}`)
+        assert.ok(lease.fence > last, `${lease.fence} follows ${last} after ${restarts} restarts`)
         last = lease.fence
         await lease.release()
       }
     }
   })
 
-  test('24 clients acquire different keys at once: no key has a number twice, and each has larger ones each time', async (t) => {
-    await manyKeys(Array.from({ length: 24 }, () => fixture.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })))
+  test('tokens increase for each key with 24 concurrent clients', async (t) => {
+    await assertFencesIncrease(Array.from({ length: 24 }, () => fixture.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })))
   })
 
-  test('a floor near the end of 64 bits is kept, exactly, and the next one is above it', async (t) => {
+  test('a floor above 2^53 is stored exactly', async (t) => {
     const floor = 2n ** 61n + 1n
     const first = await fixture.leases(t, { fenceFloor: floor }).acquire('high')
     assert.equal(first.fence, floor)
@@ -142,7 +142,7 @@ describe('fences on MySQL', () => {
     await next.release()
   })
 
-  test('without the right to make the table: what an administrator has to run; without fences it does without', async (t) => {
+  test('a user who cannot create the table gets instructions, or can disable fencing', async (t) => {
     await fixture.server.sql(
       'DROP TABLE holdfast_lease_fences',
       "CREATE USER guest@'%'",
@@ -151,7 +151,7 @@ describe('fences on MySQL', () => {
     const user = { user: 'guest' }
     await assert.rejects(
       fixture.leases(t, {}, {}, user).acquire('k', { waitMs: 0 }),
-      /somebody who may has to run: CREATE TABLE/,
+      /Ask an administrator to run: CREATE TABLE/,
     )
     const lease = await fixture.leases(t, {}, { fencing: 'none' }, user).acquire('k', { waitMs: 0 })
     assert.equal(lease.fence, 0n)
@@ -159,7 +159,7 @@ describe('fences on MySQL', () => {
   })
 })
 
-test('B136 B137: 10,000 hostile and random names: no two have the same lock, and none is longer than 64 characters', () => {
+test('B136 B137: 10,000 unusual and random keys have distinct lock names of at most 64 characters', () => {
   const parts = ['', ' ', '\0', '/', '..', ':', "'", '"', 'a', 'A', 'é', 'é', '🔒', '%', '\n', '0', 'x'.repeat(50)]
   const names = new Set<string>()
   for (const a of parts) for (const b of parts) for (const c of parts) names.add(`${a}${b}${c}`)

@@ -1,4 +1,4 @@
-/** The command on a real PostgreSQL server. */
+/** The CLI against a real PostgreSQL server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { alive, cliFixture, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli/fixture.js'
@@ -14,45 +14,45 @@ const server = await postgresServer()
 after(() => server.end())
 const store = server.url()
 const env = { HOLDFAST_STORE: store }
-const FRESH = '--trust-restart'
+const TRUST_RESTART = '--trust-restart'
 
 describe('postgres://', () => {
   test('run, ls, show, revoke and doctor', async () => {
-    assert.match(await everyCommand(cli, env, [FRESH]), /^postgres at 127\.0\.0\.1:\d+, database postgres, version \d+/)
+    assert.match(await everyCommand(cli, env, [TRUST_RESTART]), /^postgres at 127\.0\.0\.1:\d+, database postgres, version \d+/)
   })
 
-  test('holdfast is killed with -9: its command is dead before the next one starts', () =>
-    killedWith(cli, env, [FRESH]))
+  test('after a SIGKILL of holdfast, its command dies before the next holder starts', () =>
+    killedWith(cli, env, [TRUST_RESTART]))
 
-  test('control: nobody is left who has a copy of the connection, and the next one starts beside the command', async () => {
-    const holder = cli.start(['run', FRESH, 'alone', '--', 'sh', '-c', FAMILY], { env })
-    await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+  test('control: if the watchdogs die too, the connection closes and the commands overlap', async () => {
+    const holder = cli.start(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', FAMILY], { env })
+    await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
     const family = pidsIn(holder.stdout())
     await companion(holder.pid, 'watchdog')
     const { watchdog, sentinel } = companions(holder.pid)
-    // Stopped first: whoever is left for a moment would end the command.
+    // Stop all three first, or a survivor would kill the command.
     for (const signal of ['SIGSTOP', 'SIGKILL'] as const)
       for (const pid of [sentinel, watchdog, holder.pid]) process.kill(pid, signal)
-    const next = await cli.run(['run', FRESH, 'alone', '--', 'sh', '-c', livingOf(family)], { env })
+    const next = await cli.run(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', livingOf(family)], { env })
     for (const pid of family) killed(pid)
     await holder.ended
     assert.equal(next.stdout, 'alive\nalive\nalive\nalive\ndone\n')
   })
 
-  test('over TLS too: a copy of the connection is below it', async () => {
+  test('the watchdog also keeps a TLS connection open', async () => {
     const secure = await postgresServer()
     try {
       const ca = secure.useTls()
       await secure.stopNow()
       await secure.start()
       const url = `postgres://postgres@localhost:${secure.port}/postgres?sslmode=verify-full&sslrootcert=${ca}`
-      const holder = cli.start(['run', FRESH, 'k', '--', 'sh', '-c', FAMILY], { env: { HOLDFAST_STORE: url } })
-      await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+      const holder = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', FAMILY], { env: { HOLDFAST_STORE: url } })
+      await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
       assert.deepEqual(
         await secure.sql(`select ssl from pg_stat_ssl join pg_locks using (pid) where objid::bigint % 2 = 0`),
         ['true'],
       )
-      const next = cli.start(['run', FRESH, 'k', '--', 'sh', '-c', livingOf(pidsIn(holder.stdout()))], {
+      const next = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', livingOf(pidsIn(holder.stdout()))], {
         env: { HOLDFAST_STORE: url },
       })
       await eventually('it waits', () => /waiting/.test(next.stderr()), START_MS)
@@ -64,34 +64,34 @@ describe('postgres://', () => {
     }
   })
 
-  test('its session is ended: the command is dead, 76', async () => {
-    const holder = cli.start(['run', FRESH, 'ended', '--', 'sh', '-c', FAMILY], { env })
-    await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+  test('terminating the session kills the command and exits with 76', async () => {
+    const holder = cli.start(['run', TRUST_RESTART, 'ended', '--', 'sh', '-c', FAMILY], { env })
+    await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
     await server.sql(
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`,
     )
     assert.equal(await holder.exited, 76)
     assert.deepEqual(pidsIn(holder.stdout()).filter(alive), [])
-    assert.match((await holder.ended).stderr, /the session that carried it ended|session/)
+    assert.match((await holder.ended).stderr, /session/)
   })
 
-  test('a server that was just started grants nothing at first, and says for how long', async () => {
+  test('a newly started server reports its restart grace period', async () => {
     const { code, stderr } = await cli.run(['run', '--store', `${store}?max-ttl=1h`, '-n', 'young', '--', 'true'])
     assert.equal(code, 75)
-    assert.match(stderr, /it was started, .*, \d+ s ago, and knows no lock from before.*max-ttl 1h.*--trust-restart/)
+    assert.match(stderr, /\d+ s ago.*restart grace period.*max-ttl 1h.*--trust-restart/)
     const short = ['--store', `${store}?max-ttl=6s`, '--ttl', '6s']
     assert.equal((await cli.run(['run', ...short, 'young', '--', 'true'])).code, 0)
   })
 })
 
-describe('what is refused on PostgreSQL, without the password', { concurrency: 2 }, () => {
+describe('connection errors are reported without the password', { concurrency: 2 }, () => {
   const refuses = async (url: string, code: number, message: RegExp, allCommands = false) => {
-    const ways = [['run', '-n', 'k', '--', 'touch', 'ran'], ['ls'], ['show', 'k'], ['revoke', 'k'], ['doctor']]
-    for (const args of allCommands ? ways : ways.slice(0, 1)) {
+    const commands = [['run', '-n', 'k', '--', 'touch', 'ran'], ['ls'], ['show', 'k'], ['revoke', 'k'], ['doctor']]
+    for (const args of allCommands ? commands : commands.slice(0, 1)) {
       const result = await cli.run(args, { env: { HOLDFAST_STORE: url } })
       const about = `${args.join(' ')}\n${result.stdout}\n${result.stderr}`
       assert.equal(result.code, code, about)
-      assert.doesNotMatch(result.stdout + result.stderr, /geheim/, about)
+      assert.doesNotMatch(result.stdout + result.stderr, /secret/, about)
       if (args[0] === 'doctor' && code === 78) assert.match(result.stdout, message, about)
       else {
         assert.match(result.stderr, message, about)
@@ -100,54 +100,54 @@ describe('what is refused on PostgreSQL, without the password', { concurrency: 2
     }
   }
 
-  test('a server that is down: 69', async () => {
+  test('a server that is down exits with 69', async () => {
     const port = await freePort()
     await refuses(
-      `postgres://u:geheim@127.0.0.1:${port}/db`,
+      `postgres://u:secret@127.0.0.1:${port}/db`,
       69,
       new RegExp(`postgres at 127\\.0\\.0\\.1:${port}, database db.*ECONNREFUSED`),
       true,
     )
   })
 
-  test('no such database, a wrong password: 69', async () => {
-    await refuses(`postgres://postgres:geheim@127.0.0.1:${server.port}/nowhere`, 69, /there is no such database/)
+  test('an unknown database or role exits with 69', async () => {
+    await refuses(`postgres://postgres:secret@127.0.0.1:${server.port}/nowhere`, 69, /the database does not exist/)
     await refuses(
-      `postgres://nobody:geheim@127.0.0.1:${server.port}/postgres`,
+      `postgres://nobody:secret@127.0.0.1:${server.port}/postgres`,
       69,
-      /may not log in|role "nobody" does not exist/,
+      /authentication failed.*role "nobody" does not exist/,
     )
   })
 
-  test('what answers is no PostgreSQL: 69', async () => {
+  test('a Redis server at the address exits with 69', async () => {
     const redis = await redisServer()
     try {
       await refuses(
-        `postgres://u:geheim@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
+        `postgres://u:secret@127.0.0.1:${redis.port}/db?connect-timeout=500ms`,
         69,
-        /postgres at .*(?:no answer|not connected)/,
+        /postgres at .*(?:no response|connection timed out)/,
       )
     } finally {
       await redis.end()
     }
   })
 
-  test('what answers is MariaDB: 69', async () => {
+  test('a MariaDB server at the address exits with 69', async () => {
     const mariadb = await mariadbServer()
     try {
-      await refuses(`postgres://u:geheim@127.0.0.1:${mariadb.port}/db`, 69, /what answers there is no PostgreSQL/)
+      await refuses(`postgres://u:secret@127.0.0.1:${mariadb.port}/db`, 69, /is not a PostgreSQL server/)
     } finally {
       await mariadb.end()
     }
   })
 
-  test('a standby: 78', async () => {
+  test('a standby exits with 78', async () => {
     const standby = await postgresStandby(server)
     try {
       await refuses(
-        `postgres://postgres:geheim@127.0.0.1:${standby.port}/postgres`,
+        `postgres://postgres:secret@127.0.0.1:${standby.port}/postgres`,
         78,
-        /is a standby .*give the primary's address/,
+        /is a standby .*connect to the primary/,
         true,
       )
     } finally {

@@ -1,4 +1,4 @@
-/** The whole suite on a real server, directly and through a pooler in session mode. */
+/** The conformance suite against a real server, directly and through a pooler in session mode. */
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { postgresHarness } from '../../support/postgres/harness.js'
@@ -15,7 +15,7 @@ for (const harness of [
   postgresHarness('behind PgBouncer', server, { pooler: 'session' }, pooler.port),
 ])
   await conformance({ ...harness, ttlMs: 1_000, test: (name, run) => checks.push([name, run]) })
-// A holder that does not answer is listed by the numbers of its locks, in every namespace, and other checks make such ones.
+// List checks run separately: other checks create unresponsive holders, whose locks appear in every namespace.
 const lists = (name: string) => name.includes(': list: ')
 describe('conformance', { concurrency: 12 }, () => {
   for (const [name, run] of checks) if (!lists(name)) it(name, run)

@@ -1,21 +1,21 @@
-/** Fences on PostgreSQL: through crashes, from many at once, at odd values, and for users with few rights. */
+/** Fencing tokens on PostgreSQL: crashes, concurrency, large values and missing privileges. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { StoreUnsafeError } from '../../../src/index.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
-import { manyKeys } from '../../support/sql-session/crowds.js'
+import { assertFencesIncrease } from '../../support/sql-session/crowds.js'
 
 const fixture = await postgresFixture()
 const HIGH = 2n ** 60n
 
-describe('fences on PostgreSQL', () => {
-  test('they grow through kill -9 of the server, though its clock goes back', async (t) => {
+describe('fencing tokens on PostgreSQL', () => {
+  test('tokens increase across server crashes even if the clock goes back', async (t) => {
     let last = 0n
-    for (let life = 0; life < 3; life++) {
+    for (let restarts = 0; restarts < 3; restarts++) {
       const leases = fixture.leases(t)
       for (let round = 0; round < 20; round++) {
         const lease = await leases.acquire('k', { heartbeat: false })
-        assert.ok(lease.fence > last, `${lease.fence} after ${last}, in life ${life}`)
+        assert.ok(lease.fence > last, `${lease.fence} follows ${last} after ${restarts} restarts`)
         last = lease.fence
         await lease.release()
       }
@@ -25,13 +25,13 @@ describe('fences on PostgreSQL', () => {
     }
   })
 
-  test('24 clients acquire different keys at once: no key has a number twice, and each has larger ones each time', async (t) => {
-    // As many connections are opened at once, which takes a busy machine a while.
+  test('tokens increase for each key with 24 concurrent clients', async (t) => {
+    // Opening this many connections at once is slow on a busy machine.
     const clients = Array.from({ length: 24 }, () => fixture.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 }))
-    await manyKeys(clients)
+    await assertFencesIncrease(clients)
   })
 
-  test('a floor near the end of 64 bits is kept, and the next one is above it', async (t) => {
+  test('a floor above 2^53 also applies to later tokens', async (t) => {
     const first = await fixture.leases(t, { fenceFloor: HIGH }).acquire('high')
     assert.ok(first.fence >= HIGH)
     await first.release()
@@ -40,7 +40,7 @@ describe('fences on PostgreSQL', () => {
     await next.release()
   })
 
-  test('who only looks makes nothing, and needs no right to the table', async (t) => {
+  test('inspect, probe, list and revoke neither create nor need the table', async (t) => {
     await fixture.server.sql(`drop schema if exists holdfast cascade; create role app login`)
     const leases = fixture.leases(t, {}, {}, { user: 'app' })
     assert.equal(await leases.inspect('k'), null)
@@ -50,7 +50,7 @@ describe('fences on PostgreSQL', () => {
     assert.equal(await fixture.number(`select count(*) from pg_namespace where nspname = 'holdfast'`), 0)
   })
 
-  test('without the right to make the table: what an administrator has to run, and that is enough for everybody', async (t) => {
+  test('the statements suggested to an unprivileged user make the table usable by every role', async (t) => {
     const refused = async (user: string): Promise<string[]> => {
       const error = await fixture
         .leases(t, {}, {}, { user })
@@ -58,7 +58,7 @@ describe('fences on PostgreSQL', () => {
         .catch((reason) => reason)
       assert.ok(error instanceof StoreUnsafeError, `${error}`)
       const [, sql = ''] =
-        /somebody who may has to run: (.*;) \(or do without fences: fencing: 'none'\)$/.exec(error.message) ?? []
+        /to run: (.*;) \(or disable fencing tokens with fencing: 'none'\)$/.exec(error.message) ?? []
       return sql.split(/(?<=;) /)
     }
     const statements = await refused('app')
@@ -80,7 +80,7 @@ describe('fences on PostgreSQL', () => {
     await (await fixture.leases(t, {}, {}, { user: 'app' }).acquire('k')).release()
   })
 
-  test('without the right to end sessions: force says what an administrator has to run', async (t) => {
+  test('a forced revocation without pg_signal_backend gives the statement for an administrator', async (t) => {
     const { SessionWorker } = await import('../../support/sql-session/workers.js')
     const holder = new SessionWorker({
       config: { host: '127.0.0.1', port: fixture.server.port, user: 'postgres', database: 'postgres' },
@@ -93,14 +93,14 @@ describe('fences on PostgreSQL', () => {
     assert.deepEqual(await app.revoke('k'), { kind: 'asked' })
     await assert.rejects(
       app.revoke('k', { force: true }),
-      /may not end the session of another user; somebody who may has to run: select pg_terminate_backend\(\d+\);/,
+      /permission denied.*to run: select pg_terminate_backend\(\d+\);/,
     )
     assert.equal((await admin.inspect('k'))?.state, 'held')
     assert.deepEqual(await admin.revoke('k', { force: true }), { kind: 'freed' })
     await (await admin.acquire('k', { waitMs: 0 })).release()
   })
 
-  test('somebody empties the table, or drops it, while it is used: no lease is lost, and fences go on growing', async (t) => {
+  test('leases survive and tokens increase when the table is emptied or dropped', async (t) => {
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k')
     await fixture.server.sql('delete from holdfast.fences')
@@ -111,7 +111,7 @@ describe('fences on PostgreSQL', () => {
     await next.release()
     await fixture.server.sql('drop schema holdfast cascade')
     const again = await leases.acquire('k', { waitMs: 0 })
-    assert.ok(again.fence > next.fence, 'it is made again')
+    assert.ok(again.fence > next.fence, 'the table is recreated')
     await again.release()
     assert.equal(
       await fixture.number(`select count(*) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`),

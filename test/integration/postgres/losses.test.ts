@@ -1,4 +1,4 @@
-/** A holder's connection is slow, cut or ended, and the server is restarted while somebody believes. */
+/** Lease loss through slow or broken connections and server restarts. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
@@ -14,14 +14,14 @@ const held = (leases: Leases, count: number): Promise<Lease[]> =>
 const fixture = await postgresFixture()
 
 describe('a lease on PostgreSQL', () => {
-  test('B111 B119 B133: an administrator ends its session: told at once, the process lives, and the next acquisition works', async (t) => {
+  test('B111 B119 B133: terminating the session aborts the lease, and the store reconnects', async (t) => {
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k')
-    const told = once(lease.signal, 'abort')
+    const aborted = once(lease.signal, 'abort')
     await fixture.server.sql(
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and objsubid = 1`,
     )
-    await told
+    await aborted
     assert.equal((lease.signal.reason as { reason: string }).reason, 'session')
     const next = await leases.acquire('k')
     assert.ok(next.fence > lease.fence)
@@ -30,7 +30,7 @@ describe('a lease on PostgreSQL', () => {
     assert.equal(await lease.release(), 'lost')
   })
 
-  test('one heartbeat takes twice the time that a call has: none of 50 leases is lost; the connection is cut: all are told at once', async (t) => {
+  test('a slow renewal loses none of 50 leases, and a closed connection loses them all', async (t) => {
     const proxy = await fixture.proxy(t)
     const leases = fixture.leases(
       t,
@@ -43,29 +43,29 @@ describe('a lease on PostgreSQL', () => {
     proxy.delay({ replies: 2_000 })
     await sleep(2_500)
     proxy.heal()
-    await until('the answers have come', async () => first.remainingMs > 28_500)
+    await until('the renewals have completed', async () => first.remainingMs > 28_500)
     assert.deepEqual(new Set(all.map((lease) => lease.held)), new Set([true]))
     proxy.cut()
-    await until('all are told', async () => all.every((lease) => lease.signal.aborted))
+    await until('all leases are aborted', async () => all.every((lease) => lease.signal.aborted))
     for (const { signal } of all) assert.equal(signal.reason.reason, 'session')
     await Promise.all(all.map((lease) => lease.release()))
     await (await leases.acquire('key 0')).release()
   })
 
-  for (const [what, strike] of [
-    ['the server is restarted at once', async () => fixture.server.stopNow().then(() => fixture.server.start())],
+  for (const [what, injectFault] of [
+    ['an immediate restart', async () => fixture.server.stopNow().then(() => fixture.server.start())],
     [
-      'an unrelated process of the server is killed with -9, and so all others end',
+      'a crash of an unrelated backend',
       async () => {
         const other = fixture.server.client()
         await other.connect()
         const { rows } = await other.query('select pg_backend_pid() as pid')
         process.kill(rows[0].pid, 'SIGKILL')
-        await until('it answers again', () => fixture.server.sql('select 1').then(() => true))
+        await until('the server responds again', () => fixture.server.sql('select 1').then(() => true))
       },
     ],
   ] as const) {
-    test(`B109: ${what} while a holder is cut off: nobody else holds before it has stopped believing`, async (t) => {
+    test(`B109: after ${what}, the key is not granted until a partitioned holder has lost its lease`, async (t) => {
       const proxy = await fixture.proxy(t)
       const settings = { maxTtlMs: 3_000, trustRestart: false }
       const leases = fixture.leases(t, { ttlMs: 3_000 }, settings, { port: proxy.port })
@@ -75,9 +75,9 @@ describe('a lease on PostgreSQL', () => {
       lease.signal.addEventListener('abort', () => {
         lostAt = now()
       })
-      await strike()
+      await injectFault()
       const others = fixture.leases(t, { ttlMs: 3_000 }, settings)
-      // It may not have noticed yet what was done to it, or be recovering.
+      // The server may not have noticed the fault yet, or may still be recovering.
       await until('it is not ready', async () => {
         const refused = await others.tryAcquire('k').catch(({ code }) => code)
         assert.ok(typeof refused === 'string', 'granted')
@@ -85,14 +85,14 @@ describe('a lease on PostgreSQL', () => {
       })
       const next = await others.acquire('k')
       const heldAt = now()
-      t.diagnostic(`the next one holds ${(heldAt - lostAt).toFixed(0)} ms after the first had stopped`)
+      t.diagnostic(`acquired ${(heldAt - lostAt).toFixed(0)} ms after the previous lease was lost`)
       assert.ok(heldAt > lostAt, `held at ${heldAt}, lost at ${lostAt}`)
       assert.ok(next.fence > lease.fence)
       await Promise.all([lease.release(), next.release()])
     })
   }
 
-  test('B118: everything is dropped silently while it is held: told at its deadline, and the next acquisition has a new connection', async (t) => {
+  test('B118: if all packets are dropped, the lease expires and the next acquisition reconnects', async (t) => {
     const proxy = await fixture.proxy(t)
     const leases = fixture.leases(t, { ttlMs: 3_000 }, {}, { port: proxy.port })
     const lease = await leases.acquire('k')
@@ -100,11 +100,11 @@ describe('a lease on PostgreSQL', () => {
     await once(lease.signal, 'abort')
     assert.equal(lease.signal.reason.reason, 'expired')
     proxy.heal()
-    // The server frees the key by itself soon after: see the next file.
+    // The server's idle timeout frees the key; see takeover.test.ts.
     await Promise.all([lease.release(), (await leases.acquire('k', { waitMs: 30_000 })).release()])
   })
 
-  test('B135: settings that end sessions or statements are none of its business', async (t) => {
+  test('B135: default timeouts and read-only settings do not affect leases', async (t) => {
     const options =
       '-c idle_session_timeout=1500 -c idle_in_transaction_session_timeout=500 -c statement_timeout=100 -c default_transaction_read_only=on'
     const leases = fixture.leases(t, {}, {}, { options })
@@ -128,7 +128,7 @@ describe('a lease on PostgreSQL', () => {
     )
   })
 
-  test('B112: its connection is ended while nobody holds anything: the process lives, and the next acquisition works', async (t) => {
+  test('B112: the store reconnects after its idle connection is terminated', async (t) => {
     const leases = fixture.leases(t, {}, {}, { application_name: 'idle' })
     await (await leases.acquire('k')).release()
     const ended = await fixture.number(
@@ -136,13 +136,13 @@ describe('a lease on PostgreSQL', () => {
     )
     assert.equal(ended, 1)
     await until(
-      'it has gone',
+      'the session has ended',
       async () => (await fixture.number(`select count(*) from pg_stat_activity where application_name = 'idle'`)) === 0,
     )
     await (await leases.acquire('k', { waitMs: 0 })).release()
   })
 
-  test('B115: server and holder are killed while somebody waits: the wait goes on through the recovery', async (t) => {
+  test('B115: a wait continues through a server crash and recovery', async (t) => {
     const holder = await fixture.leases(t).acquire('k')
     const waiting = fixture.leases(t).acquire('k')
     await until(

@@ -1,4 +1,4 @@
-/** Keys on PostgreSQL are numbers of 63 bits: no two names meet, and if two did, one would wait for the other. */
+/** Keys are hashed to 63 bits. A collision must cause only contention. */
 import assert from 'node:assert/strict'
 import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
@@ -9,8 +9,8 @@ import { postgresFixture } from '../../support/postgres/fixture.js'
 const fixture = await postgresFixture()
 const PARTS = ['', ' ', '\0', '/', '..', ':', "'", '"', '{}', 'a', 'A', 'é', 'é', '🔒', '%', '\n', '0', 'x'.repeat(50)]
 
-describe('names on PostgreSQL', () => {
-  test('10,000 hostile and random names: no two have the same lock, and a thousand are held at once', async (t) => {
+describe('lock IDs on PostgreSQL', () => {
+  test('10,000 unusual and random keys have distinct locks, and 1,000 can be held at once', async (t) => {
     const names = new Set<string>()
     for (const a of PARTS) for (const b of PARTS) for (const c of PARTS) names.add(`${a}${b}${c}`)
     while (names.size < 10_000) names.add(crypto.randomBytes(1 + (names.size % 40)).toString('latin1'))
@@ -29,10 +29,10 @@ describe('names on PostgreSQL', () => {
   })
 
   test('the numbers are part of the wire format', () => {
-    assert.deepEqual(lockOf({ namespace: 'default', name: 'k' }), { id: '4118603086452719814', line: '1181915287' })
+assert.deepEqual(lockOf({ namespace: 'default', name: 'k' }), { id: '4118603086452719814', queueId: '1181915287' })
   })
 
-  test('a forged collision is contention, within one process and between two', async (t) => {
+  test('a forced collision causes contention, within a store and between stores', async (t) => {
     const { createHash } = crypto
     // Every name has the same hash.
     const fake = { update: () => ({ digest: () => createHash('sha256').digest() }) }
@@ -42,7 +42,7 @@ describe('names on PostgreSQL', () => {
       crypto.createHash = createHash
       syncBuiltinESMExports()
     })
-    assert.equal(lockOf({ namespace: 'a', name: 'b' }).id, lockOf({ namespace: 'c', name: 'd' }).id, 'the control')
+    assert.equal(lockOf({ namespace: 'a', name: 'b' }).id, lockOf({ namespace: 'c', name: 'd' }).id, 'IDs collide')
     const [one, two] = [fixture.leases(t), fixture.leases(t)]
     const lease = await one.acquire('first')
     for (const leases of [one, two]) assert.equal(await leases.tryAcquire('second'), null)

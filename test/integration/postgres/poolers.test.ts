@@ -1,4 +1,4 @@
-/** What stands between, and what only follows: PgBouncer in its modes, a standby, and its promotion. */
+/** PgBouncer, client-side pools, standbys and promotion. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import pg from 'pg'
@@ -6,7 +6,7 @@ import { postgresGuard } from '../../../src/fencing/index.js'
 import { createLeases, StoreUnsafeError } from '../../../src/index.js'
 import { type Connect, postgresStore } from '../../../src/stores/postgres.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
-import { FRESH } from '../../support/postgres/harness.js'
+import { TRUST_RESTART } from '../../support/postgres/harness.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresStandby } from '../../support/servers/postgres.js'
 import { until } from '../../support/until.js'
@@ -16,7 +16,7 @@ const fixture = await postgresFixture()
 
 describe('a pooler', () => {
   for (const mode of ['session', 'transaction'] as const) {
-    test(`B124: in ${mode} mode it is refused, with what was seen and what to do`, async (t) => {
+    test(`B124: an undeclared pooler in ${mode} mode is refused`, async (t) => {
       const pooler = await pgbouncer(fixture.server, mode)
       t.after(() => pooler.end())
       const leases = fixture.leases(t, {}, {}, { port: pooler.port })
@@ -24,7 +24,7 @@ describe('a pooler', () => {
         assert.ok(error instanceof StoreUnsafeError)
         assert.match(
           error.message,
-          /a pooler stands between \(it named process -?\d+, and process \d+ answers\).*pooler: 'session'/,
+          /pooler was detected \(backend -?\d+ was announced, but \d+ responded\).*pooler: 'session'/,
         )
         return true
       })
@@ -36,11 +36,11 @@ describe('a pooler', () => {
     })
   }
 
-  test('B125: in session mode, and declared: the key of a process that was killed is free before its TTL ends', async (t) => {
+  test('B125: in declared session mode, a killed holder\'s key is freed before its TTL ends', async (t) => {
     const pooler = await pgbouncer(fixture.server, 'session')
     t.after(() => pooler.end())
     const { SessionWorker } = await import('../../support/sql-session/workers.js')
-    const options = { ...FRESH, pooler: 'session' } as const
+    const options = { ...TRUST_RESTART, pooler: 'session' } as const
     const config = { host: '127.0.0.1', port: pooler.port, user: 'postgres', database: 'postgres' }
     const holder = new SessionWorker({ config, options, ttlMs: 30_000 })
     await holder.hear('held')
@@ -51,27 +51,27 @@ describe('a pooler', () => {
     await (await waiting).release()
   })
 
-  test('control: in transaction mode, were it let through, two would hold one key, or their lease would go at once', async (t) => {
+  test('control: in transaction mode, two clients obtain the same advisory lock', async (t) => {
     const pooler = await pgbouncer(fixture.server, 'transaction', 1)
     t.after(() => pooler.end())
     const config = { port: pooler.port }
     const [one, two] = [fixture.server.client(config), fixture.server.client(config)]
     await Promise.all([one.connect(), two.connect()])
-    const takes = async (client: typeof one) =>
+    const tryLock = async (client: typeof one) =>
       (await client.query('select pg_try_advisory_lock(77) as got')).rows[0].got
-    assert.deepEqual([await takes(one), await takes(two)], [true, true])
+    assert.deepEqual([await tryLock(one), await tryLock(two)], [true, true])
     await Promise.all([one.end(), two.end()])
   })
 })
 
-describe('what makes the client', () => {
+describe('the connect function', () => {
   const acquire = async (connect: Connect): Promise<void> => {
-    const leases = createLeases(postgresStore(connect, FRESH))
+    const leases = createLeases(postgresStore(connect, TRUST_RESTART))
     await leases.acquire('made', { waitMs: 0 }).then((lease) => lease.release())
     await leases.close()
   }
 
-  test('may take its time, and fail; a pool that lends a client gets it back', async () => {
+  test('may be async or fail, and a pooled client is refused and returned to its pool', async () => {
     await acquire(async () => fixture.server.client())
     await assert.rejects(
       acquire(() => Promise.reject(new Error('no password today'))),
@@ -84,12 +84,12 @@ describe('what makes the client', () => {
     for (let round = 0; round < 3; round++)
       await assert.rejects(
         acquire(() => pool.connect()),
-        { code: 'ERR_LEASE_UNSAFE', message: /connected already/ },
+        { code: 'ERR_LEASE_UNSAFE', message: /already connected/ },
       )
     assert.equal((await pool.query('select 1')).rowCount, 1)
     await assert.rejects(
       acquire(() => pool as never),
-      { code: 'ERR_LEASE_UNSAFE', message: /made a Pool/ },
+      { code: 'ERR_LEASE_UNSAFE', message: /returned a Pool/ },
     )
     await pool.end()
   })
@@ -105,20 +105,20 @@ describe('what makes the client', () => {
     ])
       assert.throws(
         () => postgresStore(wrong as never),
-        /^TypeError: postgresStore: expected a function that makes a client/,
+        /^TypeError: postgresStore: connect must be a function/,
       )
   })
 })
 
 describe('a standby', () => {
-  test('is refused; when it is promoted it waits until every lease of before must have ended, and fences grow, though its clock is 5 s back', async (t) => {
+  test('is refused until promoted, then waits out old leases and issues higher tokens despite a slow clock', async (t) => {
     const settings = { maxTtlMs: 3_000 }
     const primary = fixture.leases(t, { ttlMs: 3_000 }, settings)
     const standby = await postgresStandby(fixture.server, -5_000)
     t.after(() => standby.end())
     const behind =
       Date.now() - Number((await standby.sql('select floor(extract(epoch from clock_timestamp()) * 1000)'))[0])
-    assert.ok(behind > 4_000, 'the control: its clock is back')
+    assert.ok(behind > 4_000, 'the standby clock is behind')
     const store = postgresStore(() => standby.client(), settings)
     t.after(() => store.close())
     const claim = {
@@ -128,30 +128,30 @@ describe('a standby', () => {
       lockDelayMs: 0,
       minHoldMs: 0,
     }
-    const ask = () => store.acquire({ ...claim, fenceFloor: 0n, queue: false, life: { pids: [] } }, call)
+    const attempt = () => store.acquire({ ...claim, fenceFloor: 0n, queue: false, life: { pids: [] } }, call)
     const lease = await primary.acquire('k')
-    let lastBeliefAt = Number.NaN
+    let lostAt = Number.NaN
     lease.signal.addEventListener('abort', () => {
-      lastBeliefAt = performance.now()
+      lostAt = performance.now()
     })
-    await assert.rejects(ask(), /is a standby .*give the primary's address/)
-    assert.ok(!lease.signal.aborted, 'the control: it is held')
+    await assert.rejects(attempt(), /is a standby .*connect to the primary/)
+    assert.ok(!lease.signal.aborted, 'the lease is still held')
     const [written] = await fixture.server.sql('select pg_current_wal_lsn()')
-    await until('its fence is on the standby', async () => {
+    await until('the token has been replicated', async () => {
       return (await standby.sql(`select pg_last_wal_replay_lsn() >= '${written}'`))[0] === 'true'
     })
     await fixture.server.kill()
     await standby.promote()
     let fence = 0n
     await until('it grants', async () => {
-      const outcome = await ask()
+      const outcome = await attempt()
       if (outcome.kind === 'granted') fence = outcome.fence
       else assert.equal(outcome.kind, 'not-ready')
       return outcome.kind === 'granted'
     })
-    assert.ok(performance.now() > lastBeliefAt, 'the holder of before has stopped')
+    assert.ok(performance.now() > lostAt, 'the previous lease ended first')
     assert.ok(fence > lease.fence, `${fence} after ${lease.fence}`)
-    // 19 hours above the clock for each promotion: it is no nonsense to who guards a resource.
+    // Each promotion puts tokens another 19 hours ahead of the clock. A guard must still accept them.
     await lease.release()
     const pool = new pg.Pool({ connectionString: standby.url() })
     await postgresGuard(pool).advance({ key: 'k', fence })

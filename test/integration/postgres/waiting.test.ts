@@ -1,11 +1,11 @@
-/** Who waits for a key on PostgreSQL: in order, on one connection, without a statement that blocks or a ghost in the server's line. */
+/** The PostgreSQL wait queue: ordered, on one connection, without blocking statements or abandoned entries. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Claim } from '../../../src/store.js'
 import { plainClaim } from '../../support/claims.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
-import { processesTakeTurns } from '../../support/sql-session/crowds.js'
+import { assertFifoAcrossProcesses } from '../../support/sql-session/crowds.js'
 import { SessionWorker } from '../../support/sql-session/workers.js'
 import { until } from '../../support/until.js'
 
@@ -23,8 +23,8 @@ describe('waiting on PostgreSQL', () => {
     const waits = Array.from({ length: 100 }, (_, number) =>
       leases.run(`key ${number % 10}`, async () => void served++),
     )
-    // Those who have asked in the same millisecond share a number, and so a lock.
-    await until('they stand in line', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) >= 10)
+    // Waiters that join in the same millisecond share a ticket, and therefore a lock.
+    await until('the waiters are queued', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) >= 10)
     await fixture.server.sql('drop table if exists t; create table t (n int)')
     await fixture.server.sql('create index concurrently on t (n)')
     const connections = await fixture.number(`select count(*) from pg_stat_activity where application_name = 'waiters'`)
@@ -48,12 +48,12 @@ describe('waiting on PostgreSQL', () => {
     )
   })
 
-  test('several processes wait for one key: each is served in the order of asking', async (t) => {
+  test('waiters in several processes are served in arrival order', async (t) => {
     const first = await fixture.leases(t).acquire('k', { ttlMs: 30_000 })
-    await processesTakeTurns(t, fixture.server.database, first, () => fixture.number(`${ADVISORY} and objsubid = 2`))
+    await assertFifoAcrossProcesses(t, fixture.server.database, first, () => fixture.number(`${ADVISORY} and objsubid = 2`))
   })
 
-  test('who ask in the same millisecond have one number, and are served one after the other all the same', async (t) => {
+  test('waiters that share a ticket are still served in order', async (t) => {
     const store = fixture.store(t)
     const call = { signal: new AbortController().signal }
     for (let round = 0; round < 10; round++) {
@@ -70,38 +70,38 @@ describe('waiting on PostgreSQL', () => {
       await store.release(holder, call)
       const [first, ...others] = waiting as [Claim, ...Claim[]]
       const kinds = await Promise.all(others.map(async (each) => (await store.acquire(each, call)).kind))
-      assert.deepEqual(kinds, ['held', 'held', 'held'], 'nobody passes the first')
+      assert.deepEqual(kinds, ['held', 'held', 'held'], 'no waiter overtakes the first')
       assert.equal((await store.acquire(first, call)).kind, 'granted')
       for (const each of waiting) await store.release(each, call)
     }
   })
 
-  test('B128: a wait that was cancelled, or whose time is over, never has the lock afterwards: 66 rounds', async (t) => {
+  test('B128: a cancelled or timed-out wait never leaves the lock held', async (t) => {
     const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
-    let had = 0
+    let acquired = 0
     for (let round = 0; round < 66; round++) {
       const lease = await holder.acquire('k', { heartbeat: false })
       const cancel = new AbortController()
-      const asked = waiter.acquire('k', {
+      const request = waiter.acquire('k', {
         signal: cancel.signal,
         waitMs: round % 3 === 0 ? 5 : 1_000,
         heartbeat: false,
       })
       setTimeout(() => cancel.abort(), round % 13)
       setTimeout(() => void lease.release(), round % 11)
-      const got = await asked.catch(() => null)
-      if (got) had++
+      const got = await request.catch(() => null)
+      if (got) acquired++
       await got?.release()
       await lease.release()
     }
-    t.diagnostic(`${had} of 66 had it before they gave up`)
+    t.diagnostic(`${acquired} of 66 waits succeeded before they were cancelled`)
     await until(
-      'no lock of a lease or of a place is left',
+      'no lease or queue entry remains',
       async () => (await fixture.number(`${ADVISORY} and (objsubid = 2 or objid::bigint % 2 = 0)`)) === 0,
     )
   })
 
-  test('a waiter that is killed with -9 leaves the line; one that is paused is passed over', async (t) => {
+  test('a killed waiter leaves the queue, and a paused waiter is skipped', async (t) => {
     const config = { host: '127.0.0.1', port: fixture.server.port, user: 'postgres', database: 'postgres' }
     const leases = fixture.leases(t)
     const lease = await leases.acquire('k', { ttlMs: 30_000 })
@@ -110,10 +110,10 @@ describe('waiting on PostgreSQL', () => {
       new SessionWorker({ config, ttlMs: 30_000 }),
     ] as const
     t.after(() => Promise.all(workers.map((worker) => worker.kill())))
-    await until('both stand in line', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 2)
+    await until('both workers are queued', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 2)
     const [killed, paused] = workers
     const waiting = leases.acquire('k')
-    await until('all stand in line', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 3)
+    await until('all waiters are queued', async () => (await fixture.number(`${ADVISORY} and objsubid = 2`)) === 3)
     await killed.kill()
     paused.pause()
     await lease.release()
@@ -125,7 +125,7 @@ describe('waiting on PostgreSQL', () => {
     await next.release()
   })
 
-  test('B123: one process asks twice for one key, through one store or two: never two holders', async (t) => {
+  test('B123: callers in one process exclude each other, whether or not they share a store', async (t) => {
     const store = fixture.store(t)
     const { createLeases } = await import('../../../src/index.js')
     const managers = [createLeases(store, { ttlMs: 30_000 }), createLeases(store, { ttlMs: 30_000 }), fixture.leases(t)]

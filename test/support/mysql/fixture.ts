@@ -1,4 +1,4 @@
-/** One server for the tests of a file, and clients of it that end with each test. */
+/** One server per test file, with clients that are closed after each test. */
 import { after, type TestContext } from 'node:test'
 import { type ConnectionOptions, createConnection } from 'mysql2/promise'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
@@ -7,9 +7,9 @@ import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { type MysqlOptions, mysqlStore } from '../../../src/stores/mysql.js'
 import { withLongTimeout } from '../long-timeout.js'
 import { type MariadbServer, mariadbServer } from '../servers/mariadb.js'
-import { FRESH } from './harness.js'
+import { TRUST_RESTART } from './harness.js'
 
-type Ending = Pick<TestContext, 'after'>
+type Cleanup = Pick<TestContext, 'after'>
 
 export class MysqlFixture {
   readonly server: MariadbServer
@@ -18,25 +18,25 @@ export class MysqlFixture {
     this.server = server
   }
 
-  store(t: Ending, options: MysqlOptions = {}, config: ConnectionOptions = {}): Store {
-    const store = mysqlStore(() => createConnection({ ...this.server.config, ...config }), { ...FRESH, ...options })
+  store(t: Cleanup, options: MysqlOptions = {}, config: ConnectionOptions = {}): Store {
+    const store = mysqlStore(() => createConnection({ ...this.server.config, ...config }), { ...TRUST_RESTART, ...options })
     t.after(() => store.close())
     return store
   }
 
-  leases(t: Ending, options: LeasesOptions = {}, of: MysqlOptions = {}, config: ConnectionOptions = {}): Leases {
-    const leases = createLeases(this.store({ after() {} }, of, config), withLongTimeout(options, 30_000))
+  leases(t: Cleanup, options: LeasesOptions = {}, storeOptions: MysqlOptions = {}, config: ConnectionOptions = {}): Leases {
+    const leases = createLeases(this.store({ after() {} }, storeOptions, config), withLongTimeout(options, 30_000))
     t.after(() => leases.close().catch(() => {}))
     return leases
   }
 
-  async proxy(t: Ending): Promise<TcpProxy> {
+  async proxy(t: Cleanup): Promise<TcpProxy> {
     const proxy = await tcpProxy({ port: this.server.port })
     t.after(() => proxy.close())
     return proxy
   }
 
-  /** The connection that has the key's lock, or `null`. */
+  /** Returns the ID of the connection that holds the key, or `null`. */
   async holderOf(name: string): Promise<number | null> {
     const [id = 'null'] = await this.server.sql(`SELECT IS_USED_LOCK('${lockOf({ namespace: 'default', name }).id}')`)
     return id === 'null' ? null : Number(id)
@@ -49,7 +49,7 @@ export class MysqlFixture {
     return names.filter((_, index) => flags[index] !== '1')
   }
 
-  /** Connections that wait for a lock. */
+  /** Counts the connections that are blocked in `GET_LOCK`. */
   async waiting(): Promise<number> {
     const text = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User lock'"
     return Number((await this.server.sql(text))[0])

@@ -1,4 +1,4 @@
-/** How the conformance suite reaches one MariaDB server. */
+/** The conformance harness for MySQL and MariaDB. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createConnection } from 'mysql2/promise'
 import type { Harness } from '../../../src/conformance/index.js'
@@ -8,11 +8,11 @@ import { type MysqlOptions, mysqlStore } from '../../../src/stores/mysql.js'
 import { plainClaim } from '../claims.js'
 import type { MariadbServer } from '../servers/mariadb.js'
 
-/** The servers of tests are young, hence `trustRestart`. */
-export const FRESH: MysqlOptions = { trustRestart: true }
+/** Test servers have just started, so skip the restart grace period. */
+export const TRUST_RESTART: MysqlOptions = { trustRestart: true }
 
 export function mysqlHarness(name: string, server: MariadbServer, options: MysqlOptions = {}): Omit<Harness, 'test'> {
-  const given = { ...FRESH, ...options }
+  const given = { ...TRUST_RESTART, ...options }
   return {
     name,
     open: async () => mysqlStore(() => createConnection(server.config), given),
@@ -24,7 +24,7 @@ export function mysqlHarness(name: string, server: MariadbServer, options: Mysql
     async lostReply() {
       const proxy = await tcpProxy({ port: server.port })
       const store = mysqlStore(() => createConnection({ ...server.config, port: proxy.port }), given)
-      // Its first acquisition has more to ask than for the key.
+      // Complete the setup queries first, so that the delayed reply is that of an acquisition.
       const call = { signal: new AbortController().signal }
       const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })
       await store.acquire(claim, call)
@@ -32,7 +32,7 @@ export function mysqlHarness(name: string, server: MariadbServer, options: Mysql
       const close = store.close.bind(store)
       return {
         store: Object.assign(store, { close: () => close().then(() => proxy.close()) }),
-        // Longer than anybody waits for it. A byte that is lost for good would end the connection, and every lease with it.
+        // Delay the reply past the caller's timeout. Dropping bytes would break the connection and lose every lease.
         lose: () => proxy.delay({ replies: 1_500 }),
         heal: () => proxy.heal(),
       }

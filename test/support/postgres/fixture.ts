@@ -1,4 +1,4 @@
-/** One server for the tests of a file, and clients of it that end with each test. */
+/** One server per test file, with clients that are closed after each test. */
 import { after, type TestContext } from 'node:test'
 import type pg from 'pg'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
@@ -6,9 +6,9 @@ import { createLeases, type Leases, type LeasesOptions, type Store } from '../..
 import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
 import { withLongTimeout } from '../long-timeout.js'
 import { type PostgresServer, postgresServer } from '../servers/postgres.js'
-import { FRESH } from './harness.js'
+import { TRUST_RESTART } from './harness.js'
 
-type Ending = Pick<TestContext, 'after'>
+type Cleanup = Pick<TestContext, 'after'>
 
 export class PostgresFixture {
   readonly server: PostgresServer
@@ -17,29 +17,29 @@ export class PostgresFixture {
     this.server = server
   }
 
-  store(t: Ending, options: PostgresOptions = {}, config: pg.ClientConfig = {}): Store {
+  store(t: Cleanup, options: PostgresOptions = {}, config: pg.ClientConfig = {}): Store {
     const store = this.#store(options, config)
     t.after(() => store.close())
     return store
   }
 
   #store(options: PostgresOptions, config: pg.ClientConfig): Store {
-    return postgresStore(() => this.server.client(config), { ...FRESH, ...options })
+    return postgresStore(() => this.server.client(config), { ...TRUST_RESTART, ...options })
   }
 
-  leases(t: Ending, options: LeasesOptions = {}, of: PostgresOptions = {}, config: pg.ClientConfig = {}): Leases {
-    const leases = createLeases(this.#store(of, config), withLongTimeout(options, 30_000))
+  leases(t: Cleanup, options: LeasesOptions = {}, storeOptions: PostgresOptions = {}, config: pg.ClientConfig = {}): Leases {
+    const leases = createLeases(this.#store(storeOptions, config), withLongTimeout(options, 30_000))
     t.after(() => leases.close().catch(() => {}))
     return leases
   }
 
-  async proxy(t: Ending): Promise<TcpProxy> {
+  async proxy(t: Cleanup): Promise<TcpProxy> {
     const proxy = await tcpProxy({ port: this.server.port })
     t.after(() => proxy.close())
     return proxy
   }
 
-  /** One number that a statement of an administrator gives. */
+  /** Runs a query as the superuser and returns its first value as a number. */
   async number(text: string): Promise<number> {
     return Number((await this.server.sql(text))[0])
   }

@@ -1,4 +1,4 @@
-/** How the conformance suite reaches one PostgreSQL server. */
+/** The conformance harness for PostgreSQL. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -7,8 +7,8 @@ import { type PostgresOptions, postgresStore } from '../../../src/stores/postgre
 import { plainClaim } from '../claims.js'
 import type { PostgresServer } from '../servers/postgres.js'
 
-/** The servers of tests are young, hence `trustRestart`. */
-export const FRESH: PostgresOptions = { trustRestart: true }
+/** Test servers have just started, so skip the restart grace period. */
+export const TRUST_RESTART: PostgresOptions = { trustRestart: true }
 
 export function postgresHarness(
   name: string,
@@ -16,7 +16,7 @@ export function postgresHarness(
   options: PostgresOptions = {},
   port = server.port,
 ): Omit<Harness, 'test'> {
-  const given = { ...FRESH, ...options }
+  const given = { ...TRUST_RESTART, ...options }
   const admin = server.client()
   const ready = admin.connect()
   return {
@@ -34,7 +34,7 @@ export function postgresHarness(
     async lostReply() {
       const proxy = await tcpProxy({ port })
       const store = postgresStore(() => server.client({ port: proxy.port }), given)
-      // Its first acquisition has more to ask than for the key.
+      // Complete the setup queries first, so that the delayed reply is that of an acquisition.
       const call = { signal: new AbortController().signal }
       const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })
       await store.acquire(claim, call)
@@ -42,7 +42,7 @@ export function postgresHarness(
       const close = store.close.bind(store)
       return {
         store: Object.assign(store, { close: () => close().then(() => proxy.close()) }),
-        // Longer than anybody waits for it. A byte that is lost for good would end the connection, and every lease with it.
+        // Delay the reply past the caller's timeout. Dropping bytes would break the connection and lose every lease.
         lose: () => proxy.delay({ replies: 1_500 }),
         heal: () => proxy.heal(),
       }

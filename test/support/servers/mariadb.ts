@@ -12,8 +12,8 @@ import { freePort, type Launched, launch } from './launched.js'
 import { type SteppedClock, steppedClock } from './stepped-clock.js'
 
 const STARTED_WITHIN_MS = 90_000
-/** It refuses to run as root unless that is said. */
-const AS = process.getuid?.() === 0 ? ['--user=root'] : []
+/** The server runs as root only if explicitly configured to. */
+const USER_ARGS = process.getuid?.() === 0 ? ['--user=root'] : []
 
 export type MysqlFlavor = 'mariadb' | 'mysql8' | 'mysql9'
 
@@ -33,7 +33,7 @@ export class MariadbServer {
   readonly #home: string
   readonly #settings: readonly string[]
   #clock: SteppedClock | undefined
-  #life: Launched | undefined
+  #child: Launched | undefined
 
   constructor(home: string, port: number, settings: readonly string[], flavor: MysqlFlavor = 'mariadb') {
     this.flavor = flavor
@@ -42,12 +42,12 @@ export class MariadbServer {
     this.#settings = settings
   }
 
-  /** For clients: as the administrator, in the database `test`. */
+  /** Connection settings for the root user and the database `test`. */
   get config() {
     return { host: '127.0.0.1', port: this.port, user: 'root', database: 'test' }
   }
 
-  /** For workers in other processes, and on other hosts. */
+  /** Connection settings for worker processes, which may be in another network namespace. */
   get database() {
     const config = { ...this.config, user: 'app' }
     return { kind: 'mysql', config, url: `mysql://app@127.0.0.1:${this.port}/test` } as const
@@ -57,7 +57,7 @@ export class MariadbServer {
     return createPool({ ...this.config, ...options })
   }
 
-  /** Statements of an administrator, on a connection of their own. The first column of the last one's rows. */
+  /** Runs statements as root on a new connection. Returns the first column of the last result. */
   async sql(...statements: readonly string[]): Promise<string[]> {
     return this.as({}, ...statements)
   }
@@ -85,7 +85,7 @@ export class MariadbServer {
   #args(home: string): string[] {
     const tuning = this.flavor === 'mariadb' ? MARIADB_ARGS : ORACLE_ARGS
     // Servers that start at the same time would collide in the default temporary directory.
-    return ['--no-defaults', ...AS, `--datadir=${join(home, 'data')}`, `--tmpdir=${home}`, ...tuning]
+    return ['--no-defaults', ...USER_ARGS, `--datadir=${join(home, 'data')}`, `--tmpdir=${home}`, ...tuning]
   }
 
   async create(): Promise<void> {
@@ -105,7 +105,7 @@ export class MariadbServer {
     await copyTemplate({ program: this.#program, args: this.#args(''), initialize }, join(this.#home, 'data'))
   }
 
-  /** Resolves when it answers. */
+  /** Starts the server and waits until it accepts queries. */
   async start(): Promise<void> {
     const settings = [
       'bind-address=127.0.0.1',
@@ -114,8 +114,8 @@ export class MariadbServer {
       ...this.#settings,
     ]
     const args = [...this.#args(this.#home), `--port=${this.port}`, ...settings.map((each) => `--${each}`)]
-    const life = await launch(this.#program, args, this.#clock?.env ?? {})
-    this.#life = life
+    const child = await launch(this.#program, args, this.#clock?.env ?? {})
+    this.#child = child
     const until = performance.now() + STARTED_WITHIN_MS
     const create = () => this.as({ database: '' }, 'create database if not exists test')
     while (
@@ -124,23 +124,23 @@ export class MariadbServer {
         () => false,
       ))
     ) {
-      if (life.exited || performance.now() > until) throw new Error(`${this.flavor} did not answer: ${life.log()}`)
+      if (child.exited || performance.now() > until) throw new Error(`${this.flavor} did not start: ${child.log()}`)
       await sleep(50)
     }
     await this.sql("create user if not exists app@'%'", "grant all on *.* to app@'%'")
   }
 
-  /** Its wall clock is so far from ours, from its next start on. */
+  /** Shifts the server's wall clock. The first call takes effect at the next start. */
   stepClock(ms: number): void {
     this.#clock ??= steppedClock(this.#home)
     this.#clock.step(ms)
   }
 
   async kill(): Promise<void> {
-    await this.#life?.signal('SIGKILL')
+    await this.#child?.signal('SIGKILL')
   }
 
-  /** Kills it, and removes all that it left. Idempotent. */
+  /** Kills the server and removes its files. Idempotent. */
   async end(): Promise<void> {
     await this.kill()
     this.#clock?.close()
@@ -148,7 +148,7 @@ export class MariadbServer {
   }
 }
 
-/** Resolves when it answers. The caller ends it. */
+/** Creates and starts a server. The caller must call `end()`. */
 export async function mysqlServer(
   flavor: MysqlFlavor,
   settings: readonly string[] = [],
@@ -171,7 +171,7 @@ export async function mysqlServer(
   }
 }
 
-/** One that may grant at once: by its own clock it started a minute ago. */
+/** Starts a server that reports a minute of uptime, so that the default restart grace period has passed. */
 export async function establishedMysql(flavor: MysqlFlavor): Promise<MariadbServer> {
   const server = await mysqlServer(flavor, [], -60_000)
   server.stepClock(60_000)

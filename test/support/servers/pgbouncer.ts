@@ -11,13 +11,13 @@ export interface Pgbouncer {
   end(): Promise<void>
 }
 
-/** `size`: how many sessions it has at the server. */
+/** Starts PgBouncer in front of `server`, with at most `size` server connections. */
 export async function pgbouncer(
   server: PostgresServer,
   mode: 'session' | 'transaction',
   size = 50,
 ): Promise<Pgbouncer> {
-  const [folder, port] = [postgresFolder(), await freePort()]
+  const [directory, port] = [postgresFolder(), await freePort()]
   const settings = [
     '[databases]',
     `postgres = host=127.0.0.1 port=${server.port} user=postgres`,
@@ -30,21 +30,21 @@ export async function pgbouncer(
     `default_pool_size = ${size}`,
     'ignore_startup_parameters = extra_float_digits,options',
   ]
-  const file = join(folder, 'pgbouncer.ini')
+  const file = join(directory, 'pgbouncer.ini')
   writeFileSync(file, `${settings.join('\n')}\n`)
-  const life: Launched = await launch(...asPostgres(PROGRAM, [file]), {})
-  const answers = () =>
+  const child: Launched = await launch(...asPostgres(PROGRAM, [file]), {})
+  const isReady = () =>
     server.sql('select 1', { port }).then(
       () => true,
       () => false,
     )
-  for (const until = performance.now() + 10_000; !(await answers()); await sleep(10))
-    if (performance.now() > until || life.exited) throw new Error(`pgbouncer did not answer: ${life.log()}`)
+  for (const until = performance.now() + 10_000; !(await isReady()); await sleep(10))
+    if (performance.now() > until || child.exited) throw new Error(`pgbouncer did not start: ${child.log()}`)
   return {
     port,
     async end() {
-      await life.signal('SIGKILL')
-      rmSync(folder, { recursive: true, force: true })
+      await child.signal('SIGKILL')
+      rmSync(directory, { recursive: true, force: true })
     },
   }
 }

@@ -1,4 +1,4 @@
-/** A real PostgreSQL server of the test's own: its data in a temporary folder, its port free on the loopback interface. */
+/** Launches PostgreSQL with a temporary data directory, on a free loopback port. */
 import { execFile, spawnSync } from 'node:child_process'
 import { appendFileSync, chmodSync, chownSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,7 +15,7 @@ import { type SteppedClock, steppedClock } from './stepped-clock.js'
 const STARTED_WITHIN_MS = 60_000
 const PACKAGES = '/usr/lib/postgresql'
 
-/** Debian keeps them out of the PATH. */
+/** Finds the server's programs, which Debian does not put on the PATH. */
 const programs = (): string => {
   const versions = existsSync(PACKAGES) ? readdirSync(PACKAGES).sort((a, b) => Number(b) - Number(a)) : []
   return versions[0] ? join(PACKAGES, versions[0], 'bin') : ''
@@ -36,18 +36,18 @@ const account = asRoot && idOf('-u', 'postgres') ? 'postgres' : 'nobody'
 const owner = asRoot ? { uid: idOf('-u', account), gid: idOf('-g', account) } : null
 const AS_POSTGRES = owner ? ['--reuid', `${owner.uid}`, '--regid', `${owner.gid}`, '--clear-groups'] : []
 
-/** A command line that runs as whom the server may run as. The kernel ends it with us: a new identity would forget that. */
+/** Wraps a command to run as the server's user. Changing user clears the parent-death signal, so it is set again. */
 export const asPostgres = (command: string, args: readonly string[]): [string, string[]] =>
   owner ? ['setpriv', [...AS_POSTGRES, '--pdeathsig', 'KILL', command, ...args]] : [command, [...args]]
 
 const run = (program: string, args: readonly string[]) =>
   promisify(execFile)(...asPostgres(program, args), { cwd: '/' })
 
-/** A folder that the server may write to. */
+/** Creates a temporary directory that the server's user owns. */
 export function postgresFolder(): string {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-postgres-'))
-  if (owner) chownSync(folder, owner.uid, owner.gid)
-  return folder
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-postgres-'))
+  if (owner) chownSync(directory, owner.uid, owner.gid)
+  return directory
 }
 
 export class PostgresServer {
@@ -56,7 +56,7 @@ export class PostgresServer {
   readonly #home: string
   readonly #settings: readonly string[]
   #clock: SteppedClock | undefined
-  #life: Launched | undefined
+  #child: Launched | undefined
 
   constructor(home: string, port: number, settings: readonly string[], options: PostgresLaunchOptions = {}) {
     this.options = options
@@ -75,14 +75,14 @@ export class PostgresServer {
   }
 
   get pid(): number {
-    return this.#life?.pid ?? 0
+    return this.#child?.pid ?? 0
   }
 
   url(user = 'postgres', database = 'postgres'): string {
     return `postgres://${user}@127.0.0.1:${this.port}/${database}`
   }
 
-  /** For workers in other processes. */
+  /** Connection settings for worker processes. */
   get database() {
     const config = { host: '127.0.0.1', port: this.port, user: 'postgres', database: 'postgres' }
     return { kind: 'postgres', config, url: this.url() } as const
@@ -96,12 +96,12 @@ export class PostgresServer {
       database: 'postgres',
       ...config,
     })
-    // It may be ended by what the test does to the server.
+    // Tests may kill the server while this client is connected.
     client.on('error', () => {})
     return client
   }
 
-  /** Statements of an administrator, on a connection of their own. The first column of the last one's rows. */
+  /** Runs statements as the superuser on a new connection. Returns the first column of the last result. */
   async sql(text: string, config: pg.ClientConfig = {}): Promise<string[]> {
     const client = this.client(config)
     await client.connect()
@@ -123,11 +123,11 @@ export class PostgresServer {
     }
     if (this.options.distinct) await initialize(this.#home)
     else await copyTemplate({ program: this.program('postgres'), args: INITDB_ARGS, initialize }, this.#data)
-    // Hosts that tests make.
+    // Admit clients in the network namespaces that tests create.
     appendFileSync(join(this.#data, 'pg_hba.conf'), 'host all all 10.0.0.0/8 trust\n')
   }
 
-  /** A copy that follows `primary`. */
+  /** Initializes the data directory as a streaming standby of `primary`. */
   async follow(primary: PostgresServer): Promise<void> {
     await run(this.program('pg_basebackup'), [
       '-d',
@@ -143,7 +143,7 @@ export class PostgresServer {
     ])
   }
 
-  /** From its next start on it speaks TLS too. The authority that clients have to trust, a PEM file. */
+  /** Enables TLS from the next start. Returns the path of the CA certificate. */
   useTls(): string {
     const { caFile, certFile, keyFile } = makeCertificates(this.#home)
     if (owner) for (const file of [certFile, keyFile]) chownSync(file, owner.uid, owner.gid)
@@ -156,20 +156,20 @@ export class PostgresServer {
     appendFileSync(join(this.#data, 'postgresql.conf'), `${lines.join('\n')}\n`)
   }
 
-  /** Its wall clock is so far from ours, from its next start on. */
+  /** Shifts the server's wall clock. The first call takes effect at the next start. */
   stepClock(ms: number): void {
     this.#clock ??= steppedClock(this.#home)
     this.#clock.step(ms)
   }
 
-  /** Resolves when it answers. */
+  /** Starts the server and waits until it accepts queries. */
   async start(): Promise<void> {
     const settings = ['listen_addresses=127.0.0.1', 'unix_socket_directories=', ...this.#settings]
     const args = ['-D', this.#data, '-p', `${this.port}`, ...settings.flatMap((each) => ['-c', each])]
     const until = performance.now() + STARTED_WITHIN_MS
     while (true) {
-      if (!this.#life || this.#life.exited)
-        this.#life = await launch(...asPostgres(this.program('postgres'), args), this.#clock?.env ?? {})
+      if (!this.#child || this.#child.exited)
+        this.#child = await launch(...asPostgres(this.program('postgres'), args), this.#clock?.env ?? {})
       if (
         await this.sql('select 1').then(
           () => true,
@@ -178,27 +178,27 @@ export class PostgresServer {
       )
         return
       if (performance.now() > until)
-        throw new Error(`postgres did not answer within ${STARTED_WITHIN_MS} ms: ${this.#life.log()}`)
-      // After a kill the last of its old processes have to go before a new one may begin.
+        throw new Error(`postgres did not start within ${STARTED_WITHIN_MS} ms: ${this.#child.log()}`)
+      // After a kill, startup fails until all the old backends have exited.
       await sleep(20)
     }
   }
 
-  /** `SIGKILL` of the first process; all others go when they notice. */
+  /** Sends `SIGKILL` to the postmaster. The backends exit when they notice. */
   async kill(): Promise<void> {
-    await this.#life?.signal('SIGKILL')
+    await this.#child?.signal('SIGKILL')
   }
 
-  /** At once, as after a crash: what was not written is recovered. */
+  /** Performs an immediate shutdown, so the next start runs crash recovery. */
   async stopNow(): Promise<void> {
-    await this.#life?.signal('SIGQUIT')
+    await this.#child?.signal('SIGQUIT')
   }
 
   async promote(): Promise<void> {
     await this.sql('select pg_promote()')
   }
 
-  /** Kills it, and removes all that it left. Idempotent. */
+  /** Kills the server and removes its files. Idempotent. */
   async end(): Promise<void> {
     await this.stopNow()
     await this.kill()
@@ -207,33 +207,33 @@ export class PostgresServer {
   }
 }
 
-/** Resolves when it answers. The caller ends it. */
+/** Creates and starts a server. The caller must call `end()`. */
 export async function postgresServer(
   settings: readonly string[] = [],
   options: PostgresLaunchOptions = {},
 ): Promise<PostgresServer> {
-  return made(settings, options, (server) => server.create())
+  return createAndStart(settings, options, (server) => server.create())
 }
 
-/** One that may grant at once: by its own clock it started a minute ago. */
+/** Starts a server that reports a minute of uptime, so that the default restart grace period has passed. */
 export async function establishedPostgres(options: PostgresLaunchOptions = {}): Promise<PostgresServer> {
-  const server = await made([], options, async (young) => {
-    await young.create()
-    young.stepClock(-60_000)
+  const server = await createAndStart([], options, async (created) => {
+    await created.create()
+    created.stepClock(-60_000)
   })
   server.stepClock(60_000)
   return server
 }
 
-/** A streaming standby of `primary`, whose wall clock is so far from ours. */
+/** Starts a streaming standby of `primary`, with its wall clock shifted by `clockMs`. */
 export async function postgresStandby(primary: PostgresServer, clockMs = 0): Promise<PostgresServer> {
-  return made([], primary.options, async (server) => {
+  return createAndStart([], primary.options, async (server) => {
     await server.follow(primary)
     if (clockMs !== 0) server.stepClock(clockMs)
   })
 }
 
-async function made(
+async function createAndStart(
   settings: readonly string[],
   options: PostgresLaunchOptions,
   create: (server: PostgresServer) => Promise<void>,

@@ -56,13 +56,13 @@ export function connectionTests(database: Database): void {
 
     test('connectTimeoutMs limits a slow connect function', async (t) => {
       const slow = (connectTimeoutMs: number) => open(t, database, { connectTimeoutMs }, () => sleep(3_200))
-      await assert.rejects((await slow(100)).probe(call), /not connected within 100 ms.*connectTimeoutMs/)
+      await assert.rejects((await slow(100)).probe(call), /timed out after 100 ms.*connectTimeoutMs/)
       assert.equal((await (await slow(30_000)).acquire(claimOf('slow'), call)).kind, 'granted')
     })
 
     test('close() abandons a connection attempt', async (t) => {
       const store = await open(t, database, {}, () => new Promise(() => {}))
-      const rejected = assert.rejects(store.probe(call), /the store was closed/)
+      const rejected = assert.rejects(store.probe(call), /the store is closed/)
       await store.close()
       await rejected
     })

@@ -1,4 +1,4 @@
-/** What must hold on every database whose sessions carry the leases: many who want one key, and many keys at once. */
+/** Contention checks shared by the PostgreSQL and MySQL tests. */
 import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { Lease, Leases } from '../../../src/index.js'
@@ -12,7 +12,7 @@ const PROCESSES = 4
  * Checks that processes waiting for the key `k`, which `first` holds, are served in order and one at a time.
  * `waiting` returns the length of the server's queue.
  */
-export async function processesTakeTurns(
+export async function assertFifoAcrossProcesses(
   t: TestContext,
   database: Database,
   first: Lease,
@@ -20,17 +20,17 @@ export async function processesTakeTurns(
 ): Promise<void> {
   const workers: SessionWorker[] = []
   t.after(() => Promise.all(workers.map((worker) => worker.kill())))
-  // All are there before the first one asks: how long a process takes to start is no matter.
+  // Start workers one at a time, so that their queue order does not depend on startup time.
   for (let number = 0; number < PROCESSES; number++) {
     const worker = new SessionWorker({ ...database, ttlMs: 30_000, holdMs: 20, rounds: 3 })
     workers.push(worker)
     await worker.hear('started')
-    await until('it stands in line', async () => (await waiting()) === number + 1)
+    await until('the worker is queued', async () => (await waiting()) === number + 1)
   }
   await first.release()
   await Promise.all(
     workers.map((worker) =>
-      until('it had its turns', async () => worker.told.filter(({ event }) => event === 'freed').length === 3),
+      until('all rounds are done', async () => worker.told.filter(({ event }) => event === 'freed').length === 3),
     ),
   )
   const firsts = await Promise.all(workers.map(async (worker) => (await worker.hear('held')).at))
@@ -49,8 +49,8 @@ export async function processesTakeTurns(
   )
 }
 
-/** Each of them acquires 15 of 200 keys. The fences that each key had, in the order in which they were given. */
-export async function manyKeys(clients: readonly Leases[]): Promise<ReadonlyMap<string, readonly bigint[]>> {
+/** Has each client acquire 15 of 200 keys and checks that tokens increase. Returns the tokens by key. */
+export async function assertFencesIncrease(clients: readonly Leases[]): Promise<ReadonlyMap<string, readonly bigint[]>> {
   const seen = new Map<string, bigint[]>()
   await Promise.all(
     clients.map(async (leases, client) => {

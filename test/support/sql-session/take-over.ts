@@ -1,4 +1,4 @@
-/** Who holds next on a database whose sessions carry the leases, and when: after a kill -9 of the holder, and when its host has vanished. */
+/** Measures how soon a waiter takes over from a killed or unreachable holder on PostgreSQL or MySQL. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,22 +13,22 @@ import { SessionWorker } from './workers.js'
 const CLI = fileURLToPath(new URL('../../../bundle/cli/main.js', import.meta.url))
 const { host } = systemEnvironment()
 
-/** How workers reach a server. */
+/** The connection settings of a test server. */
 export interface Database {
   readonly kind: Job['kind']
   readonly config: DatabaseConfig
-  /** For the command line. */
+  /** The store URL for the CLI. */
   readonly url: string
 }
 
-/** `library`: an application · `run`: the command line. */
+/** Whether the holder uses the library or `holdfast run`. */
 export type HolderKind = 'library' | 'run'
 
 /** Longer than a worker is waited for, so a takeover cannot be the result of expiry. */
 const LONG = { ttlMs: 120_000, options: { trustRestart: true, maxTtlMs: 120_000 } }
 
 /** Milliseconds from each kill to the next holder. */
-export async function takeOvers(database: Database, holderKind: HolderKind, kills: number): Promise<number[]> {
+export async function measureTakeovers(database: Database, holderKind: HolderKind, kills: number): Promise<number[]> {
   const gaps: number[] = []
   for (let number = 0; number < kills; number++) {
     const { kind, config, url } = database
@@ -36,7 +36,7 @@ export async function takeOvers(database: Database, holderKind: HolderKind, kill
     if (holder instanceof SessionWorker) await holder.hear('held')
     const waiter = new SessionWorker({ kind, config, ...LONG })
     await waiter.hear('started')
-    // At a different moment of its looks each time.
+    // Vary the kill's position within the waiter's polling interval.
     await sleep(300 + (number * 100) / kills)
     const killedAt = host.now()
     await holder.kill()
@@ -72,10 +72,11 @@ async function startRun(url: string): Promise<{ kill(): Promise<unknown> }> {
 }
 
 export interface CutOff {
-  /** A namespace of its own, whose link goes down; or a proxy that swallows everything. */
+  /** How the holder was isolated: by taking a network link down, or by a proxy that drops all data. */
   readonly by: 'network namespace' | 'proxy'
-  /** After the cut: the holder stops believing, and the next one holds. */
+  /** The time from the partition until the holder lost its lease. */
   readonly stoppedMs: number
+  /** The time from the partition until the waiter acquired the key. */
   readonly nextMs: number
 }
 
@@ -106,9 +107,9 @@ export async function cutOff({ kind, config: near }: Database, ttlMs: number, us
   }
 }
 
-/** When the server has ended the session of a host that vanished, at the latest, after the last that it heard; and a moment for the next one to look. */
+/** The maximum takeover time for an unreachable holder: the server's idle timeout plus time for the waiter to poll. */
 export const freedWithinMs = (ttlMs: number, kind: Database['kind'] = 'postgres'): number =>
   kind === 'postgres'
     ? ttlMs * 1.02 + 1_000 + 500
-    : // In whole seconds, and told a second late.
+    : // wait_timeout is in whole seconds and can fire a second late.
       Math.ceil((ttlMs * 1.02 + 1_000) / 1_000) * 1_000 + 1_000 + 500

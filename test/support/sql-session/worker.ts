@@ -1,12 +1,12 @@
 /**
- * Acquires a key as an application would, `rounds` times, and tells what it believes and when, on the clock of this host. Ends when its stdin does.
- * Its argument is a {@link Job}.
+ * A child process that acquires a key `rounds` times and prints events timed by the host's monotonic clock. Its
+ * argument is a {@link Job} as JSON. It exits when stdin closes.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, type Store, systemEnvironment } from '../../../src/index.js'
 import type { PostgresOptions } from '../../../src/stores/postgres.js'
 
-/** Where the database is: what both drivers take. */
+/** The connection settings that both drivers accept. */
 export interface DatabaseConfig {
   readonly host: string
   readonly port: number
@@ -19,12 +19,12 @@ export interface Job {
   readonly config: DatabaseConfig
   readonly key: string
   readonly ttlMs: number
-  /** Left out: the default, a sixth of the TTL. */
+  /** Defaults to the library's call timeout. */
   readonly callTimeoutMs?: number
-  /** 0: until it ends, or is lost. */
+  /** 0 holds the lease until it is lost or the process exits. */
   readonly holdMs: number
   readonly rounds: number
-  /** How often it takes a key of its own first, so that its code, and the server's, is compiled. */
+  /** The number of warm-up acquisitions, on a private key. */
   readonly warm: number
   readonly options: PostgresOptions & { readonly sessionTimeoutMs?: number }
 }
@@ -37,7 +37,7 @@ export interface Told {
 }
 
 const { host } = systemEnvironment()
-const tell = (event: Told['event'], more: Partial<Told> = {}): void =>
+const report = (event: Told['event'], more: Partial<Told> = {}): void =>
   void process.stdout.write(`${JSON.stringify({ event, at: host.now(), ...more })}\n`)
 
 const OPEN = {
@@ -68,19 +68,19 @@ process.stdin.resume().on('end', () => process.exit(0))
 const leases = createLeases(await OPEN[kind](config, options), { ttlMs, ...(callTimeoutMs && { callTimeoutMs }) })
 await leases.inspect(key)
 for (let round = 0; round < warm; round++) await (await leases.acquire(`warm ${process.pid}`)).release()
-tell('started')
+report('started')
 for (let round = 0; round < rounds; round++) {
   const lease = await leases.acquire(key)
-  tell('held', { fence: String(lease.fence) })
+  report('held', { fence: String(lease.fence) })
   const lost = new Promise<void>((resolve) => {
     lease.signal.addEventListener('abort', () => {
       const { reason } = lease.signal.reason as { reason: string }
-      if (lease.signal.reason instanceof Error) tell('lost', { reason })
+      if (lease.signal.reason instanceof Error) report('lost', { reason })
       resolve()
     })
   })
   if (holdMs === 0) await lost
   else await sleep(holdMs)
-  tell('freed')
+  report('freed')
   await lease.release()
 }

@@ -8,13 +8,13 @@ export type { Told } from './worker.js'
 
 const SCRIPT = fileURLToPath(new URL('./worker.js', import.meta.url))
 
-/** A process of its own that wants one key, and tells what it believes. */
+/** Starts `worker.ts` and collects its events. */
 export class SessionWorker {
   readonly told: Told[] = []
   readonly #process: ChildProcess
   readonly #ended: Promise<unknown>
 
-  /** `through`: a command line that runs the one that follows it, such as `ip netns exec name`. */
+  /** `through` is a command prefix, such as `ip netns exec name`. */
   constructor(job: Partial<Job> & Pick<Job, 'config'>, through: readonly string[] = []) {
     const whole: Job = {
       kind: 'postgres',
@@ -39,7 +39,7 @@ export class SessionWorker {
       const found = this.told.find((each) => each.event === event)
       if (found) return found
       if (performance.now() > until || this.#process.exitCode !== null)
-        throw new Error(`the worker did not tell ${event}, but ${JSON.stringify(this.told)}`)
+        throw new Error(`the worker did not report "${event}"; its events were ${JSON.stringify(this.told)}`)
       await new Promise((resolve) => setTimeout(resolve, 2))
     }
   }
@@ -52,7 +52,7 @@ export class SessionWorker {
     this.#process.kill('SIGCONT')
   }
 
-  /** `SIGKILL`; resolves when it is dead. */
+  /** Sends `SIGKILL` and waits for the process to exit. */
   async kill(): Promise<void> {
     this.#process.kill('SIGKILL')
     await this.#ended
