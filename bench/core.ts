@@ -3,8 +3,7 @@ import { memoryStore } from '../src/stores/memory.js'
 import { exposeGc } from '../test/support/expose-gc.js'
 import { medianOf } from './support/median.js'
 
-export const summary =
-  'CPU and heap overhead of the core per lease, on the memory store: [pairs, 20000] [rounds, 5]'
+export const summary = 'CPU and heap overhead of the core per lease, on the memory store: [pairs, 20000] [rounds, 5]'
 
 /** Targets for the core's overhead per lease: µs of CPU at concurrency 1, and bytes of heap. */
 const GOAL_US = 10
@@ -29,9 +28,7 @@ export async function run([pairs = '20000', rounds = '5']: readonly string[]): P
   for (const [name, row] of costs)
     console.log(`${name.padEnd(24)}${row.map((us) => us.toFixed(1).padStart(8)).join('')}`)
   const bytes = await heapOfHeld(store, leases)
-  console.log(
-    `\nheap per held lease: ${bytes.all.toFixed(0)} bytes, including ${bytes.store.toFixed(0)} in the store`,
-  )
+  console.log(`\nheap per held lease: ${bytes.all.toFixed(0)} bytes, including ${bytes.store.toFixed(0)} in the store`)
   await leases.close()
 
   const own = costs.get('the store alone')?.[0] ?? Number.NaN

@@ -6,8 +6,7 @@ import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 
-export const summary =
-  'guarded writes compared with plain writes, for every guard: [ROUNDS, 9]'
+export const summary = 'guarded writes compared with plain writes, for every guard: [ROUNDS, 9]'
 
 /** The number of consecutive writes per sample. */
 const IN_A_ROW = 50

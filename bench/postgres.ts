@@ -1,18 +1,19 @@
 import { parseArgs } from 'node:util'
 import { type PostgresServer, postgresServer } from '../test/support/servers/postgres.js'
 import { POSTGRES } from './contestants/postgres.js'
-import { withWorker, type Compared, handoff, uncontended } from './support/databases.js'
+import { type Compared, handoff, uncontended, withWorker } from './support/databases.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 
 export const summary =
-'PostgreSQL leases compared with plain advisory locks and a lock table: ' + '[--quick] [--rounds N] [--only uncontended,hand-over,crowd]'
+  'PostgreSQL leases compared with plain advisory locks and a lock table: ' +
+  '[--quick] [--rounds N] [--only uncontended,handoff,contention]'
 
 const RAW = 'postgres-raw'
 const OURS = 'postgres-holdfast'
 const TABLE = 'postgres-table'
 const PAIR: Compared = [RAW, OURS]
-const PARTS = ['uncontended', 'hand-over', 'crowd']
+const PARTS = ['uncontended', 'handoff', 'contention']
 
 export async function run(args: readonly string[]): Promise<void> {
   const { values } = parseArgs({
@@ -37,9 +38,9 @@ export async function run(args: readonly string[]): Promise<void> {
     for (const { name, note } of Object.values(POSTGRES)) console.log(`- ${name}: ${note}`)
     if (parts.includes('uncontended'))
       for (const inFlight of [1, 16, 256]) await uncontended(server, PAIR, inFlight, rounds, ms)
-    if (parts.includes('hand-over'))
+    if (parts.includes('handoff'))
       for (const waiters of values.quick ? [8] : [8, 64]) await handoff(server, PAIR, waiters, rounds, 2 * ms)
-    if (parts.includes('crowd'))
+    if (parts.includes('contention'))
       for (const keys of [1, 1_000])
         for (const clients of values.quick ? [8] : [1, 8, 32, 64]) await contention(server, clients, keys, rounds, ms)
   } finally {
@@ -47,7 +48,13 @@ export async function run(args: readonly string[]): Promise<void> {
   }
 }
 
-async function contention(server: PostgresServer, clients: number, keys: number, rounds: number, ms: number): Promise<void> {
+async function contention(
+  server: PostgresServer,
+  clients: number,
+  keys: number,
+  rounds: number,
+  ms: number,
+): Promise<void> {
   const what = `${clients} client${clients === 1 ? '' : 's'}, ${keys} key${keys === 1 ? '' : 's'}, immediate release`
   const results = await inRounds(rounds, [RAW, OURS, TABLE], what, async (id) => {
     const before = await transactions(server)

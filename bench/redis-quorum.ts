@@ -1,11 +1,11 @@
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
 import type { Cycles } from './jobs/cycles.js'
+import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
 import { redisOptions, USAGE } from './support/redis-options.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
-import { type HandoffStats, summarizeHandoffs } from './support/turns.js'
 import { Worker } from './support/workers.js'
 
 export const summary = `Redlock on 3 and 5 Redis servers, uncontended and with 8 waiters: ${USAGE}`
@@ -34,17 +34,17 @@ export async function run(args: readonly string[]): Promise<void> {
 
 async function uncontended(ports: Ports, ids: readonly Id[], counts: readonly number[], rounds: number, ms: number) {
   const workers = new Map(ids.map((id) => [id, new Worker(id, { ports, ttlMs: TTL_MS })]))
-const runCycles = (id: Id, inFlight: number, length: number): Promise<Cycles> => {
+  const runCycles = (id: Id, inFlight: number, length: number): Promise<Cycles> => {
     const worker = workers.get(id)
     if (!worker) throw new Error(`${id} has no process`)
     return worker.run('cycles', { inFlight, warmMs: length / 4, ms: length })
   }
   try {
     // Connect and warm up every worker before measuring.
-for (const id of ids) await runCycles(id, 16, ms)
+    for (const id of ids) await runCycles(id, 16, ms)
     for (const inFlight of counts) {
       const what = `${inFlight} at once, ${ports.length} servers`
-const results = await inRounds(rounds, ids, `acquire and release, ${what}`, (id) => runCycles(id, inFlight, ms))
+      const results = await inRounds(rounds, ids, `acquire and release, ${what}`, (id) => runCycles(id, inFlight, ms))
       const rows = ids.map((id) => {
         const of = results.get(id) ?? []
         const figures = [(each: Cycles) => each.p50Ms, (each: Cycles) => each.p99Ms, (each: Cycles) => each.cpuUs].map(

@@ -37,7 +37,11 @@ export async function run(args: readonly string[]): Promise<void> {
  * Measures concurrency 1 twice. On two cores, the latency is dominated by waking an idle core, which varies threefold.
  * With client and server pinned to one core, it reflects their combined work.
  */
-async function measureSequential(workers: Map<Id, Worker>, pids: readonly number[], options: RedisOptions): Promise<void> {
+async function measureSequential(
+  workers: Map<Id, Worker>,
+  pids: readonly number[],
+  options: RedisOptions,
+): Promise<void> {
   const free = await measure(workers, 1, options)
   report('one at a time', free)
   const isMet = checkGoal('one at a time', free)

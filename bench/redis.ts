@@ -4,7 +4,7 @@ import { availableParallelism, cpus } from 'node:os'
 import { redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS } from './contestants/index.js'
 import * as crash from './redis-crash.js'
-import * as handoff from './redis-hand-over.js'
+import * as handoff from './redis-handoff.js'
 import * as holding from './redis-holding.js'
 import * as uncontended from './redis-uncontended.js'
 import { redisOptions, USAGE } from './support/redis-options.js'
@@ -16,8 +16,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const { ids, isQuick } = redisOptions(args)
   console.log(await describeMachine())
   console.log('Compare figures only within one run.')
-  if (isQuick)
-    console.log('Quick mode runs one short round as a smoke test. Its figures are not reliable.')
+  if (isQuick) console.log('Quick mode runs one short round as a smoke test. Its figures are not reliable.')
   console.log()
   for (const id of ids) console.log(`- ${CONTESTANTS[id].name}: ${CONTESTANTS[id].note}`)
   for (const part of [uncontended, handoff, crash, holding]) await part.run(args)

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { MAIN } from '../test/support/cli/fixture.js'
 import { type Median, medianOf } from './support/median.js'
-import { withSandbox, type Sandbox } from './support/surroundings.js'
+import { type Sandbox, withSandbox } from './support/sandbox.js'
 
 export const summary = 'startup time of holdfast run compared with flock and node -e 0: [rounds, 40]'
 

@@ -4,10 +4,9 @@ import { join } from 'node:path'
 import { MAIN } from '../test/support/cli/fixture.js'
 import { STREAM } from '../test/support/cli/stream.js'
 import { medianOf } from './support/median.js'
-import { withSandbox, type Sandbox } from './support/surroundings.js'
+import { type Sandbox, withSandbox } from './support/sandbox.js'
 
-export const summary =
-  'stdin-to-stdout throughput of a command, with and without a lease: [GB, 10] [pairs, 5]'
+export const summary = 'stdin-to-stdout throughput of a command, with and without a lease: [GB, 10] [pairs, 5]'
 
 /** The target duration under a lease, relative to running the command directly. */
 const TIMES = 1.05

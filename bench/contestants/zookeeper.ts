@@ -51,8 +51,8 @@ const recipe = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> => {
 }
 
 const leases = async ({ ports: [port], ttlMs }: Setup): Promise<Contestant> => {
-const manager = createLeases(zookeeperStore({ servers: `127.0.0.1:${port}`, sessionTimeoutMs: ttlMs }), { ttlMs })
-const acquire = (key: string) => manager.acquire(key)
+  const manager = createLeases(zookeeperStore({ servers: `127.0.0.1:${port}`, sessionTimeoutMs: ttlMs }), { ttlMs })
+  const acquire = (key: string) => manager.acquire(key)
   return { acquire, hold: acquire }
 }
 

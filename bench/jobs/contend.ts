@@ -38,7 +38,9 @@ export async function contend(
       if (!isLate) await sleep(holdMs)
       const freed = hostNow()
       await lease.release()
-      acquisitions.push(isLate ? { waiter, requested, held: Number.MAX_VALUE, freed } : { waiter, requested, held, freed })
+      acquisitions.push(
+        isLate ? { waiter, requested, held: Number.MAX_VALUE, freed } : { waiter, requested, held, freed },
+      )
     }
   }
   await Promise.all(Array.from({ length: waiters }, (_, number) => wait(`${process.pid}:${number}`)))

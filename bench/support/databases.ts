@@ -2,11 +2,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Setup } from '../contestants/contestant.js'
 import type { AnyId } from '../contestants/index.js'
+import { summarizeHandoffs } from './handoffs.js'
 import { hostNow } from './host-clock.js'
 import { ascending, quantile } from './quantile.js'
 import { inRounds, middle, nameOf, ratioToBaseline } from './rounds.js'
 import { formatNumber, table } from './table.js'
-import { summarizeHandoffs } from './turns.js'
 import { Worker } from './workers.js'
 
 export const TTL_MS = 10_000
@@ -18,7 +18,11 @@ interface DatabasePort {
 export type Compared = readonly [raw: AnyId, ...others: AnyId[]]
 
 /** Runs `work` with a temporary worker, so that its idle pool does not use up the next contestant's connections. */
-export async function withWorker<T>({ port }: DatabasePort, id: AnyId, work: (worker: Worker) => Promise<T>): Promise<T> {
+export async function withWorker<T>(
+  { port }: DatabasePort,
+  id: AnyId,
+  work: (worker: Worker) => Promise<T>,
+): Promise<T> {
   const worker = new Worker(id, { ports: [port], ttlMs: TTL_MS })
   try {
     return await work(worker)

@@ -19,7 +19,8 @@ export function installPeers(): void {
   const args = ['ci', '--prefix', directory, '--no-audit', '--no-fund']
   console.error('installing the libraries to compare with: npm ci --prefix bench/peers')
   const { status } = spawnSync('npm', args, { stdio: ['ignore', 2, 2] })
-  if (status !== 0) throw new Error(`npm ${args.join(' ')} exited with ${status}; skip the peers with --only raw,holdfast`)
+  if (status !== 0)
+    throw new Error(`npm ${args.join(' ')} exited with ${status}; skip the peers with --only raw,holdfast`)
 }
 
 /** Returns a peer's pinned version, without an alias prefix such as `npm:redlock@`. */

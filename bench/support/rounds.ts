@@ -1,4 +1,4 @@
-import { type AnyId, ALL_CONTESTANTS } from '../contestants/index.js'
+import { ALL_CONTESTANTS, type AnyId } from '../contestants/index.js'
 import { type Median, medianOf } from './median.js'
 import { formatNumber } from './table.js'
 

@@ -1,5 +1,5 @@
 /** A child process that runs jobs for one contestant: `worker.js ID SETUP`. */
-import { type AnyId, ALL_CONTESTANTS } from '../contestants/index.js'
+import { ALL_CONTESTANTS, type AnyId } from '../contestants/index.js'
 import { JOBS } from '../jobs/index.js'
 import type { JobReply, JobRequest } from './workers.js'
 

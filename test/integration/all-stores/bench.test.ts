@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import type { Turn } from '../../../bench/jobs/contend.js'
-import { turnsBetween } from '../../../bench/support/turns.js'
+import type { Acquisition } from '../../../bench/jobs/contend.js'
+import { summarizeHandoffs } from '../../../bench/support/handoffs.js'
 
 const bench = (...args: string[]) =>
   spawnSync(process.execPath, [fileURLToPath(new URL('../../../scripts/bench.js', import.meta.url)), ...args], {
@@ -35,7 +35,12 @@ describe('npm run bench', () => {
 })
 
 describe('turns of waiters', () => {
-  const turn = (waiter: string, asked: number, held: number, freed: number): Turn => ({ waiter, asked, held, freed })
+  const turn = (waiter: string, requested: number, held: number, freed: number): Acquisition => ({
+    waiter,
+    requested,
+    held,
+    freed,
+  })
   const all = [
     turn('a', 0, 100, 105),
     turn('b', 90, 107, 112),
@@ -48,7 +53,7 @@ describe('turns of waiters', () => {
     turn('a', 0, 50, 55),
   ]
   test('are counted between two moments', () => {
-    assert.deepEqual(turnsBetween(all, 4, 100, 200), {
+    assert.deepEqual(summarizeHandoffs(all, 4, 100, 200), {
       perSecond: 40,
       gapP50Ms: 4,
       gapP99Ms: 4,
@@ -57,10 +62,10 @@ describe('turns of waiters', () => {
       fewest: 0,
       starved: 1,
       overlaps: 0,
-      turns: 4,
+      acquisitions: 4,
     })
   })
   test('control: two that hold at once are noticed', () => {
-    assert.equal(turnsBetween([...all, turn('e', 100, 110, 115)], 5, 100, 200).overlaps, 1)
+    assert.equal(summarizeHandoffs([...all, turn('e', 100, 110, 115)], 5, 100, 200).overlaps, 1)
   })
 })

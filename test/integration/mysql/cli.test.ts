@@ -30,23 +30,23 @@ describe('mysql://', () => {
     assert.equal(refused.code, 75)
     assert.match(
       refused.stderr,
-      /"job" is held by connection \d+ of app@.*free it at your risk: holdfast revoke --force job/,
+      /"job" is held by connection \d+ of app@.*free it at your own risk: holdfast revoke --force job/,
     )
     const listed = await cli.run(['ls'], { env })
     assert.equal(listed.code, 64)
     assert.match(listed.stderr, ONE_LINE)
-    assert.match(listed.stderr, /cannot list leases: it knows keys by their hashes only; .*: holdfast show KEY/)
+    assert.match(listed.stderr, /cannot list leases.*holdfast show KEY/)
     const unforced = await cli.run(['revoke', 'job'], { env })
     assert.equal(unforced.code, 64)
-    assert.match(unforced.stderr, /cannot ask for a lease back; free it by force: holdfast revoke/)
+    assert.match(unforced.stderr, /holdfast revoke .*--force/)
     const freed = await cli.run(['revoke', '--force', '--yes', 'job'], { env })
     assert.equal(freed.code, 0)
-    assert.match(freed.stderr, /freed with it: whatever else connection \d+ held; whoever held it is told at once/)
+    assert.match(freed.stderr, /also freed: whatever else connection \d+ held.*immediately/)
     assert.equal(await holder.exited, 76)
     assert.equal((await cli.run(['show', 'job'], { env })).code, 1)
     const free = await cli.run(['revoke', 'job'], { env })
     assert.equal(free.code, 1)
-    assert.match(free.stderr, /nobody holds "job"/)
+    assert.match(free.stderr, /"job" is not held/)
     const doctor = await cli.run(['doctor'], { env })
     assert.equal(doctor.code, 0)
     assert.match(doctor.stdout, /^mysql at 127\.0\.0\.1:\d+, database test, version \d+\./)
@@ -71,7 +71,7 @@ describe('mysql://', () => {
     const { code, stderr } = await cli.run(['show', ...stores, 'k'])
     assert.equal(code, 69, stderr)
     const named = addresses.map(({ kind, at }) => `${kind} at ${at}, database test`)
-    assert.ok(stderr.endsWith(`: ${named.join(' and ')}: no answer\n`), stderr)
+    assert.ok(stderr.endsWith(`: ${named.join(' and ')}: no response\n`), stderr)
     assert.doesNotMatch(stderr, /secret/)
   })
 
@@ -87,7 +87,7 @@ describe('mysql://', () => {
     const { code, stderr } = await waiter.ended
     assert.equal(code, 0)
     assert.match(stderr, /"free-key".*table holdfast_lease_fences is locked/)
-    assert.doesNotMatch(stderr, /held by|revoke|does not answer/)
+    assert.doesNotMatch(stderr, /held by|revoke|respon(?:se|d)|unavailable/)
   })
 
   test('the restart grace period and connection errors are reported without the password', async () => {

@@ -63,7 +63,7 @@ describe('a damaged fence table', () => {
     assert.equal(await fenceOf(t), 10_000_000_000_000_000n)
   })
 
-  test("an unrelated table or view must be renamed, but an extra column is accepted", async (t) => {
+  test('an unrelated table or view must be renamed, but an extra column is accepted', async (t) => {
     for (const [create, seen] of [
       [`CREATE TABLE ${T} (bucket INT)`, /lacks the column fence/],
       [`CREATE VIEW ${T} AS SELECT 1 AS bucket, 2 AS fence`, /is a view/],
@@ -150,7 +150,9 @@ describe('a locked fence table', () => {
         holder.tryAcquire('another'),
         (error) => error instanceof StoreUnavailableError && /is locked by another session/.test(error.message),
       )
-      await until('a waiter reports the cause', async () => reports.some((each) => /is locked by another session/.test(each)))
+      await until('a waiter reports the cause', async () =>
+        reports.some((each) => /is locked by another session/.test(each)),
+      )
       await held.renew()
       assert.equal(held.held, true)
       assert.equal(await holder.inspect('free-key'), null)

@@ -9,7 +9,7 @@ import { type MysqlConnect, mysqlStore } from '../../../src/stores/mysql.js'
 import type { Session } from '../../../src/stores/sql-session/session.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { freePort } from '../../support/servers/launched.js'
-import { cutOff, measureTakeovers } from '../../support/sql-session/take-over.js'
+import { cutOff, measureTakeovers } from '../../support/sql-session/takeover.js'
 
 const now = () => performance.now()
 const call = { signal: new AbortController().signal }
@@ -66,7 +66,7 @@ describe('a lease on MySQL', () => {
     assert.ok(stoppedMs < nextMs)
   })
 
-  test('B140: 1 and NULL are distinguished regardless of the driver\'s result options', async (t) => {
+  test("B140: 1 and NULL are distinguished regardless of the driver's result options", async (t) => {
     for (const config of [
       { supportBigNumbers: true, bigNumberStrings: true },
       { rowsAsArray: true },

@@ -8,7 +8,7 @@ import { createLeases } from '../../../src/index.js'
 import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
-import { assertFencesIncrease, assertFifoAcrossProcesses } from '../../support/sql-session/crowds.js'
+import { assertFencesIncrease, assertFifoAcrossProcesses } from '../../support/sql-session/contention.js'
 import { SessionWorker } from '../../support/sql-session/workers.js'
 import { until } from '../../support/until.js'
 
@@ -129,7 +129,9 @@ describe('fencing tokens on MySQL', () => {
   })
 
   test('tokens increase for each key with 24 concurrent clients', async (t) => {
-    await assertFencesIncrease(Array.from({ length: 24 }, () => fixture.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })))
+    await assertFencesIncrease(
+      Array.from({ length: 24 }, () => fixture.leases(t, { ttlMs: 30_000, callTimeoutMs: 15_000 })),
+    )
   })
 
   test('a floor above 2^53 is stored exactly', async (t) => {

@@ -18,7 +18,10 @@ const TRUST_RESTART = '--trust-restart'
 
 describe('postgres://', () => {
   test('run, ls, show, revoke and doctor', async () => {
-    assert.match(await everyCommand(cli, env, [TRUST_RESTART]), /^postgres at 127\.0\.0\.1:\d+, database postgres, version \d+/)
+    assert.match(
+      await everyCommand(cli, env, [TRUST_RESTART]),
+      /^postgres at 127\.0\.0\.1:\d+, database postgres, version \d+/,
+    )
   })
 
   test('after a SIGKILL of holdfast, its command dies before the next holder starts', () =>

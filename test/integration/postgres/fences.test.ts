@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { StoreUnsafeError } from '../../../src/index.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
-import { assertFencesIncrease } from '../../support/sql-session/crowds.js'
+import { assertFencesIncrease } from '../../support/sql-session/contention.js'
 
 const fixture = await postgresFixture()
 const HIGH = 2n ** 60n
@@ -57,8 +57,7 @@ describe('fencing tokens on PostgreSQL', () => {
         .acquire('k', { waitMs: 0 })
         .catch((reason) => reason)
       assert.ok(error instanceof StoreUnsafeError, `${error}`)
-      const [, sql = ''] =
-        /to run: (.*;) \(or disable fencing tokens with fencing: 'none'\)$/.exec(error.message) ?? []
+      const [, sql = ''] = /to run: (.*;) \(or disable fencing tokens with fencing: 'none'\)$/.exec(error.message) ?? []
       return sql.split(/(?<=;) /)
     }
     const statements = await refused('app')
@@ -87,7 +86,7 @@ describe('fencing tokens on PostgreSQL', () => {
       ttlMs: 20_000,
     })
     t.after(() => holder.kill())
-    await holder.hear('held')
+    await holder.waitFor('held')
     holder.pause()
     const [app, admin] = [fixture.leases(t, {}, {}, { user: 'app' }), fixture.leases(t)]
     assert.deepEqual(await app.revoke('k'), { kind: 'asked' })

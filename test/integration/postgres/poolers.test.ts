@@ -36,14 +36,14 @@ describe('a pooler', () => {
     })
   }
 
-  test('B125: in declared session mode, a killed holder\'s key is freed before its TTL ends', async (t) => {
+  test("B125: in declared session mode, a killed holder's key is freed before its TTL ends", async (t) => {
     const pooler = await pgbouncer(fixture.server, 'session')
     t.after(() => pooler.end())
     const { SessionWorker } = await import('../../support/sql-session/workers.js')
     const options = { ...TRUST_RESTART, pooler: 'session' } as const
     const config = { host: '127.0.0.1', port: pooler.port, user: 'postgres', database: 'postgres' }
     const holder = new SessionWorker({ config, options, ttlMs: 30_000 })
-    await holder.hear('held')
+    await holder.waitFor('held')
     const leases = fixture.leases(t, {}, options, { port: pooler.port })
     assert.equal(await leases.tryAcquire('k'), null)
     const waiting = leases.acquire('k', { waitMs: 15_000 })
@@ -103,10 +103,7 @@ describe('the connect function', () => {
       fixture.server.client(),
       Object.assign(() => {}, { begin: 1, unsafe: 1 }),
     ])
-      assert.throws(
-        () => postgresStore(wrong as never),
-        /^TypeError: postgresStore: connect must be a function/,
-      )
+      assert.throws(() => postgresStore(wrong as never), /^TypeError: postgresStore: connect must be a function/)
   })
 })
 

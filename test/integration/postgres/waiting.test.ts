@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Claim } from '../../../src/store.js'
 import { plainClaim } from '../../support/claims.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
-import { assertFifoAcrossProcesses } from '../../support/sql-session/crowds.js'
+import { assertFifoAcrossProcesses } from '../../support/sql-session/contention.js'
 import { SessionWorker } from '../../support/sql-session/workers.js'
 import { until } from '../../support/until.js'
 
@@ -50,7 +50,9 @@ describe('waiting on PostgreSQL', () => {
 
   test('waiters in several processes are served in arrival order', async (t) => {
     const first = await fixture.leases(t).acquire('k', { ttlMs: 30_000 })
-    await assertFifoAcrossProcesses(t, fixture.server.database, first, () => fixture.number(`${ADVISORY} and objsubid = 2`))
+    await assertFifoAcrossProcesses(t, fixture.server.database, first, () =>
+      fixture.number(`${ADVISORY} and objsubid = 2`),
+    )
   })
 
   test('waiters that share a ticket are still served in order', async (t) => {

@@ -19,12 +19,20 @@ export class MysqlFixture {
   }
 
   store(t: Cleanup, options: MysqlOptions = {}, config: ConnectionOptions = {}): Store {
-    const store = mysqlStore(() => createConnection({ ...this.server.config, ...config }), { ...TRUST_RESTART, ...options })
+    const store = mysqlStore(() => createConnection({ ...this.server.config, ...config }), {
+      ...TRUST_RESTART,
+      ...options,
+    })
     t.after(() => store.close())
     return store
   }
 
-  leases(t: Cleanup, options: LeasesOptions = {}, storeOptions: MysqlOptions = {}, config: ConnectionOptions = {}): Leases {
+  leases(
+    t: Cleanup,
+    options: LeasesOptions = {},
+    storeOptions: MysqlOptions = {},
+    config: ConnectionOptions = {},
+  ): Leases {
     const leases = createLeases(this.store({ after() {} }, storeOptions, config), withLongTimeout(options, 30_000))
     t.after(() => leases.close().catch(() => {}))
     return leases

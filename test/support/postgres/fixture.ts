@@ -27,7 +27,12 @@ export class PostgresFixture {
     return postgresStore(() => this.server.client(config), { ...TRUST_RESTART, ...options })
   }
 
-  leases(t: Cleanup, options: LeasesOptions = {}, storeOptions: PostgresOptions = {}, config: pg.ClientConfig = {}): Leases {
+  leases(
+    t: Cleanup,
+    options: LeasesOptions = {},
+    storeOptions: PostgresOptions = {},
+    config: pg.ClientConfig = {},
+  ): Leases {
     const leases = createLeases(this.#store(storeOptions, config), withLongTimeout(options, 30_000))
     t.after(() => leases.close().catch(() => {}))
     return leases

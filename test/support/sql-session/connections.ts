@@ -8,7 +8,7 @@ import { runChild } from '../child.js'
 import { plainClaim } from '../claims.js'
 import { until } from '../until.js'
 import { openSessionStore } from './stores.js'
-import type { Database } from './take-over.js'
+import type { Database } from './takeover.js'
 
 const IDLE_PROGRAM = new URL('../children/session-idle.js', import.meta.url)
 const call = { signal: new AbortController().signal }

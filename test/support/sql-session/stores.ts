@@ -1,6 +1,6 @@
 import type { Store } from '../../../src/index.js'
 import type { SessionStoreOptions } from '../../../src/stores/sql-session/options.js'
-import type { Database } from './take-over.js'
+import type { Database } from './takeover.js'
 
 /** Opens a PostgreSQL or MySQL store, loading only its driver. `beforeConnect` runs before each new connection. */
 export async function openSessionStore(

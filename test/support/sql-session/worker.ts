@@ -29,7 +29,7 @@ export interface Job {
   readonly options: PostgresOptions & { readonly sessionTimeoutMs?: number }
 }
 
-export interface Told {
+export interface WorkerEvent {
   readonly event: 'started' | 'held' | 'lost' | 'freed'
   readonly at: number
   readonly fence?: string
@@ -37,7 +37,7 @@ export interface Told {
 }
 
 const { host } = systemEnvironment()
-const report = (event: Told['event'], more: Partial<Told> = {}): void =>
+const report = (event: WorkerEvent['event'], more: Partial<WorkerEvent> = {}): void =>
   void process.stdout.write(`${JSON.stringify({ event, at: host.now(), ...more })}\n`)
 
 const OPEN = {

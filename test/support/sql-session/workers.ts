@@ -2,15 +2,15 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import type { Job, Told } from './worker.js'
+import type { Job, WorkerEvent } from './worker.js'
 
-export type { Told } from './worker.js'
+export type { WorkerEvent } from './worker.js'
 
 const SCRIPT = fileURLToPath(new URL('./worker.js', import.meta.url))
 
 /** Starts `worker.ts` and collects its events. */
 export class SessionWorker {
-  readonly told: Told[] = []
+  readonly events: WorkerEvent[] = []
   readonly #process: ChildProcess
   readonly #ended: Promise<unknown>
 
@@ -30,16 +30,18 @@ export class SessionWorker {
     this.#process = spawn(command, args, { stdio: ['pipe', 'pipe', 'inherit'] })
     this.#ended = once(this.#process, 'exit')
     if (this.#process.stdout)
-      createInterface({ input: this.#process.stdout }).on('line', (line) => this.told.push(JSON.parse(line) as Told))
+      createInterface({ input: this.#process.stdout }).on('line', (line) =>
+        this.events.push(JSON.parse(line) as WorkerEvent),
+      )
   }
 
-  async hear(event: Told['event'], withinMs = 30_000): Promise<Told> {
+  async waitFor(event: WorkerEvent['event'], withinMs = 30_000): Promise<WorkerEvent> {
     const until = performance.now() + withinMs
     for (;;) {
-      const found = this.told.find((each) => each.event === event)
+      const found = this.events.find((each) => each.event === event)
       if (found) return found
       if (performance.now() > until || this.#process.exitCode !== null)
-        throw new Error(`the worker did not report "${event}"; its events were ${JSON.stringify(this.told)}`)
+        throw new Error(`the worker did not report "${event}"; its events were ${JSON.stringify(this.events)}`)
       await new Promise((resolve) => setTimeout(resolve, 2))
     }
   }

@@ -25,12 +25,12 @@ export async function measureTakeovers(
     const job = { kind: 'zookeeper', config, key: `killed ${number}`, ttlMs: sessionTimeoutMs, callTimeoutMs } as const
     const options = { sessionTimeoutMs }
     const holder = new SessionWorker({ ...job, options })
-    await holder.hear('held')
+    await holder.waitFor('held')
     const waiter = new SessionWorker({ ...job, options })
-    await waiter.hear('started')
+    await waiter.waitFor('started')
     const killedAt = host.now()
     await holder.kill()
-    const { at } = await waiter.hear('held')
+    const { at } = await waiter.waitFor('held')
     await waiter.kill()
     return at - killedAt
   }

@@ -29,7 +29,7 @@ describe('lock IDs on PostgreSQL', () => {
   })
 
   test('the numbers are part of the wire format', () => {
-assert.deepEqual(lockOf({ namespace: 'default', name: 'k' }), { id: '4118603086452719814', queueId: '1181915287' })
+    assert.deepEqual(lockOf({ namespace: 'default', name: 'k' }), { id: '4118603086452719814', queueId: '1181915287' })
   })
 
   test('a forced collision causes contention, within a store and between stores', async (t) => {

@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
+import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
 import { commandCounts, executed } from './support/redis-counters.js'
 import { redisOptions, USAGE } from './support/redis-options.js'
 import { inRounds, middle, nameOf, type Results } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
-import { type HandoffStats, summarizeHandoffs } from './support/turns.js'
 import { Worker } from './support/workers.js'
 
 export const summary = `handoffs of one key between waiters in several processes, on one Redis server: ${USAGE}`

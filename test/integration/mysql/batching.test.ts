@@ -32,10 +32,10 @@ describe('batching on MySQL', () => {
     const taken = await Promise.all(KEYS.map((key) => others.tryAcquire(key)))
     assert.ok(taken.every((lease) => lease === null))
     assert.deepEqual(new Set(await releaseAll(all)), new Set(['released']))
-const count = (await statements()) - before
-t.diagnostic(`${count} statements`)
+    const count = (await statements()) - before
+    t.diagnostic(`${count} statements`)
     // Each refused attempt needs its own statement to identify the holder.
-assert.ok(count < KEYS.length + 100)
+    assert.ok(count < KEYS.length + 100)
     assert.deepEqual(await fixture.locked(KEYS), [])
   })
 
@@ -86,8 +86,8 @@ assert.ok(count < KEYS.length + 100)
     await (await leases.acquire('first')).release()
     const trigger = 'BEFORE UPDATE ON holdfast_lease_fences FOR EACH ROW SIGNAL SQLSTATE'
     await fixture.server.sql(`CREATE TRIGGER full ${trigger} '45000' SET MESSAGE_TEXT = 'the disk is full'`)
-const results = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
-for (const each of results) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
+    const results = await Promise.allSettled(KEYS.map((key) => leases.acquire(key, { waitMs: 0 })))
+    for (const each of results) assert.match(`${each.status === 'rejected' && each.reason}`, /the disk is full/)
     assert.deepEqual(await fixture.locked(KEYS), [])
     await fixture.server.sql('DROP TRIGGER full')
     await releaseAll(await acquireAll(leases))

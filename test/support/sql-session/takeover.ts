@@ -33,14 +33,14 @@ export async function measureTakeovers(database: Database, holderKind: HolderKin
   for (let number = 0; number < kills; number++) {
     const { kind, config, url } = database
     const holder = holderKind === 'run' ? await startRun(url) : new SessionWorker({ kind, config, ...LONG })
-    if (holder instanceof SessionWorker) await holder.hear('held')
+    if (holder instanceof SessionWorker) await holder.waitFor('held')
     const waiter = new SessionWorker({ kind, config, ...LONG })
-    await waiter.hear('started')
+    await waiter.waitFor('started')
     // Vary the kill's position within the waiter's polling interval.
     await sleep(300 + (number * 100) / kills)
     const killedAt = host.now()
     await holder.kill()
-    gaps.push((await waiter.hear('held')).at - killedAt)
+    gaps.push((await waiter.waitFor('held')).at - killedAt)
     await waiter.kill()
   }
   return gaps
@@ -91,14 +91,14 @@ export async function cutOff({ kind, config: near }: Database, ttlMs: number, us
   const holder = new SessionWorker({ kind, config, ttlMs, callTimeoutMs: ttlMs / 2 }, far?.through)
   let waiter: SessionWorker | undefined
   try {
-    await holder.hear('held')
+    await holder.waitFor('held')
     waiter = new SessionWorker({ kind, config: near, ttlMs, callTimeoutMs: ttlMs / 2 })
-    await waiter.hear('started')
+    await waiter.waitFor('started')
     await sleep(200 + Math.random() * 1_000)
     const cutAt = host.now()
     if (far) far.pull()
     else proxy?.hole()
-    const [stopped, next] = [await holder.hear('lost'), await waiter.hear('held')]
+    const [stopped, next] = [await holder.waitFor('lost'), await waiter.waitFor('held')]
     return { by: far ? 'network namespace' : 'proxy', stoppedMs: stopped.at - cutAt, nextMs: next.at - cutAt }
   } finally {
     await Promise.all([holder.kill(), waiter?.kill()])

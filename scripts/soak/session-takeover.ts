@@ -1,6 +1,6 @@
 import { mariadbServer } from '../../test/support/servers/mariadb.js'
 import { postgresServer } from '../../test/support/servers/postgres.js'
-import { cutOff, type Database, freedWithinMs, measureTakeovers } from '../../test/support/sql-session/take-over.js'
+import { cutOff, type Database, freedWithinMs, measureTakeovers } from '../../test/support/sql-session/takeover.js'
 
 export const summary =
   'takeover from killed and unreachable holders on PostgreSQL and MariaDB: [KILLS, 20] [CUTS, 5] [postgres|mysql]'
@@ -39,7 +39,8 @@ async function measure(database: Database, kills: number, cuts: number): Promise
     const { by, stoppedMs, nextMs } = await cutOff(database, TTL_MS, true)
     const bound = freedWithinMs(TTL_MS, database.kind)
     console.log(
-`isolated by ${by}, TTL ${TTL_MS} ms: lost after ${stoppedMs.toFixed(0)} ms, ` + `taken over after ${nextMs.toFixed(0)} ms (limit ${bound})`,
+      `isolated by ${by}, TTL ${TTL_MS} ms: lost after ${stoppedMs.toFixed(0)} ms, ` +
+        `taken over after ${nextMs.toFixed(0)} ms (limit ${bound})`,
     )
     if (!(stoppedMs < nextMs)) throw new Error('two holders overlapped')
     if (nextMs > bound) throw new Error(`the takeover took longer than ${bound} ms`)

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import type { TestContext } from 'node:test'
 import type { Lease, Leases } from '../../../src/index.js'
 import { until } from '../until.js'
-import type { Database } from './take-over.js'
+import type { Database } from './takeover.js'
 import { SessionWorker } from './workers.js'
 
 const PROCESSES = 4
@@ -24,23 +24,23 @@ export async function assertFifoAcrossProcesses(
   for (let number = 0; number < PROCESSES; number++) {
     const worker = new SessionWorker({ ...database, ttlMs: 30_000, holdMs: 20, rounds: 3 })
     workers.push(worker)
-    await worker.hear('started')
+    await worker.waitFor('started')
     await until('the worker is queued', async () => (await waiting()) === number + 1)
   }
   await first.release()
   await Promise.all(
     workers.map((worker) =>
-      until('all rounds are done', async () => worker.told.filter(({ event }) => event === 'freed').length === 3),
+      until('all rounds are done', async () => worker.events.filter(({ event }) => event === 'freed').length === 3),
     ),
   )
-  const firsts = await Promise.all(workers.map(async (worker) => (await worker.hear('held')).at))
+  const firsts = await Promise.all(workers.map(async (worker) => (await worker.waitFor('held')).at))
   assert.deepEqual(
     [...firsts].sort((a, b) => a - b),
     firsts,
     'in order',
   )
   const events = workers
-    .flatMap(({ told }) => told.filter(({ event }) => event !== 'started'))
+    .flatMap(({ events }) => events.filter(({ event }) => event !== 'started'))
     .sort((a, b) => a.at - b.at)
   assert.deepEqual(
     events.map(({ event }) => event),
@@ -50,7 +50,9 @@ export async function assertFifoAcrossProcesses(
 }
 
 /** Has each client acquire 15 of 200 keys and checks that tokens increase. Returns the tokens by key. */
-export async function assertFencesIncrease(clients: readonly Leases[]): Promise<ReadonlyMap<string, readonly bigint[]>> {
+export async function assertFencesIncrease(
+  clients: readonly Leases[],
+): Promise<ReadonlyMap<string, readonly bigint[]>> {
   const seen = new Map<string, bigint[]>()
   await Promise.all(
     clients.map(async (leases, client) => {

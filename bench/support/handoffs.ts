@@ -17,7 +17,12 @@ export interface HandoffStats {
 }
 
 /** Summarizes the acquisitions between `from` and `until`. `all` may be in any order. */
-export function summarizeHandoffs(all: readonly Acquisition[], waiters: number, from: number, until: number): HandoffStats {
+export function summarizeHandoffs(
+  all: readonly Acquisition[],
+  waiters: number,
+  from: number,
+  until: number,
+): HandoffStats {
   const acquisitions = all.filter((each) => each.held >= from && each.held < until).sort((a, b) => a.held - b.held)
   const gaps: number[] = []
   let overlaps = 0

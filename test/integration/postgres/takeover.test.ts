@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { connectionTests } from '../../support/sql-session/connections.js'
-import { cutOff, measureTakeovers } from '../../support/sql-session/take-over.js'
+import { cutOff, measureTakeovers } from '../../support/sql-session/takeover.js'
 
 const TTL_MS = 3_000
 const fixture = await postgresFixture()
