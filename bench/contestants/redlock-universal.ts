@@ -5,7 +5,7 @@ import { heldWhile } from './held-while.js'
 
 export const redlockUniversal: Entry = {
   name: `redlock-universal ${versionOf('redlock-universal')}`,
-  note: "Polls every 100 ms. Sends PING before a key's first lease. using() renews at 80% of the TTL. No fencing token.",
+  note: "Polls every 100 ms. PING before a key's first lease. using() renews at 80% of the TTL. No fencing token.",
   sends: ['set', 'evalsha', 'eval', 'ping'],
   isRedlock: true,
   isPeer: true,

@@ -38,7 +38,7 @@ describe('mysql://', () => {
     assert.match(listed.stderr, /cannot list leases.*holdfast show KEY/)
     const unforced = await cli.run(['revoke', 'job'], { env })
     assert.equal(unforced.code, 64)
-    assert.match(unforced.stderr, /holdfast revoke .*--force/)
+    assert.match(unforced.stderr, /without --force.*holdfast revoke/)
     const freed = await cli.run(['revoke', '--force', '--yes', 'job'], { env })
     assert.equal(freed.code, 0)
     assert.match(freed.stderr, /also freed: whatever else connection \d+ held.*immediately/)

@@ -108,7 +108,7 @@ describe('the connect function', () => {
 })
 
 describe('a standby', () => {
-  test('is refused until promoted, then waits out old leases and issues higher tokens despite a slow clock', async (t) => {
+  test('is refused until promoted, then waits out old leases and raises tokens despite a slow clock', async (t) => {
     const settings = { maxTtlMs: 3_000 }
     const primary = fixture.leases(t, { ttlMs: 3_000 }, settings)
     const standby = await postgresStandby(fixture.server, -5_000)
