@@ -1,45 +1,45 @@
 /**
- * Why a lease alone is not enough, and what a fence does about it, in about ten seconds, with real processes: `npm run demo:fencing`.
+ * Shows why a lease needs a fencing token. Run it with `npm run demo:fencing`; it takes about ten seconds.
  *
- * Alice reads a balance of 100 to add 1, and is paused past her TTL. Bob takes over and adds 10. Alice goes on where she was.
+ * Alice reads a balance of 100 to add 1, and is paused past her TTL. Bob takes over and adds 10. Then Alice resumes.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import Database from 'better-sqlite3'
-import { type Said, say, Worker } from './demo/stage.js'
+import { type WorkerMessage, log, Worker } from './demo/stage.js'
 
-const sentences = (said: Said): string | undefined =>
+const formatMessage = (message: WorkerMessage): string | undefined =>
   ({
-    read: `holds the lease with fence ${said.fence}, and reads a balance of ${said.balance}`,
-    wrote: `writes a balance of ${said.balance}`,
-    refused: `tries to write, and is refused: ${said.error}`,
-  })[said.event]
+    read: `holds the lease with fence ${message.fence}, and reads a balance of ${message.balance}`,
+    wrote: `writes a balance of ${message.balance}`,
+    refused: `tries to write and is rejected: ${message.error}`,
+  })[message.event]
 
-/** The balance in the end. */
-async function play(guarded: boolean): Promise<number> {
-  const folder = await mkdtemp(join(tmpdir(), 'holdfast-demo-'))
-  const bank = new Database(join(folder, 'bank.db'))
+/** Runs the scenario and returns the final balance. */
+async function runScenario(guarded: boolean): Promise<number> {
+  const directory = await mkdtemp(join(tmpdir(), 'holdfast-demo-'))
+  const bank = new Database(join(directory, 'bank.db'))
   bank.exec('CREATE TABLE account (balance INTEGER); INSERT INTO account VALUES (100)')
   const teller = (name: string, amount: string) =>
-    new Worker('./teller.js', name, [folder, amount, guarded ? 'guarded' : ''], sentences)
+    new Worker('./teller.js', name, [directory, amount, guarded ? 'guarded' : ''], formatMessage)
   const alice = teller('alice', '1')
-  await alice.heard('read')
+  await alice.waitFor('read')
   alice.signal('SIGSTOP')
-  say('(you)', 'kill -STOP alice: a long garbage collection, a moved virtual machine')
+  log('(you)', 'kill -STOP alice: simulates a long garbage collection or a VM migration')
   const bob = teller('bob', '10')
-  await bob.heard('wrote')
+  await bob.waitFor('wrote')
   alice.signal('SIGCONT')
-  say('(you)', 'kill -CONT alice: she goes on where she was')
-  await alice.heard(guarded ? 'refused' : 'wrote')
+  log('(you)', 'kill -CONT alice: she resumes with the balance she read earlier')
+  await alice.waitFor(guarded ? 'refused' : 'wrote')
   await Promise.all([alice.end(), bob.end()])
   const balance = bank.prepare('SELECT balance FROM account').pluck().get() as number
   bank.close()
-  await rm(folder, { recursive: true, force: true })
+  await rm(directory, { recursive: true, force: true })
   return balance
 }
 
-console.log('\n1. A lease, and nothing at the account that looks at the fence\n')
-console.log(`\nThe balance is ${await play(false)}. Bob's 10 are gone, and he was told that they are there.`)
-console.log('\n2. The same, and the account looks at the fence\n')
-console.log(`\nThe balance is ${await play(true)}. What was acknowledged is there, and the late write is not.`)
+console.log('\n1. The account does not check fencing tokens\n')
+console.log(`\nThe balance is ${await runScenario(false)}. Bob's deposit of 10 was acknowledged, then overwritten.`)
+console.log('\n2. The account checks fencing tokens\n')
+console.log(`\nThe balance is ${await runScenario(true)}. Bob's deposit is intact, and the stale write was rejected.`)

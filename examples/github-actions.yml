@@ -1,11 +1,11 @@
-# A step of GitHub Actions that holds a lease while it runs: .github/workflows/deploy.yml
+# A GitHub Actions step that runs under a lease. Save as .github/workflows/deploy.yml.
 #
-# `concurrency:` keeps the runs of one repository apart. The lease keeps apart whoever else touches the same database: the
-# workflow of another repository, a deploy from somebody's machine, a job in the cluster.
+# `concurrency:` serializes runs within one repository. The lease also excludes other repositories, manual deploys and
+# cluster jobs that use the same key.
 #
-# Every runner is a machine of its own, so the store must be on the network: a file would exclude nobody. The URL of a Redis server comes from a secret,
-# such as `rediss://:password@redis.example.com?max-ttl=1m` (`max-ttl` allows the --ttl below, one number for everybody who uses the server); a secret that is
-# not there is refused with exit 64. On a runner of your own, a file on its disk keeps its jobs apart.
+# Hosted runners are separate machines, so they need a network store. Put its URL in a secret, for example
+# `rediss://:password@redis.example.com?max-ttl=1m`. `max-ttl` must cover the --ttl below and be the same for all
+# clients. If the secret is missing, the step exits with 64. A single self-hosted runner can use a SQLite file.
 name: deploy
 on:
   push:
@@ -14,7 +14,7 @@ on:
 jobs:
   deploy:
     runs-on: ubuntu-latest
-    # Longer than --wait and the migration together: GitHub kills what takes longer.
+    # Must exceed --wait plus the migration time, or GitHub kills the job.
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -25,11 +25,11 @@ jobs:
       - name: Migrate the database, one at a time
         env:
           HOLDFAST_STORE: ${{ secrets.HOLDFAST_STORE }}
-        # --wait   a migration of somebody else may take its time; but a deploy that waits for ever is forgotten
-        # --ttl    after a runner has vanished, the key stays taken this long
-        # --label  who it is, for people: the run can be found again
-        # --grace  when the run is cancelled GitHub sends INT, which is handed on; 10 seconds later it kills. When the lease is
-        #          lost, holdfast itself sends TERM, and kills after this
+        # --wait   allows for another migration, without hanging forever
+        # --ttl    how long the key stays held if the runner disappears
+        # --label  identifies this run in `holdfast ls` and to waiters
+        # --grace  time from TERM to KILL if the lease is lost. If the run is cancelled instead, GitHub sends INT,
+        #          which holdfast forwards, and kills the step 10 seconds later
         run: |
           status=0
           npx --no-install holdfast run --wait 20m --ttl 1m --grace 10s --not-ready-exit-code 69 \
@@ -37,7 +37,7 @@ jobs:
             migrate:production -- npm run migrate || status=$?
           case $status in
             69) echo "::error::The lease store is unavailable or not ready." ;;
-            75) echo "::error::Another migration runs for longer than 20 minutes. Who: the lines above." ;;
-            76) echo "::error::The lease was lost and the migration was stopped, perhaps half way. Look at the database first." ;;
+            75) echo "::error::Timed out after 20 minutes waiting for another migration. The log names its holder." ;;
+            76) echo "::error::The lease was lost and the migration may be partly applied. Check the database." ;;
           esac
           exit "$status"

@@ -1,11 +1,10 @@
 # A CronJob that holds a lease while it runs.
 #
-# `concurrencyPolicy: Forbid` keeps the runs of one CronJob in one cluster apart, nearly always: Kubernetes itself says that a
-# Job may be created twice. The lease keeps apart whatever uses the same key: a Job made by hand from this one, another
-# cluster, a deploy; and the run of a node that has lost its connection and still works.
+# `concurrencyPolicy: Forbid` covers one CronJob in one cluster, and Kubernetes may still create a Job twice. The lease
+# excludes everything that uses the same key: manual Jobs, other clusters, deploys, and a pod on a disconnected node.
 #
-# For that the store must be reached by all of them: a file would exclude nobody on another node. So the URL of a Redis server comes from a Secret, or
-# those of three servers, separated by blanks, of which any one may fail. `max-ttl` allows the --ttl below, one number for everybody:
+# Pods on different nodes need a network store. Put a Redis URL in a Secret, or three URLs separated by spaces to
+# tolerate the failure of one server. `max-ttl` must cover the --ttl below and be the same for all clients:
 #   kubectl create secret generic holdfast --from-literal=store='redis://:password@redis?max-ttl=1m'
 apiVersion: batch/v1
 kind: CronJob
@@ -13,18 +12,18 @@ metadata:
   name: invoices
 spec:
   schedule: "*/5 * * * *"
-  # Forbid saves a pod that would only be skipped; the promise is the lease's.
+  # Avoids starting a pod that would be skipped. Mutual exclusion comes from the lease.
   concurrencyPolicy: Forbid
   startingDeadlineSeconds: 120
   jobTemplate:
     spec:
-      # A run that failed is not repeated here: the next one comes in five minutes.
+      # Do not retry a failed run; the next one starts in five minutes.
       backoffLimit: 0
       template:
         spec:
           restartPolicy: Never
-          # On the deletion of the pod TERM goes to holdfast, which hands it on, waits for the job, and releases the lease.
-          # After this time everything is killed, and the key stays taken until the ttl is over.
+          # When the pod is deleted, holdfast forwards TERM, waits for the job and releases the lease.
+          # After this period Kubernetes kills everything, and the key stays held until the TTL expires.
           terminationGracePeriodSeconds: 60
           containers:
             - name: invoices
@@ -32,16 +31,16 @@ spec:
               # The image must contain tini. As PID 1 it reaps orphaned processes, which holdfast cannot do.
               command: [tini, --, holdfast, run]
               args:
-                # Wait a moment: the run before may be ending just now. Skipped after that, which is no failure.
+                # Wait briefly in case the previous run is finishing, then skip this run without failing.
                 - --wait=5s
                 - --conflict-exit-code=0
                 # Fail if the store is not ready (after a restart, for example): the job then runs nowhere.
                 - --not-ready-exit-code=69
-                # Longer than a pause of a busy node; after a node is lost, the key stays taken this long.
+                # Must outlast stalls on a busy node. If a node is lost, the key stays held this long.
                 - --ttl=1m
                 # From TERM to KILL when the lease is lost. Shorter than terminationGracePeriodSeconds.
                 - --grace=10s
-                # Who it is, for people: `holdfast ls` shows the pod.
+                # Shows the pod name in `holdfast ls`.
                 - --label=$(POD_NAME)
                 - invoices
                 - --
@@ -49,6 +48,6 @@ spec:
               env:
                 - name: POD_NAME
                   valueFrom: { fieldRef: { fieldPath: metadata.name } }
-                # Not an argument: those can be read by everybody who may look at the pod.
+                # Keep the password out of the arguments, which are visible in the pod specification.
                 - name: HOLDFAST_STORE
                   valueFrom: { secretKeyRef: { name: holdfast, key: store } }

@@ -1,47 +1,47 @@
-/** What the demos share: worker processes, what they say, and when. */
+/** Worker processes and timestamped output for the demos. */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 
 const started = performance.now()
-export const say = (who: string, text: string): void =>
+export const log = (who: string, text: string): void =>
   console.log(`${((performance.now() - started) / 1000).toFixed(1).padStart(5)} s  ${who.padEnd(10)} ${text}`)
 
-/** An event, and facts about it. */
-export interface Said {
+/** An event sent by a worker process. */
+export interface WorkerMessage {
   readonly event: string
-  readonly [fact: string]: string | undefined
+  readonly [field: string]: string | undefined
 }
 
-/** A worker process, and what it said. */
+/** A child process and the messages received from it. */
 export class Worker {
   readonly #child: ChildProcess
-  readonly #said: Said[] = []
+  readonly #messages: WorkerMessage[] = []
 
-  /** `tell` makes a sentence of what it says; events without one are kept quiet. */
-  constructor(file: string, name: string, args: readonly string[], tell: (said: Said) => string | undefined) {
+  /** `format` returns the line to print for a message, or `undefined` to print nothing. */
+  constructor(file: string, name: string, args: readonly string[], format: (message: WorkerMessage) => string | undefined) {
     this.#child = fork(fileURLToPath(new URL(file, import.meta.url)), [name, ...args])
-    this.#child.on('message', (message) => {
-      const said = message as Said
-      this.#said.push(said)
-      const sentence = tell(said)
-      if (sentence) say(name, sentence)
+    this.#child.on('message', (data) => {
+      const message = data as WorkerMessage
+      this.#messages.push(message)
+      const line = format(message)
+      if (line) log(name, line)
     })
   }
 
-  async heard(event: string): Promise<Said> {
+  async waitFor(event: string): Promise<WorkerMessage> {
     for (;;) {
-      const found = this.#said.find((said) => said.event === event)
+      const found = this.#messages.find((message) => message.event === event)
       if (found) return found
       await once(this.#child, 'message')
     }
   }
 
-  /** From now on. */
+  /** Waits for the next occurrence of an event, ignoring earlier ones. */
   async next(event: string): Promise<void> {
     for (;;) {
-      const [said] = (await once(this.#child, 'message')) as [Said]
-      if (said.event === event) return
+      const [message] = (await once(this.#child, 'message')) as [WorkerMessage]
+      if (message.event === event) return
     }
   }
 

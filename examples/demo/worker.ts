@@ -1,4 +1,4 @@
-/** One of the demo's workers: waits for the lease, works for a while, writes its result behind a fence. */
+/** A worker for `demo.ts`: acquires the lease, works, and writes its result through a fencing guard. */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
@@ -6,35 +6,35 @@ import { createLeases, StaleFenceError } from 'holdfast'
 import { sqliteGuard } from 'holdfast/fencing'
 import { sqliteStore } from 'holdfast/sqlite'
 
-const [name = 'worker', folder = '.'] = process.argv.slice(2)
-const tell = (event: string, facts: object = {}) => process.send?.({ event, ...facts })
+const [name = 'worker', directory = '.'] = process.argv.slice(2)
+const report = (event: string, fields: object = {}) => process.send?.({ event, ...fields })
 
-const ledger = new Database(join(folder, 'ledger.db'))
+const ledger = new Database(join(directory, 'ledger.db'))
 ledger.exec('CREATE TABLE IF NOT EXISTS reports (worker TEXT)')
 const guard = sqliteGuard(ledger, { resource: 'reports' })
 
-const leases = createLeases(sqliteStore({ path: join(folder, 'leases.db') }), {
+const leases = createLeases(sqliteStore({ path: join(directory, 'leases.db') }), {
   ttlMs: 2000,
   label: name,
   observe: (event) => {
-    if (event.type === 'attempt' && event.outcome === 'held' && event.attempt === 1) tell('waiting')
-    if (event.type === 'renewed') tell('renewed')
+    if (event.type === 'attempt' && event.outcome === 'held' && event.attempt === 1) report('waiting')
+    if (event.type === 'renewed') report('renewed')
   },
 })
 
 const lease = await leases.acquire('nightly-report')
-tell('acquired', { fence: String(lease.fence) })
-lease.signal.addEventListener('abort', () => tell('lost'))
+report('acquired', { fence: String(lease.fence) })
+lease.signal.addEventListener('abort', () => report('lost'))
 guard.advance(lease)
 
-// The work. A careful worker would stop when the signal aborts; this one shows what happens to one that does not.
+// Real work should stop when the signal aborts. This worker ignores it, to show the guard rejecting a stale write.
 await sleep(name === 'bob' || name === 'dave' ? 1000 : 3000)
 
 try {
   guard.write(lease, () => ledger.prepare('INSERT INTO reports VALUES (?)').run(name))
-  tell('wrote', { fence: String(lease.fence) })
+  report('wrote', { fence: String(lease.fence) })
   await lease.release()
 } catch (error) {
   if (!(error instanceof StaleFenceError)) throw error
-  tell('refused', { error: error.message })
+  report('refused', { error: error.message })
 }

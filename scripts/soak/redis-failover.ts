@@ -3,10 +3,10 @@ import { type FailoverReport, failovers } from '../../test/support/redis/failove
 import { sentinelTopology } from '../../test/support/redis/sentinel-topology.js'
 
 export const summary =
-  'masters killed under load, with replication and without: fences hold, and old holders hear of it in time'
+  'kills masters under load, with normal and stalled replication; checks fencing tokens and loss detection'
 
 const TTL_MS = 3_000
-/** A busy machine. */
+/** Tolerance for a busy machine. */
 const SLACK_MS = 150
 const TOPOLOGIES = [sentinelTopology, clusterTopology]
 
@@ -29,16 +29,18 @@ function show(what: string, report: FailoverReport): void {
   const { rounds, grants, lost, reasons, overlaps, refusedWrites, acceptedWrites, wrongFences } = report
   console.log(
     `${what}: ${rounds} masters killed, ${grants} grants, TTL ${TTL_MS} ms; ` +
-      `two held at once ${overlaps.length} times; a guarded resource accepted ${acceptedWrites} writes and refused ${refusedWrites} stale ones; ` +
-      `fences repeated or gone back: ${wrongFences.length}; leases lost with the master: ${lost}${lost > 0 ? ` (${[...new Set(reasons)].join(', ')})` : ''}; ` +
-      `old holders heard of it within ${report.heardAfterMs.toFixed(0)} ms of the new master (heartbeat ${report.heartbeatMs.toFixed(0)} ms); ` +
-      `held again at latest ${report.replacedAfterMs.toFixed(0)} ms after the kill`,
+      `${overlaps.length} overlaps; ${acceptedWrites} writes accepted, ${refusedWrites} rejected as stale; ` +
+      `${wrongFences.length} fencing tokens repeated or decreased; ` +
+      `${lost} leases lost${lost > 0 ? ` (${[...new Set(reasons)].join(', ')})` : ''}; ` +
+      `losses detected within ${report.heardAfterMs.toFixed(0)} ms of promotion ` +
+      `(heartbeat ${report.heartbeatMs.toFixed(0)} ms); ` +
+      `key reacquired within ${report.replacedAfterMs.toFixed(0)} ms of the kill`,
   )
 }
 
 function check({ wrongFences, heardAfterMs, heartbeatMs, lost, rounds }: FailoverReport, stalled: boolean): void {
   if (wrongFences.length > 0) throw new Error(wrongFences.join('\n'))
-  if (heardAfterMs > heartbeatMs + SLACK_MS) throw new Error(`heard of its loss after ${heardAfterMs} ms only`)
+  if (heardAfterMs > heartbeatMs + SLACK_MS) throw new Error(`loss detection took ${heardAfterMs} ms`)
   if (stalled && lost < rounds)
     throw new Error(`only ${lost} of ${rounds} leases were lost: replication was not stalled`)
 }

@@ -1,6 +1,6 @@
 import { runRounds } from '../../test/support/redis/rounds.js'
 
-export const summary = 'contenders on one Redis server while replies are lost, late, cut off: [rounds, 1000] [seed]'
+export const summary = '[rounds, 1000] [seed]: contention on Redis with lost, delayed and truncated replies'
 
 export async function run([rounds = '1000', seed = `${Date.now()}`]: readonly string[]): Promise<void> {
   console.log(`seed ${seed}`)

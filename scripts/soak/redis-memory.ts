@@ -5,7 +5,7 @@ import { complaints, manyKeys } from '../../test/support/redis/memory.js'
 import { redisServer } from '../../test/support/servers/redis.js'
 
 export const summary =
-  'as many keys as asked, each acquired and released once on Redis: no memory grows (1000000: a few minutes)'
+  '[keys, 1000000]: acquires and releases each key once on Redis and checks for memory growth'
 
 const HEAP_NOISE_BYTES = 8_000_000
 

@@ -1,4 +1,4 @@
-/** The command on a Redis Cluster. */
+/** The CLI on a Redis Cluster. */
 import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,9 +8,9 @@ import { type RedisCluster, redisCluster } from '../../support/servers/redis-clu
 import { until } from '../../support/until.js'
 
 const cli = cliFixture()
-/** A command that runs until it was seen. */
+/** A command that runs until the file `seen` exists. */
 const WHEN_SEEN = 'touch "up-$HOLDFAST_KEY"; until [ -e seen ]; do sleep 0.1; done; echo "fence $HOLDFAST_FENCE"'
-const PASSWORD = 'geheim@1/2'
+const PASSWORD = 's3cret@1/2'
 
 describe('redis+cluster://', () => {
   let cluster: RedisCluster
@@ -29,7 +29,7 @@ describe('redis+cluster://', () => {
       env: { HOLDFAST_STORE: store },
     })
 
-  test('run, and meanwhile ls and show, wherever the keys lie', async () => {
+  test('run, ls and show work across slots', async () => {
     const env = { HOLDFAST_STORE: url() }
     const names = ['a', 'b', 'c']
     const runs = Promise.all(names.map((name) => run(url(), name, 'sh', '-c', WHEN_SEEN)))
@@ -42,15 +42,15 @@ describe('redis+cluster://', () => {
     writeFileSync(join(cli.folder, 'seen'), '')
     for (const { code, stdout, stderr } of [...(await runs), listed, shown]) {
       assert.equal(code, 0, stderr)
-      assert.doesNotMatch(stdout + stderr, /geheim/)
+      assert.doesNotMatch(stdout + stderr, /s3cret/)
     }
     for (const { stdout } of await runs) assert.match(stdout, /^fence \d+\n$/)
   })
 
-  test('what is wrong is 69, 64 or 78, without a password', async () => {
-    for (const [store, code, said] of [
-      [url({ login: ':geheim@' }), 69, /redis cluster at .*the user name or the password is wrong \(WRONGPASS/],
-      [url({ login: '' }), 69, /redis cluster at .*it wants a password \(NOAUTH/],
+  test('errors exit with 69, 64 or 78 and do not reveal the password', async () => {
+    for (const [store, code, message] of [
+      [url({ login: ':s3cret@' }), 69, /redis cluster at .*authentication failed.*\(WRONGPASS/],
+      [url({ login: '' }), 69, /redis cluster at .*authentication failed.*\(NOAUTH/],
       [url().replace('?', '/1?'), 64, /nothing may follow the hosts: a cluster has one database/],
       [
         url()
@@ -62,8 +62,8 @@ describe('redis+cluster://', () => {
     ] as const) {
       const { code: exit, stderr } = await run(store, 'k', 'true')
       assert.equal(exit, code, stderr)
-      assert.match(stderr, said)
-      assert.doesNotMatch(stderr, /geheim/)
+      assert.match(stderr, message)
+      assert.doesNotMatch(stderr, /s3cret/)
     }
   })
 })

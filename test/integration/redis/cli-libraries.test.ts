@@ -1,4 +1,4 @@
-/** Which client library the command loads, from where, and that it keeps quiet. */
+/** How the CLI selects a Redis driver and suppresses its output. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -12,12 +12,13 @@ const TRUSTING = ['run', '--trust-restart', '--quiet']
 
 const installed = (name: string, packages: Record<string, string>) => cliBeside(join(cli.folder, name), packages)
 
-/** Packages of others that a run loaded, by their real folders. */
+/** A preload script that records which third-party packages were loaded, by their real directories. */
 const watcher = join(cli.folder, 'watcher.cjs')
 writeFileSync(
   watcher,
   `process.on('exit', () => {
-    const names = Object.keys(require.cache).flatMap((file) => file.split('/cli/drivers/')[1] ?? file.split('/node_modules/')[1]?.split('/')[0] ?? [])
+    const names = Object.keys(require.cache).flatMap((file) =>
+      file.split('/cli/drivers/')[1] ?? file.split('/node_modules/')[1]?.split('/')[0] ?? [])
     require('node:fs').writeFileSync(process.env.LOADED, [...new Set(names)].join(' '))
   })`,
 )
@@ -31,14 +32,14 @@ const loadedBy = async (main: string, args: readonly string[], env: NodeJS.Proce
   return readFileSync(LOADED, 'utf8').split(' ')
 }
 
-describe('the client library', () => {
+describe('the Redis driver', () => {
   let server: RedisServer
   let strict: RedisServer
   let env: NodeJS.ProcessEnv
   before(async () => {
     server = await redisServer()
     env = { HOLDFAST_STORE: server.url() }
-    // Wants a certificate of its clients, too: its own will do.
+    // This server requires a client certificate. The tests reuse the server's own.
     strict = await redisServer({ tls: true, password: 'a@b', args: ['--tls-auth-clients', 'yes'] })
   })
   after(() => Promise.all([server.end(), strict.end()]))
@@ -49,7 +50,7 @@ describe('the client library', () => {
     ['redis-4', { redis: 'redis-4' }, 'redis-4'],
     ['redis-6', { redis: 'redis' }, 'redis'],
   ] as const) {
-    test(`${name}: ${expected} is loaded from beside holdfast, and no other, and no SQLite`, async () => {
+    test(`${name}: loads only ${expected}, installed beside holdfast`, async () => {
       const loaded = await loadedBy(installed(name, packages), [...TRUSTING, 'k', '--', 'true'], env)
       assert.ok(loaded.includes(expected), loaded.join(' '))
       const others = ['ioredis.js', 'ioredis', 'ioredis-5', 'redis', 'redis-4', 'redis-5', 'better-sqlite3'].filter(
@@ -68,7 +69,7 @@ describe('the client library', () => {
     ['node-redis 4', { redis: 'redis-4' }],
     ['node-redis 6', { redis: 'redis' }],
   ] as const) {
-    test(`${name}: TLS with a certificate of the client, a password, a database`, async () => {
+    test(`${name}: supports a TLS client certificate, a password and a database`, async () => {
       const main = installed(`tls-${name}`, packages)
       const files = dirname(strict.folder)
       const url = strict.url({ tls: true, database: 2 })
@@ -93,7 +94,7 @@ describe('the client library', () => {
     })
   }
 
-  test('a run on a file loads none', async () => {
+  test('is not loaded for a SQLite store', async () => {
     const main = installed('file', { ioredis: 'ioredis', redis: 'redis', 'better-sqlite3': 'better-sqlite3' })
     const loaded = await loadedBy(main, ['run', 'k', '--', 'true'], {})
     assert.deepEqual(
@@ -129,8 +130,8 @@ describe('the client library', () => {
     assert.ok((await loadedBy(main, ['ls', '--json'], env)).includes('redis'))
   })
 
-  describe('keeps quiet while a command runs', () => {
-    /** Says by itself that a password was not needed: `console.warn`, and with DEBUG every command that it sends. */
+  describe('prints nothing', () => {
+    /** Makes ioredis warn about an unneeded password and log every command that it sends. */
     const unneeded = () => ({ HOLDFAST_STORE: server.url({ password: 'unneeded' }), DEBUG: '*' })
     for (const library of ['ioredis', 'ioredis-5'] as const) {
       const packages = library === 'ioredis' ? {} : { ioredis: library }
@@ -145,13 +146,13 @@ describe('the client library', () => {
         }
       })
 
-      test(`control: ${library} is not quiet by itself`, async () => {
+      test(`control: ${library} prints output when used directly`, async () => {
         const script = `const { Redis } = require('${join(ROOT, 'node_modules', library)}')
           const redis = new Redis(process.env.HOLDFAST_STORE)
           redis.on('error', () => {}).on('ready', () => process.exit(0))`
         const { stderr } = await cli.spawn(process.execPath, ['-e', script], { env: unneeded() }).ended
         assert.match(stderr, /unneeded/, 'DEBUG shows the password')
-        // Of protocol 3, which the newer one speaks, no such thing is known.
+        // The newer version uses RESP3, which has no such warning.
         if (library === 'ioredis-5') assert.match(stderr, /does not require a password/)
       })
     }

@@ -1,4 +1,4 @@
-/** What is refused on Redis, with which exit code, and that no output holds the password. */
+/** CLI errors on Redis: messages, exit codes and password redaction. */
 import assert from 'node:assert/strict'
 import { readFileSync, rmSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
@@ -10,9 +10,17 @@ import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
 const cli = cliFixture()
 const LOG = join(cli.folder, 'log')
-/** Every way to ask, and what may be said where one way is not concerned. */
-const asking = (url: string) => {
-  const env = { HOLDFAST_STORE: url, HOLDFAST_DEBUG: '1', DEBUG: '*' }
+/** Makes every DNS lookup fail, so that the result does not depend on the machine's resolver. */
+const FAILING_DNS = `import dns from 'node:dns'
+dns.lookup = (host, options, done) =>
+  setImmediate(done, Object.assign(new Error('getaddrinfo ENOTFOUND ' + host), { code: 'ENOTFOUND' }))`
+/** Nothing listens here, so any attempt to connect gives exit code 69. */
+const NOWHERE = `redis://:s3cret@127.0.0.1:${await freePort()}`
+
+/** Returns the commands to try against a store, with all debug output enabled. */
+const invocations = (url: string) => {
+  const NODE_OPTIONS = `--import=data:text/javascript,${encodeURIComponent(FAILING_DNS)}`
+  const env = { HOLDFAST_STORE: url, HOLDFAST_DEBUG: '1', DEBUG: '*', NODE_OPTIONS }
   return [
     { env, args: ['run', '-n', '--json-log', LOG, 'k', '--', 'touch', 'ran'] },
     { env, args: ['ls', '--json'] },
@@ -21,7 +29,7 @@ const asking = (url: string) => {
   ]
 }
 
-async function refuses(
+async function assertFails(
   url: string,
   code: number,
   message: RegExp,
@@ -29,7 +37,7 @@ async function refuses(
   everyCommand = false,
 ): Promise<void> {
   rmSync(LOG, { force: true })
-  const what = asking(url).slice(0, everyCommand ? undefined : 1)
+  const what = invocations(url).slice(0, everyCommand ? undefined : 1)
   const results = await Promise.all(what.map(({ args, env }) => cli.run(args, { env })))
   results.forEach((result, index) => {
     const about = `${what[index]?.args.join(' ')}\n${result.stdout}\n${result.stderr}`
@@ -37,30 +45,30 @@ async function refuses(
     // With HOLDFAST_DEBUG the stack follows.
     assert.match(result.stderr.split('\n')[0] ?? '', message, about)
     assert.match(result.stderr, /^(?:holdfast: .*\n)+$/, about)
-    assert.doesNotMatch(result.stdout + result.stderr, /geheim/, about)
+    assert.doesNotMatch(result.stdout + result.stderr, /s3cret/, about)
   })
   const log = readFileSync(LOG, 'utf8')
-  assert.doesNotMatch(log, /geheim/)
+  assert.doesNotMatch(log, /s3cret/)
   const last = JSON.parse(log.trim().split('\n').at(-1) ?? '') as { outcome: string; exitCode: number }
   assert.deepEqual([last.outcome, last.exitCode], [outcome, code])
 }
 
-describe('no verdict: 69', () => {
+describe('an unavailable store exits with 69', () => {
   test('a server that is down', async () => {
     const port = await freePort()
     const message = new RegExp(`^holdfast: redis at 127.0.0.1:${port} .*ECONNREFUSED`)
-    await refuses(`redis://:geheim@127.0.0.1:${port}`, 69, message, 'unavailable', true)
+    await assertFails(`redis://:s3cret@127.0.0.1:${port}`, 69, message, 'unavailable', true)
   })
 
-  test('a host of which nobody knows an address', () =>
-    refuses(
-      'redis://:geheim@no-such-host.invalid',
+  test('a host name that does not resolve', () =>
+    assertFails(
+      'redis://:s3cret@no-such-host.invalid',
       69,
       /^holdfast: redis at no-such-host.invalid:6379 .*(?:ENOTFOUND|EAI_AGAIN)/,
       'unavailable',
     ))
 
-  test('what answers, but is no Redis', async () => {
+  test('a server that is not Redis', async () => {
     const web = createServer((socket) => {
       socket.on('error', () => {})
       socket.once('data', () => socket.end('HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n'))
@@ -69,10 +77,10 @@ describe('no verdict: 69', () => {
       web.once('listening', () => resolve(web.address() as AddressInfo)),
     )
     try {
-      await refuses(
-        `redis://:geheim@127.0.0.1:${port}`,
+      await assertFails(
+        `redis://:s3cret@127.0.0.1:${port}`,
         69,
-        new RegExp(`redis at 127.0.0.1:${port} .*what answers there is no Redis`),
+        new RegExp(`redis at 127.0.0.1:${port} .*not a Redis server`),
         'unavailable',
       )
     } finally {
@@ -80,34 +88,34 @@ describe('no verdict: 69', () => {
     }
   })
 
-  test('what accepts and never answers: as long as one call may take, not for ever', async () => {
-    const mute = createServer((socket) => socket.on('error', () => {})).listen(0, '127.0.0.1')
+  test('a server that accepts connections but never responds', async () => {
+    const unresponsive = createServer((socket) => socket.on('error', () => {})).listen(0, '127.0.0.1')
     const { port } = await new Promise<AddressInfo>((resolve) =>
-      mute.once('listening', () => resolve(mute.address() as AddressInfo)),
+      unresponsive.once('listening', () => resolve(unresponsive.address() as AddressInfo)),
     )
     try {
-      await refuses(`redis://:geheim@127.0.0.1:${port}`, 69, new RegExp(`redis at 127.0.0.1:${port} `), 'unavailable')
+      await assertFails(`redis://:s3cret@127.0.0.1:${port}`, 69, new RegExp(`redis at 127.0.0.1:${port} `), 'unavailable')
     } finally {
-      mute.close()
+      unresponsive.close()
     }
   })
 
-  describe('one that wants a password', () => {
+  describe('a server that requires a password', () => {
     let server: RedisServer
     before(async () => {
       server = await redisServer({ password: 'right' })
     })
     after(() => server.end())
 
-    test('a wrong one', () =>
-      refuses(server.url({ password: 'geheim' }), 69, /redis at .*WRONGPASS/, 'unavailable', true))
+    test('a wrong password', () =>
+      assertFails(server.url({ password: 's3cret' }), 69, /redis at .*WRONGPASS/, 'unavailable', true))
     test('an unknown user', () =>
-      refuses(server.url({ username: 'geheim', password: 'right' }), 69, /redis at .*WRONGPASS/, 'unavailable'))
-    test('none', () => refuses(`redis://127.0.0.1:${server.port}`, 69, /redis at .*NOAUTH/, 'unavailable'))
+      assertFails(server.url({ username: 's3cret', password: 'right' }), 69, /redis at .*WRONGPASS/, 'unavailable'))
+    test('no password', () => assertFails(`redis://127.0.0.1:${server.port}`, 69, /redis at .*NOAUTH/, 'unavailable'))
   })
 })
 
-describe('unsafe: 78', () => {
+describe('an unsafe store exits with 78', () => {
   test('a replica', async () => {
     const master = await redisServer()
     const replica = await redisServer({ args: ['--replicaof', '127.0.0.1', `${master.port}`] })
@@ -139,23 +147,21 @@ describe('unsafe: 78', () => {
   })
 })
 
-describe('bad usage: 64, before anything is asked', () => {
-  // Nobody listens there: whoever asked would get 69.
-  const NOWHERE = 'redis://:geheim@127.0.0.1:1'
+describe('a usage error exits with 64 before connecting', () => {
   const cases: [what: string, args: string[], store: string, message: RegExp][] = [
     [
       'a ttl above max-ttl',
       ['--ttl', '31s'],
       NOWHERE,
-      /--ttl must lie between 50ms and 30s on redis, but got 31s; .*\?max-ttl=5m/,
+      /--ttl must be between 50ms and 30s on redis, but got 31s; .*\?max-ttl=5m/,
     ],
     [
       'the default ttl above max-ttl',
       [],
       `${NOWHERE}?max-ttl=5s`,
-      /--ttl must lie between 50ms and 5s on redis, but got 10s; /,
+      /--ttl must be between 50ms and 5s on redis, but got 10s; /,
     ],
-    ['a ttl below all', ['--ttl', '1ms'], NOWHERE, /--ttl must be at least [^?]*$/],
+    ['a ttl below the minimum', ['--ttl', '1ms'], NOWHERE, /--ttl must be at least [^?]*$/],
     [
       'ttl and lock delay together',
       ['--lock-delay', '25s'],
@@ -176,7 +182,7 @@ describe('bad usage: 64, before anything is asked', () => {
       /connect-timeout must be between 100ms and 1m/,
     ],
     ['a prefix with braces', [], `${NOWHERE}?prefix=%7Ba%7D`, /prefix must be .* without braces/],
-    ['an unknown parameter', [], `${NOWHERE}?tls=yes`, /no parameter "tls" \(known: max-ttl, prefix, /],
+    ['an unknown parameter', [], `${NOWHERE}?tls=yes`, /unknown parameter "tls".*max-ttl, prefix,/],
     ['--trust-restart on a file', ['--trust-restart'], 'sqlite:leases.db', /--trust-restart is for servers:/],
   ]
   for (const [what, args, store, message] of cases) {
@@ -185,11 +191,11 @@ describe('bad usage: 64, before anything is asked', () => {
       assert.equal(code, 64, stderr)
       assert.match(stderr, ONE_LINE)
       assert.match(stderr, message)
-      assert.doesNotMatch(stderr, /geheim/)
+      assert.doesNotMatch(stderr, /s3cret/)
     })
   }
 
-  test('control: a ttl as long as max-ttl is asked for', async () => {
+  test('control: a ttl equal to max-ttl is accepted', async () => {
     const args = ['run', '--ttl', '40s', 'k', '--', 'true']
     const { code, stderr } = await cli.run(args, { env: { HOLDFAST_STORE: `${NOWHERE}?max-ttl=40s` } })
     assert.equal(code, 69, stderr)

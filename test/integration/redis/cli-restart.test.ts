@@ -1,4 +1,4 @@
-/** A server that came back without its memory grants nothing for a while: that is told at once, and everywhere. */
+/** How the CLI reports and waits for the restart grace period. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,15 +9,14 @@ import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
 const cli = cliFixture()
 const RUN = ['run', '--ttl', '6s']
-const WHY =
-  /redis at \S+ is not ready to grant "k" for another \d+(?:\.\d)?s: it started \d+ s ago, .*appendonly no.*max-ttl (?:30s|20s).*--trust-restart/
+const NOT_READY = /redis at \S+ is not ready to grant "k" for another [\d.]+s: .*appendonly no.*--trust-restart/
 
 describe('a server that was restarted without its data', () => {
   let server: RedisServer
   const env = (maxTtl: string) => ({ HOLDFAST_STORE: `${server.url()}?max-ttl=${maxTtl}` })
   before(async () => {
     server = await redisServer()
-    // It had leases in its life before.
+    // Use the server once before the first restart.
     const { code, stderr } = await cli.run([...RUN, '--trust-restart', '--quiet', 'k', '--', 'true'], {
       env: env('30s'),
     })
@@ -29,18 +28,18 @@ describe('a server that was restarted without its data', () => {
     await server.start({ empty: true })
   }
 
-  test('run says at once how long, why and what else could be done, then waits and gets the key', async () => {
+  test('run reports the grace period, waits and acquires the key', async () => {
     const restartedAt = performance.now()
     await restart()
     const waiter = cli.start([...RUN, '--json-log', 'log', '--metrics-file', 'm.prom', 'k', '--', 'echo', 'ran'], {
-      // And one more: some of it is left when a busy machine has started the command.
+      // Long enough that some of the grace period remains after a slow start.
       env: env('6s'),
     })
     await waiter.saw(/is not ready to grant "k" for another [1-9](?:\.\d)?s: .*; waiting\n/)
     const { code, stdout, stderr } = await waiter.ended
     const ranAfter = performance.now() - restartedAt
     assert.deepEqual([code, stdout], [0, 'ran\n'])
-    assert.match(stderr, /\nholdfast: got "k" after [1-9](?:\.\d+)?s\n$/)
+    assert.match(stderr, /\nholdfast: acquired "k" after [1-9](?:\.\d+)?s\n$/)
     assert.equal(stderr.match(/\n/g)?.length, 2, stderr)
     assert.ok(ranAfter > 6_000, `${ranAfter} ms`)
     const [first] = readFileSync(join(cli.folder, 'log'), 'utf8').split('\n')
@@ -48,12 +47,12 @@ describe('a server that was restarted without its data', () => {
     assert.deepEqual([event, because], ['waiting', 'not-ready'])
     assert.ok(Number(retryAfterMs) > 500 && Number(retryAfterMs) <= 7_000, `${retryAfterMs}`)
     const metrics = readFileSync(join(cli.folder, 'm.prom'), 'utf8')
-    const asked = /^holdfast_acquire_attempts_total\{[^}]*outcome="not-ready"[^}]*\} (\d+)$/m.exec(metrics)?.[1]
-    assert.ok(Number(asked) > 0, metrics)
+    const attempts = /^holdfast_acquire_attempts_total\{[^}]*outcome="not-ready"[^}]*\} (\d+)$/m.exec(metrics)?.[1]
+    assert.ok(Number(attempts) > 0, metrics)
     assert.match(metrics, /^holdfast_last_run_wait_seconds\{[^}]*\} [1-9]/m)
   })
 
-  test('-n, and the end of a wait: 75 with the reason, under --quiet too, and not passed over by -E 0', async () => {
+  test('the reason is printed when the wait ends, even with --quiet and -E 0', async () => {
     await restart()
     for (const [options, code] of [
       [['-n'], 75],
@@ -72,32 +71,34 @@ describe('a server that was restarted without its data', () => {
     }
     const quiet = cli.start([...RUN, '--wait', '1s', 'k', '--', 'true'], { env: env('30s') })
     const { stderr } = await quiet.ended
-    assert.match(stderr, WHY)
+    assert.match(stderr, NOT_READY)
+    assert.match(stderr, /max-ttl.*30s/)
     assert.match(stderr, /; waiting up to 1s\n/)
   })
 
-  test('--trust-restart does not wait, and says what that costs', async () => {
+  test('--trust-restart skips the wait and states the risk', async () => {
     await restart()
     const args = [...RUN, '-n', '--trust-restart', 'k', '--', 'echo', 'ran']
     const { code, stdout, stderr } = await cli.run(args, { env: env('30s') })
     assert.deepEqual([code, stdout], [0, 'ran\n'])
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /--trust-restart: if the server lost its leases in a restart, .*two may hold one key/)
-    // It is of this run alone: the next one is careful again.
+    assert.match(stderr, /--trust-restart skips the restart grace period: .*two holders/)
+    // The option does not affect later runs.
     assert.equal((await cli.run([...RUN, '-n', 'k', '--', 'true'], { env: env('30s') })).code, 75)
   })
 
-  test('on a terminal a line tells how much longer', needsCommands('tmux'), async () => {
+  test('the status line shows the remaining grace period', needsCommands('tmux'), async () => {
     await restart()
-    const command = `HOLDFAST_STORE='${env('20s').HOLDFAST_STORE}' '${process.execPath}' '${MAIN}' ${RUN.join(' ')} k -- true`
+    const holdfast = `'${process.execPath}' '${MAIN}'`
+    const command = `HOLDFAST_STORE='${env('20s').HOLDFAST_STORE}' ${holdfast} ${RUN.join(' ')} k -- true`
     const terminal = screen(cli, 'restart', `${command}; cat`, { columns: 200, rows: 24 })
-    await terminal.sees(WHY)
+    await terminal.sees(NOT_READY)
     await terminal.sees(/^holdfast: waiting [2-9]s for "k": the store is not ready, 1\ds to go$/m)
     terminal.press('C-c')
-    await terminal.sees(/SIGINT ended the wait for "k" after /)
+    await terminal.sees(/SIGINT interrupted the wait for "k" after /)
   })
 
-  test('restarted while a command runs: its lease is lost, and the command killed before another can have the key', async () => {
+  test('a restart kills a running command before the next holder starts', async () => {
     await server.kill()
     await server.start({ empty: true })
     const trusting = [...RUN, '--trust-restart', '--quiet', 'k', '--', 'sh', '-c', 'echo up $$; exec sleep 300']

@@ -7,12 +7,14 @@ import { after, before, describe, test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { cliFixture } from '../../support/cli/fixture.js'
+import { freePort } from '../../support/servers/launched.js'
 import { type SentinelSet, sentinelSet } from '../../support/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 
 const cli = cliFixture()
-const PASSWORD = 'geheim@1/2'
-const SENTINEL_PASSWORD = 'geheim-3'
+const PASSWORD = 's3cret@1/2'
+const SENTINEL_PASSWORD = 's3cret-3'
+const closedAddress = async () => ({ host: '127.0.0.1', port: await freePort() })
 
 describe('redis+sentinel://', () => {
   let set: SentinelSet
@@ -39,42 +41,41 @@ describe('redis+sentinel://', () => {
       env: { HOLDFAST_STORE: store },
     })
 
-  test('run, and what it says of its store', async () => {
+  test('run works, and show does not reveal the password', async () => {
     const { code, stdout, stderr } = await run(url(), '--wait', '10s')
     assert.equal(code, 0, stderr)
     assert.match(stdout, /^\d+\n$/)
     const { stdout: shown } = await cli.run(['show', 'k'], { env: { HOLDFAST_STORE: url() } })
-    assert.doesNotMatch(shown, /geheim/)
+    assert.doesNotMatch(shown, /s3cret/)
   })
 
-  test('what is wrong is 69, or 64, without a password', async () => {
-    for (const [store, code, said] of [
+  test('errors exit with 69 or 64 and do not reveal the password', async () => {
+    for (const [store, code, message] of [
       [
         url({ master: 'other' }),
         69,
         /redis sentinel at .*, master "other", database 2 .*its sentinels know no master named "other"/,
       ],
-      [url({ more: '' }), 69, /none of its sentinels names the master .*it wants a password \(NOAUTH/],
+      [url({ more: '' }), 69, /none of its sentinels names the master .*authentication failed.*\(NOAUTH/],
       [
-        url({ login: ':geheim@' }),
+        url({ login: ':s3cret@' }),
         69,
-        /the user name or the password is wrong \(WRONGPASS .*at the master 127\.0\.0\.1:/,
+        /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:/,
       ],
       [
-        url({ more: '&sentinel-password-file=/nowhere/geheim-not' }),
+        url({ more: '&sentinel-password-file=/nowhere/s3cret-not' }),
         64,
         /cannot read \/nowhere\/.* \(ENOENT\), .*sentinel-password-file=/,
       ],
     ] as const) {
-      const { code: was, stderr } = await run(store, '-n')
-      assert.equal(was, code, stderr)
-      assert.match(stderr, said)
-      assert.doesNotMatch(stderr.replace('geheim-not', ''), /geheim/)
+      const { code: exitCode, stderr } = await run(store, '-n')
+      assert.equal(exitCode, code, stderr)
+      assert.match(stderr, message)
+      assert.doesNotMatch(stderr.replace('s3cret-not', ''), /s3cret/)
     }
   })
 
   const login = { password: PASSWORD, sentinelPassword: SENTINEL_PASSWORD }
-  const nobody = [1, 2].map((port) => ({ host: '127.0.0.1', port }))
 
   for (const library of SENTINEL_CLIENTS.filter(({ name }) => name.endsWith('6'))) {
     const attempt = async (options: Parameters<typeof library.open>[0]) => {
@@ -85,7 +86,7 @@ describe('redis+sentinel://', () => {
         return `granted, ${await lease?.release()}`
       } catch (error) {
         assert.ok(error instanceof Error)
-        assert.ok(!`${error.message}${error.stack}${error.cause}`.includes('geheim'), 'it shows a password')
+        assert.ok(!`${error.message}${error.stack}${error.cause}`.includes('s3cret'), 'it shows a password')
         return error.message
       } finally {
         await leases.close()
@@ -98,24 +99,23 @@ describe('redis+sentinel://', () => {
       assert.equal(await attempt(right), 'granted, released')
       assert.equal(await attempt({ ...right, database: 3 }), 'granted, released')
       assert.match(await attempt({ ...right, master: 'other' }), /its sentinels know no master named "other"/)
-      assert.match(
-        await attempt({ ...right, sentinels: nobody }),
-        /^redis sentinel at 127\.0\.0\.1:1,127\.0\.0\.1:2, master "mymaster" .*none of its sentinels names the master \(127\.0\.0\.1:1: .*ECONNREFUSED.*; 127\.0\.0\.1:2: /,
-      )
+      const sentinels = [await closedAddress(), await closedAddress()].sort((a, b) => a.port - b.port)
+      const [first, second] = sentinels.map(({ host, port }) => `${host}:${port}`)
+      const unreachable = await attempt({ ...right, sentinels })
+      assert.ok(unreachable.includes(`redis sentinel at ${first},${second}, master "mymaster"`), unreachable)
+      assert.match(unreachable, new RegExp(`\\(${first}: .*ECONNREFUSED.*; ${second}: `))
       assert.match(
         await attempt({ ...right, sentinelPassword: 'wrong' }),
-        /none of its sentinels .*the user name or the password is wrong \(WRONGPASS/,
+        /none of its sentinels .*authentication failed.*\(WRONGPASS/,
       )
       const { sentinelPassword: _, ...without } = right
-      assert.match(await attempt(without), /none of its sentinels .*it wants a password \(NOAUTH/)
+      assert.match(await attempt(without), /none of its sentinels .*authentication failed.*\(NOAUTH/)
       assert.match(
         await attempt({ ...right, password: 'wrong' }),
-        /refused: the user name or the password is wrong \(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
+        /refused: authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
       )
-      assert.match(
-        await attempt({ ...right, map: () => ({ host: '127.0.0.1', port: 1 }) }),
-        /ECONNREFUSED.*at the master 127\.0\.0\.1:1$/,
-      )
+      const closed = await closedAddress()
+      assert.match(await attempt({ ...right, map: () => closed }), new RegExp(`ECONNREFUSED.*master 127.0.0.1:${closed.port}`))
     })
   }
 })

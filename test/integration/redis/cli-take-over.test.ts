@@ -1,10 +1,10 @@
-/** A holder killed with -9 on Redis, which cannot see a death: the next one holds when the ttl has ended, and never before. */
+/** Redis cannot detect a killed holder, so a waiter acquires the key only when the TTL expires. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { DEFAULTS } from '../../../src/core/options.js'
 import { takeOvers } from '../../support/redis/take-over.js'
 
-/** One kill each; twenty are `npm run soak -- redis-take-over`. */
+/** Each test kills one holder. `npm run soak -- redis-take-over` kills twenty. */
 const TTL_MS = 6_000
 
 describe('kill -9: a waiter in another process takes over, but not before the lease expires', {
@@ -16,7 +16,7 @@ describe('kill -9: a waiter in another process takes over, but not before the le
       for (const { afterKillMs, leftMs } of found) {
         const shown = `${afterKillMs.toFixed(1)} ms after the kill, with ${leftMs} ms left`
         t.diagnostic(shown)
-        // Where there was a lease at all, it was waited for: by the server's clock, which counts whole ms and may run faster than ours.
+        // The server's clock counts whole milliseconds and may run slightly faster than the local one.
         assert.ok(leftMs > 0 && afterKillMs > leftMs * (1 - DEFAULTS.driftRatio) - 1, shown)
       }
     })

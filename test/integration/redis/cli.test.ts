@@ -1,4 +1,4 @@
-/** The command on a real Redis server: the same commands, one store for many hosts. */
+/** The CLI on a single Redis server. */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,8 +10,8 @@ import { establishedRedis, type RedisServer } from '../../support/servers/redis.
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
 const cli = cliFixture()
-const PASSWORD = 'geheim@1/2'
-const SECRET = /geheim/
+const PASSWORD = 's3cret@1/2'
+const SECRET = /s3cret/
 const MAX_TTL_MS = 9_000
 const TTL = ['--ttl', '9s']
 
@@ -26,19 +26,19 @@ describe('redis://', () => {
   })
   after(() => server.end())
 
-  const place = () => `redis at 127.0.0.1:${server.port}`
+  const location = () => `redis at 127.0.0.1:${server.port}`
   const hold = async (key: string, ...options: string[]): Promise<Running> => {
     const command = ['--', 'sh', '-c', 'echo up; cat']
     const holder = cli.start(['run', ...TTL, ...options, key, ...command], { env, stdin: 'open' })
     await holder.saw(/up/)
     return holder
   }
-  const letGo = async (holder: Running) => {
+  const release = async (holder: Running) => {
     holder.process.stdin?.end()
     assert.equal((await holder.ended).code, 0, holder.stderr())
   }
 
-  test('run: the command has a fence that grows, and its own exit code', async () => {
+  test('run passes increasing fencing tokens and returns the command\'s exit code', async () => {
     const command = ['--', 'sh', '-c', 'echo $HOLDFAST_KEY $HOLDFAST_FENCE; exit 7']
     const [one, two] = [
       await cli.run(['run', ...TTL, 'k', ...command], { env }),
@@ -49,22 +49,22 @@ describe('redis://', () => {
     assert.ok(before > 0n && then > before, `${before} ${then}`)
   })
 
-  test('a second one waits for the first and is told who holds it; -n is 75', async () => {
+  test('a second run reports the holder and waits, or exits with 75 under -n', async () => {
     const first = await hold('busy', '--label', 'web-1')
     const refused = await cli.run(['run', ...TTL, '-n', 'busy', '--', 'true'], { env })
     assert.equal(refused.code, 75)
     assert.match(refused.stderr, ONE_LINE)
-    assert.ok(refused.stderr.includes(`(asked ${place()})`), refused.stderr)
+    assert.ok(refused.stderr.includes(`(store: ${location()})`), refused.stderr)
     const second = cli.start(['run', ...TTL, 'busy', '--', 'echo', 'ran'], { env })
     await second.saw(/"busy" is held by web-1 for .*; waiting/)
-    await letGo(first)
+    await release(first)
     const { code, stdout, stderr } = await second.ended
     assert.deepEqual([code, stdout], [0, 'ran\n'])
-    assert.match(stderr, /\nholdfast: got "busy" after /)
+    assert.match(stderr, /\nholdfast: acquired "busy" after /)
     assert.doesNotMatch(refused.stderr + stderr, SECRET)
   })
 
-  test('show lists who waits, in line', async () => {
+  test('show lists waiters in queue order', async () => {
     const holder = await hold('wanted', '--label', 'web-1')
     const waiters: Running[] = []
     for (const label of ['web-2', 'web-3']) {
@@ -80,32 +80,32 @@ describe('redis://', () => {
     assert.match(show.stdout, /^waiting +web-2, web-3$/m)
     assert.match(ls.stdout, /^wanted .* 2$/m)
     assert.deepEqual((JSON.parse(json.stdout) as { waiters: string[] }).waiters, ['web-2', 'web-3'])
-    await letGo(holder)
+    await release(holder)
     for (const waiter of waiters) assert.equal((await waiter.ended).code, 0)
   })
 
-  test('ls, show, revoke; what they print names the server and no password', async () => {
+  test('ls, show and revoke name the server but not the password', async () => {
     const holder = await hold('shown', '--label', 'web-2')
     const [ls, json, show, showJson, free] = [
       await cli.run(['ls'], { env }),
       await cli.run(['ls', '--json', 'sho'], { env }),
       await cli.run(['show', 'shown'], { env }),
       await cli.run(['show', '--json', 'shown'], { env }),
-      await cli.run(['show', 'nobody'], { env }),
+      await cli.run(['show', 'unused'], { env }),
     ]
     assert.match(ls.stdout, /^shown +\d+ +held +web-2 /m)
     const [entry, ...others] = JSON.parse(json.stdout) as Record<string, unknown>[]
     assert.deepEqual([entry?.key, entry?.label, entry?.state, others], ['shown', 'web-2', 'held', []])
-    assert.match(show.stdout, new RegExp(`^store +${place()}$`, 'm'))
-    assert.equal((JSON.parse(showJson.stdout) as { store: string }).store, place())
+    assert.match(show.stdout, new RegExp(`^store +${location()}$`, 'm'))
+    assert.equal((JSON.parse(showJson.stdout) as { store: string }).store, location())
     assert.equal(free.code, 1)
-    assert.ok(free.stderr.includes(`"nobody" is free (asked ${place()})`), free.stderr)
+    assert.ok(free.stderr.includes(`"unused" is free (store: ${location()})`), free.stderr)
     const revoked = await cli.run(['revoke', 'shown'], { env })
     assert.equal(revoked.code, 0)
     const { code, stderr } = await holder.ended
     assert.equal(code, 76)
     assert.match(stderr, /it was revoked/)
-    for (const { stdout, stderr } of [ls, json, show, showJson, free, revoked, holder.stderr()].map(textOf))
+    for (const { stdout, stderr } of [ls, json, show, showJson, free, revoked, holder.stderr()].map(toOutput))
       assert.doesNotMatch(stdout + stderr, SECRET)
   })
 
@@ -120,10 +120,10 @@ describe('redis://', () => {
   test('ls --json --watch: a line for each change', async () => {
     const lines = () => watch.stdout().split('\n').slice(0, -1)
     const watch = cli.start(['ls', '--json', '--watch', '--interval', '100ms', 'watched'], { env })
-    await eventually('the first look', () => lines().length === 1)
+    await eventually('the initial listing is printed', () => lines().length === 1)
     const holder = await hold('watched')
     await eventually('it is held', () => lines().length === 2)
-    await letGo(holder)
+    await release(holder)
     await eventually('it is free', () => lines().length === 3)
     const counts = lines().map((line) => (JSON.parse(line) as unknown[]).length)
     assert.deepEqual(counts, [0, 1, 0])
@@ -131,8 +131,8 @@ describe('redis://', () => {
     assert.deepEqual([(await watch.ended).code, watch.stderr()], [143, ''])
   })
 
-  test('the command gets the whole URL in HOLDFAST_STORE, so that a nested holdfast asks the same store', async () => {
-    // Given on the command line, with a prefix: the nested one can know of both only from its environment.
+  test('a nested holdfast inherits the complete store URL', async () => {
+    // The nested calls can learn the URL and its prefix only from the environment.
     const given = `${url}&prefix=nest`
     const nested = [
       'echo "$HOLDFAST_STORE" >url',
@@ -144,16 +144,16 @@ describe('redis://', () => {
     const args = ['run', '--store', given, ...TTL, 'outer', '--', 'sh', '-c', `${nested}; cat url`]
     const { code, stdout, stderr } = await cli.run(args, { env: { NODE: process.execPath, MAIN } })
     assert.equal(code, 0, stderr)
-    const [heads, row, ...rest] = stdout.split('\n')
-    assert.match(heads ?? '', /^KEY /)
+    const [header, row, ...rest] = stdout.split('\n')
+    assert.match(header ?? '', /^KEY /)
     assert.match(row ?? '', /^outer +\d+ +held /)
-    // The default ttl is above max-ttl, which the nested one has from the URL: it is refused.
+    // The last call fails because the default TTL exceeds the inherited max-ttl.
     assert.deepEqual(rest, ['ran inside', 'code 75', 'code 64', given, ''])
-    assert.match(stderr, /--ttl must lie between .* and 9s on redis/)
+    assert.match(stderr, /--ttl must be between .* and 9s on redis/)
     assert.doesNotMatch(stderr, SECRET)
   })
 
-  test('--no-inherit-store: nothing of the URL reaches the command', async () => {
+  test('--no-inherit-store hides the URL from the command', async () => {
     const args = [
       'run',
       ...TTL,
@@ -162,13 +162,13 @@ describe('redis://', () => {
       '--',
       'sh',
       '-c',
-      'env | grep -c geheim; echo $HOLDFAST_STORE',
+      'env | grep -c s3cret; echo $HOLDFAST_STORE',
     ]
     const { stdout } = await cli.run(args, { env })
     assert.equal(stdout, '0\nrefuse:\n')
   })
 
-  test('two applications with different keyPrefix exclude each other, and the command sees what both hold', async () => {
+  test('clients with different keyPrefix options exclude each other, and ls shows both', async () => {
     const library = CLIENTS.find(({ name }) => name === 'ioredis 6')
     assert.ok(library)
     const open = async (keyPrefix: string) => {
@@ -201,22 +201,22 @@ describe('redis://', () => {
     }
   })
 
-  test('a database and a prefix of its own see nothing of the others', async () => {
+  test('databases and prefixes are isolated', async () => {
     const holder = await hold('apart')
     const inDatabase = `${server.url({ database: 3 })}?max-ttl=9s`
     const other = await cli.run(['show', '--store', inDatabase, 'apart'])
     assert.equal(other.code, 1, other.stderr)
-    assert.ok(other.stderr.includes(`(asked ${place()}, database 3)`), other.stderr)
+    assert.ok(other.stderr.includes(`(store: ${location()}, database 3)`), other.stderr)
     assert.equal((await cli.run(['show', '--store', `${url}&prefix=p`, 'apart'])).code, 1)
-    // What is suggested can be typed as it stands, but for the password.
+    // The suggested command is complete except for the password.
     assert.ok(other.stderr.includes(`--store 'redis://***@127.0.0.1:${server.port}/3?max-ttl=9s'`), other.stderr)
-    await letGo(holder)
+    await release(holder)
   })
 
-  test('rediss:// with the authority that signed the server; without it no connection, and no password is sent', async () => {
+  test('rediss:// connects only if the server\'s CA is trusted', async () => {
     writeFileSync(join(cli.folder, 'ca.pem'), server.ca ?? '')
     const secure = `${server.url({ tls: true })}?max-ttl=9s`
-    // A relative path, and a nested holdfast in another folder.
+    // A relative CA path must still work for a nested call in another directory.
     const nested = `cd / && "$NODE" "$MAIN" run ${TTL.join(' ')} inner -- echo nested`
     const trusting = ['run', '--store', `${secure}&ca=ca.pem`, ...TTL, 'tls', '--', 'sh', '-c', nested]
     const { code, stdout, stderr } = await cli.run(trusting, { env: { NODE: process.execPath, MAIN } })
@@ -229,12 +229,12 @@ describe('redis://', () => {
     assert.equal(unread.code, 64)
     assert.match(
       unread.stderr,
-      /^holdfast: cannot read \S+no.pem \(ENOENT\), which the URL of the store names with ca=\n$/,
+      /^holdfast: .*read .*no\.pem.*ENOENT.*\n$/,
     )
     for (const { stderr } of [untrusted, unread]) assert.doesNotMatch(stderr, SECRET)
   })
 
-  test('holdfast killed with -9: its watchdog ends the command at once, and the key is free when its ttl ends', async () => {
+  test('after kill -9 the watchdog kills the command, and the key is free when the TTL expires', async () => {
     const key = 'orphan'
     const holder = cli.start(['run', ...TTL, key, '--', 'sh', '-c', 'echo pid $$; exec sleep 300'], { env })
     const [, pid] = await holder.saw(/^pid (\d+)$/m)
@@ -245,10 +245,10 @@ describe('redis://', () => {
     const next = await cli.run(['run', ...TTL, key, '--', 'true'], { env })
     const freeAfter = performance.now() - killedAt
     assert.equal(next.code, 0, next.stderr)
-    // Nobody can see a death on another host: the rest of the ttl passes.
+    // Redis cannot detect the holder's death, so the remaining TTL must pass.
     assert.ok(freeAfter > MAX_TTL_MS / 2, `${freeAfter} ms`)
   })
 })
 
-const textOf = (result: string | { readonly stdout: string; readonly stderr: string }) =>
+const toOutput = (result: string | { readonly stdout: string; readonly stderr: string }) =>
   typeof result === 'string' ? { stdout: '', stderr: result } : result

@@ -1,4 +1,4 @@
-/** `run --json-log`: what is in it, and that it never harms the run. The outcomes are in exit-codes.test.ts. */
+/** The contents and failure handling of `run --json-log`. Outcomes are tested in exit-codes.test.ts. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -27,7 +27,7 @@ const linesOf = (path: string): Line[] =>
 const events = (lines: readonly Line[]) => lines.map(({ event }) => event)
 
 const COMMON = ['time', 'event', 'host', 'pid', 'namespace', 'key', 'store', 'fence']
-/** What docs/reference/cli.md promises beside the common fields. */
+/** The additional fields of each event, as documented in docs/guides/running-commands.md. */
 const FIELDS: Record<string, readonly string[]> = {
   waiting: ['because'],
   acquired: ['waitedMs', 'attempts'],
@@ -56,14 +56,14 @@ function checkSchema(lines: readonly Line[], pid: number): void {
   }
 }
 
-test('a whole run, after a wait: one line per change, the outcome last, the fence as text', async () => {
+test('logs one line per change, with the outcome last and the fence as a string', async () => {
   const holder = cli.start(['run', '--label', 'first', 'whole', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
   await holder.saw(/up/)
   const log = file('whole.log')
   const script = 'echo fence $HOLDFAST_FENCE; echo pid $$; sleep 0.2; exit 76'
   const runner = cli.start(['run', '--namespace', 'default', '--json-log', log, 'whole', '--', 'sh', '-c', script])
   await runner.saw(/waiting/)
-  await eventually('it is told at once', () => readFileSync(log, 'utf8').endsWith('}\n'))
+  await eventually('the wait is logged', () => readFileSync(log, 'utf8').endsWith('}\n'))
   holder.process.stdin?.end()
   const { code, stdout } = await runner.ended
   assert.equal(code, 76)
@@ -86,7 +86,7 @@ test('a whole run, after a wait: one line per change, the outcome last, the fenc
 })
 
 describe('an unresponsive store', { concurrency: true }, () => {
-  isolatedTest('at risk, and renewed again: each told once', async (cli) => {
+  isolatedTest('logs at-risk and renewed once each', async (cli) => {
     const log = file('hiccup.log')
     const runner = cli.start(
       ['run', '--ttl', '10s', '--grace', '0s', '--json-log', log, 'hiccup', '--', 'sh', '-c', 'echo up; cat'],
@@ -106,11 +106,11 @@ describe('an unresponsive store', { concurrency: true }, () => {
     assert.match(String(lines[2]?.message), /locked by another process/)
   })
 
-  isolatedTest('at risk, ended, lost: in this order, with the reason', async (cli) => {
+  isolatedTest('logs at-risk, termination and loss in order, with the reason', async (cli) => {
     const log = file('night.log')
     const args = ['run', '--ttl', '6s', '--json-log', log, 'gone', '--', 'sh', '-c', `trap '' TERM\n${FAMILY}`]
     const runner = cli.start(args)
-    await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
+    await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
     const unlock = cli.lockFile()
     const { code } = await runner.ended
     unlock()
@@ -118,18 +118,18 @@ describe('an unresponsive store', { concurrency: true }, () => {
     assert.deepEqual(pidsIn(runner.stdout()).filter(alive), [])
     const lines = linesOf(log)
     checkSchema(lines, runner.pid)
-    const told = events(lines)
-    // On a loaded host the watchdog may be the one who acts in time.
-    const end = told.findIndex((event) => event === 'terminating' || event === 'watchdog-acting')
-    assert.ok(told.includes('at-risk') && told.indexOf('at-risk') < end, String(told))
-    for (const later of ['ended', 'lost', 'released']) assert.ok(told.indexOf(later) > end, String(told))
-    assert.equal(told.filter((event) => event === 'lost').length, 1)
-    assert.equal(told.at(-1), 'outcome')
+    const logged = events(lines)
+    // On a loaded host the watchdog may act first.
+    const end = logged.findIndex((event) => event === 'terminating' || event === 'watchdog-acting')
+    assert.ok(logged.includes('at-risk') && logged.indexOf('at-risk') < end, String(logged))
+    for (const later of ['ended', 'lost', 'released']) assert.ok(logged.indexOf(later) > end, String(logged))
+    assert.equal(logged.filter((event) => event === 'lost').length, 1)
+    assert.equal(logged.at(-1), 'outcome')
     assert.equal(lines.at(-1)?.reason, 'expired')
   })
 
   isolatedTest(
-    'B218: a release without an answer costs the command neither its code nor its outcome; the key is free after one TTL',
+    'B218: an unconfirmed release changes neither exit code nor outcome, and the key is free after one TTL',
     async (cli) => {
       const log = file('release.log')
       const script = 'echo up; cat; exit 5'
@@ -142,7 +142,7 @@ describe('an unresponsive store', { concurrency: true }, () => {
       runner.process.stdin?.end()
       const { code, stderr } = await runner.ended
       unlock()
-      assert.match(stderr, /no answer to the release of "release": it may stay taken for up to 4s/)
+      assert.match(stderr, /did not confirm the release of "release".* for up to 4s/)
       const lines = linesOf(log)
       assert.deepEqual([code, lines.at(-1)?.outcome, lines.at(-1)?.commandExitCode], [5, 'completed', 5])
       assert.equal(lines.find(({ event }) => event === 'released')?.outcome, 'unknown')
@@ -153,7 +153,7 @@ describe('an unresponsive store', { concurrency: true }, () => {
 })
 
 describe('the file', () => {
-  test('is made for its owner only, and appended to', async () => {
+  test('is created with mode 0600 and appended to', async () => {
     const log = file('mode.log')
     await cli.run(['run', '--json-log', log, 'k', '--', 'true'])
     assert.equal(statSync(log).mode & 0o777, 0o600)
@@ -163,7 +163,7 @@ describe('the file', () => {
     assert.deepEqual(events(linesOf(log)).filter((event) => event === 'outcome').length, 2)
   })
 
-  test('may be shared by runs at the same time: no line is torn', async () => {
+  test('can be shared by concurrent runs without corrupting lines', async () => {
     const log = file('shared.log')
     const keys = Array.from({ length: 4 }, (_, index) => `shared-${index % 2}`)
     await Promise.all(keys.map((key) => cli.run(['run', '--json-log', log, key, '--', 'true'])))
@@ -172,7 +172,7 @@ describe('the file', () => {
     assert.equal(new Set(lines.map(({ pid }) => pid)).size, keys.length)
   })
 
-  test('is not for the command: it does not inherit it', async () => {
+  test('is not inherited by the command', async () => {
     const script = 'for fd in /proc/self/fd/*; do readlink $fd; done'
     const { stdout } = await cli.run(['run', '--json-log', file('fd.log'), 'k', '--', 'sh', '-c', script])
     assert.doesNotMatch(stdout, /fd\.log/)
@@ -183,13 +183,13 @@ describe('the file', () => {
   symlinkSync('circle', file('circle'))
   execFileSync('mkfifo', [file('fifo')])
   for (const [path, message] of [
-    ['', /must be the path of a file, but got ""/],
-    ['-', /must be the path of a file, but got "-"/],
+    ['', /must be a file path, but got ""/],
+    ['-', /must be a file path, but got "-"/],
     ['no/such/folder.log', /its folder does not exist/],
     ['folder', /it is a folder/],
     ['plain/below', /should be its folder is a file/],
     ['circle', /links lead nowhere/],
-    ['fifo', /nobody reads this FIFO/],
+    ['fifo', /unused reads this FIFO/],
     ['/proc/self/nothing.log', /but got "\/proc\/self\/nothing\.log"/],
     ['x'.repeat(300), /its name is too long/],
   ] as const) {
@@ -203,8 +203,8 @@ describe('the file', () => {
   }
 })
 
-describe('a log that cannot be written never harms the run', () => {
-  test('a full disk: one line about it, the code is the command’s', async () => {
+describe('write failures do not affect the run', () => {
+  test('a full disk causes one message and preserves the exit code', async () => {
     const { code, stdout, stderr } = await cli.run([
       'run',
       '--quiet',
@@ -218,10 +218,10 @@ describe('a log that cannot be written never harms the run', () => {
     ])
     assert.deepEqual([code, stdout], [5, 'ran\n'])
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /could not write to --json-log \/dev\/full \(ENOSPC\).*the run itself is not affected/)
+    assert.match(stderr, /could not write to --json-log \/dev\/full \(ENOSPC\).*the run is not affected/)
   })
 
-  test('a FIFO whose reader does not read: the run goes on, and ends', async () => {
+  test('a full FIFO does not block the run', async () => {
     execFileSync('mkfifo', [file('stalled')])
     const reader = cli.spawn('sh', ['-c', 'exec 3<stalled; echo reading; exec sleep 300'])
     const writer = cli.spawn('sh', [

@@ -1,4 +1,4 @@
-/** `holdfast run` as a user sees it: waiting, fences, exit codes, what the command gets. */
+/** Basic behaviour of `holdfast run`: waiting, fencing tokens and the command's environment. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { alive, cliFixture, eventually, MAIN, ONE_LINE, pidsIn } from '../../sup
 
 const cli = cliFixture()
 
-test('each run has a greater fence than the one before', async () => {
+test('each run gets a higher fencing token', async () => {
   const fences: bigint[] = []
   for (let round = 0; round < 3; round++) {
     const { code, stdout, stderr } = await cli.run(['run', 'fence', '--', 'sh', '-c', 'echo $HOLDFAST_FENCE'])
@@ -21,7 +21,7 @@ test('each run has a greater fence than the one before', async () => {
 })
 
 describe('with a second holder', () => {
-  test('-n exits 75 at once and says who, since when, where, and what to do', async () => {
+  test('-n exits with 75 and reports the holder, hold time, store and remedy', async () => {
     const holder = cli.start(['run', '--label', 'first', 'taken', '--', 'sh', '-c', 'echo up; sleep 300'])
     await holder.saw(/up/)
     const { code, stdout, stderr } = await cli.run(['run', '-n', 'taken', '--', 'echo', 'ran'])
@@ -37,16 +37,16 @@ describe('with a second holder', () => {
     assert.equal(waiting.stderr.match(/waiting/g)?.length, 1, waiting.stderr)
     assert.match(waiting.stderr, /waited [\d.]+s/)
 
-    const silent = await cli.run(['run', '-n', '-E', '0', '--quiet', 'taken', '--', 'echo', 'ran'])
-    assert.deepEqual([silent.code, silent.stdout, silent.stderr], [0, '', ''], 'no failure, and only failures are told')
+    const quiet = await cli.run(['run', '-n', '-E', '0', '--quiet', 'taken', '--', 'echo', 'ran'])
+    assert.deepEqual([quiet.code, quiet.stdout, quiet.stderr], [0, '', ''], '--quiet -E 0 prints nothing')
     holder.process.kill('SIGTERM')
     assert.equal((await holder.ended).code, 143)
   })
 
-  test('it runs as soon as the first one ends', async () => {
-    const first = cli.start(['run', 'turns', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
+  test('a waiter runs when the holder exits', async () => {
+    const first = cli.start(['run', 'jobs', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
     await first.saw(/up/)
-    const second = cli.start(['run', 'turns', '--', 'echo', 'second'])
+    const second = cli.start(['run', 'jobs', '--', 'echo', 'second'])
     await second.saw(/waiting/)
     first.process.stdin?.end()
     assert.equal((await first.ended).code, 0)
@@ -55,21 +55,21 @@ describe('with a second holder', () => {
   })
 })
 
-describe('what the command gets', () => {
-  test('B214: its arguments untouched', async () => {
+describe('the command\'s input and environment', () => {
+  test('B214: arguments are passed unchanged', async () => {
     const args = ['-v', '--help', '--ttl', '5', '--', '', 'a b', '$HOME', '*', "'", '😀']
     const { code, stdout } = await cli.run(['run', 'k', '--', 'printf', '%s|', ...args])
     assert.deepEqual([code, stdout], [0, `${args.join('|')}|`])
   })
 
-  test('stdin, byte for byte, and its end', async () => {
+  test('stdin is passed byte for byte, including end of input', async () => {
     const input = 'line\n\0\u0001ü'.repeat(100_000)
     const { stdout } = await cli.run(['run', 'k', '--', 'sh', '-c', 'cat | cksum'], { input })
     const bare = await cli.spawn('cksum', [], { input }).ended
     assert.equal(stdout, bare.stdout)
   })
 
-  test('blocking pipes: many a program fails on EAGAIN', async () => {
+  test('pipes stay blocking, since many programs fail on EAGAIN', async () => {
     const script = 'for fd in 0 1 2; do awk "/flags/ { print \\$2 }" /proc/self/fdinfo/$fd; done'
     const { stdout } = await cli.run(['run', 'k', '--', 'sh', '-c', script])
     const flags = stdout
@@ -79,11 +79,11 @@ describe('what the command gets', () => {
     assert.deepEqual(flags, [0, 0, 0])
   })
 
-  test('arguments that are not UTF-8 are refused, never changed', async () => {
+  test('arguments that are not UTF-8 are rejected', async () => {
     const line = `exec "${process.execPath}" "$0" run k -- printf %s "$(printf 'a\\351b')"`
     const { code, stderr, stdout } = await cli.spawn('sh', ['-c', line, MAIN]).ended
     assert.deepEqual([code, stdout], [64, ''])
-    assert.match(stderr, /not UTF-8/)
+    assert.match(stderr, /not valid UTF-8/)
     assert.equal(
       (await cli.run(['run', 'k', '--', 'printf', '%s', '\ufffd'])).stdout,
       '\ufffd',
@@ -91,7 +91,7 @@ describe('what the command gets', () => {
     )
   })
 
-  test('the key, the fence and the store, which a nested holdfast asks too', async () => {
+  test('the key and store are exported, and a nested holdfast uses that store', async () => {
     const db = join(cli.folder, 'my leases.db')
     const script = 'echo $HOLDFAST_KEY $HOLDFAST_STORE; cd /; "$NODE" "$MAIN" show --json "$HOLDFAST_KEY"'
     const env = { NODE: process.execPath, MAIN }
@@ -105,7 +105,7 @@ describe('what the command gets', () => {
     assert.equal((JSON.parse(json.join('\n')) as { key: string }).key, 'outer')
   })
 
-  test('a nested run on another key works, on the same key it says that it would wait for itself', async () => {
+  test('a nested run works on another key and warns about reentrancy on the same key', async () => {
     const nested = (key: string, ...more: string[]) => [
       process.execPath,
       MAIN,
@@ -125,14 +125,14 @@ describe('what the command gets', () => {
     assert.deepEqual([(await same.ended).code, same.stdout()], [143, ''])
   })
 
-  test('--no-inherit-store: a nested call refuses to guess, with 64', async () => {
+  test('with --no-inherit-store, a nested call without a store exits with 64', async () => {
     const { code, stderr } = await cli.run(['run', '--no-inherit-store', 'a', '--', process.execPath, MAIN, 'ls'])
     assert.equal(code, 64)
-    assert.match(stderr, /HOLDFAST_STORE is refuse:.*give --store URL/)
+    assert.match(stderr, /HOLDFAST_STORE .*refuse:.*--store/)
   })
 })
 
-test('what a command leaves behind is named and left alone', async () => {
+test('processes that outlive the command are reported but not killed', async () => {
   // One in its process group, one in a session of its own, both without a parent.
   const script = "(sleep 300 >&- 2>&- & echo pid $!); (setsid sh -c 'echo pid $$; exec sleep 300 >&- 2>&-' &); cat"
   const runner = cli.start(['run', 'left', '--', 'sh', '-c', script], { stdin: 'open' })
@@ -143,7 +143,7 @@ test('what a command leaves behind is named and left alone', async () => {
   const pids = pidsIn(stdout)
   assert.deepEqual([code, pids.length], [0, 2])
   for (const pid of pids) {
-    assert.match(stderr, new RegExp(`left behind.*sleep \\(pid ${pid}\\)`))
+    assert.match(stderr, new RegExp(`left processes running without the lease.*sleep \\(pid ${pid}\\)`))
     assert.ok(alive(pid))
   }
   assert.equal((await cli.run(['show', 'left'])).code, 1, 'the lease ended with the command')
@@ -160,7 +160,7 @@ test('a lease is renewed for as long as the command runs', async () => {
   assert.deepEqual([code, stderr], [0, ''])
 })
 
-test('--min-hold keeps the key taken after a short command', async () => {
+test('--min-hold keeps the key after a short command', async () => {
   const startedAt = performance.now()
   assert.equal((await cli.run(['run', '--min-hold', '3s', 'min', '--', 'true'])).code, 0)
   const later = await cli.run(['run', '--wait', '20s', 'min', '--', 'true'])
@@ -168,7 +168,7 @@ test('--min-hold keeps the key taken after a short command', async () => {
   assert.ok(performance.now() - startedAt >= 3_000)
 })
 
-test('nothing is left in the store when all is done', async () => {
+test('no lease remains after all runs', async () => {
   const { stdout } = await cli.run(['ls', '--json'])
   assert.equal(stdout, '[]\n')
 })

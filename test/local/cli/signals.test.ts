@@ -8,7 +8,7 @@ import { cliFixture, eventually, pidsIn, START_MS } from '../../support/cli/fixt
 
 const cli = cliFixture()
 
-/** Prints each signal that it gets, and is ended by KILL. */
+/** A program that prints each signal it receives. */
 const COUNTER = join(cli.folder, 'counter.mjs')
 writeFileSync(
   COUNTER,
@@ -37,10 +37,11 @@ test('B210: TERM, INT, HUP, QUIT, USR1, USR2, WINCH and CONT are forwarded, once
   assert.equal((await runner.ended).code, 137)
 })
 
-test('B213: TERM reaches the children of a shell; USR1 is for the command alone', async () => {
-  const script = `trap 'echo shell got USR1' USR1; "${process.execPath}" ${COUNTER} child & echo pid $!; trap : TERM; wait; wait; wait; exit 4`
+test('B213: TERM reaches a shell\'s children, but USR1 only the command', async () => {
+  const script = `trap 'echo shell got USR1' USR1; "${process.execPath}" ${COUNTER} child & echo pid $!
+    trap : TERM; wait; wait; wait; exit 4`
   const runner = cli.start(['run', 'group', '--', 'sh', '-c', script])
-  await eventually('both are there', () => pidsIn(runner.stdout()).length === 2, START_MS)
+  await eventually('both processes have started', () => pidsIn(runner.stdout()).length === 2, START_MS)
   runner.process.kill('SIGUSR1')
   await runner.saw(/shell got USR1/)
   runner.process.kill('SIGTERM')
@@ -54,7 +55,7 @@ test('B213: TERM reaches the children of a shell; USR1 is for the command alone'
 describe('TSTP and CONT without a terminal', () => {
   const stateOf = (pid: number) => /\) (\S)/.exec(readFileSync(`/proc/${pid}/stat`, 'latin1'))?.[1]
 
-  test('holdfast stops its command, then itself; CONT lets both go on, and the lease is still held', async () => {
+  test('TSTP stops the command and holdfast, and CONT resumes both with the lease held', async () => {
     const runner = cli.start(['run', 'paused', '--', process.execPath, COUNTER, 'command'])
     await runner.saw(/pid/)
     const command = pidsIn(runner.stdout())[0] ?? Number.NaN
@@ -70,22 +71,22 @@ describe('TSTP and CONT without a terminal', () => {
     assert.equal((await runner.ended).code, 137)
   })
 
-  test('a command that minds TSTP is told, and then stopped', async () => {
-    const script = "trap 'echo told' TSTP; echo pid $$; while :; do sleep 300 & wait; done"
-    const runner = cli.start(['run', 'told', '--', 'sh', '-c', script])
+  test('a command with a TSTP handler receives the signal and is then stopped', async () => {
+    const script = "trap 'echo handled' TSTP; echo pid $$; while :; do sleep 300 & wait; done"
+    const runner = cli.start(['run', 'handled', '--', 'sh', '-c', script])
     await runner.saw(/pid/)
     const command = pidsIn(runner.stdout())[0] ?? Number.NaN
     runner.process.kill('SIGTSTP')
     await eventually('both are stopped', () => stateOf(command) === 'T' && stateOf(runner.pid) === 'T')
     runner.process.kill('SIGCONT')
-    await eventually('both go on', () => stateOf(command) !== 'T' && stateOf(runner.pid) !== 'T')
-    // On a busy machine it gets to its handler only now.
-    await runner.saw(/^told$/m)
+    await eventually('both have resumed', () => stateOf(command) !== 'T' && stateOf(runner.pid) !== 'T')
+    // On a busy machine the handler may run only after CONT.
+    await runner.saw(/^handled$/m)
     runner.process.kill('SIGTERM')
     assert.equal((await runner.ended).code, 143)
   })
 
-  test('while it waits for the key, it stops and goes on too', async () => {
+  test('a waiting run can be stopped and resumed', async () => {
     const holder = cli.start(['run', 'awaited', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
     await holder.saw(/up/)
     const waiter = cli.start(['run', 'awaited', '--', 'echo', 'ran'])

@@ -1,4 +1,4 @@
-/** What `run` says while it waits: a line for each change. */
+/** The messages that `run` prints while it waits. */
 import assert from 'node:assert/strict'
 import { existsSync, mkdirSync, readFileSync, renameSync } from 'node:fs'
 import { hostname } from 'node:os'
@@ -13,37 +13,37 @@ const hold = async (key: string, ...options: string[]): Promise<Running> => {
   await holder.saw(/up/)
   return holder
 }
-const letGo = async (holder: Running) => {
+const release = async (holder: Running) => {
   holder.process.stdin?.end()
   assert.equal((await holder.ended).code, 0)
 }
 const linesOf = (text: string) => text.split('\n').slice(0, -1)
 
-describe('where stderr is no terminal: one line for each change', { concurrency: 2 }, () => {
-  test('who, for how long, since when, which file on which host, what to do; then that it got the key', async () => {
+describe('waiting without a terminal', { concurrency: 2 }, () => {
+  test('reports the holder, hold time, store and remedy, then the acquisition', async () => {
     const holder = await hold('night', '--label', 'web-1:4711')
     const waiter = cli.start(['run', '--wait', '1h', 'night', '--', 'echo', 'ran'])
     await waiter.saw(/waiting/)
     await delay(1_200)
-    await letGo(holder)
+    await release(holder)
     const { code, stdout, stderr } = await waiter.ended
     assert.deepEqual([code, stdout], [0, 'ran\n'])
     const [held, got, ...rest] = linesOf(stderr)
     assert.deepEqual(rest, [])
     assert.match(
       held ?? '',
-      /^holdfast: "night" is held by web-1:4711 for \d[\dms.]* \(fence \d+\), since \d\d:\d\d:\d\d, free in \S+ unless it is renewed; waiting up to 1h \(asked /,
+      /^holdfast: "night" is held by web-1:4711 for \d[\dms.]* \(fence \d+\), .* unless .*renewed; waiting up to 1h /,
     )
-    assert.ok(held?.includes(`(asked ${cli.db} on ${hostname()}); ask for it back: holdfast revoke night`), held)
+    assert.ok(held?.includes(`(store: ${cli.db} on ${hostname()}); `) && held.endsWith('holdfast revoke night'), held)
     const [, clock = ''] = / since (\d\d:\d\d:\d\d),/.exec(held ?? '') ?? []
     const [hours = 0, minutes = 0, seconds = 0] = clock.split(':').map(Number)
     const now = new Date()
     const ago = (now.getHours() - hours) * 3_600 + (now.getMinutes() - minutes) * 60 + now.getSeconds() - seconds
     assert.ok((ago + 86_400) % 86_400 < 60, `${clock} is ${ago} s ago`)
-    assert.match(got ?? '', /^holdfast: got "night" after [\d.]+s$/)
+    assert.match(got ?? '', /^holdfast: acquired "night" after [\d.]+s$/)
   })
 
-  test('who else holds it: the holder of a busy key is not told each time', async () => {
+  test('limits how often a new holder is reported', async () => {
     const first = await hold('busy', '--label', 'first')
     const startedAt = performance.now()
     const waiter = cli.start(['run', 'busy', '--', 'true'])
@@ -53,23 +53,23 @@ describe('where stderr is no terminal: one line for each change', { concurrency:
     assert.ok(performance.now() - startedAt >= 5_000, 'at most one line in five seconds')
     assert.equal(linesOf(waiter.stderr()).length, 2)
     cli.sql("UPDATE holdfast_leases SET label = 'first' WHERE name = 'busy'")
-    await letGo(first)
+    await release(first)
     assert.equal((await waiter.ended).code, 0)
   })
 
-  test('the store is unreachable, and reachable again', async () => {
+  test('reports an outage and the recovery', async () => {
     const folder = join(cli.folder, 'store')
     mkdirSync(folder)
     const store = ['--store', `sqlite:${folder}/l.db`]
     const holder = await hold('away', '--ttl', '60s', ...store)
     const waiter = cli.start(['run', ...store, 'away', '--', 'true'])
     await waiter.saw(/waiting/)
-    // The holder would notice it too, and let go at once.
+    // Otherwise the holder would detect the outage and release its lease.
     holder.process.kill('SIGSTOP')
     renameSync(folder, `${folder}-away`)
-    await waiter.saw(/l\.db does not answer \(.+\); still trying to get "away"\n/)
+    await waiter.saw(/l\.db is unavailable \(.+\); still trying to acquire "away"\n/)
     renameSync(`${folder}-away`, folder)
-    await waiter.saw(/l\.db answers again\n/)
+    await waiter.saw(/l\.db is available again\n/)
     holder.process.kill('SIGCONT')
     holder.process.kill('SIGTERM')
     await holder.ended
@@ -78,7 +78,7 @@ describe('where stderr is no terminal: one line for each change', { concurrency:
   })
 
   test('key, label and path cannot forge a line or disturb a terminal', async () => {
-    const [key, label] = ['a\nholdfast: got "a"', 'x\x1b[2Jy\u202e']
+    const [key, label] = ['a\nholdfast: acquired "a"', 'x\x1b[2Jy\u202e']
     const holder = await hold(key, '--label', label)
     const { code, stderr } = await cli.run(['run', '-n', key, '--', 'true'])
     assert.equal(code, 75)
@@ -87,10 +87,10 @@ describe('where stderr is no terminal: one line for each change', { concurrency:
       [...'\x1b\u202e'].filter((each) => stderr.includes(each)),
       [],
     )
-    await letGo(holder)
+    await release(holder)
   })
 
-  test('--quiet: nothing but errors', async () => {
+  test('--quiet prints only errors', async () => {
     const holder = await hold('quiet')
     const waiter = cli.start(['run', '--quiet', 'quiet', '--', 'echo', 'ran'])
     const log = join(cli.folder, 'quiet.log')
@@ -102,7 +102,7 @@ describe('where stderr is no terminal: one line for each change', { concurrency:
     interrupted.process.kill('SIGTERM')
     const { code, stderr } = await interrupted.ended
     assert.deepEqual([code, stderr], [143, ''])
-    await letGo(holder)
+    await release(holder)
     const result = await waiter.ended
     assert.deepEqual([result.code, result.stdout, result.stderr], [0, 'ran\n', ''])
   })

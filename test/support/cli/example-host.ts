@@ -1,6 +1,6 @@
 /**
- * A host of its own for an example that names absolute paths: a mount and pid namespace where `/usr/local/bin` and
- * `/var/lib/holdfast` are folders of the test. The holdfast there is the built command; the jobs are the test's.
+ * Runs examples that use absolute paths, in mount and PID namespaces where `/usr/local/bin` and `/var/lib/holdfast` are
+ * test directories.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -39,17 +39,17 @@ export class ExampleHost {
     writeFileSync(this.path(name), text)
   }
 
-  /** A program of this host, in /usr/local/bin; `$D` is the folder. */
+  /** Installs a shell script in /usr/local/bin. In it, `$D` is the test directory. */
   command(name: string, script: string): void {
     writeFileSync(join(this.folder, 'bin', name), `#!/bin/sh\nD='${this.folder}'\n${script}\n`, { mode: 0o755 })
   }
 
-  /** What the host has in /usr/local/bin itself, Node perhaps, is found elsewhere here. */
+  /** Maps a path in the real /usr/local/bin, which may contain Node.js, to its location in the namespace. */
   #visible(path: string): string {
     return path.startsWith(`${LOCAL_BIN}/`) ? join(this.folder, 'old-bin', path.slice(LOCAL_BIN.length)) : path
   }
 
-  /** Runs a shell script there; what it starts dies with it. */
+  /** Runs a shell script in the namespaces. Its descendants die with it. */
   start(script: string): Running {
     const setUp = [
       'set -e',
@@ -62,7 +62,7 @@ export class ExampleHost {
   }
 }
 
-/** Reads YAML with PyYAML, as strict as Kubernetes: a key that is given twice is an error. */
+/** Parses YAML with PyYAML, rejecting duplicate keys as Kubernetes does. */
 export function parseYaml(text: string): unknown {
   const script = `
 import json, sys, yaml

@@ -1,4 +1,4 @@
-/** Runs the built command in real processes, each test in a folder of its own. */
+/** Runs the built CLI as real processes in a temporary directory. */
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,8 +11,8 @@ import { controllingTerminal } from '../../../src/cli/process/terminal.js'
 
 export const MAIN = fileURLToPath(new URL('../../../bundle/cli/main.js', import.meta.url))
 
-/** A test that waits for what never comes would hold up all others. */
-const SEEN_MS = 60_000
+/** Limits the wait for expected output, so that one test cannot hang the suite. */
+const OUTPUT_TIMEOUT_MS = 60_000
 
 /** holdfast forwards signals differently on a terminal, so it must not inherit the one that runs the tests. */
 const detached = controllingTerminal() !== null
@@ -30,9 +30,9 @@ export interface Running {
   readonly pid: number
   stdout(): string
   stderr(): string
-  /** Its own end and that of everybody who holds its stdout or stderr. */
+  /** Resolves when the process has exited and all processes sharing its stdout or stderr have closed them. */
   readonly ended: Promise<Result>
-  /** Its own end. */
+  /** Resolves when the process itself exits. */
   readonly exited: Promise<number | null>
   /** Waits until stdout or stderr matches, a minute at most. */
   saw(pattern: RegExp): Promise<RegExpExecArray>
@@ -42,7 +42,7 @@ export interface Options {
   readonly env?: NodeJS.ProcessEnv
   readonly input?: string
   readonly cwd?: string
-  /** Left open instead of ended. */
+  /** Keeps stdin open. */
   readonly stdin?: 'open'
 }
 
@@ -80,17 +80,17 @@ export class CliFixture {
     let stdout = ''
     let stderr = ''
     const waiting = new Set<() => void>()
-    const look = () => {
+    const notifyWaiters = () => {
       for (const each of waiting) each()
     }
     child.stdout?.setEncoding('utf8').on('data', (text: string) => {
       stdout += text
       for (const [, pid] of text.matchAll(/^pid (\d+)$/gm)) this.mind(Number(pid))
-      look()
+      notifyWaiters()
     })
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {
       stderr += text
-      look()
+      notifyWaiters()
     })
     child.stdin?.on('error', () => {})
     if (options.stdin !== 'open') child.stdin?.end(options.input ?? '')
@@ -113,7 +113,7 @@ export class CliFixture {
           clearTimeout(limit)
           if (waiting.delete(check)) reject(new Error(`${what} ${pattern}\nstdout: ${stdout}\nstderr: ${stderr}`))
         }
-        const limit = setTimeout(fail, SEEN_MS, `${SEEN_MS} ms without`)
+        const limit = setTimeout(fail, OUTPUT_TIMEOUT_MS, `${OUTPUT_TIMEOUT_MS} ms without`)
         waiting.add(check)
         check()
         void ended.then(() => fail('ended without'))
@@ -121,7 +121,7 @@ export class CliFixture {
     return { process: child, pid: child.pid ?? 0, stdout: () => stdout, stderr: () => stderr, ended, exited, saw }
   }
 
-  /** Ended by `end()` if it is still there. */
+  /** Registers a process for `end()` to kill. */
   mind(pid: number): void {
     if (pid > 0) this.#pids.add(pid)
   }
@@ -132,7 +132,7 @@ export class CliFixture {
     database.close()
   }
 
-  /** No renewal gets through, nor anything else, until the function that it gives is called. */
+  /** Locks the lease file against all writes, including renewals. Returns a function that unlocks it. */
   lockFile(): () => void {
     const database = new Database(this.db)
     database.exec('BEGIN IMMEDIATE')
@@ -151,7 +151,7 @@ export class CliFixture {
     rmSync(this.folder, { recursive: true, force: true })
   }
 
-  /** Whatever was started, but for these. */
+  /** Kills all registered processes except `spared`. */
   kill(spared: ReadonlySet<number> = new Set()): void {
     for (const pid of this.#pids) {
       if (spared.has(pid) || !isOurs(pid, this.folder)) continue
@@ -160,7 +160,7 @@ export class CliFixture {
   }
 }
 
-/** The numbers of processes are used again: only what was started in our folder's home is ours. */
+/** Guards against PID reuse: only processes whose HOME is the fixture's directory belong to it. */
 function isOurs(pid: number, folder: string): boolean {
   try {
     return readFileSync(`/proc/${pid}/environ`, 'latin1').includes(`HOME=${folder}`)
@@ -169,7 +169,7 @@ function isOurs(pid: number, folder: string): boolean {
   }
 }
 
-/** A bench that is cleaned up after the tests of the file. */
+/** Creates a fixture that is cleaned up after the file's tests. */
 export function cliFixture(): CliFixture {
   const made = new CliFixture()
   after(() => made.end())
@@ -177,7 +177,7 @@ export function cliFixture(): CliFixture {
   beforeEach(() => {
     earlier = made.pids
   })
-  // What a failed test leaves running would keep the file from ending, and its failure from being told, for minutes.
+  // Processes left by a failed test would delay the file's exit, and the failure report, for minutes.
   afterEach((t) => {
     if ('passed' in t && !t.passed) made.kill(earlier)
   })
@@ -202,7 +202,7 @@ export function alive(pid: number): boolean {
   }
 }
 
-/** For whoever may end by itself meanwhile: false where it had. */
+/** Sends SIGKILL. Returns false if the process had already exited. */
 export function killed(pid: number): boolean {
   try {
     return process.kill(pid, 'SIGKILL')
@@ -219,20 +219,20 @@ export const START_MS = 20_000
 export async function eventually(what: string, check: () => boolean, withinMs = START_MS, everyMs = 10): Promise<void> {
   const until = performance.now() + withinMs
   while (!check()) {
-    if (performance.now() > until) throw new Error(`not within ${withinMs} ms: ${what}`)
+    if (performance.now() > until) throw new Error(`timed out after ${withinMs} ms waiting until ${what}`)
     await delay(everyMs)
   }
 }
 
-/** Milliseconds since 1970 of the last line that a `ticker` wrote. */
+/** Returns the last timestamp that a `ticker` wrote, in Unix milliseconds. */
 export const lastTick = (file: string): number =>
   existsSync(file) ? Number(readFileSync(file, 'utf8').trim().split('\n').at(-1)) : Number.NaN
 
-/** Shell text that writes the time to a file, every 30 ms or so, until it is killed; it ignores TERM. */
+/** Returns a shell script that ignores TERM and appends the time to a file about every 30 ms. */
 export const ticker = (file: string): string =>
   `trap '' TERM; echo pid $$; while :; do echo $(($(date +%s%N) / 1000000)) >> ${file}; sleep 0.03; done`
 
-/** Shell text: a command with a child, a grandchild in a session of its own, and one whose parent has ended as well. */
+/** A shell script with four processes: itself, a child, a child in a new session, and an orphan in a new session. */
 export const FAMILY = [
   'echo pid $$',
   'sleep 300 & echo pid $!',
@@ -241,5 +241,5 @@ export const FAMILY = [
   'wait',
 ].join('\n')
 
-/** One line, of ours, without a stack. */
+/** Matches a single CLI message without a stack trace. */
 export const ONE_LINE = /^holdfast: [^\n]+\n$/

@@ -1,19 +1,18 @@
 /**
- * A stream of which every byte is known, through pipes that the shell made:
- * `node stream.js write BYTES | … | node stream.js check BYTES`, and between the two `node stream.js copy REPORT`, which
- * writes down how long the copying took. All with blocking calls: a pipe that somebody made non-blocking is an error.
+ * Generates and verifies a deterministic byte stream: `node stream.js write BYTES | … | node stream.js check BYTES`.
+ * `node stream.js copy REPORT` copies it and records the duration. All calls block, so a non-blocking pipe fails.
  */
 import { readSync, writeFileSync, writeSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
 export const STREAM = fileURLToPath(import.meta.url)
 
-/** No multiple of any buffer's size, so that nothing lost or repeated lines up with what is expected. */
+/** Not a multiple of any buffer size, so that a lost or repeated buffer misaligns the stream. */
 const BLOCK = 1_048_573
-/** As much as a pipe holds. */
+/** The capacity of a pipe. */
 const PIPE = 65_536
 
-/** Noise, and in front the number of the block: no two blocks are the same. */
+/** Returns pseudo-random bytes. `blocks` prefixes them with the offset to make each block unique. */
 function firstBlock(): Buffer {
   const block = Buffer.alloc(BLOCK)
   let state = 42
@@ -40,7 +39,7 @@ function write(bytes: number): void {
   for (const block of blocks(bytes)) writeAll(block)
 }
 
-/** The clock starts with the first byte: how long it takes until there is one is another question. */
+/** Times the copy from the first byte, which excludes start-up. */
 function copy(report: string): void {
   const buffer = Buffer.alloc(PIPE)
   let began: bigint | null = null
@@ -63,7 +62,7 @@ function check(bytes: number): void {
       seen += length
     }
   }
-  if (readSync(0, buffer) > 0) throw new Error(`goes on after ${bytes} bytes`)
+  if (readSync(0, buffer) > 0) throw new Error(`extra data after ${bytes} bytes`)
   process.stdout.write(`${seen} bytes unchanged\n`)
 }
 

@@ -1,4 +1,4 @@
-/** A real terminal with a real interactive shell, that says how each command line ended. */
+/** An interactive shell in a real terminal, which records the exit status of each command line. */
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { afterEach } from 'node:test'
@@ -38,7 +38,7 @@ export class Terminal extends Screen {
     return existsSync(this.#statuses) ? readFileSync(this.#statuses, 'utf8').split('\n').slice(0, -1) : []
   }
 
-  /** Waits for the next prompt, and gives the exit status that the shell knows then. */
+  /** Waits for the next prompt and returns the last exit status. */
   async prompt(): Promise<number> {
     const wanted = this.#seen++
     try {
@@ -49,13 +49,13 @@ export class Terminal extends Screen {
     return Number(this.#prompts()[wanted - 1])
   }
 
-  /** Types a command line, waits for the prompt after it, and gives its exit status. */
+  /** Runs a command line and returns its exit status. */
   run(line: string): Promise<number> {
     this.line(line)
     return this.prompt()
   }
 
-  /** Every mode of the terminal, in the words of `stty -g`, as a program in the foreground sees them. */
+  /** Returns the terminal modes that a foreground program sees, in `stty -g` format. */
   async modes(): Promise<string> {
     const file = join(this.#cli.folder, `${this.#name}.modes`)
     await this.run(`stty -g > ${file}`)
@@ -63,8 +63,8 @@ export class Terminal extends Screen {
   }
 }
 
-/** Everything alive whose home is the folder of the bench, by pid and name; the tmux server is not meant. */
-export function inhabitants(cli: CliFixture): string[] {
+/** Lists the fixture's live processes by PID and name, except the tmux server. */
+export function listProcesses(cli: CliFixture): string[] {
   return readdirSync('/proc')
     .filter((entry) => /^\d+$/.test(entry))
     .flatMap((pid) => {
@@ -80,16 +80,14 @@ export function inhabitants(cli: CliFixture): string[] {
     })
 }
 
-/**
- * Gives terminals on a bench. After each test they are closed, and then nobody may be left of all that ran on the bench.
- */
+/** Returns a function that opens terminals. After each test they are closed, and any surviving process fails it. */
 export function terminals(cli: CliFixture): (columns?: number, rows?: number) => Promise<Terminal> {
   let open: Terminal[] = []
   afterEach(async () => {
     for (const each of open) each.end()
     open = []
-    await eventually('nobody is left', () => inhabitants(cli).length === 0).catch(() => {
-      const left = inhabitants(cli)
+    await eventually('all processes have exited', () => listProcesses(cli).length === 0).catch(() => {
+      const left = listProcesses(cli)
       for (const each of left) killed(Number.parseInt(each, 10))
       throw new Error(`left behind after its terminal was closed: ${left.join(', ')}`)
     })

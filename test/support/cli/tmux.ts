@@ -1,14 +1,11 @@
-/**
- * A real terminal: what runs in it, what is typed, what is on its screen. A tmux server of its own, so that keys go through
- * the kernel's terminal as from a keyboard.
- */
+/** Drives a real terminal through a private tmux server, so that keystrokes pass through the kernel's tty layer. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { after } from 'node:test'
 import { type CliFixture, eventually } from './fixture.js'
 
-/** With `CI` set nothing may be missing: the tests run, and fail where they cannot. */
+/** Skips a test if commands are missing, except in CI, where it runs and fails. */
 export function needsCommands(...commands: string[]): { skip?: string } {
   const missing = commands.filter((each) => spawnSync('sh', ['-c', `command -v ${each}`]).status !== 0)
   return missing.length === 0 || process.env.CI ? {} : { skip: `needs ${missing.join(', ')}` }
@@ -25,7 +22,7 @@ export class Screen {
   readonly #socket: string
   readonly #env: NodeJS.ProcessEnv
 
-  /** `command` is one line for a shell, and what runs in the terminal from its start. */
+  /** Opens a terminal that runs the shell command line `command`. */
   constructor(
     cli: CliFixture,
     name: string,
@@ -46,7 +43,7 @@ export class Screen {
     return stdout
   }
 
-  /** Keys by the names of tmux: `C-c`, `Escape`, `Enter`. */
+  /** Presses keys, given by their tmux names: `C-c`, `Escape`, `Enter`. */
   press(...keys: string[]): void {
     this.#tmux('send-keys', ...keys)
   }
@@ -59,12 +56,12 @@ export class Screen {
     this.#tmux('resize-window', '-x', `${columns}`, '-y', `${rows}`)
   }
 
-  /** Lines that were too long for it are whole again. */
+  /** Returns the screen contents with wrapped lines joined. */
   screen(): string {
     return this.#tmux('capture-pane', '-p', '-J')
   }
 
-  /** As it stands there. */
+  /** Returns the screen rows as displayed. */
   lines(): string[] {
     return this.#tmux('capture-pane', '-p').split('\n')
   }
@@ -74,7 +71,7 @@ export class Screen {
     return { secondScreen: secondScreen === '1', cursor: cursor === '1' }
   }
 
-  /** Waits until the screen matches, and gives it. */
+  /** Waits until the screen matches and returns its contents. */
   async sees(pattern: RegExp): Promise<string> {
     try {
       await eventually('', () => pattern.test(this.screen()), WITHIN_MS, 75)
@@ -84,7 +81,7 @@ export class Screen {
     return this.screen()
   }
 
-  /** What closing the window of a terminal does: everybody in it is hung up on. */
+  /** Hangs up the terminal, as closing its window would. */
   close(): void {
     this.#tmux('kill-session')
   }
@@ -94,7 +91,7 @@ export class Screen {
   }
 }
 
-/** One that is ended after the test that opens it. */
+/** Opens a screen that is closed after the current test. */
 export function screen(...args: ConstructorParameters<typeof Screen>): Screen {
   const made = new Screen(...args)
   after(() => made.end())

@@ -1,10 +1,10 @@
-/** The command on a real server: what is the same, whichever store it is. */
+/** CLI scenarios shared by the integration tests of several stores. */
 import assert from 'node:assert/strict'
 import { type CliFixture, eventually, FAMILY, pidsIn, START_MS } from './fixture.js'
 
 type Env = { readonly HOLDFAST_STORE: string }
 
-/** Run, ls, show, revoke, and doctor, whose words it gives back. `options`: for each `run`. */
+/** Exercises run, ls, show, revoke and doctor, and returns doctor's output. `options` are passed to each `run`. */
 export async function everyCommand(cli: CliFixture, env: Env, options: readonly string[] = []): Promise<string> {
   const run = (...args: string[]) => cli.start(['run', ...options, ...args], { env })
   const holder = run(
@@ -18,7 +18,7 @@ export async function everyCommand(cli: CliFixture, env: Env, options: readonly 
     'echo "fence $HOLDFAST_FENCE"; exec sleep 60',
   )
   const [, fence] = await holder.saw(/fence (\d+)/)
-  const waiter = run('job', '--', 'echo', 'my turn')
+  const waiter = run('job', '--', 'echo', 'waiter ran')
   await waiter.saw(/"job" is held by the holder .*; waiting/)
   const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
   assert.deepEqual([shown.key, shown.state, shown.label, shown.fence], ['job', 'held', 'the holder', fence])
@@ -33,21 +33,21 @@ export async function everyCommand(cli: CliFixture, env: Env, options: readonly 
   assert.match(refused.stderr, /"job" is held by the holder/)
   assert.equal((await cli.run(['revoke', 'job'], { env })).code, 0)
   assert.equal(await holder.exited, 76)
-  assert.equal((await waiter.ended).stdout, 'my turn\n')
+  assert.equal((await waiter.ended).stdout, 'waiter ran\n')
   assert.equal((await cli.run(['show', 'job'], { env })).code, 1)
   const doctor = await cli.run(['doctor'], { env })
   assert.equal(doctor.code, 0, doctor.stderr)
   return doctor.stdout
 }
 
-/** Shell text that names those of them that are still alive, and no zombies. */
+/** Returns a shell script that prints "alive" for each process that exists and is not a zombie. */
 export const livingOf = (pids: readonly number[]): string =>
   `for pid in ${pids.join(' ')}; do grep -qs 'State:.*[^ZX] (' /proc/$pid/status && echo alive; done; echo done`
 
-/** Holdfast is killed with -9: its command, and all that this has started, is dead before the next one starts. */
+/** Kills holdfast and asserts that its command's process tree is dead before the next holder starts. */
 export async function killedWith(cli: CliFixture, env: Env, options: readonly string[]): Promise<void> {
   const holder = cli.start(['run', ...options, 'family', '--', 'sh', '-c', FAMILY], { env })
-  await eventually('the family is there', () => pidsIn(holder.stdout()).length === 4, START_MS)
+  await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
   const living = livingOf(pidsIn(holder.stdout()))
   const next = cli.start(['run', ...options, 'family', '--', 'sh', '-c', living], { env })
   await eventually('it waits', () => /waiting/.test(next.stderr()), START_MS)

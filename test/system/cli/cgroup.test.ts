@@ -1,4 +1,4 @@
-/** `--cgroup`: what a command starts cannot leave it, even what leaves everything else by which it could be found. */
+/** `--cgroup` reaches processes that escape every other form of tracking. */
 import assert from 'node:assert/strict'
 import { accessSync, constants, existsSync, readFileSync, rmdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +7,7 @@ import { alive, cliFixture, eventually, MAIN, pidsIn, START_MS } from '../../sup
 
 const cli = cliFixture()
 
-/** A session of its own, no parent, an empty environment. */
+/** Starts an orphan in a new session with an empty environment. */
 const DAEMON = `
 import os, time
 if os.fork() == 0:
@@ -20,32 +20,32 @@ print('pid', os.getpid(), flush=True)
 time.sleep(300)
 `
 
-/** Where we may make a control group; else why not. */
-function ours(): { folder: string } | { skip: string } {
+/** Returns a writable cgroup directory, or the reason to skip the tests. */
+function findParentGroup(): { folder: string } | { skip: string } {
   try {
     const path = /^0::(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
     const mount = /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/self/mounts', 'utf8'))?.[1]
-    if (path === undefined || mount === undefined) return { skip: 'no control groups of version 2 here' }
+    if (path === undefined || mount === undefined) return { skip: 'needs cgroup v2' }
     const folder = join(mount, path)
     accessSync(join(folder, 'cgroup.procs'), constants.W_OK)
     return { folder }
   } catch (error) {
-    return { skip: `control groups are not ours to make: ${error}` }
+    return { skip: `needs permission to create control groups: ${error}` }
   }
 }
-const place = ours()
-const possible = 'skip' in place ? { skip: place.skip } : {}
+const parentGroup = findParentGroup()
+const needsCgroups = 'skip' in parentGroup ? { skip: parentGroup.skip } : {}
 
 async function daemon(...options: string[]) {
   const runner = cli.start(['run', '--ttl', '5s', ...options, 'daemon', '--', 'python3', '-c', DAEMON])
-  await eventually('both are there', () => pidsIn(runner.stdout()).length === 2, START_MS)
+  await eventually('both processes have started', () => pidsIn(runner.stdout()).length === 2, START_MS)
   return { runner, pids: pidsIn(runner.stdout()) }
 }
 
-const folderOf = (group: string) => ('folder' in place ? join(place.folder, group.split('/').at(-1) ?? '') : '')
+const groupDirectory = (group: string) => ('folder' in parentGroup ? join(parentGroup.folder, group.split('/').at(-1) ?? '') : '')
 const groupOf = (pid: number) => /^0::(.*)$/m.exec(readFileSync(`/proc/${pid}/cgroup`, 'utf8'))?.[1] ?? ''
 
-test('a process that has left everything else is dead after a loss; without --cgroup it is not', possible, async () => {
+test('a fully detached process is killed after a loss only with --cgroup', needsCgroups, async () => {
   for (const options of [['--cgroup'], []]) {
     const { runner, pids } = await daemon(...options)
     await cli.run(['revoke', 'daemon'])
@@ -57,23 +57,23 @@ test('a process that has left everything else is dead after a loss; without --cg
   }
 })
 
-test('kill -9 of holdfast: its watchdog reaches the group too', possible, async () => {
+test('the watchdog kills and removes the group after kill -9 of holdfast', needsCgroups, async () => {
   const { runner, pids } = await daemon('--cgroup')
   const group = groupOf(pids[0] ?? 0)
   assert.match(group, /holdfast-/)
   for (const pid of pids) assert.equal(groupOf(pid), group)
   assert.doesNotMatch(groupOf(runner.pid), /holdfast-/, 'holdfast itself is not in it')
   runner.process.kill('SIGKILL')
-  await eventually('all of it is dead', () => pids.every((pid) => !alive(pid)))
-  await eventually('the group is gone', () => !existsSync(folderOf(group)))
+  await eventually('all processes are dead', () => pids.every((pid) => !alive(pid)))
+  await eventually('the group is gone', () => !existsSync(groupDirectory(group)))
   await runner.ended
 })
 
-test('the group goes with the command; a daemon that is left behind is named, and keeps it', possible, async () => {
+test('the group is removed unless a daemon remains in it, which is reported', needsCgroups, async () => {
   const gone = await cli.run(['run', '--cgroup', 'short', '--', 'sh', '-c', 'cat /proc/self/cgroup'])
   const [, group = ''] = /^0::(.*)$/m.exec(gone.stdout) ?? []
   assert.match(group, /holdfast-/)
-  assert.ok(!existsSync(folderOf(group)))
+  assert.ok(!existsSync(groupDirectory(group)))
   const left = await cli.run([
     'run',
     '--cgroup',
@@ -84,9 +84,9 @@ test('the group goes with the command; a daemon that is left behind is named, an
     'env -i setsid sleep 300 >/dev/null 2>&1 & echo pid $!',
   ])
   const [pid = Number.NaN] = pidsIn(left.stdout)
-  assert.match(left.stderr, new RegExp(`left behind, now without the lease: .+\\(pid ${pid}\\)`))
+  assert.match(left.stderr, new RegExp(`left processes running without the lease: .+\\(pid ${pid}\\)`))
   assert.equal(left.code, 0)
-  const kept = folderOf(groupOf(pid))
+  const kept = groupDirectory(groupOf(pid))
   process.kill(pid, 'SIGKILL')
   await eventually('the group is empty', () => {
     try {
@@ -96,7 +96,7 @@ test('the group goes with the command; a daemon that is left behind is named, an
   })
 })
 
-test('where no group may be made, nothing is run', possible, async () => {
+test('the command does not run if control groups are unavailable', needsCgroups, async () => {
   const { code, stderr, stdout } = await cli.spawn('unshare', [
     '--mount',
     'sh',
@@ -112,5 +112,5 @@ test('where no group may be made, nothing is run', possible, async () => {
     'ran',
   ]).ended
   assert.deepEqual([code, stdout], [64, ''])
-  assert.match(stderr, /^holdfast: --cgroup is not possible here: .+leave it out\n$/)
+  assert.match(stderr, /^holdfast: --cgroup is not available: .+omit the option\n$/)
 })

@@ -1,4 +1,4 @@
-/** The completion scripts in the shells that they are for, with a key pressed where that is how one asks. */
+/** Tests the completion scripts in the real shells. */
 import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -34,7 +34,7 @@ after(async () => {
   await Promise.all(holders.map((holder) => holder.ended))
 })
 
-/** What is typed, and what stands there after Tab. */
+/** Each command line before and after pressing Tab. */
 const CASES: readonly (readonly [typed: string, completed: string])[] = [
   ['holdfast ru', 'holdfast run '],
   ['holdfast run --lo', 'holdfast run --lock-delay '],
@@ -74,7 +74,7 @@ describe('Tab in a terminal', () => {
           terminal.press('C-u')
           terminal.type(typed)
           terminal.press('Tab')
-          // A mark shows the space after a whole word.
+          // Typing a character makes the trailing space visible.
           await terminal.sees(new RegExp(`^> ${literal(completed.trimEnd())}`, 'm'))
           terminal.type('X')
           await terminal.sees(new RegExp(`^> ${literal(completed)}X`, 'm'))
@@ -88,8 +88,8 @@ const literal = (text: string): string => text.replace(/[.*+?^${}()|[\]\\]/g, '\
 
 describe('fish', needsCommands('fish'), () => {
   const offered = async (line: string): Promise<string[]> => {
-    const ask = `source ${quoted(script('fish'))}; set -p PATH $PWD/bin; complete -C ${quoted(line)}`
-    const { stdout, stderr } = await cli.spawn('fish', ['--no-config', '-c', ask]).ended
+    const command = `source ${quoted(script('fish'))}; set -p PATH $PWD/bin; complete -C ${quoted(line)}`
+    const { stdout, stderr } = await cli.spawn('fish', ['--no-config', '-c', command]).ended
     assert.equal(stderr, '')
     return stdout
       .split('\n')
@@ -107,17 +107,17 @@ describe('fish', needsCommands('fish'), () => {
       assert.deepEqual(found, [word.replaceAll('\\', '')])
     })
   }
-  test('every command, with what it does', async () => {
+  test('offers every command', async () => {
     assert.deepEqual(await offered('holdfast '), COMMANDS.map(({ name }) => name).sort())
   })
 })
 
 describe('every script', () => {
-  test('offers the beginnings of URLs', () => {
+  test('offers URL schemes', () => {
     for (const shell of ['bash', 'zsh', 'fish'])
       assert.match(readFileSync(script(shell), 'utf8'), / sqlite: redis:\/\/ rediss:\/\//, shell)
   })
-  test('names every command and option of the table', () => {
+  test('includes every command and option', () => {
     for (const shell of ['bash', 'zsh', 'fish']) {
       const stdout = readFileSync(script(shell), 'utf8')
       for (const { name, options } of COMMANDS) {
@@ -126,9 +126,9 @@ describe('every script', () => {
       }
     }
   })
-  test('another shell is refused, with those that there are', async () => {
+  test('an unknown shell is rejected with a list of supported ones', async () => {
     const { code, stderr } = await cli.run(['completion', 'tcsh'])
     assert.equal(code, 64)
-    assert.match(stderr, /there is no completion for tcsh; there is one for bash, zsh, fish/)
+    assert.match(stderr, /tcsh.*bash, zsh,? (or )?fish/)
   })
 })

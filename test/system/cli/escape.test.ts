@@ -1,4 +1,4 @@
-/** Processes that try to get away from the end of their lease: none is left unseen, none unnamed. */
+/** Processes that evade termination are either killed or reported. */
 import assert from 'node:assert/strict'
 import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,13 +9,13 @@ import { privileged } from '../../support/sqlite/hosts.js'
 
 const cli = cliFixture()
 const CHAIN = join(cli.folder, 'chain.sh')
-// Each generation leaves the group and the session, starts the next one, and ends: its parent is gone by then.
+// Each process starts the next in a new session and exits, which orphans it.
 writeFileSync(CHAIN, '[ $1 -lt 5000 ] || exit\necho . >>$2\nsetsid sh "$0" $(($1 + 1)) $2 &\n')
 
-describe('B213: a chain of processes, each of which ends as soon as it has started the next', () => {
+describe('B213: a chain of short-lived processes is killed', () => {
   for (const [how, chains, revoke] of [
-    ['asked back', 1, []],
-    ['several at once by force', 2, ['--force', '--yes']],
+    ['one chain after a revocation', 1, []],
+    ['two chains after a forced revocation', 2, ['--force', '--yes']],
   ] as const) {
     test(how, async () => {
       const key = how.replaceAll(' ', '-')
@@ -23,22 +23,22 @@ describe('B213: a chain of processes, each of which ends as soon as it has start
       const script = `${files.map((file) => `sh ${CHAIN} 0 ${file}`).join('\n')}\nsleep 300`
       const runner = cli.start(['run', '--ttl', '3s', '--grace', '200ms', key, '--', 'sh', '-c', script])
       const length = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0
-      await eventually('the chains go on', () => files.every((file) => length(file) > 20))
+      await eventually('the chains are growing', () => files.every((file) => length(file) > 20))
       assert.equal((await cli.run(['revoke', ...revoke, key])).code, 0)
       assert.equal(await runner.exited, 76)
       const lengths = files.map(length)
       await delay(300)
-      assert.deepEqual(files.map(length), lengths, `they went on: ${runner.stderr()}`)
+      assert.deepEqual(files.map(length), lengths, `the chains kept growing: ${runner.stderr()}`)
       assert.ok(
         lengths.every((each) => each < 10_000),
         'they did not end by themselves',
       )
-      assert.doesNotMatch(runner.stderr(), /could not end/)
+      assert.doesNotMatch(runner.stderr(), /could not kill/)
     })
   }
 })
 
-test('a process that cannot be killed is named with its PID, and not waited for', privileged, async () => {
+test('an unkillable process is reported by PID and does not block the exit', privileged, async () => {
   // Without CAP_KILL, holdfast cannot signal a command that has changed its user.
   const holdfast = ['--inh-caps=-kill', '--bounding-set=-kill', process.execPath, MAIN]
   const command = ['setpriv', '--reuid', '65534', 'sh', '-c', 'echo pid $$; exec sleep 300']
@@ -47,9 +47,9 @@ test('a process that cannot be killed is named with its PID, and not waited for'
   const [pid = Number.NaN] = pidsIn(runner.stdout())
   assert.equal((await cli.run(['revoke', '--force', '--yes', 'k'])).code, 0)
   assert.equal(await runner.exited, 76)
-  assert.ok(alive(pid), 'nobody else ended it')
-  assert.match(runner.stderr(), new RegExp(`could not end [^\\n]*\\(pid ${pid}\\), now without the lease`))
-  assert.doesNotMatch(runner.stderr(), /everything/)
+  assert.ok(alive(pid), 'the process survived')
+  assert.match(runner.stderr(), new RegExp(`could not kill [^\\n]*\\(pid ${pid}\\).*no lease`))
+  assert.doesNotMatch(runner.stderr(), /all descendants(?! that were found)/)
   process.kill(pid, 'SIGKILL')
   await runner.ended
 })

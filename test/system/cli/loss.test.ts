@@ -1,4 +1,4 @@
-/** A command never outlives its lease: every way to lose one, with real trees of processes. */
+/** Each kind of lease loss kills the command's process tree. */
 import assert from 'node:assert/strict'
 import { readFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,28 +19,28 @@ import {
   ticker,
 } from '../../support/cli/fixture.js'
 
-/** Starts a run whose command has four processes, and waits until all of them are there. */
-async function family(cli: CliFixture, key: string, ...options: string[]) {
+/** Starts a run and waits until its command's four processes are running. */
+async function startTree(cli: CliFixture, key: string, ...options: string[]) {
   const runner = cli.start(['run', ...options, key, '--', 'sh', '-c', FAMILY])
-  await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
+  await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
   return { runner, pids: pidsIn(runner.stdout()) }
 }
-const gone = (pids: readonly number[]) => assert.deepEqual(pids.filter(alive), [])
+const assertDead = (pids: readonly number[]) => assert.deepEqual(pids.filter(alive), [])
 
 describe('losing the lease', { concurrency: 3 }, () => {
-  isolatedTest('revoke: the whole tree is gone, exit 76, and the key is free', async (cli) => {
-    const { runner, pids } = await family(cli, 'revoked', '--ttl', '6s')
+  isolatedTest('revoke kills the tree, exits with 76 and frees the key', async (cli) => {
+    const { runner, pids } = await startTree(cli, 'revoked', '--ttl', '6s')
     const revoke = await cli.run(['revoke', 'revoked'])
     assert.equal(revoke.code, 0)
     assert.match(revoke.stderr, /asked for "revoked" back/)
     const { code, stderr } = await runner.ended
-    gone(pids)
+    assertDead(pids)
     assert.equal(code, 76)
-    assert.match(stderr, /it was revoked; the command was ended by SIGTERM; exit 76: somebody asked for it back/)
+    assert.match(stderr, /revoked; the command was terminated by SIGTERM; exit 76: find out who revoked/)
     assert.equal((await cli.run(['show', 'revoked'])).code, 1)
   })
 
-  isolatedTest('revoke: TERM comes first; who ignores it is killed after the grace', async (cli) => {
+  isolatedTest('revoke sends TERM, then KILL after the grace period', async (cli) => {
     const script = "trap '' TERM; echo pid $$; exec sleep 300"
     const runner = cli.start([
       'run',
@@ -60,15 +60,15 @@ describe('losing the lease', { concurrency: 3 }, () => {
     await cli.run(['revoke', 'grace'])
     const { code, stderr } = await runner.ended
     assert.equal(code, 76)
-    assert.match(stderr, /TERM was sent.*ended by SIGKILL/s)
+    assert.match(stderr, /sent SIGTERM.*terminated by SIGKILL/s)
     const log = readFileSync(join(cli.folder, 'log'), 'utf8')
     const timeOf = (event: string) => Date.parse(new RegExp(`"([^"]+)","event":"${event}"`).exec(log)?.[1] ?? '')
     // The exact schedule is tested in virtual time, in unit/cli/guard.test.ts.
     assert.ok(timeOf('ended') - timeOf('terminating') >= 900, log)
-    gone(pidsIn(runner.stdout()))
+    assertDead(pidsIn(runner.stdout()))
   })
 
-  isolatedTest("revoke --force: KILL at once, for the key may be another's already", async (cli) => {
+  isolatedTest("revoke --force sends KILL immediately, since the key may have a new holder", async (cli) => {
     const file = join(cli.folder, 'force')
     const runner = cli.start(['run', '--ttl', '4s', 'force', '--', 'sh', '-c', ticker(file)])
     await runner.saw(/pid/)
@@ -76,36 +76,36 @@ describe('losing the lease', { concurrency: 3 }, () => {
     assert.equal((await cli.run(['run', '-n', 'force', '--', 'true'])).code, 0, 'free at once')
     const { code, stderr } = await runner.ended
     assert.equal(code, 76)
-    assert.doesNotMatch(stderr, /TERM was sent/)
-    assert.match(stderr, /exit 76: an operator may have freed it by force/)
-    gone(pidsIn(runner.stdout()))
+    assert.doesNotMatch(stderr, /sent SIGTERM/)
+    assert.match(stderr, /exit 76: .*revoked with --force/)
+    assertDead(pidsIn(runner.stdout()))
   })
 
-  isolatedTest('B219: the key is deleted under a run: killed at once, exit 76, no stack trace', async (cli) => {
-    const { runner, pids } = await family(cli, 'deleted', '--ttl', '4s')
+  isolatedTest('B219: deleting the key kills the command and exits with 76, without a stack trace', async (cli) => {
+    const { runner, pids } = await startTree(cli, 'deleted', '--ttl', '4s')
     cli.sql("DELETE FROM holdfast_leases WHERE name = 'deleted'")
     const { code, stderr } = await runner.ended
-    gone(pids)
+    assertDead(pids)
     assert.equal(code, 76)
     assert.match(
       stderr,
-      /^holdfast: KILL was sent[^\n]+\nholdfast: lost the lease on "deleted" [^\n]+no longer has it[^\n]+exit 76: an operator may have freed it by force, or somebody deleted[^\n]+\n$/,
+      /^holdfast: sent SIGKILL.+\nholdfast: lost the lease on "deleted" .+exit 76: .+deleted or replaced.+\n$/,
     )
   })
 
-  isolatedTest('the lease file is moved away under a run: killed at once, exit 76', async (cli) => {
-    const { runner, pids } = await family(cli, 'moved', '--ttl', '4s')
+  isolatedTest('moving the lease file kills the command and exits with 76', async (cli) => {
+    const { runner, pids } = await startTree(cli, 'moved', '--ttl', '4s')
     const folder = join(cli.folder, 'holdfast')
     renameSync(folder, `${folder}.away`)
     const { code, stderr } = await runner.ended
     renameSync(`${folder}.away`, folder)
-    gone(pids)
+    assertDead(pids)
     assert.equal(code, 76)
     assert.match(stderr, /lost the lease on "moved"/)
   })
 
   isolatedTest(
-    'B208: without renewals, TERM and then KILL: dead before the TTL after the last renewal, and before the next one starts',
+    'B208: without renewals, the command is dead before the TTL expires and the next holder starts',
     async (cli) => {
       const file = join(cli.folder, 'cut-off')
       const runner = cli.start(['run', '--ttl', '8s', 'cut', '--', 'sh', '-c', ticker(file)])
@@ -114,16 +114,14 @@ describe('losing the lease', { concurrency: 3 }, () => {
       await next.saw(/waiting/)
       const unlock = cli.lockFile()
       const lockedAt = Date.now()
-      await runner.saw(/TERM was sent to the command, KILL follows in /)
+      await runner.saw(/sent SIGTERM to the command, SIGKILL follows in/)
       const { code, stderr } = await runner.ended
       unlock()
       const died = lastTick(file)
       assert.equal(code, 76)
-      assert.match(stderr, /could not renew the lease on "cut" \(.+\); trying again, it ends in/)
-      assert.match(
-        stderr,
-        /(could not be renewed in time|its deadline passed without a renewal).+locked by another process.+; the command was ended by SIGKILL; exit 76: .+longer --ttl/,
-      )
+      assert.match(stderr, /could not renew the lease on "cut" \(.+\); retrying until it expires in/)
+      assert.match(stderr, /(could not be renewed in time|lost the lease).+locked by another process.+; exit 76/)
+      assert.match(stderr, /the command was terminated by SIGKILL; exit 76: .+longer --ttl/)
       assert.ok(died < lockedAt + 8_000, `died ${died - lockedAt} ms after the last possible renewal`)
       const started = Number((await next.ended).stdout)
       assert.ok(started > died, `the next one started ${started - died} ms after the death`)
@@ -131,21 +129,23 @@ describe('losing the lease', { concurrency: 3 }, () => {
   )
 
   isolatedTest(
-    'B208: without renewals the whole tree is dead, grandchildren in sessions of their own too',
+    'B208: without renewals, descendants in other sessions are killed too',
     async (cli) => {
-      const { runner, pids } = await family(cli, 'cut-family', '--ttl', '4s', '--grace', '0s')
+      const { runner, pids } = await startTree(cli, 'cut-family', '--ttl', '4s', '--grace', '0s')
       const unlock = cli.lockFile()
       const { code } = await runner.ended
       unlock()
-      gone(pids)
+      assertDead(pids)
       assert.equal(code, 76)
     },
   )
 
-  isolatedTest('a reader of stderr that stalls holds nothing up', async (cli) => {
+  isolatedTest('a stalled stderr reader does not delay termination', async (cli) => {
     const file = join(cli.folder, 'stalled')
-    // The pipe is full of the command's own output; nobody reads it.
-    const line = `"$NODE" "$MAIN" run --ttl 4s stalled -- sh -c 'yes >&2 & ${ticker(file).replaceAll("'", "'\\''")}' 2>&1 >/dev/null | sh -c 'echo pid $$; exec sleep 60'`
+    // The command fills the pipe, which is never read.
+    const line =
+      `"$NODE" "$MAIN" run --ttl 4s stalled -- sh -c 'yes >&2 & ${ticker(file).replaceAll("'", "'\\''")}' ` +
+      "2>&1 >/dev/null | sh -c 'echo pid $$; exec sleep 60'"
     const env = { NODE: process.execPath, MAIN }
     const shell = cli.spawn('sh', ['-c', line], { env })
     await eventually('it runs', () => lastTick(file) > 0, START_MS)
@@ -161,7 +161,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
   })
 
   isolatedTest(
-    'B208: holdfast is stopped past the TTL: the command is dead before it resumes; exit 76',
+    'B208: if holdfast is stopped past the TTL, the command is dead before it resumes',
     async (cli) => {
       const file = join(cli.folder, 'paused')
       const runner = cli.start(['run', '--ttl', '4s', 'paused', '--', 'sh', '-c', ticker(file)])
@@ -172,15 +172,15 @@ describe('losing the lease', { concurrency: 3 }, () => {
       runner.process.kill('SIGCONT')
       const { code, stderr } = await runner.ended
       assert.equal(code, 76)
-      assert.match(stderr, /noticed (\d+ms|[\d.]+s) late: this process was blocked or paused/)
-      const wentOn = lastTick(file) - resumed
-      assert.ok(wentOn < 0, `${wentOn} ms after CONT`)
-      gone(pidsIn(runner.stdout()))
+      assert.match(stderr, /(\d+ms|[\d.]+s) late.*blocked or paused/)
+      const overrunMs = lastTick(file) - resumed
+      assert.ok(overrunMs < 0, `${overrunMs} ms after CONT`)
+      assertDead(pidsIn(runner.stdout()))
     },
   )
 
-  isolatedTest('B031: TERM to holdfast: the command ends, and the key is free at once', async (cli) => {
-    const { runner, pids } = await family(cli, 'term', '--ttl', '60s')
+  isolatedTest('B031: TERM to holdfast ends the command and frees the key immediately', async (cli) => {
+    const { runner, pids } = await startTree(cli, 'term', '--ttl', '60s')
     const sessionOf = (pid: number) => Number(readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ')[5])
     const ownSession = pids.filter((pid) => sessionOf(pid) !== pids[0])
     assert.equal(ownSession.length, 2)
@@ -189,13 +189,13 @@ describe('losing the lease', { concurrency: 3 }, () => {
     const next = await cli.run(['run', '-n', 'term', '--', 'true'])
     assert.equal(next.code, 0)
     const left = pids.filter(alive)
-    assert.deepEqual(left, ownSession, 'only who has left the process group is still there')
+    assert.deepEqual(left, ownSession, 'only processes outside the process group survive')
     for (const pid of left)
-      assert.match(runner.stderr(), new RegExp(`left behind, now without the lease: .*pid ${pid}\\)`))
+      assert.match(runner.stderr(), new RegExp(`left processes running without the lease: .*pid ${pid}\\)`))
     for (const pid of left) killed(pid)
   })
 
-  isolatedTest('a fault of its own: the tree is killed, one line, exit 70', async (cli) => {
+  isolatedTest('an internal error kills the tree, prints one line and exits with 70', async (cli) => {
     const planted = 'data:text/javascript,process.on(`SIGURG`,()=>{throw(Error(`planted`))})'
     const runner = cli.start(['run', '--ttl', '4s', 'fault', '--', 'sh', '-c', FAMILY], {
       env: { NODE_OPTIONS: `--import=${planted}` },
@@ -205,29 +205,29 @@ describe('losing the lease', { concurrency: 3 }, () => {
     const { code, stderr, stdout } = await runner.ended
     assert.equal(code, 70)
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /^holdfast: unexpected: planted; please report it, with what HOLDFAST_DEBUG=1 prints\n$/)
+    assert.match(stderr, /^holdfast: .*: planted; .*report.*HOLDFAST_DEBUG=1/)
     assert.equal(pidsIn(stdout).length, 4)
-    gone(pidsIn(stdout))
+    assertDead(pidsIn(stdout))
   })
 
   isolatedTest("B213: the command is not run through a shell, and a shell's children are reached", async (cli) => {
-    const { runner, pids } = await family(cli, 'shell', '--ttl', '4s')
+    const { runner, pids } = await startTree(cli, 'shell', '--ttl', '4s')
     const line = readFileSync(`/proc/${pids[0]}/cmdline`, 'utf8').split('\0')
     assert.deepEqual(line.slice(0, 2), ['sh', '-c'])
     const parent = readFileSync(`/proc/${pids[0]}/stat`, 'utf8').split(' ')[3]
-    assert.equal(Number(parent), runner.pid, 'no shell of ours in between')
+    assert.equal(Number(parent), runner.pid, 'the command is a direct child of holdfast')
     cli.sql("DELETE FROM holdfast_leases WHERE name = 'shell'")
     await runner.ended
-    gone(pids)
+    assertDead(pids)
   })
 
-  isolatedTest('the folder of the lease file is removed under a run', async (cli) => {
+  isolatedTest('deleting the lease file kills the command and exits with 76', async (cli) => {
     const db = join(cli.folder, 'other.db')
     const runner = cli.start(['run', '--store', `sqlite:${db}`, '--ttl', '4s', 'k', '--', 'sh', '-c', FAMILY])
-    await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
+    await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
     for (const suffix of ['', '-wal', '-shm']) rmSync(db + suffix, { force: true })
     const { code } = await runner.ended
     assert.equal(code, 76)
-    gone(pidsIn(runner.stdout()))
+    assertDead(pidsIn(runner.stdout()))
   })
 })

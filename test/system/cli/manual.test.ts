@@ -1,4 +1,4 @@
-/** The manual page says what the table of commands says. */
+/** The manual page matches the command specifications. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -16,24 +16,24 @@ const source = readFileSync(PAGE, 'utf8')
 const flat = (text: string): string => text.replaceAll('`', '').replaceAll('…', '...').replace(/\s+/g, ' ').trim()
 
 const groff = (text: string) => spawnSync('groff', ['-man', '-Tutf8', '-ww', '-P-c'], { input: text, encoding: 'utf8' })
-/** As one reads it: without overstriking, and without the lines' own shape. */
+/** Renders the page as plain text with whitespace collapsed. */
 const read = (text: string): string => {
   const { stdout } = spawnSync('groff', ['-man', '-Tascii', '-P-cbou', '-rLL=2000n'], { input: text, encoding: 'utf8' })
   return flat(stdout)
 }
 
 describe('the manual page', () => {
-  test('is the one that this table makes', () => {
+  test('is up to date', () => {
     const { version } = JSON.parse(readFileSync(file('package.json'), 'utf8')) as { version: string }
     assert.equal(source, renderManualPage(version))
   })
 
-  test('groff warns of nothing', needsCommands('groff'), () => {
+  test('has no groff warnings', needsCommands('groff'), () => {
     assert.equal(groff(source).stderr, '')
     assert.notEqual(groff(`${source}.no-such-request\n\\fB\\(zz\n`).stderr, '', 'control: it would')
   })
 
-  test('mandoc complains of nothing but the date that is not there', needsCommands('mandoc'), () => {
+  test('has no mandoc warnings except the missing date', needsCommands('mandoc'), () => {
     const lint = (text: string) => {
       const { stdout } = spawnSync('mandoc', ['-Tlint'], { input: text, encoding: 'utf8' })
       return stdout.split('\n').filter((line) => line !== '' && !line.includes('missing date'))
@@ -42,9 +42,9 @@ describe('the manual page', () => {
     assert.notDeepEqual(lint(`${source}.XX\n`), [], 'control')
   })
 
-  test('says all that --help, the exit codes, the environment and the files say', needsCommands('groff'), () => {
+  test('contains all help text, exit codes, variables and files', needsCommands('groff'), () => {
     const text = read(source)
-    const said = [
+    const expected = [
       ...COMMANDS.flatMap((spec) => [spec.usage, spec.summary, ...spec.notes, ...spec.examples.flat()]),
       ...COMMANDS.flatMap(({ options }) => options.map(({ help }) => help)),
       ...COMMANDS.flatMap(({ options }) =>
@@ -54,14 +54,14 @@ describe('the manual page', () => {
       ...[...INPUT_VARIABLES, ...CHILD_VARIABLES, ...FILES].flatMap(({ name, meaning }) => [name, meaning]),
     ]
     assert.deepEqual(
-      said.filter((each) => !text.includes(flat(each))),
+      expected.filter((each) => !text.includes(flat(each))),
       [],
     )
     for (const title of ['NAME', 'SYNOPSIS', 'EXIT STATUS', 'ENVIRONMENT', 'FILES', 'EXAMPLES'])
       assert.ok(source.includes(`.SH ${title}\n`), title)
   })
 
-  test('no dash in it is a hyphen, no line a request by accident', () => {
+  test('escapes hyphens and contains no accidental roff requests', () => {
     const text = source.split('\n').filter((line) => !/^\.(?:TH|SH|SS|TP|PP|br|nh)\b/.test(line))
     assert.deepEqual(
       text.filter((line) => /^[.']/.test(line) || /(?<!\\)-/.test(line)),

@@ -1,4 +1,4 @@
-/** The files of `run --metrics-file` as node_exporter's textfile collector reads them: all of a folder, as one. */
+/** Reads `--metrics-file` output with the real node_exporter, which merges all files in a directory. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { chmodSync, copyFileSync, mkdirSync } from 'node:fs'
@@ -14,12 +14,12 @@ const withExporter = needs(
   spawnSync(EXPORTER, ['--version']).status === 0,
   `needs node_exporter, of Debian's package ${EXPORTER}`,
 )
-/** It runs as a user of its own, who can read what everybody can. */
+/** Runs the exporter as another user, so that it can read only world-readable files. */
 const AS_ANOTHER = ['setpriv', '--reuid', '65534', '--regid', '65534', '--clear-groups', EXPORTER]
 const cli = cliFixture()
 
-/** What it exports of a folder, and what it complains of. */
-async function collected(folder: string): Promise<{ text: string; log: string }> {
+/** Returns the metrics that the exporter serves for a directory, and its logged warnings. */
+async function collect(folder: string): Promise<{ text: string; log: string }> {
   chmodSync(cli.folder, 0o755)
   const [command = EXPORTER, ...before] = process.getuid?.() === 0 ? AS_ANOTHER : [EXPORTER]
   const exporter = cli.spawn(command, [
@@ -33,12 +33,12 @@ async function collected(folder: string): Promise<{ text: string; log: string }>
   const text = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
   exporter.process.kill()
   const { stderr } = await exporter.ended
-  const complaints = stderr.split('\n').filter((line) => /level=(?!info)/.test(line))
-  return { text, log: complaints.join('\n') }
+  const warnings = stderr.split('\n').filter((line) => /level=(?!info)/.test(line))
+  return { text, log: warnings.join('\n') }
 }
 
 test(
-  'two jobs with one key, and one whose name and key are odd: every series arrives, once',
+  'exports every series once, with a shared key and with special characters',
   withExporter,
   async () => {
     const folder = join(cli.folder, 'collected')
@@ -51,7 +51,7 @@ test(
     for (const [file, key, command] of jobs) {
       await cli.run(['run', '--metrics-file', join(folder, `${file}.prom`), key, '--', command])
     }
-    const { text, log } = await collected(folder)
+    const { text, log } = await collect(folder)
     assert.equal(log, '')
     const seen = scrape(text)
     assert.equal(seen.get('node_textfile_scrape_error'), 0)
@@ -66,15 +66,15 @@ test(
 )
 
 test(
-  'control: it refuses series that are there twice, as they would be without the name of the file',
+  'control: the exporter rejects duplicate series, which the file label prevents',
   withExporter,
   async () => {
     const folder = join(cli.folder, 'twice')
     mkdirSync(folder)
     const file = join(folder, 'a.prom')
     await cli.run(['run', '--metrics-file', file, 'k', '--', 'true'])
-    assert.equal((await collected(folder)).log, '')
+    assert.equal((await collect(folder)).log, '')
     copyFileSync(file, join(folder, 'b.prom'))
-    assert.match((await collected(folder)).log, /collected before with the same name and label values/)
+    assert.match((await collect(folder)).log, /collected before with the same name and label values/)
   },
 )

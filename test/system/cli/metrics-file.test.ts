@@ -1,4 +1,4 @@
-/** `run --metrics-file`: what it says of one run and of many, and that it costs no run anything. */
+/** The contents and failure handling of `run --metrics-file`. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -12,7 +12,7 @@ const cli = cliFixture()
 let jobs = 0
 const TTL = ['--ttl', '4s']
 
-/** A job with a file of its own. */
+/** A job with its own metrics file. */
 class Job {
   readonly name = `job${++jobs}`
   readonly path = join(cli.folder, `${this.name}.prom`)
@@ -29,25 +29,25 @@ class Job {
     return readFileSync(this.path, 'utf8')
   }
 
-  seen(): Scrape {
+  samples(): Scrape {
     return scrape(this.text())
   }
 
-  /** Of a key that is named like the job. */
+  /** Returns a metric's value. The key defaults to the job's name. */
   value(name: string, key = this.name): number | undefined {
-    return this.seen().get(`${name}{file="${this.name}",key="${key}"}`)
+    return this.samples().get(`${name}{file="${this.name}",key="${key}"}`)
   }
 
   outcomes(): Record<string, number> {
-    return byLabel(this.seen(), 'holdfast_runs_total', 'outcome')
+    return byLabel(this.samples(), 'holdfast_runs_total', 'outcome')
   }
 
   last(): string[] {
-    return Object.keys(byLabel(this.seen(), 'holdfast_last_run_outcome', 'outcome'))
+    return Object.keys(byLabel(this.samples(), 'holdfast_last_run_outcome', 'outcome'))
   }
 }
 
-/** Names and labels of what a file has: dashboards rely on them, and the first ones are those of `holdfast/metrics`. */
+/** The metric names and labels that dashboards rely on. The first six are shared with `holdfast/metrics`. */
 const CONTRACT = {
   holdfast_acquire_attempts_total: 'file,key,outcome',
   holdfast_acquire_wait_seconds: 'file,key,le',
@@ -70,14 +70,14 @@ const CONTRACT = {
 describe('one run', () => {
   const job = new Job()
 
-  test('says what it was, in seconds, in a file for all to read', async () => {
+  test('writes all metrics, with times in seconds, to a world-readable file', async () => {
     const before = Date.now() / 1000
     const { code, stdout, stderr } = await job.run([...TTL, job.name, '--', 'sh', '-c', 'sleep 1.6; echo done'])
     const after = Date.now() / 1000
     assert.deepEqual([code, stdout, stderr], [0, 'done\n', ''])
     assert.equal(statSync(job.path).mode & 0o777, 0o644)
     const found = Object.keys(CONTRACT).map((name) => {
-      const own = [...job.seen().keys()].filter((series) => new RegExp(`^${name}(_bucket)?\\{`).test(series))
+      const own = [...job.samples().keys()].filter((series) => new RegExp(`^${name}(_bucket)?\\{`).test(series))
       const labels = own.flatMap((series) => [...series.matchAll(/(\w+)="/g)].map(([, label]) => label))
       return [name, [...new Set(labels)].sort().join(',')]
     })
@@ -96,14 +96,14 @@ describe('one run', () => {
     assert.equal(success, end)
     const hold = job.value('holdfast_last_run_hold_seconds') ?? 0
     assert.ok(hold >= 1.6 && hold <= end - start, `${hold}`)
-    const beats = job.value('holdfast_heartbeat_latency_seconds_count') ?? 0
+    const renewals = job.value('holdfast_heartbeat_latency_seconds_count') ?? 0
     const slowest = job.value('holdfast_last_run_heartbeat_latency_seconds') ?? 0
-    assert.ok(beats >= 1 && slowest > 0, `${beats} renewals, the slowest ${slowest} s`)
+    assert.ok(renewals >= 1 && slowest > 0, `${renewals} renewals, the slowest ${slowest} s`)
   })
 
-  test('promtool has nothing to say', withPromtool, () => assert.equal(lint(job.text()), ''))
+  test('passes promtool', withPromtool, () => assert.equal(lint(job.text()), ''))
 
-  test('the umask decides who may read it', async () => {
+  test('respects the umask', async () => {
     const own = new Job()
     const script = 'umask 027; exec "$@"'
     await cli.spawn('sh', ['-c', script, 'sh', process.execPath, MAIN, ...own.args('k', '--', 'true')]).ended
@@ -119,7 +119,7 @@ describe('every outcome, with its exit code', () => {
     return result
   }
 
-  test('the command failed, was ended by a signal, was not found', async () => {
+  test('the command fails, is killed or is not found', async () => {
     for (const [script, code] of [
       ['exit 3', 3],
       ['kill -9 $$', 137],
@@ -134,7 +134,7 @@ describe('every outcome, with its exit code', () => {
     assert.equal(job.value('holdfast_last_run_exit_code'), 127)
   })
 
-  test('the key was held: with its own exit code too, and with the time that was waited', async () => {
+  test('a held key records the exit code and the wait time', async () => {
     const holder = cli.start(['run', 'taken', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
     await holder.saw(/up/)
     const [once, waits] = [new Job(), new Job()]
@@ -143,8 +143,8 @@ describe('every outcome, with its exit code', () => {
       [once.value('holdfast_last_run_exit_code', 'taken'), once.value('holdfast_last_run_acquired', 'taken')],
       [0, 0],
     )
-    assert.equal(once.value('holdfast_last_success_timestamp_seconds', 'taken'), 0, 'skipped is not done')
-    assert.deepEqual(byLabel(once.seen(), 'holdfast_acquire_attempts_total', 'outcome'), { held: 1 })
+    assert.equal(once.value('holdfast_last_success_timestamp_seconds', 'taken'), 0, 'a skipped run is not a success')
+    assert.deepEqual(byLabel(once.samples(), 'holdfast_acquire_attempts_total', 'outcome'), { held: 1 })
     assert.equal(once.value('holdfast_last_run_heartbeat_latency_seconds', 'taken'), undefined)
 
     await exits(new Job(), ['-n', '-E', '0', '--quiet', 'taken', '--', 'true'], 0, 'held')
@@ -171,7 +171,7 @@ describe('every outcome, with its exit code', () => {
     await exits(new Job(), ['--store', `sqlite:${folder}/no.db`, 'k', '--', 'true'], 78, 'unsafe')
   })
 
-  test('a call that is refused is no run: nothing is written', async () => {
+  test('a usage error writes no file', async () => {
     const job = new Job()
     assert.equal((await job.run(['--ttl', '1', 'k', '--', 'true'])).code, 64)
     assert.throws(() => statSync(job.path), { code: 'ENOENT' })
@@ -181,11 +181,11 @@ describe('every outcome, with its exit code', () => {
 describe('many runs', () => {
   const run = (job: Job, script: string) => job.run(['--ttl', '5s', job.name, '--', 'sh', '-c', script])
 
-  test('counts add up; what the last success was outlives failures; nothing else is left in the folder', async () => {
+  test('counters accumulate, the last success survives failures, and no temporary file remains', async () => {
     const job = new Job()
     await run(job, 'sleep 0.5')
     const success = job.value('holdfast_last_success_timestamp_seconds')
-    const [wait, beats, hold] = ['acquire_wait', 'heartbeat_latency', 'lease_hold'].map((name) =>
+    const [wait, renewals, hold] = ['acquire_wait', 'heartbeat_latency', 'lease_hold'].map((name) =>
       job.value(`holdfast_${name}_seconds_sum`),
     )
     await run(job, 'exit 4')
@@ -196,14 +196,14 @@ describe('many runs', () => {
     assert.equal(job.value('holdfast_lease_hold_seconds_count'), 3)
     assert.ok((job.value('holdfast_lease_hold_seconds_sum') ?? 0) > (hold ?? 0))
     assert.ok((job.value('holdfast_acquire_wait_seconds_sum') ?? 0) > (wait ?? 0))
-    assert.ok((job.value('holdfast_heartbeat_latency_seconds_sum') ?? 0) >= (beats ?? 0))
+    assert.ok((job.value('holdfast_heartbeat_latency_seconds_sum') ?? 0) >= (renewals ?? 0))
     assert.deepEqual(
       readdirSync(cli.folder).filter((name) => name.startsWith('.holdfast-')),
       [],
     )
   })
 
-  test('a reader of the old file has all of it still: it is replaced, not written over', async () => {
+  test('the file is replaced atomically', async () => {
     const job = new Job()
     await run(job, 'true')
     const old = job.text()
@@ -214,7 +214,7 @@ describe('many runs', () => {
     assert.notEqual(job.text(), old)
   })
 
-  test('another key in the same file begins anew', async () => {
+  test('counters restart when the key changes', async () => {
     const job = new Job()
     await run(job, 'true')
     await job.run(['other', '--', 'true'])
@@ -230,14 +230,14 @@ describe('many runs', () => {
   })
 
   for (const [what, damage] of [
-    ['is cut off in a number', (text: string) => text.slice(0, text.lastIndexOf(' ') + 1)],
-    ['is cut off behind a digit', (text: string) => text.replace(/ \d+\n$/, ' 10')],
-    ['has a line that is none', (text: string) => `${text}holdfast_runs_total{file=\n`],
-    ['is something else', () => 'node_uname_info 1\n'],
+    ['is truncated before a value', (text: string) => text.slice(0, text.lastIndexOf(' ') + 1)],
+    ['is truncated within a value', (text: string) => text.replace(/ \d+\n$/, ' 10')],
+    ['has a malformed line', (text: string) => `${text}holdfast_runs_total{file=\n`],
+    ['comes from another program', () => 'node_uname_info 1\n'],
     ['is full of zeros', () => '\0'.repeat(4096)],
     ['is empty', () => ''],
   ] as const) {
-    test(`an old file that ${what}: said in one line, counted anew, and the run is what it was`, async () => {
+    test(`a previous file that ${what} resets the counters with one message`, async () => {
       const job = damaged
       writeFileSync(job.path, damage(intact))
       const { code, stderr } = await run(job, 'exit 5')
@@ -245,14 +245,14 @@ describe('many runs', () => {
       assert.match(stderr, ONE_LINE)
       assert.match(
         stderr,
-        /could not read the counts in ".*" \(it is damaged, or was not written by holdfast\): they begin at 0 again/,
+        /could not read previous metrics from ".*" \(the file is corrupt.*\); counters restart at 0/,
       )
       assert.deepEqual(job.outcomes(), { failed: 1 })
     })
   }
 
   test(
-    'an old file without a part of a histogram, or with other buckets: that one begins anew',
+    'an incomplete histogram, or one with different buckets, is reset',
     withPromtool,
     async () => {
       const job = new Job()
@@ -267,7 +267,7 @@ describe('many runs', () => {
     },
   )
 
-  test('runs that write at once: the file is always a whole one, and counts none twice', withPromtool, async () => {
+  test('concurrent runs leave a valid file and are not counted twice', withPromtool, async () => {
     const job = new Job()
     const results = await Promise.all(Array.from({ length: 3 }, () => job.run(['-n', job.name, '--', 'true'])))
     assert.ok(results.every(({ code, stderr }) => [0, 75].includes(code ?? -1) && !/metrics|counts/.test(stderr)))
@@ -293,8 +293,8 @@ test('jobs that contend for one key each count their own runs', withPromtool, as
     assert.equal(lint(job.text()), '')
     for (const name of ['lease_acquired_total', 'lease_hold_seconds_count', 'acquire_wait_seconds_count'])
       assert.equal(job.value(`holdfast_${name}`, key), 1, name)
-    assert.equal(byLabel(job.seen(), 'holdfast_acquire_attempts_total', 'outcome').granted, 1)
-    assert.deepEqual(byLabel(job.seen(), 'holdfast_lease_lost_total', 'reason'), job === holder ? { revoked: 1 } : {})
+    assert.equal(byLabel(job.samples(), 'holdfast_acquire_attempts_total', 'outcome').granted, 1)
+    assert.deepEqual(byLabel(job.samples(), 'holdfast_lease_lost_total', 'reason'), job === holder ? { revoked: 1 } : {})
   }
   // A collector reads all files as one, and rejects duplicate series.
   assert.doesNotThrow(() => scrape(holder.text() + waiter.text()))
@@ -307,19 +307,19 @@ describe('a file that cannot be written', () => {
   symlinkSync('circle.prom', circle)
 
   for (const [what, path, message] of [
-    ['another name', join(cli.folder, 'a.txt'), /must end in \.prom, since node_exporter reads no other file, but got/],
+    ['a wrong extension', join(cli.folder, 'a.txt'), /must end in \.prom for node_exporter to read it, but got/],
     ['no name', '', /must end in \.prom/],
-    ['a name that is nothing but its end', join(cli.folder, '.prom'), /must end in \.prom/],
+    ['only the extension', join(cli.folder, '.prom'), /must end in \.prom/],
     [
-      'a folder that is not there',
+      'a missing directory',
       join(cli.folder, 'none/a.prom'),
-      /cannot be written: its folder must exist .*ENOENT/,
+      /cannot be written: its directory must exist .*ENOENT/,
     ],
-    ['a folder in its place', join(cli.folder, 'folder.prom'), /must name a file, but/],
-    ['a pipe in its place', fifo, /must name a file, but/],
-    ['a link that leads to itself', circle, /ELOOP/],
-    ['a file in place of its folder', join(cli.folder, 'plain/a.prom'), /ENOTDIR/],
-    ['a folder in which nobody can make a file', '/proc/self/a.prom', /cannot be written/],
+    ['a directory', join(cli.folder, 'folder.prom'), /must be a regular file, but/],
+    ['a FIFO', fifo, /must be a regular file, but/],
+    ['a symlink loop', circle, /ELOOP/],
+    ['a parent that is a file', join(cli.folder, 'plain/a.prom'), /ENOTDIR/],
+    ['an unwritable directory', '/proc/self/a.prom', /cannot be written/],
     ['a name that is too long', join(cli.folder, `${'x'.repeat(300)}.prom`), /ENAMETOOLONG/],
   ] as const) {
     test(`${what}: exit 64, and nothing was acquired`, async () => {
@@ -335,7 +335,7 @@ describe('a file that cannot be written', () => {
     })
   }
 
-  test('in the end only: one line, and the exit code of the command', async () => {
+  test('a failure after the run prints one line and preserves the exit code', async () => {
     const folder = join(cli.folder, 'gone')
     mkdirSync(folder)
     const { code, stdout, stderr } = await cli.run([
@@ -344,11 +344,11 @@ describe('a file that cannot be written', () => {
     ])
     assert.deepEqual([code, stdout], [7, 'ran\n'])
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /could not write the metrics into ".*" \(ENOENT\): this run is not counted there/)
+    assert.match(stderr, /could not write metrics to ".*" \(ENOENT\); this run is not counted/)
   })
 
   test(
-    'a full disk keeps no job from running; the old file stays, whole, and nothing beside it',
+    'on a full disk the job runs, the previous file is intact and no temporary file remains',
     privileged,
     async () => {
       const folder = join(cli.folder, 'small')
@@ -367,11 +367,11 @@ describe('a file that cannot be written', () => {
       const { code, stdout, stderr } = await cli.spawn('unshare', ['--mount', 'sh', '-euc', script.join('\n')]).ended
       assert.deepEqual([code, stdout], [0, 'ran\nexit 7\na.prom\nfiller\n'], stderr)
       assert.match(stderr, ONE_LINE)
-      assert.match(stderr, /could not write the metrics .*ENOSPC/)
+      assert.match(stderr, /could not write metrics .*ENOSPC/)
     },
   )
 
-  test('an old file that may not be read: said, and replaced by one that may', async () => {
+  test('an unreadable previous file is reported and replaced', async () => {
     const folder = join(cli.folder, 'own')
     mkdirSync(folder)
     const file = join(folder, 'a.prom')
@@ -380,12 +380,12 @@ describe('a file that cannot be written', () => {
     const { code, stderr } = await cli.runUnprivileged(args)
     assert.equal(code, 0, stderr)
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /could not read the counts in ".*" \(EACCES\): they begin at 0 again/)
+    assert.match(stderr, /could not read previous metrics from ".*" \(EACCES\); counters restart at 0/)
     assert.match(readFileSync(file, 'utf8'), /^holdfast_lease_acquired_total\{file="a",key="k"\} 1$/m)
   })
 })
 
-test('holdfast is killed: the file is that of the run before, so the last success grows old', async () => {
+test('killing holdfast leaves the previous file unchanged', async () => {
   const job = new Job()
   await job.run([job.name, '--', 'true'])
   const before = job.text()

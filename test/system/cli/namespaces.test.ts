@@ -19,11 +19,11 @@ test('a lease file on a read-only mount gives exit 69', privileged, async () => 
   const { code, stderr } = await cli.spawn('unshare', ['-m', 'sh', '-c', line], { env }).ended
   assert.equal(code, 69, stderr)
   assert.match(stderr, ONE_LINE)
-  assert.match(stderr, /read-only|no permission/)
+  assert.match(stderr, /read-only|permission denied/)
 })
 
 test(
-  '--json-log on a disk that is full for a while: what was cut off does not swallow the lines that come later',
+  'a --json-log line truncated by a full disk does not corrupt later lines',
   privileged,
   async () => {
     const inside = [
@@ -34,10 +34,10 @@ test(
     const { stdout, stderr } = await cli.spawn('unshare', ['-m', 'sh', '-c', inside], { env }).ended
     assert.match(stdout, /^ended 0$/m)
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /could not write to --json-log small\/log \(its last \d+ bytes did not fit\)/)
+    assert.match(stderr, /could not write to --json-log small\/log \(a line was truncated by \d+ bytes\)/)
     const [cut, ...whole] = stdout.trimEnd().split('\n').slice(2)
     assert.match(cut ?? '', /^\{"time":.{70,}[^}]$/)
-    const told = whole.map((line) => (JSON.parse(line) as { event: string }).event)
-    assert.deepEqual(told.slice(-3), ['ended', 'released', 'outcome'])
+    const events = whole.map((line) => (JSON.parse(line) as { event: string }).event)
+    assert.deepEqual(events.slice(-3), ['ended', 'released', 'outcome'])
   },
 )

@@ -1,4 +1,4 @@
-/** What `ls`, `show` and `revoke --force` do on a terminal, where a person looks at them. */
+/** The behaviour of `ls`, `show` and `revoke --force` on a terminal. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -31,22 +31,22 @@ describe('on a terminal', needsCommands('tmux'), () => {
     test(`ls: each row is one line of ${columns} columns, cut with …`, async () => {
       const terminal = open(cli, `ls-${columns}`, `${HOLDFAST} ls; echo; echo done; cat`, { columns, rows: 24 })
       await terminal.sees(/^done/m)
-      const [heads = '', first = '', second = '', empty] = terminal.lines()
-      assert.match(heads, /^KEY .*HOLDER/)
+      const [header = '', first = '', second = '', empty] = terminal.lines()
+      assert.match(header, /^KEY .*HOLDER/)
       assert.match(first, columns > 30 ? /^job:in.*….*tenant-42 .* deploy.*….*:4711 / : /^jo.*…/)
       assert.match(second, /^short +/)
       assert.equal(empty, '', 'no row went over two lines')
-      assert.equal(/FENCE/.test(heads), columns > 80, 'what matters least goes first')
+      assert.equal(/FENCE/.test(header), columns > 80, 'less important columns are dropped first')
     })
   }
 
-  test('control: in a pipe nothing is cut, whatever COLUMNS says', async () => {
+  test('control: piped output is not truncated, regardless of COLUMNS', async () => {
     const { stdout } = await cli.run(['ls'], { env: { COLUMNS: '40' } })
     assert.ok(stdout.includes(`${LONG} `), stdout)
     assert.doesNotMatch(stdout, /…/)
   })
 
-  test('ls --watch: changes in place; Ctrl-C ends it with 130 and gives the terminal back', async () => {
+  test('ls --watch redraws, and Ctrl-C restores the terminal and exits with 130', async () => {
     const line = `echo before; ${HOLDFAST} ls --watch --interval 200ms; echo "code $?"; cat`
     const terminal = open(cli, 'watch', `bash --norc -c 'trap : INT; ${line.replaceAll("'", `'\\''`)}'`)
     await terminal.sees(/every 200ms, Ctrl-C ends it\n\nKEY .*\njob:.*\nshort /)
@@ -56,7 +56,7 @@ describe('on a terminal', needsCommands('tmux'), () => {
     late.process.stdin?.end()
     await late.ended
     const screen = await terminal.sees(/KEY(?![\s\S]*^late )/m)
-    assert.equal(screen.match(/^KEY/gm)?.length, 1, 'drawn over what was there')
+    assert.equal(screen.match(/^KEY/gm)?.length, 1, 'the previous table was overwritten')
     terminal.resize(60, 4)
     await terminal.sees(/^… and \d+ more/m)
     terminal.resize(100, 24)
@@ -66,21 +66,23 @@ describe('on a terminal', needsCommands('tmux'), () => {
     assert.deepEqual(terminal.state(), { secondScreen: false, cursor: true })
   })
 
-  test('show --watch: TERM gives the terminal back as well; a key that is let go is shown as free', async () => {
-    const line = `echo before; ${HOLDFAST} show --watch --interval 200ms brief & echo $! >watch.pid; wait $!; echo "code $?"; cat`
+  test('show --watch shows a released key as free, and TERM restores the terminal', async () => {
+    const line =
+      `echo before; ${HOLDFAST} show --watch --interval 200ms brief & ` +
+      'echo $! >watch.pid; wait $!; echo "code $?"; cat'
     const brief = await hold('brief', 'web-7')
     const terminal = open(cli, 'show', `sh -c '${line.replaceAll("'", `'\\''`)}'`)
     await terminal.sees(/state +held\nholder +web-7\n/)
     brief.process.stdin?.end()
     await brief.ended
-    await terminal.sees(/state +free\n(?:.*\n)*next +to take it: holdfast run brief -- command/)
+    await terminal.sees(/state +free\n(?:.*\n)*next .*: holdfast run brief -- command/)
     const pid = Number(readFileSync(join(cli.folder, 'watch.pid'), 'utf8'))
     process.kill(pid, 'SIGTERM')
     assert.match(await terminal.sees(/code \d+/), /^before\ncode 143\n/)
     assert.deepEqual(terminal.state(), { secondScreen: false, cursor: true })
   })
 
-  test('a watch that is stopped gives the terminal to the shell, and takes it again', async () => {
+  test('a watch restores the terminal when suspended and redraws when resumed', async () => {
     const terminal = open(cli, 'stop', 'bash --norc -i')
     terminal.type(`${HOLDFAST} ls --watch`)
     terminal.press('Enter')
@@ -96,15 +98,15 @@ describe('on a terminal', needsCommands('tmux'), () => {
     await terminal.sees(/fg\n/)
   })
 
-  describe('revoke --force asks, and says whom it would harm', () => {
-    const asked = async (name: string): Promise<Screen> => {
+  describe('revoke --force names the holder and prompts for confirmation', () => {
+    const openPrompt = async (name: string): Promise<Screen> => {
       const terminal = open(
         cli,
         name,
         `bash --norc -c "trap : INT; ${HOLDFAST} revoke --force short; echo code \\$?; cat"`,
       )
       await terminal.sees(
-        /^holdfast: "short" is held by web-1 for .*web-1 may still be working, and another could begin beside it\. Free it now\? \[y\/N\]/m,
+        /^holdfast: "short" is held by web-1 for .*web-1 may still be .*\? \[y\/N\]/m,
       )
       return terminal
     }
@@ -116,14 +118,14 @@ describe('on a terminal', needsCommands('tmux'), () => {
       ['ctrl-c', ['C-c'], /\^C *\n?code 130\n/],
     ] as const) {
       test(name, async () => {
-        const terminal = await asked(name)
+        const terminal = await openPrompt(name)
         terminal.press(...keys)
         assert.match(await terminal.sees(/code \d+/), expected)
         assert.equal((await cli.run(['show', 'short'])).code, 0, 'it is held as before')
       })
     }
 
-    test('yes to one holder is no yes to the next', async () => {
+    test('prompts again if the holder has changed', async () => {
       const one = await hold('passed-on', 'one')
       const line = `${HOLDFAST} revoke --force passed-on; echo code \\$?; cat`
       const terminal = open(cli, 'passed-on', `bash --norc -c "${line}"`)

@@ -12,12 +12,12 @@ const hold = async (key: string, ...options: string[]): Promise<Running> => {
   await holder.saw(/up/)
   return holder
 }
-const letGo = async (holder: Running) => {
+const release = async (holder: Running) => {
   holder.process.stdin?.end()
   assert.equal((await holder.ended).code, 0)
 }
-describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => {
-  /** `script` gives a terminal of its own; what it shows comes to its stdout. */
+describe('the status line', { concurrency: 3 }, () => {
+  /** `script` allocates a terminal and copies its output to stdout. */
   const terminal = (line: string, more: NodeJS.ProcessEnv = {}) =>
     cli.spawn('script', ['-qec', line, '/dev/null'], { stdin: 'open', env: { ...env, TERM: 'xterm', ...more } })
   const ERASE = '\r\x1b[K'
@@ -33,24 +33,24 @@ describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => 
   before(async () => {
     holder = await hold('tty', '--label', LABEL)
   })
-  after(() => letGo(holder))
+  after(() => release(holder))
 
-  test('shows the wait, the holder, how long it has had the key; gone before the command starts', async () => {
-    const mine = await hold('turn', '--label', 'web-1:4711')
-    const runner = terminal(`stty cols 120; ${waits('turn', '--wait 5m')}`)
-    await runner.saw(/waiting \d+s of 5m for "turn": held for/)
-    await letGo(mine)
+  test('shows the wait, holder and hold time, and is cleared before the command starts', async () => {
+    const mine = await hold('job', '--label', 'web-1:4711')
+    const runner = terminal(`stty cols 120; ${waits('job', '--wait 5m')}`)
+    await runner.saw(/waiting \d+s of 5m for "job": held for/)
+    await release(mine)
     const { code, stdout } = await runner.ended
     assert.equal(code, 0)
     const shown = updates(stdout)
-    assert.match(shown.at(-1) ?? '', /^holdfast: waiting \d+s of 5m for "turn": held for \d+s by web-1:4711$/)
+    assert.match(shown.at(-1) ?? '', /^holdfast: waiting \d+s of 5m for "job": held for \d+s by web-1:4711$/)
     const lines = stdout.split(/\r?\n/)
-    assert.match(lines[0] ?? '', /^holdfast: "turn" is held by web-1:4711 .*; ask for it back: holdfast revoke turn$/)
-    assert.ok((lines[1] ?? '').includes(`${ERASE}holdfast: got "turn" after`), lines[1])
+    assert.match(lines[0] ?? '', /^holdfast: "job" is held by web-1:4711 .*: holdfast revoke job$/)
+    assert.ok((lines[1] ?? '').includes(`${ERASE}holdfast: acquired "job" after`), lines[1])
     assert.equal(lines[2], 'the command')
   })
 
-  test('never wider than the terminal, also after its size has changed', async () => {
+  test('fits the terminal width, even after a resize', async () => {
     const widths = (text: string) => updates(text).map((each) => each.length)
     const runner = terminal(`stty -echo cols 50; ${waits('tty')} & read line; stty cols 30; wait`)
     await runner.saw(/…/)
@@ -62,19 +62,19 @@ describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => 
     runner.process.kill('SIGKILL')
   })
 
-  test('a terminal that is stopped (Ctrl-S) holds up neither the command nor its lease', async () => {
+  test('a paused terminal (Ctrl-S) blocks neither the command nor renewals', async () => {
     const mine = await hold('stopped')
     const done = join(cli.folder, 'done')
     const runner = terminal(`"$NODE" "$MAIN" run --ttl 4s stopped -- sh -c 'sleep 5; touch ${done}'`)
     await runner.saw(/waiting \d+s/)
     runner.process.stdin?.write('\x13')
-    await letGo(mine)
+    await release(mine)
     await eventually('the command has run to its end', () => existsSync(done))
     runner.process.stdin?.write('\x11')
     assert.equal((await runner.ended).code, 0)
   })
 
-  test('cleared when a signal ends the wait', async () => {
+  test('is cleared when a signal cancels the wait', async () => {
     const runner = terminal(waits('tty'))
     await runner.saw(/waiting \d+s/)
     runner.process.stdin?.write('\x03')
@@ -82,11 +82,11 @@ describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => 
     assert.equal(code, 130)
     assert.match(
       stdout.slice(stdout.lastIndexOf(ERASE) + ERASE.length),
-      /^(\^C)?holdfast: SIGINT ended the wait for "tty" after [^\n]+; the command was not started\r\n$/,
+      /^(\^C)?holdfast: SIGINT interrupted the wait for "tty" after [^\n]+; the command was not started\r\n$/,
     )
   })
 
-  describe('nothing of it', { concurrency: 3 }, () => {
+  describe('is hidden', { concurrency: 3 }, () => {
     for (const [what, line, more] of [
       ['--quiet', waits('tty', '--quiet --wait 2500ms'), {}],
       ['TERM=dumb', waits('tty', '--wait 2500ms'), { TERM: 'dumb' }],
@@ -104,13 +104,13 @@ describe('on a terminal: one line, updated in place', { concurrency: 3 }, () => 
     }
   })
 
-  test('control: without any of these it is there', async () => {
+  test('control: is shown by default', async () => {
     const { code, stdout } = await terminal(waits('tty', '--wait 2500ms')).ended
     assert.equal(code, 75, stdout)
     assert.ok(updates(stdout).length > 0, stdout)
   })
 
-  test('a job in the background does not write into what is typed', async () => {
+  test('is hidden for a background job', async () => {
     const line = `set -m; ${waits('tty', '--wait 2500ms')} & wait; echo over`
     const { stdout } = await terminal(`sh -c '${line}'`).ended
     assert.match(stdout, /over/)

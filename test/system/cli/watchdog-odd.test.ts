@@ -1,16 +1,16 @@
-/** The watchdog where something else is missing, too: faults that were found by looking for them. */
+/** The watchdog under repeated or combined faults. */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli/fixture.js'
+import { alive, type CliFixture, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli/fixture.js'
 import { companion, killCompanion, registered } from '../../support/cli/run-losses.js'
 import { privileged } from '../../support/sqlite/hosts.js'
 
-describe('where something else is missing, too', { concurrency: 3 }, () => {
-  isolatedTest('one that dies again and again is replaced by one, and the command goes on', async (cli) => {
+describe('the watchdog under additional faults', { concurrency: 3 }, () => {
+  isolatedTest('repeatedly killing the watchdog does not disturb the command', async (cli) => {
     const runner = cli.start(
       ['run', '--quiet', '--ttl', '4s', 'again', '--', 'sh', '-c', "trap 'echo got TERM' TERM; echo up; read line"],
       {
@@ -19,7 +19,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     )
     await runner.saw(/up/)
     for (let death = 0; death < 6; death++) await killCompanion(runner.pid, 'watchdog')
-    // Longer than the longest deadline that any of them was told.
+    // Outlast every deadline sent to an earlier watchdog, in case one is still running.
     await delay(6_000)
     runner.process.stdin?.end('end\n')
     const { code, stdout, stderr } = await runner.ended
@@ -27,10 +27,10 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
   })
 
   isolatedTest(
-    'without /proc: TERM, and KILL for who ignores it, when holdfast is stopped',
+    'without /proc, a command that ignores TERM is killed when holdfast is stopped',
     async (cli) => {
       const file = join(cli.folder, 'unseen')
-      // A /proc that shows another pid namespace is none.
+      // holdfast ignores a /proc that belongs to another PID namespace.
       const args = [
         '--pid',
         '--fork',
@@ -59,7 +59,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
   )
 
   isolatedTest(
-    'Node is gone when holdfast and watchdog are killed: the sentinel kills the group itself',
+    'the backup watchdog kills the group itself if the Node.js binary is missing',
     async (cli) => {
       const node = join(cli.folder, 'node')
       copyFileSync(process.execPath, node)
@@ -74,7 +74,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
         '-c',
         'echo pid $$; sleep 300 & echo pid $!; wait',
       ])
-      await eventually('both are there', () => pidsIn(runner.stdout()).length === 2, START_MS)
+      await eventually('both processes have started', () => pidsIn(runner.stdout()).length === 2, START_MS)
       const watchdog = await companion(runner.pid, 'watchdog')
       rmSync(node)
       for (const pid of [runner.pid, watchdog]) process.kill(pid, 'SIGKILL')
@@ -84,7 +84,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
   )
 
   isolatedTest(
-    'no descriptor is left to look with: a revoked command is dead all the same, and holdfast ends',
+    'with file descriptors exhausted, a loss still kills the command and holdfast exits',
     async (cli) => {
       const runner = cli.start(['run', '--ttl', '4s', 'descriptors', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
       await runner.saw(/pid/)
@@ -92,26 +92,27 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
       execFileSync('prlimit', ['--pid', String(runner.pid), '--nofile=3:3'])
       cli.sql("DELETE FROM holdfast_leases WHERE name = 'descriptors'")
       await eventually('it is dead', () => !pidsIn(runner.stdout()).some(alive))
-      await eventually('holdfast too', () => !alive(runner.pid))
+      await eventually('holdfast has exited', () => !alive(runner.pid))
       await runner.ended
     },
   )
 
-  describe('a reader of stderr that stalls', () => {
-    /** Its stderr is a pipe that is full, and that nobody reads. */
+  describe('a stalled stderr reader', () => {
+    /** Runs a command whose stderr is a full pipe that is never read. */
     const stalled = (cli: CliFixture, command: string) =>
       cli.spawn(
         'sh',
         [
           '-c',
-          `exec 3>&1; { head -c 1000000 /dev/zero >&2 & sleep 0.3; ${command} } 2>&1 >&3 | sh -c 'echo pid $$ >&3; exec sleep 60'`,
+          `exec 3>&1; { head -c 1000000 /dev/zero >&2 & sleep 0.3; ${command} } 2>&1 >&3 | ` +
+            "sh -c 'echo pid $$ >&3; exec sleep 60'",
         ],
         {
           env: { NODE: process.execPath, MAIN },
         },
       )
 
-    isolatedTest('does not keep holdfast from ending', async (cli) => {
+    isolatedTest('does not prevent holdfast from exiting', async (cli) => {
       const done = join(cli.folder, 'done')
       const shell = stalled(cli, `"$NODE" "$MAIN" run k -- no-such-command; echo $? > ${done}; kill $$;`)
       await eventually('it has ended', () => existsSync(done))
@@ -119,7 +120,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     })
   })
 
-  isolatedTest('TSTP and CONT in a row: nobody stays stopped', async (cli) => {
+  isolatedTest('TSTP followed quickly by CONT leaves no process stopped', async (cli) => {
     const runner = cli.start(['run', 'in a row', '--', 'sh', '-c', 'echo up; sleep 2; echo done'])
     await runner.saw(/up/)
     runner.process.kill('SIGTSTP')
@@ -129,7 +130,7 @@ describe('where something else is missing, too', { concurrency: 3 }, () => {
     assert.deepEqual([code, stdout], [0, 'up\ndone\n'])
   })
 
-  isolatedTest('killed in its first moments: the key is free long before the TTL', async (cli) => {
+  isolatedTest('killing holdfast just after start-up frees the key before the TTL', async (cli) => {
     const runner = cli.start(['run', '--ttl', '60s', 'early', '--', 'sh', '-c', 'echo up; exec sleep 300'])
     await runner.saw(/up/)
     await registered(cli, runner.pid)

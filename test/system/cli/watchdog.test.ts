@@ -1,4 +1,4 @@
-/** A command never outlives its lease, whatever becomes of holdfast. */
+/** A command does not outlive its lease when holdfast is killed, stopped or blocked. */
 import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,10 +18,10 @@ import {
 
 const cli = cliFixture()
 
-/** KILL comes a twentieth of it before the deadline: so late may a busy machine be. */
+/** Gives a 250 ms margin between KILL and the deadline, to tolerate a busy machine. */
 const TTL = '5s'
 
-/** What holdfast itself ends with. */
+/** The expected exit code of holdfast for each fault. */
 const CODES: Record<Loss, number | null> = {
   hang: null,
   error: 76,
@@ -34,7 +34,7 @@ const CODES: Record<Loss, number | null> = {
   all: null,
 }
 
-describe('B208, B210: the whole family is dead before the next command starts', { concurrency: 3 }, () => {
+describe('B208, B210: the process tree is dead before the next command starts', { concurrency: 3 }, () => {
   for (const [loss, what] of Object.entries(LOSSES) as [Loss, string][]) {
     if (loss === 'all') continue
     isolatedTest(what, async (cli) => {
@@ -44,7 +44,7 @@ describe('B208, B210: the whole family is dead before the next command starts', 
     })
   }
 
-  isolatedTest('control: with all three gone nobody ends the command, and the judge notices', async (cli) => {
+  isolatedTest('control: killing holdfast and both watchdogs causes an overlap, which is detected', async (cli) => {
     const seen = await round(cli, 'all', TTL, 50)
     assert.throws(() => judge('all', seen), /command.+still ran/)
   })
@@ -64,47 +64,47 @@ test('one renewal that takes a third of the TTL does not stop the command', asyn
   assert.doesNotMatch(stderr, /TERM|KILL/)
 })
 
-/** Looks at the flags of its stderr without a pause, and says at its end how often it did not block. */
+/** Polls the flags of stderr continuously and reports how often it was non-blocking. */
 const SAMPLER = `
 import fcntl, os, select
-seen = looks = 0
+seen = samples = 0
 print('up', flush=True)
-while not select.select([0], [], [], 0)[0] or looks < 100:
-    looks += 1
+while not select.select([0], [], [], 0)[0] or samples < 100:
+    samples += 1
     if fcntl.fcntl(2, fcntl.F_GETFL) & os.O_NONBLOCK:
         seen += 1
-print('not blocking in', seen, 'of', looks, 'looks', flush=True)
+print('not blocking in', seen, 'of', samples, 'samples', flush=True)
 `
 
-test('the death of a companion leaves the stderr of the command as it is', async () => {
+test('replacing a helper process keeps the command\'s stderr blocking', async () => {
   const runner = cli.start(['run', 'sampled', '--', 'python3', '-c', SAMPLER], { stdin: 'open' })
   await runner.saw(/up/)
   for (const name of ['watchdog', 'sentinel', 'watchdog'] as const) await killCompanion(runner.pid, name)
   await companion(runner.pid, 'watchdog')
   runner.process.stdin?.end()
-  assert.match((await runner.ended).stdout, /not blocking in 0 of \d{3,} looks/)
+  assert.match((await runner.ended).stdout, /not blocking in 0 of \d{3,} samples/)
 })
 
 test('a watchdog that is stopped is replaced', async () => {
   const runner = cli.start(['run', '--ttl', '4s', 'stopped', '--', 'sh', '-c', FAMILY])
-  await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
+  await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
   const first = await companion(runner.pid, 'watchdog')
   process.kill(first, 'SIGSTOP')
-  await eventually('another is there', () => !alive(first) && companions(runner.pid).watchdog > 0, 20_000)
+  await eventually('the watchdog is replaced', () => !alive(first) && companions(runner.pid).watchdog > 0, 20_000)
   runner.process.kill('SIGKILL')
-  await eventually('all of it is dead', () => !pidsIn(runner.stdout()).some(alive))
+  await eventually('all processes are dead', () => !pidsIn(runner.stdout()).some(alive))
   await runner.ended
 })
 
-test('the watchdog has its own say, on stderr, and not of whoever ended well', async () => {
+test('the watchdog prints a message only when it has to act', async () => {
   const { stderr } = await cli.run(['run', 'quiet', '--', 'sleep', '0.3'])
   assert.equal(stderr, '')
   const runner = cli.start(['run', 'killed', '--', 'sh', '-c', FAMILY])
-  await eventually('the family is there', () => pidsIn(runner.stdout()).length === 4, START_MS)
+  await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
   await companion(runner.pid, 'watchdog')
   runner.process.kill('SIGKILL')
   assert.match(
     (await runner.ended).stderr,
-    /^holdfast: holdfast \(pid \d+\) is gone: KILL was sent to its command[^\n]+\n$/,
+    /^holdfast: holdfast \(pid \d+\) exited unexpectedly; sent SIGKILL to its command[^\n]+\n$/,
   )
 })

@@ -1,4 +1,4 @@
-/** `examples/crontab`, installed by the real crontab and run by the real cron, whose minutes last a second here. */
+/** Runs `examples/crontab` under the real cron, with the clock accelerated 60 times. */
 import assert from 'node:assert/strict'
 import { chmodSync, copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
@@ -14,14 +14,14 @@ const options = {
 }
 const cli = cliFixture()
 
-/** Writes down when it starts and ends, and what it was told; it ends when the file `go` is there. */
+/** A job that logs its start, environment and end. It exits once the file `go` exists. */
 const JOB = `
 exec 3>>"$D/log"
 echo "start \${0##*/} $HOLDFAST_KEY $HOLDFAST_STORE" >&3
 while [ ! -e "$D/go" ]; do sleep 0.2; done
 echo "end \${0##*/}" >&3`
 
-/** Starts cron at 03:14:30 with this crontab, with no other jobs of the machine, and a mailer that keeps what it gets. */
+/** Starts cron at 03:14:30 with only this crontab and a sendmail that saves messages to a file. */
 function cron(host: ExampleHost, crontab: string): Running {
   mkdirSync(host.path('sbin'))
   copyFileSync(CRON, host.path('sbin/cron'))
@@ -50,7 +50,7 @@ const lines = (host: ExampleHost, start: string) =>
 
 describe('the crontab', { concurrency: true }, () => {
   test(
-    'a slow job is never run twice at once, its skipped runs send no mail; the nightly one runs too',
+    'a slow job never overlaps, skipped runs send no mail, and the nightly job runs',
     options,
     async () => {
       const host = new ExampleHost(cli, 'guarded')
@@ -78,7 +78,7 @@ describe('the crontab', { concurrency: true }, () => {
     },
   )
 
-  test('a lost lease stops the job, and is what the mail is about', options, async () => {
+  test('a lost lease stops the job and is reported by mail', options, async () => {
     const host = new ExampleHost(cli, 'lost')
     host.command('send-invoices', JOB)
     host.command('backup', 'true')

@@ -1,4 +1,4 @@
-/** `examples/github-actions.yml`: its step is run as a runner runs it, by `bash -e`, with the real npm and npx. */
+/** Runs the step in `examples/github-actions.yml` as a runner would: with `bash -e`, npm and npx. */
 import assert from 'node:assert/strict'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -23,7 +23,7 @@ interface Workflow {
 const cli = cliFixture()
 const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
-/** A checkout after `npm ci`, whose migration is this shell text. */
+/** Simulates a checkout after `npm ci`, with `migrate` as its migration script. */
 function checkout(name: string, migrate: string) {
   const folder = join(cli.folder, name)
   mkdirSync(join(folder, 'node_modules/.bin'), { recursive: true })
@@ -34,7 +34,7 @@ function checkout(name: string, migrate: string) {
   return { folder, store: `sqlite:${join(folder, 'leases.db')}` }
 }
 
-describe('the step of GitHub Actions', { ...withYaml, concurrency: 2 }, () => {
+describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
   const workflow = parseYaml(exampleText('github-actions.yml')) as Workflow
   const { steps, ...job } = workflow.jobs.deploy
   const step = steps.find(({ name }) => name?.startsWith('Migrate'))
@@ -49,7 +49,7 @@ describe('the step of GitHub Actions', { ...withYaml, concurrency: 2 }, () => {
     return cli.spawn('bash', ['-e', script], { cwd: folder, env: { ...given, npm_config_update_notifier: 'false' } })
   }
 
-  test('has time for its wait', () => {
+  test('the job timeout exceeds --wait', () => {
     const wait = Number(/--wait (\d+)m/.exec(run)?.[1])
     assert.ok(job['timeout-minutes'] > wait)
   })
@@ -70,7 +70,7 @@ describe('the step of GitHub Actions', { ...withYaml, concurrency: 2 }, () => {
     assert.doesNotMatch(stdout, /::error/)
   })
 
-  test('a lost lease stops the migration, and the annotation says so', async () => {
+  test('a lost lease stops the migration and adds an annotation', async () => {
     const { folder, store } = checkout('lost', 'echo up; sleep 300; echo done')
     const running = start(folder, store)
     await running.saw(/^up$/m)
@@ -83,8 +83,8 @@ describe('the step of GitHub Actions', { ...withYaml, concurrency: 2 }, () => {
   })
 
   for (const [what, secret] of [
-    ['for a store that this version does not have', 'unknown:store'],
-    ['that is missing, which GitHub makes an empty text,', ''],
+    ['with an unknown store scheme', 'unknown:store'],
+    ['that is missing, and therefore empty,', ''],
   ] as const) {
     test(`a secret ${what} fails the step, and nothing is migrated`, async () => {
       const { folder } = checkout(`secret-${secret.length}`, 'echo migrated')

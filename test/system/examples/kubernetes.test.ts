@@ -1,4 +1,4 @@
-/** `examples/kubernetes-cronjob.yaml`: read as Kubernetes would, and its container's command run as process 1. */
+/** Parses `examples/kubernetes-cronjob.yaml` and runs its container command as PID 1. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
@@ -45,14 +45,14 @@ describe('the CronJob', { ...options, concurrency: 2 }, () => {
   const { spec } = cronJob.spec.jobTemplate.spec.template
   const { command, args, env } = spec.containers[0]
 
-  test('says what its comments say', () => {
+  test('has the settings that its comments describe', () => {
     assert.deepEqual([cronJob.apiVersion, cronJob.kind], ['batch/v1', 'CronJob'])
     assert.deepEqual([cronJob.spec.concurrencyPolicy, spec.restartPolicy], ['Forbid', 'Never'])
     const grace = Number(/^--grace=(\d+)s$/.exec(args.find((each) => each.startsWith('--grace')) ?? '')?.[1])
     assert.ok(spec.terminationGracePeriodSeconds > grace)
   })
 
-  /** As the kubelet: the variables from where they come from, `$(NAME)` in arguments, and nothing else. */
+  /** Starts the container as the kubelet would: resolves the variables and expands `$(NAME)` in arguments. */
   function start(host: ExampleHost, secrets: Record<string, string>) {
     const variables = env.map(({ name, valueFrom }) => {
       const value = valueFrom.secretKeyRef
@@ -86,32 +86,33 @@ describe('the CronJob', { ...options, concurrency: 2 }, () => {
   })
 
   test('orphaned processes are reaped', async () => {
-    const job = `orphan=$(sh -c 'sleep 0.1 & echo $!'); timeout 20 sh -c "while [ -e /proc/$orphan ]; do sleep 0.1; done"`
+    const job = `orphan=$(sh -c 'sleep 0.1 & echo $!')
+      timeout 20 sh -c "while [ -e /proc/$orphan ]; do sleep 0.1; done"`
     const { host, secrets } = hostWith('orphans', job)
     assert.equal((await start(host, secrets).ended).code, 0)
   })
 
-  test('a pod that is deleted: the job gets TERM, and the lease is released', async () => {
-    const { host, secrets } = hostWith('deleted', `trap 'echo told; exit 5' TERM; echo up; while :; do sleep 0.1; done`)
+  test('deleting the pod sends TERM to the job and releases the lease', async () => {
+    const { host, secrets } = hostWith('deleted', `trap 'echo term; exit 5' TERM; echo up; while :; do sleep 0.1; done`)
     const running = start(host, secrets)
     await running.saw(/^up$/m)
     process.kill(inContainer(running.pid), 'SIGTERM')
     const { code, stdout } = await running.ended
-    assert.deepEqual([code, stdout], [5, 'up\ntold\n'])
+    assert.deepEqual([code, stdout], [5, 'up\nterm\n'])
     assert.equal((await cli.run(['show', '--store', host.store, 'invoices'])).code, 1)
   })
 
-  test('a lost lease fails the pod; what the job left in sessions of their own is gone too', async () => {
+  test('a lost lease fails the pod and kills descendants in other sessions', async () => {
     const { host, secrets } = hostWith('lost', `(setsid sh -c 'echo up; exec sleep 300' &); sleep 300`)
     const running = start(host, secrets)
     await running.saw(/^up$/m)
     const revoked = await cli.run(['revoke', '--store', host.store, '--force', '--yes', 'invoices'])
     assert.equal(revoked.code, 0, revoked.stderr)
-    // It ends when everybody has who holds its stdout.
+    // `ended` also waits for every process that inherited stdout.
     assert.equal((await running.ended).code, 76)
   })
 
-  test('a key that stays taken to the end of the wait is no failure', async () => {
+  test('succeeds if the key is still held when the wait ends', async () => {
     const { host, secrets } = hostWith('held', 'echo ran')
     const holder = cli.start(['run', '--store', host.store, 'invoices', '--', 'sh', '-c', 'echo up; sleep 300'])
     await holder.saw(/^up$/m)
@@ -123,7 +124,7 @@ describe('the CronJob', { ...options, concurrency: 2 }, () => {
     await holder.ended
   })
 
-  test('a secret for a store that this version does not have is refused, not ignored', async () => {
+  test('rejects a secret with an unknown store scheme', async () => {
     const { host } = hostWith('unknown', 'echo ran')
     const { code, stdout } = await start(host, { 'holdfast/store': 'unknown:store' }).ended
     assert.deepEqual([code, stdout], [64, ''])

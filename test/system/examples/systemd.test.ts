@@ -1,4 +1,4 @@
-/** `examples/systemd`: checked by systemd's own reader, and the command of the service run as it stands. */
+/** Verifies `examples/systemd` with systemd-analyze and runs the service's command. */
 import assert from 'node:assert/strict'
 import { copyFileSync, readFileSync } from 'node:fs'
 import { describe, test } from 'node:test'
@@ -11,37 +11,38 @@ const cli = cliFixture()
 const SERVICE = 'invoices.service'
 const TIMER = 'invoices.timer'
 const service = exampleText(`systemd/${SERVICE}`)
-const setting = (name: string) => new RegExp(`^${name}=(.*)$`, 'm').exec(service)?.[1] ?? ''
+const setting = (name: string) => new RegExp(`^${name}=(.*)$`, 'm').exec(service.replaceAll('\\\n', ' '))?.[1] ?? ''
 const seconds = (text: string | undefined) => Number(/^(\d+)s$/.exec(text ?? '')?.[1])
 
-test('systemd finds nothing wrong with the units', { ...privileged, ...needsCommands('systemd-analyze') }, async () => {
+test('systemd-analyze accepts the units', { ...privileged, ...needsCommands('systemd-analyze') }, async () => {
   const host = new ExampleHost(cli, 'verify')
   for (const name of [SERVICE, TIMER]) copyFileSync(example(`systemd/${name}`), host.path(name))
   const verify = () => host.start(`cd "$D" && systemd-analyze verify --man=no ./${SERVICE} ./${TIMER}`).ended
   const { code, stdout, stderr } = await verify()
   assert.deepEqual([code, stdout, stderr], [0, '', ''])
 
-  // Control: a setting that does not exist, and a command that does not.
+  // Control: an unknown setting and a missing command are reported.
   host.write(SERVICE, service.replace('\nKillMode=', '\nKillModus='))
   assert.match((await verify()).stderr, /Unknown key.*'KillModus'/)
   host.write(SERVICE, service.replace('/usr/local/bin/holdfast', '/usr/local/bin/hold'))
   assert.match((await verify()).stderr, /hold is not executable/)
 })
 
-test('the times fit: after a lost lease, and after systemctl stop', () => {
+test('TimeoutStopSec is at least --grace', () => {
   const grace = seconds(/--grace (\S+)/.exec(setting('ExecStart'))?.[1])
   assert.ok(grace > 0 && seconds(setting('TimeoutStopSec')) >= grace)
 })
 
 describe('the command of the service', privileged, () => {
-  // No quotes, no variables: words, as systemd splits them.
+  // Without quotes or variables, the shell splits the command as systemd does.
   const command = setting('ExecStart')
   assert.match(command, /^[\w/.: -]+$/)
   const start = (host: ExampleHost) =>
     host.start(
-      `exec env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin HOME="$HOME" ${setting('Environment')} ${command}`,
+      'exec env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin HOME="$HOME" ' +
+        `${setting('Environment')} ${command}`,
     )
-  /** Notes each TERM, and ends with 3 when the file `go` is there. */
+  /** Installs a job that logs signals and exits with 3 once the file `go` exists. */
   const host = (name: string) => {
     const made = new ExampleHost(cli, name)
     made.command('send-invoices', `exec "${process.execPath}" "$D/job.mjs" "$D"`)
@@ -65,7 +66,7 @@ note('up')
       .filter((each) => each === line).length
   const up = (on: ExampleHost) => eventually('the job is up', () => count(on, 'up') > 0, 15_000)
 
-  test('ends with what the job ends with; meanwhile another is skipped, which counts as success', async () => {
+  test('returns the job\'s exit code, and a concurrent run is skipped successfully', async () => {
     const on = host('runs')
     const first = start(on)
     await up(on)
@@ -100,7 +101,7 @@ note('up')
       await eventually('TERM', () => count(on, 'TERM') === 1)
       if (mode === 'control-group') process.kill(job, 'SIGTERM')
       await eventually(`TERM ${times}`, () => count(on, 'TERM') === times)
-      // Behind whatever holdfast handed on before.
+      // Signals are forwarded in order, so any duplicate TERM arrives before this one.
       process.kill(holdfast, 'SIGUSR1')
       await eventually('USR1', () => count(on, 'USR1') === 1)
       assert.equal(count(on, 'TERM'), times)
@@ -112,10 +113,10 @@ note('up')
     })
   }
 
-  test('the unit says mixed', () => assert.equal(setting('KillMode'), 'mixed'))
+  test('the unit sets KillMode=mixed', () => assert.equal(setting('KillMode'), 'mixed'))
 })
 
-/** Of a service, as this host numbers them: `unshare` has started holdfast, which has started the job. */
+/** Returns the host PIDs of holdfast, the child of `unshare`, and of its job. */
 async function processes(unshare: number): Promise<{ holdfast: number; job: number }> {
   const childrenOf = (pid: number) =>
     readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean).map(Number)

@@ -6,13 +6,13 @@ import { type Plan, createPlan, stepAt } from '../../../src/cli/run/plan.js'
 import { deadlineOf } from '../../../src/core/deadline.js'
 import { DEFAULTS } from '../../../src/core/options.js'
 
-test('defaults: a fifth of the ttl, 5 s at most', () => {
+test('the default grace period is a fifth of the TTL, up to 5 s', () => {
   assert.deepEqual(createPlan(10_000, undefined), { graceMs: 2_000, marginMs: 500, lookEveryMs: 100 })
   assert.deepEqual(createPlan(2_000, undefined), { graceMs: 400, marginMs: 100, lookEveryMs: 100 })
   assert.equal(createPlan(60_000, undefined).graceMs, 5_000)
 })
 
-test('for every ttl and grace that is accepted, one renewal may fail before TERM, and KILL comes before the deadline', () => {
+test('every accepted plan allows one failed renewal before TERM and sends KILL before the deadline', () => {
   let accepted = 0
   for (const ttlMs of [50, 100, 150, 200, 300, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 600_000]) {
     for (const share of [undefined, 0, 0.1, 0.2, 0.3, 0.35, 0.36, 0.4, 0.5, 1]) {
@@ -38,7 +38,7 @@ test('for every ttl and grace that is accepted, one renewal may fail before TERM
   assert.ok(accepted > 60, `${accepted}`)
 })
 
-test('a ttl that is too short is told the shortest that works, and that one works', () => {
+test('the error for a short TTL states the exact minimum', () => {
   for (const grace of [undefined, 0, 10, 100, 1_000, 60_000]) {
     for (const ttlMs of [0, 1, 50]) {
       const message = refusedPlan(ttlMs, grace)
@@ -61,6 +61,6 @@ function refusedPlan(ttlMs: number, grace: number | undefined): string {
   return assert.fail(`--ttl ${ttlMs}ms with --grace ${grace} was accepted`)
 }
 
-test('the default grace fits every ttl from 300 ms on', () => {
+test('the default grace period fits every TTL of 300 ms or more', () => {
   for (let ttlMs = 300; ttlMs < 100_000; ttlMs += 37) createPlan(ttlMs, undefined)
 })
