@@ -7,7 +7,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import Database from 'better-sqlite3'
-import { type WorkerMessage, log, Worker } from './demo/stage.js'
+import { log, Worker, type WorkerMessage } from './demo/stage.js'
 
 const formatMessage = (message: WorkerMessage): string | undefined =>
   ({

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
-import { type WorkerMessage, log, Worker } from './demo/stage.js'
+import { log, Worker, type WorkerMessage } from './demo/stage.js'
 
 const formatMessage = (message: WorkerMessage): string | undefined =>
   ({

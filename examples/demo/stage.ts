@@ -19,7 +19,12 @@ export class Worker {
   readonly #messages: WorkerMessage[] = []
 
   /** `format` returns the line to print for a message, or `undefined` to print nothing. */
-  constructor(file: string, name: string, args: readonly string[], format: (message: WorkerMessage) => string | undefined) {
+  constructor(
+    file: string,
+    name: string,
+    args: readonly string[],
+    format: (message: WorkerMessage) => string | undefined,
+  ) {
     this.#child = fork(fileURLToPath(new URL(file, import.meta.url)), [name, ...args])
     this.#child.on('message', (data) => {
       const message = data as WorkerMessage

@@ -4,8 +4,7 @@ import { exposeGc } from '../../test/support/expose-gc.js'
 import { complaints, manyKeys } from '../../test/support/redis/memory.js'
 import { redisServer } from '../../test/support/servers/redis.js'
 
-export const summary =
-  '[keys, 1000000]: acquires and releases each key once on Redis and checks for memory growth'
+export const summary = '[keys, 1000000]: acquires and releases each key once on Redis and checks for memory growth'
 
 const HEAP_NOISE_BYTES = 8_000_000
 

@@ -1,5 +1,5 @@
 import { CliFixture } from '../../test/support/cli/fixture.js'
-import { judge, LOSSES, type Loss, round } from '../../test/support/cli/run-losses.js'
+import { assertNoOverlap, LOSSES, type Loss, runRound } from '../../test/support/cli/run-losses.js'
 
 export const summary = 'injects each fault into holdfast run 30 times and checks that its command is killed in time'
 
@@ -11,16 +11,14 @@ export async function run([rounds = '30', ttl = '3s', ...only]: readonly string[
     const waits: number[] = []
     for (let i = 0; i < Number(rounds); i++) {
       // Inject the fault at a different point in the renewal cycle each round.
-      const seen = await round(cli, loss, ttl, 20 + (i * 1_000) / Number(rounds))
-      judge(loss, seen)
+      const seen = await runRound(cli, loss, ttl, 20 + (i * 1_000) / Number(rounds))
+      assertNoOverlap(loss, seen)
       gaps.push(seen.gapMs)
       waits.push(seen.afterMs)
     }
     cli.end()
     console.log(`${what}: ${rounds} rounds, TTL ${ttl}`)
-    console.log(
-      `  last activity to next start: ${spread(gaps)}; fault to next start: ${spread(waits)}`,
-    )
+    console.log(`  last activity to next start: ${spread(gaps)}; fault to next start: ${spread(waits)}`)
   }
 }
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
-import { everyCommand } from '../../support/cli/walk.js'
+import { exerciseCommands } from '../../support/cli/store-scenarios.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 
 const cli = cliFixture()
@@ -13,7 +13,7 @@ const env = { HOLDFAST_STORE: store }
 
 describe('etcds://', () => {
   test('run, ls, show, revoke and doctor', async () => {
-    const doctor = await everyCommand(cli, env)
+    const doctor = await exerciseCommands(cli, env)
     assert.match(doctor, /^etcd at localhost:\d+, version 3\./)
     assert.match(doctor, /3\.4\.31/, 'the Debian release has known bugs')
   })

@@ -5,7 +5,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { after, describe, test } from 'node:test'
 import { createConnection } from 'mysql2/promise'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
-import { killedWith } from '../../support/cli/walk.js'
+import { assertKillStopsCommand } from '../../support/cli/store-scenarios.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { until } from '../../support/until.js'
 
@@ -54,7 +54,7 @@ describe('mysql://', () => {
   })
 
   test('after a SIGKILL of holdfast, its command dies before the next holder starts', () =>
-    killedWith(cli, env, [TRUST_RESTART]))
+    assertKillStopsCommand(cli, env, [TRUST_RESTART]))
 
   test('unresponsive quorum members are named without their passwords', async (t) => {
     const servers = ['mysql', 'mysql', 'postgres'].map((kind) => ({

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { alive, cliFixture, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli/fixture.js'
-import { companion, companions } from '../../support/cli/run-losses.js'
-import { everyCommand, killedWith, livingOf } from '../../support/cli/walk.js'
+import { findHelpers, waitForHelper } from '../../support/cli/run-losses.js'
+import { assertKillStopsCommand, exerciseCommands, listAliveScript } from '../../support/cli/store-scenarios.js'
 import { freePort } from '../../support/servers/launched.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
@@ -19,24 +19,24 @@ const TRUST_RESTART = '--trust-restart'
 describe('postgres://', () => {
   test('run, ls, show, revoke and doctor', async () => {
     assert.match(
-      await everyCommand(cli, env, [TRUST_RESTART]),
+      await exerciseCommands(cli, env, [TRUST_RESTART]),
       /^postgres at 127\.0\.0\.1:\d+, database postgres, version \d+/,
     )
   })
 
   test('after a SIGKILL of holdfast, its command dies before the next holder starts', () =>
-    killedWith(cli, env, [TRUST_RESTART]))
+    assertKillStopsCommand(cli, env, [TRUST_RESTART]))
 
   test('control: if the watchdogs die too, the connection closes and the commands overlap', async () => {
     const holder = cli.start(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', FAMILY], { env })
     await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
     const family = pidsIn(holder.stdout())
-    await companion(holder.pid, 'watchdog')
-    const { watchdog, sentinel } = companions(holder.pid)
+    await waitForHelper(holder.pid, 'watchdog')
+    const { watchdog, backup } = findHelpers(holder.pid)
     // Stop all three first, or a survivor would kill the command.
     for (const signal of ['SIGSTOP', 'SIGKILL'] as const)
-      for (const pid of [sentinel, watchdog, holder.pid]) process.kill(pid, signal)
-    const next = await cli.run(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', livingOf(family)], { env })
+      for (const pid of [backup, watchdog, holder.pid]) process.kill(pid, signal)
+    const next = await cli.run(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', listAliveScript(family)], { env })
     for (const pid of family) killed(pid)
     await holder.ended
     assert.equal(next.stdout, 'alive\nalive\nalive\nalive\ndone\n')
@@ -55,7 +55,7 @@ describe('postgres://', () => {
         await secure.sql(`select ssl from pg_stat_ssl join pg_locks using (pid) where objid::bigint % 2 = 0`),
         ['true'],
       )
-      const next = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', livingOf(pidsIn(holder.stdout()))], {
+      const next = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', listAliveScript(pidsIn(holder.stdout()))], {
         env: { HOLDFAST_STORE: url },
       })
       await eventually('it waits', () => /waiting/.test(next.stderr()), START_MS)

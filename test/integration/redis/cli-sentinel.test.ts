@@ -57,11 +57,7 @@ describe('redis+sentinel://', () => {
         /redis sentinel at .*, master "other", database 2 .*its sentinels know no master named "other"/,
       ],
       [url({ more: '' }), 69, /none of its sentinels names the master .*authentication failed.*\(NOAUTH/],
-      [
-        url({ login: ':s3cret@' }),
-        69,
-        /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:/,
-      ],
+      [url({ login: ':s3cret@' }), 69, /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:/],
       [
         url({ more: '&sentinel-password-file=/nowhere/s3cret-not' }),
         64,
@@ -115,7 +111,10 @@ describe('redis+sentinel://', () => {
         /refused: authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
       )
       const closed = await closedAddress()
-      assert.match(await attempt({ ...right, map: () => closed }), new RegExp(`ECONNREFUSED.*master 127.0.0.1:${closed.port}`))
+      assert.match(
+        await attempt({ ...right, map: () => closed }),
+        new RegExp(`ECONNREFUSED.*master 127.0.0.1:${closed.port}`),
+      )
     })
   }
 })

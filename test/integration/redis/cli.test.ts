@@ -38,7 +38,7 @@ describe('redis://', () => {
     assert.equal((await holder.ended).code, 0, holder.stderr())
   }
 
-  test('run passes increasing fencing tokens and returns the command\'s exit code', async () => {
+  test("run passes increasing fencing tokens and returns the command's exit code", async () => {
     const command = ['--', 'sh', '-c', 'echo $HOLDFAST_KEY $HOLDFAST_FENCE; exit 7']
     const [one, two] = [
       await cli.run(['run', ...TTL, 'k', ...command], { env }),
@@ -213,7 +213,7 @@ describe('redis://', () => {
     await release(holder)
   })
 
-  test('rediss:// connects only if the server\'s CA is trusted', async () => {
+  test("rediss:// connects only if the server's CA is trusted", async () => {
     writeFileSync(join(cli.folder, 'ca.pem'), server.ca ?? '')
     const secure = `${server.url({ tls: true })}?max-ttl=9s`
     // A relative CA path must still work for a nested call in another directory.
@@ -227,10 +227,7 @@ describe('redis://', () => {
     assert.match(untrusted.stderr, new RegExp(`redis at localhost:${server.tlsPort} .*certificate`))
     const unread = await cli.run(['ls', '--store', `${secure}&ca=no.pem`])
     assert.equal(unread.code, 64)
-    assert.match(
-      unread.stderr,
-      /^holdfast: .*read .*no\.pem.*ENOENT.*\n$/,
-    )
+    assert.match(unread.stderr, /^holdfast: .*read .*no\.pem.*ENOENT.*\n$/)
     for (const { stderr } of [untrusted, unread]) assert.doesNotMatch(stderr, SECRET)
   })
 

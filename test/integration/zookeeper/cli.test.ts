@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
-import { everyCommand, killedWith } from '../../support/cli/walk.js'
+import { assertKillStopsCommand, exerciseCommands } from '../../support/cli/store-scenarios.js'
 import { freePort } from '../../support/servers/launched.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 
@@ -15,13 +15,14 @@ const TTL = ['--ttl', '4s']
 
 describe('zookeeper://', () => {
   test('run, ls, show, revoke and doctor', async () => {
-    const doctor = await everyCommand(cli, env, TTL)
+    const doctor = await exerciseCommands(cli, env, TTL)
     assert.match(doctor, /^zookeeper at 127\.0\.0\.1:\d+/)
     assert.match(doctor, /warning: the password is sent unencrypted/)
     assert.doesNotMatch(doctor, /secret/)
   })
 
-  test('after SIGKILL of holdfast, its command ends before the next one starts', () => killedWith(cli, env, TTL))
+  test('after SIGKILL of holdfast, its command ends before the next one starts', () =>
+    assertKillStopsCommand(cli, env, TTL))
 
   test('reports errors in one line without the password', async () => {
     const closedAddress = `127.0.0.1:${await freePort()}`

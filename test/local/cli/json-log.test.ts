@@ -178,16 +178,16 @@ describe('the file', () => {
     assert.doesNotMatch(stdout, /fd\.log/)
   })
 
-  mkdirSync(file('folder'))
+  mkdirSync(file('directory'))
   writeFileSync(file('plain'), '')
   symlinkSync('circle', file('circle'))
   execFileSync('mkfifo', [file('fifo')])
   for (const [path, message] of [
     ['', /must be a file path, but got ""/],
     ['-', /must be a file path, but got "-"/],
-    ['no/such/folder.log', /its folder does not exist/],
-    ['folder', /it is a folder/],
-    ['plain/below', /should be its folder is a file/],
+    ['no/such/directory.log', /its directory does not exist/],
+    ['directory', /it is a directory/],
+    ['plain/below', /should be its directory is a file/],
     ['circle', /links lead nowhere/],
     ['fifo', /unused reads this FIFO/],
     ['/proc/self/nothing.log', /but got "\/proc\/self\/nothing\.log"/],

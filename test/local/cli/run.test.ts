@@ -55,7 +55,7 @@ describe('with a second holder', () => {
   })
 })
 
-describe('the command\'s input and environment', () => {
+describe("the command's input and environment", () => {
   test('B214: arguments are passed unchanged', async () => {
     const args = ['-v', '--help', '--ttl', '5', '--', '', 'a b', '$HOME', '*', "'", '😀']
     const { code, stdout } = await cli.run(['run', 'k', '--', 'printf', '%s|', ...args])

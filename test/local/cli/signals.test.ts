@@ -37,7 +37,7 @@ test('B210: TERM, INT, HUP, QUIT, USR1, USR2, WINCH and CONT are forwarded, once
   assert.equal((await runner.ended).code, 137)
 })
 
-test('B213: TERM reaches a shell\'s children, but USR1 only the command', async () => {
+test("B213: TERM reaches a shell's children, but USR1 only the command", async () => {
   const script = `trap 'echo shell got USR1' USR1; "${process.execPath}" ${COUNTER} child & echo pid $!
     trap : TERM; wait; wait; wait; exit 4`
   const runner = cli.start(['run', 'group', '--', 'sh', '-c', script])

@@ -58,17 +58,17 @@ describe('waiting without a terminal', { concurrency: 2 }, () => {
   })
 
   test('reports an outage and the recovery', async () => {
-    const folder = join(cli.folder, 'store')
-    mkdirSync(folder)
-    const store = ['--store', `sqlite:${folder}/l.db`]
+    const directory = join(cli.folder, 'store')
+    mkdirSync(directory)
+    const store = ['--store', `sqlite:${directory}/l.db`]
     const holder = await hold('away', '--ttl', '60s', ...store)
     const waiter = cli.start(['run', ...store, 'away', '--', 'true'])
     await waiter.saw(/waiting/)
     // Otherwise the holder would detect the outage and release its lease.
     holder.process.kill('SIGSTOP')
-    renameSync(folder, `${folder}-away`)
+    renameSync(directory, `${directory}-away`)
     await waiter.saw(/l\.db is unavailable \(.+\); still trying to acquire "away"\n/)
-    renameSync(`${folder}-away`, folder)
+    renameSync(`${directory}-away`, directory)
     await waiter.saw(/l\.db is available again\n/)
     holder.process.kill('SIGCONT')
     holder.process.kill('SIGTERM')

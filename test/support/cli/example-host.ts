@@ -16,19 +16,20 @@ const LOCAL_BIN = '/usr/local/bin'
 
 export class ExampleHost {
   readonly #cli: CliFixture
-  readonly folder: string
+  readonly directory: string
   readonly store: string
 
   constructor(cli: CliFixture, name: string) {
     this.#cli = cli
-    this.folder = join(cli.folder, name)
-    for (const each of ['bin', 'old-bin', 'var-lib/holdfast']) mkdirSync(join(this.folder, each), { recursive: true })
-    this.store = `sqlite:${join(this.folder, 'var-lib/holdfast/leases.db')}`
+    this.directory = join(cli.folder, name)
+    for (const each of ['bin', 'old-bin', 'var-lib/holdfast'])
+      mkdirSync(join(this.directory, each), { recursive: true })
+    this.store = `sqlite:${join(this.directory, 'var-lib/holdfast/leases.db')}`
     this.command('holdfast', `exec "${this.#visible(process.execPath)}" "${MAIN}" "$@"`)
   }
 
   path(name: string): string {
-    return join(this.folder, name)
+    return join(this.directory, name)
   }
 
   text(name: string): string {
@@ -41,12 +42,12 @@ export class ExampleHost {
 
   /** Installs a shell script in /usr/local/bin. In it, `$D` is the test directory. */
   command(name: string, script: string): void {
-    writeFileSync(join(this.folder, 'bin', name), `#!/bin/sh\nD='${this.folder}'\n${script}\n`, { mode: 0o755 })
+    writeFileSync(join(this.directory, 'bin', name), `#!/bin/sh\nD='${this.directory}'\n${script}\n`, { mode: 0o755 })
   }
 
   /** Maps a path in the real /usr/local/bin, which may contain Node.js, to its location in the namespace. */
   #visible(path: string): string {
-    return path.startsWith(`${LOCAL_BIN}/`) ? join(this.folder, 'old-bin', path.slice(LOCAL_BIN.length)) : path
+    return path.startsWith(`${LOCAL_BIN}/`) ? join(this.directory, 'old-bin', path.slice(LOCAL_BIN.length)) : path
   }
 
   /** Runs a shell script in the namespaces. Its descendants die with it. */
@@ -58,7 +59,7 @@ export class ExampleHost {
       'mount --bind "$D/var-lib" /var/lib',
     ].join('\n')
     const args = ['--mount', '--pid', '--fork', '--mount-proc', '--kill-child', 'sh', '-c', `${setUp}\n${script}`]
-    return this.#cli.spawn('unshare', args, { env: { D: this.folder } })
+    return this.#cli.spawn('unshare', args, { env: { D: this.directory } })
   }
 }
 

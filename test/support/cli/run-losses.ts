@@ -18,7 +18,7 @@ export const LOSSES = {
   kill: 'kill -9 of holdfast',
   watchdog: 'kill -9 of its watchdog, and once it is replaced, of holdfast',
   both: 'kill -9 of holdfast and the watchdog together',
-  sentinel: 'kill -9 of the backup watchdog, and once it is replaced, of holdfast and the watchdog together',
+  backup: 'kill -9 of the backup watchdog, and once it is replaced, of holdfast and the watchdog together',
   /** The control case: no process is left to kill the command, so the round must detect an overlap. */
   all: 'kill -9 of holdfast and both watchdogs together',
 } as const
@@ -54,16 +54,20 @@ echo "started $(date +%s%N)"`
 /** Longer than any TTL that is used here. */
 const STUCK_MS = 6_000
 
-export async function round(cli: CliFixture, loss: Loss, ttl: string, delayMs: number): Promise<Round> {
-  const folder = join(cli.folder, `${loss}-${delayMs}-${process.hrtime.bigint()}`)
-  mkdirSync(folder)
-  const fault = join(folder, 'fault')
+export async function runRound(cli: CliFixture, loss: Loss, ttl: string, delayMs: number): Promise<Round> {
+  const directory = join(cli.folder, `${loss}-${delayMs}-${process.hrtime.bigint()}`)
+  mkdirSync(directory)
+  const fault = join(directory, 'fault')
   const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
-  const key = `round ${folder}`
-  const first = cli.start(['run', '--ttl', ttl, key, '--', 'python3', source('family.py'), folder], { env })
-  await eventually('the process tree has started', () => FAMILY.every((name) => ticks(folder, name).length > 0), 20_000)
-  for (const name of FAMILY) cli.mind(pidOf(folder, name))
-  const next = cli.start(['run', '--ttl', ttl, key, '--', 'sh', '-c', NEXT, folder])
+  const key = `round ${directory}`
+  const first = cli.start(['run', '--ttl', ttl, key, '--', 'python3', source('family.py'), directory], { env })
+  await eventually(
+    'the process tree has started',
+    () => FAMILY.every((name) => ticks(directory, name).length > 0),
+    20_000,
+  )
+  for (const name of FAMILY) cli.mind(pidOf(directory, name))
+  const next = cli.start(['run', '--ttl', ttl, key, '--', 'sh', '-c', NEXT, directory])
   await next.saw(/waiting/)
   await pause(delayMs)
   const faultAt = Date.now()
@@ -73,8 +77,8 @@ export async function round(cli: CliFixture, loss: Loss, ttl: string, delayMs: n
   const { stdout } = await next.ended
   const startedAt = Number(/started (\d+)/.exec(stdout)?.[1]) / 1e6
   const survivors = [...stdout.matchAll(/^alive (\w+)$/gm)].map(([, name]) => name ?? '')
-  const lastAt = Math.max(...FAMILY.map((name) => Number(ticks(folder, name).at(-1)) / 1e6))
-  for (const name of FAMILY) if (loss === 'all') killAll(pidOf(folder, name))
+  const lastAt = Math.max(...FAMILY.map((name) => Number(ticks(directory, name).at(-1)) / 1e6))
+  for (const name of FAMILY) if (loss === 'all') killAll(pidOf(directory, name))
   // SQLite would keep retrying the failed lock for many seconds.
   if (loss === 'error') rmSync(fault)
   if (loss === 'hang') first.process.kill('SIGKILL')
@@ -84,7 +88,7 @@ export async function round(cli: CliFixture, loss: Loss, ttl: string, delayMs: n
 }
 
 /** @throws if the process tree overlapped with the next holder's command. */
-export function judge(loss: Loss, { gapMs, alive, afterMs }: Round): void {
+export function assertNoOverlap(loss: Loss, { gapMs, alive, afterMs }: Round): void {
   const when = `the next holder's command started ${afterMs.toFixed(1)} ms after the fault`
   if (alive.length > 0)
     throw new Error(
@@ -95,7 +99,7 @@ export function judge(loss: Loss, { gapMs, alive, afterMs }: Round): void {
 
 async function injectFault(cli: CliFixture, loss: Loss, { process: first }: Running, key: string, fault: string) {
   const pid = first.pid ?? 0
-  const { watchdog, sentinel } = companions(pid)
+  const { watchdog, backup } = findHelpers(pid)
   switch (loss) {
     case 'hang':
     case 'error':
@@ -110,25 +114,25 @@ async function injectFault(cli: CliFixture, loss: Loss, { process: first }: Runn
       return killAll(pid, watchdog)
     case 'all':
       // Stopped first, so that none of them reacts to the death of another.
-      for (const each of [pid, sentinel, watchdog]) if (each > 0) process.kill(each, 'SIGSTOP')
-      return killAll(sentinel, watchdog, pid)
+      for (const each of [pid, backup, watchdog]) if (each > 0) process.kill(each, 'SIGSTOP')
+      return killAll(backup, watchdog, pid)
     case 'watchdog':
-      await killCompanion(pid, 'watchdog')
-      await companion(pid, 'watchdog')
+      await killHelper(pid, 'watchdog')
+      await waitForHelper(pid, 'watchdog')
       return killAll(pid)
-    case 'sentinel':
-      killAll(sentinel)
-      // A new sentinel also gets a new watchdog.
-      await eventually('both are replaced', () => !alive(watchdog) && companions(pid).sentinel > 0)
-      return killAll(pid, companions(pid).watchdog)
+    case 'backup':
+      killAll(backup)
+      // A new backup also gets a new watchdog.
+      await eventually('both are replaced', () => !alive(watchdog) && findHelpers(pid).backup > 0)
+      return killAll(pid, findHelpers(pid).watchdog)
   }
 }
 
 /** Waits for a helper and returns its PID. Do not read it again: that could give 0, which signals our own group. */
-export async function companion(holdfast: number, name: 'watchdog' | 'sentinel', withinMs = 10_000): Promise<number> {
+export async function waitForHelper(holdfast: number, name: 'watchdog' | 'backup', withinMs = 10_000): Promise<number> {
   let pid = 0
   const isRunning = () => {
-    pid = companions(holdfast)[name]
+    pid = findHelpers(holdfast)[name]
     return pid > 0
   }
   await eventually(`the ${name} is running`, isRunning, withinMs)
@@ -136,8 +140,8 @@ export async function companion(holdfast: number, name: 'watchdog' | 'sentinel',
 }
 
 /** Waits for the early renewal that records the command and its watchdog in the lease file. */
-export async function registered(cli: CliFixture, holdfast: number): Promise<void> {
-  const watchdog = new RegExp(`\\b${await companion(holdfast, 'watchdog')}\\b`)
+export async function waitForRegistration(cli: CliFixture, holdfast: number): Promise<void> {
+  const watchdog = new RegExp(`\\b${await waitForHelper(holdfast, 'watchdog')}\\b`)
   const database = new Database(cli.db)
   try {
     const rows = database.prepare('SELECT * FROM holdfast_leases')
@@ -148,11 +152,11 @@ export async function registered(cli: CliFixture, holdfast: number): Promise<voi
 }
 
 /** Kills a helper and waits for its exit, so that it cannot be mistaken for its replacement. */
-export async function killCompanion(holdfast: number, name: 'watchdog' | 'sentinel'): Promise<void> {
+export async function killHelper(holdfast: number, name: 'watchdog' | 'backup'): Promise<void> {
   let pid = 0
   // Retry, because holdfast may be replacing this helper already.
   const isKilled = () => {
-    pid = companions(holdfast)[name]
+    pid = findHelpers(holdfast)[name]
     return pid > 0 && killed(pid)
   }
   await eventually(`the ${name} is killed`, isKilled, 10_000)
@@ -160,12 +164,12 @@ export async function killCompanion(holdfast: number, name: 'watchdog' | 'sentin
 }
 
 /** Returns the PIDs of holdfast's helper processes, with 0 for one that is not running. */
-export function companions(holdfast: number): { watchdog: number; sentinel: number } {
-  const found = { watchdog: 0, sentinel: 0 }
+export function findHelpers(holdfast: number): { watchdog: number; backup: number } {
+  const found = { watchdog: 0, backup: 0 }
   for (const entry of readOrEmpty(`/proc/${holdfast}/task/${holdfast}/children`).match(/\d+/g) ?? []) {
     const line = readOrEmpty(`/proc/${entry}/cmdline`)
     if (!line.includes('watchdog-main')) continue
-    found[line.startsWith('/bin/sh') ? 'sentinel' : 'watchdog'] = Number(entry)
+    found[line.startsWith('/bin/sh') ? 'backup' : 'watchdog'] = Number(entry)
   }
   return found
 }
@@ -182,6 +186,7 @@ function killAll(...pids: readonly number[]): void {
   for (const pid of pids) if (pid > 0) killed(pid)
 }
 
-const ticks = (folder: string, name: string): string[] => readOrEmpty(join(folder, name)).trim().split('\n').filter(Boolean)
-const pidOf = (folder: string, name: string): number => Number(readOrEmpty(join(folder, `${name}.pid`)))
+const ticks = (directory: string, name: string): string[] =>
+  readOrEmpty(join(directory, name)).trim().split('\n').filter(Boolean)
+const pidOf = (directory: string, name: string): number => Number(readOrEmpty(join(directory, `${name}.pid`)))
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))

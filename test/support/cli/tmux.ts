@@ -66,9 +66,9 @@ export class Screen {
     return this.#tmux('capture-pane', '-p').split('\n')
   }
 
-  state(): { readonly secondScreen: boolean; readonly cursor: boolean } {
-    const [secondScreen, cursor] = this.#tmux('display', '-p', '#{alternate_on} #{cursor_flag}').trim().split(' ')
-    return { secondScreen: secondScreen === '1', cursor: cursor === '1' }
+  state(): { readonly alternateScreen: boolean; readonly cursor: boolean } {
+    const [alternateScreen, cursor] = this.#tmux('display', '-p', '#{alternate_on} #{cursor_flag}').trim().split(' ')
+    return { alternateScreen: alternateScreen === '1', cursor: cursor === '1' }
   }
 
   /** Waits until the screen matches and returns its contents. */

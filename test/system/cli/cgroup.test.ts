@@ -21,14 +21,14 @@ time.sleep(300)
 `
 
 /** Returns a writable cgroup directory, or the reason to skip the tests. */
-function findParentGroup(): { folder: string } | { skip: string } {
+function findParentGroup(): { directory: string } | { skip: string } {
   try {
     const path = /^0::(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
     const mount = /^\S+ (\S+) cgroup2 /m.exec(readFileSync('/proc/self/mounts', 'utf8'))?.[1]
     if (path === undefined || mount === undefined) return { skip: 'needs cgroup v2' }
-    const folder = join(mount, path)
-    accessSync(join(folder, 'cgroup.procs'), constants.W_OK)
-    return { folder }
+    const directory = join(mount, path)
+    accessSync(join(directory, 'cgroup.procs'), constants.W_OK)
+    return { directory }
   } catch (error) {
     return { skip: `needs permission to create control groups: ${error}` }
   }
@@ -42,7 +42,8 @@ async function daemon(...options: string[]) {
   return { runner, pids: pidsIn(runner.stdout()) }
 }
 
-const groupDirectory = (group: string) => ('folder' in parentGroup ? join(parentGroup.folder, group.split('/').at(-1) ?? '') : '')
+const groupDirectory = (group: string) =>
+  'directory' in parentGroup ? join(parentGroup.directory, group.split('/').at(-1) ?? '') : ''
 const groupOf = (pid: number) => /^0::(.*)$/m.exec(readFileSync(`/proc/${pid}/cgroup`, 'utf8'))?.[1] ?? ''
 
 test('a fully detached process is killed after a loss only with --cgroup', needsCgroups, async () => {

@@ -68,7 +68,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
     assertDead(pidsIn(runner.stdout()))
   })
 
-  isolatedTest("revoke --force sends KILL immediately, since the key may have a new holder", async (cli) => {
+  isolatedTest('revoke --force sends KILL immediately, since the key may have a new holder', async (cli) => {
     const file = join(cli.folder, 'force')
     const runner = cli.start(['run', '--ttl', '4s', 'force', '--', 'sh', '-c', ticker(file)])
     await runner.saw(/pid/)
@@ -95,10 +95,10 @@ describe('losing the lease', { concurrency: 3 }, () => {
 
   isolatedTest('moving the lease file kills the command and exits with 76', async (cli) => {
     const { runner, pids } = await startTree(cli, 'moved', '--ttl', '4s')
-    const folder = join(cli.folder, 'holdfast')
-    renameSync(folder, `${folder}.away`)
+    const directory = join(cli.folder, 'holdfast')
+    renameSync(directory, `${directory}.away`)
     const { code, stderr } = await runner.ended
-    renameSync(`${folder}.away`, folder)
+    renameSync(`${directory}.away`, directory)
     assertDead(pids)
     assert.equal(code, 76)
     assert.match(stderr, /lost the lease on "moved"/)
@@ -128,17 +128,14 @@ describe('losing the lease', { concurrency: 3 }, () => {
     },
   )
 
-  isolatedTest(
-    'B208: without renewals, descendants in other sessions are killed too',
-    async (cli) => {
-      const { runner, pids } = await startTree(cli, 'cut-family', '--ttl', '4s', '--grace', '0s')
-      const unlock = cli.lockFile()
-      const { code } = await runner.ended
-      unlock()
-      assertDead(pids)
-      assert.equal(code, 76)
-    },
-  )
+  isolatedTest('B208: without renewals, descendants in other sessions are killed too', async (cli) => {
+    const { runner, pids } = await startTree(cli, 'cut-family', '--ttl', '4s', '--grace', '0s')
+    const unlock = cli.lockFile()
+    const { code } = await runner.ended
+    unlock()
+    assertDead(pids)
+    assert.equal(code, 76)
+  })
 
   isolatedTest('a stalled stderr reader does not delay termination', async (cli) => {
     const file = join(cli.folder, 'stalled')
@@ -160,24 +157,21 @@ describe('losing the lease', { concurrency: 3 }, () => {
     shell.process.kill('SIGKILL')
   })
 
-  isolatedTest(
-    'B208: if holdfast is stopped past the TTL, the command is dead before it resumes',
-    async (cli) => {
-      const file = join(cli.folder, 'paused')
-      const runner = cli.start(['run', '--ttl', '4s', 'paused', '--', 'sh', '-c', ticker(file)])
-      await runner.saw(/pid/)
-      runner.process.kill('SIGSTOP')
-      await delay(4_500)
-      const resumed = Date.now()
-      runner.process.kill('SIGCONT')
-      const { code, stderr } = await runner.ended
-      assert.equal(code, 76)
-      assert.match(stderr, /(\d+ms|[\d.]+s) late.*blocked or paused/)
-      const overrunMs = lastTick(file) - resumed
-      assert.ok(overrunMs < 0, `${overrunMs} ms after CONT`)
-      assertDead(pidsIn(runner.stdout()))
-    },
-  )
+  isolatedTest('B208: if holdfast is stopped past the TTL, the command is dead before it resumes', async (cli) => {
+    const file = join(cli.folder, 'paused')
+    const runner = cli.start(['run', '--ttl', '4s', 'paused', '--', 'sh', '-c', ticker(file)])
+    await runner.saw(/pid/)
+    runner.process.kill('SIGSTOP')
+    await delay(4_500)
+    const resumed = Date.now()
+    runner.process.kill('SIGCONT')
+    const { code, stderr } = await runner.ended
+    assert.equal(code, 76)
+    assert.match(stderr, /(\d+ms|[\d.]+s) late.*blocked or paused/)
+    const overrunMs = lastTick(file) - resumed
+    assert.ok(overrunMs < 0, `${overrunMs} ms after CONT`)
+    assertDead(pidsIn(runner.stdout()))
+  })
 
   isolatedTest('B031: TERM to holdfast ends the command and frees the key immediately', async (cli) => {
     const { runner, pids } = await startTree(cli, 'term', '--ttl', '60s')

@@ -19,14 +19,14 @@ const AS_ANOTHER = ['setpriv', '--reuid', '65534', '--regid', '65534', '--clear-
 const cli = cliFixture()
 
 /** Returns the metrics that the exporter serves for a directory, and its logged warnings. */
-async function collect(folder: string): Promise<{ text: string; log: string }> {
+async function collect(directory: string): Promise<{ text: string; log: string }> {
   chmodSync(cli.folder, 0o755)
   const [command = EXPORTER, ...before] = process.getuid?.() === 0 ? AS_ANOTHER : [EXPORTER]
   const exporter = cli.spawn(command, [
     ...before,
     '--collector.disable-defaults',
     '--collector.textfile',
-    `--collector.textfile.directory=${folder}`,
+    `--collector.textfile.directory=${directory}`,
     '--web.listen-address=127.0.0.1:0',
   ])
   const [, port] = await exporter.saw(/address=127\.0\.0\.1:(\d+)/)
@@ -37,44 +37,36 @@ async function collect(folder: string): Promise<{ text: string; log: string }> {
   return { text, log: warnings.join('\n') }
 }
 
-test(
-  'exports every series once, with a shared key and with special characters',
-  withExporter,
-  async () => {
-    const folder = join(cli.folder, 'collected')
-    mkdirSync(folder)
-    const jobs = [
-      ['backup', 'database', 'true'],
-      ['vacuum', 'database', 'false'],
-      ['a "b" c', 'odd\\key"\n', 'true'],
-    ] as const
-    for (const [file, key, command] of jobs) {
-      await cli.run(['run', '--metrics-file', join(folder, `${file}.prom`), key, '--', command])
-    }
-    const { text, log } = await collect(folder)
-    assert.equal(log, '')
-    const seen = scrape(text)
-    assert.equal(seen.get('node_textfile_scrape_error'), 0)
-    const name = 'holdfast_last_run_exit_code'
-    assert.equal(seen.get(`${name}{file="backup",key="database"}`), 0)
-    assert.equal(seen.get(`${name}{file="vacuum",key="database"}`), 1)
-    assert.equal(seen.get(`${name}{file="a \\"b\\" c",key="odd\\\\key\\"\\n"}`), 0)
-    const runs = [...seen.keys()].filter((series) => series.startsWith('holdfast_runs_total{'))
-    assert.equal(runs.length, 3 * OUTCOMES.length)
-    assert.deepEqual(Object.keys(byLabel(seen, 'holdfast_last_run_outcome', 'outcome')).sort(), ['completed', 'failed'])
-  },
-)
+test('exports every series once, with a shared key and with special characters', withExporter, async () => {
+  const directory = join(cli.folder, 'collected')
+  mkdirSync(directory)
+  const jobs = [
+    ['backup', 'database', 'true'],
+    ['vacuum', 'database', 'false'],
+    ['a "b" c', 'odd\\key"\n', 'true'],
+  ] as const
+  for (const [file, key, command] of jobs) {
+    await cli.run(['run', '--metrics-file', join(directory, `${file}.prom`), key, '--', command])
+  }
+  const { text, log } = await collect(directory)
+  assert.equal(log, '')
+  const seen = scrape(text)
+  assert.equal(seen.get('node_textfile_scrape_error'), 0)
+  const name = 'holdfast_last_run_exit_code'
+  assert.equal(seen.get(`${name}{file="backup",key="database"}`), 0)
+  assert.equal(seen.get(`${name}{file="vacuum",key="database"}`), 1)
+  assert.equal(seen.get(`${name}{file="a \\"b\\" c",key="odd\\\\key\\"\\n"}`), 0)
+  const runs = [...seen.keys()].filter((series) => series.startsWith('holdfast_runs_total{'))
+  assert.equal(runs.length, 3 * OUTCOMES.length)
+  assert.deepEqual(Object.keys(byLabel(seen, 'holdfast_last_run_outcome', 'outcome')).sort(), ['completed', 'failed'])
+})
 
-test(
-  'control: the exporter rejects duplicate series, which the file label prevents',
-  withExporter,
-  async () => {
-    const folder = join(cli.folder, 'twice')
-    mkdirSync(folder)
-    const file = join(folder, 'a.prom')
-    await cli.run(['run', '--metrics-file', file, 'k', '--', 'true'])
-    assert.equal((await collect(folder)).log, '')
-    copyFileSync(file, join(folder, 'b.prom'))
-    assert.match((await collect(folder)).log, /collected before with the same name and label values/)
-  },
-)
+test('control: the exporter rejects duplicate series, which the file label prevents', withExporter, async () => {
+  const directory = join(cli.folder, 'twice')
+  mkdirSync(directory)
+  const file = join(directory, 'a.prom')
+  await cli.run(['run', '--metrics-file', file, 'k', '--', 'true'])
+  assert.equal((await collect(directory)).log, '')
+  copyFileSync(file, join(directory, 'b.prom'))
+  assert.match((await collect(directory)).log, /collected before with the same name and label values/)
+})

@@ -164,11 +164,11 @@ describe('every outcome, with its exit code', () => {
   })
 
   test('the store is unavailable, or unsafe', async () => {
-    const folder = join(cli.folder, 'stores')
-    mkdirSync(join(folder, 'folder.db'), { recursive: true })
-    writeFileSync(join(folder, 'no.db'), 'no database at all, '.repeat(100))
-    await exits(new Job(), ['--store', `sqlite:${folder}/none/l.db`, 'k', '--', 'true'], 69, 'unavailable')
-    await exits(new Job(), ['--store', `sqlite:${folder}/no.db`, 'k', '--', 'true'], 78, 'unsafe')
+    const directory = join(cli.folder, 'stores')
+    mkdirSync(join(directory, 'directory.db'), { recursive: true })
+    writeFileSync(join(directory, 'no.db'), 'no database at all, '.repeat(100))
+    await exits(new Job(), ['--store', `sqlite:${directory}/none/l.db`, 'k', '--', 'true'], 69, 'unavailable')
+    await exits(new Job(), ['--store', `sqlite:${directory}/no.db`, 'k', '--', 'true'], 78, 'unsafe')
   })
 
   test('a usage error writes no file', async () => {
@@ -243,29 +243,22 @@ describe('many runs', () => {
       const { code, stderr } = await run(job, 'exit 5')
       assert.equal(code, 5)
       assert.match(stderr, ONE_LINE)
-      assert.match(
-        stderr,
-        /could not read previous metrics from ".*" \(the file is corrupt.*\); counters restart at 0/,
-      )
+      assert.match(stderr, /could not read previous metrics from ".*" \(the file is corrupt.*\); counters restart at 0/)
       assert.deepEqual(job.outcomes(), { failed: 1 })
     })
   }
 
-  test(
-    'an incomplete histogram, or one with different buckets, is reset',
-    withPromtool,
-    async () => {
-      const job = new Job()
-      await run(job, 'true')
-      const text = job.text().replace(/^holdfast_lease_hold_seconds_bucket\{.*le="5"\}.*\n/m, '')
-      writeFileSync(job.path, text.replace(/^(holdfast_acquire_wait_seconds_bucket\{.*)le="60"/m, '$1le="61"'))
-      assert.equal((await run(job, 'true')).stderr, '')
-      const count = (name: string) => job.value(`holdfast_${name}_seconds_count`)
-      assert.deepEqual([count('lease_hold'), count('acquire_wait')], [1, 1])
-      assert.equal(job.value('holdfast_lease_acquired_total'), 2)
-      assert.equal(lint(job.text()), '')
-    },
-  )
+  test('an incomplete histogram, or one with different buckets, is reset', withPromtool, async () => {
+    const job = new Job()
+    await run(job, 'true')
+    const text = job.text().replace(/^holdfast_lease_hold_seconds_bucket\{.*le="5"\}.*\n/m, '')
+    writeFileSync(job.path, text.replace(/^(holdfast_acquire_wait_seconds_bucket\{.*)le="60"/m, '$1le="61"'))
+    assert.equal((await run(job, 'true')).stderr, '')
+    const count = (name: string) => job.value(`holdfast_${name}_seconds_count`)
+    assert.deepEqual([count('lease_hold'), count('acquire_wait')], [1, 1])
+    assert.equal(job.value('holdfast_lease_acquired_total'), 2)
+    assert.equal(lint(job.text()), '')
+  })
 
   test('concurrent runs leave a valid file and are not counted twice', withPromtool, async () => {
     const job = new Job()
@@ -294,7 +287,10 @@ test('jobs that contend for one key each count their own runs', withPromtool, as
     for (const name of ['lease_acquired_total', 'lease_hold_seconds_count', 'acquire_wait_seconds_count'])
       assert.equal(job.value(`holdfast_${name}`, key), 1, name)
     assert.equal(byLabel(job.samples(), 'holdfast_acquire_attempts_total', 'outcome').granted, 1)
-    assert.deepEqual(byLabel(job.samples(), 'holdfast_lease_lost_total', 'reason'), job === holder ? { revoked: 1 } : {})
+    assert.deepEqual(
+      byLabel(job.samples(), 'holdfast_lease_lost_total', 'reason'),
+      job === holder ? { revoked: 1 } : {},
+    )
   }
   // A collector reads all files as one, and rejects duplicate series.
   assert.doesNotThrow(() => scrape(holder.text() + waiter.text()))
@@ -310,12 +306,8 @@ describe('a file that cannot be written', () => {
     ['a wrong extension', join(cli.folder, 'a.txt'), /must end in \.prom for node_exporter to read it, but got/],
     ['no name', '', /must end in \.prom/],
     ['only the extension', join(cli.folder, '.prom'), /must end in \.prom/],
-    [
-      'a missing directory',
-      join(cli.folder, 'none/a.prom'),
-      /cannot be written: its directory must exist .*ENOENT/,
-    ],
-    ['a directory', join(cli.folder, 'folder.prom'), /must be a regular file, but/],
+    ['a missing directory', join(cli.folder, 'none/a.prom'), /cannot be written: its directory must exist .*ENOENT/],
+    ['a directory', join(cli.folder, 'directory.prom'), /must be a regular file, but/],
     ['a FIFO', fifo, /must be a regular file, but/],
     ['a symlink loop', circle, /ELOOP/],
     ['a parent that is a file', join(cli.folder, 'plain/a.prom'), /ENOTDIR/],
@@ -323,7 +315,7 @@ describe('a file that cannot be written', () => {
     ['a name that is too long', join(cli.folder, `${'x'.repeat(300)}.prom`), /ENAMETOOLONG/],
   ] as const) {
     test(`${what}: exit 64, and nothing was acquired`, async () => {
-      mkdirSync(join(cli.folder, 'folder.prom'), { recursive: true })
+      mkdirSync(join(cli.folder, 'directory.prom'), { recursive: true })
       writeFileSync(join(cli.folder, 'plain'), '')
       if (path === fifo) await cli.spawn('mkfifo', [fifo]).ended
       const args = ['run', '--store', `sqlite:${never}`, '--metrics-file', path, 'k', '--', 'echo', 'ran']
@@ -336,11 +328,11 @@ describe('a file that cannot be written', () => {
   }
 
   test('a failure after the run prints one line and preserves the exit code', async () => {
-    const folder = join(cli.folder, 'gone')
-    mkdirSync(folder)
+    const directory = join(cli.folder, 'gone')
+    mkdirSync(directory)
     const { code, stdout, stderr } = await cli.run([
-      ...['run', '--metrics-file', join(folder, 'a.prom'), 'k', '--'],
-      ...['sh', '-c', `rm -r ${folder}; echo ran; exit 7`],
+      ...['run', '--metrics-file', join(directory, 'a.prom'), 'k', '--'],
+      ...['sh', '-c', `rm -r ${directory}; echo ran; exit 7`],
     ])
     assert.deepEqual([code, stdout], [7, 'ran\n'])
     assert.match(stderr, ONE_LINE)
@@ -351,18 +343,18 @@ describe('a file that cannot be written', () => {
     'on a full disk the job runs, the previous file is intact and no temporary file remains',
     privileged,
     async () => {
-      const folder = join(cli.folder, 'small')
-      mkdirSync(folder)
-      const file = join(folder, 'a.prom')
+      const directory = join(cli.folder, 'small')
+      mkdirSync(directory)
+      const file = join(directory, 'a.prom')
       const holdfast = `"${process.execPath}" "${MAIN}" run --metrics-file ${file} k --`
       const script = [
-        `mount -t tmpfs -o size=64k none ${folder}`,
+        `mount -t tmpfs -o size=64k none ${directory}`,
         `${holdfast} true`,
-        `cp ${file} ${folder}/../before`,
-        `cat /dev/zero > ${folder}/filler 2>/dev/null || true`,
+        `cp ${file} ${directory}/../before`,
+        `cat /dev/zero > ${directory}/filler 2>/dev/null || true`,
         `${holdfast} sh -c 'echo ran; exit 7' || echo "exit $?"`,
-        `cmp ${file} ${folder}/../before`,
-        `ls -A ${folder}`,
+        `cmp ${file} ${directory}/../before`,
+        `ls -A ${directory}`,
       ]
       const { code, stdout, stderr } = await cli.spawn('unshare', ['--mount', 'sh', '-euc', script.join('\n')]).ended
       assert.deepEqual([code, stdout], [0, 'ran\nexit 7\na.prom\nfiller\n'], stderr)
@@ -372,11 +364,11 @@ describe('a file that cannot be written', () => {
   )
 
   test('an unreadable previous file is reported and replaced', async () => {
-    const folder = join(cli.folder, 'own')
-    mkdirSync(folder)
-    const file = join(folder, 'a.prom')
+    const directory = join(cli.folder, 'own')
+    mkdirSync(directory)
+    const file = join(directory, 'a.prom')
     writeFileSync(file, 'not for you', { mode: 0o000 })
-    const args = ['run', '--store', `sqlite:${folder}/l.db`, '--metrics-file', file, 'k', '--', 'true']
+    const args = ['run', '--store', `sqlite:${directory}/l.db`, '--metrics-file', file, 'k', '--', 'true']
     const { code, stderr } = await cli.runUnprivileged(args)
     assert.equal(code, 0, stderr)
     assert.match(stderr, ONE_LINE)

@@ -51,7 +51,8 @@ async function startCounter(shell: Terminal, key: string, more = ''): Promise<st
   await eventually('the counter is up', () => text(log).includes('pid'), WITHIN_MS)
   return log
 }
-const waitForLog = (log: string, line: string) => eventually(`${line} in ${log}`, () => countLines(log, line) > 0, WITHIN_MS)
+const waitForLog = (log: string, line: string) =>
+  eventually(`${line} in ${log}`, () => countLines(log, line) > 0, WITHIN_MS)
 /** The PID of the holdfast process whose command wrote this log. */
 const holder = (log: string) => Number(/parent (\d+)/.exec(text(log))?.[1])
 

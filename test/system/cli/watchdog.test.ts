@@ -5,15 +5,15 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { alive, cliFixture, eventually, FAMILY, isolatedTest, pidsIn, START_MS } from '../../support/cli/fixture.js'
 import {
-  companion,
-  companions,
+  assertNoOverlap,
   failingLocks,
-  judge,
-  killCompanion,
+  findHelpers,
+  killHelper,
   LOSSES,
   type Loss,
-  registered,
-  round,
+  runRound,
+  waitForHelper,
+  waitForRegistration,
 } from '../../support/cli/run-losses.js'
 
 const cli = cliFixture()
@@ -30,7 +30,7 @@ const CODES: Record<Loss, number | null> = {
   kill: null,
   watchdog: null,
   both: null,
-  sentinel: null,
+  backup: null,
   all: null,
 }
 
@@ -38,15 +38,15 @@ describe('B208, B210: the process tree is dead before the next command starts', 
   for (const [loss, what] of Object.entries(LOSSES) as [Loss, string][]) {
     if (loss === 'all') continue
     isolatedTest(what, async (cli) => {
-      const seen = await round(cli, loss, TTL, 50)
-      judge(loss, seen)
+      const seen = await runRound(cli, loss, TTL, 50)
+      assertNoOverlap(loss, seen)
       assert.equal(seen.code, CODES[loss], seen.stderr)
     })
   }
 
   isolatedTest('control: killing holdfast and both watchdogs causes an overlap, which is detected', async (cli) => {
-    const seen = await round(cli, 'all', TTL, 50)
-    assert.throws(() => judge('all', seen), /command.+still ran/)
+    const seen = await runRound(cli, 'all', TTL, 50)
+    assert.throws(() => assertNoOverlap('all', seen), /command.+still ran/)
   })
 })
 
@@ -56,7 +56,7 @@ test('one renewal that takes a third of the TTL does not stop the command', asyn
   const args = ['run', '--ttl', '6s', '--grace', '0s', 'slow', '--', 'sh', '-c', 'echo up; sleep 6.5; echo done']
   const runner = cli.start(args, { env })
   await runner.saw(/up/)
-  await registered(cli, runner.pid)
+  await waitForRegistration(cli, runner.pid)
   writeFileSync(fault, 'slow 2000')
   const { code, stdout, stderr } = await runner.ended
   assert.ok(!existsSync(fault), 'the delay was injected')
@@ -76,11 +76,11 @@ while not select.select([0], [], [], 0)[0] or samples < 100:
 print('not blocking in', seen, 'of', samples, 'samples', flush=True)
 `
 
-test('replacing a helper process keeps the command\'s stderr blocking', async () => {
+test("replacing a helper process keeps the command's stderr blocking", async () => {
   const runner = cli.start(['run', 'sampled', '--', 'python3', '-c', SAMPLER], { stdin: 'open' })
   await runner.saw(/up/)
-  for (const name of ['watchdog', 'sentinel', 'watchdog'] as const) await killCompanion(runner.pid, name)
-  await companion(runner.pid, 'watchdog')
+  for (const name of ['watchdog', 'backup', 'watchdog'] as const) await killHelper(runner.pid, name)
+  await waitForHelper(runner.pid, 'watchdog')
   runner.process.stdin?.end()
   assert.match((await runner.ended).stdout, /not blocking in 0 of \d{3,} samples/)
 })
@@ -88,9 +88,9 @@ test('replacing a helper process keeps the command\'s stderr blocking', async ()
 test('a watchdog that is stopped is replaced', async () => {
   const runner = cli.start(['run', '--ttl', '4s', 'stopped', '--', 'sh', '-c', FAMILY])
   await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
-  const first = await companion(runner.pid, 'watchdog')
+  const first = await waitForHelper(runner.pid, 'watchdog')
   process.kill(first, 'SIGSTOP')
-  await eventually('the watchdog is replaced', () => !alive(first) && companions(runner.pid).watchdog > 0, 20_000)
+  await eventually('the watchdog is replaced', () => !alive(first) && findHelpers(runner.pid).watchdog > 0, 20_000)
   runner.process.kill('SIGKILL')
   await eventually('all processes are dead', () => !pidsIn(runner.stdout()).some(alive))
   await runner.ended
@@ -101,7 +101,7 @@ test('the watchdog prints a message only when it has to act', async () => {
   assert.equal(stderr, '')
   const runner = cli.start(['run', 'killed', '--', 'sh', '-c', FAMILY])
   await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
-  await companion(runner.pid, 'watchdog')
+  await waitForHelper(runner.pid, 'watchdog')
   runner.process.kill('SIGKILL')
   assert.match(
     (await runner.ended).stderr,

@@ -26,7 +26,7 @@ function cron(host: ExampleHost, crontab: string): Running {
   mkdirSync(host.path('sbin'))
   copyFileSync(CRON, host.path('sbin/cron'))
   chmodSync(host.path('sbin/cron'), 0o755)
-  const mailer = `#!/bin/sh\ncat >> "${host.folder}/mail"\n`
+  const mailer = `#!/bin/sh\ncat >> "${host.directory}/mail"\n`
   writeFileSync(host.path('sbin/sendmail'), mailer, { mode: 0o755 })
   for (const each of ['empty', 'spool']) mkdirSync(host.path(each))
   host.write('crontab', crontab)
@@ -49,34 +49,30 @@ const lines = (host: ExampleHost, start: string) =>
     .filter((line) => line.startsWith(start))
 
 describe('the crontab', { concurrency: true }, () => {
-  test(
-    'a slow job never overlaps, skipped runs send no mail, and the nightly job runs',
-    options,
-    async () => {
-      const host = new ExampleHost(cli, 'guarded')
-      host.command('send-invoices', JOB)
-      host.command('backup', JOB)
-      const holdfast = host
-        .text('bin/holdfast')
-        .split('\n')
-        .at(-2)
-        ?.replace(/^exec /, '')
-      host.command('holdfast', `${holdfast}\ncode=$?\necho "exit $code $*" >> "$D/log"\nexit $code`)
-      const running = cron(host, exampleText('crontab'))
-      await eventually('two runs were skipped', () => lines(host, 'exit 0 run -n').length >= 2, 30_000)
-      assert.deepEqual(lines(host, 'end'), [])
-      assert.deepEqual(lines(host, 'start').sort(), [
-        'start backup backup sqlite:/var/lib/holdfast/leases.db',
-        'start send-invoices invoices sqlite:/var/lib/holdfast/leases.db',
-      ])
-      host.write('go', '')
-      await eventually('both have ended', () => lines(host, 'end').length >= 2)
-      await eventually('the next one has run', () => lines(host, 'end send-invoices').length >= 2, 30_000)
-      assert.equal(host.text('mail'), '')
-      running.process.kill('SIGKILL')
-      await running.ended
-    },
-  )
+  test('a slow job never overlaps, skipped runs send no mail, and the nightly job runs', options, async () => {
+    const host = new ExampleHost(cli, 'guarded')
+    host.command('send-invoices', JOB)
+    host.command('backup', JOB)
+    const holdfast = host
+      .text('bin/holdfast')
+      .split('\n')
+      .at(-2)
+      ?.replace(/^exec /, '')
+    host.command('holdfast', `${holdfast}\ncode=$?\necho "exit $code $*" >> "$D/log"\nexit $code`)
+    const running = cron(host, exampleText('crontab'))
+    await eventually('two runs were skipped', () => lines(host, 'exit 0 run -n').length >= 2, 30_000)
+    assert.deepEqual(lines(host, 'end'), [])
+    assert.deepEqual(lines(host, 'start').sort(), [
+      'start backup backup sqlite:/var/lib/holdfast/leases.db',
+      'start send-invoices invoices sqlite:/var/lib/holdfast/leases.db',
+    ])
+    host.write('go', '')
+    await eventually('both have ended', () => lines(host, 'end').length >= 2)
+    await eventually('the next one has run', () => lines(host, 'end send-invoices').length >= 2, 30_000)
+    assert.equal(host.text('mail'), '')
+    running.process.kill('SIGKILL')
+    await running.ended
+  })
 
   test('a lost lease stops the job and is reported by mail', options, async () => {
     const host = new ExampleHost(cli, 'lost')

@@ -10,20 +10,20 @@ const cli = cliFixture()
 
 /** Creates a directory with the script, the two programs that it calls, and holdfast in PATH. */
 function createSite(name: string, migrate: string, script = exampleText('deploy.sh')) {
-  const folder = join(cli.folder, name)
-  mkdirSync(join(folder, 'bin'), { recursive: true })
-  const program = (path: string, text: string) => writeFileSync(join(folder, path), text, { mode: 0o755 })
+  const directory = join(cli.folder, name)
+  mkdirSync(join(directory, 'bin'), { recursive: true })
+  const program = (path: string, text: string) => writeFileSync(join(directory, path), text, { mode: 0o755 })
   program('deploy.sh', script)
   program('bin/holdfast', `#!/bin/sh\nexec "${process.execPath}" "${MAIN}" "$@"\n`)
   program('migrate', `#!/bin/sh\n${migrate}\n`)
   program('restart', '#!/bin/sh\necho "restart $1" >> log\n')
-  const store = `sqlite:${join(folder, 'leases.db')}`
-  const env = { HOLDFAST_STORE: store, PATH: `${join(folder, 'bin')}${delimiter}${process.env.PATH}` }
+  const store = `sqlite:${join(directory, 'leases.db')}`
+  const env = { HOLDFAST_STORE: store, PATH: `${join(directory, 'bin')}${delimiter}${process.env.PATH}` }
   return {
     store,
-    log: () => (existsSync(join(folder, 'log')) ? readFileSync(join(folder, 'log'), 'utf8') : ''),
-    write: (file: string) => writeFileSync(join(folder, file), ''),
-    deploy: (release: string) => cli.spawn('./deploy.sh', [release], { cwd: folder, env }),
+    log: () => (existsSync(join(directory, 'log')) ? readFileSync(join(directory, 'log'), 'utf8') : ''),
+    write: (file: string) => writeFileSync(join(directory, file), ''),
+    deploy: (release: string) => cli.spawn('./deploy.sh', [release], { cwd: directory, env }),
   }
 }
 

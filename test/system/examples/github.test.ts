@@ -25,13 +25,13 @@ const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** Simulates a checkout after `npm ci`, with `migrate` as its migration script. */
 function checkout(name: string, migrate: string) {
-  const folder = join(cli.folder, name)
-  mkdirSync(join(folder, 'node_modules/.bin'), { recursive: true })
-  symlinkSync(root, join(folder, 'node_modules/holdfast'))
-  symlinkSync(MAIN, join(folder, 'node_modules/.bin/holdfast'))
-  writeFileSync(join(folder, 'package.json'), JSON.stringify({ name, scripts: { migrate: 'sh migrate.sh' } }))
-  writeFileSync(join(folder, 'migrate.sh'), migrate)
-  return { folder, store: `sqlite:${join(folder, 'leases.db')}` }
+  const directory = join(cli.folder, name)
+  mkdirSync(join(directory, 'node_modules/.bin'), { recursive: true })
+  symlinkSync(root, join(directory, 'node_modules/holdfast'))
+  symlinkSync(MAIN, join(directory, 'node_modules/.bin/holdfast'))
+  writeFileSync(join(directory, 'package.json'), JSON.stringify({ name, scripts: { migrate: 'sh migrate.sh' } }))
+  writeFileSync(join(directory, 'migrate.sh'), migrate)
+  return { directory, store: `sqlite:${join(directory, 'leases.db')}` }
 }
 
 describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
@@ -41,12 +41,12 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
   assert.ok(step?.run && step.env)
   const { run, env } = step
 
-  function start(folder: string, secret: string) {
+  function start(directory: string, secret: string) {
     assert.deepEqual(env, { HOLDFAST_STORE: '${{ secrets.HOLDFAST_STORE }}' })
-    const script = join(folder, 'step.sh')
+    const script = join(directory, 'step.sh')
     writeFileSync(script, run)
     const given = { HOLDFAST_STORE: secret, GITHUB_REPOSITORY: 'acme/shop', GITHUB_RUN_ID: '42', CI: 'true' }
-    return cli.spawn('bash', ['-e', script], { cwd: folder, env: { ...given, npm_config_update_notifier: 'false' } })
+    return cli.spawn('bash', ['-e', script], { cwd: directory, env: { ...given, npm_config_update_notifier: 'false' } })
   }
 
   test('the job timeout exceeds --wait', () => {
@@ -55,8 +55,8 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
   })
 
   test('migrates under the lease, with the repository and the run as its label', async () => {
-    const { folder, store } = checkout('migrates', 'holdfast ls --json')
-    const { code, stdout, stderr } = await start(folder, store).ended
+    const { directory, store } = checkout('migrates', 'holdfast ls --json')
+    const { code, stdout, stderr } = await start(directory, store).ended
     assert.equal(code, 0, stderr)
     assert.match(stdout, /"key": ?"migrate:production"/)
     assert.match(stdout, /"label": ?"acme\/shop run 42"/)
@@ -64,15 +64,15 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
   })
 
   test('a migration that fails fails the step, with its own code and no annotation', async () => {
-    const { folder, store } = checkout('fails', 'exit 3')
-    const { code, stdout } = await start(folder, store).ended
+    const { directory, store } = checkout('fails', 'exit 3')
+    const { code, stdout } = await start(directory, store).ended
     assert.equal(code, 3)
     assert.doesNotMatch(stdout, /::error/)
   })
 
   test('a lost lease stops the migration and adds an annotation', async () => {
-    const { folder, store } = checkout('lost', 'echo up; sleep 300; echo done')
-    const running = start(folder, store)
+    const { directory, store } = checkout('lost', 'echo up; sleep 300; echo done')
+    const running = start(directory, store)
     await running.saw(/^up$/m)
     const revoked = await cli.run(['revoke', '--store', store, '--force', '--yes', 'migrate:production'])
     assert.equal(revoked.code, 0, revoked.stderr)
@@ -87,8 +87,8 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
     ['that is missing, and therefore empty,', ''],
   ] as const) {
     test(`a secret ${what} fails the step, and nothing is migrated`, async () => {
-      const { folder } = checkout(`secret-${secret.length}`, 'echo migrated')
-      const { code, stdout } = await start(folder, secret).ended
+      const { directory } = checkout(`secret-${secret.length}`, 'echo migrated')
+      const { code, stdout } = await start(directory, secret).ended
       assert.deepEqual([code, stdout], [64, ''])
     })
   }

@@ -49,11 +49,11 @@ describe('the command of the service', privileged, () => {
     made.write(
       'job.mjs',
       `import { appendFileSync, existsSync } from 'node:fs'
-const folder = process.argv[2]
-const note = (text) => appendFileSync(folder + '/log', text + '\\n')
+const directory = process.argv[2]
+const note = (text) => appendFileSync(directory + '/log', text + '\\n')
 process.on('SIGTERM', () => note('TERM'))
 process.on('SIGUSR1', () => note('USR1'))
-setInterval(() => existsSync(folder + '/go') && process.exit(3), 10)
+setInterval(() => existsSync(directory + '/go') && process.exit(3), 10)
 note('up')
 `,
     )
@@ -66,7 +66,7 @@ note('up')
       .filter((each) => each === line).length
   const up = (on: ExampleHost) => eventually('the job is up', () => count(on, 'up') > 0, 15_000)
 
-  test('returns the job\'s exit code, and a concurrent run is skipped successfully', async () => {
+  test("returns the job's exit code, and a concurrent run is skipped successfully", async () => {
     const on = host('runs')
     const first = start(on)
     await up(on)

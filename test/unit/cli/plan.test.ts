@@ -2,9 +2,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
 import { parseDuration } from '../../../src/cli/output/duration.js'
-import { type Plan, createPlan, stepAt } from '../../../src/cli/run/plan.js'
+import {
+  assertStoreSupports,
+  createPlan,
+  type Durations,
+  fitPlan,
+  type Plan,
+  stepAt,
+} from '../../../src/cli/run/plan.js'
 import { deadlineOf } from '../../../src/core/deadline.js'
 import { DEFAULTS } from '../../../src/core/options.js'
+import { sqliteTraits } from '../../../src/stores/sqlite.js'
 
 test('the default grace period is a fifth of the TTL, up to 5 s', () => {
   assert.deepEqual(createPlan(10_000, undefined), { graceMs: 2_000, marginMs: 500, lookEveryMs: 100 })
@@ -63,4 +71,78 @@ function refusedPlan(ttlMs: number, grace: number | undefined): string {
 
 test('the default grace period fits every TTL of 300 ms or more', () => {
   for (let ttlMs = 300; ttlMs < 100_000; ttlMs += 37) createPlan(ttlMs, undefined)
+})
+
+const DURATIONS: Durations = { ttlMs: 10_000, graceMs: undefined, lockDelayMs: 0, minHoldMs: 0 }
+const refused = (message: RegExp) => (error: unknown) => {
+  assert.ok(error instanceof CliError && error.exitCode === 64, String(error))
+  assert.match(error.message, message)
+  return true
+}
+
+test("an unsupported duration is rejected with its flag and the store's limit", () => {
+  const store = { name: 'sqlite', traits: sqliteTraits }
+  const lacking = { name: 'plain', traits: { ...sqliteTraits, lockDelay: false } }
+  const bounded = { name: 'short', traits: { ...sqliteTraits, ttlMinMs: 1_000, ttlMaxMs: 30_000 } }
+  const check = (more: Partial<Durations>, on = store) => assertStoreSupports({ ...DURATIONS, ...more }, on)
+  check({ lockDelayMs: 1_000, minHoldMs: 60_000 })
+  check({}, lacking)
+  check({ lockDelayMs: 20_000 }, bounded)
+  for (const [more, on, message] of [
+    [
+      { lockDelayMs: 1_500 },
+      lacking,
+      /^--lock-delay must be 0s on plain, .* but got 1s500ms; omit the option, or use sqlite/,
+    ],
+    [{ minHoldMs: 60_000 }, lacking, /^--min-hold must be 0s on plain, .* but got 1m; omit the option/],
+    [{ ttlMs: 500 }, bounded, /^--ttl must be between 1s and 30s on short, but got 500ms$/],
+    [{ ttlMs: 31_000 }, bounded, /^--ttl must be between 1s and 30s on short, but got 31s$/],
+    [{ minHoldMs: 30_001 }, bounded, /^--min-hold must be at most 30s on short, but got 30s1ms$/],
+    [{ lockDelayMs: 20_001 }, bounded, /^--lock-delay must be at most 20s with --ttl 10s on short .*but got 20s1ms$/],
+    [{}, { name: 'tied', traits: { ...sqliteTraits, detachable: false } }, /^run is not supported on tied, .*; use/],
+  ] as const)
+    assert.throws(() => check(more, on), refused(message))
+})
+
+test('keeps the plan if the granted TTL is at least the requested one', () => {
+  const requested = createPlan(10_000, 3_000)
+  for (const granted of [10_000, 12_000])
+    assert.equal(fitPlan(granted, { ...DURATIONS, graceMs: 3_000 }, requested), requested)
+})
+
+test('a shorter granted TTL gives a plan that fits or an error', () => {
+  let accepted = 0
+  for (const ttlMs of [1_000, 3_000, 10_000, 60_000, 600_000])
+    for (const share of [0.3, 0.5, 0.6, 0.7, 0.8, 0.9, 0.99])
+      for (const grace of [undefined, 0, 0.05, 0.2, 0.3]) {
+        const graceMs = grace === undefined ? undefined : Math.floor(ttlMs * grace)
+        const granted = Math.floor(ttlMs * share)
+        try {
+          const plan = fitPlan(granted, { ...DURATIONS, ttlMs, graceMs }, createPlan(ttlMs, graceMs))
+          const deadline = deadlineOf(0, granted, DEFAULTS)
+          const renewEveryMs = DEFAULTS.renewEveryMs(ttlMs)
+          const repeated = Math.min(renewEveryMs, granted / 3) + DEFAULTS.callTimeoutMs(ttlMs) + renewEveryMs / 4
+          assert.equal(stepAt(repeated, deadline, plan), 'wait', `${granted} of ${ttlMs}, grace ${graceMs}`)
+          if (graceMs !== undefined) assert.equal(plan.graceMs, graceMs)
+          accepted++
+        } catch (error) {
+          if (error instanceof assert.AssertionError) throw error
+          refused(/^--grace must be at most \S+ because the store granted only |^the store granted only /)(error)
+        }
+      }
+  assert.ok(accepted > 60, `${accepted}`)
+})
+
+test('control: the original plan leaves no time to retry a renewal under a shorter TTL', () => {
+  const requested = createPlan(10_000, 3_000)
+  const repeated = DEFAULTS.renewEveryMs(10_000) * 1.25 + DEFAULTS.callTimeoutMs(10_000)
+  assert.notEqual(stepAt(repeated, deadlineOf(0, 8_000, DEFAULTS), requested), 'wait')
+  assert.throws(
+    () => fitPlan(8_000, { ...DURATIONS, graceMs: 3_000 }, requested),
+    refused(/^--grace must be at most 2s\d+ms because the store granted only 8s of --ttl 10s, but got 3s$/),
+  )
+  assert.throws(
+    () => fitPlan(3_000, DURATIONS, createPlan(10_000, undefined)),
+    refused(/^the store granted only 3s of --ttl 10s, too short to renew/),
+  )
 })

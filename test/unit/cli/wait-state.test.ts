@@ -14,7 +14,8 @@ test('reports each change once, and a new holder at most every five seconds', ()
   const reported: string[] = []
   const observe = (now: number, fields: Partial<AttemptEvent>) => {
     const change = state.changed(event(fields), now)
-    if (change) reported.push(`${now} ${change.current.kind}${change.current.kind === 'held' ? ` ${change.current.holder}` : ''}`)
+    if (change)
+      reported.push(`${now} ${change.current.kind}${change.current.kind === 'held' ? ` ${change.current.holder}` : ''}`)
   }
   for (let now = 0; now < 20_000; now += 100) observe(now, { holder: `h${now}` })
   observe(20_000, { outcome: 'unavailable', error: new Error('one') })

@@ -5,7 +5,7 @@ import { type CliFixture, eventually, FAMILY, pidsIn, START_MS } from './fixture
 type Env = { readonly HOLDFAST_STORE: string }
 
 /** Exercises run, ls, show, revoke and doctor, and returns doctor's output. `options` are passed to each `run`. */
-export async function everyCommand(cli: CliFixture, env: Env, options: readonly string[] = []): Promise<string> {
+export async function exerciseCommands(cli: CliFixture, env: Env, options: readonly string[] = []): Promise<string> {
   const run = (...args: string[]) => cli.start(['run', ...options, ...args], { env })
   const holder = run(
     '--quiet',
@@ -41,14 +41,14 @@ export async function everyCommand(cli: CliFixture, env: Env, options: readonly 
 }
 
 /** Returns a shell script that prints "alive" for each process that exists and is not a zombie. */
-export const livingOf = (pids: readonly number[]): string =>
+export const listAliveScript = (pids: readonly number[]): string =>
   `for pid in ${pids.join(' ')}; do grep -qs 'State:.*[^ZX] (' /proc/$pid/status && echo alive; done; echo done`
 
 /** Kills holdfast and asserts that its command's process tree is dead before the next holder starts. */
-export async function killedWith(cli: CliFixture, env: Env, options: readonly string[]): Promise<void> {
+export async function assertKillStopsCommand(cli: CliFixture, env: Env, options: readonly string[]): Promise<void> {
   const holder = cli.start(['run', ...options, 'family', '--', 'sh', '-c', FAMILY], { env })
   await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
-  const living = livingOf(pidsIn(holder.stdout()))
+  const living = listAliveScript(pidsIn(holder.stdout()))
   const next = cli.start(['run', ...options, 'family', '--', 'sh', '-c', living], { env })
   await eventually('it waits', () => /waiting/.test(next.stderr()), START_MS)
   holder.process.kill('SIGKILL')

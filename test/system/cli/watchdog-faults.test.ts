@@ -5,8 +5,18 @@ import { copyFileSync, existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import { alive, type CliFixture, eventually, isolatedTest, lastTick, MAIN, pidsIn, START_MS, ticker } from '../../support/cli/fixture.js'
-import { companion, killCompanion, registered } from '../../support/cli/run-losses.js'
+import {
+  alive,
+  type CliFixture,
+  eventually,
+  isolatedTest,
+  lastTick,
+  MAIN,
+  pidsIn,
+  START_MS,
+  ticker,
+} from '../../support/cli/fixture.js'
+import { killHelper, waitForHelper, waitForRegistration } from '../../support/cli/run-losses.js'
 import { privileged } from '../../support/sqlite/hosts.js'
 
 describe('the watchdog under additional faults', { concurrency: 3 }, () => {
@@ -18,7 +28,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
       },
     )
     await runner.saw(/up/)
-    for (let death = 0; death < 6; death++) await killCompanion(runner.pid, 'watchdog')
+    for (let death = 0; death < 6; death++) await killHelper(runner.pid, 'watchdog')
     // Outlast every deadline sent to an earlier watchdog, in case one is still running.
     await delay(6_000)
     runner.process.stdin?.end('end\n')
@@ -58,44 +68,38 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
     privileged,
   )
 
-  isolatedTest(
-    'the backup watchdog kills the group itself if the Node.js binary is missing',
-    async (cli) => {
-      const node = join(cli.folder, 'node')
-      copyFileSync(process.execPath, node)
-      const runner = cli.spawn(node, [
-        MAIN,
-        'run',
-        '--ttl',
-        '30s',
-        'upgraded',
-        '--',
-        'sh',
-        '-c',
-        'echo pid $$; sleep 300 & echo pid $!; wait',
-      ])
-      await eventually('both processes have started', () => pidsIn(runner.stdout()).length === 2, START_MS)
-      const watchdog = await companion(runner.pid, 'watchdog')
-      rmSync(node)
-      for (const pid of [runner.pid, watchdog]) process.kill(pid, 'SIGKILL')
-      await eventually('both are dead', () => !pidsIn(runner.stdout()).some(alive))
-      await runner.ended
-    },
-  )
+  isolatedTest('the backup watchdog kills the group itself if the Node.js binary is missing', async (cli) => {
+    const node = join(cli.folder, 'node')
+    copyFileSync(process.execPath, node)
+    const runner = cli.spawn(node, [
+      MAIN,
+      'run',
+      '--ttl',
+      '30s',
+      'upgraded',
+      '--',
+      'sh',
+      '-c',
+      'echo pid $$; sleep 300 & echo pid $!; wait',
+    ])
+    await eventually('both processes have started', () => pidsIn(runner.stdout()).length === 2, START_MS)
+    const watchdog = await waitForHelper(runner.pid, 'watchdog')
+    rmSync(node)
+    for (const pid of [runner.pid, watchdog]) process.kill(pid, 'SIGKILL')
+    await eventually('both are dead', () => !pidsIn(runner.stdout()).some(alive))
+    await runner.ended
+  })
 
-  isolatedTest(
-    'with file descriptors exhausted, a loss still kills the command and holdfast exits',
-    async (cli) => {
-      const runner = cli.start(['run', '--ttl', '4s', 'descriptors', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
-      await runner.saw(/pid/)
-      await registered(cli, runner.pid)
-      execFileSync('prlimit', ['--pid', String(runner.pid), '--nofile=3:3'])
-      cli.sql("DELETE FROM holdfast_leases WHERE name = 'descriptors'")
-      await eventually('it is dead', () => !pidsIn(runner.stdout()).some(alive))
-      await eventually('holdfast has exited', () => !alive(runner.pid))
-      await runner.ended
-    },
-  )
+  isolatedTest('with file descriptors exhausted, a loss still kills the command and holdfast exits', async (cli) => {
+    const runner = cli.start(['run', '--ttl', '4s', 'descriptors', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
+    await runner.saw(/pid/)
+    await waitForRegistration(cli, runner.pid)
+    execFileSync('prlimit', ['--pid', String(runner.pid), '--nofile=3:3'])
+    cli.sql("DELETE FROM holdfast_leases WHERE name = 'descriptors'")
+    await eventually('it is dead', () => !pidsIn(runner.stdout()).some(alive))
+    await eventually('holdfast has exited', () => !alive(runner.pid))
+    await runner.ended
+  })
 
   describe('a stalled stderr reader', () => {
     /** Runs a command whose stderr is a full pipe that is never read. */
@@ -133,7 +137,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
   isolatedTest('killing holdfast just after start-up frees the key before the TTL', async (cli) => {
     const runner = cli.start(['run', '--ttl', '60s', 'early', '--', 'sh', '-c', 'echo up; exec sleep 300'])
     await runner.saw(/up/)
-    await registered(cli, runner.pid)
+    await waitForRegistration(cli, runner.pid)
     runner.process.kill('SIGKILL')
     const next = await cli.run(['run', '--wait', '30s', 'early', '--', 'true'])
     assert.equal(next.code, 0)

@@ -105,9 +105,7 @@ describe('on a terminal', needsCommands('tmux'), () => {
         name,
         `bash --norc -c "trap : INT; ${HOLDFAST} revoke --force short; echo code \\$?; cat"`,
       )
-      await terminal.sees(
-        /^holdfast: "short" is held by web-1 for .*web-1 may still be .*\? \[y\/N\]/m,
-      )
+      await terminal.sees(/^holdfast: "short" is held by web-1 for .*web-1 may still be .*\? \[y\/N\]/m)
       return terminal
     }
     for (const [name, keys, expected] of [

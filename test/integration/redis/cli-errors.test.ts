@@ -94,7 +94,12 @@ describe('an unavailable store exits with 69', () => {
       unresponsive.once('listening', () => resolve(unresponsive.address() as AddressInfo)),
     )
     try {
-      await assertFails(`redis://:s3cret@127.0.0.1:${port}`, 69, new RegExp(`redis at 127.0.0.1:${port} `), 'unavailable')
+      await assertFails(
+        `redis://:s3cret@127.0.0.1:${port}`,
+        69,
+        new RegExp(`redis at 127.0.0.1:${port} `),
+        'unavailable',
+      )
     } finally {
       unresponsive.close()
     }

@@ -107,10 +107,10 @@ describe('the Redis driver', () => {
     const main = installed('none', {})
     const here = join(cli.folder, 'current')
     for (const name of ['ioredis', 'redis']) {
-      const folder = join(here, 'node_modules', name)
-      mkdirSync(folder, { recursive: true })
-      writeFileSync(join(folder, 'package.json'), '{ "version": "9.9.9", "main": "main.js" }')
-      writeFileSync(join(folder, 'main.js'), "require('node:fs').writeFileSync('ran', '')")
+      const directory = join(here, 'node_modules', name)
+      mkdirSync(directory, { recursive: true })
+      writeFileSync(join(directory, 'package.json'), '{ "version": "9.9.9", "main": "main.js" }')
+      writeFileSync(join(directory, 'main.js'), "require('node:fs').writeFileSync('ran', '')")
     }
     const { code, stderr } = await cli.spawn(process.execPath, [main, ...TRUSTING, 'k', '--', 'true'], {
       env,
