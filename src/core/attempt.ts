@@ -3,8 +3,6 @@ import type { AcquireOutcome, Cancellation, Claim, ClaimRef, Key, Store } from '
 import { CallContext } from '../util/cancellation.js'
 import { CALL_TIMER, CallTimeoutError, callStore, effectOf, invalidResponseError, isValidGrant } from './store-call.js'
 
-export { CallTimeoutError }
-
 /**
  * An owner token and its state. A token is never used again once a release has been sent for it (invariant I4), because
  * a delayed release could otherwise free a later grant.

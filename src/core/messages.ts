@@ -4,8 +4,6 @@ import type { LossReason, Store } from '../store.js'
 import { errorMessage, stripLocation } from '../util/error-message.js'
 import { forAudience, formatMs } from '../util/message-style.js'
 
-export { errorMessage }
-
 /** A loss that is detected less than this long after the deadline is ordinary timer jitter. */
 const MIN_REPORTED_DELAY_MS = 20
 

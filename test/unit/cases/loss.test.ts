@@ -77,7 +77,7 @@ onFixture('B046: a failed renewal emits at-risk, and expiry then emits lost with
   here.store.fail('none', 'renew')
   await here.advance(340)
   const risk = here.events.find((event) => event.type === 'at-risk')
-  assert.ok(risk && risk.remainingMs > 600 && /renew/.test(String(risk.error)), String(risk?.error))
+  assert.ok(risk && risk.remainingMs > 600 && /renew failed/.test(String(risk.error)), String(risk?.error))
   assert.deepEqual([lease.held, lease.signal.aborted], [true, false])
   await here.advance(700)
   const lost = here.events.filter((event) => event.type === 'lost')

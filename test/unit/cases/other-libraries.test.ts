@@ -66,7 +66,7 @@ onFixture('if every call fails, the signal aborts within the TTL and the result 
   )
   assert.ok(lost instanceof LeaseLostError)
   assert.deepEqual([lost.reason, lost.result], ['expired', 'the result'])
-  assert.match(lost.message, /the last renewal failed: .*renew/)
+  assert.match(lost.message, /the last renewal failed: renew failed on purpose/)
   assert.ok(abortedAt < 1000, `aborted at ${abortedAt} ms`)
 })
 

@@ -169,7 +169,7 @@ onFixture(
 )
 
 for (const method of ['renew', 'release'] as const) {
-  onFixture(`${method}() keeps the process running while it waits for an unanswered heartbeat`, async (here) => {
+  onFixture(`${method}() keeps the process running while it waits for a hung heartbeat`, async (here) => {
     const lease = await here.runUntil(here.leases.acquire('k'))
     here.store.hang()
     await here.advance(340)
