@@ -1,4 +1,4 @@
-/** What clients of several libraries, versions and settings make of our questions and of the server's answers. */
+/** Client validation, and consistent behaviour across drivers, versions and client options. */
 
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
@@ -12,50 +12,49 @@ import { CLIENTS, type ClientLibrary, type TestClient } from '../../support/serv
 
 const require = createRequire(import.meta.url)
 const IOREDIS_MODULES = ['ioredis-5', 'ioredis'] as const
-const nowhere = { host: '127.0.0.1', port: 1 }
+const unusedAddress = { host: '127.0.0.1', port: 1 }
 
-/** What is no client for one server, and what the refusal says of it. None of them ever connects. */
-function wrongClients(): [what: string, client: unknown, said: RegExp][] {
+/** Returns unsupported clients with their expected errors. None of them connects. */
+function wrongClients(): [description: string, client: unknown, expected: RegExp][] {
   const cluster =
-    /a client of a Redis Cluster that keeps its settings to itself; use Cluster of ioredis, or createCluster of node-redis 5 or newer$/
+    /a Redis Cluster client that does not expose its options.*node-redis 5 or later$/
   const sentinel =
-    /what createSentinel made, .* write redisStore\(redisSentinel\(createClient, options\)\), with the options/
+    /a createSentinel\(\) client, .* redisStore\(redisSentinel\(createClient, options\)\)/
   const old = Object.assign(Object.create({ call() {}, duplicate() {}, connect() {} }), { status: 'wait' })
-  old.options = { ...nowhere, dropBufferSupport: false }
+  old.options = { ...unusedAddress, dropBufferSupport: false }
   return [
     ['undefined', undefined, /but got undefined$/],
     ['null', null, /but got null$/],
     ['a URL', 'redis://localhost', /but got string$/],
     ['a class', require('ioredis').Redis, /but got function$/],
     ['a promise', Promise.resolve({}), /but got a promise; await it first$/],
-    ['options', { ...nowhere }, /an object without duplicate\(\)$/],
+    ['options', { ...unusedAddress }, /an object without duplicate\(\)$/],
     ['a module', require('redis'), /an object without duplicate\(\)$/],
     ['a multi', require('redis').createClient().multi(), /an object without duplicate\(\)$/],
-    ['something else with duplicate()', { duplicate() {} }, /neither \(node-redis 3 and older cannot be used\)$/],
+    ['something else with duplicate()', { duplicate() {} }, /an unrecognized object/],
     ['redis 3, by its shape', { duplicate() {}, send_command() {}, connected: true }, /node-redis 3 and older/],
     ['ioredis 4, by its shape', old, /ioredis 4 or older$/],
     ...IOREDIS_MODULES.map((module): [string, unknown, RegExp] => {
       const { Redis } = require(module)
-      const client = new Redis({ sentinels: [nowhere], name: 'm', role: 'slave', lazyConnect: true })
-      return [`${module} for replicas`, client, /a client for replicas \(role: 'slave'\), and only a master/]
+      const client = new Redis({ sentinels: [unusedAddress], name: 'm', role: 'slave', lazyConnect: true })
+      return [`${module} for replicas`, client, /a client for replicas \(role: 'slave'\)/]
     }),
     ['cluster of redis-4', require('redis-4').createCluster({ rootNodes: [{ url: 'redis://127.0.0.1:1' }] }), cluster],
     ...['redis-5', 'redis'].map((module): [string, unknown, RegExp] => {
-      const made = require(module).createSentinel({ name: 'm', sentinelRootNodes: [nowhere] })
+      const made = require(module).createSentinel({ name: 'm', sentinelRootNodes: [unusedAddress] })
       return [`sentinel of ${module}`, made, sentinel]
     }),
   ]
 }
 
-test('B016: what is no client for one server is refused where it is given, with the list of what is one', () => {
-  for (const [what, client, said] of wrongClients()) {
+test('B016: redisStore rejects an unsupported client and lists the supported ones', () => {
+  for (const [description, client, expected] of wrongClients()) {
     assert.throws(
       () => redisStore(client as RedisClientLike),
       (error) => {
-        assert.ok(error instanceof TypeError, what)
-        assert.match(error.message, /^redisStore: expected a client of ioredis \(5 or newer\) or node-redis /, what)
-        assert.match(error.message, /\(the package redis, 4 or newer\), but got /, what)
-        assert.match(error.message, said, what)
+        assert.ok(error instanceof TypeError, description)
+assert.match(error.message, /^redisStore: client must be an ioredis \(5 .* node-redis \(4 .*but got /, description)
+        assert.match(error.message, expected, description)
         return true
       },
     )
@@ -63,7 +62,7 @@ test('B016: what is no client for one server is refused where it is given, with 
 })
 
 for (const library of CLIENTS) {
-  test(`B016: ${library.name}: never connected, connected, closed, or a duplicate: all the same`, async (t) => {
+  test(`B016: ${library.name}: accepts an unconnected, connected, closed or duplicated client`, async (t) => {
     const stage = await redisStage(t)
     const unconnected = await library.open({ port: stage.server.port, connect: false, also: { lazyConnect: true } })
     const connected = await library.open({ port: stage.server.port })
@@ -81,7 +80,7 @@ for (const library of CLIENTS) {
     }
   })
 
-  test(`B016: ${library.name}: a server that cannot be reached is not contention, nor what a wrong client looks like`, async (t) => {
+  test(`B016: ${library.name}: reports an unreachable server as unavailable`, async (t) => {
     const server = await redisServer()
     await server.end()
     const client = await library.open({ port: server.port, connect: false, also: { lazyConnect: true } })
@@ -93,29 +92,29 @@ for (const library of CLIENTS) {
 }
 
 interface Setting {
-  readonly what: string
+  readonly description: string
   readonly also?: Record<string, unknown>
-  /** Made of the client before it is given to the store. */
+  /** Wraps the client before it is passed to the store. */
   readonly view?: (client: TestClient) => TestClient
 }
 
 const IOREDIS_SETTINGS: Setting[] = [
-  { what: 'stringNumbers', also: { stringNumbers: true } },
-  { what: 'keyPrefix', also: { keyPrefix: 'app:' } },
-  { what: 'a commandTimeout too short for anything', also: { commandTimeout: 1 } },
-  { what: 'auto-pipelining', also: { enableAutoPipelining: true, autoPipeliningIgnoredCommands: [] } },
-  { what: 'resending, without limit', also: { autoResendUnfulfilledCommands: true, maxRetriesPerRequest: null } },
-  { what: 'READONLY connections', also: { readOnly: true } },
-  { what: 'scripts of its own', also: { scripts: { evalsha: { lua: 'return 1', numberOfKeys: 0 } } } },
+  { description: 'stringNumbers', also: { stringNumbers: true } },
+  { description: 'keyPrefix', also: { keyPrefix: 'app:' } },
+  { description: 'a 1 ms commandTimeout', also: { commandTimeout: 1 } },
+  { description: 'auto-pipelining', also: { enableAutoPipelining: true, autoPipeliningIgnoredCommands: [] } },
+  { description: 'resending, without limit', also: { autoResendUnfulfilledCommands: true, maxRetriesPerRequest: null } },
+  { description: 'READONLY connections', also: { readOnly: true } },
+  { description: 'custom scripts', also: { scripts: { evalsha: { lua: 'return 1', numberOfKeys: 0 } } } },
 ]
 
 const RESP3: Setting[] = [
-  { what: 'RESP2', also: { protocol: 2 } },
-  { what: 'RESP3', also: { protocol: 3 } },
-  { what: 'RESP3 with its own shapes', also: { protocol: 3, replyMapping: 'resp3', stringNumbers: true } },
+  { description: 'RESP2', also: { protocol: 2 } },
+  { description: 'RESP3', also: { protocol: 3 } },
+  { description: 'RESP3 with native reply types', also: { protocol: 3, replyMapping: 'resp3', stringNumbers: true } },
 ]
 
-/** By the first byte of each type of reply. */
+/** Returns the driver's RESP type codes. */
 const types = (module: string) => require(module).RESP_TYPES as Record<string, number>
 
 function asBytes(module: string): Record<number, unknown> {
@@ -125,43 +124,43 @@ function asBytes(module: string): Record<number, unknown> {
 
 const nodeRedis = (module: 'redis-5' | 'redis'): Setting[] => [
   ...[2, 3].flatMap((RESP): Setting[] => [
-    { what: `RESP${RESP}`, also: { RESP } },
+    { description: `RESP${RESP}`, also: { RESP } },
     {
-      what: `RESP${RESP}, everything mapped to bytes and texts`,
+      description: `RESP${RESP}, everything mapped to bytes and texts`,
       also: { RESP, commandOptions: { typeMapping: asBytes(module) } },
     },
     {
-      what: `RESP${RESP}, a view of the client with mapped types`,
+      description: `RESP${RESP}, a view of the client with mapped types`,
       also: { RESP },
       // biome-ignore lint/suspicious/noExplicitAny: five versions of two libraries share no type
       view: (client) => (client as any).withTypeMapping(asBytes(module)),
     },
   ]),
-  { what: 'a readonly client', also: { readonly: true } },
-  { what: 'a queue of one command', also: { commandsQueueMaxLength: 1 } },
-  { what: 'pings all the time', also: { pingInterval: 5 } },
+  { description: 'a readonly client', also: { readonly: true } },
+  { description: 'a queue of one command', also: { commandsQueueMaxLength: 1 } },
+  { description: 'frequent pings', also: { pingInterval: 5 } },
 ]
 
 const SETTINGS: Record<ClientLibrary['name'], Setting[]> = {
   'ioredis 5': IOREDIS_SETTINGS,
   'ioredis 6': [...IOREDIS_SETTINGS, ...RESP3],
   'node-redis 4': [
-    { what: 'legacyMode', also: { legacyMode: true } },
-    { what: 'a readonly client', also: { readonly: true } },
-    { what: 'a queue of one command', also: { commandsQueueMaxLength: 1 } },
+    { description: 'legacyMode', also: { legacyMode: true } },
+    { description: 'a readonly client', also: { readonly: true } },
+    { description: 'a queue of one command', also: { commandsQueueMaxLength: 1 } },
   ],
   'node-redis 5': nodeRedis('redis-5'),
   'node-redis 6': nodeRedis('redis'),
 }
 
-/** As the store spells them, and as most do. */
+/** Command names in both cases, because reply transformers are case-sensitive. */
 const NAMES = ['INFO', 'info', 'EVALSHA', 'EVAL', 'evalsha', 'eval']
 
-/** Where the counter stands; what comes next is one more. Below 2^53, right at it, and far beyond 2^63. */
+/** Fence counter values that a double cannot represent, up to far beyond 2^63. */
 const COUNTERS = ['9007199254740993', '9223372036854775807', '9999999999999999999', '123456789012345678901234567890']
 
-/** Every step, with every answer that it has for one key. */
-async function everyStep(stage: RedisStage, library: ClientLibrary, { also = {}, view = (c) => c }: Setting) {
+/** Exercises every operation and its outcomes on one key. */
+async function checkAllOperations(stage: RedisStage, library: ClientLibrary, { also = {}, view = (c) => c }: Setting) {
   const client = await library.open({ port: stage.server.port, connect: false, also: { lazyConnect: true, ...also } })
   const store = redisStore(view(client), { trustRestart: true })
   const [ours, others] = [
@@ -201,15 +200,15 @@ async function everyStep(stage: RedisStage, library: ClientLibrary, { also = {},
 }
 
 for (const library of CLIENTS) {
-  test(`B107: ${library.name}: whatever its settings make of replies, every step answers the same`, async (t) => {
+  test(`B107: ${library.name}: client options do not change the result of any operation`, async (t) => {
     const stage = await redisStage(t)
-    for (const setting of [{ what: 'defaults' }, ...SETTINGS[library.name]])
-      await t.test(setting.what, () => everyStep(stage, library, setting))
+    for (const setting of [{ description: 'defaults' }, ...SETTINGS[library.name]])
+      await t.test(setting.description, () => checkAllOperations(stage, library, setting))
   })
 }
 
 for (const module of ['ioredis-5', 'ioredis']) {
-  test(`B107: ${module}: what something in the process rewrites of replies is no verdict, and never a yes`, async (t) => {
+  test(`B107: ${module}: a global reply transformer causes an error, never a false grant`, async (t) => {
     const stage = await redisStage(t)
     const { Redis, Command } = require(module)
     const client = new Redis({ port: stage.server.port, lazyConnect: true })
@@ -222,7 +221,7 @@ for (const module of ['ioredis-5', 'ioredis']) {
     })
     for (const rewritten of [1, true, 'OK', null, undefined, ['ok'], ['g', '7'], Buffer.from('ok'), {}]) {
       for (const name of NAMES) Command.setReplyTransformer(name, () => rewritten)
-      // On a connection that stands, replies do not pass through the library any more.
+      // On an established connection, replies bypass the driver.
       await lease.renew()
       assert.ok(lease.held)
       const fresh = createLeases(redisStore(client, { trustRestart: true }), { ttlMs: 30_000 })

@@ -1,4 +1,4 @@
-/** Connections that end, stay silent or lose their scripts, through every client library with its default settings. */
+/** Closed and unresponsive connections and script cache flushes, with every driver's default options. */
 
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
@@ -26,25 +26,25 @@ async function behindProxy(
   return { server, fixture }
 }
 
-const isUnavailable = (call: Promise<unknown>, what: string) => assert.rejects(call, UNAVAILABLE, what)
+const isUnavailable = (call: Promise<unknown>, description: string) => assert.rejects(call, UNAVAILABLE, description)
 
 const acquires = (leases: Leases, when: string) =>
   [0, 500].map((waitMs) => isUnavailable(leases.acquire('k', { waitMs }), `${when}: acquire, wait ${waitMs} ms`))
 
 await loadDrivers(CLIENTS)
 
-// Side by side: they mostly wait.
+// These tests mostly wait, so they run concurrently.
 describe('each client library with its defaults', { concurrency: 6 }, () => {
   for (const library of CLIENTS) {
-    test(`B048 B100: ${library.name}: a server that is gone, or accepts and never answers: every call settles`, async (t) => {
+    test(`B048 B100: ${library.name}: every call settles if the server is down or unresponsive`, async (t) => {
       const { server, fixture } = await behindProxy(t, library, { callTimeoutMs: 1_500 })
       fixture.proxy.hole()
-      await Promise.all(acquires(fixture.leases, 'mute from the start'))
+      await Promise.all(acquires(fixture.leases, 'unresponsive from the start'))
       fixture.proxy.heal()
       const lease = await acquireSoon(fixture.leases, 'held', { heartbeat: false })
       await server.kill()
       await Promise.all([
-        ...acquires(fixture.leases, 'gone since'),
+        ...acquires(fixture.leases, 'after the server was killed'),
         isUnavailable(lease.renew(), 'renew'),
         isUnavailable(fixture.leases.inspect('k'), 'inspect'),
       ])
@@ -53,17 +53,17 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
       await (await acquireSoon(fixture.leases, 'k')).release()
     })
 
-    test(`B099: ${library.name}: what was asked when the connection breaks is over at once, and asked again on the next one`, async (t) => {
+    test(`B099: ${library.name}: a disconnect fails pending calls, and later calls reconnect`, async (t) => {
       const { fixture } = await behindProxy(t, library, { renewEveryMs: 500, callTimeoutMs: 20_000 })
-      const beating = await fixture.leases.acquire('beating')
-      // A heartbeat under way would be an answer to the renewal below.
+      const renewing = await fixture.leases.acquire('renewing')
+      // Disable the heartbeat, so that the manual renewal below cannot join one that is in flight.
       const lease = await fixture.leases.acquire('held', { heartbeat: false, ttlMs: 30_000 })
       for (let round = 0; round < 3; round++) {
-        // Neither the question nor its answer gets through.
+        // Block both requests and replies.
         fixture.proxy.hang()
-        // The next connection has to be made, and the server looked at.
+        // This call may fail, or succeed on the next connection.
         const acquiring = fixture.leases.tryAcquire('k').catch((error) => assert.equal(error.code, UNAVAILABLE.code))
-        const broken = { ...UNAVAILABLE, message: /connection ended|ECONNRESET|closed/ }
+        const broken = { ...UNAVAILABLE, message: /connection lost|ECONNRESET|closed/ }
         const others = [assert.rejects(lease.renew(), broken), assert.rejects(fixture.leases.inspect('held'), broken)]
         await sleep(10)
         fixture.proxy.heal()
@@ -73,12 +73,12 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
         assert.ok(lease.held)
         assert.equal((await fixture.leases.inspect('held'))?.fence, lease.fence, 'the next one works')
       }
-      await untilRenewed(fixture.events, 'beating')
-      assert.equal(await beating.release(), 'released')
+      await untilRenewed(fixture.events, 'renewing')
+      assert.equal(await renewing.release(), 'released')
       await lease.release()
     })
 
-    test(`B103: ${library.name}: connections killed by the server, of either kind, end no process, no lease and no wait`, async (t) => {
+    test(`B103: ${library.name}: holders and waiters survive the server closing their connections`, async (t) => {
       const stage = await redisStage(t)
       const ours = await stage.party({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
       const others = await stage.party({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
@@ -99,7 +99,7 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
       const next = await waiting
       await next.release()
 
-      // By the server's own time limit: nobody asks for longer than that.
+      // Let the server's idle timeout close the connections.
       await stage.server.send('CONFIG', 'SET', 'timeout', '1')
       await until(
         'the server has closed the idle connections',
@@ -111,7 +111,7 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
       assert.equal(await again.release(), 'released')
     })
 
-    test(`B106: ${library.name}: the server forgets its scripts all the time: nobody notices`, async (t) => {
+    test(`B106: ${library.name}: repeated SCRIPT FLUSH does not affect leases`, async (t) => {
       const stage = await redisStage(t)
       const { leases, events } = await stage.party({ library }, { renewEveryMs: 200 })
       const held = await Promise.all(Array.from({ length: 5 }, (_, n) => leases.acquire(`held ${n}`)))

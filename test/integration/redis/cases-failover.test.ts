@@ -1,4 +1,4 @@
-/** A Redis server that forgets: by eviction, by a fail-over to a replica that lags, by a restart without data. */
+/** Data loss through eviction, failover to a lagging replica, or a restart without persistence. */
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -15,13 +15,12 @@ const KEY = 'holdfast:lease:default:k'
 /** Frequent heartbeats and a long TTL, so that a heartbeat detects the loss well before the deadline. */
 const FREQUENT_HEARTBEATS = { renewEveryMs: 300 }
 
-/** Why it was lost, as its signal says. */
-async function lossOf(lease: Lease): Promise<string> {
+async function waitForLossReason(lease: Lease): Promise<string> {
   await until('the lease is lost', async () => lease.signal.aborted)
   return (lease.signal.reason as { reason: string }).reason
 }
 
-/** Less than it uses already: what may be evicted goes with the next write, and what is not evicted is refused. */
+/** Sets maxmemory below current usage, so that the next write evicts keys or fails. */
 const fill = (server: RedisServer) => server.send('CONFIG', 'SET', 'maxmemory', 1)
 const makeRoom = (server: RedisServer) => server.send('CONFIG', 'SET', 'maxmemory', 0)
 
@@ -30,10 +29,10 @@ const renewalsAfter = (events: readonly LeaseEvent[], lease: Lease) =>
     .slice(events.findIndex((event) => event.type === 'lost'))
     .filter((e) => e.type === 'renewed' && e.fence === lease.fence)
 
-// Each has servers of its own, and waits most of the time.
-describe('a server that forgets', { concurrency: true }, () => {
+// Each test has its own servers and mostly waits.
+describe('server data loss', { concurrency: true }, () => {
   for (const policy of ['allkeys-random', 'volatile-ttl']) {
-    test(`B062: a held lease is evicted (${policy}): its holder is told at the next heartbeat, and it is never made anew`, async (t) => {
+    test(`B062: an evicted lease (${policy}) is lost at the next renewal and is not recreated`, async (t) => {
       const stage = await redisStage(t, { args: ['--maxmemory-policy', policy] })
       const refused = await stage.leases({}, FREQUENT_HEARTBEATS)
       await assert.rejects(refused.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /maxmemory_policy/ })
@@ -42,11 +41,11 @@ describe('a server that forgets', { concurrency: true }, () => {
       await fill(stage.server)
       await stage.server.send('SET', 'data', 'x').catch(() => {})
       assert.equal(await stage.server.send('EXISTS', KEY), 0)
-      assert.equal(await lossOf(lease), 'missing')
+      assert.equal(await waitForLossReason(lease), 'missing')
       await sleep(1500)
       assert.equal(await stage.server.send('EXISTS', KEY), 0)
       assert.deepEqual(renewalsAfter(events, lease), [])
-      // The counter may be gone as well. The fence grows all the same, by the clock of the server.
+      // Even without the counter, the server's clock makes the next fencing token higher.
       await makeRoom(stage.server)
       await stage.server.send('FLUSHALL')
       const next = await leases.acquire('k')
@@ -57,15 +56,15 @@ describe('a server that forgets', { concurrency: true }, () => {
     })
   }
 
-  test('B062: the memory is full: an error of the store that says so, not contention; what is held goes on', async (t) => {
+  test('B062: a full server reports out of memory, and held leases continue', async (t) => {
     const stage = await redisStage(t, { args: ['--maxmemory-policy', 'noeviction'] })
     const { leases, events } = await stage.party({}, FREQUENT_HEARTBEATS)
     const lease = await leases.acquire('k')
     await fill(stage.server)
-    const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /its memory is full \(maxmemory\)/ }
+    const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /out of memory/ }
     await assert.rejects(leases.tryAcquire('other'), refused)
     await assert.rejects(leases.acquire('other', { waitMs: 300 }), refused)
-    assert.equal(await leases.tryAcquire('k'), null, 'and what is contention is still told as such')
+    assert.equal(await leases.tryAcquire('k'), null, 'contention is still reported as contention')
     await lease.renew()
     await untilRenewed(events, 'k')
     assert.ok(lease.held)
@@ -75,7 +74,7 @@ describe('a server that forgets', { concurrency: true }, () => {
     assert.equal(await (await leases.acquire('other')).release(), 'released')
   })
 
-  /** An address that moves from one server to another, as that of a master does. Connections end when it moves. */
+  /** Starts a proxy whose target can be switched, like a virtual IP. Switching closes its connections. */
   async function movingAddress(
     stage: RedisStage,
     first: number,
@@ -112,29 +111,29 @@ describe('a server that forgets', { concurrency: true }, () => {
     }
   }
 
-  test('B109: fail-over to a replica that never saw the lease: its holder is told at the first renewal there; the next fence is larger', async (t) => {
+  test('B109: failover to a lagging replica loses the lease, and the next fencing token is higher', async (t) => {
     const stage = await redisStage(t, { args: ['--repl-diskless-sync-delay', '0'] })
     const replica = await redisServer({ args: ['--replicaof', '127.0.0.1', `${stage.server.port}`] })
     stage.atEnd(() => replica.end())
     const address = await movingAddress(stage, stage.server.port)
     const { leases, events } = await stage.party({ client: { port: address.port } })
     const others = await stage.leases({ client: { port: address.port } })
-    // It has seen a lease, and a counter: this one is not the first.
+    // Replicate a fence counter first.
     await (await leases.acquire('before')).release()
     const synced = async () => Number(await replica.send('EXISTS', 'holdfast:fence')) === 1
-    await until('the replica is in step', synced)
+    await until('the replica has caught up', synced)
     const asReplica = await stage.leases({ client: { port: replica.port } })
     await assert.rejects(asReplica.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /is a replica of/ })
 
     await replica.send('REPLICAOF', 'NO', 'ONE')
     const lease = await leases.acquire('k')
-    assert.equal(await ownerAt(replica, 'k'), null, 'it lags')
+    assert.equal(await ownerAt(replica, 'k'), null, 'the replica must not have the lease')
     await stage.server.kill()
     address.moveTo(replica.port)
     const next = await acquireSoon(others, 'k')
     assert.ok(next.fence > lease.fence, `${next.fence} after ${lease.fence}`)
     await assert.rejects(lease.renew(), { code: 'ERR_LEASE_LOST' })
-    assert.equal(await lossOf(lease), 'taken')
+    assert.equal(await waitForLossReason(lease), 'taken')
     await sleep(1500)
     assert.equal(await ownerAt(replica, 'k'), next.owner)
     assert.deepEqual(renewalsAfter(events, lease), [])
@@ -143,12 +142,12 @@ describe('a server that forgets', { concurrency: true }, () => {
     await next.release()
   })
 
-  test('B133: the server restarts without its data: who held before is told before or as soon as another may start, and does not go on', async (t) => {
+  test('B133: after a restart without data, the holder is notified before a successor starts', async (t) => {
     const stage = await redisStage(t)
-    const opening = { store: { trustRestart: false, maxTtlMs: 3000 } }
+    const options = { store: { trustRestart: false, maxTtlMs: 3000 } }
     const [ours, others] = [
-      await stage.party(opening, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
-      await stage.party(opening, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
+      await stage.party(options, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
+      await stage.party(options, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
     ]
     const lease = await ours.leases.acquire('k', { waitMs: 10_000 })
     await stage.server.kill()
@@ -159,15 +158,15 @@ describe('a server that forgets', { concurrency: true }, () => {
       startedAt = now()
       return next
     })
-    assert.equal(await lossOf(lease), 'missing')
-    assert.ok(now() < startedAt, 'told before another started')
+    assert.equal(await waitForLossReason(lease), 'missing')
+    assert.ok(now() < startedAt, 'the loss must be reported before the successor starts')
     const next = await started
     assert.equal(await lease.release(), 'lost')
     assert.equal(await ownerAt(stage.server, 'k'), next.owner)
     await next.release()
   })
 
-  test('B162: the server stands still under 200 leases: for less than the TTL none is lost; beyond it all are told, and none is revived', async (t) => {
+  test('B162: 200 leases survive a server pause below their TTL, and stay lost after a longer one', async (t) => {
     const stage = await redisStage(t)
     const { leases, events } = await stage.party({}, { ttlMs: 4_500 })
     const held = await Promise.all(Array.from({ length: 200 }, (_, n) => leases.acquire(`k ${n}`)))

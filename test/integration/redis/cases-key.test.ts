@@ -1,4 +1,4 @@
-/** How names become keys of a Redis server that others use too. */
+/** Key encoding, and isolation from other data on the same server. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Lease, Leases } from '../../../src/index.js'
@@ -8,9 +8,9 @@ import { type RedisStage, redisStage } from '../../support/redis/stage.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
-const OURS = 'holdfast:lease:default:'
+const LEASE_PREFIX = 'holdfast:lease:default:'
 
-/** One of each type, and texts that are nearly a lease. */
+/** A value of each Redis type, and strings that resemble a lease. */
 const FOREIGN: Record<string, (key: string) => (string | number)[]> = {
   hash: (key) => ['HSET', key, 'total', 7],
   list: (key) => ['RPUSH', key, 'a', 'b'],
@@ -27,7 +27,7 @@ const FOREIGN: Record<string, (key: string) => (string | number)[]> = {
 const contents = (server: RedisServer, key: string) =>
   server.send('EVAL', `return redis.sha1hex(redis.call('DUMP', KEYS[1]))`, 1, key)
 
-test("B017: a key may be named like the user's data: the two never meet", async (t) => {
+test("B017: a lease does not affect application data with the same name", async (t) => {
   const stage = await redisStage(t)
   for (const [type, write] of Object.entries(FOREIGN)) {
     const leases = await stage.leases()
@@ -40,16 +40,16 @@ test("B017: a key may be named like the user's data: the two never meet", async 
   }
 })
 
-test('B017: foreign data at the very key: every call names the key, nothing of the data is changed, no lease is lost by it', async (t) => {
+test('B017: foreign data in a lease key is reported by every call and left unchanged', async (t) => {
   // Concurrently, because each release is retried until it times out.
   await Promise.all(
     Object.entries(FOREIGN).map(async ([type, write]) => {
       const stage = await redisStage(t)
       const leases = await stage.leases({}, { callTimeoutMs: 1_500 })
       const lease = await leases.acquire('k', { heartbeat: false })
-      await stage.server.send('DEL', `${OURS}k`)
-      await stage.server.send(...write(`${OURS}k`))
-      const before = await contents(stage.server, `${OURS}k`)
+      await stage.server.send('DEL', `${LEASE_PREFIX}k`)
+      await stage.server.send(...write(`${LEASE_PREFIX}k`))
+      const before = await contents(stage.server, `${LEASE_PREFIX}k`)
       const calls = {
         acquire: leases.acquire('k', { waitMs: 50 }),
         renew: lease.renew(),
@@ -57,25 +57,25 @@ test('B017: foreign data at the very key: every call names the key, nothing of t
         revoke: leases.revoke('k'),
         'revoke by force': leases.revoke('k', { force: true }),
       }
-      const message = new RegExp(`the key "${OURS}k" holds something that is not a lease`)
+      const message = new RegExp(`key "${LEASE_PREFIX}k" does not contain a valid lease`)
       await Promise.all(
-        Object.entries(calls).map(([what, call]) =>
-          assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE', message }, `${type}: ${what}`),
+        Object.entries(calls).map(([description, call]) =>
+          assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE', message }, `${type}: ${description}`),
         ),
       )
-      assert.ok(lease.held, 'no verdict is no loss')
+      assert.ok(lease.held, 'a failed renewal must not end the lease')
       await lease.release()
       const listed = []
       for await (const { key } of leases.list()) listed.push(key)
-      assert.deepEqual(listed, [], 'a list leaves it out')
-      assert.equal(await contents(stage.server, `${OURS}k`), before, type)
-      await stage.server.send('DEL', `${OURS}k`)
+      assert.deepEqual(listed, [], 'list() must skip the key')
+      assert.equal(await contents(stage.server, `${LEASE_PREFIX}k`), before, type)
+      await stage.server.send('DEL', `${LEASE_PREFIX}k`)
       await leases.close()
     }),
   )
 })
 
-test('B017: foreign data in place of the counter of fences: refused by its name, and left as it is', async (t) => {
+test('B017: foreign data in the fence counter is reported and left unchanged', async (t) => {
   const stage = await redisStage(t)
   for (const [type, write] of Object.entries(FOREIGN)) {
     if (type === 'number') continue
@@ -85,14 +85,14 @@ test('B017: foreign data in place of the counter of fences: refused by its name,
     const before = await contents(stage.server, 'holdfast:fence')
     await assert.rejects(leases.tryAcquire('k'), {
       code: 'ERR_LEASE_UNAVAILABLE',
-      message: /the key "holdfast:fence" holds something that is not the counter of fences/,
+      message: /key "holdfast:fence" does not contain a valid fence counter/,
     })
     assert.equal(await contents(stage.server, 'holdfast:fence'), before, type)
-    assert.equal(await stage.server.send('EXISTS', `${OURS}k`), 0)
+    assert.equal(await stage.server.send('EXISTS', `${LEASE_PREFIX}k`), 0)
   }
 })
 
-test('B068 B145: prefixes, namespaces and databases of one server do not meet; equal ones do', async (t) => {
+test('B068 B145: leases conflict only within the same prefix, namespace and database', async (t) => {
   const stage = await redisStage(t)
   const at = (prefix: string | undefined, namespace: string, database = 0) =>
     stage.leases({ ...(prefix && { store: { prefix } }), client: { database } }, { namespace })
@@ -108,7 +108,7 @@ test('B068 B145: prefixes, namespaces and databases of one server do not meet; e
   assert.equal(await (await at('app', 'default')).tryAcquire('k'), null)
   assert.equal(await (await at('app', 'default', 3)).tryAcquire('k'), null)
   assert.equal(await stage.server.send('EXISTS', 'app:lease:default:k', 'app:lease:lease%3Adefault:k'), 2)
-  // Notifications know no databases: whoever hears of another one's only asks.
+  // Pub/Sub spans databases, but a revocation in another database only triggers a renewal.
   assert.equal((await (apart[4] as Leases).revoke('k', { force: true })).kind, 'freed')
   await held[1]?.renew()
   assert.ok(held[1]?.held)
@@ -144,12 +144,12 @@ for (const library of CLIENTS.filter(({ name }) => name.startsWith('ioredis'))) 
     const next = await waiting
     assert.ok(next.fence > lease.fence)
     const keys = (await stage.server.send('KEYS', '*')) as string[]
-    assert.deepEqual(keys.sort(), ['holdfast:fence', `${OURS}k`])
+    assert.deepEqual(keys.sort(), ['holdfast:fence', `${LEASE_PREFIX}k`])
     await next.release()
   })
 }
 
-test('B132: 20,000 names in odd alphabets: no two keys are equal, and no key is that of another namespace', () => {
+test('B132: 20,000 names with special characters encode to distinct keys and decode again', () => {
   const space = new KeySpace('holdfast')
   const pieces = ['a', 'A', ':', '%', '{', '}', '%3A', '%25', '/', '😀', ' ', '\u0000']
   const text = (n: number) => {
@@ -159,7 +159,7 @@ test('B132: 20,000 names in odd alphabets: no two keys are equal, and no key is 
   }
   const keys = new Set<string>()
   for (let n = 1; n <= 20_000; n++) {
-    // Both halves take part, cut at every place in turn.
+    // Vary both the namespace and the name.
     const [namespace, name] = [text(n % 97), text(Math.floor(n / 97) * 97 + 1 + n)]
     keys.add(JSON.stringify([namespace, name]))
   }
@@ -172,8 +172,8 @@ test('B132: 20,000 names in odd alphabets: no two keys are equal, and no key is 
     assert.equal(space.decodeName(namespace, lease[i] as string), name)
 })
 
-/** Gives what releases them. Every key must be free although all before it are held, and be the one that the store then names. */
-async function areDifferent(stage: RedisStage, keys: readonly string[]): Promise<() => Promise<void>> {
+/** Holds all keys at once and checks that each is listed under its own name. Returns a function to release them. */
+async function assertDistinctKeys(stage: RedisStage, keys: readonly string[]): Promise<() => Promise<void>> {
   const [ours, others] = [await stage.leases({}, { ttlMs: 20_000 }), await stage.leases()]
   const held: (Lease | null)[] = []
   for (const key of keys) {
@@ -188,9 +188,9 @@ async function areDifferent(stage: RedisStage, keys: readonly string[]): Promise
   return async () => void (await Promise.all(held.map((lease) => lease?.release())))
 }
 
-test('B132 B136 B137: names that other stores shorten, hash or fold are different keys here', async (t) => {
-  const release = await areDifferent(await redisStage(t), [
-    // Equal by crc32.
+test('B132 B136 B137: names are not truncated, hashed or case-folded', async (t) => {
+  const release = await assertDistinctKeys(await redisStage(t), [
+    // Pairs with the same CRC-32.
     ...['plumless', 'buckeroo', 'codding', 'gnu'],
     ...[64, 65, 192, 193, 1000, 1023, 1024].map((length) => 'k'.repeat(length)),
     '😀'.repeat(256),
@@ -199,9 +199,9 @@ test('B132 B136 B137: names that other stores shorten, hash or fold are differen
   await release()
 })
 
-test('B159 B184: odd names, and names that others begin with, are names like all others', async (t) => {
+test('B159 B184: special characters and shared prefixes have no special meaning in names', async (t) => {
   const stage = await redisStage(t)
-  const release = await areDifferent(stage, [
+  const release = await assertDistinctKeys(stage, [
     ...[
       'a',
       'a/',
@@ -251,7 +251,7 @@ test('B159 B184: odd names, and names that others begin with, are names like all
     assert.ok(found.length > 0 && found.every((name) => name.startsWith(prefix)), `${prefix}: ${found}`)
   }
   assert.deepEqual(await under('a[b'), ['a[b]'])
-  // A channel or a pattern of one is not that of another: its waiter is not woken, and nothing waits for nothing.
+  // Freeing similarly named keys must not let this waiter acquire its key.
   const party = await stage.party()
   const refused = assert.rejects(party.leases.acquire('a/b', { waitMs: 300 }), { code: 'ERR_LEASE_HELD' })
   for (const key of ['a', 'a/', 'a/1', 'ab']) await leases.revoke(key, { force: true })

@@ -1,4 +1,4 @@
-/** What stays behind on a Redis server, in its connections and in our own process. */
+/** Resource leaks on the server and in the client process. */
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -19,21 +19,21 @@ import { until } from '../../support/until.js'
 const LEAKS = new URL('../../support/children/leaks.js', import.meta.url)
 const ABANDONS = fileURLToPath(new URL('../../support/children/redis-abandons.js', import.meta.url))
 
-test('B087 B091: 10,000 keys, each acquired and released once: the memory of the server and its keys are as before', async (t) => {
+test('B087 B091: acquiring and releasing 10,000 keys does not grow server memory', async (t) => {
   const stage = await redisStage(t)
   const keys = 10_000
   const growth = await manyKeys(stage.server, await stage.store(), keys)
   assert.deepEqual(complaints(growth, keys), [])
-  assert.equal(growth.after.keys, 1, 'the counter of fences')
+  assert.equal(growth.after.keys, 1, 'only the fence counter remains')
 })
 
-test('B087: the check finds a server that remembers something of each key', async (t) => {
+test('B087: control: the memory check detects a leak', async (t) => {
   const stage = await redisStage(t)
   const store = await stage.store()
-  const wire = await stage.server.connection()
-  stage.atEnd(() => wire.close())
+  const connection = await stage.server.connection()
+  stage.atEnd(() => connection.close())
   let n = 0
-  const remembers: Store = {
+  const leakingStore: Store = {
     ...store,
     name: store.name,
     traits: store.traits,
@@ -44,18 +44,18 @@ test('B087: the check finds a server that remembers something of each key', asyn
     probe: (call) => store.probe(call),
     close: () => store.close(),
     async release(ref, call) {
-      if (n++ % 100 === 0) await wire.send('SETBIT', 'remembered', 8_000 * n, 1)
+      if (n++ % 100 === 0) await connection.send('SETBIT', 'remembered', 8_000 * n, 1)
       return store.release(ref, call)
     },
   }
-  const found = complaints(await manyKeys(stage.server, remembers, 3000), 3000)
+  const found = complaints(await manyKeys(stage.server, leakingStore, 3000), 3000)
   assert.ok(
-    found.some((each) => /more of usedBytes/.test(each)),
+    found.some((each) => /usedBytes grew/.test(each)),
     `${found}`,
   )
 })
 
-test('B087 B169: Redis: cycles, keys, refusals and losses: heap, listeners, handles and files are as before', async (t) => {
+test('B087 B169: repeated use does not leak heap, listeners, handles or files', async (t) => {
   const { server } = await redisStage(t)
   const load = { cycles: 1000, lost: 100, keys: 1000, refused: 500 }
   const ended = await runChild(LEAKS, ['redis', JSON.stringify(load), `${server.port}`], { flags: ['--expose-gc'] })
@@ -63,7 +63,7 @@ test('B087 B169: Redis: cycles, keys, refusals and losses: heap, listeners, hand
   assert.deepEqual(JSON.parse(ended.stdout), [])
 })
 
-test('B091: 1,000 keys, half of them of a process that was killed: nothing but the counter stays after the TTL', async (t) => {
+test('B091: only the fence counter remains after a killed holder\'s leases expire', async (t) => {
   const stage = await redisStage(t)
   const ttlMs = 3000
   const child = spawn(process.execPath, [ABANDONS, `${stage.server.port}`, `${ttlMs}`, '500'], {
@@ -81,22 +81,22 @@ test('B091: 1,000 keys, half of them of a process that was killed: nothing but t
         await lease.release()
       }),
     )
-  // What has expired is free at once. Redis removes it from memory some time later, a part of it each time.
+  // An expired key is free immediately, but Redis reclaims its memory gradually.
   await sleep(Math.max(0, killedAt + ttlMs + 50 - now()))
   assert.equal(await stage.server.send('EXISTS', 'holdfast:lease:default:abandoned 1'), 0)
   await until('only the counter is left', async () => (await stage.server.send('DBSIZE')) === 1)
 })
 
-/** Of all clients of the server: connections, channels that somebody listens to. */
-async function crowd(server: RedisServer): Promise<{ connections: number; channels: number }> {
+/** Counts the server's connections and subscribed channels. */
+async function countClients(server: RedisServer): Promise<{ connections: number; channels: number }> {
   const clients = `${await server.send('CLIENT', 'LIST')}`.trim().split('\n').length
   return { connections: clients, channels: ((await server.send('PUBSUB', 'CHANNELS')) as unknown[]).length }
 }
 
 for (const library of NEWEST_CLIENTS) {
-  test(`B169: ${library.name}: 1,000 attempts that fail and 300 waits in vain: two connections per store, few channels; none when closed`, async (t) => {
+  test(`B169: ${library.name}: failed attempts and waits do not leak connections or channels`, async (t) => {
     const stage = await redisStage(t)
-    const idle = await crowd(stage.server)
+    const idle = await countClients(stage.server)
     const leases = await stage.leases({ library })
     const others = await stage.leases({ library })
     const held = await Promise.all(Array.from({ length: 300 }, (_, n) => others.acquire(`k ${n}`)))
@@ -106,30 +106,30 @@ for (const library of NEWEST_CLIENTS) {
         (error) => assert.equal(error.code, 'ERR_LEASE_HELD'),
       )
     await wait(0)
-    await until('the waiter has subscribed', async () => (await crowd(stage.server)).channels > 0)
-    const before = await crowd(stage.server)
+    await until('the waiter has subscribed', async () => (await countClients(stage.server)).channels > 0)
+    const before = await countClients(stage.server)
     for (let n = 0; n < 1000; n += 50)
       assert.ok(
         (await Promise.all(Array.from({ length: 50 }, () => leases.tryAcquire('k 1')))).every((l) => l === null),
       )
     await Promise.all(held.map((_, n) => wait(n)))
     await sleep(50)
-    const after = await crowd(stage.server)
+    const after = await countClients(stage.server)
     assert.ok(after.connections <= idle.connections + 4, `${after.connections} connections; two per store at most`)
-    // Those on which somebody waited last stay open for the next one who does.
+    // Up to 64 idle channels stay subscribed.
     assert.ok(after.channels <= before.channels + 64, `${after.channels} channels`)
     await Promise.all(held.map((lease) => lease.release()))
     await Promise.all([leases.close(), others.close()])
-    // The server sees a connection end some time after we have ended it.
-    await until('no connection of ours is left', async () => isDeepStrictEqual(await crowd(stage.server), idle))
+    // The server notices closed connections after a delay.
+    await until('the stores\' connections are closed', async () => isDeepStrictEqual(await countClients(stage.server), idle))
   })
 }
 
 describe('outages', { concurrency: true }, () => {
-  for (const how of ['silent', 'refusing'] as const) {
-    test(`B102: an outage longer than the TTL (${how}) with 50 leases and 50 waiters: requests and connections stay bounded`, async (t) => {
+  for (const how of ['unresponsive', 'refusing'] as const) {
+    test(`B102: requests and connections stay bounded during a long outage (${how})`, async (t) => {
       const stage = await redisStage(t)
-      const fixture = await redisFixture(stage.server, CLIENTS[how === 'silent' ? 1 : 4] as ClientLibrary, SHORT_TTL)
+      const fixture = await redisFixture(stage.server, CLIENTS[how === 'unresponsive' ? 1 : 4] as ClientLibrary, SHORT_TTL)
       stage.atEnd(() => fixture.end())
       const others = await stage.leases({}, { ttlMs: 30_000 })
       const warned: string[] = []
@@ -141,7 +141,7 @@ describe('outages', { concurrency: true }, () => {
       const waiting = theirs.map(({ key }) => fixture.leases.acquire(key, { signal }).catch((error) => error))
       await untilQueued(others, 'theirs 49')
       const before = { at: now(), sent: fixture.proxy.counts }
-      if (how === 'silent') fixture.proxy.hole()
+      if (how === 'unresponsive') fixture.proxy.hole()
       else {
         fixture.proxy.refuse()
         fixture.proxy.cut()
@@ -149,9 +149,9 @@ describe('outages', { concurrency: true }, () => {
       await sleep(4000)
       const sent = fixture.proxy.counts
       const connections = sent.connections - before.sent.connections
-      // Another one every 400 ms for questions, and for notifications; where it is refused, at once after a pause.
-      assert.ok(connections < (now() - before.at) / { silent: 100, refusing: 15 }[how], `${connections} connections`)
-      assert.ok(sent.lostRequestBytes < 1e6, `${sent.lostRequestBytes} bytes were sent in vain`)
+      // A stalled connection attempt is repeated every 400 ms, and a refused one after a short pause.
+assert.ok(connections < (now() - before.at) / { unresponsive: 100, refusing: 15 }[how], `${connections} connections`)
+      assert.ok(sent.lostRequestBytes < 1e6, `${sent.lostRequestBytes} bytes were sent during the outage`)
       fixture.proxy.heal()
       const lease = await acquireSoon(fixture.leases, 'new')
       await lease.release()
@@ -163,15 +163,15 @@ describe('outages', { concurrency: true }, () => {
   }
 })
 
-test('B040 B168: every step leaves the key with an end: there is no state in which it stays for ever', async (t) => {
+test('B040 B168: a lease key has an expiry time in every state', async (t) => {
   const stage = await redisStage(t)
   const { store } = await stage.party()
   const leases = createLeases(store, { ttlMs: 20_000, lockDelayMs: 5_000 })
   stage.atEnd(() => leases.close())
   const left = async () => Number(await stage.server.send('PTTL', 'holdfast:lease:default:k'))
-  const between = async (what: string, least: number, most: number) => {
+  const between = async (description: string, least: number, most: number) => {
     const ms = await left()
-    assert.ok(ms > least && ms <= most, `${what}: ${ms} ms`)
+    assert.ok(ms > least && ms <= most, `${description}: ${ms} ms`)
   }
   const lease = await leases.acquire('k', { heartbeat: false, label: 'x'.repeat(100) })
   await between('acquired', 20_000, 25_000)
@@ -179,15 +179,15 @@ test('B040 B168: every step leaves the key with an end: there is no state in whi
   await lease.renew()
   await between('renewed', 20_000, 25_000)
   await leases.revoke('k')
-  await between('asked back', 15_000, 25_000)
+  await between('revoked', 15_000, 25_000)
   await assert.rejects(lease.renew(), { reason: 'revoked' })
   await lease.release()
-  assert.ok((await left()) !== -1, 'let go of')
+  assert.ok((await left()) !== -1, 'released')
   await stage.server.send('DEL', 'holdfast:lease:default:k')
   const brief = await leases.acquire('k', { minHoldMs: 2_500 })
   await brief.release()
   await between('kept', 0, 2_500)
   await until('the key has expired', async () => (await left()) === -2)
   const keys = (await stage.server.send('KEYS', '*')) as string[]
-  assert.deepEqual(keys, ['holdfast:fence'], 'the one key without an end')
+  assert.deepEqual(keys, ['holdfast:fence'], 'only the fence counter has no expiry')
 })

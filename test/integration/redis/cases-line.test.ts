@@ -1,4 +1,4 @@
-/** Faults of other libraries with waiters, in the line of a lease on Redis. */
+/** Wait queue regression cases, taken from bugs in other libraries. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -8,10 +8,10 @@ import { now, untilQueued } from '../../support/redis/fixture.js'
 import { killedHolder } from '../../support/redis/harness.js'
 import { redisStage } from '../../support/redis/stage.js'
 
-const LINE = 'holdfast:line:default:k'
+const QUEUE_KEY = 'holdfast:line:default:k'
 
 describe('waiters on Redis', { concurrency: true }, () => {
-  test('B021: 100 waiters behind a holder that was killed ask a few times for each TTL, not at a fixed short delay', async (t) => {
+  test('B021: 100 waiters behind a killed holder poll only a few times per TTL', async (t) => {
     const stage = await redisStage(t)
     const ttlMs = 4_500
     const { leases, events } = await stage.party({}, { ttlMs })
@@ -36,14 +36,14 @@ describe('waiters on Redis', { concurrency: true }, () => {
     assert.ok(attempts < 20 * 300, `${attempts} attempts`)
   })
 
-  test('B227: the one who fills a cache dies: of all who waited for it one works, and the others find what it made', async (t) => {
+  test('B227: if the holder dies while filling a cache, exactly one waiter repeats the work', async (t) => {
     const stage = await redisStage(t)
-    const parties = [await stage.leases(), await stage.leases(), await stage.leases()]
+    const contenders = [await stage.leases(), await stage.leases(), await stage.leases()]
     await killedHolder('ioredis 6', { port: stage.server.port, connect: false }, plainClaim('dead', { ttlMs: 3_000 }))
     let cached: string | undefined
     let worked = 0
     const fetched = Array.from({ length: 30 }, (_, i) =>
-      parties[i % 3]?.run('k', { waitMs: 30_000 }, async () => {
+      contenders[i % 3]?.run('k', { waitMs: 30_000 }, async () => {
         if (cached !== undefined) return cached
         worked++
         await sleep(50)
@@ -55,15 +55,15 @@ describe('waiters on Redis', { concurrency: true }, () => {
     assert.equal(worked, 1)
   })
 
-  test('B155: whose place is gone notices when it next asks, and has a new one: nobody waits for ever', async (t) => {
+  test('B155: a waiter whose queue entry is deleted rejoins the queue', async (t) => {
     const stage = await redisStage(t)
     const leases = await stage.leases({}, { ttlMs: 6_000 })
     const holder = await leases.acquire('k')
     const waiting = leases.acquire('k')
     await untilQueued(leases, 'k')
-    assert.equal(await stage.server.send('DEL', LINE), 1)
+    assert.equal(await stage.server.send('DEL', QUEUE_KEY), 1)
     await untilQueued(leases, 'k')
-    assert.equal(await stage.server.send('EXISTS', LINE), 1)
+    assert.equal(await stage.server.send('EXISTS', QUEUE_KEY), 1)
     await holder.release()
     const lease = await waiting
     await lease.release()

@@ -1,4 +1,4 @@
-/** Nobody touches the lease of another: several stores, each with connections of its own, on one Redis server. */
+/** Clients that share a server must not affect each other's leases. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -9,11 +9,11 @@ import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixtu
 import { redisStage } from '../../support/redis/stage.js'
 import { IOREDIS } from '../../support/servers/redis-clients.js'
 
-/** Of its own for each call: Node warns of many listeners on one. */
+/** Each call gets a new signal, because Node.js warns about many listeners on one. */
 const call = () => ({ signal: new AbortController().signal })
 const KEY = 'holdfast:lease:default:k'
 describe('ownership', { concurrency: 4 }, () => {
-  test('B025: a release whose answer is late, or of one that expired, does not touch the lease taken meanwhile', async (t) => {
+  test('B025: a delayed or expired release does not affect the next holder', async (t) => {
     const stage = await redisStage(t)
     const fixture = await redisFixture(stage.server, IOREDIS, { callTimeoutMs: 1_500 })
     stage.atEnd(() => fixture.end())
@@ -36,7 +36,7 @@ describe('ownership', { concurrency: 4 }, () => {
     await third.release()
   })
 
-  test('B039: one label for two is two owners all the same', async (t) => {
+  test('B039: clients with the same label are different owners', async (t) => {
     const stage = await redisStage(t)
     const [one, two] = [await stage.leases({}, { label: 'we' }), await stage.leases({}, { label: 'we' })]
     const lease = await one.acquire('k')
@@ -47,7 +47,7 @@ describe('ownership', { concurrency: 4 }, () => {
     assert.equal(await lease.release(), 'released')
   })
 
-  test('B073: released by other code than acquired it, and in the listener that hears of its loss', async (t) => {
+  test('B073: a lease can be released from another context or from its abort listener', async (t) => {
     const stage = await redisStage(t)
     const leases = await stage.leases({}, { renewEveryMs: 300 })
     const queue: Lease[] = [await leases.acquire('k')]
@@ -58,37 +58,37 @@ describe('ownership', { concurrency: 4 }, () => {
     assert.equal(await released, 'lost')
   })
 
-  test('B090: twenty who lose, again and again, do not keep the key of a dead holder for a moment longer', async (t) => {
+  test('B090: failed attempts do not extend a dead holder\'s lease', async (t) => {
     const stage = await redisStage(t)
     const holder = await stage.store()
     const others = await Promise.all(Array.from({ length: 5 }, () => stage.leases({}, { ttlMs: 5000 })))
-    // Connected, or the first question of many would be the last.
+    // Connect first, so that connection setup does not use up the TTL.
     for (const each of others) await each.inspect('k')
     const began = now()
     await holder.acquire(plainClaim('dead', { ttlMs: 2000 }), call())
     const won: { lease: Lease; at: number }[] = []
-    let asked = 0
-    const ask = async (n: number) => {
+    let attempts = 0
+    const contend = async (n: number) => {
       while (won.length === 0 && now() - began < 20_000) {
         const lease = await others[n % 5]?.tryAcquire('k')
-        asked++
+        attempts++
         if (lease) return void won.push({ lease, at: now() - began })
         await sleep(50)
       }
     }
-    await Promise.all(Array.from({ length: 20 }, (_, n) => ask(n)))
+    await Promise.all(Array.from({ length: 20 }, (_, n) => contend(n)))
     assert.equal(won.length, 1)
-    assert.ok(asked > 20, `${asked} questions`)
+    assert.ok(attempts > 20, `${attempts} attempts`)
     const { at = 0, lease } = won[0] ?? {}
-    // Had those who lose prolonged it, it would not be free as long as they ask.
+    // If failed attempts extended the lease, no contender would have acquired it.
     assert.ok(at >= 1999, `free after ${at} ms`)
     await lease?.release()
   })
 
-  test('B092 B096: a crowd on few keys while short leases expire and are listed: no living one is touched, one grant at a time', async (t) => {
+  test('B092 B096: contention, expiry and listing do not affect live leases', async (t) => {
     const stage = await redisStage(t)
-    const parties = await Promise.all(Array.from({ length: 4 }, () => stage.party({}, {})))
-    const [all, stores] = [parties.map(({ leases }) => leases), parties.map(({ store }) => store)]
+    const contenders = await Promise.all(Array.from({ length: 4 }, () => stage.party({}, {})))
+    const [all, stores] = [contenders.map(({ leases }) => leases), contenders.map(({ store }) => store)]
     const [first] = all
     const living = await Promise.all(Array.from({ length: 200 }, (_, n) => all[n % 4]?.acquire(`living ${n}`)))
     for (let round = 0; round < 3; round++) {
@@ -98,8 +98,8 @@ describe('ownership', { concurrency: 4 }, () => {
           call(),
         ),
       )
-      const asked = await Promise.all(Array.from({ length: 100 }, (_, n) => all[n % 4]?.tryAcquire('one')))
-      const got = asked.filter((lease) => lease)
+      const attempts = await Promise.all(Array.from({ length: 100 }, (_, n) => all[n % 4]?.tryAcquire('one')))
+      const got = attempts.filter((lease) => lease)
       assert.equal(got.length, 1)
       await Promise.all([...got.map((lease) => lease?.release()), ...dying])
       let listed = 0
@@ -110,23 +110,23 @@ describe('ownership', { concurrency: 4 }, () => {
     await Promise.all(living.map((lease) => lease?.release()))
   })
 
-  test('B150: at the moment of expiry exactly one of many has the key, and who asked long before takes nothing', async (t) => {
+  test('B150: exactly one contender wins at expiry, and a delayed request cannot displace it', async (t) => {
     const stage = await redisStage(t)
     const stores = await Promise.all(Array.from({ length: 16 }, () => stage.store()))
     for (let round = 0; round < 10; round++) {
       await stores[0]?.acquire(plainClaim('first', { ttlMs: 30_000 }), call())
       await stage.server.send('PEXPIRE', KEY, 60)
-      // Until right before its end: the first of these find it held, the last of these do not.
+      // Start just before expiry, so that the attempts span it.
       await sleep(50)
       const granted: string[] = []
-      const ask = async (n: number) => {
+      const contend = async (n: number) => {
         while (granted.length === 0) {
           const outcome = await stores[n]?.acquire(plainClaim(`${round}-${n}`, { ttlMs: 5000 }), call())
           if (outcome?.kind === 'granted') granted.push(`${round}-${n}`)
           else await sleep(1)
         }
       }
-      await Promise.all(stores.map((_, n) => ask(n)))
+      await Promise.all(stores.map((_, n) => contend(n)))
       assert.equal(granted.length, 1)
       assert.equal(await ownerAt(stage.server, 'k'), granted[0])
       await stage.server.send('DEL', KEY)
@@ -136,24 +136,24 @@ describe('ownership', { concurrency: 4 }, () => {
     stage.atEnd(() => late.end())
     await late.leases.inspect('k')
     late.proxy.hang()
-    const asking = late.leases.tryAcquire('k')
+    const acquiring = late.leases.tryAcquire('k')
     const winner = await (await stage.leases()).acquire('k')
     late.proxy.heal()
-    assert.equal(await asking, null)
+    assert.equal(await acquiring, null)
     assert.equal(await ownerAt(stage.server, 'k'), winner.owner)
     await winner.release()
   })
 
-  test('B188: the TTL of the holder decides, not that of who asks', async (t) => {
+  test('B188: expiry depends on the holder\'s TTL, not the waiter\'s', async (t) => {
     const stage = await redisStage(t)
     const lease = await (await stage.leases()).acquire('k', { heartbeat: false })
-    const impatient = await stage.leases({}, SHORT_TTL)
-    await assert.rejects(impatient.acquire('k', { waitMs: 3_500 }), { code: 'ERR_LEASE_HELD' })
+    const shortTtlClient = await stage.leases({}, SHORT_TTL)
+    await assert.rejects(shortTtlClient.acquire('k', { waitMs: 3_500 }), { code: 'ERR_LEASE_HELD' })
     assert.equal(await ownerAt(stage.server, 'k'), lease.owner)
     assert.equal(await lease.release(), 'released')
   })
 
-  test('B224: the release of one who overran its TTL does not free the next holder', async (t) => {
+  test('B224: releasing an expired lease does not free its successor', async (t) => {
     const stage = await redisStage(t)
     const late = await (await stage.leases({}, { ttlMs: 3_000 })).acquire('k', { heartbeat: false })
     const next = await (await stage.leases()).acquire('k')
@@ -164,20 +164,20 @@ describe('ownership', { concurrency: 4 }, () => {
     await next.release()
   })
 
-  test('B226: nobody gets in while a lease is renewed, with fifty contenders', async (t) => {
+  test('B226: none of 50 contenders acquires a key during its renewal', async (t) => {
     const stage = await redisStage(t)
     const lease = await (await stage.leases()).acquire('k', { heartbeat: false })
     const others = await Promise.all(Array.from({ length: 5 }, () => stage.leases()))
-    let over = false
+    let done = false
     const contend = async (n: number) => {
-      for (; !over; await sleep(10)) assert.equal(await others[n % 5]?.tryAcquire('k'), null)
+      for (; !done; await sleep(10)) assert.equal(await others[n % 5]?.tryAcquire('k'), null)
     }
     const contenders = Promise.all(Array.from({ length: 50 }, (_, n) => contend(n)))
     for (let i = 0; i < 30; i++) {
       await lease.renew()
       await sleep(10)
     }
-    over = true
+    done = true
     await contenders
     assert.equal(await lease.release(), 'released')
   })

@@ -1,4 +1,4 @@
-/** Answers of a real Redis server that are lost or late: nobody is left in possession of what nobody knows of. */
+/** Lost and late replies must not leave orphaned leases. */
 
 import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
@@ -12,19 +12,19 @@ import { until } from '../../support/until.js'
 const KEY = 'holdfast:lease:default:k'
 const UNAVAILABLE = { code: 'ERR_LEASE_UNAVAILABLE' }
 
-interface Scene {
+interface Setup {
   readonly stage: RedisStage
-  /** Behind a proxy. */
+  /** Connected through a fault-injecting proxy. */
   readonly fixture: RedisFixture
   readonly others: Leases
 }
 
-async function scene(t: TestContext, options: LeasesOptions = {}, library = CLIENTS[1]): Promise<Scene> {
+async function setUp(t: TestContext, options: LeasesOptions = {}, library = CLIENTS[1]): Promise<Setup> {
   const stage = await redisStage(t)
   const fixture = await redisFixture(stage.server, library as ClientLibrary, { callTimeoutMs: 1_500, ...options })
   stage.atEnd(() => fixture.end())
   const others = await stage.leases()
-  // Connected, and the scripts known: what is lost before that never ran.
+  // Connect and load the scripts first, so that a lost reply belongs to a command that was executed.
   const first = await acquireSoon(fixture.leases, 'first', { heartbeat: false })
   await first.renew()
   await first.release()
@@ -33,18 +33,18 @@ async function scene(t: TestContext, options: LeasesOptions = {}, library = CLIE
 
 await loadDrivers()
 
-// Each has servers of its own, and waits most of the time.
-describe('answers that are lost or late', { concurrency: true }, () => {
+// Each test has its own server and mostly waits.
+describe('lost and late replies', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
-    test(`B060: ${library.name}: the acquire ran and its answer was lost, TTL 30 s: free again within moments, for us and for others`, async (t) => {
-      const { stage, fixture, others } = await scene(t, {}, library)
+    test(`B060: ${library.name}: a grant whose reply is lost is released before its TTL`, async (t) => {
+      const { stage, fixture, others } = await setUp(t, {}, library)
       for (const next of [fixture.leases, others]) {
-        // It may have been released already: its fence stays.
+        // The lease may already be released, so use the counter as evidence of the grant.
         const fence = () => stage.server.send('GET', 'holdfast:fence')
         const before = await fence()
         fixture.proxy.loseReplies()
         await assert.rejects(fixture.leases.acquire('k', { waitMs: 0 }), UNAVAILABLE)
-        assert.notEqual(await fence(), before, 'it did run')
+        assert.notEqual(await fence(), before, 'the server must have executed the request')
         fixture.proxy.heal()
         const lease = await acquireSoon(next, 'k')
         assert.equal(await lease.release(), 'released')
@@ -52,8 +52,8 @@ describe('answers that are lost or late', { concurrency: true }, () => {
     })
   }
 
-  test('B131: whatever instant a wait ends or is cancelled at, the key is free for the next one after it failed', async (t) => {
-    const { stage, fixture, others } = await scene(t)
+  test('B131: a wait that times out or is cancelled during a handoff leaves the key free', async (t) => {
+    const { stage, fixture, others } = await setUp(t)
     fixture.proxy.delay(1)
     const round = async (key: string, n: number) => {
       const holder = await others.acquire(key)
@@ -64,7 +64,7 @@ describe('answers that are lost or late', { concurrency: true }, () => {
         (lease) => ({ lease }),
         () => ({ lease: null }),
       )
-      // Around the moment at which the wait ends: a few ms before it to a few after it.
+      // Release within a few milliseconds of the end of the wait.
       // Round 0 always succeeds and round 1 always fails, whatever the timing.
       if (n !== 1) setTimeout(() => void holder.release(), 37 + (n % 7))
       if (isCancelled && n !== 0) setTimeout(() => cancel.abort(), 40)
@@ -75,7 +75,7 @@ describe('answers that are lost or late', { concurrency: true }, () => {
         assert.equal(await ownerAt(stage.server, key), lease.owner)
         await lease.release()
       } else {
-        // What was on its way has arrived, and was given back: free, not after the TTL but now.
+        // Any late grant must have been released, so the key is free well before its TTL.
         const next = await others.acquire(key, { waitMs: 8_000 })
         await next.release()
       }
@@ -87,8 +87,8 @@ describe('answers that are lost or late', { concurrency: true }, () => {
     )
   })
 
-  test('B173: a request that arrives after its caller has given up is given back, and nobody waits for a TTL', async (t) => {
-    const { stage, fixture, others } = await scene(t)
+  test('B173: a grant that arrives after the caller has given up is released', async (t) => {
+    const { stage, fixture, others } = await setUp(t)
     const fence = () => stage.server.send('GET', 'holdfast:fence')
     for (const how of ['cancelled', 'timed out'] as const) {
       await fixture.leases.inspect('k')
@@ -106,13 +106,13 @@ describe('answers that are lost or late', { concurrency: true }, () => {
   })
 
   for (const library of NEWEST_CLIENTS) {
-    test(`B198: ${library.name}: a renewal that ran although its answer was lost is no loss; nor is a release`, async (t) => {
-      const { stage, fixture } = await scene(t, {}, library)
+    test(`B198: ${library.name}: a lost renew or release reply is not reported as a lost lease`, async (t) => {
+      const { stage, fixture } = await setUp(t, {}, library)
       const lease = await fixture.leases.acquire('k', { heartbeat: false })
       await stage.server.send('PEXPIRE', KEY, 15_000)
       fixture.proxy.loseReplies()
       await assert.rejects(lease.renew(), UNAVAILABLE)
-      assert.ok(Number(await stage.server.send('PTTL', KEY)) > 15_000, 'it did run')
+      assert.ok(Number(await stage.server.send('PTTL', KEY)) > 15_000, 'the server must have executed the renewal')
       fixture.proxy.heal()
       await until('the store has reconnected', () => lease.renew().then(() => true))
       await lease.renew()
@@ -127,8 +127,8 @@ describe('answers that are lost or late', { concurrency: true }, () => {
     })
   }
 
-  test('B043: the server is paused during an acquire: the call fails in time, and nothing is renewed or kept afterwards', async (t) => {
-    const { stage, fixture } = await scene(t, { renewEveryMs: 100 })
+  test('B043: an acquire on a paused server times out and leaves no lease behind', async (t) => {
+    const { stage, fixture } = await setUp(t, { renewEveryMs: 100 })
     const fence = () => stage.server.send('GET', 'holdfast:fence')
     const before = await fence()
     await stage.server.send('CLIENT', 'PAUSE', 60_000, 'WRITE')
@@ -143,11 +143,11 @@ describe('answers that are lost or late', { concurrency: true }, () => {
     )
   })
 
-  test('B172: a release that the connection took with it is asked again in the background: the next one does not wait for the TTL', async (t) => {
-    const { stage, fixture, others } = await scene(t, { ttlMs: 20_000 })
-    for (const lost of ['the question', 'the answer']) {
+  test('B172: a release that is interrupted by a disconnect is retried', async (t) => {
+    const { stage, fixture, others } = await setUp(t, { ttlMs: 20_000 })
+for (const lost of ['request', 'reply']) {
       const lease = await fixture.leases.acquire('k')
-      if (lost === 'the question') fixture.proxy.hang()
+      if (lost === 'request') fixture.proxy.hang()
       else fixture.proxy.loseReplies()
       const releasing = lease.release()
       await sleep(20)

@@ -1,4 +1,4 @@
-/** The server's wall clock, by which leases end there, is stepped by an hour. */
+/** One-hour jumps of the server's wall clock, which determines lease expiry. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,20 +13,20 @@ const TTL_MS = 3000
 const WAIT_MS = TTL_MS + 1000
 const [LIBRARY = assert.fail('no client library')] = CLIENTS
 
-async function playing(
-  play: (
+async function withServer(
+  body: (
     server: RedisServer,
-    fixture: (diary?: Diary | null, trustRestart?: boolean) => Promise<RedisFixture>,
+    fixture: (log?: Diary | null, trustRestart?: boolean) => Promise<RedisFixture>,
   ) => Promise<void>,
 ): Promise<void> {
   const server = await redisServer({ clock: true })
   const fixtures: RedisFixture[] = []
   try {
-    await play(server, async (diary, trustRestart = true) => {
-      const observe = diary && { observe: diary.observe }
+    await body(server, async (log, trustRestart = true) => {
+      const observe = log && { observe: log.observe }
       const fixture = await redisFixture(server, LIBRARY, {
         ttlMs: TTL_MS,
-        // Not what is measured here, and short of time on a loaded machine.
+        // Allow for slow calls on a loaded machine.
         callTimeoutMs: TTL_MS / 2,
         store: { maxTtlMs: TTL_MS, trustRestart },
         ...observe,
@@ -40,127 +40,126 @@ async function playing(
   }
 }
 
-const grantedAtOnce = ({ leases }: RedisFixture, key: string) => leases.acquire(key, { waitMs: 0 })
+const acquireNow = ({ leases }: RedisFixture, key: string) => leases.acquire(key, { waitMs: 0 })
 
-describe('the wall clock of the server is stepped', { concurrency: true }, () => {
-  test('B079: an hour forward while held: leases end at once, their holders learn it with the next renewal, fences grow', () =>
-    playing(async (server, fixture) => {
+describe('server clock jumps', { concurrency: true }, () => {
+  test('B079: a forward jump expires leases, renewals detect it, and fencing tokens increase', () =>
+    withServer(async (server, fixture) => {
       const [one, other] = [await fixture(), await fixture()]
       const gone = await one.leases.acquire('gone')
-      await grantedAtOnce(other, 'other')
+      await acquireNow(other, 'other')
       const taken = await one.leases.acquire('taken', { heartbeat: false })
-      const belief = endOfBelief(gone)
+      const loss = endOfBelief(gone)
       server.stepClock(HOUR_MS)
-      const next = await grantedAtOnce(other, 'taken')
-      // The reason why the page of the store says to slew a clock, not to step it.
-      assert.ok(taken.held, 'two believe until the first one renews')
+      const next = await acquireNow(other, 'taken')
+      // This overlap is why the documentation recommends slewing the clock.
+      assert.ok(taken.held, 'both holders consider the lease valid until the first one renews')
       assert.ok(next.fence > taken.fence)
       assert.equal(await ownerAt(server, 'gone'), null)
       await assert.rejects(taken.renew(), { code: 'ERR_LEASE_LOST', reason: 'taken' })
-      const ofGone = await belief
-      assert.equal(ofGone.reason, 'missing')
+      const goneLoss = await loss
+      assert.equal(goneLoss.reason, 'missing')
 
-      const again = await grantedAtOnce(one, 'gone')
+      const again = await acquireNow(one, 'gone')
       assert.ok(again.fence > next.fence)
       await sleep(TTL_MS + 200)
-      assert.ok(again.held && next.held, 'by the new time all goes on as before')
+      assert.ok(again.held && next.held, 'leases work normally after the jump')
     }))
 
-  test('an hour back: who lives renews, who has died keeps the key until it is revoked, fences grow', () =>
-    playing(async (server, fixture) => {
-      const diary = new Diary()
-      const [one, other] = [await fixture(), await fixture(diary)]
+  test('a backward jump prolongs the lease of a dead holder, and fencing tokens increase', () =>
+    withServer(async (server, fixture) => {
+      const log = new Diary()
+      const [one, other] = [await fixture(), await fixture(log)]
       const alive = await one.leases.acquire('alive')
       const dying = await fixture()
       const dead = await dying.leases.acquire('dead')
       dying.proxy.hole()
       server.stepClock(-HOUR_MS)
-      const fresh = await grantedAtOnce(other, 'fresh')
-      assert.ok(fresh.fence > dead.fence, 'its clock went back, the fence did not')
+      const fresh = await acquireNow(other, 'fresh')
+      assert.ok(fresh.fence > dead.fence, 'the fencing token must not go back with the clock')
       await sleep(TTL_MS + 200)
       assert.ok(alive.held && fresh.held && !dead.held)
 
       await assert.rejects(other.leases.acquire('dead', { waitMs: 0 }), { code: 'ERR_LEASE_HELD' })
-      const { retryAfterMs = 0 } = diary.attempts('dead')[0] ?? {}
-      assert.ok(Math.abs(retryAfterMs - HOUR_MS) < 2 * WAIT_MS, `its waiters were told ${retryAfterMs} ms`)
-      const released = grantedAfter(other, 'alive')
+      const { retryAfterMs = 0 } = log.attempts('dead')[0] ?? {}
+      assert.ok(Math.abs(retryAfterMs - HOUR_MS) < 2 * WAIT_MS, `retryAfterMs was ${retryAfterMs}`)
+      const released = acquireWithWait(other, 'alive')
       await sleep(50)
       assert.equal(await alive.release(), 'released')
-      assert.ok((await released).fence > fresh.fence, 'a release is told as ever')
+      assert.ok((await released).fence > fresh.fence, 'a waiter still acquires a released key')
 
       assert.equal((await other.leases.revoke('dead', { force: true })).kind, 'freed')
-      const next = await grantedAtOnce(other, 'dead')
+      const next = await acquireNow(other, 'dead')
       assert.ok(next.fence > fresh.fence)
     }))
 
-  for (const [what, byMs] of [
+  for (const [description, byMs] of [
     ['ahead of', HOUR_MS],
     ['behind', -HOUR_MS],
   ] as const) {
-    test(`started with a clock an hour ${what} ours: its uptime counts for nothing, what was watched does`, () =>
-      playing(async (server, fixture) => {
-        const before = await grantedAtOnce(await fixture(), 'k')
+    test(`uptime is ignored if the server starts with its clock an hour ${description} the client's`, () =>
+      withServer(async (server, fixture) => {
+        const before = await acquireNow(await fixture(), 'k')
         await server.kill()
         server.stepClock(byMs)
         await server.start({ empty: true })
-        // Old enough, and yet not believed.
+        // The reported uptime now exceeds the grace period.
         await sleep(WAIT_MS + 100)
-        const diary = new Diary()
-        const careful = await fixture(diary, false)
+        const log = new Diary()
+        const cautious = await fixture(log, false)
         const beganAt = now()
-        const lease = await careful.leases.acquire('k', { waitMs: 3 * WAIT_MS })
+        const lease = await cautious.leases.acquire('k', { waitMs: 3 * WAIT_MS })
         const waitedMs = now() - beganAt
         assert.ok(waitedMs >= WAIT_MS, `waited for ${waitedMs} ms`)
-        const why = diary.attempts('k')[0]?.why ?? ''
+        const why = log.attempts('k')[0]?.why ?? ''
         assert.match(
           why,
           new RegExp(
-            `^when it started is not sure \\(its clock is 3(60|59)[0-9] s ${what} ours\\), and it keeps no log`,
+            `uptime is unreliable \\(its clock is 3(60|59)[0-9] s ${description} this host's\\), and AOF`,
           ),
         )
-        // Its counter is lost as well as its time: this is what makes its fences volatile.
+        // Losing the counter while the clock goes back lowers the token. This is why fencing is 'volatile'.
         assert.equal(lease.fence > before.fence, byMs > 0)
-        const another = await careful.leases.acquire('another', { waitMs: 0 })
+        const another = await cautious.leases.acquire('another', { waitMs: 0 })
         assert.ok(another.fence > lease.fence)
       }))
 
-    test(`stepped ${byMs > 0 ? 'forward' : 'back'} while young: nothing is granted sooner`, () =>
-      playing(async (server, fixture) => {
-        const diary = new Diary()
-        const [watching, late] = [await fixture(diary, false), await fixture(null, false)]
+test(`a ${byMs > 0 ? 'forward' : 'backward'} jump does not shorten the restart grace period`, () =>
+      withServer(async (server, fixture) => {
+        const log = new Diary()
+        const [watching, late] = [await fixture(log, false), await fixture(null, false)]
         const startedAt = now()
         await server.kill()
         await server.start({ empty: true })
         const waiting = watching.leases.acquire('k', { waitMs: 3 * WAIT_MS }).then(() => now() - startedAt)
         waiting.catch(() => {})
-        while (diary.attempts('k').length === 0) await sleep(10)
-        assert.equal(diary.attempts('k')[0]?.outcome, 'not-ready')
+        while (log.attempts('k').length === 0) await sleep(10)
+        assert.equal(log.attempts('k')[0]?.outcome, 'not-ready')
         server.stepClock(byMs)
         await sleep(200)
-        const doubt = byMs > 0 ? /\(its clock is 3(60|59)[0-9] s ahead of ours\)/ : /\(its clock was moved\)/
-        const refused = { code: 'ERR_LEASE_NOT_READY', message: doubt }
+        const clockProblem = byMs > 0 ? /its clock is 3(60|59)[0-9] s ahead/ : /its clock jumped/
+        const refused = { code: 'ERR_LEASE_NOT_READY', message: clockProblem }
         const seenAt = now()
         await assert.rejects(late.leases.acquire('other', { waitMs: 0 }), refused)
         const waitedMs = await waiting
         assert.ok(waitedMs >= TTL_MS, `granted after ${waitedMs} ms`)
         await late.leases.acquire('other', { waitMs: 2 * WAIT_MS })
-        assert.ok(now() - seenAt >= WAIT_MS, 'who came later counts from when it came')
+        assert.ok(now() - seenAt >= WAIT_MS, 'a later client starts the grace period when it first connects')
       }))
   }
 
-  test('probe says how far apart the clocks are', () =>
-    playing(async (server) => {
+  test('probe() reports clock skew', () =>
+    withServer(async (server) => {
       server.stepClock(HOUR_MS)
       const client = await LIBRARY.open({ port: server.port, connect: false })
       const store = redisStore(client)
       const { findings } = await store.probe({ signal: new AbortController().signal })
       await store.close()
       LIBRARY.close(client)
-      const told = findings.find(({ message }) => message.includes('apart'))
-      assert.equal(told?.level, 'warning')
-      assert.match(told?.message ?? '', /its clock and ours are 3[56]\d{5} ms apart; keep both with NTP/)
+      const finding = findings.find(({ message }) => message.includes('apart'))
+      assert.equal(finding?.level, 'warning')
+      assert.match(finding?.message ?? '', /clocks are 3[56]\d{5} ms apart.*NTP/)
     }))
 })
 
-/** A grant that is waited for. */
-const grantedAfter = ({ leases }: RedisFixture, key: string) => leases.acquire(key, { waitMs: 20_000 })
+const acquireWithWait = ({ leases }: RedisFixture, key: string) => leases.acquire(key, { waitMs: 20_000 })

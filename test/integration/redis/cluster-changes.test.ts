@@ -1,4 +1,4 @@
-/** What happens to leases while a Redis Cluster changes under them. */
+/** Leases during Cluster slot migrations, failovers and outages. */
 
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
@@ -17,7 +17,7 @@ import { LEAST_RIGHTS, RIGHTS_IN_CLUSTER } from '../../support/servers/redis-rig
 import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
-const granted = () => assert.fail('granted')
+const failOnGrant = () => assert.fail('granted')
 
 const [, IOREDIS = assert.fail('no client'), , NODE_REDIS = assert.fail('no client')] = CLUSTER_CLIENTS
 
@@ -36,22 +36,22 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
   const renewAll = (held: readonly Lease[]) =>
     Promise.all(held.map((lease) => until('the new primary renews the lease', () => lease.renew().then(() => true))))
 
-  test('the slot of a key that is held and wanted moves five times: nothing is lost, nothing doubled, fences grow', async () => {
+  test('slot migrations under contention preserve leases, exclusion and token order', async () => {
     const fixtures = [IOREDIS, NODE_REDIS, IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library))
     const slot = slotOfName('held')
     const wanted = nameWhere('wanted', (each) => each === slot)
-    const beliefs: Belief[] = []
-    let over = false
+    const periods: Belief[] = []
+    let done = false
     try {
       const held = await fixtures[0]?.leases.acquire('held')
       assert.ok(held)
       const contenders = fixtures.map(async ({ leases }, i) => {
-        while (!over) {
+        while (!done) {
           const lease = await leases.acquire(wanted, { waitMs: 10_000 })
           const from = now()
           await sleep(5)
           assert.ok(lease.held)
-          beliefs.push({ key: wanted, who: `${i}`, fence: lease.fence, from, until: now() })
+          periods.push({ key: wanted, who: `${i}`, fence: lease.fence, from, until: now() })
           await lease.release()
         }
       })
@@ -66,22 +66,22 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
         await sleep(20)
         await migration.move()
         await migration.finish()
-        const served = beliefs.length
-        await until('the key changes hands on the new node', async () => beliefs.length > served + 4)
+        const served = periods.length
+        await until('the key changes hands on the new node', async () => periods.length > served + 4)
       }
-      over = true
+      done = true
       await Promise.all(contenders)
       assert.ok(held.held)
       await held.release()
-      assert.deepEqual(judge(beliefs), { overlaps: [], fencesOutOfOrder: [] })
+      assert.deepEqual(judge(periods), { overlaps: [], fencesOutOfOrder: [] })
     } finally {
-      over = true
+      done = true
       await Promise.all(fixtures.map((fixture) => fixture.end()))
     }
   })
 
   for (const library of [IOREDIS, NODE_REDIS]) {
-    test(`${library.name}: who waits follows the slot of the key, and is told on its new node`, async () => {
+    test(`${library.name}: a waiter resubscribes on the new node after a slot migration`, async () => {
       const fixtures = [clusterFixture(cluster, library), clusterFixture(cluster, library, SHORT_TTL)] as const
       const slot = slotOfName('followed')
       try {
@@ -94,8 +94,8 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
         const migration = await cluster.migration(slot, to)
         await migration.move()
         await migration.finish()
-        // It asks every third of its TTL, and finds the new node.
-        await until('it listens there', async () => {
+        // The waiter's next poll discovers the new node.
+        await until('the waiter has subscribed on the new node', async () => {
           const channels = (await to.send('PUBSUB', 'SHARDCHANNELS', 'holdfast:*')) as string[]
           return channels.some((channel) => channel.includes(':turns:'))
         })
@@ -107,7 +107,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
     })
   }
 
-  test('the master of a key that is held dies, and its replica takes over: the lease goes on', async () => {
+  test('a replicated lease survives the failure of its master', async () => {
     const fixtures = [IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library, { ttlMs: 30_000 }))
     try {
       const slot = slotOfName('a')
@@ -126,7 +126,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       for (const lease of held) assert.ok(lease.held)
       const after = await fixtures[0]?.store.probe(call)
       assert.equal(after?.id, before?.id, 'the same cluster')
-      assert.notEqual(after?.incarnation, before?.incarnation, 'another life')
+      assert.notEqual(after?.incarnation, before?.incarnation, 'the incarnation must change')
       const waiting = fixtures[1]?.leases.acquire('a', { waitMs: 20_000 })
       const [first] = held
       await first?.release()
@@ -140,7 +140,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
     }
   })
 
-  test('the master changes by order, and one that hangs is replaced: leases go on, by what the others say', async () => {
+  test('leases survive a manual failover and the replacement of a hung master', async () => {
     const fixtures = [IOREDIS, NODE_REDIS].map((library) =>
       clusterFixture(cluster, library, { ttlMs: 30_000, callTimeoutMs: 1_500 }),
     )
@@ -167,16 +167,16 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
     }
   })
 
-  test('a lease that its replica never had is lost with the master: its holder is told, and fences still grow', async () => {
+  test('an unreplicated lease is lost in a failover, and the next fencing token is higher', async () => {
     const fixture = clusterFixture(cluster, IOREDIS, { ttlMs: 30_000, renewEveryMs: 500 })
     const other = clusterFixture(cluster, NODE_REDIS)
-    const careful = clusterFixture(cluster, IOREDIS, { store: { waitReplicas: 1 } })
+    const replicated = clusterFixture(cluster, IOREDIS, { store: { waitReplicas: 1 } })
     try {
       const slot = slotOfName('lost')
       const name = nameWhere('safe', (each) => each === slot)
-      await (await careful.leases.acquire(name)).release()
+      await (await replicated.leases.acquire(name)).release()
       await cluster.stallReplication(slot)
-      const refused = await careful.leases.acquire(name, { waitMs: 0 }).then(granted, (each) => each)
+      const refused = await replicated.leases.acquire(name, { waitMs: 0 }).then(failOnGrant, (each) => each)
       assert.match(`${refused}`, /replica/)
       const lease = await fixture.leases.acquire('lost')
       await cluster.failover(slot)
@@ -186,7 +186,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       assert.equal(await lease.release(), 'lost')
       await next.release()
     } finally {
-      await Promise.all([fixture.end(), other.end(), careful.end()])
+      await Promise.all([fixture.end(), other.end(), replicated.end()])
     }
   })
 })
@@ -196,61 +196,61 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
   after(() => cluster.end())
   const client = { password: SECRET }
 
-  test('a wrong password, an unknown user: told by name, without secrets', async () => {
+  test('a wrong password is reported without revealing it', async () => {
     for (const library of [IOREDIS, NODE_REDIS]) {
       const fixture = clusterFixture(cluster, library, { client: { password: `${SECRET}?` } })
-      const error = await fixture.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
+      const error = await fixture.leases.acquire('k', { waitMs: 0 }).then(failOnGrant, (each) => each)
       assert.ok(error instanceof StoreUnavailableError, `${error}`)
       assert.match(
         error.message,
-        /^redis cluster at .* could not acquire "k": .*the user name or the password is wrong \(WRONGPASS /,
+        /^redis cluster at .* could not acquire "k": .*authentication failed.*\(WRONGPASS /,
       )
       assert.ok(!error.message.includes(SECRET))
       await fixture.end()
     }
   })
 
-  test('a user with the least rights of a cluster has all of a life of a lease, and is told what is missing', async () => {
+  test('the minimum permissions are sufficient, and a missing one is named', async () => {
     const user = { username: 'leases', password: SECRET }
-    const rights = [...LEAST_RIGHTS, ...RIGHTS_IN_CLUSTER]
+    const permissions = [...LEAST_RIGHTS, ...RIGHTS_IN_CLUSTER]
     const grant = (given: readonly string[]) =>
       Promise.all(
         cluster.servers.map((server) => server.send('ACL', 'SETUSER', 'leases', 'reset', 'on', `>${SECRET}`, ...given)),
       )
-    await grant(rights)
+    await grant(permissions)
     const fixture = clusterFixture(cluster, IOREDIS, { client: user })
-    const lease = await fixture.leases.acquire('rights')
-    const waiting = fixture.leases.acquire('rights', { waitMs: 20_000 })
+    const lease = await fixture.leases.acquire('restricted')
+    const waiting = fixture.leases.acquire('restricted', { waitMs: 20_000 })
     const names = []
     for await (const { key } of fixture.leases.list()) names.push(key)
-    assert.deepEqual(names, ['rights'])
+    assert.deepEqual(names, ['restricted'])
     await lease.release()
     await (await waiting).release()
     await fixture.end()
     for (const missing of ['+cluster|slots', '+cluster|info']) {
-      await grant(rights.filter((right) => right !== missing))
-      const poor = clusterFixture(cluster, NODE_REDIS, { client: user })
-      const error = await poor.leases.acquire('rights', { waitMs: 0 }).then(granted, (each) => each)
-      assert.match(`${error}`, /its user may not run CLUSTER\|(?:SLOTS|INFO); what the user needs is in docs/)
-      await poor.end()
+      await grant(permissions.filter((permission) => permission !== missing))
+      const restricted = clusterFixture(cluster, NODE_REDIS, { client: user })
+      const error = await restricted.leases.acquire('restricted', { waitMs: 0 }).then(failOnGrant, (each) => each)
+      assert.match(`${error}`, /permission denied for CLUSTER\|(?:SLOTS|INFO) /)
+      await restricted.end()
     }
   })
 
-  test('a client for one server is refused by a node, and a cluster client by a single server', async () => {
-    const [ONE = assert.fail('no client')] = CLIENTS
-    const error = await refusal(ONE, { port: cluster.ports[0] ?? 0, password: SECRET })
+  test('a client of the wrong topology is rejected', async () => {
+    const [DRIVER = assert.fail('no client')] = CLIENTS
+    const error = await refusal(DRIVER, { port: cluster.ports[0] ?? 0, password: SECRET })
     assert.ok(error instanceof StoreUnsafeError, `${error}`)
-    assert.match(error.message, /is a node of a Redis Cluster .* give the store a cluster client/)
+    assert.match(error.message, /is a Redis Cluster node .* Use a cluster client/)
     const single = await redisServer()
     const fixture = clusterFixture({ ports: [single.port] }, IOREDIS)
-    const told = await fixture.leases.acquire('k', { waitMs: 0 }).then(granted, (each) => each)
-    assert.ok(told instanceof StoreUnsafeError, `${told}`)
-    assert.match(told.message, /is no node of a Redis Cluster .* give the store a client for one server, or redis:\/\//)
+const mismatch = await fixture.leases.acquire('k', { waitMs: 0 }).then(failOnGrant, (each) => each)
+assert.ok(mismatch instanceof StoreUnsafeError, `${mismatch}`)
+assert.match(mismatch.message, /is not a Redis Cluster node .* Use a single-server client/)
     await fixture.end()
     await single.end()
   })
 
-  test('one node down: only what lies there cannot be had, and says so; all down: nothing', async () => {
+  test('only the keys of failed nodes become unavailable', async () => {
     const fixtures = [IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library, { client }))
     try {
       const master = await cluster.masterOf(slotOfName('x'))
@@ -260,13 +260,13 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
       await master.kill()
       for (const { leases } of fixtures) {
         await (await leases.acquire(elsewhere, { waitMs: 1_000 })).release()
-        const error = await leases.acquire('x', { waitMs: 0 }).then(granted, (each) => each)
+        const error = await leases.acquire('x', { waitMs: 0 }).then(failOnGrant, (each) => each)
         assert.ok(error instanceof StoreUnavailableError, `${error}`)
         assert.match(error.message, /could not acquire "x": /)
       }
       await Promise.all(cluster.servers.map((server) => server.kill()))
       for (const { leases } of fixtures) {
-        const error = await leases.acquire(elsewhere, { waitMs: 0 }).then(granted, (each) => each)
+        const error = await leases.acquire(elsewhere, { waitMs: 0 }).then(failOnGrant, (each) => each)
         assert.ok(error instanceof StoreUnavailableError, `${error}`)
       }
     } finally {

@@ -1,4 +1,4 @@
-/** The whole suite on a Redis Cluster, divided between the drivers. */
+/** The conformance suite on a Redis Cluster, divided between the drivers. */
 import { after } from 'node:test'
 import { clusterHarness } from '../../support/redis/cluster-fixture.js'
 import { conformanceSharedBy } from '../../support/redis/harness.js'

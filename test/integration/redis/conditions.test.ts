@@ -1,4 +1,4 @@
-/** The server answers, and refuses: for reasons of its own, for a while. No lease is lost by that. */
+/** Temporary server errors must not end a lease before its deadline. */
 
 import assert from 'node:assert/strict'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -9,42 +9,43 @@ import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../s
 import { Diary, endOfBelief } from '../../support/redis/belief.js'
 import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
+import { freePort } from '../../support/servers/launched.js'
 import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import type { RawConnection } from '../../support/servers/resp.js'
 import { until } from '../../support/until.js'
 
 const TTL_MS = 30_000
-const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
+const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 
-/** The server, and a connection to it that was there before. */
-interface At {
+/** A server, and a connection that was opened before the condition began. */
+interface Target {
   readonly server: RedisServer
-  readonly wire: RawConnection
+  readonly connection: RawConnection
 }
 
 interface Condition {
-  readonly what: string
+  readonly description: string
   readonly args?: readonly string[]
-  readonly prepare?: (at: At) => Promise<unknown>
-  readonly begin: (at: At) => Promise<unknown>
-  readonly end: (at: At) => Promise<unknown>
-  /** What a new acquisition is told. */
-  readonly told: RegExp
-  /** What the holder is told meanwhile; `null` where renewals go on. */
+  readonly prepare?: (target: Target) => Promise<unknown>
+  readonly begin: (target: Target) => Promise<unknown>
+  readonly end: (target: Target) => Promise<unknown>
+  /** The expected error of a new acquisition. */
+  readonly acquireError: RegExp
+  /** The expected renewal error, or `null` if renewals succeed. */
   readonly atRisk: RegExp | null
 }
 
 const CONDITIONS: readonly Condition[] = [
   {
-    what: 'out of memory',
-    begin: ({ wire }) => wire.send('CONFIG', 'SET', 'maxmemory', '1'),
-    end: ({ wire }) => wire.send('CONFIG', 'SET', 'maxmemory', '0'),
-    told: /could not acquire "k": refused SET: its memory is full \(maxmemory\) \(OOM /,
+    description: 'out of memory',
+    begin: ({ connection }) => connection.send('CONFIG', 'SET', 'maxmemory', '1'),
+    end: ({ connection }) => connection.send('CONFIG', 'SET', 'maxmemory', '0'),
+    acquireError: /could not acquire "k": SET failed: .*out of memory.*\(OOM /,
     // A renewal needs no memory.
     atRisk: null,
   },
   {
-    what: 'B054: a script of somebody that does not end',
+    description: 'B054: blocked by another script',
     args: ['--busy-reply-threshold', '50'],
     async begin({ server }) {
       const busy = await server.connection({ timeoutMs: 20_000 })
@@ -57,14 +58,14 @@ const CONDITIONS: readonly Condition[] = [
       )
     },
     end: ({ server }) => server.send('SCRIPT', 'KILL'),
-    told: /could not acquire "k": refused: a script of somebody keeps it busy \(BUSY /,
-    atRisk: /a script of somebody keeps it busy \(BUSY /,
+    acquireError: /could not acquire "k": .*busy running another script.*\(BUSY /,
+    atRisk: /busy running another script.*\(BUSY /,
   },
   {
-    what: 'loading its data',
-    // It looks up after a thousand keys: many, and a short delay, are long in all, and never long without a word.
+    description: 'loading its data',
+    // Redis serves clients about every 1,000 keys while loading, so use many keys and a short delay.
     args: ['--appendonly', 'yes', '--appendfsync', 'always', '--key-load-delay', '1'],
-    prepare: ({ wire }) => wire.send('EVAL', 'for i = 1, 60000 do redis.call("SET", "data:" .. i, "x") end', 0),
+    prepare: ({ connection }) => connection.send('EVAL', 'for i = 1, 60000 do redis.call("SET", "data:" .. i, "x") end', 0),
     async begin({ server }) {
       await server.kill()
       await server.start({ loading: true })
@@ -73,97 +74,97 @@ const CONDITIONS: readonly Condition[] = [
       await server.send('CONFIG', 'SET', 'key-load-delay', '0')
       while (/loading:1/.test(String(await server.send('INFO', 'persistence')))) await sleep(20)
     },
-    told: /could not acquire "k": (is still loading its data|refused: it is still loading its data \(LOADING .*\))$/,
+    acquireError: /could not acquire "k": the server is still loading its data/,
     atRisk: /loading its data/,
   },
   {
-    what: 'cannot save to disk',
+    description: 'cannot save to disk',
     args: ['--dbfilename', 'dump'],
-    async begin({ server, wire }) {
-      // A folder that is not empty, where the dump should be.
+    async begin({ server, connection }) {
+      // A non-empty directory at the dump's path makes saving fail.
       mkdirSync(join(server.folder, 'dump'))
       writeFileSync(join(server.folder, 'dump', 'file'), '')
-      await wire.send('CONFIG', 'SET', 'save', '3600 1')
-      await wire.send('BGSAVE')
-      while (!/rdb_last_bgsave_status:err/.test(String(await wire.send('INFO', 'persistence')))) await sleep(10)
+      await connection.send('CONFIG', 'SET', 'save', '3600 1')
+      await connection.send('BGSAVE')
+      while (!/rdb_last_bgsave_status:err/.test(String(await connection.send('INFO', 'persistence')))) await sleep(10)
     },
-    async end({ server, wire }) {
+    async end({ server, connection }) {
       rmSync(join(server.folder, 'dump'), { recursive: true })
-      await wire.send('BGSAVE')
-      while (!/rdb_last_bgsave_status:ok/.test(String(await wire.send('INFO', 'persistence')))) await sleep(10)
+      await connection.send('BGSAVE')
+      while (!/rdb_last_bgsave_status:ok/.test(String(await connection.send('INFO', 'persistence')))) await sleep(10)
     },
-    told: /could not acquire "k": refused SET: it cannot save to disk and refuses writes \(MISCONF /,
-    atRisk: /it cannot save to disk and refuses writes \(MISCONF /,
+    acquireError: /could not acquire "k": SET failed: .*cannot save to disk.*\(MISCONF /,
+    atRisk: /cannot save to disk.*\(MISCONF /,
   },
   {
-    what: 'too few replicas',
-    begin: ({ wire }) => wire.send('CONFIG', 'SET', 'min-replicas-to-write', '1'),
-    end: ({ wire }) => wire.send('CONFIG', 'SET', 'min-replicas-to-write', '0'),
-    told: /could not acquire "k": refused SET: too few replicas are connected \(min-replicas-to-write\) \(NOREPLICAS /,
-    atRisk: /too few replicas are connected .*NOREPLICAS /,
+    description: 'too few replicas',
+    begin: ({ connection }) => connection.send('CONFIG', 'SET', 'min-replicas-to-write', '1'),
+    end: ({ connection }) => connection.send('CONFIG', 'SET', 'min-replicas-to-write', '0'),
+    acquireError: /could not acquire "k": SET failed: .*min-replicas-to-write.*\(NOREPLICAS /,
+    atRisk: /min-replicas-to-write.*NOREPLICAS /,
   },
   {
-    what: 'too many clients',
-    async begin({ wire }) {
-      await wire.send('CONFIG', 'SET', 'maxclients', '1')
-      await wire.send('CLIENT', 'KILL', 'SKIPME', 'yes')
+    description: 'too many clients',
+    async begin({ connection }) {
+      await connection.send('CONFIG', 'SET', 'maxclients', '1')
+      await connection.send('CLIENT', 'KILL', 'SKIPME', 'yes')
     },
-    end: ({ wire }) => wire.send('CONFIG', 'SET', 'maxclients', '1000'),
-    // Most libraries do not show what the server says to a client that it does not let in.
-    told: /could not acquire "k": .*(max number of clients reached|hung up before it answered .* too many clients)/,
-    atRisk: /max number of clients reached|too many clients/,
+    end: ({ connection }) => connection.send('CONFIG', 'SET', 'maxclients', '1000'),
+    // Most drivers do not expose the error that Redis sends when it rejects a connection.
+    acquireError: /could not acquire "k": .*(max number of clients reached|closed before the first reply .* maxclients)/,
+    atRisk: /max number of clients reached|maxclients/,
   },
 ]
 
-async function refusing(condition: Condition, library = ONE): Promise<void> {
-  const { what, args = [], told, atRisk } = condition
+async function checkRecovery(condition: Condition, library = DRIVER): Promise<void> {
+  const { description, args = [], acquireError, atRisk } = condition
   const server = await redisServer({ args })
-  const wire = await server.connection()
-  const diary = new Diary()
-  const fixture = await redisFixture(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: diary.observe })
+  const connection = await server.connection()
+  const log = new Diary()
+  const fixture = await redisFixture(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: log.observe })
   try {
-    await condition.prepare?.({ server, wire })
+    await condition.prepare?.({ server, connection })
     const lease = await fixture.leases.acquire('held')
-    await condition.begin({ server, wire })
+    await condition.begin({ server, connection })
     const begunAt = now()
-    const refusal = await refusalOf(fixture.leases)
-    assert.ok(refusal instanceof StoreUnavailableError, `${refusal}`)
-    assert.match(refusal.message, told)
-    while (diary.count(atRisk ? 'at-risk' : 'renewed', begunAt) === 0 && now() < begunAt + TTL_MS) await sleep(10)
-    if (atRisk) await until(`a renewal fails with ${atRisk}`, async () => atRisk.test(diary.lastRisk(begunAt)))
-    assert.ok(lease.held, `${what} is no loss`)
+    const error = await captureError(fixture.leases)
+    assert.ok(error instanceof StoreUnavailableError, `${error}`)
+    assert.match(error.message, acquireError)
+    while (log.count(atRisk ? 'at-risk' : 'renewed', begunAt) === 0 && now() < begunAt + TTL_MS) await sleep(10)
+    if (atRisk) await until(`a renewal fails with ${atRisk}`, async () => atRisk.test(log.lastRisk(begunAt)))
+    assert.ok(lease.held, `${description}: the lease must still be held`)
 
-    await condition.end({ server, wire })
+    await condition.end({ server, connection })
     const endedAt = now()
-    while (diary.count('renewed', endedAt) === 0 && lease.held) await sleep(10)
+    while (log.count('renewed', endedAt) === 0 && lease.held) await sleep(10)
     assert.ok(lease.held, `lost: ${lease.signal.reason}`)
     assert.equal(await ownerAt(server, 'held'), lease.owner)
     await (await fixture.leases.acquire('k', { waitMs: 1000 })).release()
     assert.equal(await lease.release(), 'released')
   } finally {
     await fixture.end()
-    wire.close()
+    connection.close()
     await server.end()
   }
 }
 
-const refusalOf = (leases: Leases): Promise<unknown> => leases.acquire('k', { waitMs: 0 }).catch((error) => error)
+const captureError = (leases: Leases): Promise<unknown> => leases.acquire('k', { waitMs: 0 }).catch((error) => error)
 
 await loadDrivers()
 
-describe('the server refuses for a while', { concurrency: 6 }, () => {
+describe('temporary server errors', { concurrency: 6 }, () => {
   for (const condition of CONDITIONS) {
-    test(`${condition.what}: told so, the lease stands, and goes on when that is over`, () => refusing(condition))
+    test(`${condition.description}: the error is reported and the lease survives`, () => checkRecovery(condition))
   }
 
-  test('for longer than the TTL: lost at the deadline, and the message says why', async () => {
+  test('an error that outlasts the TTL is named in the loss message', async () => {
     const server = await redisServer()
-    const fixture = await redisFixture(server, ONE, SHORT_TTL)
+    const fixture = await redisFixture(server, DRIVER, SHORT_TTL)
     try {
       const lease = await fixture.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
       assert.equal((await endOfBelief(lease)).reason, 'expired')
-      assert.match(String(lease.signal.reason), /its deadline passed .*; the last renewal failed: .*NOREPLICAS/)
+      assert.match(String(lease.signal.reason), /the last renewal failed: .*NOREPLICAS/)
     } finally {
       await fixture.end()
       await server.end()
@@ -174,36 +175,36 @@ describe('the server refuses for a while', { concurrency: 6 }, () => {
     for (const stale of ['yes', 'no']) {
       test(`${library.name}: demoted to a replica (replica-serve-stale-data ${stale}) and promoted again`, async () => {
         const server = await redisServer({ args: ['--replica-serve-stale-data', stale] })
-        const diary = new Diary()
+        const log = new Diary()
         const fixture = await redisFixture(server, library, {
           ttlMs: TTL_MS,
           renewEveryMs: 300,
-          observe: diary.observe,
+          observe: log.observe,
         })
         try {
           const lease = await fixture.leases.acquire('held', { heartbeat: false })
-          // Nobody is there: it keeps the data it has.
-          await server.send('REPLICAOF', '127.0.0.1', '1')
+          // The master does not exist, so the replica keeps its data.
+await server.send('REPLICAOF', '127.0.0.1', await freePort())
           const demotedAt = now()
-          const [first, second] = [await refusalOf(fixture.leases), await refusalOf(fixture.leases)]
+          const [first, second] = [await captureError(fixture.leases), await captureError(fixture.leases)]
           assert.ok(first instanceof StoreUnavailableError, `${first}`)
           assert.match(
             first.message,
-            stale === 'yes' ? /it is a replica by now \(READONLY/ : /a replica without its master/,
+            stale === 'yes' ? /read-only replica.*\(READONLY/ : /has lost its master/,
           )
           assert.ok(second instanceof StoreUnsafeError, `${second}`)
           assert.match(
             second.message,
-            /is a replica of 127\.0\.0\.1:1 \(INFO: role:slave\), and only a master may grant; give/,
+            /is a replica of 127\.0\.0\.1:\d+ \(INFO: role:slave\).*Connect to the master/,
           )
           await assert.rejects(lease.renew(), StoreUnavailableError)
-          assert.match(diary.lastRisk(demotedAt), stale === 'yes' ? /READONLY/ : /MASTERDOWN/)
-          assert.ok(lease.held, 'no loss by itself')
+          assert.match(log.lastRisk(demotedAt), stale === 'yes' ? /READONLY/ : /MASTERDOWN/)
+          assert.ok(lease.held, 'a failed renewal must not end the lease')
 
           await server.send('REPLICAOF', 'NO', 'ONE')
           await lease.renew()
           assert.ok(lease.held, `lost: ${lease.signal.reason}`)
-          // A refusal is cached for one second.
+          // The unsafe configuration is cached for one second.
           await sleep(1100)
           await (await fixture.leases.acquire('k', { waitMs: 0 })).release()
           assert.equal(await lease.release(), 'released')

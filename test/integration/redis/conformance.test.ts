@@ -1,4 +1,6 @@
-/** The conformance suite through each driver, over TLS and with minimal permissions. Older versions share one plain run. */
+/**
+ * The conformance suite through each driver, over TLS and with minimal permissions. Older versions share one plain run.
+ */
 
 import { after } from 'node:test'
 import { conformanceOf, conformanceSharedBy, redisHarness } from '../../support/redis/harness.js'

@@ -1,4 +1,4 @@
-/** What the Redis store must not believe: settings of today for yesterday's life, an error of somebody in between, an old look. */
+/** Server settings, errors and replies that could lead the store to a wrong conclusion. */
 
 import assert from 'node:assert/strict'
 import { readdirSync, statSync, truncateSync } from 'node:fs'
@@ -31,7 +31,7 @@ const claim = (name: string, also: Partial<Claim> = {}): Claim => ({
   ...also,
 })
 
-async function onStore<T>(
+async function withStore<T>(
   port: number,
   options: RedisOptions,
   work: (store: Store) => Promise<T>,
@@ -57,19 +57,19 @@ async function withServer(args: readonly string[], work: (server: RedisServer) =
 }
 
 const acquired = (server: RedisServer, name: string, options: RedisOptions, ttlMs = 20_000) =>
-  onStore(server.port, options, (store) => store.acquire(claim(name, { ttlMs }), call()))
+  withStore(server.port, options, (store) => store.acquire(claim(name, { ttlMs }), call()))
 
 await loadDrivers()
 
-describe('doubts about Redis', { concurrency: 4 }, () => {
-  test('what is durable now says nothing of a life before that was not', () =>
+describe('misleading server information', { concurrency: 4 }, () => {
+  test('durable settings do not skip the grace period if the previous run was volatile', () =>
     withServer(ALWAYS, async (server) => {
       assert.equal((await acquired(server, 'a', { trustRestart: true })).kind, 'granted')
       await server.stop()
       await server.start({ args: EVERYSEC })
-      await onStore(server.port, {}, (store) => store.probe(call()))
+      await withStore(server.port, {}, (store) => store.probe(call()))
       await sleep(1_200)
-      // A crash with a slow disk: what was acknowledged last is not in the log.
+      // Simulate a crash that loses the last acknowledged write from the AOF.
       const log = join(server.folder, 'appendonlydir')
       const file = join(log, readdirSync(log).find((name) => name.includes('.incr.')) as string)
       const { size } = statSync(file)
@@ -88,46 +88,46 @@ describe('doubts about Redis', { concurrency: 4 }, () => {
       for (const prefix of ['a', 'b']) assert.equal((await acquired(server, 'other', { prefix })).kind, 'granted')
     }))
 
-  test('an ERR may come from a proxy after the server has acted: nobody knows', () =>
+  test('a generic ERR has an unknown effect, because a proxy can send it after execution', () =>
     withServer([], async (server) => {
-      const proxy = createServer((near) => {
-        const far = tcp(server.port, '127.0.0.1')
-        let isStep = false
-        near.on('data', (data) => {
-          isStep ||= data.includes('\r\nEVAL')
-          far.write(data)
+      const proxy = createServer((client) => {
+        const upstream = tcp(server.port, '127.0.0.1')
+        let sentScript = false
+        client.on('data', (data) => {
+          sentScript ||= data.includes('\r\nEVAL')
+          upstream.write(data)
         })
-        far.on('data', (data) =>
-          near.write(isStep && !data.includes('NOSCRIPT') ? '-ERR Connection timed out\r\n' : data),
+        upstream.on('data', (data) =>
+          client.write(sentScript && !data.includes('NOSCRIPT') ? '-ERR Connection timed out\r\n' : data),
         )
-        near.on('error', () => {}).on('close', () => far.destroy())
-        far.on('error', () => {})
+        client.on('error', () => {}).on('close', () => upstream.destroy())
+        upstream.on('error', () => {})
       })
       await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
       const { port } = proxy.address() as { port: number }
-      await onStore(port, { trustRestart: true }, (store) =>
+      await withStore(port, { trustRestart: true }, (store) =>
         assert.rejects(store.acquire(claim('k'), call()), { name: 'StoreError', effect: 'unknown' }),
       )
       proxy.close()
       assert.match(String(await server.send('GET', 'holdfast:lease:n:k')), /^hf1 /)
     }))
 
-  test('an error shows no owner, also where the server repeats what it does not know', () =>
+  test('owner tokens are redacted if the server echoes an unknown command', () =>
     withServer(['--rename-command', 'EVALSHA', ''], (server) =>
-      onStore(server.port, { trustRestart: true }, async (store) => {
+      withStore(server.port, { trustRestart: true }, async (store) => {
         const error = await store.acquire(claim('k'), call()).catch((error: unknown) => error)
         assert.match(String(error), /unknown command/)
         assert.doesNotMatch(inspect(error, { depth: null, showHidden: true }), /secret-owner/)
       }),
     ))
 
-  test('a late answer is not taken for a moved clock', () =>
+  test('a late reply is not mistaken for a clock jump', () =>
     withServer([], (server) =>
-      onStore(server.port, { trustRestart: true }, async (store) => {
+      withStore(server.port, { trustRestart: true }, async (store) => {
         await store.acquire(claim('warm'), call())
         for (const name of ['first', 'second']) {
           server.pause()
-          const late = assert.rejects(store.acquire(claim(name, { ttlMs: 300 }), call()), /too late to be of use/)
+          const late = assert.rejects(store.acquire(claim(name, { ttlMs: 300 }), call()), /after its TTL had elapsed/)
           await sleep(900)
           server.resume()
           await late
@@ -136,32 +136,32 @@ describe('doubts about Redis', { concurrency: 4 }, () => {
     ))
 
   for (const each of NEWEST_CLIENTS) {
-    test(`${each.name}: a probe looks anew`, () =>
+    test(`${each.name}: probe() fetches current server information`, () =>
       withServer([], (server) => {
         const probing = async (store: Store) => {
           const { serverTimeMs = 0 } = await store.probe(call())
-          const steps = Array.from({ length: 200 }, (_, i) => store.acquire(claim(`k${i}`), call()))
-          await Promise.all([store.probe(call()), ...steps, store.probe(call())])
+          const acquires = Array.from({ length: 200 }, (_, i) => store.acquire(claim(`k${i}`), call()))
+          await Promise.all([store.probe(call()), ...acquires, store.probe(call())])
           await sleep(300)
           await server.send('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru')
           const later = await store.probe(call())
           assert.ok((later.serverTimeMs ?? 0) - serverTimeMs >= 300)
           assert.ok(later.findings.some(({ level }) => level === 'unsafe'))
         }
-        return onStore(server.port, { trustRestart: true }, probing, each)
+        return withStore(server.port, { trustRestart: true }, probing, each)
       }))
   }
 
-  test('a counter with leading zeros is no counter: its fence would be another text than its number', () =>
+  test('a fence counter with leading zeros is rejected, because tokens are compared as strings', () =>
     withServer([], (server) =>
-      onStore(server.port, { trustRestart: true }, async (store) => {
+      withStore(server.port, { trustRestart: true }, async (store) => {
         const first = claim('k')
         const grant = await store.acquire(first, call())
         assert.equal(grant.kind, 'granted')
         await server.send('SET', 'holdfast:fence', '0009999999999999999999')
-        await assert.rejects(store.acquire(claim('other'), call()), /not the counter of fences/)
+        await assert.rejects(store.acquire(claim('other'), call()), /valid fence counter/)
         const held: HeldRef = { ...first, fence: (grant as { fence: bigint }).fence }
-        await assert.rejects(store.renew({ ...held, fenceFloor: 5n }, call()), /not the counter of fences/)
+        await assert.rejects(store.renew({ ...held, fenceFloor: 5n }, call()), /valid fence counter/)
         assert.equal(await server.send('GET', 'holdfast:fence'), '0009999999999999999999')
       }),
     ))

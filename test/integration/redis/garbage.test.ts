@@ -1,4 +1,4 @@
-/** Somebody else's data where the store keeps its own: named, and left as it is. */
+/** Foreign data in the store's keys is reported and left unchanged. */
 
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
@@ -9,17 +9,17 @@ import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
-const [ONE = assert.fail('no client library')] = CLIENTS
+const [DRIVER = assert.fail('no client library')] = CLIENTS
 const TTL_MS = 4_500
 const COUNTER = ['holdfast:fence', 'holdfast:born']
 const leaseKey = (name: string) => `holdfast:lease:default:${name}`
 
-/** One command for each kind of value, and for text that is nearly ours. */
-const GARBAGE: Readonly<Record<string, (key: string) => string[]>> = {
+/** Commands that write each Redis type, and strings that resemble a lease. */
+const FOREIGN_VALUES: Readonly<Record<string, (key: string) => string[]>> = {
   'an empty text': (key) => ['SET', key, ''],
-  'a text': (key) => ['SET', key, 'somebody else'],
+  'a text': (key) => ['SET', key, 'foreign'],
   'a text of several lines': (key) => ['SET', key, 'hf1 o 1 h 1 -\nok'],
-  'a text with a TTL': (key) => ['SET', key, 'somebody else', 'EX', '500'],
+  'a text with a TTL': (key) => ['SET', key, 'foreign', 'EX', '500'],
   'a lease of a later version': (key) => ['SET', key, 'hf2 owner 1 h 1 =label'],
   'a negative number': (key) => ['SET', key, '-5'],
   'a hash': (key) => ['HSET', key, 'field', 'value'],
@@ -29,23 +29,23 @@ const GARBAGE: Readonly<Record<string, (key: string) => string[]>> = {
   'a stream': (key) => ['XADD', key, '1-1', 'field', 'value'],
 }
 
-/** In one step: nobody sees the key missing. */
-const putOver = (server: RedisServer, key: string, put: (key: string) => string[]) =>
+/** Replaces a key atomically, so that it never appears to be missing. */
+const overwrite = (server: RedisServer, key: string, put: (key: string) => string[]) =>
   server.send('EVAL', 'redis.call("DEL", KEYS[1]) return redis.call(unpack(ARGV))', 1, key, ...put(key))
 
-/** What there is, as the server would restore it; with its end, in whole seconds. */
+/** Returns a hash of the key's value, and its expiry time in seconds. */
 const stateOf = async (server: RedisServer, key: string) => [
   await server.send('EVAL', 'return redis.sha1hex(redis.call("DUMP", KEYS[1]) or "")', 1, key),
   await server.send('EXPIRETIME', key),
 ]
 
-const isRefused = (work: Promise<unknown>, what: string, key: string, kind: string) =>
+const assertRejected = (work: Promise<unknown>, description: string, key: string, kind: string) =>
   assert.rejects(work, (error: Error) => {
     assert.ok(error instanceof StoreUnavailableError, `${error}`)
     assert.match(
       error.message,
       new RegExp(
-        `could not ${what}: the key "${key}" holds something that is not ${kind} \\(of this version\\); it was left as it is$`,
+        `could not ${description}: key "${key}" does not contain a valid ${kind} and was left unchanged`,
       ),
     )
     return true
@@ -53,7 +53,7 @@ const isRefused = (work: Promise<unknown>, what: string, key: string, kind: stri
 
 describe('foreign data', { concurrency: true }, async () => {
   const server = await redisServer()
-  const fixture: RedisFixture = await redisFixture(server, ONE, {
+  const fixture: RedisFixture = await redisFixture(server, DRIVER, {
     ttlMs: TTL_MS,
     callTimeoutMs: 2_000,
     renewEveryMs: 500,
@@ -64,7 +64,7 @@ describe('foreign data', { concurrency: true }, async () => {
     await server.end()
   })
 
-  test('B017: under the name of a key: the two do not meet', async () => {
+  test('B017: application keys with the same name as a lease are unaffected', async () => {
     await server.send('HSET', 'order:1', 'field', 'value')
     await server.send('SET', 'order:2', 'x')
     for (const key of ['order:1', 'order:2']) {
@@ -75,17 +75,17 @@ describe('foreign data', { concurrency: true }, async () => {
     assert.equal(await server.send('GET', 'order:2'), 'x')
   })
 
-  for (const [what, put] of Object.entries(GARBAGE)) {
-    test(`B017: ${what} where a lease would be`, async () => {
-      const name = `at-${what.replaceAll(' ', '-')}-key`
+  for (const [description, put] of Object.entries(FOREIGN_VALUES)) {
+    test(`B017: ${description} in a lease key`, async () => {
+      const name = `at-${description.replaceAll(' ', '-')}-key`
       const key = leaseKey(name)
       await server.send(...put(key))
       const before = await stateOf(server, key)
-      await isRefused(leases.acquire(name, { waitMs: 0 }), `acquire "${name}"`, key, 'a lease')
-      await isRefused(leases.inspect(name), `inspect "${name}"`, key, 'a lease')
+      await assertRejected(leases.acquire(name, { waitMs: 0 }), `acquire "${name}"`, key, 'lease')
+      await assertRejected(leases.inspect(name), `inspect "${name}"`, key, 'lease')
       for (const force of [false, true])
-        await isRefused(leases.revoke(name, { force }), `revoke "${name}"`, key, 'a lease')
-      // What is no lease is not among them, and hides none.
+        await assertRejected(leases.revoke(name, { force }), `revoke "${name}"`, key, 'lease')
+      // list() skips the foreign key and still returns the lease beside it.
       const others = await leases.acquire(`${name}-beside`, { waitMs: 0 })
       const listed: string[] = []
       for await (const { key } of leases.list(name)) listed.push(key)
@@ -94,52 +94,52 @@ describe('foreign data', { concurrency: true }, async () => {
       assert.deepEqual(await stateOf(server, key), before)
     })
 
-    test(`${what} over a lease that is held: at risk, held to its deadline, and goes on if that was mended`, async () => {
-      const name = `${what.replaceAll(' ', '-')}-over`
+    test(`${description} written over a held lease makes it expire, unless the key is repaired`, async () => {
+      const name = `${description.replaceAll(' ', '-')}-over`
       const key = leaseKey(name)
-      const [mended, lasting] = [await leases.acquire(`${name}-mended`), await leases.acquire(name)]
-      const original = String(await server.send('GET', leaseKey(`${name}-mended`)))
-      for (const each of [leaseKey(`${name}-mended`), key]) {
-        await putOver(server, each, put)
+      const [repaired, lasting] = [await leases.acquire(`${name}-repaired`), await leases.acquire(name)]
+      const original = String(await server.send('GET', leaseKey(`${name}-repaired`)))
+      for (const each of [leaseKey(`${name}-repaired`), key]) {
+        await overwrite(server, each, put)
       }
       const before = await stateOf(server, key)
       await until('a renewal has failed', async () =>
-        fixture.events.some((event) => event.type === 'at-risk' && event.key === mended.key),
+        fixture.events.some((event) => event.type === 'at-risk' && event.key === repaired.key),
       )
-      assert.ok(mended.held && lasting.held, 'no loss by itself')
-      await server.send('SET', leaseKey(`${name}-mended`), original, 'PX', TTL_MS)
-      const mendedAt = now()
-      const belief = await endOfBelief(lasting)
-      assert.equal(belief.reason, 'expired')
-      assert.match(String(lasting.signal.reason), /the last renewal failed: .* holds something that is not a lease/)
-      assert.ok(belief.lastHeldAt > mendedAt)
-      assert.ok(mended.held)
-      await untilRenewed(fixture.events, mended.key)
-      assert.ok(mended.held, 'it goes on')
-      assert.equal(await mended.release(), 'released')
-      // The clean-up after a loss lets go of nothing that is not its own.
+      assert.ok(repaired.held && lasting.held, 'a failed renewal must not end the lease')
+      await server.send('SET', leaseKey(`${name}-repaired`), original, 'PX', TTL_MS)
+      const repairedAt = now()
+      const loss = await endOfBelief(lasting)
+      assert.equal(loss.reason, 'expired')
+      assert.match(String(lasting.signal.reason), /the last renewal failed: .* does not contain a valid lease/)
+      assert.ok(loss.lastHeldAt > repairedAt)
+      assert.ok(repaired.held)
+      await untilRenewed(fixture.events, repaired.key)
+      assert.ok(repaired.held, 'the repaired lease must still be held')
+      assert.equal(await repaired.release(), 'released')
+      // The cleanup after a loss must not delete foreign data.
       assert.deepEqual(await stateOf(server, key), before)
     })
   }
 })
 
-describe('foreign data where the counter of fences would be', async () => {
+describe('foreign data in the fence counter', async () => {
   const server = await redisServer()
   after(() => server.end())
-  for (const [what, put] of Object.entries(GARBAGE)) {
-    // A time to live is not kept there: the counter must have none.
-    if (what === 'a text with a TTL') continue
-    test(what, async () => {
-      const [fixture, fresh] = [await redisFixture(server, ONE), await redisFixture(server, ONE)]
+  for (const [description, put] of Object.entries(FOREIGN_VALUES)) {
+    // The script restores a foreign string, but not its TTL.
+    if (description === 'a text with a TTL') continue
+    test(description, async () => {
+      const [fixture, fresh] = [await redisFixture(server, DRIVER), await redisFixture(server, DRIVER)]
       try {
         const held = await fixture.leases.acquire('held')
-        for (const key of COUNTER) await putOver(server, key, put)
+        for (const key of COUNTER) await overwrite(server, key, put)
         const before = await Promise.all(COUNTER.map((key) => stateOf(server, key)))
         for (const { leases } of [fixture, fresh])
-          await isRefused(leases.acquire('k', { waitMs: 0 }), 'acquire "k"', 'holdfast:fence', 'the counter of fences')
+          await assertRejected(leases.acquire('k', { waitMs: 0 }), 'acquire "k"', 'holdfast:fence', 'fence counter')
         assert.equal(await ownerAt(server, 'k'), null, 'no lease without a fence')
         await held.renew()
-        assert.ok(held.held, 'whoever has a fence keeps it')
+        assert.ok(held.held, 'an existing lease is unaffected')
         assert.deepEqual(await Promise.all(COUNTER.map((key) => stateOf(server, key))), before)
 
         await server.send('DEL', ...COUNTER)

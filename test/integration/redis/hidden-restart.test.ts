@@ -1,7 +1,4 @@
-/**
- * A proxy keeps the client's connection while the server behind it is killed and started without its data. No client
- * library can notice, and none does.
- */
+/** The server restarts without its data while a proxy keeps the client connections open, so no driver notices. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -13,13 +10,13 @@ import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/s
 import { until } from '../../support/until.js'
 
 const TTL_MS = 7000
-/** Several of these at once are a busy machine, on which a first connection takes long. */
+/** Allows for slow connections while these tests run concurrently. */
 const CALL_MS = 3500
-const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
-const CAREFUL = { maxTtlMs: TTL_MS, trustRestart: false }
+const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
+const WITH_GRACE_PERIOD = { maxTtlMs: TTL_MS, trustRestart: false }
 
-/** Kills the server and starts it without its data, behind the back of all; who is idle is sure not to have noticed. */
-async function replace(
+/** Restarts the server without its data, and checks that the idle clients did not reconnect. */
+async function restartBehindProxy(
   server: RedisServer,
   fixtures: readonly RedisFixture[],
   idle: readonly RedisFixture[],
@@ -28,35 +25,35 @@ async function replace(
   const before = idle.map(({ proxy }) => proxy.counts)
   await server.kill()
   await server.start({ empty: true })
-  await until('the connections of the store were made anew behind it', async () =>
+  await until('the proxies have reconnected to the server', async () =>
     idle.every(({ proxy }) => proxy.counts.reconnections >= 2),
   )
-  // Time in which it could be noticed.
+  // Give the clients time to notice.
   await sleep(100)
   for (const [i, { proxy }] of idle.entries())
     assert.equal(proxy.counts.connections, before[i]?.connections, 'no client has noticed')
 }
 
-async function isRefused(fixture: RedisFixture, key: string): Promise<void> {
+async function assertNotReady(fixture: RedisFixture, key: string): Promise<void> {
   await assert.rejects(fixture.leases.acquire(key, { waitMs: 0 }), (error: Error & { code?: string; why?: string }) => {
     assert.equal(error.code, 'ERR_LEASE_NOT_READY', error.message)
-    assert.match(error.why ?? '', /^it started \d+ s ago, and it keeps no log of its writes/)
+    assert.match(error.why ?? '', /^restart grace period: the server started \d+ s ago, and AOF persistence is disabled/)
     return true
   })
 }
 
 /** Creates a test with its own server. */
-function playing(
+function withServer(
   library: ClientLibrary,
-  how: RedisServerOptions,
-  play: (server: RedisServer, fixture: () => Promise<RedisFixture>, fixtures: readonly RedisFixture[]) => Promise<void>,
+  serverOptions: RedisServerOptions,
+  body: (server: RedisServer, fixture: () => Promise<RedisFixture>, fixtures: readonly RedisFixture[]) => Promise<void>,
 ): () => Promise<void> {
   return async () => {
-    const server = await redisServer(how)
+    const server = await redisServer(serverOptions)
     const fixtures: RedisFixture[] = []
-    const { password } = how
+    const { password } = serverOptions
     try {
-      await play(
+      await body(
         server,
         async () => {
           const fixture = await redisFixture(
@@ -65,7 +62,7 @@ function playing(
               ...library,
               open: (options) => library.open({ ...options, ...(password !== undefined && { password }) }),
             },
-            { ttlMs: TTL_MS, callTimeoutMs: CALL_MS, store: CAREFUL },
+            { ttlMs: TTL_MS, callTimeoutMs: CALL_MS, store: WITH_GRACE_PERIOD },
           )
           fixtures.push(fixture)
           return fixture
@@ -79,7 +76,7 @@ function playing(
   }
 }
 
-/** Once the first life of the server has been watched for long enough. */
+/** Acquires a key, waiting out the server's initial grace period. */
 const held = (fixture: RedisFixture, key: string) =>
   fixture.leases.acquire(key, { heartbeat: false, waitMs: 4 * TTL_MS })
 
@@ -88,81 +85,81 @@ await loadDrivers()
 describe('a restart without data that a proxy hides', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
     test(
-      `${library.name}: the next step notices, whatever it is, and nothing is granted unseen`,
-      playing(library, {}, async (server, fixture, fixtures) => {
+      `${library.name}: every operation detects the restart`,
+      withServer(library, {}, async (server, fixture, fixtures) => {
         const [acquires, renews, releases, waits] = [await fixture(), await fixture(), await fixture(), await fixture()]
-        const beats = await fixture()
+        const autoRenews = await fixture()
         await Promise.all(fixtures.map(({ leases }, i) => leases.run(`ready ${i}`, async () => {})))
         const first = await held(acquires, 'first')
         const [second, third] = await Promise.all([held(renews, 'second'), held(releases, 'third')])
-        const beating = await beats.leases.acquire('beating', { waitMs: 4 * TTL_MS })
+        const renewing = await autoRenews.leases.acquire('renewing', { waitMs: 4 * TTL_MS })
         const taken = waits.leases.acquire('first', { waitMs: 6 * TTL_MS }).then((lease) => ({ lease, at: now() }))
         taken.catch(() => {})
-        const beliefs = Promise.all([endOfBelief(first), endOfBelief(second), endOfBelief(beating)])
+        const losses = Promise.all([endOfBelief(first), endOfBelief(second), endOfBelief(renewing)])
         await untilQueued(acquires.leases, 'first')
-        await replace(server, fixtures, [acquires, renews, releases])
+        await restartBehindProxy(server, fixtures, [acquires, renews, releases])
 
-        await isRefused(acquires, 'fourth')
-        // A server that was replaced is asked again within the same call.
+        await assertNotReady(acquires, 'fourth')
+        // The store reconnects and retries within the same call.
         await assert.rejects(second.renew(), { code: 'ERR_LEASE_LOST' })
-        await isRefused(renews, 'fourth')
-        assert.equal(await third.release(), 'lost', 'it is not there to be released')
-        const [ofFirst, ofSecond, ofBeating] = await beliefs
-        assert.equal(ofFirst.reason, 'expired', 'nothing was asked for it')
-        assert.equal(ofSecond.reason, 'missing')
-        assert.equal(ofBeating.reason, 'missing')
+        await assertNotReady(renews, 'fourth')
+        assert.equal(await third.release(), 'lost', 'the lease no longer exists')
+        const [firstLoss, secondLoss, renewingLoss] = await losses
+        assert.equal(firstLoss.reason, 'expired', 'a lease that is not renewed lasts until its deadline')
+        assert.equal(secondLoss.reason, 'missing')
+        assert.equal(renewingLoss.reason, 'missing')
         const { lease, at } = await taken
-        assert.ok(at > ofFirst.lastHeldAt, `both believed for ${ofFirst.lastHeldAt - at} ms`)
+        assert.ok(at > firstLoss.lastHeldAt, `the holders overlapped for ${firstLoss.lastHeldAt - at} ms`)
         assert.ok(lease.fence > first.fence)
       }),
     )
 
     test(
-      `${library.name}: noticed too where another client has used the new life first`,
-      playing(library, {}, async (server, fixture, fixtures) => {
+      `${library.name}: the restart is detected after another client has used the new server`,
+      withServer(library, {}, async (server, fixture, fixtures) => {
         const [acquires, renews] = [await fixture(), await fixture()]
         const [first, second] = await Promise.all([held(acquires, 'first'), held(renews, 'second')])
-        await replace(server, fixtures, fixtures)
+        await restartBehindProxy(server, fixtures, fixtures)
 
-        const reckless = await redisFixture(server, library, {
+        const trusting = await redisFixture(server, library, {
           ttlMs: TTL_MS,
           callTimeoutMs: CALL_MS,
           store: { maxTtlMs: TTL_MS },
         })
         try {
-          // All its scripts are known to the server by now.
-          const given = await reckless.leases.acquire('first', { heartbeat: false })
-          assert.ok(first.held, 'two believe, as trustRestart warns')
+          // These calls load the scripts into the new server.
+          const given = await trusting.leases.acquire('first', { heartbeat: false })
+          assert.ok(first.held, 'trustRestart allows two holders')
           await given.renew()
-          await (await reckless.leases.acquire('second')).release()
+          await (await trusting.leases.acquire('second')).release()
 
-          await isRefused(acquires, 'third')
+          await assertNotReady(acquires, 'third')
           await assert.rejects(first.renew(), { code: 'ERR_LEASE_LOST', reason: 'taken' })
           await assert.rejects(second.renew(), { code: 'ERR_LEASE_LOST', reason: 'missing' })
           assert.equal(await ownerAt(server, 'first'), given.owner)
           assert.ok(given.held)
         } finally {
-          await reckless.end()
+          await trusting.end()
         }
       }),
     )
 
     test(
-      `${library.name}: with a password, which the proxy does not know`,
-      playing(library, { password: 'secret' }, async (server, fixture, fixtures) => {
-        const [acquires, beats] = [await fixture(), await fixture()]
+      `${library.name}: the restart is detected if the server requires a password`,
+      withServer(library, { password: 'secret' }, async (server, fixture, fixtures) => {
+        const [acquires, autoRenews] = [await fixture(), await fixture()]
         await held(acquires, 'first')
-        const beating = await beats.leases.acquire('beating')
-        await replace(server, fixtures, [acquires])
-        await isRefused(acquires, 'second')
-        assert.equal((await endOfBelief(beating)).reason, 'missing')
+        const renewing = await autoRenews.leases.acquire('renewing')
+        await restartBehindProxy(server, fixtures, [acquires])
+        await assertNotReady(acquires, 'second')
+        assert.equal((await endOfBelief(renewing)).reason, 'missing')
       }),
     )
   }
 
   test(
-    'FLUSHALL while held: lost by the next renewal, another may be granted before that, and fences grow',
-    playing(ONE, {}, async (server, fixture) => {
+    'FLUSHALL loses a lease at its next renewal, and fencing tokens increase',
+    withServer(DRIVER, {}, async (server, fixture) => {
       const [one, other] = [await fixture(), await fixture()]
       await held(other, 'ready')
       const lease = await held(one, 'k')
@@ -178,11 +175,11 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
   )
 
   test(
-    'a restart while the first question to the server is under way: its age counts from the answer',
-    playing(ONE, {}, async (server, fixture) => {
+    'if the server restarts during inspection, its uptime is counted from the reply',
+    withServer(DRIVER, {}, async (server, fixture) => {
       const { proxy, leases } = await fixture()
       proxy.keepClients()
-      // The library's own greeting is answered after 300 ms; the question that follows arrives 1,400 ms after it was sent.
+      // Delay the handshake reply by 300 ms, then the inspection request by 1,400 ms.
       proxy.delay({ replies: 300 })
       const tooSlow = assert.rejects(leases.acquire('k', { waitMs: 0 }), {
         code: /^ERR_LEASE_(UNAVAILABLE|NOT_READY)$/,

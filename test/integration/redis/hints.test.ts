@@ -1,4 +1,4 @@
-/** Hints of the Redis store: what goes wrong with them must not hang, leak or go unnoticed. */
+/** Subscription races and failures must not cause hangs, leaks or missed notifications. */
 import assert from 'node:assert/strict'
 import { createServer } from 'node:net'
 import { after, before, describe, test } from 'node:test'
@@ -11,7 +11,7 @@ import { until } from '../../support/until.js'
 const never = () => new AbortController().signal
 const waiterFor = (name: string) => ({ key: { namespace: 'n', name }, owner: 'o' })
 
-describe('hints on Redis', () => {
+describe('Redis notifications', () => {
   let server: RedisServer
   before(async () => {
     server = await redisServer()
@@ -19,14 +19,14 @@ describe('hints on Redis', () => {
   after(() => server.end())
 
   for (const library of CLIENTS) {
-    test(`${library.name}: who waits again for a key whose channel is just being left hears of it`, async () => {
+    test(`${library.name}: a channel can be watched again while it is being unsubscribed`, async () => {
       const client = await library.open({ port: server.port, connect: false })
       const store = redisStore(client, { trustRestart: true })
       try {
         const watches = []
         for (let i = 0; i <= 64; i++)
           watches.push(await store.watch?.(waiterFor(`k${i}`), () => {}, { signal: never() }))
-        // One more than stays open: the first is left.
+        // This exceeds the limit of 64 idle channels, so the first is unsubscribed.
         for (const watch of watches) watch?.close()
         let hints = 0
         await store.watch?.(waiterFor('k0'), () => hints++, { signal: never() })
@@ -39,7 +39,7 @@ describe('hints on Redis', () => {
       }
     })
 
-    test(`${library.name}: who listens on a second channel while the connection is being opened waits for it`, async () => {
+    test(`${library.name}: two channels can be watched while the connection is opening`, async () => {
       const client = await library.open({ port: server.port, connect: false })
       const store = redisStore(client, { trustRestart: true })
       try {
@@ -57,45 +57,45 @@ describe('hints on Redis', () => {
 
     test(`${library.name}: a store that is closed while it connects leaves no connection behind`, async () => {
       let open = 0
-      const silent = createServer((socket) => {
+      const unresponsive = createServer((socket) => {
         open++
         socket.on('error', () => {}).on('close', () => open--)
         socket.resume()
       })
-      await new Promise<void>((resolve) => silent.listen(0, '127.0.0.1', resolve))
-      const { port } = silent.address() as { port: number }
+      await new Promise<void>((resolve) => unresponsive.listen(0, '127.0.0.1', resolve))
+      const { port } = unresponsive.address() as { port: number }
       const client = await library.open({ port, connect: false, also: { lazyConnect: true } })
       const store = redisStore(client)
-      const armed = store.watch?.(waiterFor('k'), () => {}, { signal: never() })
+      const subscribing = store.watch?.(waiterFor('k'), () => {}, { signal: never() })
       const probed = store.probe({ signal: never() })
       await store.close()
-      await assert.rejects(Promise.resolve(armed), /the store was closed/)
-      await assert.rejects(probed, /the store was closed/)
+      await assert.rejects(Promise.resolve(subscribing), /the store is closed/)
+      await assert.rejects(probed, /the store is closed/)
       await sleep(150)
       await until('no connection is open', async () => open === 0)
-      silent.close()
+      unresponsive.close()
     })
   }
 
-  test('in silence a watch ends with its signal, or by itself', async () => {
+  test('watch() on an unresponsive server can be cancelled, and otherwise times out', async () => {
     const library = CLIENTS[0] as (typeof CLIENTS)[0]
     const client = await library.open({ port: server.port, connect: false })
     const store = redisStore(client, { trustRestart: true })
     try {
       await store.watch?.(waiterFor('a'), () => {}, { signal: never() })
       server.pause()
-      const scope = new AbortController()
+      const controller = new AbortController()
       const cancelled = assert.rejects(
-        Promise.resolve(store.watch?.(waiterFor('b'), () => {}, { signal: scope.signal })),
+        Promise.resolve(store.watch?.(waiterFor('b'), () => {}, { signal: controller.signal })),
         { effect: 'none' },
       )
-      const alone = assert.rejects(
+      const timedOut = assert.rejects(
         Promise.resolve(store.watch?.(waiterFor('c'), () => {}, { signal: never() })),
-        /no answer within 2000 ms/,
+        /no response within 2000 ms/,
       )
-      scope.abort()
+      controller.abort()
       await cancelled
-      await alone
+      await timedOut
     } finally {
       server.resume()
       await store.close()

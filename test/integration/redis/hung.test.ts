@@ -1,4 +1,4 @@
-/** The server goes silent while a lease is held, seen through real sockets by both drivers. */
+/** The server stops responding while a lease is held. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -18,29 +18,29 @@ import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
-interface Silence {
-  readonly what: string
+interface Outage {
+  readonly description: string
   readonly begin: (server: RedisServer, fixture: RedisFixture) => void
   readonly end: (server: RedisServer, fixture: RedisFixture) => void
 }
 
-const SILENCES: readonly Silence[] = [
+const OUTAGES: readonly Outage[] = [
   {
-    what: 'a proxy drops everything',
+    description: 'a proxy drops everything',
     begin: (_, fixture) => fixture.proxy.hole(),
     end: (_, fixture) => fixture.proxy.heal(),
   },
-  { what: 'SIGSTOP', begin: (server) => server.pause(), end: (server) => server.resume() },
+  { description: 'SIGSTOP', begin: (server) => server.pause(), end: (server) => server.resume() },
 ]
 
-/** When the belief ended, by the signal, and when `held` was last read to be true. */
-async function endOfBelief(lease: Lease): Promise<{ abortedAt: number; lastHeldAt: number }> {
+/** Returns when the lease's signal aborted and when `held` was last true. */
+async function waitForAbort(lease: Lease): Promise<{ abortedAt: number; lastHeldAt: number }> {
   let abortedAt = 0
   let lastHeldAt = 0
   lease.signal.addEventListener('abort', () => {
     abortedAt = now()
   })
-  // Looks seldom enough that it is the lease's own timer that ends it.
+  // Poll less often near the deadline, so that the lease's own timer ends it.
   while (abortedAt === 0) {
     const readAt = now()
     if (lease.held) lastHeldAt = readAt
@@ -49,29 +49,29 @@ async function endOfBelief(lease: Lease): Promise<{ abortedAt: number; lastHeldA
   return { abortedAt, lastHeldAt }
 }
 
-/** Between two readings of the clock. */
+/** Bounds the lease's deadline with two clock readings. */
 function deadlineOf(lease: Lease): { earliest: number; latest: number } {
   const before = now()
   const { remainingMs } = lease
   return { earliest: before + remainingMs, latest: now() + remainingMs }
 }
 
-async function hungWhileHeld(library: ClientLibrary, silence: Silence): Promise<void> {
+async function hungWhileHeld(library: ClientLibrary, outage: Outage): Promise<void> {
   const server = await redisServer()
   const ours = await redisFixture(server, library, { ...SHORT_TTL, renewEveryMs: 300 })
   const others = await redisFixture(server, library, { ...SHORT_TTL, label: 'others' })
   try {
-    // Who has just begun may be slow on a busy machine.
+    // Warm up, because the first calls can be slow.
     for (const { leases } of [ours, others]) await (await acquireSoon(leases, 'warm')).release()
     const lease = await acquireSoon(ours.leases, 'k')
-    const given = await acquireSoon(ours.leases, 'given back')
+    const toRelease = await acquireSoon(ours.leases, 'released')
     await untilRenewed(ours.events, 'k')
     const theirs = others.leases.acquire('k').then((lease) => ({ lease, at: now() }))
-    // Where an assertion fails first, that is what is told.
+    // Avoid an unhandled rejection that would hide an earlier assertion failure.
     theirs.catch(() => {})
     await untilQueued(ours.leases, 'k')
 
-    silence.begin(server, ours)
+    outage.begin(server, ours)
     // A reply that is already on its way can still move the deadline.
     let deadline = deadlineOf(lease)
     ours.leases.observe(({ type, key }) => {
@@ -83,11 +83,11 @@ async function hungWhileHeld(library: ClientLibrary, silence: Silence): Promise<
       ours.leases.acquire('other', { waitMs: 300 }),
       ours.leases.inspect('k'),
     ].map((call) => assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE' }))
-    const releasing = given.release()
-    const { abortedAt, lastHeldAt } = await endOfBelief(lease)
+    const releasing = toRelease.release()
+    const { abortedAt, lastHeldAt } = await waitForAbort(lease)
 
     assert.ok(abortedAt >= deadline.earliest, `aborted ${deadline.earliest - abortedAt} ms before the deadline`)
-    assert.ok(lastHeldAt < deadline.latest, `believed ${lastHeldAt - deadline.latest} ms after the deadline`)
+    assert.ok(lastHeldAt < deadline.latest, `still held ${lastHeldAt - deadline.latest} ms after the deadline`)
     assert.equal(lease.held, false)
     assert.equal((lease.signal.reason as { reason?: string }).reason, 'expired')
     assert.ok(ours.events.some(({ type }) => type === 'at-risk'))
@@ -96,7 +96,7 @@ async function hungWhileHeld(library: ClientLibrary, silence: Silence): Promise<
     assert.equal(await releasing, 'unknown')
     assert.equal(await lease.release(), 'lost')
 
-    silence.end(server, ours)
+    outage.end(server, ours)
     const next = await theirs
     assert.ok(next.at > deadline.latest, `another held ${deadline.latest - next.at} ms before the deadline`)
     assert.ok(next.lease.fence > lease.fence)
@@ -117,7 +117,7 @@ async function hungWhileHeld(library: ClientLibrary, silence: Silence): Promise<
 }
 
 /** Loses a heartbeat, and then the connection that was opened to repeat it. */
-async function briefSilence(library: ClientLibrary): Promise<void> {
+async function briefOutage(library: ClientLibrary): Promise<void> {
   const server = await redisServer()
   const ours = await redisFixture(server, library, { ttlMs: 12_000, renewEveryMs: 500, callTimeoutMs: 1_600 })
   try {
@@ -142,10 +142,10 @@ await loadDrivers()
 
 describe('the server is unresponsive while a lease is held', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
-    for (const silence of SILENCES) {
-      test(`${library.name}: ${silence.what}: lost at its deadline, before the successor starts`, () =>
-        hungWhileHeld(library, silence))
+    for (const outage of OUTAGES) {
+      test(`${library.name}: ${outage.description}: lost at its deadline, before the successor starts`, () =>
+        hungWhileHeld(library, outage))
     }
-    test(`${library.name}: the lease survives a brief outage`, () => briefSilence(library))
+    test(`${library.name}: the lease survives a brief outage`, () => briefOutage(library))
   }
 })

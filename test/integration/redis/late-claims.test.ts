@@ -1,4 +1,4 @@
-/** A server that hangs carries out a claim when it goes on: by then nobody wants it, and who asked may be gone. */
+/** A hung server executes an acquire request when it resumes, possibly after the caller has exited. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -7,9 +7,9 @@ import { redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
-/** For as long the claim may be granted late, and would the key stay taken then. */
+/** Long enough that the late request is granted and does not expire during the test. */
 const TTL_MS = 20_000
-/** Long enough for the connection to be given up, so that what is asked next goes elsewhere. */
+/** Longer than the stall threshold, so that the next request uses a new connection. */
 const CALL_MS = 2_200
 
 async function claimedWhileHung(library: ClientLibrary): Promise<void> {
@@ -35,7 +35,7 @@ async function claimedWhileHung(library: ClientLibrary): Promise<void> {
 
 await loadDrivers()
 
-describe('a claim that nobody waits for any more is granted late', { concurrency: true }, () => {
+describe('a late grant of an abandoned request', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS)
-    test(`${library.name}: it is let go at once, although its client is closed`, () => claimedWhileHung(library))
+    test(`${library.name}: is released even though the client has closed`, () => claimedWhileHung(library))
 })

@@ -1,4 +1,4 @@
-/** The servers and clients that other tests rely on do what those tests think they do. */
+/** Tests of the Redis server launcher that the other tests use. */
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -21,35 +21,35 @@ async function using(options: RedisServerOptions, use: (server: RedisServer) => 
   }
 }
 
-test('starts, answers every kind of reply, and leaves nothing behind', async () => {
-  let left = ''
+test('starts a server, parses every reply type, and removes its directory', async () => {
+  let directory = ''
   await using({}, async (server) => {
-    left = server.folder
+    directory = server.folder
     assert.equal(await server.send('SET', 'ключ', 'a\r\nb'), 'OK')
     assert.equal(await server.send('GET', 'ключ'), 'a\r\nb')
     assert.equal(await server.send('GET', 'nothing'), null)
     assert.equal(await server.send('INCR', 'n'), 1)
     assert.deepEqual(await server.send('EVAL', 'return {1, "two", {3, false}}', 0), [1, 'two', [3, null]])
     await assert.rejects(server.send('INCR', 'ключ'), /not an integer/)
-    assert.ok(existsSync(left))
+    assert.ok(existsSync(directory))
   })
-  assert.ok(!existsSync(left))
+  assert.ok(!existsSync(directory))
 })
 
-test('paused: a command has no answer, and has one when it goes on', async () => {
+test('a paused server replies only after it resumes', async () => {
   await using({}, async (server) => {
-    const wire = await server.connection({ timeoutMs: 200 })
+    const connection = await server.connection({ timeoutMs: 200 })
     server.pause()
-    await assert.rejects(wire.send('PING'), /no answer to PING within 200 ms/)
-    const patient = await server.connection()
-    const answer = patient.send('PING')
+    await assert.rejects(connection.send('PING'), /PING.* within 200 ms|within 200 ms.*PING/)
+    const waiting = await server.connection()
+    const reply = waiting.send('PING')
     server.resume()
-    assert.equal(await answer, 'PONG')
-    patient.close()
+    assert.equal(await reply, 'PONG')
+    waiting.close()
   })
 })
 
-test('killed and started: with its data, without it, and after a stop', async () => {
+test('restarts a server with or without its data', async () => {
   await using({ args: ['--appendonly', 'yes', '--appendfsync', 'always'] }, async (server) => {
     await server.send('SET', 'k', 'v')
     const { pid, port } = server
@@ -72,7 +72,7 @@ test('killed and started: with its data, without it, and after a stop', async ()
   })
 })
 
-test('its wall clock can be stepped by an hour either way, and keeps that over a restart', async () => {
+test('shifts the server\'s clock in both directions, and keeps the offset across restarts', async () => {
   await using({ clock: true }, async (server) => {
     const aheadMs = async () => {
       const [seconds, micros] = (await server.send('TIME')) as [string, string]
@@ -96,25 +96,25 @@ test('its wall clock can be stepped by an hour either way, and keeps that over a
   })
 })
 
-test('a user with few rights', async () => {
+test('supports a user with restricted permissions', async () => {
   await using({ args: ['--user', 'few', 'on', '>pw', '~app:*', '+get', '+ping'] }, async (server) => {
-    const wire = await server.connection({ username: 'few', password: 'pw' })
-    assert.equal(await wire.send('GET', 'app:x'), null)
-    await assert.rejects(wire.send('SET', 'app:x', '1'), /NOPERM/)
-    await assert.rejects(wire.send('GET', 'other'), /NOPERM/)
-    wire.close()
+    const connection = await server.connection({ username: 'few', password: 'pw' })
+    assert.equal(await connection.send('GET', 'app:x'), null)
+    await assert.rejects(connection.send('SET', 'app:x', '1'), /NOPERM/)
+    await assert.rejects(connection.send('GET', 'other'), /NOPERM/)
+    connection.close()
     await assert.rejects(server.connection({ username: 'few', password: 'wrong' }), /WRONGPASS/)
   })
 })
 
-test('it does not outlive the process of its test, however that ends', async () => {
+test('the server exits if the test process is killed', async () => {
   const module = pathToFileURL(new URL('../../support/servers/redis.js', import.meta.url).pathname)
   const code = `
     const { redisServer } = await import(${JSON.stringify(module)})
     const server = await redisServer()
     console.log(server.pid)
     process.kill(process.pid, 'SIGKILL')`
-  // What a killed process leaves behind is removed with this folder.
+  // The killed process cannot clean up, so give it a directory that this test removes.
   const TMPDIR = mkdtempSync(join(tmpdir(), 'holdfast-outlive-'))
   const { stdout, signal } = spawnSync(process.execPath, ['--input-type=module', '-e', code], {
     encoding: 'utf8',
@@ -134,11 +134,11 @@ describe('TLS', () => {
   })
   after(() => server.end())
 
-  test('the raw connection speaks TLS too, to whom it is told to trust', async () => {
+  test('the raw connection supports TLS and verifies the certificate', async () => {
     const port = server.tlsPort ?? 0
-    const wire = await server.connection({ port, ca: server.ca ?? '' })
-    assert.equal(await wire.send('PING'), 'PONG')
-    wire.close()
+    const connection = await server.connection({ port, ca: server.ca ?? '' })
+    assert.equal(await connection.send('PING'), 'PONG')
+    connection.close()
     await assert.rejects(server.connection({ port, ca: '' }), /certificate/)
   })
 })

@@ -1,4 +1,4 @@
-/** The line of waiters: its order, who leaves it, who dies in it, and what becomes of it when notifications are lost. */
+/** The wait queue: ordering, cancellation, dead waiters and lost notifications. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -17,51 +17,51 @@ import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
 const TTL_MS = 30_000
-const waiter = (owner: string, over: Partial<Claim> = {}): Claim => ({
+const waiter = (owner: string, overrides: Partial<Claim> = {}): Claim => ({
   ...plainClaim(owner),
   ttlMs: TTL_MS,
   queue: true,
   label: owner,
-  ...over,
+  ...overrides,
 })
 const kindOf = async (store: Store, claim: Claim) => (await store.acquire(claim, call)).kind
 
-interface Surroundings {
-  /** Through which notifications come, and nothing else. */
+interface FaultTarget {
+  /** Carries only the Pub/Sub connections. */
   readonly proxy: TcpProxy
   readonly server: RedisServer
 }
 
-const again = (work: () => unknown): (() => void) => {
-  let isOver = false
+const repeat = (work: () => unknown): (() => void) => {
+  let stopped = false
   const failed = (error: unknown) => {
-    // The last of it may still be under way when the server is ended; before that a failure would mean that nothing is spoiled.
-    if (!isOver) throw error
+    // Ignore failures during shutdown. An earlier failure means that the fault was not injected.
+    if (!stopped) throw error
   }
   const timer = setInterval(async () => Promise.resolve(work()).catch(failed), 300)
   return () => {
-    isOver = true
+    stopped = true
     clearInterval(timer)
   }
 }
 
-const SPOILED: Readonly<Record<string, (surroundings: Surroundings) => Promise<() => void>>> = {
-  'subscriptions are cut again and again': async ({ proxy }) => again(() => proxy.cut()),
+const NOTIFICATION_FAULTS: Readonly<Record<string, (target: FaultTarget) => Promise<() => void>>> = {
+  'subscriptions are repeatedly disconnected': async ({ proxy }) => repeat(() => proxy.cut()),
   'notifications are dropped': async ({ proxy }) => {
     proxy.loseReplies()
     return () => {}
   },
-  'the buffer that the server has for a subscriber overruns': async ({ server }) => {
+  'the subscriber\'s output buffer overflows': async ({ server }) => {
     await server.send('CONFIG', 'SET', 'client-output-buffer-limit', 'pubsub 65536 0 0')
-    return again(async () => {
+    return repeat(async () => {
       const channels = (await server.send('PUBSUB', 'CHANNELS', 'holdfast:turns:*')) as string[]
       for (const channel of channels) await server.send('PUBLISH', channel, 'x'.repeat(1_000_000))
     })
   },
 }
 
-/** A client whose second connection, that for notifications, goes through another port. */
-function onTwoWays(client: TestClient, port: number): TestClient {
+/** Routes every connection after the first (the command connection) through another port. */
+function routeSubscriber(client: TestClient, port: number): TestClient {
   const duplicate = client.duplicate.bind(client)
   let made = 0
   client.duplicate = (options: { socket?: object }) =>
@@ -93,24 +93,24 @@ describe('the queue across processes', { concurrency: true }, () => {
   }
 })
 
-describe('the line of a lease on Redis', () => {
-  test('only the first in line is told; tryAcquire passes nobody; who leaves is in nobody’s way', async (t) => {
+describe('the wait queue', () => {
+  test('only the first waiter is notified, others cannot overtake it, and it can leave', async (t) => {
     const stage = await redisStage(t)
     const store = await stage.store()
     const [holder, a, b, c] = [waiter('holder'), waiter('a'), waiter('b'), waiter('c')]
     await store.acquire(holder, call)
-    const told: string[] = []
+    const notified: string[] = []
     for (const claim of [a, b, c]) {
       await store.acquire(claim, call)
-      await store.watch?.(claim, () => told.push(claim.owner), call)
-      // Now that it can be told.
-      const answer = await store.acquire(claim, call)
-      assert.ok(answer.kind === 'held' && answer.queued && answer.holder === 'holder')
+      await store.watch?.(claim, () => notified.push(claim.owner), call)
+      // Repeat the request to register the subscribed channel.
+      const outcome = await store.acquire(claim, call)
+      assert.ok(outcome.kind === 'held' && outcome.queued && outcome.holder === 'holder')
     }
     assert.deepEqual((await store.inspect(a.key, call))?.waiters, ['a', 'b', 'c'])
     await store.release(a, call)
     assert.deepEqual((await store.inspect(a.key, call))?.waiters, ['b', 'c'])
-    // Pipelined, so that the 250 ms reservation cannot end in between. Then b leaves although it is its turn.
+    // Pipelined, so that the 250 ms reservation cannot end in between. Then b leaves during its reservation.
     const [, newcomer, behind] = await Promise.all([
       store.release(holder, call),
       kindOf(store, waiter('newcomer', { queue: false })),
@@ -118,15 +118,15 @@ describe('the line of a lease on Redis', () => {
       store.release(b, call),
     ])
     assert.deepEqual([newcomer, behind], ['held', 'held'])
-    await until('c is told', async () => told.length > 1)
-    assert.deepEqual(told, ['b', 'c'])
+    await until('c is notified', async () => notified.length > 1)
+    assert.deepEqual(notified, ['b', 'c'])
     assert.equal(await kindOf(store, c), 'granted')
     assert.deepEqual((await store.inspect(c.key, call))?.waiters, [])
     await store.release(c, call)
     assert.deepEqual(await stage.server.send('KEYS', 'holdfast:l*'), [])
   })
 
-  test('who was killed in line costs the others no time', async (t) => {
+  test('a killed waiter is skipped without delay', async (t) => {
     const stage = await redisStage(t)
     const [store, dying] = [await stage.store(), await stage.store()]
     const [holder, dead, alive] = [waiter('holder'), waiter('dead'), waiter('alive')]
@@ -136,11 +136,11 @@ describe('the line of a lease on Redis', () => {
       [store, alive],
     ] as const) {
       await through.acquire(claim, call)
-      await through.watch?.(claim, () => claim === alive && heardAt.push(now()), call)
+      await through.watch?.(claim, () => claim === alive && notifiedAt.push(now()), call)
       await through.acquire(claim, call)
     }
-    const heardAt: number[] = []
-    // Its connections end, as they do with its process.
+    const notifiedAt: number[] = []
+    // Closing the connections has the same effect as killing the process.
     await dying.close()
     await until('one subscriber is left', async () => {
       const channels = (await stage.server.send('PUBSUB', 'CHANNELS', 'holdfast:turns:*')) as string[]
@@ -149,23 +149,23 @@ describe('the line of a lease on Redis', () => {
     await store.release(holder, call)
     // The release itself has skipped the dead waiter: nothing is reserved for it.
     assert.equal(await kindOf(store, alive), 'granted')
-    await until('the living one is told', async () => heardAt.length > 0)
+    await until('the live waiter is notified', async () => notifiedAt.length > 0)
   })
 
-  test('hundreds who gave up leave nothing behind that others have to wait for, nor does garbage in the numbers', async (t) => {
+  test('the queue is compacted after many cancellations or a corrupt entry number', async (t) => {
     const stage = await redisStage(t)
     const store = await stage.store()
     const [holder, first, last] = [waiter('holder', { ttlMs: 30_000 }), waiter('first'), waiter('last')]
     await store.acquire(holder, call)
     for (let i = 0; i < 500; i++) {
-      // As those do who wait: a place is kept by asking again.
+      // Refresh the first entry, as a real waiter does.
       if (i % 100 === 0) await store.acquire(first, call)
       await store.acquire(waiter(`${i}`), call)
       await store.release(waiter(`${i}`), call)
     }
     await store.acquire(last, call)
     const [count, number] = (await stage.server.send('HMGET', 'holdfast:line:default:k', 'last', '@last')) as string[]
-    assert.ok(Number(count) < 100 && number === count, `${count} numbers for 2 places`)
+    assert.ok(Number(count) < 100 && number === count, `${count} numbers for 2 entries`)
     assert.deepEqual((await store.inspect(first.key, call))?.waiters, ['first', 'last'])
     await stage.server.send('HSET', 'holdfast:line:default:k', 'last', 900_000_000)
     const [, ...kinds] = await Promise.all([store.release(holder, call), kindOf(store, last), kindOf(store, first)])
@@ -174,7 +174,7 @@ describe('the line of a lease on Redis', () => {
     assert.equal(await kindOf(store, last), 'granted')
   })
 
-  test('holder and first in line die at once: the next one comes when the TTL has ended', async (t) => {
+  test('if the holder and the first waiter die, the next waiter acquires the key at expiry', async (t) => {
     const stage = await redisStage(t)
     const [dying, leases] = [await stage.store(), await stage.leases()]
     await dying.acquire(waiter('holder', { ttlMs: 3_000 }), call)
@@ -190,36 +190,36 @@ describe('the line of a lease on Redis', () => {
     await lease.release()
   })
 
-  test('a process that is paused when it is its turn: the next one has the key 250 ms later', async (t) => {
+  test('a paused waiter is skipped after 250 ms and keeps its position', async (t) => {
     const stage = await redisStage(t)
     const store = await stage.store()
     const leases = await stage.leases({}, { ttlMs: 10_000 })
     await store.acquire(waiter('holder', { ttlMs: 20_000 }), call)
-    const deaf = await stage.store()
-    // It is told, and does nothing.
-    await deaf.acquire(waiter('paused', { ttlMs: 10_000 }), call)
-    await deaf.watch?.(waiter('paused'), () => {}, call)
-    await deaf.acquire(waiter('paused', { ttlMs: 10_000 }), call)
+    const paused = await stage.store()
+    // This waiter ignores its notification.
+    await paused.acquire(waiter('paused', { ttlMs: 10_000 }), call)
+    await paused.watch?.(waiter('paused'), () => {}, call)
+    await paused.acquire(waiter('paused', { ttlMs: 10_000 }), call)
     const waiting = leases.acquire('k').then((lease) => ({ lease, at: now() }))
     await untilQueued(leases, 'k', 2)
     const releasedAt = now()
     await store.release(waiter('holder'), call)
     const { lease, at } = await waiting
     assert.ok(at - releasedAt > 200, `${at - releasedAt} ms`)
-    assert.equal(await kindOf(deaf, waiter('paused', { ttlMs: 10_000 })), 'held')
+    assert.equal(await kindOf(paused, waiter('paused', { ttlMs: 10_000 })), 'held')
     assert.deepEqual((await store.inspect(waiter('').key, call))?.waiters, ['paused'])
     await lease.release()
-    assert.equal(await kindOf(deaf, waiter('paused', { ttlMs: 10_000 })), 'granted')
+    assert.equal(await kindOf(paused, waiter('paused', { ttlMs: 10_000 })), 'granted')
   })
 
-  test('what is no line of ours is left alone, and said', async (t) => {
+  test('foreign data in the queue key is reported and left unchanged', async (t) => {
     const stage = await redisStage(t)
     const store = await stage.store()
     await store.acquire(waiter('holder'), call)
     await stage.server.send('SET', 'holdfast:line:default:k', 'mine')
     await assert.rejects(store.acquire(waiter('a'), call), {
       effect: 'none',
-      message: /the key "holdfast:line:default:k" holds something that is not the line of a lease/,
+      message: /key "holdfast:line:default:k" does not contain a valid wait queue/,
     })
     assert.equal((await store.release(waiter('holder'), call)).kind, 'released')
     assert.equal(await stage.server.send('GET', 'holdfast:line:default:k'), 'mine')
@@ -227,31 +227,31 @@ describe('the line of a lease on Redis', () => {
 })
 
 describe('the queue when notifications fail', { concurrency: true }, () => {
-  for (const [what, spoil] of Object.entries(SPOILED)) {
+  for (const [description, injectFault] of Object.entries(NOTIFICATION_FAULTS)) {
     for (const library of CLIENTS.filter(({ name }) => name.endsWith('6'))) {
-      test(`${library.name}: ${what}: slower, never stuck`, async (t) => {
+      test(`${library.name}: all waiters are served if ${description}`, async (t) => {
         const stage = await redisStage(t)
         const { port } = stage.server
-        // Notifications come another way than answers.
+        // Only notifications pass through the proxy.
         const proxy = await tcpProxy({ port })
-        const parties: Leases[] = []
+        const contenders: Leases[] = []
         for (let i = 0; i < 2; i++) {
           const client = await library.open({ port, connect: false, also: { lazyConnect: true } })
           stage.atEnd(() => library.close(client))
-          const store = redisStore(onTwoWays(client, proxy.port), { trustRestart: true })
+          const store = redisStore(routeSubscriber(client, proxy.port), { trustRestart: true })
           const leases = createLeases(store, SHORT_TTL)
           stage.atEnd(() => leases.close())
-          parties.push(leases)
+          contenders.push(leases)
         }
         let served = 0
         const all = Array.from({ length: 12 }, (_, i) =>
-          (parties[i % 2] as Leases).run('k', { waitMs: 60_000 }, async () => {
+          (contenders[i % 2] as Leases).run('k', { waitMs: 60_000 }, async () => {
             served++
             await sleep(20)
           }),
         )
-        await until('notifications are at work', async () => served > 2)
-        const end = await spoil({ proxy, server: stage.server })
+        await until('handoffs have begun', async () => served > 2)
+        const end = await injectFault({ proxy, server: stage.server })
         await Promise.all(all)
         end()
         assert.equal(served, 12)

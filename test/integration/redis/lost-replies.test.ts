@@ -17,8 +17,8 @@ const LOCK_DELAY_MS = 300
 /** Longer than any wait in these tests. */
 const LONG_TTL_MS = 29_000
 
-/** `ours` are behind the proxy that the test plays with, and have spoken already: all scripts are known. */
-async function against(
+/** Runs `body` with two clients that have connected and loaded the scripts. Faults are injected into `ours`. */
+async function withClients(
   library: ClientLibrary,
   body: (server: RedisServer, ours: RedisFixture, others: RedisFixture) => Promise<void>,
 ): Promise<void> {
@@ -39,8 +39,8 @@ const untilGranted = (server: RedisServer) =>
   until('the script has run', async () => (await ownerAt(server, 'k')) !== null)
 
 /** The script runs, its reply is lost, and no later request arrives, so the lease has to expire. */
-const leavesGhost = (library: ClientLibrary) =>
-  against(library, async (server, ours, others) => {
+const orphanExpires = (library: ClientLibrary) =>
+  withClients(library, async (server, ours, others) => {
     ours.proxy.loseReplies()
     const sentAt = now()
     const failed = unavailable(ours.leases.acquire('k', { waitMs: 0 }))
@@ -48,7 +48,7 @@ const leavesGhost = (library: ClientLibrary) =>
     ours.proxy.hole()
     assert.ok(Number(await server.send('PTTL', 'holdfast:lease:default:k')) <= TTL_MS + LOCK_DELAY_MS)
     const lease = await others.leases.acquire('k', { waitMs: 20_000 })
-    // By the server's clock, which may run as much faster as the library allows for.
+    // Allow for the permitted drift of the server's clock.
     const earlyMs = sentAt + (TTL_MS + LOCK_DELAY_MS) * (1 - DEFAULTS.driftRatio) - now()
     assert.ok(earlyMs <= 0, `granted ${earlyMs} ms early`)
     await failed
@@ -58,8 +58,8 @@ const leavesGhost = (library: ClientLibrary) =>
   })
 
 /** The network recovers, so the lease is released long before its TTL. */
-const givesBack = (library: ClientLibrary) =>
-  against(library, async (server, ours, others) => {
+const orphanIsReleased = (library: ClientLibrary) =>
+  withClients(library, async (server, ours, others) => {
     ours.proxy.loseReplies()
     await Promise.all([unavailable(ours.leases.acquire('k', { waitMs: 0, ttlMs: LONG_TTL_MS })), untilGranted(server)])
     ours.proxy.heal()
@@ -71,8 +71,8 @@ const givesBack = (library: ClientLibrary) =>
   })
 
 /** The reply is lost once. The retry has the same owner, and finds that it already holds the lease. */
-const asksAgain = (library: ClientLibrary) =>
-  against(library, async (server, ours) => {
+const retrySucceeds = (library: ClientLibrary) =>
+  withClients(library, async (server, ours) => {
     ours.proxy.loseReplies()
     const acquiring = ours.leases.acquire('k', { waitMs: 20_000, ttlMs: 9_000 })
     await untilGranted(server)
@@ -88,7 +88,7 @@ const asksAgain = (library: ClientLibrary) =>
 
 /** Late acquisitions, renewals and releases do not affect the current holder. */
 const lateCommands = (library: ClientLibrary) =>
-  against(library, async (server, ours, others) => {
+  withClients(library, async (server, ours, others) => {
     const lost = await ours.leases.acquire('renewed late')
     await lost.renew()
     const held = await others.leases.acquire('held by another')
@@ -119,9 +119,9 @@ const lateCommands = (library: ClientLibrary) =>
   })
 
 const SCENARIOS: readonly [string, (library: ClientLibrary) => Promise<void>][] = [
-  ['reply lost, then silence: no hang, and no ghost beyond one TTL and its lock delay', leavesGhost],
-  ['reply lost, then all is well again: the claim is given back', givesBack],
-  ['reply lost once: asked again, and granted with the same owner and fence', asksAgain],
+  ['after a lost reply and an outage, the orphaned lease expires within its TTL and lock delay', orphanExpires],
+  ['after a lost reply and recovery, the orphaned lease is released', orphanIsReleased],
+  ['after one lost reply, the retry returns the same owner and fencing token', retrySucceeds],
   ['commands that arrive late are harmless', lateCommands],
 ]
 
@@ -134,7 +134,7 @@ describe('lost and late messages', { concurrency: true }, () => {
 })
 
 describe('randomised rounds of delay, loss, reset and half-open connections', () => {
-  test('nobody holds together with another, fences grow, nothing stays, and all is well afterwards', async (t) => {
+  test('holders never overlap, tokens increase, no lease is orphaned, and the store recovers', async (t) => {
     const seed = `${Date.now()}`
     t.diagnostic(`seed ${seed}`)
     const { overlaps, fencesOutOfOrder, ghosts, stuck, ...result } = await runRounds({
@@ -148,40 +148,40 @@ describe('randomised rounds of delay, loss, reset and half-open connections', ()
     assert.deepEqual(wrong, { overlaps: [], fencesOutOfOrder: [], ghosts: [], stuck: [] }, `seed ${seed}`)
     assert.equal(result.rounds, 20)
     assert.ok(result.beliefs > 20, 'the key changed hands under faults too')
-    assert.ok(result.lost > 0 && result.unavailable > 0, 'the faults were felt')
+    assert.ok(result.lost > 0 && result.unavailable > 0, 'the faults must have had an effect')
   })
 
-  test('control: holders that believe for longer than they were granted are found out', async (t) => {
+  test('control: holders that outlast their TTL are detected', async (t) => {
     const result = await runRounds({
       seed: `${Date.now()}`,
-      // It ends with the first one, mostly within a few rounds.
+      // The run stops at the first overlap, usually within a few rounds.
       rounds: 150,
       lanes: 5,
       libraries: [IOREDIS],
       onlySilence: true,
-      wrap: believedTooLong,
+      wrap: overstateTtl,
       enough: ({ overlaps }) => overlaps.length > 0,
     })
     t.diagnostic(`found in ${result.rounds} rounds: ${result.overlaps[0]}`)
     assert.ok(result.overlaps.length > 0, 'not found in 150 rounds')
   })
 
-  test('control: the judge sees an overlap of a microsecond, a long one behind a short one, and a fence too low', () => {
-    const belief = (who: string, fence: bigint, from: number, until: number, key = 'k') => ({
+  test('control: the checker detects tiny overlaps, nested overlaps and repeated tokens', () => {
+    const period = (who: string, fence: bigint, from: number, until: number, key = 'k') => ({
       ...{ key, who, fence, from, until },
     })
-    const well = [belief('b', 2n, 20, 30), belief('a', 1n, 10, 20), belief('c', 3n, 31, 40)]
-    assert.deepEqual(judge(well), { overlaps: [], fencesOutOfOrder: [] })
-    assert.deepEqual(judge([...well, belief('x', 1n, 10, 40, 'another key')]), { overlaps: [], fencesOutOfOrder: [] })
-    assert.equal(judge([belief('a', 1n, 10, 20.001), belief('b', 2n, 20, 30)]).overlaps.length, 1)
-    const within = [belief('a', 1n, 10, 100), belief('b', 2n, 20, 30), belief('c', 3n, 40, 50)]
+    const valid = [period('b', 2n, 20, 30), period('a', 1n, 10, 20), period('c', 3n, 31, 40)]
+    assert.deepEqual(judge(valid), { overlaps: [], fencesOutOfOrder: [] })
+    assert.deepEqual(judge([...valid, period('x', 1n, 10, 40, 'another key')]), { overlaps: [], fencesOutOfOrder: [] })
+    assert.equal(judge([period('a', 1n, 10, 20.001), period('b', 2n, 20, 30)]).overlaps.length, 1)
+    const within = [period('a', 1n, 10, 100), period('b', 2n, 20, 30), period('c', 3n, 40, 50)]
     assert.equal(judge(within).overlaps.length, 2)
-    assert.equal(judge([belief('a', 2n, 10, 20), belief('b', 2n, 20, 30)]).fencesOutOfOrder.length, 1)
+    assert.equal(judge([period('a', 2n, 10, 20), period('b', 2n, 20, 30)]).fencesOutOfOrder.length, 1)
   })
 })
 
-/** A store whose grants are believed for five times as long as they last. Without a line: who is silent in it would only hold up the others. */
-function believedTooLong(store: Store): Store {
+/** Reports five times the real TTL. Queueing is disabled, because disconnected waiters would slow the test. */
+function overstateTtl(store: Store): Store {
   const stretched = <O extends AcquireOutcome | RenewOutcome>(outcome: O): O =>
     'ttlMs' in outcome ? { ...outcome, ttlMs: outcome.ttlMs * 5 } : outcome
   return {

@@ -1,4 +1,4 @@
-/** The server is killed and started again while a holder believes: with its memory, and without. */
+/** Server restarts while a lease is held, with and without persistence. */
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
@@ -12,53 +12,53 @@ import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/s
 import { until } from '../../support/until.js'
 
 const TTL_MS = 6000
-/** Of a server that may have forgotten. */
-const WAIT_MS = TTL_MS + 1000
+/** The restart grace period. */
+const GRACE_MS = TTL_MS + 1000
 const EVERYSEC = ['--appendonly', 'yes', '--appendfsync', 'everysec']
 const ALWAYS = ['--appendonly', 'yes', '--appendfsync', 'always']
-const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
+const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 
-/** A holder, and another who waits for the same key when the server goes. */
-interface Scene {
+/** A server, a holder and a second client that contends for the same key. */
+interface Scenario {
   readonly server: RedisServer
   readonly holder: RedisFixture
-  readonly holderDiary: Diary
+  readonly holderLog: Diary
   readonly other: RedisFixture
-  readonly otherDiary: Diary
+  readonly otherLog: Diary
 }
 
-async function scene(
+async function scenario(
   library: ClientLibrary,
   { args = [], trustRestart = false }: { args?: readonly string[]; trustRestart?: boolean },
-  play: (scene: Scene) => Promise<void>,
+  body: (scenario: Scenario) => Promise<void>,
 ): Promise<void> {
   const server = await redisServer({ args })
-  const [holderDiary, otherDiary] = [new Diary(), new Diary()]
+  const [holderLog, otherLog] = [new Diary(), new Diary()]
   const store = { maxTtlMs: TTL_MS }
   const holder = await redisFixture(server, library, {
     ttlMs: TTL_MS,
     callTimeoutMs: TTL_MS / 2,
     renewEveryMs: 500,
     store,
-    observe: holderDiary.observe,
+    observe: holderLog.observe,
   })
   const other = await redisFixture(server, library, {
     ttlMs: TTL_MS,
     callTimeoutMs: TTL_MS / 2,
     renewEveryMs: 500,
     store: { ...store, trustRestart },
-    observe: otherDiary.observe,
+    observe: otherLog.observe,
     label: 'the other',
   })
   try {
-    await play({ server, holder, holderDiary, other, otherDiary })
+    await body({ server, holder, holderLog, other, otherLog })
   } finally {
     await Promise.all([holder.end(), other.end()])
     await server.end()
   }
 }
 
-/** Resolves with the moment at which the new life was there to answer. */
+/** Returns the time at which the restarted server first responded. */
 async function killAndStart(server: RedisServer, options: Parameters<RedisServer['start']>[0] = {}): Promise<number> {
   await server.kill()
   await server.start(options)
@@ -66,87 +66,87 @@ async function killAndStart(server: RedisServer, options: Parameters<RedisServer
 }
 
 const findingsOf = async (server: RedisServer): Promise<string> => {
-  const client = await ONE.open({ port: server.port, connect: false })
+  const client = await DRIVER.open({ port: server.port, connect: false })
   const store = redisStore(client, { maxTtlMs: TTL_MS })
   const { findings } = await store.probe({ signal: new AbortController().signal })
   await store.close()
-  ONE.close(client)
+  DRIVER.close(client)
   return findings.map(({ level, message }) => `${level}: ${message}`).join('\n')
 }
 
-async function isRefused(fixture: RedisFixture, why: RegExp): Promise<void> {
+async function assertNotReady(fixture: RedisFixture, why: RegExp): Promise<void> {
   await assert.rejects(fixture.leases.acquire('fresh', { waitMs: 0 }), (error: Error & Record<string, unknown>) => {
     assert.equal(error.code, 'ERR_LEASE_NOT_READY', error.message)
     assert.match(String(error.why), why)
     const wait = Number(error.retryAfterMs)
-    assert.ok(wait > 0 && wait <= WAIT_MS, `told to wait for ${wait} ms`)
+    assert.ok(wait > 0 && wait <= GRACE_MS, `retryAfterMs was ${wait}`)
     return true
   })
 }
 
-/** Another waits, the server is killed; with its answers and the end of the first belief. */
-async function takenOver({ server, holder, other }: Scene) {
+/** Restarts the server while a waiter is queued. Resolves when the old lease has ended and the waiter has the key. */
+async function restartWithWaiter({ server, holder, other }: Scenario) {
   const lease = await holder.leases.acquire('k', { heartbeat: false })
-  const grant = other.leases.acquire('k', { waitMs: 3 * WAIT_MS }).then((lease) => ({ lease, at: now() }))
+  const grant = other.leases.acquire('k', { waitMs: 3 * GRACE_MS }).then((lease) => ({ lease, at: now() }))
   grant.catch(() => {})
   await untilQueued(holder.leases, 'k')
   const killedAt = now()
   await killAndStart(server)
-  const [belief, granted] = await Promise.all([endOfBelief(lease), grant])
-  return { lease, killedAt, belief, granted }
+  const [loss, granted] = await Promise.all([endOfBelief(lease), grant])
+  return { lease, killedAt, loss, granted }
 }
 
 await loadDrivers()
 
 describe('a server that was restarted without its data', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
-    test(`${library.name}: another is refused while a belief from before may last, told so at once, and served right after`, () =>
-      scene(library, {}, async (scene) => {
-        const { holder, holderDiary, other, otherDiary } = scene
-        // The first life of the server is young, too.
-        await (await other.leases.acquire('other', { waitMs: 2 * WAIT_MS })).release()
-        const beating = await holder.leases.acquire('beating')
-        const lossOfBeating = endOfBelief(beating).then((belief) => ({ ...belief, at: now() }))
-        const { lease, killedAt, belief, granted } = await takenOver(scene)
+    test(`${library.name}: reports the grace period and grants only after earlier leases have expired`, () =>
+      scenario(library, {}, async (scenario) => {
+        const { holder, holderLog, other, otherLog } = scenario
+        // Wait out the grace period of the initial start.
+        await (await other.leases.acquire('other', { waitMs: 2 * GRACE_MS })).release()
+        const renewing = await holder.leases.acquire('renewing')
+        const renewingLoss = endOfBelief(renewing).then((loss) => ({ ...loss, at: now() }))
+        const { lease, killedAt, loss, granted } = await restartWithWaiter(scenario)
 
-        const [told, ...more] = otherDiary.attempts('k', killedAt).filter(({ outcome }) => outcome === 'not-ready')
-        assert.ok(told, 'it was told')
-        assert.ok(told.at < belief.lastHeldAt, 'told while the first one still believed')
-        assert.match(told.why ?? '', /^it started \d+ s ago, and it keeps no log of its writes \(appendonly no\); /)
-        assert.match(told.why ?? '', /maxTtlMs 6000.*appendonly yes and appendfsync always.*trustRestart$/)
-        const { retryAfterMs = 0 } = told
-        assert.ok(retryAfterMs > 0 && retryAfterMs <= WAIT_MS, `to wait for ${retryAfterMs} ms`)
-        assert.ok(more.length <= retryAfterMs / 100, `asked ${more.length} times meanwhile`)
+        const [notReady, ...more] = otherLog.attempts('k', killedAt).filter(({ outcome }) => outcome === 'not-ready')
+        assert.ok(notReady, 'the waiter must receive a not-ready event')
+        assert.ok(notReady.at < loss.lastHeldAt, 'the event must arrive before the old lease ends')
+        assert.match(notReady.why ?? '', /^restart grace period: the server started \d+ s ago, .*\(appendonly no\)/)
+        assert.match(notReady.why ?? '', /maxTtlMs 6000.*appendonly yes and appendfsync always.*trustRestart/)
+        const { retryAfterMs = 0 } = notReady
+        assert.ok(retryAfterMs > 0 && retryAfterMs <= GRACE_MS, `to wait for ${retryAfterMs} ms`)
+        assert.ok(more.length <= retryAfterMs / 100, `${more.length} attempts during the grace period`)
 
-        assert.ok(granted.at > belief.lastHeldAt, `both believed for ${belief.lastHeldAt - granted.at} ms`)
+        assert.ok(granted.at > loss.lastHeldAt, `the holders overlapped for ${loss.lastHeldAt - granted.at} ms`)
         assert.ok(granted.at >= killedAt + TTL_MS, `served ${granted.at - killedAt} ms after the kill`)
         assert.ok(granted.lease.fence > lease.fence)
 
-        assert.equal(belief.reason, 'expired', 'who does not ask believes to its deadline')
-        const lost = await lossOfBeating
+        assert.equal(loss.reason, 'expired', 'a lease that is not renewed lasts until its deadline')
+        const lost = await renewingLoss
         assert.equal(lost.reason, 'missing')
         assert.ok(lost.at < granted.at, 'the loss is seen before anything is granted')
-        assert.equal(holderDiary.count('lost'), 2)
+        assert.equal(holderLog.count('lost'), 2)
         await granted.lease.release()
       }))
   }
 
-  // The control: without the wait, this test does see two who believe.
-  test('trustRestart: another is granted at once, while the first one believes', () =>
-    scene(ONE, { trustRestart: true }, async (scene) => {
-      const { lease, belief, granted } = await takenOver(scene)
-      assert.ok(belief.lastHeldAt > granted.at, `both believed for ${belief.lastHeldAt - granted.at} ms`)
-      assert.ok(granted.lease.fence > lease.fence, 'the fence tells them apart')
+  // Control: without the grace period, the same scenario produces an overlap.
+  test('with trustRestart, a second holder is admitted immediately', () =>
+    scenario(DRIVER, { trustRestart: true }, async (scenario) => {
+      const { lease, loss, granted } = await restartWithWaiter(scenario)
+      assert.ok(loss.lastHeldAt > granted.at, `the holders must overlap`)
+      assert.ok(granted.lease.fence > lease.fence, 'the second holder must have a higher token')
     }))
 })
 
 describe('a server that writes each change to disk', { concurrency: true }, () => {
-  const killedWhileHeld = async ({ server, holder, holderDiary }: Scene, start = {}) => {
+  const killedWhileHeld = async ({ server, holder, holderLog }: Scenario, start = {}) => {
     const lease = await holder.leases.acquire('k')
     const startedAt = await killAndStart(server, start)
-    return { lease, startedAt, renewals: () => holderDiary.count('renewed', startedAt) }
+    return { lease, startedAt, renewals: () => holderLog.count('renewed', startedAt) }
   }
-  const stillHeld = async ({ server, other }: Scene, lease: Lease, renewals: () => number) => {
+  const stillHeld = async ({ server, other }: Scenario, lease: Lease, renewals: () => number) => {
     assert.equal(await ownerAt(server, 'k'), lease.owner)
     await assert.rejects(other.leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_HELD' })
     await until('the lease is renewed twice', async () => renewals() >= 2)
@@ -154,79 +154,79 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
     assert.equal(await lease.release(), 'released')
   }
 
-  test('killed and restarted: no wait, and the lease goes on; emptied: a wait', () =>
-    scene(ONE, { args: ALWAYS }, async (scene) => {
-      const { server, other, otherDiary } = scene
-      const { lease, renewals } = await killedWhileHeld(scene)
+  test('skips the grace period after a crash, unless its data was deleted', () =>
+    scenario(DRIVER, { args: ALWAYS }, async (scenario) => {
+      const { server, other, otherLog } = scenario
+      const { lease, renewals } = await killedWhileHeld(scenario)
       const fresh = await other.leases.acquire('fresh')
       assert.ok(fresh.fence > lease.fence)
-      assert.equal(otherDiary.attempts('fresh').length, 1)
+      assert.equal(otherLog.attempts('fresh').length, 1)
       assert.equal(await findingsOf(server), '')
-      await stillHeld(scene, lease, renewals)
+      await stillHeld(scenario, lease, renewals)
       await fresh.release()
 
-      const again = await scene.holder.leases.acquire('k')
-      // The volume was emptied: it says of itself the same as before.
+      const again = await scenario.holder.leases.acquire('k')
+      // With an empty volume the settings are unchanged, but the persistence marker is gone.
       await killAndStart(server, { empty: true })
-      await isRefused(other, /and whether it still has its leases is not sure/)
+      await assertNotReady(other, /no persistence marker/)
       assert.match(await findingsOf(server), /^warning: .* not ready for another \d+ ms$/)
       assert.equal((await endOfBelief(again)).reason, 'missing')
     }))
 
-  for (const [what, args] of [
+  for (const [description, args] of [
     ['appendfsync everysec', EVERYSEC],
     ['no-appendfsync-on-rewrite yes', [...ALWAYS, '--no-appendfsync-on-rewrite', 'yes']],
   ] as const) {
-    test(`not quite each (${what}): a wait, although the lease is there`, () =>
-      scene(ONE, { args }, async (scene) => {
-        const { lease, renewals } = await killedWhileHeld(scene)
-        await isRefused(scene.other, new RegExp(`^it started .* its log may lack the last writes \\(.*${what}`))
-        const findings = await findingsOf(scene.server)
+    test(`with ${description}, the grace period applies even if the lease survived`, () =>
+      scenario(DRIVER, { args }, async (scenario) => {
+        const { lease, renewals } = await killedWhileHeld(scenario)
+        await assertNotReady(scenario.other, new RegExp(`the AOF can lose recent writes \\(.*${description}`))
+        const findings = await findingsOf(scenario.server)
         assert.match(
           findings,
-          new RegExp(`^info: .*${what}.*: after each restart it grants nothing for ${WAIT_MS} ms$`, 'm'),
+          new RegExp(`^info: .*${description}.*restart grace period is ${GRACE_MS} ms$`, 'm'),
         )
         assert.match(findings, /^warning: .* not ready for another \d+ ms$/m)
-        await (await scene.other.leases.acquire('fresh', { waitMs: 2 * WAIT_MS })).release()
-        await stillHeld(scene, lease, renewals)
+        await (await scenario.other.leases.acquire('fresh', { waitMs: 2 * GRACE_MS })).release()
+        await stillHeld(scenario, lease, renewals)
       }))
   }
 
-  test('only since this life: a wait, since the life before may have forgotten; none after the next one', () =>
-    scene(ONE, { args: EVERYSEC }, async (scene) => {
-      const { server, other } = scene
-      await killedWhileHeld(scene, { args: ALWAYS })
-      await isRefused(other, /and whether it still has its leases is not sure/)
-      await other.leases.acquire('after the wait', { waitMs: 2 * WAIT_MS })
+  test('newly enabled durability skips the grace period only from the second restart', () =>
+    scenario(DRIVER, { args: EVERYSEC }, async (scenario) => {
+      const { server, other } = scenario
+      await killedWhileHeld(scenario, { args: ALWAYS })
+      await assertNotReady(other, /no persistence marker/)
+      await other.leases.acquire('after the wait', { waitMs: 2 * GRACE_MS })
       await killAndStart(server)
-      await other.leases.acquire('fresh', { waitMs: WAIT_MS })
+      await other.leases.acquire('fresh', { waitMs: GRACE_MS })
       assert.equal(
-        scene.otherDiary.attempts('fresh').filter(({ outcome }) => outcome === 'not-ready').length,
+        scenario.otherLog.attempts('fresh').filter(({ outcome }) => outcome === 'not-ready').length,
         1,
         'only before the second restart',
       )
       assert.ok((await ownerAt(server, 'after the wait')) !== null)
     }))
 
-  test('a user who may not ask how it saves: a wait', () =>
-    scene(ONE, { args: ALWAYS }, async (scene) => {
-      const { server } = scene
-      await killedWhileHeld(scene)
+  test('the grace period applies if CONFIG GET is forbidden', () =>
+    scenario(DRIVER, { args: ALWAYS }, async (scenario) => {
+      const { server } = scenario
+      await killedWhileHeld(scenario)
       await server.send('ACL', 'SETUSER', 'leases', 'on', '>secret', '~*', '&*', '+@all', '-config')
-      const client = await ONE.open({ port: server.port, username: 'leases', password: 'secret' })
+      const client = await DRIVER.open({ port: server.port, username: 'leases', password: 'secret' })
       const store = redisStore(client, { maxTtlMs: TTL_MS })
       const { findings } = await store.probe({ signal: new AbortController().signal })
-      assert.match(findings[0]?.message ?? '', /CONFIG GET is forbidden, so it counts as volatile/)
+      assert.match(findings[0]?.message ?? '', /CONFIG GET is not permitted/)
       assert.match(findings[1]?.message ?? '', /not ready for another/)
       await store.close()
-      ONE.close(client)
+      DRIVER.close(client)
     }))
 })
 
 const AT_ONCE = ['--repl-diskless-sync-delay', '0']
 
-test('B109: a failover to a replica that had not heard of the lease: lost with the next renewal, and a larger fence', () =>
-  scene(ONE, { args: AT_ONCE, trustRestart: true }, async ({ server, holder, other }) => {
+test('B109: a lease that the promoted replica lacks is lost at its next renewal', () =>
+  scenario(DRIVER, { args: AT_ONCE, trustRestart: true }, async ({ server, holder, other }) => {
     const replica = await redisServer({ args: [...AT_ONCE, '--replicaof', '127.0.0.1', `${server.port}`] })
     try {
       await (await holder.leases.acquire('k')).release()
@@ -235,14 +235,14 @@ test('B109: a failover to a replica that had not heard of the lease: lost with t
       await replica.send('REPLICAOF', 'NO', 'ONE')
       const lease = await holder.leases.acquire('k')
       assert.ok(!(await has('holdfast:lease:default:k')))
-      // The promoted one takes the master's address, as behind a service name.
+      // Serve the promoted replica's data at the old address, as a service name would.
       await killAndStart(server, { empty: true, args: [...AT_ONCE, '--replicaof', '127.0.0.1', `${replica.port}`] })
       while ((await server.send('GET', 'holdfast:fence').catch(() => null)) === null) await sleep(10)
       await server.send('REPLICAOF', 'NO', 'ONE')
       const next = await other.leases.acquire('k', { waitMs: 2000 })
       assert.ok(next.fence > lease.fence)
       assert.match((await endOfBelief(lease)).reason ?? '', /^(missing|taken)$/)
-      assert.equal(await ownerAt(server, 'k'), next.owner, 'nothing was put back')
+      assert.equal(await ownerAt(server, 'k'), next.owner, 'the old holder must not restore its lease')
       await Promise.all([lease.release(), next.release()])
     } finally {
       await replica.end()

@@ -1,4 +1,4 @@
-/** A user who lacks one of the rights that the store needs is told which one; who lacks those for notifications waits longer. */
+/** Errors name the missing ACL permission. Without Pub/Sub permissions, waiters poll. */
 
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
@@ -12,11 +12,11 @@ import { redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'
 
-const [ONE = assert.fail('no client library')] = NEWEST_CLIENTS
+const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 const TTL_MS = 30_000
 const call = { signal: new AbortController().signal }
 
-type Step =
+type Operation =
   | 'acquire'
   | 'acquire several'
   | 'acquire what is held'
@@ -29,55 +29,55 @@ type Step =
   | 'release'
   | 'force'
 
-/** Without it, these fail; all others work. */
-const NEEDED: Readonly<Record<string, { readonly fail: readonly Step[] | 'all'; readonly says: RegExp }>> = {
+/** For each permission, the operations that fail without it. */
+const NEEDED: Readonly<Record<string, { readonly fail: readonly Operation[] | 'all'; readonly expected: RegExp }>> = {
   '+info': {
     fail: 'all',
-    says: /its user may not run INFO; what the user needs is in docs\/stores\/redis\.md \(.*info/,
+    expected: /permission denied for INFO \(.*info/,
   },
   '+time': {
     fail: 'all',
-    says: /its user may not run TIME; what the user needs is in docs\/stores\/redis\.md \(.*time/,
+    expected: /permission denied for TIME \(.*time/,
   },
   '+eval': {
     fail: ['acquire'],
-    says: /its user may not run EVAL; what the user needs is in docs\/stores\/redis\.md \(.*'eval'/,
+    expected: /permission denied for EVAL \(.*'eval'/,
   },
-  '+evalsha': { fail: ['acquire'], says: /its user may not run EVALSHA; what the user needs is .* \(.*'evalsha'/ },
-  '+get': { fail: ['acquire'], says: /its user may not run GET; what the user needs is in docs/ },
-  '+set': { fail: ['acquire'], says: /its user may not run SET; what the user needs is in docs/ },
-  '+del': { fail: ['force', 'release'], says: /its user may not run DEL; what the user needs is in docs/ },
+  '+evalsha': { fail: ['acquire'], expected: /permission denied for EVALSHA \(.*'evalsha'/ },
+  '+get': { fail: ['acquire'], expected: /permission denied for GET / },
+  '+set': { fail: ['acquire'], expected: /permission denied for SET / },
+  '+del': { fail: ['force', 'release'], expected: /permission denied for DEL / },
   '+pttl': {
     fail: ['acquire what is held', 'wait', 'renew', 'inspect', 'list'],
-    says: /its user may not run PTTL; what the user needs/,
+    expected: /permission denied for PTTL /,
   },
   '+exists': {
     fail: ['acquire several', 'leave'],
-    says: /its user may not run EXISTS; what the user needs is in docs/,
+    expected: /permission denied for EXISTS /,
   },
-  '+hmget': { fail: ['acquire'], says: /its user may not run HMGET; what the user needs is in docs/ },
-  '+hset': { fail: ['wait'], says: /its user may not run HSET; what the user needs is in docs/ },
-  '+hdel': { fail: ['leave'], says: /its user may not run HDEL; what the user needs is in docs/ },
-  '+pexpire': { fail: ['wait', 'renew'], says: /its user may not run PEXPIRE; what the user needs is in docs/ },
+  '+hmget': { fail: ['acquire'], expected: /permission denied for HMGET / },
+  '+hset': { fail: ['wait'], expected: /permission denied for HSET / },
+  '+hdel': { fail: ['leave'], expected: /permission denied for HDEL / },
+  '+pexpire': { fail: ['wait', 'renew'], expected: /permission denied for PEXPIRE / },
   '+scan': {
     fail: ['list'],
-    says: /its user may not run SCAN; what the user needs is in docs\/stores\/redis\.md \(.*'scan'/,
+    expected: /permission denied for SCAN \(.*'scan'/,
   },
   '~holdfast:*': {
     fail: ['acquire'],
-    says: /its user may not use the store's keys; what the user needs .*keys/,
+    expected: /permission denied for .* on the store's keys \(.*keys/,
   },
 }
-/** Needed once many have left a line while others stay in it. */
-const FOR_LEAVERS = ['+hlen', '+hgetall']
-const FOR_HINTS = ['&holdfast:*', '+publish', '+subscribe', '+unsubscribe']
+/** Needed to compact a queue after many cancellations. */
+const FOR_COMPACTION = ['+hlen', '+hgetall']
+const FOR_NOTIFICATIONS = ['&holdfast:*', '+publish', '+subscribe', '+unsubscribe']
 
-describe('a user without one of the least rights', async () => {
+describe('missing ACL permissions', async () => {
   const server = await redisServer()
   after(() => server.end())
 
-  /** A user of its own, so that no other test's connection is ended by the change. */
-  async function userWithout(...rights: string[]) {
+  /** Creates a new user, so that ACL changes do not disconnect other tests. */
+  async function userWithout(...permissions: string[]) {
     const username = `user-${randomUUID()}`
     await server.send(
       'ACL',
@@ -85,26 +85,26 @@ describe('a user without one of the least rights', async () => {
       username,
       'on',
       '>secret',
-      ...LEAST_RIGHTS.filter((each) => !rights.includes(each)),
+      ...LEAST_RIGHTS.filter((each) => !permissions.includes(each)),
     )
-    // What another user has left in the server's memory hides no missing right.
+    // Cached scripts and leftover keys could hide a missing permission.
     await server.send('SCRIPT', 'FLUSH')
     await server.send('FLUSHALL')
     return { port: server.port, username, password: 'secret' }
   }
 
-  /** What each step of a lease's life says, where it fails. */
-  async function lifeOf(library: ClientLibrary, user: { port: number; username: string; password: string }) {
+  /** Runs every operation and returns the error messages of those that fail. */
+  async function collectFailures(library: ClientLibrary, user: { port: number; username: string; password: string }) {
     const client = await library.open({ ...user, connect: false })
     const store = redisStore(client, { trustRestart: true })
-    const failures = new Map<Step, string>()
-    const step = async <T>(name: Step, work: Promise<T>): Promise<T | undefined> => {
+    const failures = new Map<Operation, string>()
+    const operation = async <T>(name: Operation, work: Promise<T>): Promise<T | undefined> => {
       try {
         return await work
       } catch (error) {
         assert.ok(error instanceof StoreError, `${error}`)
         assert.equal(error.effect, 'none', `${name}: ${error.message}`)
-        assert.match(error.message, new RegExp(`^redis at 127.0.0.1:${user.port}: its user may not `))
+        assert.match(error.message, new RegExp(`^redis at 127.0.0.1:${user.port}: permission denied .*redis\\.md$`))
         failures.set(name, error.message)
         return undefined
       }
@@ -121,28 +121,28 @@ describe('a user without one of the least rights', async () => {
     })
     try {
       const mine = claim('k')
-      const grant = await step('acquire', store.acquire(mine, call))
+      const grant = await operation('acquire', store.acquire(mine, call))
       if (grant?.kind !== 'granted') return failures
-      // What is asked for while something is under way travels together.
+      // Concurrent requests are batched, which uses additional commands.
       const several = ['x', 'y', 'z'].map((name) => store.acquire(claim(name), call))
-      await step('acquire several', Promise.all(several))
-      await step('acquire what is held', store.acquire(claim('k'), call))
+      await operation('acquire several', Promise.all(several))
+      await operation('acquire what is held', store.acquire(claim('k'), call))
       const waiter = { ...claim('k'), queue: true }
-      await step('wait', store.acquire(waiter, call))
-      if (!failures.has('wait')) await step('leave', store.release(waiter, call))
+      await operation('wait', store.acquire(waiter, call))
+      if (!failures.has('wait')) await operation('leave', store.release(waiter, call))
       await new Promise((resolve) => setTimeout(resolve, 20))
-      const renewed = await step('renew', store.renew({ ...mine, fence: grant.fence }, call))
+      const renewed = await operation('renew', store.renew({ ...mine, fence: grant.fence }, call))
       assert.ok(failures.has('renew') || renewed?.kind === 'renewed')
-      await step('inspect', store.inspect(mine.key, call))
+      await operation('inspect', store.inspect(mine.key, call))
       const listed = async () => {
         for await (const _ of store.list?.('default', '', call) ?? []);
       }
-      await step('list', listed())
+      await operation('list', listed())
       const other = claim('other')
       await store.acquire(other, call)
-      await step('revoke', store.revoke?.(other.key, { force: false }, call) as Promise<unknown>)
-      await step('force', store.revoke?.(other.key, { force: true }, call) as Promise<unknown>)
-      await step('release', store.release(mine, call))
+      await operation('revoke', store.revoke?.(other.key, { force: false }, call) as Promise<unknown>)
+      await operation('force', store.revoke?.(other.key, { force: true }, call) as Promise<unknown>)
+      await operation('release', store.release(mine, call))
       return failures
     } finally {
       await store.close()
@@ -150,27 +150,27 @@ describe('a user without one of the least rights', async () => {
     }
   }
 
-  test('the control: with all of them, every step works', async () => {
-    for (const library of NEWEST_CLIENTS) assert.deepEqual([...(await lifeOf(library, await userWithout()))], [])
+  test('control: every operation works with the minimum permissions', async () => {
+    for (const library of NEWEST_CLIENTS) assert.deepEqual([...(await collectFailures(library, await userWithout()))], [])
   })
 
-  test('each is asked for here', () => {
-    assert.deepEqual([...Object.keys(NEEDED), ...FOR_LEAVERS, ...FOR_HINTS].sort(), [...LEAST_RIGHTS].sort())
+  test('these tests cover every required permission', () => {
+    assert.deepEqual([...Object.keys(NEEDED), ...FOR_COMPACTION, ...FOR_NOTIFICATIONS].sort(), [...LEAST_RIGHTS].sort())
   })
 
-  for (const [right, { fail, says }] of Object.entries(NEEDED)) {
+  for (const [permission, { fail, expected }] of Object.entries(NEEDED)) {
     for (const library of NEWEST_CLIENTS) {
-      test(`${library.name}: without ${right}`, async () => {
-        const failures = await lifeOf(library, await userWithout(right))
+      test(`${library.name}: without ${permission}`, async () => {
+        const failures = await collectFailures(library, await userWithout(permission))
         assert.deepEqual([...failures.keys()], fail === 'all' ? ['acquire'] : fail)
-        for (const [step, message] of failures) assert.match(message, says, step)
+        for (const [operation, message] of failures) assert.match(message, expected, operation)
       })
     }
   }
 
-  for (const missing of FOR_LEAVERS) {
-    test(`without ${missing}: told when many have left a line`, async () => {
-      const client = await ONE.open({ ...(await userWithout(missing)), connect: false })
+  for (const missing of FOR_COMPACTION) {
+    test(`without ${missing}: queue compaction reports the missing permission`, async () => {
+      const client = await DRIVER.open({ ...(await userWithout(missing)), connect: false })
       const store = redisStore(client, { trustRestart: true })
       const waits = (owner: string) => store.acquire(plainClaim(owner, { queue: true, ttlMs: 10_000 }), call)
       try {
@@ -183,20 +183,20 @@ describe('a user without one of the least rights', async () => {
           }
         }
         await assert.rejects(leaving(), {
-          message: new RegExp(`its user may not run ${missing.slice(1).toUpperCase()};`),
+          message: new RegExp(`permission denied for ${missing.slice(1).toUpperCase()} `),
         })
       } finally {
         await store.close()
-        ONE.close(client)
+        DRIVER.close(client)
       }
     })
   }
 
-  for (const missing of [...FOR_HINTS.map((right) => [right]), FOR_HINTS]) {
-    test(`without ${missing.join(' ')}: all works, and waiting is by polling at worst`, async () => {
+  for (const missing of [...FOR_NOTIFICATIONS.map((permission) => [permission]), FOR_NOTIFICATIONS]) {
+test(`without ${missing.join(' ')}: all operations work and waiters are served`, async () => {
       const user = await userWithout(...missing)
-      assert.deepEqual([...(await lifeOf(ONE, user))], [])
-      const client = await ONE.open({ ...user, connect: false })
+      assert.deepEqual([...(await collectFailures(DRIVER, user))], [])
+      const client = await DRIVER.open({ ...user, connect: false })
       const leases = createLeases(redisStore(client, { trustRestart: true }), SHORT_TTL)
       try {
         const first = await leases.acquire('k')
@@ -208,14 +208,14 @@ describe('a user without one of the least rights', async () => {
         await lease.release()
       } finally {
         await leases.close()
-        ONE.close(client)
+        DRIVER.close(client)
       }
     })
   }
 
-  test('a right that is taken away while a lease is held: at risk, not lost, and well when it is given back', async () => {
+  test('a lease survives the temporary removal of a permission', async () => {
     const user = await userWithout()
-    const client = await ONE.open({ ...user, connect: false })
+    const client = await DRIVER.open({ ...user, connect: false })
     const risks: string[] = []
     const leases = createLeases(redisStore(client, { trustRestart: true }), {
       ttlMs: TTL_MS,
@@ -226,20 +226,20 @@ describe('a user without one of the least rights', async () => {
       const lease = await leases.acquire('k')
       await server.send('ACL', 'SETUSER', user.username, '-pexpire')
       while (risks.length === 0 && lease.held) await new Promise((resolve) => setTimeout(resolve, 10))
-      assert.match(risks[0] ?? '', /its user may not run PEXPIRE/)
+      assert.match(risks[0] ?? '', /permission denied for PEXPIRE /)
       await server.send('ACL', 'SETUSER', user.username, 'off')
       await server.send('CLIENT', 'KILL', 'USER', user.username)
       await assert.rejects(leases.acquire('other', { waitMs: 0 }), (error) => error instanceof StoreUnavailableError)
       assert.ok(lease.held)
       await server.send('ACL', 'SETUSER', user.username, 'on', '+pexpire')
-      // For a moment, calls share the last failure.
+      // Wait until the cached connection failure expires.
       await new Promise((resolve) => setTimeout(resolve, 50))
       await lease.renew()
       assert.ok(lease.held)
       assert.equal(await lease.release(), 'released')
     } finally {
       await leases.close()
-      ONE.close(client)
+      DRIVER.close(client)
     }
   })
 })

@@ -1,4 +1,4 @@
-/** Masters that die, stand still, and come back, under Sentinel. */
+/** Master failures, pauses and recoveries under Sentinel. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { after, describe, test } from 'node:test'
@@ -23,9 +23,9 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     await topology.end()
   })
 
-  let turn = 0
-  function party(options: RedisOptions = {}, more: LeasesOptions = {}) {
-    const client = topology.open(topology.libraries[turn++ % topology.libraries.length] ?? '')
+  let nextDriver = 0
+  function openContender(options: RedisOptions = {}, more: LeasesOptions = {}) {
+    const client = topology.open(topology.libraries[nextDriver++ % topology.libraries.length] ?? '')
     const store = redisStore(client, { trustRestart: true, ...options })
     const events: LeaseEvent[] = []
     const leases = createLeases(store, {
@@ -47,7 +47,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     assert.deepEqual(report.wrongFences, [])
   })
 
-  test('a lease that no replica has is lost with the master: its holder is told, and a guarded resource refuses the stale write', async (t) => {
+  test('an unreplicated lease is lost in a failover, and fencing rejects its writes', async (t) => {
     const report = await failovers(topology, { rounds: 1, stalled: true, ttlMs: TTL_MS })
     t.diagnostic(JSON.stringify(report))
     assert.deepEqual(report.wrongFences, [])
@@ -56,10 +56,10 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     assert.ok(report.refusedWrites > 0)
   })
 
-  test('a failover by order: what the replicas have is held further, with its fence', async () => {
+  test('a replicated lease survives a manual failover', async () => {
     await set.waitUntilSettled()
-    // Longer than a failover takes on a busy machine: a shorter lease may end in it, and rightly.
-    const { leases, store } = party({ waitReplicas: 2 }, { ttlMs: 30_000 })
+    // Use a TTL that outlasts a slow failover.
+    const { leases, store } = openContender({ waitReplicas: 2 }, { ttlMs: 30_000 })
     const lease = await leases.acquire('moved')
     const before = await store.probe(call())
     const next = await set.failover()
@@ -72,11 +72,11 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     assert.equal(await lease.release(), 'released')
   })
 
-  test('a master that stood still while it was replaced grants nothing when it goes on, nor does what it is sent late', async () => {
+  test('a master that was replaced while paused grants no leases after it resumes', async () => {
     await set.waitUntilSettled()
-    const one = party()
-    const other = party()
-    // Both are connected to it.
+    const one = openContender()
+    const other = openContender()
+    // Connect both clients to the old master.
     const lease = await one.leases.acquire('paused')
     await (await other.leases.acquire('warm')).release()
     const old = await set.pauseMaster()
@@ -85,7 +85,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     const taken = await acquireSoon(other.leases, 'afterwards')
     old.resume()
     await late
-    await until('the old master answers', () => old.send('PING').then((answer) => answer === 'PONG'))
+    await until('the old master responds', () => old.send('PING').then((reply) => reply === 'PONG'))
     for (const key of ['a', 'b', 'c']) {
       const granted = await acquireSoon(one.leases, key)
       assert.equal(await ownerAt(next, key), granted.owner)
@@ -95,22 +95,22 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     await taken.release()
     await set.waitUntilSettled()
     assert.equal(await ownerAt(next, 'late'), null)
-    // It had been replicated, and its holder was paused for longer than its TTL or not at all: either way it is the truth.
+    // The lease may have expired during the failover. If it is still held, the new master must have it.
     if (lease.held) assert.equal(await ownerAt(next, 'paused'), lease.owner)
     await lease.release()
   })
 
-  test('two of three sentinels stand still: nothing is granted, and no renewal believed, until they are back', async (t) => {
+  test('acquisitions and renewals fail while two of three sentinels are paused', async (t) => {
     await set.waitUntilSettled()
-    const { leases, events } = party()
+    const { leases, events } = openContender()
     const lease = await leases.acquire('minority')
     const resume = () => {
       for (const each of set.sentinels) each.resume()
     }
     t.after(resume)
     for (const each of set.sentinels.slice(0, 2)) each.pause()
-    const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /fewer than half of its sentinels name the master/ }
-    const fresh = party({}, { ttlMs: 30_000, callTimeoutMs: 10_000 })
+    const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /fewer than half of the sentinels/ }
+    const fresh = openContender({}, { ttlMs: 30_000, callTimeoutMs: 10_000 })
     await assert.rejects(fresh.leases.tryAcquire('k'), refused)
     if (lease.held) await once(lease.signal, 'abort')
     assert.equal((lease.signal.reason as { reason: string }).reason, 'expired')
@@ -121,67 +121,67 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     assert.ok(events.some(({ type }) => type === 'at-risk'))
   })
 
-  test('one of three sentinels may stand still', async (t) => {
+  test('one paused sentinel out of three is tolerated', async (t) => {
     await set.waitUntilSettled()
     t.after(() => set.sentinels[0]?.resume())
     set.sentinels[0]?.pause()
-    const { leases } = party()
+    const { leases } = openContender()
     await (await leases.acquire('k')).release()
   })
 
-  test('a connection to a server that is a replica by now', async () => {
+  test('a demoted master grants no leases on an existing connection', async () => {
     await set.waitUntilSettled()
-    const { leases } = party()
+    const { leases } = openContender()
     const lease = await leases.acquire('readonly')
     const master = await set.master()
     const [elsewhere] = set.servers.filter((each) => each !== master)
-    // Until the sentinels put it right, which they do soon.
+    // The sentinels will soon revert this.
     await master.send('REPLICAOF', '127.0.0.1', elsewhere?.port ?? 0)
-    const said = await leases.tryAcquire('other').then(
+    const result = await leases.tryAcquire('other').then(
       (granted) => granted,
       (error: Error) => error,
     )
     await master.send('REPLICAOF', 'NO', 'ONE')
-    assert.ok(said instanceof Error, 'it granted')
-    assert.match(said.message, /READONLY|is a replica of|lost|ended before the answer/)
+    assert.ok(result instanceof Error, 'the acquisition must fail')
+    assert.match(result.message, /READONLY|is a replica of|lost/)
     await lease.release().catch(() => {})
     await set.waitUntilSettled()
     await (await acquireSoon(leases, 'other')).release()
   })
 
-  test('B053: waitReplicas: what too few replicas have is let go again, and not believed renewed', async () => {
+  test('B053: waitReplicas releases an unacknowledged grant and rejects an unacknowledged renewal', async () => {
     await set.waitUntilSettled()
-    const enough = party({ waitReplicas: 2 })
+    const enough = openContender({ waitReplicas: 2 })
     const lease = await enough.leases.acquire('waited', { ttlMs: 6_000 })
     await lease.renew()
-    const tooMany = party({ waitReplicas: 3 }, { ttlMs: 30_000, callTimeoutMs: 10_000 })
+    const tooMany = openContender({ waitReplicas: 3 }, { ttlMs: 30_000, callTimeoutMs: 10_000 })
     await assert.rejects(tooMany.leases.tryAcquire('k'), {
       code: 'ERR_LEASE_UNAVAILABLE',
-      message: /2 of 3 replicas \(waitReplicas\) had it within \d+ ms; it was let go again$/,
+      message: /2 of 3 replicas \(waitReplicas\) acknowledged .*The lease was released$/,
     })
     const claim = plainClaim('me', { ttlMs: 30_000 })
     const effect = (effect: string) => (error: unknown) => error instanceof StoreError && error.effect === effect
     await assert.rejects(tooMany.store.acquire(claim, call()), effect('released'))
     await until('it is free again', async () => (await ownerAt(await set.master(), 'k')) === null)
     const { findings } = await tooMany.store.probe(call())
-    assert.ok(findings.some(({ message }) => /2 connected replicas, fewer than waitReplicas 3/.test(message)))
+    assert.ok(findings.some(({ message }) => /waitReplicas is 3, .*connected replicas is 2/.test(message)))
 
     await set.stallReplication()
     await assert.rejects(lease.renew())
-    assert.ok(lease.held, 'until its deadline')
+    assert.ok(lease.held, 'the lease remains valid until its deadline')
     if (lease.held) await once(lease.signal, 'abort')
     assert.equal((lease.signal.reason as { reason: string }).reason, 'expired')
     await set.resumeReplication()
     await set.waitUntilSettled()
   })
 
-  test('the probe says what a failover may do', async () => {
-    const { store } = party()
+  test('probe() warns about failovers', async () => {
+    const { store } = openContender()
     assert.match(
       store.location ?? '',
       /^redis sentinel at 127\.0\.0\.1:\d+,127\.0\.0\.1:\d+,127\.0\.0\.1:\d+, master "mymaster"$/,
     )
     const { findings } = await store.probe(call())
-    assert.ok(findings.some(({ level, message }) => level === 'warning' && /a failover may lose/.test(message)))
+    assert.ok(findings.some(({ level, message }) => level === 'warning' && /a failover can lose a recent lease/.test(message)))
   })
 })

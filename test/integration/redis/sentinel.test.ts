@@ -1,4 +1,4 @@
-/** The whole suite, divided between the drivers, on the master that Sentinel names. */
+/** The conformance suite on a Sentinel deployment, divided between the drivers. */
 import { after } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim } from '../../../src/store.js'

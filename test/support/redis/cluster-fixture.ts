@@ -1,4 +1,4 @@
-/** What the tests of a Redis Cluster need: where a key lies, a store with its leases, proxies before all nodes. */
+/** Fixtures and slot helpers for Redis Cluster tests. */
 import { after } from 'node:test'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -16,7 +16,7 @@ import { rawLease } from './raw.js'
 export const slotOfName = (name: string, namespace = 'default'): number =>
   BUCKET_SLOTS[bucketOf({ namespace, name })] as number
 
-/** `start`, or the first of `start1`, `start2` … whose slot is as wanted. */
+/** Returns the first of `start1`, `start2`, ... whose slot satisfies the predicate. */
 export function nameWhere(start: string, isWanted: (slot: number) => boolean): string {
   for (let i = 1; ; i++) if (isWanted(slotOfName(`${start}${i}`))) return `${start}${i}`
 }
@@ -49,7 +49,7 @@ export function clusterFixture(
   }
 }
 
-export async function proxiesBefore({ ports }: RedisCluster) {
+export async function startNodeProxies({ ports }: RedisCluster) {
   const proxies = await Promise.all(ports.map((port) => tcpProxy({ port })))
   const map = Object.fromEntries(
     ports.map((port, i) => [`127.0.0.1:${port}`, { host: '127.0.0.1', port: proxies[i]?.port ?? 0 }]),
@@ -57,7 +57,7 @@ export async function proxiesBefore({ ports }: RedisCluster) {
   return { proxies, ports: proxies.map(({ port }) => port), map }
 }
 
-/** On a cluster whose slots stay where they are. */
+/** Creates a conformance harness. Slots must not move while it is in use. */
 export async function clusterHarness(cluster: RedisCluster, library: ClusterLibrary): Promise<Omit<Harness, 'test'>> {
   const given = library.open({ ports: cluster.ports.slice(0, 2) })
   after(() => library.close(given))
@@ -77,7 +77,7 @@ export async function clusterHarness(cluster: RedisCluster, library: ClusterLibr
     },
     kill: (claim) => killedHolder(library.name, { ports: cluster.ports.slice(0, 1) }, claim),
     lostReply: async () => {
-      const { proxies, ...options } = await proxiesBefore(cluster)
+      const { proxies, ...options } = await startNodeProxies(cluster)
       const proxied = library.open(options)
       return lossyLink(proxied, proxies, () => library.close(proxied))
     },

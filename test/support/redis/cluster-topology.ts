@@ -5,7 +5,7 @@ import { CLUSTER_CLIENTS } from '../servers/redis-cluster-clients.js'
 import { slotOfName } from './cluster-fixture.js'
 import { KEY, type Topology } from './failover.js'
 
-/** The master is that of the key for which all contend. The caller ends it. */
+/** Starts a cluster in which failovers target the master of the contended key. The caller must call `end()`. */
 export async function clusterTopology(): Promise<Topology & { end(): Promise<void> }> {
   const cluster = await redisCluster()
   const slot = slotOfName(KEY)
@@ -22,7 +22,7 @@ export async function clusterTopology(): Promise<Topology & { end(): Promise<voi
     async settle() {
       for (const server of cluster.servers) if (server.pid === 0) await server.start()
       await cluster.waitUntilSettled()
-      // It may not have noticed yet that it is a replica by now.
+      // Wait until the restarted node has rejoined as a replica.
       const master = await cluster.masterOf(slot)
       while (!/connected_slaves:[1-9]/.test(`${await master.send('INFO', 'replication')}`)) await sleep(20)
     },

@@ -1,4 +1,4 @@
-/** One process that waits for many keys at once: what that takes of connections, channels, timers, memory and commands. */
+/** Measures the resources that one process uses while waiting for many keys. */
 import { getActiveResourcesInfo } from 'node:process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
@@ -10,12 +10,12 @@ export interface Crowd {
   readonly waiters: number
   readonly connections: number
   readonly channels: number
-  /** Of Node, for all waits together. */
+  /** The total number of Node.js timers. */
   readonly timers: number
-  /** Needs `--expose-gc` to be worth anything. */
+  /** Meaningful only with `--expose-gc`. */
   readonly heapBytesPerWaiter: number
   readonly commandsPerSecond: number
-  /** Every key is released at once: until every waiter has had its turn. */
+  /** The time to serve all waiters after all keys are released at once. */
   readonly servedWithinMs: number
 }
 
@@ -28,26 +28,26 @@ export async function crowd(waiters: number): Promise<Crowd> {
   const [holder, waiting] = clients.map((client) =>
     createLeases(redisStore(client, { trustRestart: true }), { ttlMs: 20_000 }),
   )
-  if (!holder || !waiting) throw new Error('there are two')
+  if (!holder || !waiting) throw new Error('expected two clients')
   const keys = Array.from({ length: waiters }, (_, i) => `k${i}`)
   const info = async (section: string, name: RegExp) =>
     Number(name.exec(`${await server.send('INFO', section)}`)?.[1] ?? 0)
-  const ours = async () => (await info('clients', /connected_clients:(\d+)/)) - 1
+  const countConnections = async () => (await info('clients', /connected_clients:(\d+)/)) - 1
   const sent = () => info('commandstats', /cmdstat_evalsha:calls=(\d+)/)
   try {
     const held = await Promise.all(keys.map((key) => holder.acquire(key)))
-    const [connectionsBefore, heapBefore] = [await ours(), heapUsed()]
-    const turns = keys.map((key) => waiting.run(key, async () => {}))
+    const [connectionsBefore, heapBefore] = [await countConnections(), heapUsed()]
+    const runs = keys.map((key) => waiting.run(key, async () => {}))
     await sleep(SETTLED_MS)
     const heapBytesPerWaiter = (heapUsed() - heapBefore) / waiters
-    const connections = (await ours()) - connectionsBefore
+    const connections = (await countConnections()) - connectionsBefore
     const channels = ((await server.send('PUBSUB', 'CHANNELS')) as string[]).length
     const timers = getActiveResourcesInfo().filter((each) => each === 'Timeout').length
     const before = await sent()
     await sleep(WATCHED_MS)
     const commandsPerSecond = ((await sent()) - before) / (WATCHED_MS / 1_000)
     const releasedAt = performance.now()
-    await Promise.all([...held.map((lease) => lease.release()), ...turns])
+    await Promise.all([...held.map((lease) => lease.release()), ...runs])
     const servedWithinMs = performance.now() - releasedAt
     return { waiters, connections, channels, timers, heapBytesPerWaiter, commandsPerSecond, servedWithinMs }
   } finally {

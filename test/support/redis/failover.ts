@@ -1,6 +1,6 @@
 /**
- * A holder and contenders under load while the master is killed and replaced, on whatever replaces masters. What is counted: how often
- * two believed at once, what a guarded resource refused, fences that repeat or go back, and how soon an old holder heard of its loss.
+ * Runs contenders through repeated failovers. Measures overlapping holders, rejected stale writes, fencing token order,
+ * and how quickly a former holder learns of its loss.
  */
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -10,24 +10,24 @@ import { type Belief, judge } from '../beliefs.js'
 import type { TestClient } from '../servers/redis-clients.js'
 import { now } from './fixture.js'
 
-/** Servers of which one is the master. Sentinel is one; a Cluster is another. */
+/** A deployment with automatic failover: Sentinel or Cluster. */
 export interface Topology {
   readonly name: string
   readonly libraries: readonly string[]
   /** The caller closes it with `close`. */
   open(library: string): TestClient
   close(client: TestClient): void
-  /** From now on nothing that the master does reaches its replicas. Resolves when that is sure. */
+  /** Stops replication, and resolves once it has stopped. */
   stallReplication(): Promise<void>
-  /** Kills it. Resolves when another has taken its place, as clients can learn. */
+  /** Kills the master, and resolves when clients can discover its replacement. */
   replaceMaster(): Promise<void>
-  /** Everybody is back and in step. */
+  /** Restarts dead servers and waits for replication. */
   settle(): Promise<void>
 }
 
 export interface FailoverOptions {
   readonly rounds: number
-  /** What the master did last is surely lost. */
+  /** Stops replication before each failover, so that the current lease is always lost. */
   readonly stalled: boolean
   /** The heartbeat is a third of it. */
   readonly ttlMs: number
@@ -37,30 +37,30 @@ export interface FailoverOptions {
 export interface FailoverReport {
   readonly rounds: number
   readonly grants: number
-  /** Holders of the moment of a kill, and those among them who lost their lease. */
+  /** The number of leases lost in failovers. */
   readonly lost: number
   readonly reasons: readonly string[]
-  /** Pairs of beliefs that overlapped. */
+  /** Pairs of holders whose validity periods overlapped. */
   readonly overlaps: readonly string[]
   /** Writes that carried a fence below one that the resource had seen. */
   readonly refusedWrites: number
   readonly acceptedWrites: number
-  /** Repeated, or below one before it. Must be empty. */
+  /** Fencing tokens that repeated or decreased. Must be empty. */
   readonly wrongFences: readonly string[]
-  /** From the moment at which clients could learn of the new master, the longest; the heartbeat to compare it with. */
+  /** The longest delay from a completed failover to the loss notification. */
   readonly heardAfterMs: number
   readonly heartbeatMs: number
-  /** From the kill until somebody else held, the longest. */
+  /** The longest delay from a kill to the next acquisition. */
   readonly replacedAfterMs: number
 }
 
-/** All contend for it. */
+/** The contended key. */
 export const KEY = 'guarded'
 const GIVE_UP_MS = 30_000
 const UNDER_LOAD_MS = 500
 
-/** Lets only those write whose fence is not below one that it has seen. */
-class Guarded {
+/** Rejects writes whose fencing token is below the highest that it has seen. */
+class FencedResource {
   highest = 0n
   accepted = 0
   refused = 0
@@ -76,24 +76,24 @@ class Guarded {
 
 interface Held {
   readonly lease: Lease
-  readonly belief: Belief & { until: number }
+  readonly period: Belief & { until: number }
 }
 
 class Load {
-  readonly guarded = new Guarded()
-  readonly beliefs: (Belief & { until: number })[] = []
-  readonly #parties: { readonly leases: Leases; readonly end: () => Promise<void> }[] = []
+  readonly guarded = new FencedResource()
+  readonly periods: (Belief & { until: number })[] = []
+  readonly #contenders: { readonly leases: Leases; readonly end: () => Promise<void> }[] = []
   readonly #loops: Promise<void>[] = []
-  #over = false
-  /** Who is granted it from now on keeps it while it may. */
-  stayFrom = Number.POSITIVE_INFINITY
+  #stopped = false
+  /** Leases acquired after this time are held for as long as possible. */
+  holdFrom = Number.POSITIVE_INFINITY
   holder: Held | null = null
 
   start(topology: Topology, { ttlMs, store }: FailoverOptions): void {
     for (const [n, library] of [...topology.libraries, ...topology.libraries].entries()) {
       const client = topology.open(library)
       const leases = createLeases(redisStore(client, { trustRestart: true, ...store }), { ttlMs })
-      this.#parties.push({
+      this.#contenders.push({
         leases,
         end: async () => {
           await leases.close().catch(() => {})
@@ -105,7 +105,7 @@ class Load {
   }
 
   async #contend(leases: Leases, who: string): Promise<void> {
-    while (!this.#over) {
+    while (!this.#stopped) {
       const lease = await leases.acquire(KEY, { waitMs: 500 }).catch(() => null)
       if (lease) await this.#hold(lease, who)
       else await sleep(10)
@@ -113,38 +113,38 @@ class Load {
   }
 
   async #hold(lease: Lease, who: string): Promise<void> {
-    const belief = { key: KEY, who, fence: lease.fence, from: now(), until: Number.POSITIVE_INFINITY }
-    this.beliefs.push(belief)
-    const held = { lease, belief }
+    const period = { key: KEY, who, fence: lease.fence, from: now(), until: Number.POSITIVE_INFINITY }
+    this.periods.push(period)
+    const held = { lease, period }
     this.holder = held
     lease.signal.addEventListener('abort', () => {
-      belief.until = Math.min(belief.until, now())
+      period.until = Math.min(period.until, now())
     })
-    const enough = belief.from + 40 + Math.random() * 80
-    while (lease.held && !this.#over && (belief.from >= this.stayFrom || now() < enough)) {
+    const releaseAt = period.from + 40 + Math.random() * 80
+    while (lease.held && !this.#stopped && (period.from >= this.holdFrom || now() < releaseAt)) {
       this.guarded.write(lease.fence)
       await sleep(5)
     }
-    belief.until = Math.min(belief.until, now())
-    // What was on its way when the belief ended, and arrives when the next one has begun.
+    period.until = Math.min(period.until, now())
+    // Simulate a delayed write that arrives after the next holder has started.
     if (lease.signal.aborted) {
-      while (this.guarded.highest <= lease.fence && !this.#over) await sleep(5)
+      while (this.guarded.highest <= lease.fence && !this.#stopped) await sleep(5)
       this.guarded.write(lease.fence)
     }
     await lease.release().catch(() => {})
   }
 
-  /** Resolves with one that satisfies it. */
-  async held(isIt: (held: Held) => boolean): Promise<Held> {
+  /** Waits for a holder that satisfies the predicate. */
+  async held(predicate: (held: Held) => boolean): Promise<Held> {
     for (const began = now(); ; await sleep(5)) {
-      if (this.holder && isIt(this.holder)) return this.holder
-      if (now() - began > GIVE_UP_MS) throw new Error(`nobody holds within ${GIVE_UP_MS} ms`)
+      if (this.holder && predicate(this.holder)) return this.holder
+      if (now() - began > GIVE_UP_MS) throw new Error(`no contender acquired the key within ${GIVE_UP_MS} ms`)
     }
   }
 
   async end(): Promise<void> {
-    this.#over = true
-    await Promise.all(this.#parties.map(({ end }) => end()))
+    this.#stopped = true
+    await Promise.all(this.#contenders.map(({ end }) => end()))
     await Promise.all(this.#loops)
   }
 }
@@ -162,34 +162,34 @@ export async function failovers(topology: Topology, options: FailoverOptions): P
       if (options.stalled) await topology.stallReplication()
       await sleep(UNDER_LOAD_MS)
       const since = now()
-      load.stayFrom = since
-      const old = await load.held(({ lease, belief }) => lease.held && belief.from >= since)
+      load.holdFrom = since
+      const old = await load.held(({ lease, period }) => lease.held && period.from >= since)
       const killedAt = now()
       await topology.replaceMaster()
       const replacedAt = now()
-      // Its loss is certain: it stays until it hears of it.
+      // The lease was not replicated, so wait for its holder to detect the loss.
       if (options.stalled && !old.lease.signal.aborted)
         await Promise.race([once(old.lease.signal, 'abort'), sleep(GIVE_UP_MS)])
-      load.stayFrom = Number.POSITIVE_INFINITY
-      await load.held(({ lease, belief }) => lease.held && belief.from > replacedAt)
+      load.holdFrom = Number.POSITIVE_INFINITY
+      await load.held(({ lease, period }) => lease.held && period.from > replacedAt)
       replacedAfterMs = Math.max(replacedAfterMs, now() - killedAt)
       if (!old.lease.signal.aborted) continue
       reasons.push((old.lease.signal.reason as { reason?: string }).reason ?? 'unknown')
-      heardAfterMs = Math.max(heardAfterMs, old.belief.until - replacedAt)
+      heardAfterMs = Math.max(heardAfterMs, old.period.until - replacedAt)
     }
   } finally {
     await load.end()
   }
-  const { overlaps, fencesOutOfOrder } = judge(load.beliefs)
+  const { overlaps, fencesOutOfOrder } = judge(load.periods)
   const repeated = new Set<bigint>()
   const wrongFences = [...fencesOutOfOrder]
-  for (const { fence, who } of load.beliefs) {
-    if (repeated.has(fence)) wrongFences.push(`${fence} was given again, to ${who}`)
+  for (const { fence, who } of load.periods) {
+    if (repeated.has(fence)) wrongFences.push(`token ${fence} was issued again, to ${who}`)
     repeated.add(fence)
   }
   return {
     rounds: options.rounds,
-    grants: load.beliefs.length,
+    grants: load.periods.length,
     lost: reasons.length,
     reasons,
     overlaps,

@@ -1,4 +1,4 @@
-/** One client library behind a proxy of its own, before a real server: what the tests of a bad connection need. */
+/** A client that reaches a Redis server through its own fault-injecting proxy. */
 
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import {
@@ -15,7 +15,7 @@ import type { ClientLibrary } from '../servers/redis-clients.js'
 import { until } from '../until.js'
 
 const { clock } = systemEnvironment()
-/** The clock by which leases are held, and by which beliefs are judged. */
+/** Reads the monotonic clock that lease deadlines use. */
 export const now = (): number => clock.now()
 
 export interface RedisFixture {
@@ -28,11 +28,11 @@ export interface RedisFixture {
 
 export interface RedisFixtureOptions extends LeasesOptions {
   readonly store?: RedisOptions
-  /** Put between the store and its leases. */
+  /** Wraps the store before it is passed to `createLeases`. */
   readonly wrap?: (store: Store) => Store
 }
 
-/** A server that was started a moment ago is trusted: what a restart means is not asked here. */
+/** Creates the fixture. It skips the restart grace period by default. */
 export async function redisFixture(
   server: RedisServer,
   { open, close }: ClientLibrary,

@@ -1,4 +1,4 @@
-/** How the conformance suite reaches one Redis server through one client library. */
+/** Conformance harnesses for Redis. */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,24 +15,24 @@ import { rawLease } from './raw.js'
 
 type Check = readonly [name: string, run: () => Promise<void>]
 
-/** In place of the suite's 400 ms: some look after a part of it whether a key is still taken, late as a busy machine may be. */
+/** Longer than the default 400 ms, because checks that inspect a key before expiry can run late under load. */
 const TTL_MS = 2_000
 
-/** What ends the links that checks have opened. */
+/** Cleanup functions for the lossy links that checks have opened. */
 const links: (() => Promise<void>)[] = []
 
-/** Runs the whole suite for each, all of them at once and four checks of each: they mostly wait for leases to end. */
+/** Runs the whole suite on every harness. Checks run concurrently, because they mostly wait for expiry. */
 export async function conformanceOf(harnesses: readonly Omit<Harness, 'test'>[]) {
-  await sideBySide(4, harnesses, () => true)
+  await runSuites(4, harnesses, () => true)
 }
 
-/** The whole suite once, dealt out to harnesses of one backend that do not see each other. */
-export async function conformanceSharedBy(harnesses: readonly Omit<Harness, 'test'>[], atOnce = 1) {
-  await sideBySide(atOnce, harnesses, (lane, number) => number % harnesses.length === lane)
+/** Runs the suite once, dividing its checks among the harnesses. */
+export async function conformanceSharedBy(harnesses: readonly Omit<Harness, 'test'>[], concurrency = 1) {
+  await runSuites(concurrency, harnesses, (lane, number) => number % harnesses.length === lane)
 }
 
-async function sideBySide(
-  atOnce: number,
+async function runSuites(
+  concurrency: number,
   harnesses: readonly Omit<Harness, 'test'>[],
   takes: (lane: number, number: number) => boolean,
 ) {
@@ -46,27 +46,27 @@ async function sideBySide(
   after(() => Promise.all(links.map((end) => end())))
   describe('conformance', { concurrency: true }, () => {
     for (const [name, checks] of suites) {
-      describe(name, { concurrency: atOnce }, () => {
+      describe(name, { concurrency: concurrency }, () => {
         for (const [check, run] of checks) it(check, run)
       })
     }
   })
 }
 
-/** `how`: the user or the transport under test. The servers of tests are young, hence `trustRestart`. */
+/** Creates a harness for a single server. `access` selects the user and transport. */
 export async function redisHarness(
   name: string,
   server: RedisServer,
   library: ClientLibrary,
-  how: Partial<ClientOptions> = {},
+  access: Partial<ClientOptions> = {},
 ): Promise<Omit<Harness, 'test'>> {
-  const options = { port: server.port, connect: false, ...how }
-  const given = await library.open(options)
-  after(() => library.close(given))
+  const options = { port: server.port, connect: false, ...access }
+  const client = await library.open(options)
+  after(() => library.close(client))
   return {
     name,
     ttlMs: 1_000,
-    open: async () => redisStore(given, { trustRestart: true, connectTimeoutMs: 10_000 }),
+    open: async () => redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000 }),
     wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     truth: (key) => rawLease(server, key),
     kill: (claim) => killedHolder(library.name, { port: server.port, connect: false }, claim),
@@ -78,7 +78,7 @@ export async function redisHarness(
   }
 }
 
-/** Of one check alone, which loses its replies while others go on. */
+/** Creates a store whose replies can be dropped without affecting concurrent checks. */
 export async function lossyLink(
   client: TestClient,
   proxies: readonly TcpProxy[],
@@ -89,7 +89,7 @@ export async function lossyLink(
     await Promise.all(proxies.map((proxy) => proxy.close()))
   })
   const store = redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000 })
-  // Connected: what is lost before that was never asked.
+  // Connect first, so that the dropped reply is not part of the handshake.
   await store.probe({ signal: new AbortController().signal })
   return {
     store,
@@ -102,7 +102,7 @@ export async function lossyLink(
   }
 }
 
-/** `options`: what its library opens a client with. */
+/** Acquires a lease in a child process and kills that process. `options` configures its client. */
 export async function killedHolder(library: string, options: object, claim: Claim): Promise<void> {
   const script = fileURLToPath(new URL('./holder.js', import.meta.url))
   const text = JSON.stringify(claim, (_, value) => (typeof value === 'bigint' ? String(value) : value))

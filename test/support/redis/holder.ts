@@ -1,6 +1,7 @@
 /**
- * A process that takes one lease by the seam, says so, and is killed. `node redis-holder.js LIBRARY OPTIONS CLAIM`, the last two as
- * JSON. The options tell what the client is for: `sentinels` Sentinel, `ports` a cluster, `port` one server; `members` are the ports of a quorum, with a `prefix`.
+ * Acquires a lease through the store interface, prints the outcome and waits to be killed.
+ * Usage: `node holder.js LIBRARY OPTIONS_JSON CLAIM_JSON`
+ * The options select the topology: `port` (single server), `sentinels`, `ports` (Cluster) or `members` (quorum).
  */
 import { argv, stdout } from 'node:process'
 import type { Claim } from '../../../src/store.js'
@@ -10,9 +11,9 @@ import { CLUSTER_CLIENTS } from '../servers/redis-cluster-clients.js'
 import { SENTINEL_CLIENTS } from '../servers/redis-sentinel-clients.js'
 import { openQuorum } from './quorum.js'
 
-const [, , name, how = '', text = ''] = argv
-const claim = JSON.parse(text, (part, value) => (part === 'fenceFloor' ? BigInt(value) : value)) as Claim
-const options = JSON.parse(how)
+const [, , name, optionsJson = '', claimJson = ''] = argv
+const claim = JSON.parse(claimJson, (part, value) => (part === 'fenceFloor' ? BigInt(value) : value)) as Claim
+const options = JSON.parse(optionsJson)
 
 async function open() {
   if ('members' in options)

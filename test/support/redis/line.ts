@@ -1,7 +1,4 @@
-/**
- * Many processes with many waiters in the line for one key of a Redis server, left alone or killed, paused and cancelled at random; and
- * what must be true of their turns.
- */
+/** Stress-tests the wait queue with several processes, optionally killing, pausing and cancelling waiters. */
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -19,7 +16,7 @@ export interface LineOptions extends Partial<Omit<LineOrder, 'port' | 'slot'>> {
   readonly processes: number
   readonly waiters: number
   readonly seconds: number
-  /** Kills, and pauses beyond the end of a place, in a random order; each second so many. Default 0. */
+  /** The rate of random kills and pauses. Default 0. */
   readonly blowsPerSecond?: number
 }
 
@@ -29,31 +26,31 @@ export interface LineReport {
   readonly pauses: number
   readonly aborts: number
   readonly errors: readonly string[]
-  /** Two held at once, by their own deadlines. */
+  /** Holders whose validity periods overlapped. */
   readonly overlaps: readonly string[]
   readonly fencesOutOfOrder: readonly string[]
-  /** Served before somebody whose place was taken when it had not even asked. */
+  /** Waiters that were served before one that had queued earlier. */
   readonly outOfOrder: readonly string[]
-  /** Turns of the waiter with the most, and of the one with the fewest. */
+  /** The highest and lowest number of acquisitions by one waiter. */
   readonly most: number
   readonly fewest: number
   readonly commandsPerTurn: number
-  /** Longest time in which nobody held: after a holder that let go, and after one that was killed or paused. */
+  /** The longest time without a holder after a release, and after a holder was killed or paused. */
   readonly longestStallMs: number
   readonly longestAfterDeathMs: number
-  /** Keys of the server at the end, when every TTL has passed. */
+  /** Keys that remain after every TTL has elapsed. */
   readonly left: readonly string[]
 }
 
-interface Turn {
+interface Grant {
   readonly waiter: string
   readonly fence: bigint
   readonly sentAt: number
-  readonly answeredAt: number
+  readonly repliedAt: number
   readonly heldAt: number
-  /** When it let go, or else stopped believing. */
+  /** The time of the release, or the deadline if that came first. */
   endedAt: number
-  letGo: boolean
+  released: boolean
 }
 
 export async function lineOf({
@@ -61,17 +58,17 @@ export async function lineOf({
   waiters,
   seconds,
   blowsPerSecond = 0,
-  ...order
+  ...options
 }: LineOptions): Promise<LineReport> {
   const server = await redisServer()
-  const record = new Record()
-  const full = { ttlMs: 2_000, holdMs: 5, thinkMs: 20, abortShare: 0, ...order, port: server.port, waiters }
-  const start = (slot: number) => record.follow({ ...full, slot })
+  const recorder = new Recorder()
+  const full = { ttlMs: 2_000, holdMs: 5, thinkMs: 20, abortShare: 0, ...options, port: server.port, waiters }
+  const start = (slot: number) => recorder.startWorker({ ...full, slot })
   const workers = Array.from({ length: processes }, (_, slot) => start(slot))
   let [kills, pauses] = [0, 0]
   try {
     await Promise.all(workers.map((worker) => once(worker, 'message')))
-    // Libraries are loaded, connections opened, and everybody has asked.
+    // Allow time for all waiters to connect and queue.
     await sleep(1_000)
     const from = host.now()
     const before = await commandCounts(server)
@@ -79,19 +76,19 @@ export async function lineOf({
     while (host.now() < until) {
       await sleep(blowsPerSecond > 0 ? (1_000 / blowsPerSecond) * (0.5 + Math.random()) : until - host.now())
       if (blowsPerSecond === 0) continue
-      // The first one is left alone: where everybody is paused nobody is kept waiting.
+      // Spare the first process, so that there is always an active waiter.
       const slot = 1 + Math.floor(Math.random() * (processes - 1))
       const victim = workers[slot] as ChildProcess
       if (Math.random() < 0.5) {
         kills++
-        record.blows.push(host.now())
+        recorder.faultTimes.push(host.now())
         victim.kill('SIGKILL')
         workers[slot] = start(slot)
       } else {
         pauses++
-        record.blows.push(host.now())
+        recorder.faultTimes.push(host.now())
         victim.kill('SIGSTOP')
-        // Some are back before their place has ended, some long after.
+        // Some processes resume before their queue entries expire, and others afterwards.
         setTimeout(() => victim.kill('SIGCONT'), Math.random() * 3 * full.ttlMs)
       }
     }
@@ -101,8 +98,8 @@ export async function lineOf({
     return {
       kills,
       pauses,
-      ...record.judge(from, to, sent, processes * waiters, full.ttlMs),
-      left: await leftOn(server, full.ttlMs),
+      ...recorder.summarize(from, to, sent, processes * waiters, full.ttlMs),
+      left: await remainingKeys(server, full.ttlMs),
     }
   } finally {
     for (const worker of workers) worker.kill('SIGKILL')
@@ -117,7 +114,7 @@ async function stop(worker: ChildProcess): Promise<void> {
   await once(worker, 'exit')
 }
 
-async function leftOn(server: RedisServer, ttlMs: number): Promise<string[]> {
+async function remainingKeys(server: RedisServer, ttlMs: number): Promise<string[]> {
   const expiredAt = host.now() + ttlMs + 500
   for (; ; await sleep(50)) {
     const isLast = host.now() > expiredAt
@@ -127,82 +124,81 @@ async function leftOn(server: RedisServer, ttlMs: number): Promise<string[]> {
   }
 }
 
-/** A process that was granted the key and struck within this time may not have told of it. */
-const UNTOLD_MS = 100
+/** A process that is killed or paused this soon after a grant may not have reported it. */
+const UNREPORTED_MS = 100
 
-/** What the processes have told. */
-class Record {
-  /** When one of them was killed or paused. */
-  readonly blows: number[] = []
-  readonly #asked = new Map<string, LineMoment>()
-  readonly #holding = new Map<string, Turn>()
-  readonly #turns: Turn[] = []
+/** Collects the workers' events. */
+class Recorder {
+  readonly faultTimes: number[] = []
+  readonly #firstAttempts = new Map<string, LineMoment>()
+  readonly #holding = new Map<string, Grant>()
+  readonly #grants: Grant[] = []
   readonly #errors: string[] = []
   #aborts = 0
 
-  follow(order: LineOrder): ChildProcess {
-    const worker = fork(WORKER, [JSON.stringify(order)], { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
+  startWorker(options: LineOrder): ChildProcess {
+    const worker = fork(WORKER, [JSON.stringify(options)], { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
     if (worker.stdout)
       createInterface({ input: worker.stdout }).on('line', (line) => this.#note(JSON.parse(line) as LineMoment))
     return worker
   }
 
   #note({ event, waiter, at, sentAt = 0, fence = '0', until = 0, message }: LineMoment): void {
-    if (event === 'asked') this.#asked.set(waiter, { event, waiter, at, sentAt })
+    if (event === 'attempted') this.#firstAttempts.set(waiter, { event, waiter, at, sentAt })
     if (event === 'left') this.#aborts++
     if (event === 'error') this.#errors.push(`${waiter}: ${message}`)
     if (event === 'held') {
-      const asked = this.#asked.get(waiter)
-      const turn = {
+      const attempt = this.#firstAttempts.get(waiter)
+      const grant = {
         waiter,
         fence: BigInt(fence),
-        sentAt: asked?.sentAt ?? 0,
-        answeredAt: asked?.at ?? 0,
+        sentAt: attempt?.sentAt ?? 0,
+        repliedAt: attempt?.at ?? 0,
         heldAt: at,
         endedAt: until,
-        letGo: false,
+        released: false,
       }
-      this.#holding.set(waiter, turn)
-      this.#turns.push(turn)
+      this.#holding.set(waiter, grant)
+      this.#grants.push(grant)
     }
     const holding = this.#holding.get(waiter)
     if (event === 'freed' && holding && at < holding.endedAt) {
       holding.endedAt = at
-      holding.letGo = true
+      holding.released = true
     }
   }
 
-  judge(from: number, to: number, sent: number, waiters: number, ttlMs: number) {
-    const turns = this.#turns.toSorted((a, b) => a.heldAt - b.heldAt)
+  summarize(from: number, to: number, sent: number, waiters: number, ttlMs: number) {
+    const turns = this.#grants.toSorted((a, b) => a.heldAt - b.heldAt)
     const overlaps: string[] = []
     const fencesOutOfOrder: string[] = []
     const outOfOrder: string[] = []
     const served = new Map<string, number>()
     let [longestStallMs, longestAfterDeathMs] = [0, 0]
-    let last: Turn | undefined
-    let latest: Turn | undefined
+    let last: Grant | undefined
+    let latest: Grant | undefined
     let counted = 0
-    for (const turn of turns) {
-      const { waiter, fence, heldAt } = turn
+    for (const grant of turns) {
+      const { waiter, fence, heldAt } = grant
       if (last) {
         if (heldAt < last.endedAt)
           overlaps.push(`${waiter} held ${(last.endedAt - heldAt).toFixed(3)} ms before ${last.waiter} had ended`)
         if (fence <= last.fence) fencesOutOfOrder.push(`${fence} after ${last.fence}`)
-        const { endedAt, letGo } = last
+        const { endedAt, released } = last
         const free = heldAt - endedAt
-        const isUntold = free >= ttlMs && this.blows.some((at) => Math.abs(at - endedAt) < UNTOLD_MS)
+        const isUnreported = free >= ttlMs && this.faultTimes.some((at) => Math.abs(at - endedAt) < UNREPORTED_MS)
         if (heldAt >= from && heldAt < to) {
-          if (letGo && !isUntold) longestStallMs = Math.max(longestStallMs, free)
-          else longestAfterDeathMs = Math.max(longestAfterDeathMs, isUntold ? free - ttlMs : free)
+          if (released && !isUnreported) longestStallMs = Math.max(longestStallMs, free)
+          else longestAfterDeathMs = Math.max(longestAfterDeathMs, isUnreported ? free - ttlMs : free)
         }
       }
-      last = turn
+      last = grant
       if (heldAt < from || heldAt >= to) continue
-      if (latest && latest.sentAt > turn.answeredAt)
+      if (latest && latest.sentAt > grant.repliedAt)
         outOfOrder.push(
-          `${latest.waiter} was served before ${waiter}, and asked ${(latest.sentAt - turn.answeredAt).toFixed(3)} ms later`,
+          `${latest.waiter} overtook ${waiter}, which queued ${(latest.sentAt - grant.repliedAt).toFixed(3)} ms earlier`,
         )
-      if (!latest || turn.sentAt > latest.sentAt) latest = turn
+      if (!latest || grant.sentAt > latest.sentAt) latest = grant
       counted++
       served.set(waiter, (served.get(waiter) ?? 0) + 1)
     }

@@ -1,14 +1,14 @@
-/** Does a Redis server remember keys that nobody holds any more? Acquires and releases many, each once. */
+/** Measures whether server memory grows with the number of distinct keys that have been acquired and released. */
 import { createLeases, type Store } from '../../../src/index.js'
 import type { RedisServer } from '../servers/redis.js'
 
 export interface MemoryUse {
-  /** Of the server. */
+  /** The server's `used_memory`. */
   readonly usedBytes: number
   readonly keys: number
   readonly scripts: number
   readonly scriptBytes: number
-  /** Of this process; needs `--expose-gc` to be worth anything. */
+  /** This process's heap. Meaningful only with `--expose-gc`. */
   readonly heapBytes: number
 }
 
@@ -18,9 +18,9 @@ export interface Growth {
   readonly tookMs: number
 }
 
-const AT_ONCE = 256
-/** What is made on first use: scripts, buffers, compiled code. */
-const FIRST = 2_000
+const CONCURRENCY = 256
+/** A warm-up excludes one-time allocations such as scripts, buffers and compiled code. */
+const WARM_UP_KEYS = 2_000
 
 /** Closes the store. */
 export async function manyKeys(server: RedisServer, store: Store, keys: number): Promise<Growth> {
@@ -32,11 +32,11 @@ export async function manyKeys(server: RedisServer, store: Store, keys: number):
       if ((await lease.release()) !== 'released') throw new Error(`${lease.key} was not released`)
     }
   }
-  const all = (upTo: number) => Promise.all(Array.from({ length: AT_ONCE }, () => work(upTo)))
-  await all(FIRST)
+  const all = (upTo: number) => Promise.all(Array.from({ length: CONCURRENCY }, () => work(upTo)))
+  await all(WARM_UP_KEYS)
   const before = await memoryUse(server)
   const began = performance.now()
-  await all(FIRST + keys)
+  await all(WARM_UP_KEYS + keys)
   const tookMs = performance.now() - began
   const after = await memoryUse(server)
   await leases.close()
@@ -59,16 +59,16 @@ async function memoryUse(server: RedisServer): Promise<MemoryUse> {
   }
 }
 
-/** A key that is remembered costs the server some 60 bytes at the least; what else it does takes up to 400 kB (measured with a million keys). */
+/** A leaked key costs at least 60 bytes. Unrelated growth was up to 400 kB with a million keys. */
 const BYTES_FOR_EACH_KEY = 20
 const NOISE_BYTES = 1_000_000
 
 export function complaints({ before, after }: Growth, keys: number): string[] {
   const allowed = Math.min(NOISE_BYTES, keys * BYTES_FOR_EACH_KEY)
   const found: string[] = []
-  const grown = (what: keyof MemoryUse, limit: number) => {
-    const more = after[what] - before[what]
-    if (!(more <= limit)) found.push(`${more} more of ${what} after ${keys} keys`)
+  const grown = (metric: keyof MemoryUse, limit: number) => {
+    const more = after[metric] - before[metric]
+    if (!(more <= limit)) found.push(`${metric} grew by ${more} after ${keys} keys`)
   }
   grown('usedBytes', allowed)
   grown('keys', 0)

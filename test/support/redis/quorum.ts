@@ -1,4 +1,4 @@
-/** Several real Redis servers, and quorums over them. All of it ends with the test. */
+/** Quorum stores over real Redis servers, which are stopped when the test ends. */
 import type { TestContext } from 'node:test'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import {
@@ -15,14 +15,14 @@ import { establishedRedis, type RedisServer, redisServer } from '../servers/redi
 import { CLIENTS } from '../servers/redis-clients.js'
 import { until } from '../until.js'
 
-/** One is enough: what differs between them is tested on one server. */
+/** Quorum tests use one driver; the single-server tests cover the others. */
 export const QUORUM_LIBRARY = 'ioredis 6'
 
 export interface Opening {
-  /** Of each member. */
+  /** Options for each member store. */
   readonly redis?: RedisOptions
   readonly quorum?: QuorumOptions
-  /** Where they are reached, where that is not the servers themselves. */
+  /** Ports to connect to instead of the servers' own, such as those of proxies. */
   readonly ports?: readonly number[]
 }
 
@@ -41,13 +41,13 @@ export class RedisQuorum {
   }
 
   /** The default TTL of 30 s gives each member 1.5 s to reply, so that a stall does not look like an outage. */
-  async leases(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
-    return this.#leasesOn(await this.store(opening), options)
+  async leases(options: LeasesOptions = {}, storeOptions: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await this.store(storeOptions), options)
   }
 
   /** Like `leases`, but resolves when every member has a vote. */
-  async connected(options: LeasesOptions = {}, opening: Opening = {}): Promise<Leases> {
-    return this.#leasesOn(await introduced(await this.store(opening)), options)
+  async connected(options: LeasesOptions = {}, storeOptions: Opening = {}): Promise<Leases> {
+    return this.#leasesOn(await introduced(await this.store(storeOptions)), options)
   }
 
   #leasesOn(store: Store, options: LeasesOptions): Leases {
@@ -56,21 +56,21 @@ export class RedisQuorum {
     return leases
   }
 
-  /** One before each server, for clients that are given their ports. */
+  /** Starts a proxy in front of each server. */
   async proxies(): Promise<readonly TcpProxy[]> {
     const proxies = await Promise.all(this.servers.map(({ port }) => tcpProxy({ port })))
     this.atEnd(() => Promise.all(proxies.map((proxy) => proxy.close())))
     return proxies
   }
 
-  /** Let go at the end: to close its `Leases` would wait for its deadline. */
+  /** Acquires a lease and releases it during cleanup, so that `close()` does not wait for its deadline. */
   async held(leases: Leases, key: string, options: AcquireOptions = {}): Promise<Lease> {
     const lease = await leases.acquire(key, options)
     this.atEnd(() => lease.release())
     return lease
   }
 
-  /** In reverse order. */
+  /** Registers a cleanup function. They run in reverse order. */
   atEnd(undo: () => unknown): void {
     this.#undo.push(undo)
   }
@@ -82,7 +82,7 @@ export class RedisQuorum {
   }
 }
 
-/** Over the servers of these ports, through one client library. */
+/** Creates a quorum store over the servers on the given ports. */
 export async function openQuorum(
   ports: readonly number[],
   redis: RedisOptions = {},
@@ -105,11 +105,11 @@ export async function openQuorum(
   })
 }
 
-/** Servers that may grant at once, and keep what they know through a restart. */
+/** Starts durable servers that have no restart grace period. */
 export const establishedServers = (count: number): Promise<RedisServer[]> =>
   Promise.all(Array.from({ length: count }, () => establishedRedis()))
 
-/** Servers that forget. */
+/** Starts servers without persistence. */
 export const forgetfulServers = (count: number): Promise<RedisServer[]> =>
   Promise.all(Array.from({ length: count }, () => redisServer()))
 

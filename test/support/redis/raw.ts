@@ -1,4 +1,4 @@
-/** Asks the server itself, without any code of the store: what it has for a key now. */
+/** Reads leases directly from the server, independently of the store's code. */
 import type { Key } from '../../../src/store.js'
 import type { RedisServer } from '../servers/redis.js'
 
@@ -12,6 +12,6 @@ export async function rawLease(server: RedisServer, key: Key, prefix?: string) {
   const value = await server.send('GET', rawKey(key, prefix))
   if (value === null) return null
   const [magic, owner, fence, state] = String(value).split(' ')
-  if (magic !== 'hf1' || owner === undefined) throw new Error(`no lease: ${String(value)}`)
+  if (magic !== 'hf1' || owner === undefined) throw new Error(`invalid lease value: ${String(value)}`)
   return { owner: state === 'k' ? null : owner, fence: BigInt(fence ?? '') }
 }

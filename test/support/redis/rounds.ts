@@ -1,7 +1,6 @@
 /**
- * Randomised rounds: a few contenders for one key, each with a connection of its own behind a proxy of its own to one real
- * server, while the proxies delay, lose, hold up, reset and half-open what passes. What is drawn depends on the seed and the
- * round only; when it happens is up to a real machine.
+ * Runs contenders for one key while proxies inject random delays, losses, resets and half-open connections. The seed
+ * and round number determine the faults, but timing is real, so runs are not exactly reproducible.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { TcpProxy } from '../../../src/faults/index.js'
@@ -14,40 +13,40 @@ import { CLIENTS, type ClientLibrary } from '../servers/redis-clients.js'
 import { now, ownerAt, type RedisFixture, redisFixture, SHORT_TTL } from './fixture.js'
 
 export const TTL_MS = 200
-/** Longer than by default, so that a loaded machine does not answer too late all the time. */
+/** Longer than the default for this TTL, so that calls can succeed on a loaded machine. */
 const CALL_MS = 60
 const LOCK_DELAY_MS = 40
 const ROUND_MS = 700
 const CONTENDERS = 3
-/** For the last question of a round: a ghost's time, and what a loaded machine needs to connect and ask. */
+/** The recovery limit: the lifetime of an orphaned lease, plus time to reconnect under load. */
 const HEALED_WITHIN_MS = TTL_MS + LOCK_DELAY_MS + 15_000
 
 export interface RoundsOptions {
   readonly seed: string
   readonly rounds: number
-  /** Rounds side by side, on keys of their own. Most of a round is waiting. */
+  /** The number of concurrent rounds, each on its own key. */
   readonly lanes: number
   /** Default: every version of both drivers. */
   readonly libraries?: readonly ClientLibrary[]
-  /** Nothing but long silences: for the control. */
+  /** Injects only long outages. Used by the control test. */
   readonly onlySilence?: boolean
-  /** A store to use in place of each contender's: for the control. */
+  /** Wraps each contender's store. Used by the control test. */
   readonly wrap?: (store: Store) => Store
-  /** Looked at before each round. */
+  /** Checked before each round; returning `true` stops the run. */
   readonly enough?: (soFar: RoundsResult) => boolean
 }
 
 export interface RoundsResult extends Verdict {
   readonly rounds: number
   readonly beliefs: number
-  /** Beliefs that ended before their holder let go. */
+  /** Leases that were lost before they were released. */
   readonly lost: number
-  /** Questions without a verdict. */
+  /** Acquisitions that failed with ERR_LEASE_UNAVAILABLE. */
   readonly unavailable: number
   readonly faults: Readonly<Record<string, number>>
-  /** After the faults, an owner at the server that is not the holder's for longer than a lease lasts. */
+  /** Leases without a holder that remained for more than a TTL after the faults stopped. */
   readonly ghosts: readonly string[]
-  /** After the faults, nobody could have the key. */
+  /** Keys that could not be acquired after the faults stopped. */
   readonly stuck: readonly string[]
 }
 
@@ -82,7 +81,7 @@ export async function runRounds({
   const lane = async (_: unknown, index: number) => {
     const fixtures = await Promise.all(
       Array.from({ length: CONTENDERS }, (_, i) =>
-        redisFixture(server, inTurn(libraries, index * CONTENDERS + i), {
+        redisFixture(server, pickRoundRobin(libraries, index * CONTENDERS + i), {
           ttlMs: TTL_MS,
           callTimeoutMs: CALL_MS,
           lockDelayMs: i === 0 ? LOCK_DELAY_MS : 0,
@@ -107,7 +106,7 @@ export async function runRounds({
   return tally.result
 }
 
-function inTurn<T>(items: readonly T[], n: number): T {
+function pickRoundRobin<T>(items: readonly T[], n: number): T {
   const item = items[n % items.length]
   if (item === undefined) throw new Error('nothing to choose from')
   return item
@@ -126,16 +125,16 @@ async function runRound(
     ...fixtures.map((fixture, i) =>
       contend(fixture, key, `contender ${i}`, random.fork(`contender ${i}`), until, tally),
     ),
-    ...fixtures.map(({ proxy }, i) => plague(proxy, random.fork(`faults ${i}`), until, onlySilence, tally)),
+    ...fixtures.map(({ proxy }, i) => injectFaults(proxy, random.fork(`faults ${i}`), until, onlySilence, tally)),
   ])
   for (const { proxy } of fixtures) {
     proxy.heal()
-    // What lost something is dead, which is found out in its own time; the next round shall begin with all connections.
+    // Close connections that have lost data, so that the next round starts with working ones.
     proxy.cut()
   }
   // The same store must recover, but need not respond within the contenders' very short timeouts.
-  const leases = createLeases(inTurn(fixtures, random.below(fixtures.length)).store, SHORT_TTL)
-  await looksWell(key, server, leases, tally).finally(() => leases.close())
+  const leases = createLeases(pickRoundRobin(fixtures, random.below(fixtures.length)).store, SHORT_TTL)
+  await checkRecovery(key, server, leases, tally).finally(() => leases.close())
   tally.rounds++
 }
 
@@ -159,7 +158,7 @@ async function contend(
     const from = now()
     let lostAt = Number.POSITIVE_INFINITY
     const { signal } = lease
-    const told = new Promise<void>((resolve) => {
+    const aborted = new Promise<void>((resolve) => {
       const onAbort = () => {
         lostAt = now() - (signal.reason as LeaseLostError).lateByMs
         resolve()
@@ -168,8 +167,8 @@ async function contend(
       else signal.addEventListener('abort', onAbort)
     })
     const holdMs = random.chance(0.3) ? TTL_MS + random.below(2 * TTL_MS) : random.below(TTL_MS / 4)
-    await Promise.race([sleep(holdMs), told])
-    // Reading it ends what is over: a loss is told before the next line.
+    await Promise.race([sleep(holdMs), aborted])
+    // Reading `held` checks the deadline and reports a loss synchronously.
     const held = lease.held
     tally.beliefs.push({ key, who, fence: lease.fence, from, until: held ? now() : lostAt })
     if (!held) tally.lost++
@@ -191,8 +190,8 @@ const FAULTS: readonly [FaultKind, ...FaultKind[]] = [
   'refuse',
 ]
 
-/** One fault after another, with pauses between; lengths are near the TTL more often than chance would have it. */
-async function plague(
+/** Injects faults one at a time. Their durations are biased towards the TTL. */
+async function injectFaults(
   proxy: TcpProxy,
   random: SeededRandom,
   until: number,
@@ -218,8 +217,8 @@ async function plague(
   }
 }
 
-/** Somebody can have the key soon; once a ghost's time is over, the server knows of no owner but the holder. */
-async function looksWell(key: string, server: RedisServer, leases: Leases, tally: Tally): Promise<void> {
+/** Checks that the key can be acquired again and that no orphaned lease remains. */
+async function checkRecovery(key: string, server: RedisServer, leases: Leases, tally: Tally): Promise<void> {
   const healedAt = now()
   const lease = await acquireWithin(leases, key, healedAt + HEALED_WITHIN_MS)
   if (!lease) {
@@ -230,14 +229,14 @@ async function looksWell(key: string, server: RedisServer, leases: Leases, tally
   await sleep(Math.max(0, healedAt + TTL_MS + LOCK_DELAY_MS + 10 - now()))
   const owner = await ownerAt(server, key)
   const held = lease.held
-  tally.beliefs.push({ key, who: 'the last one', fence: lease.fence, from, until: held ? now() : from })
-  if (held && owner !== lease.owner) tally.ghosts.push(`${key}: ${owner} beside the holder`)
+  tally.beliefs.push({ key, who: 'recovery check', fence: lease.fence, from, until: held ? now() : from })
+  if (held && owner !== lease.owner) tally.ghosts.push(`${key}: the server has owner ${owner} instead of the holder`)
   if ((await lease.release()) !== 'released') return
   const left = await ownerAt(server, key)
-  if (left !== null) tally.ghosts.push(`${key}: ${left} when all was over`)
+  if (left !== null) tally.ghosts.push(`${key}: owner ${left} remained after the release`)
 }
 
-/** Held, or no verdict. Anything else is a mistake, here or there, and ends the run. */
+/** Returns the code of an expected error (held or unavailable), and rethrows any other. */
 function codeOf(error: unknown): string {
   const { code = '' } = error as { code?: string }
   if (code !== 'ERR_LEASE_HELD' && code !== 'ERR_LEASE_UNAVAILABLE') throw error

@@ -3,7 +3,7 @@ import { type SentinelSet, sentinelSet } from '../servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../servers/redis-sentinel-clients.js'
 import type { Topology } from './failover.js'
 
-/** The caller ends it. */
+/** Starts a Sentinel deployment. The caller must call `end()`. */
 export async function sentinelTopology(): Promise<Topology & { readonly set: SentinelSet; end(): Promise<void> }> {
   const set = await sentinelSet()
   const clients = new Opened(SENTINEL_CLIENTS)

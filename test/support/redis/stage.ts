@@ -1,4 +1,4 @@
-/** A real server, and leases on it. All of it ends with the test. */
+/** A Redis server and its clients, which are closed when the test ends. */
 import type { TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
@@ -37,11 +37,11 @@ export class RedisStage {
     this.server = server
   }
 
-  /** A server that was started a moment ago is trusted. */
-  async store({ library, client: how = {}, store: options }: Opening = {}): Promise<Store> {
+  /** Opens a store. It skips the restart grace period by default. */
+  async store({ library, client: clientOptions = {}, store: options }: Opening = {}): Promise<Store> {
     const { open, close } = library ?? IOREDIS
-    const also = { lazyConnect: true, ...how.also }
-    const client = await open({ port: this.server.port, connect: false, ...how, also })
+    const also = { lazyConnect: true, ...clientOptions.also }
+    const client = await open({ port: this.server.port, connect: false, ...clientOptions, also })
     const store = redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000, ...options })
     this.atEnd(async () => {
       await store.close()
@@ -51,8 +51,8 @@ export class RedisStage {
   }
 
   /** The default TTL is 30 s. */
-  async party(opening: Opening = {}, options: LeasesOptions = {}): Promise<Party> {
-    const store = await this.store(opening)
+  async party(storeOptions: Opening = {}, options: LeasesOptions = {}): Promise<Party> {
+    const store = await this.store(storeOptions)
     const events: LeaseEvent[] = []
     const leases = createLeases(
       store,
@@ -62,11 +62,11 @@ export class RedisStage {
     return { leases, store, events }
   }
 
-  async leases(opening?: Opening, options?: LeasesOptions): Promise<Leases> {
-    return (await this.party(opening, options)).leases
+  async leases(storeOptions?: Opening, options?: LeasesOptions): Promise<Leases> {
+    return (await this.party(storeOptions, options)).leases
   }
 
-  /** In reverse order. */
+  /** Registers a cleanup function. They run in reverse order. */
   atEnd(undo: () => unknown): void {
     this.#undo.push(undo)
   }
@@ -83,12 +83,12 @@ export async function redisStage(t: TestContext, options?: RedisServerOptions): 
   return stage
 }
 
-/** A connection that was being opened when a silence ended is given up after 2 s, and another is opened. */
-const REACHED_AGAIN_WITHIN_MS = 15_000
+/** Allows for a connection attempt from before the recovery to time out and be repeated. */
+const RECONNECT_LIMIT_MS = 15_000
 
-/** Asks until it is granted: a wait ends when the store cannot even be reached. */
+/** Retries `acquire()`, which fails immediately while the store is unreachable. */
 export async function acquireSoon(leases: Leases, key: string, options: AcquireOptions = {}): Promise<Lease> {
-  const until = now() + REACHED_AGAIN_WITHIN_MS
+  const until = now() + RECONNECT_LIMIT_MS
   for (;;) {
     try {
       return await leases.acquire(key, { waitMs: Math.ceil(Math.max(until - now(), 0)), ...options })

@@ -1,4 +1,4 @@
-/** kill -9 of a holder on Redis, the library or `holdfast run`, and how soon a waiter in another process holds. */
+/** Measures how quickly a waiter in another process acquires a key after its holder is killed. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -13,15 +13,15 @@ const WORKER = fileURLToPath(new URL('./take-over-worker.js', import.meta.url))
 const LEASE = 'holdfast:lease:default:key'
 const { host } = systemEnvironment()
 
-/** `library`: an application · `run`: the command line. */
+/** Whether the holder uses the library or `holdfast run`. */
 export type HolderKind = 'library' | 'run'
 
 export interface TakeOver {
-  /** From the kill to the belief of the next holder. */
+  /** The time from the kill to the next acquisition. */
   readonly afterKillMs: number
-  /** What was left of the lease, by the server, when the holder was dead. */
+  /** The lease's remaining TTL on the server after the kill. */
   readonly leftMs: number
-  /** From the end of that to the belief of the next holder. */
+  /** The time from expiry to the next acquisition. */
   readonly afterEndMs: number
 }
 
@@ -29,7 +29,7 @@ export async function takeOvers(kind: HolderKind, kills: number, ttlMs: number):
   const server = await redisServer()
   try {
     const found: TakeOver[] = []
-    // A server that has just started grants nothing at first: not what is measured here.
+    // Wait out the restart grace period before measuring.
     await end(await startWorker(server.port, ttlMs))
     await server.send('DEL', LEASE)
     for (let i = 0; i < kills; i++) found.push(await takeOver(kind, server, ttlMs, (i * ttlMs) / 3 / kills))
@@ -44,22 +44,22 @@ type Server = Awaited<ReturnType<typeof redisServer>>
 async function takeOver(kind: HolderKind, server: Server, ttlMs: number, waitMs: number): Promise<TakeOver> {
   const holder = kind === 'run' ? await startRun(server.port, ttlMs) : await startWorker(server.port, ttlMs)
   const waiter = worker(server.port, ttlMs)
-  const wire = await server.connection()
-  const held = hear(waiter, 'held')
+  const connection = await server.connection()
+  const held = waitForEvent(waiter, 'held')
   held.catch(() => {})
   try {
-    await hear(waiter, 'started')
-    // At a different moment of the heartbeat each time, which comes every third of the TTL.
+    await waitForEvent(waiter, 'started')
+    // Kill at a different point of the renewal interval each time.
     await sleep(150 + waitMs)
     const killedAt = host.now()
     holder.kill('SIGKILL')
     await once(holder, 'exit')
-    const askedAt = host.now()
-    const leftMs = Number(await wire.send('PTTL', LEASE))
+    const queriedAt = host.now()
+    const leftMs = Number(await connection.send('PTTL', LEASE))
     const { at } = await held
-    return { afterKillMs: at - killedAt, leftMs, afterEndMs: at - (askedAt + leftMs) }
+    return { afterKillMs: at - killedAt, leftMs, afterEndMs: at - (queriedAt + leftMs) }
   } finally {
-    wire.close()
+    connection.close()
     for (const child of [holder, waiter]) await end(child)
     // The next holder need not wait for this waiter's lease.
     await server.send('DEL', LEASE)
@@ -77,7 +77,7 @@ const worker = (port: number, ttlMs: number): ChildProcess =>
 
 async function startWorker(port: number, ttlMs: number): Promise<ChildProcess> {
   const child = worker(port, ttlMs)
-  await hear(child, 'held')
+  await waitForEvent(child, 'held')
   return child
 }
 
@@ -89,18 +89,18 @@ async function startRun(port: number, ttlMs: number): Promise<ChildProcess> {
   return child
 }
 
-interface Told {
+interface WorkerEvent {
   readonly event: string
-  /** On the clock of this host. */
+  /** The time on the host's monotonic clock. */
   readonly at: number
 }
 
-function hear(child: ChildProcess, event: string): Promise<Told> {
+function waitForEvent(child: ChildProcess, event: string): Promise<WorkerEvent> {
   return new Promise((resolve, reject) => {
     if (child.stdout)
       createInterface({ input: child.stdout }).on('line', (line) => {
-        const told = JSON.parse(line) as Told
-        if (told.event === event) resolve(told)
+        const message = JSON.parse(line) as WorkerEvent
+        if (message.event === event) resolve(message)
       })
     child.once('exit', () => reject(new Error(`the worker ended without ${event}`)))
   })

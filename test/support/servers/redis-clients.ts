@@ -1,6 +1,6 @@
 /**
- * The client libraries, each as its user would have it: the library's own defaults, an error listener, and what the test
- * gives besides; each is loaded when it is first used. Untyped at this border, because five versions of two libraries share no type.
+ * Creates clients of each supported driver version, with default options and an error listener. Drivers are loaded on
+ * first use, and are loosely typed because the versions share no types.
  */
 import { once } from 'node:events'
 import { createRequire } from 'node:module'
@@ -15,26 +15,26 @@ export interface ClientOptions {
   readonly password?: string
   readonly database?: number
   readonly tls?: { readonly ca: string }
-  /** Resolves once it is connected. `false`: does not even connect, where the library leaves that to its user. */
+  /** Whether to wait for the connection. If `false`, node-redis does not connect at all. Default `true`. */
   readonly connect?: boolean
-  /** Further options, by the library's own names: `{ keyPrefix: 'app:' }`. */
+  /** Additional driver options, such as `{ keyPrefix: 'app:' }`. */
   readonly also?: Readonly<Record<string, unknown>>
 }
 
-/** What all of them have; a store asks for no more. */
+/** The part of a client that all drivers have in common. */
 export interface TestClient {
-  // biome-ignore lint/suspicious/noExplicitAny: whatever its library makes of it
+// biome-ignore lint/suspicious/noExplicitAny: the signature differs between drivers
   duplicate(...args: any[]): any
 }
 
 export interface ClientLibrary {
   readonly name: 'ioredis 5' | 'ioredis 6' | 'node-redis 4' | 'node-redis 5' | 'node-redis 6'
   open(options: ClientOptions): Promise<TestClient>
-  /** At once and whatever state it is in. */
+  /** Closes the client immediately, in any state. */
   close(client: TestClient): void
 }
 
-/** Only those that are there: the libraries do not all take `undefined` for left out. */
+/** Removes `undefined` properties, which some drivers treat differently from absent ones. */
 export const given = (values: Record<string, unknown>) =>
   Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined))
 
@@ -104,7 +104,7 @@ export async function loadDrivers(libraries = NEWEST_CLIENTS): Promise<void> {
   for (const { open, close } of libraries) close(await open({ port: 0, connect: false, also: { lazyConnect: true } }))
 }
 
-/** Clients of any of these libraries, by its name. */
+/** Opens clients by driver name, and remembers how to close each. */
 export class Opened<Options> {
   readonly #libraries: readonly Opener<Options>[]
   readonly #openers = new Map<TestClient, Opener<Options>>()

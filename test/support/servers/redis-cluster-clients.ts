@@ -1,4 +1,4 @@
-/** The client libraries, each as its user would have it for a cluster. */
+/** Creates Cluster clients for each supported driver. */
 import { createRequire } from 'node:module'
 import type { Address } from '../../../src/util/address.js'
 import { given, type TestClient } from './redis-clients.js'
@@ -6,11 +6,11 @@ import { given, type TestClient } from './redis-clients.js'
 const require = createRequire(import.meta.url)
 
 export interface ClusterClientOptions {
-  /** Of the nodes to begin with. */
+  /** The ports of the seed nodes. */
   readonly ports: readonly number[]
   readonly username?: string
   readonly password?: string
-  /** Where what the cluster names is reached from here, by `host:port`. */
+  /** Maps announced `host:port` addresses to the addresses to connect to. */
   readonly map?: Readonly<Record<string, Address>>
 }
 

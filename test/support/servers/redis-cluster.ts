@@ -1,4 +1,4 @@
-/** A Redis Cluster: three masters with a replica each, real processes on the loopback interface, that fail over soon. */
+/** Starts a local Redis Cluster of three masters and their replicas, configured for fast failover. */
 import { until } from '../until.js'
 import { freePort } from './launched.js'
 import { type RedisServer, redisServer } from './redis.js'
@@ -10,13 +10,13 @@ const NODE_TIMEOUT_MS = 800
 
 export interface RedisClusterOptions {
   readonly password?: string
-  /** A replica for each. Default `true`. */
+  /** Whether each master has a replica. Default `true`. */
   readonly replicas?: boolean
   /** Default: short enough for a quick failover. Raise it if a stalled node must not count as failed. */
   readonly nodeTimeoutMs?: number
 }
 
-interface Told {
+interface NodeInfo {
   readonly id: string
   readonly port: number
   readonly flags: readonly string[]
@@ -24,7 +24,7 @@ interface Told {
   readonly slots: readonly (readonly [number, number])[]
 }
 
-function nodesIn(reply: Reply): readonly Told[] {
+function parseNodes(reply: Reply): readonly NodeInfo[] {
   const lines = `${reply}`.split('\n').filter((line) => line !== '')
   return lines.map((line) => {
     const [id = '', address = '', flags = '', masterId = '', , , , , ...ranges] = line.split(' ')
@@ -47,17 +47,17 @@ export class RedisCluster {
     return this.servers.map(({ port }) => port)
   }
 
-  /** One that hangs is not waited for. */
-  async told(server: RedisServer): Promise<readonly Told[]> {
-    const wire = await server.connection({ timeoutMs: 400 })
+  /** Returns one node's view of the cluster. The timeout is short, because the node may be paused. */
+  async told(server: RedisServer): Promise<readonly NodeInfo[]> {
+    const connection = await server.connection({ timeoutMs: 400 })
     try {
-      return nodesIn(await wire.send('CLUSTER', 'NODES'))
+      return parseNodes(await connection.send('CLUSTER', 'NODES'))
     } finally {
-      wire.close()
+      connection.close()
     }
   }
 
-  /** As the living nodes agree on. */
+  /** Returns the master that most running nodes report for a slot. */
   async masterOf(slot: number): Promise<RedisServer> {
     const alive = this.servers.filter(({ pid }) => pid !== 0)
     const all = await Promise.all(alive.map((server) => this.told(server).catch(() => [])))
@@ -68,7 +68,7 @@ export class RedisCluster {
           votes.set(port, (votes.get(port) ?? 0) + 1)
     const [port] = [...votes].sort(([, a], [, b]) => b - a)[0] ?? []
     const found = this.servers.find((server) => server.port === port)
-    if (!found) throw new Error(`nobody serves slot ${slot}`)
+    if (!found) throw new Error(`no node serves slot ${slot}`)
     return found
   }
 
@@ -85,7 +85,7 @@ export class RedisCluster {
     return `${await server.send('CLUSTER', 'MYID')}`
   }
 
-  /** A slot on its way, in steps, so that a test can stand in the middle. */
+  /** Begins a slot migration that the test advances manually. */
   async migration(slot: number, to: RedisServer): Promise<Migration> {
     const from = await this.masterOf(slot)
     const [fromId, toId] = [await this.idOf(from), await this.idOf(to)]
@@ -106,11 +106,11 @@ export class RedisCluster {
     }
   }
 
-  /** Resolves when another than `old` serves the slot. */
+  /** Resolves when a node other than `old` serves the slot. */
   async replaced(slot: number, old: RedisServer): Promise<RedisServer> {
     let next = old
-    // Asked for anew each time: while they change over, one that is out of date may name one that is no master after all.
-    await until(`another than ${old.port} serves ${slot}, and is up`, async () => {
+    // Query again on every poll, because nodes can report an outdated master during a failover.
+    await until(`a new master has taken over slot ${slot} from ${old.port}`, async () => {
       next = await this.masterOf(slot)
       if (next === old || !/role:master/.test(`${await next.send('INFO', 'replication')}`)) return false
       return /cluster_state:ok/.test(`${await next.send('CLUSTER', 'INFO')}`)
@@ -125,15 +125,15 @@ export class RedisCluster {
     return { old, next: await this.replaced(slot, old) }
   }
 
-  /** By order: nothing is lost, and the old master becomes the replica. */
+  /** Runs CLUSTER FAILOVER, which swaps master and replica without losing data. */
   async manualFailover(slot: number): Promise<{ readonly old: RedisServer; readonly next: RedisServer }> {
     const old = await this.masterOf(slot)
     const replica = await this.replicaOf(old)
-    await until('the order is taken', async () => (await replica.send('CLUSTER', 'FAILOVER')) === 'OK')
+    await until('the replica accepts the failover command', async () => (await replica.send('CLUSTER', 'FAILOVER')) === 'OK')
     return { old, next: await this.replaced(slot, old) }
   }
 
-  /** From now on the replica gets nothing of what the master does: what it grants is surely lost with it. */
+  /** Stops replication, so that a failover loses all later writes. */
   async stallReplication(slot: number): Promise<void> {
     const master = await this.masterOf(slot)
     await master.send('ACL', 'SETUSER', 'default', '-psync', '-sync')
@@ -158,12 +158,12 @@ export class RedisCluster {
 export interface Migration {
   readonly from: RedisServer
   readonly to: RedisServer
-  /** The names of those that were moved now. */
+  /** Migrates up to `count` keys and returns their names. */
   move(count?: number): Promise<readonly string[]>
   finish(): Promise<void>
 }
 
-/** Resolves when it is up. The caller ends it. */
+/** Resolves when the cluster is ready. The caller must call `end()`. */
 export async function redisCluster(options: RedisClusterOptions = {}): Promise<RedisCluster> {
   const { password, replicas = true, nodeTimeoutMs = NODE_TIMEOUT_MS } = options
   const servers: RedisServer[] = []
@@ -208,8 +208,8 @@ async function join(servers: readonly RedisServer[], buses: readonly number[]): 
     Promise.all(servers.map(({ port }, i) => by.send('CLUSTER', 'MEET', '127.0.0.1', port, buses[i] ?? 0)))
   for (const server of servers) await meet(server)
   for (const server of servers)
-    await until('all know all', async () => {
-      const known = nodesIn(await server.send('CLUSTER', 'NODES'))
+    await until('the node knows all other nodes', async () => {
+      const known = parseNodes(await server.send('CLUSTER', 'NODES'))
       return known.filter(({ flags }) => !flags.includes('handshake')).length === servers.length
     })
   for (const [i, replica] of servers.slice(MASTERS).entries())

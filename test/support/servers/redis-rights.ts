@@ -1,4 +1,4 @@
-/** The least that a user of the store needs, as an ACL. The page of the store shows the same line, and a test compares them. */
+/** The minimum ACL rules of the store. Keep them in sync with docs/stores/redis.md. */
 export const LEAST_RIGHTS = [
   '~holdfast:*',
   '&holdfast:*',
@@ -23,7 +23,7 @@ export const LEAST_RIGHTS = [
   '+unsubscribe',
 ] as const
 
-/** Besides, in a cluster. */
+/** The additional rules for a Cluster. */
 export const RIGHTS_IN_CLUSTER = [
   '+cluster|slots',
   '+cluster|info',

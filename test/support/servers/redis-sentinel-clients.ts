@@ -1,4 +1,4 @@
-/** The client libraries, each as its user would have it for Sentinel. */
+/** Creates Sentinel clients for each supported driver. */
 import { createRequire } from 'node:module'
 import { redisSentinel } from '../../../src/stores/redis.js'
 import type { Address } from '../../../src/util/address.js'
@@ -14,7 +14,7 @@ export interface SentinelClientOptions {
   readonly password?: string
   readonly database?: number
   readonly sentinelPassword?: string
-  /** Where what the sentinels name is reached from here. */
+  /** Maps reported addresses to the addresses to connect to. */
   readonly map?: (address: string) => Address | undefined
 }
 

@@ -1,4 +1,4 @@
-/** Redis under Sentinel: a master, two replicas and three sentinels, real processes on the loopback interface, that fail over soon. */
+/** Starts a local master, two replicas and three sentinels, configured for fast failover. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,9 +11,8 @@ export const MASTER = 'mymaster'
 const DOWN_AFTER_MS = 1_200
 
 export interface SentinelSetOptions {
-  /** Of the servers. */
+  /** The password of the Redis servers. */
   readonly password?: string
-  /** Of the sentinels. */
   readonly sentinelPassword?: string
   /** Default: short enough for a quick failover. Raise it if a stalled master must not be replaced. */
   readonly downAfterMs?: number
@@ -26,7 +25,7 @@ export class Sentinel {
   readonly port: number
   readonly #file: string
   readonly #password: string | undefined
-  #life: Launched | undefined
+  #process: Launched | undefined
 
   constructor(port: number, file: string, password: string | undefined) {
     this.port = port
@@ -35,27 +34,27 @@ export class Sentinel {
   }
 
   async start(): Promise<void> {
-    this.#life = await launch('redis-server', [this.#file, '--sentinel'], {})
-    await until(`sentinel ${this.port} answers`, () =>
+    this.#process = await launch('redis-server', [this.#file, '--sentinel'], {})
+    await until(`sentinel ${this.port} responds`, () =>
       this.send('PING').then(
-        (answer) => answer === 'PONG',
+        (reply) => reply === 'PONG',
         () => false,
       ),
     )
-    // In place of one to ten seconds. Four times the publish period must be longer than it takes a sentinel to see that the replica it
-    // has promoted is a master, a second: by then the others would turn it back. The ping period limits how old its knowledge of a replica
-    // may be that it promotes.
-    for (const what of ['info-period', 'ask-period']) await this.send('SENTINEL', 'DEBUG', what, 100)
+    // Shorten the default periods of 1 to 10 s. Four publish periods must exceed the second that a sentinel needs to
+    // confirm a promotion, or the others revert it. The ping period is unchanged, because it limits how old the
+    // information about a promotable replica may be.
+    for (const setting of ['info-period', 'ask-period']) await this.send('SENTINEL', 'DEBUG', setting, 100)
     await this.send('SENTINEL', 'DEBUG', 'publish-period', 500)
   }
 
   async send(...args: (string | number)[]): Promise<Reply> {
     const login = this.#password === undefined ? {} : { password: this.#password }
-    const wire: RawConnection = await rawConnection({ port: this.port, timeoutMs: 5_000, ...login })
+    const connection: RawConnection = await rawConnection({ port: this.port, timeoutMs: 5_000, ...login })
     try {
-      return await wire.send(...args)
+      return await connection.send(...args)
     } finally {
-      wire.close()
+      connection.close()
     }
   }
 
@@ -68,50 +67,50 @@ export class Sentinel {
   }
 
   async kill(): Promise<void> {
-    await this.#life?.signal('SIGKILL')
+    await this.#process?.signal('SIGKILL')
   }
 
-  /** The last of what it wrote. */
+  /** Returns the end of the sentinel's output. */
   log(): string {
-    return this.#life?.log() ?? ''
+    return this.#process?.log() ?? ''
   }
 
   pause(): void {
-    this.#life?.pause()
+    this.#process?.pause()
   }
 
   resume(): void {
-    this.#life?.resume()
+    this.#process?.resume()
   }
 }
 
 export class SentinelSet {
   readonly servers: readonly RedisServer[]
   readonly sentinels: readonly Sentinel[]
-  readonly #folder: string
+  readonly #directory: string
 
-  constructor(servers: readonly RedisServer[], sentinels: readonly Sentinel[], folder: string) {
+  constructor(servers: readonly RedisServer[], sentinels: readonly Sentinel[], directory: string) {
     this.servers = servers
     this.sentinels = sentinels
-    this.#folder = folder
+    this.#directory = directory
   }
 
   get addresses(): readonly { readonly host: string; readonly port: number }[] {
     return this.sentinels.map(({ port }) => ({ host: '127.0.0.1', port }))
   }
 
-  /** As the sentinel with the latest configuration knows it. */
+  /** Returns the master according to the sentinel with the highest epoch. */
   async master(): Promise<RedisServer> {
     const known = await Promise.all(this.sentinels.map((each) => each.master().catch(() => null)))
     const epochOf = (facts: Map<string, string> | null) => Number(facts?.get('config-epoch') ?? -1)
     const latest = known.reduce((one, other) => (epochOf(other) > epochOf(one) ? other : one), null)
     const port = Number(latest?.get('port'))
     const master = this.servers.find((each) => each.port === port)
-    if (!master) throw new Error(`no server of ours has the port ${port}`)
+    if (!master) throw new Error(`no test server has port ${port}`)
     return master
   }
 
-  /** By order, with the old master there. Resolves when all have followed. */
+  /** Runs SENTINEL FAILOVER and waits until all servers follow the new master. */
   async failover(): Promise<RedisServer> {
     const old = await this.master()
     await this.sentinels[0]?.send('SENTINEL', 'FAILOVER', MASTER)
@@ -133,9 +132,9 @@ export class SentinelSet {
     return old
   }
 
-  /** Resolves when more than half of the sentinels name another master, which is one. */
+  /** Resolves when a majority of sentinels reports a new master, and that server has the master role. */
   async replaced(old: RedisServer): Promise<RedisServer> {
-    await until(`another master than ${old.port}`, async () => {
+    await until(`master ${old.port} is replaced`, async () => {
       const ports = await Promise.all(this.sentinels.map((each) => each.masterPort().catch(() => old.port)))
       return ports.filter((port) => port !== old.port).length > ports.length / 2 && (await this.master()) !== old
     })
@@ -144,7 +143,7 @@ export class SentinelSet {
     return next
   }
 
-  /** From now on no replica gets anything of what the master does: what it grants is surely lost with it. */
+  /** Stops replication, so that a failover loses all later writes. */
   async stallReplication(): Promise<void> {
     const master = await this.master()
     await master.send('ACL', 'SETUSER', 'default', '-psync', '-sync')
@@ -159,14 +158,14 @@ export class SentinelSet {
       if (server.pid !== 0) await server.send('ACL', 'SETUSER', 'default', '+psync', '+sync')
   }
 
-  /** Starts who is dead, as a replica. Resolves when all name one master, which all the others follow. */
+  /** Restarts dead servers as replicas, and waits until all servers and sentinels agree on the master. */
   async waitUntilSettled(): Promise<void> {
     for (const server of this.servers) {
       if (server.pid !== 0) continue
       const master = await this.master()
       await server.start({ args: followerArgs(server, master.port) })
     }
-    await until('one master, and the others in step with it', async () => {
+    await until('there is one master with two online replicas', async () => {
       const names = await Promise.all(this.sentinels.map((each) => each.master().catch(() => null)))
       const ports = new Set(names.map((each) => each?.get('port')))
       if (ports.size !== 1 || ports.has(undefined)) return false
@@ -183,7 +182,7 @@ export class SentinelSet {
   async end(): Promise<void> {
     await Promise.all(this.sentinels.map((each) => each.kill()))
     await Promise.all(this.servers.map((each) => each.end()))
-    rmSync(this.#folder, { recursive: true, force: true })
+    rmSync(this.#directory, { recursive: true, force: true })
   }
 }
 
@@ -193,31 +192,31 @@ const followerArgs = (server: RedisServer, masterPort: number): string[] => [
   ...['--replicaof', '127.0.0.1', `${masterPort}`],
 ]
 
-/** Resolves when it has settled. The caller ends it. */
+/** Resolves when the deployment is ready. The caller must call `end()`. */
 export async function sentinelSet({
   password,
   sentinelPassword,
   downAfterMs = DOWN_AFTER_MS,
 }: SentinelSetOptions = {}): Promise<SentinelSet> {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-sentinel-'))
-  const how = password === undefined ? {} : { password }
-  const both = [
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-sentinel-'))
+  const auth = password === undefined ? {} : { password }
+  const commonArgs = [
     ...['--repl-diskless-sync-delay', '0', '--repl-ping-replica-period', '1'],
     ...(password === undefined ? [] : ['--masterauth', password]),
   ]
-  const master = await redisServer({ ...how, args: both })
-  const follow = [...both, '--replicaof', '127.0.0.1', `${master.port}`]
-  const replicas = await Promise.all([redisServer({ ...how, args: follow }), redisServer({ ...how, args: follow })])
+  const master = await redisServer({ ...auth, args: commonArgs })
+  const follow = [...commonArgs, '--replicaof', '127.0.0.1', `${master.port}`]
+  const replicas = await Promise.all([redisServer({ ...auth, args: follow }), redisServer({ ...auth, args: follow })])
   const servers = [master, ...replicas]
-  for (const server of servers) passwords.set(server, both)
+  for (const server of servers) passwords.set(server, commonArgs)
   const sentinels: Sentinel[] = []
-  const set = new SentinelSet(servers, sentinels, folder)
+  const set = new SentinelSet(servers, sentinels, directory)
   try {
     for (let n = 0; n < 3; n++) {
       const port = await freePort()
-      const file = join(folder, `sentinel-${n}.conf`)
+      const file = join(directory, `sentinel-${n}.conf`)
       const lines = [
-        ...[`port ${port}`, 'bind 127.0.0.1', `dir ${folder}`],
+        ...[`port ${port}`, 'bind 127.0.0.1', `dir ${directory}`],
         `sentinel monitor ${MASTER} 127.0.0.1 ${master.port} 2`,
         `sentinel down-after-milliseconds ${MASTER} ${downAfterMs}`,
         ...[`sentinel failover-timeout ${MASTER} 4000`, `sentinel parallel-syncs ${MASTER} 2`],

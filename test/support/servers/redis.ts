@@ -1,4 +1,4 @@
-/** A real Redis server of the test's own: its data in a temporary folder, its port free on the loopback interface. */
+/** Starts a Redis server on a free loopback port, with a temporary data directory. */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -12,22 +12,22 @@ import { type SteppedClock, steppedClock } from './stepped-clock.js'
 const STARTED_WITHIN_MS = 30_000
 
 export interface RedisServerOptions {
-  /** More of its command line: `['--appendonly', 'yes']`. */
+  /** Additional arguments, such as `['--appendonly', 'yes']`. */
   readonly args?: readonly string[]
-  /** The default user's; `send` uses it then. */
+  /** The password of the default user, which `send` also uses. */
   readonly password?: string
-  /** Speaks TLS on a second port. Default `false`. */
+  /** Also listens for TLS on a second port. Default `false`. */
   readonly tls?: boolean
-  /** Its wall clock can be stepped. Default `false`. */
+  /** Enables `stepClock`. Default `false`. */
   readonly clock?: boolean
   /** Runs this version instead of the `redis-server` on the PATH. */
   readonly toolchain?: 'redis8' | 'valkey9'
 }
 
 export interface StartOptions {
-  /** Without the data of its life before. Default `false`. */
+  /** Deletes the data directory first. Default `false`. */
   readonly empty?: boolean
-  /** In place of the `args` before, for this life and the next. */
+  /** Replaces the arguments for this and later starts. */
   readonly args?: readonly string[]
   /** Does not wait until it has loaded its data. Default `false`. */
   readonly loading?: boolean
@@ -37,9 +37,9 @@ export class RedisServer {
   readonly port: number
   /** `undefined` without `tls`. */
   readonly tlsPort: number | undefined
-  /** The authority that its clients have to trust, PEM; `undefined` without `tls`. */
+  /** The CA certificate in PEM format, or `undefined` without `tls`. */
   readonly ca: string | undefined
-  /** Where its data is: the append-only file, the dump. */
+  /** The data directory. */
   readonly folder: string
   readonly #home: string
   readonly #program: string
@@ -47,7 +47,7 @@ export class RedisServer {
   readonly #certificates: Certificates | undefined
   readonly #clock: SteppedClock | undefined
   #args: readonly string[]
-  #life: Launched | undefined
+  #process: Launched | undefined
 
   constructor(home: string, ports: { port: number; tlsPort: number | undefined }, options: RedisServerOptions) {
     this.port = ports.port
@@ -63,9 +63,9 @@ export class RedisServer {
     this.#clock = options.clock ? steppedClock(home) : undefined
   }
 
-  /** Of this life; 0 when it is dead. */
+  /** The process ID, or 0 if the server is not running. */
   get pid(): number {
-    return this.#life && !this.#life.exited ? this.#life.pid : 0
+    return this.#process && !this.#process.exited ? this.#process.pid : 0
   }
 
   /** `redis://…`, or `rediss://localhost…` with `tls`. */
@@ -76,13 +76,13 @@ export class RedisServer {
     return database === undefined ? where : `${where}/${database}`
   }
 
-  /** One command on a connection of its own, as the default user. Rejects with the server's error text. */
+  /** Runs one command on a new connection as the default user. Rejects with the server's error text. */
   async send(...args: (string | number)[]): Promise<Reply> {
-    const wire = await this.connection()
+    const connection = await this.connection()
     try {
-      return await wire.send(...args)
+      return await connection.send(...args)
     } finally {
-      wire.close()
+      connection.close()
     }
   }
 
@@ -91,24 +91,24 @@ export class RedisServer {
     return rawConnection({ port: this.port, ...password, ...options })
   }
 
-  /** Resolves when it answers. The same port and, unless `empty`, the data that its last life left. */
+  /** Starts the server on the same port and waits until it responds. */
   async start({ empty = false, args, loading = false }: StartOptions = {}): Promise<void> {
     if (this.pid !== 0) throw new Error('the server is running already')
     if (empty) rmSync(this.folder, { recursive: true, force: true })
     mkdirSync(this.folder, { recursive: true })
     this.#args = args ?? this.#args
-    const life = await launch(this.#program, this.#commandLine(), this.#clock?.env ?? {})
-    this.#life = life
+    const child = await launch(this.#program, this.#commandLine(), this.#clock?.env ?? {})
+    this.#process = child
     const until = performance.now() + STARTED_WITHIN_MS
     for (;;) {
-      // An error is an answer too: it wants a password, or has no right for PING.
-      const answer = await this.send('PING').catch((error: Error) => error.message)
-      if (life.exited) throw new Error(`redis-server ended: ${life.log()}`)
-      if (/^(PONG|NOAUTH|NOPERM|WRONGPASS)/.test(`${answer}`)) return
-      if (loading && /^LOADING/.test(`${answer}`)) return
+      // An authentication or permission error also shows that the server is up.
+      const reply = await this.send('PING').catch((error: Error) => error.message)
+      if (child.exited) throw new Error(`redis-server ended: ${child.log()}`)
+      if (/^(PONG|NOAUTH|NOPERM|WRONGPASS)/.test(`${reply}`)) return
+      if (loading && /^LOADING/.test(`${reply}`)) return
       if (performance.now() > until) {
-        await life.signal('SIGKILL')
-        throw new Error(`redis-server did not answer within ${STARTED_WITHIN_MS} ms: ${answer}\n${life.log()}`)
+        await child.signal('SIGKILL')
+        throw new Error(`redis-server: no response within ${STARTED_WITHIN_MS} ms: ${reply}\n${child.log()}`)
       }
       await sleep(5)
     }
@@ -116,30 +116,30 @@ export class RedisServer {
 
   /** `SIGKILL`; resolves when it is dead. */
   async kill(): Promise<void> {
-    await this.#life?.signal('SIGKILL')
+    await this.#process?.signal('SIGKILL')
   }
 
-  /** `SIGTERM`: it writes what it is configured to write, and ends. */
+  /** Shuts down cleanly with SIGTERM. */
   async stop(): Promise<void> {
-    await this.#life?.signal('SIGTERM')
+    await this.#process?.signal('SIGTERM')
   }
 
-  /** `SIGSTOP`: connections are accepted by the kernel, and nothing is answered. */
+  /** Sends SIGSTOP. The kernel still accepts connections, but the server does not reply. */
   pause(): void {
-    this.#life?.pause()
+    this.#process?.pause()
   }
 
   resume(): void {
-    this.#life?.resume()
+    this.#process?.resume()
   }
 
-  /** Moves its wall clock from where it is now, for this life and the next. Needs the option `clock`. */
+  /** Shifts the server's wall clock. The offset persists across restarts. */
   stepClock(ms: number): void {
-    if (!this.#clock) throw new Error('the server was made without the option clock')
+    if (!this.#clock) throw new Error('stepClock requires the "clock" option')
     this.#clock.step(ms)
   }
 
-  /** Kills it, and removes all that it left. Idempotent. */
+  /** Kills the server and removes its files. Idempotent. */
   async end(): Promise<void> {
     await this.kill()
     this.#clock?.close()
@@ -162,7 +162,7 @@ export class RedisServer {
   }
 }
 
-/** Resolves when it answers. The caller ends it. */
+/** Resolves when the server responds. The caller must call `end()`. */
 export async function redisServer(options: RedisServerOptions = {}): Promise<RedisServer> {
   for (let attempt = 1; ; attempt++) {
     const ports = { port: await freePort(), tlsPort: options.tls ? await freePort() : undefined }
@@ -172,13 +172,13 @@ export async function redisServer(options: RedisServerOptions = {}): Promise<Red
       return server
     } catch (error) {
       await server.end()
-      // Somebody else may have taken the port in between.
+      // Another process may have taken the port in the meantime.
       if (attempt === 3 || !/in use/.test(`${error}`)) throw error
     }
   }
 }
 
-/** One that may grant at once: durable, with a counter that an earlier life of it left. */
+/** Starts a durable server with a persistence marker, so that it has no restart grace period. */
 export async function establishedRedis(options: Omit<RedisServerOptions, 'args'> = {}): Promise<RedisServer> {
   const args = ['--appendonly', 'yes', '--appendfsync', 'always', '--no-appendfsync-on-rewrite', 'no']
   const server = await redisServer({ ...options, args })

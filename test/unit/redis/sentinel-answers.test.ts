@@ -1,4 +1,4 @@
-/** What several sentinels say, taken together. */
+/** Selecting the master from the reports of several sentinels. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
@@ -11,50 +11,50 @@ import {
 } from '../../../src/stores/redis/sentinel/discovery.js'
 
 const sentinels = [1, 2, 3].map((port) => ({ host: 's', port }))
-const named = (port: number, epoch: number): SentinelResult => ({ address: { host: 'm', port }, epoch, others: 2 })
-const silent = new Error('no answer')
-const judged = (...said: SentinelResult[]) => selectMaster(sentinels.slice(0, said.length), said, 'x').port
+const report = (port: number, epoch: number): SentinelResult => ({ address: { host: 'm', port }, epoch, others: 2 })
+const timedOut = new Error('no response')
+const selectPort = (...results: SentinelResult[]) => selectMaster(sentinels.slice(0, results.length), results, 'x').port
 
-test('the highest epoch decides, however many are behind', () => {
-  assert.equal(judged(named(1, 4), named(1, 4), named(2, 5)), 2)
-  assert.equal(judged(named(2, 5), silent, named(1, 4)), 2)
+test('the highest epoch wins, even against a majority', () => {
+  assert.equal(selectPort(report(1, 4), report(1, 4), report(2, 5)), 2)
+  assert.equal(selectPort(report(2, 5), timedOut, report(1, 4)), 2)
 })
 
-test('of one epoch, the address that more of them name; a tie is no answer', () => {
-  assert.equal(judged(named(1, 4), named(2, 4), named(1, 4)), 1)
+test('within one epoch the most reported address wins, and a tie is an error', () => {
+  assert.equal(selectPort(report(1, 4), report(2, 4), report(1, 4)), 1)
   assert.throws(
-    () => judged(named(1, 4), named(2, 4), silent),
-    /name different masters \(s:1: names m:1; s:2: names m:2; /,
+    () => selectPort(report(1, 4), report(2, 4), timedOut),
+    /different masters \(s:1: reports m:1; s:2: reports m:2; /,
   )
 })
 
-test('at least half must answer', () => {
+test('at least half of the sentinels must respond', () => {
   assert.deepEqual([1, 2, 3, 4, 5].map(requiredReports), [1, 1, 2, 2, 3])
-  assert.equal(judged(named(1, 4), silent), 1)
+  assert.equal(selectPort(report(1, 4), timedOut), 1)
   assert.throws(
-    () => judged(named(1, 4), silent, silent),
-    /fewer than half of its sentinels name the master, so it may have/,
+    () => selectPort(report(1, 4), timedOut, timedOut),
+    /fewer than half of the sentinels/,
   )
-  assert.throws(() => judged(silent, silent, silent), /none of its sentinels names the master \(s:1: no answer; s:2/)
-  const unknown = new UnknownMasterError('knows no master')
-  assert.throws(() => judged(unknown, unknown), /its sentinels know no master named "x"; give the name/)
-  assert.throws(() => judged(unknown, silent), /none of its sentinels names the master/)
+  assert.throws(() => selectPort(timedOut, timedOut, timedOut), /from any sentinel \(s:1: no response; s:2/)
+  const unknown = new UnknownMasterError('unknown master')
+  assert.throws(() => selectPort(unknown, unknown), /unknown master "x"\. Use the name/)
+  assert.throws(() => selectPort(unknown, timedOut), /from any sentinel/)
 })
 
-test('nobody is waited for once more than half say the same', () => {
-  assert.ok(isSettled([named(1, 4), 'waiting', named(1, 4)]))
-  assert.ok(!isSettled([named(1, 4), 'waiting', 'waiting']))
-  assert.ok(!isSettled([named(1, 4), 'waiting', named(1, 5)]))
-  assert.ok(!isSettled([named(1, 4), 'waiting', silent]))
-  assert.ok(isSettled([silent, silent, silent]))
+test('discovery finishes as soon as a majority agrees', () => {
+  assert.ok(isSettled([report(1, 4), 'waiting', report(1, 4)]))
+  assert.ok(!isSettled([report(1, 4), 'waiting', 'waiting']))
+  assert.ok(!isSettled([report(1, 4), 'waiting', report(1, 5)]))
+  assert.ok(!isSettled([report(1, 4), 'waiting', timedOut]))
+  assert.ok(isSettled([timedOut, timedOut, timedOut]))
 })
 
-test('answers of every protocol version; who carries a failover out is ahead of its own epoch', () => {
+test('parses RESP2 and RESP3 replies, and advances the epoch of a failover in progress', () => {
   const flat = ['name', 'x', 'ip', 'm', 'port', '1', 'config-epoch', '7', 'num-other-sentinels', '2']
   const map = new Map(flat.flatMap((name, i) => (i % 2 === 0 ? [[name, flat[i + 1]] as const] : [])))
   for (const reply of [flat, map, Object.fromEntries(map)]) {
-    assert.deepEqual(parseMasterReport(['m', '1'], reply), named(1, 7))
-    assert.deepEqual(parseMasterReport(['m', '2'], reply), named(2, 8))
+    assert.deepEqual(parseMasterReport(['m', '1'], reply), report(1, 7))
+    assert.deepEqual(parseMasterReport(['m', '2'], reply), report(2, 8))
   }
   assert.equal(parseMasterReport(null, flat), null)
 })
