@@ -40,7 +40,7 @@ test('a paused server replies only after it resumes', async () => {
   await using({}, async (server) => {
     const connection = await server.connection({ timeoutMs: 200 })
     server.pause()
-    await assert.rejects(connection.send('PING'), /PING.* within 200 ms|within 200 ms.*PING/)
+    await assert.rejects(connection.send('PING'), /no response to PING within 200 ms/)
     const waiting = await server.connection()
     const reply = waiting.send('PING')
     server.resume()

@@ -1,15 +1,12 @@
-/**
- * The wire of Redis (RESP2), just enough to ask a server what is so without any client library, and so without anything
- * that is under test.
- */
+/** A minimal RESP2 client, so that tests can inspect a server without using the code under test. */
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 
-/** Errors within an array are values too; an error as the whole answer rejects. */
+/** An error inside an array is a value; a top-level error rejects. */
 export type Reply = string | number | null | Error | Reply[]
 
 export interface RawConnection {
-  /** Rejects with the server's error text as the message. Several at a time are answered in their order. */
+  /** Sends a command, and rejects with the server's error text. Concurrent commands are pipelined. */
   send(...args: (string | number)[]): Promise<Reply>
   close(): void
 }
@@ -19,26 +16,26 @@ export interface RawOptions {
   readonly host?: string
   readonly username?: string
   readonly password?: string
-  /** The authority to trust, PEM: speaks TLS then. */
+  /** A CA certificate in PEM format. Enables TLS. */
   readonly ca?: string
-  /** How long an answer may take. Default 20 s: no test shall hang because a server does. */
+  /** The reply timeout, so that a hung server cannot hang a test. Default 20 s. */
   readonly timeoutMs?: number
 }
 
 export async function rawConnection(options: RawOptions): Promise<RawConnection> {
   const { port, host = '127.0.0.1', username = 'default', password, ca, timeoutMs = 20_000 } = options
   const socket = ca === undefined ? connect(port, host) : connectTls({ port, host, ca, servername: 'localhost' })
-  const wire = new Wire(socket, timeoutMs)
+  const connection = new RespConnection(socket, timeoutMs)
   try {
-    if (password !== undefined) await wire.send('AUTH', username, password)
+    if (password !== undefined) await connection.send('AUTH', username, password)
   } catch (error) {
-    wire.close()
+    connection.close()
     throw error
   }
-  return wire
+  return connection
 }
 
-class Wire implements RawConnection {
+class RespConnection implements RawConnection {
   readonly #socket: Socket
   readonly #timeoutMs: number
   readonly #waiting: { resolve(reply: Reply): void; reject(error: Error): void }[] = []
@@ -48,7 +45,7 @@ class Wire implements RawConnection {
     this.#socket = socket
     this.#timeoutMs = timeoutMs
     socket.setNoDelay(true)
-    socket.on('data', (bytes) => this.#take(bytes))
+    socket.on('data', (bytes) => this.#onData(bytes))
     socket.on('error', (error) => this.#fail(error))
     socket.on('close', () => this.#fail(new Error('the connection was closed')))
   }
@@ -57,13 +54,13 @@ class Wire implements RawConnection {
     const parts = args.map((arg) => `$${Buffer.byteLength(`${arg}`)}\r\n${arg}\r\n`)
     return new Promise((resolve, reject) => {
       if (this.#socket.destroyed) return reject(new Error('the connection is closed'))
-      const late = () => this.#fail(new Error(`no answer to ${args[0]} within ${this.#timeoutMs} ms`))
-      const timer = setTimeout(late, this.#timeoutMs)
+      const onTimeout = () => this.#fail(new Error(`no response to ${args[0]} within ${this.#timeoutMs} ms`))
+      const timer = setTimeout(onTimeout, this.#timeoutMs)
       const settle =
-        <T>(how: (value: T) => void) =>
+        <T>(callback: (value: T) => void) =>
         (value: T) => {
           clearTimeout(timer)
-          how(value)
+          callback(value)
         }
       this.#waiting.push({ resolve: settle(resolve), reject: settle(reject) })
       this.#socket.write(`*${args.length}\r\n${parts.join('')}`)
@@ -79,7 +76,7 @@ class Wire implements RawConnection {
     for (const each of this.#waiting.splice(0)) each.reject(error)
   }
 
-  #take(bytes: Buffer): void {
+  #onData(bytes: Buffer): void {
     this.#received = Buffer.concat([this.#received, bytes])
     for (;;) {
       const parsed = parse(this.#received, 0)
@@ -92,7 +89,7 @@ class Wire implements RawConnection {
   }
 }
 
-/** `null` until the reply is there as a whole. */
+/** Returns `null` if the reply is incomplete. */
 function parse(bytes: Buffer, from: number): { reply: Reply; end: number } | null {
   const lineEnd = bytes.indexOf('\r\n', from)
   if (lineEnd < 0) return null
