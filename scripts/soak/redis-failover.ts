@@ -1,5 +1,5 @@
 import { clusterTopology } from '../../test/support/redis/cluster-topology.js'
-import { type FailoverReport, failovers } from '../../test/support/redis/failover.js'
+import { type FailoverReport, runFailovers } from '../../test/support/redis/failover.js'
 import { sentinelTopology } from '../../test/support/redis/sentinel-topology.js'
 
 export const summary =
@@ -15,7 +15,7 @@ export async function run([rounds = '10']: readonly string[]): Promise<void> {
     const topology = await make()
     try {
       for (const stalled of [false, true]) {
-        const report = await failovers(topology, { rounds: Number(rounds), stalled, ttlMs: TTL_MS })
+        const report = await runFailovers(topology, { rounds: Number(rounds), stalled, ttlMs: TTL_MS })
         show(`${topology.name}, replication ${stalled ? 'stalled' : 'normal'}`, report)
         check(report, stalled)
       }
@@ -32,15 +32,15 @@ function show(what: string, report: FailoverReport): void {
       `${overlaps.length} overlaps; ${acceptedWrites} writes accepted, ${refusedWrites} rejected as stale; ` +
       `${wrongFences.length} fencing tokens repeated or decreased; ` +
       `${lost} leases lost${lost > 0 ? ` (${[...new Set(reasons)].join(', ')})` : ''}; ` +
-      `losses detected within ${report.heardAfterMs.toFixed(0)} ms of promotion ` +
+      `losses detected within ${report.notifiedAfterMs.toFixed(0)} ms of promotion ` +
       `(heartbeat ${report.heartbeatMs.toFixed(0)} ms); ` +
       `key reacquired within ${report.replacedAfterMs.toFixed(0)} ms of the kill`,
   )
 }
 
-function check({ wrongFences, heardAfterMs, heartbeatMs, lost, rounds }: FailoverReport, stalled: boolean): void {
+function check({ wrongFences, notifiedAfterMs, heartbeatMs, lost, rounds }: FailoverReport, stalled: boolean): void {
   if (wrongFences.length > 0) throw new Error(wrongFences.join('\n'))
-  if (heardAfterMs > heartbeatMs + SLACK_MS) throw new Error(`loss detection took ${heardAfterMs} ms`)
+  if (notifiedAfterMs > heartbeatMs + SLACK_MS) throw new Error(`loss detection took ${notifiedAfterMs} ms`)
   if (stalled && lost < rounds)
     throw new Error(`only ${lost} of ${rounds} leases were lost: replication was not stalled`)
 }

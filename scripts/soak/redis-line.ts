@@ -1,6 +1,6 @@
 import { exposeGc } from '../../test/support/expose-gc.js'
-import { crowd } from '../../test/support/redis/crowd.js'
-import { type LineOptions, type LineReport, lineOf } from '../../test/support/redis/line.js'
+import { type QueueStressOptions, type QueueStressReport, stressQueue } from '../../test/support/redis/queue-stress.js'
+import { measureWaiterCosts } from '../../test/support/redis/waiter-costs.js'
 
 export const summary =
   '[seconds, 600]: the Redis wait queue: fairness, random kills, pauses and cancellations, and 10,000 waiters'
@@ -13,30 +13,30 @@ export async function run([seconds = '600']: readonly string[]): Promise<void> {
     const report = await runAndReport(`${4 * waiters} waiters in 4 processes`, { ...fair, waiters })
     if (report.outOfOrder.length > 0) throw new Error(report.outOfOrder.join('\n'))
     if (report.most > report.fewest * 1.2) throw new Error(`unfair: ${report.fewest} to ${report.most} grants each`)
-    if (report.commandsPerTurn > 5) throw new Error(`too many commands per grant: ${report.commandsPerTurn}`)
+    if (report.commandsPerGrant > 5) throw new Error(`too many commands per grant: ${report.commandsPerGrant}`)
   }
   const chaos = {
     processes: 4,
     waiters: 8,
     seconds: Number(seconds),
     ttlMs: TTL_MS,
-    blowsPerSecond: 1,
+    faultsPerSecond: 1,
     abortShare: 0.2,
   }
   const report = await runAndReport('killed, paused and cancelled at random', chaos)
   if (Math.max(report.longestStallMs, report.longestAfterDeathMs) > TTL_MS)
     throw new Error('the queue stalled for longer than the TTL of a queue entry')
   exposeGc()
-  console.log('10,000 waiters for 10,000 keys in one process:', await crowd(10_000))
+  console.log('10,000 waiters for 10,000 keys in one process:', await measureWaiterCosts(10_000))
 }
 
-async function runAndReport(what: string, options: LineOptions): Promise<LineReport> {
-  const report = await lineOf(options)
-  const { turns, kills, pauses, aborts, most, fewest, commandsPerTurn, longestStallMs, longestAfterDeathMs } = report
+async function runAndReport(what: string, options: QueueStressOptions): Promise<QueueStressReport> {
+  const report = await stressQueue(options)
+  const { grants, kills, pauses, aborts, most, fewest, commandsPerGrant, longestStallMs, longestAfterDeathMs } = report
   const { overlaps, fencesOutOfOrder, errors, left } = report
   console.log(
-    `${what}, ${options.seconds} s: ${turns} grants, ${fewest} to ${most} per waiter, ` +
-      `${commandsPerTurn.toFixed(2)} commands per grant; ` +
+    `${what}, ${options.seconds} s: ${grants} grants, ${fewest} to ${most} per waiter, ` +
+      `${commandsPerGrant.toFixed(2)} commands per grant; ` +
       `${kills} processes killed, ${pauses} paused, ${aborts} waits cancelled; ` +
       `longest stall ${longestStallMs.toFixed(0)} ms, ` +
       `or ${longestAfterDeathMs.toFixed(0)} ms beyond the TTL after a kill or pause; ` +

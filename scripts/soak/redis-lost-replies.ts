@@ -6,7 +6,7 @@ export async function run([rounds = '1000', seed = `${Date.now()}`]: readonly st
   console.log(`seed ${seed}`)
   const result = await runRounds({ seed, rounds: Number(rounds), lanes: 8 })
   console.log(result)
-  const { overlaps, fencesOutOfOrder, ghosts, stuck } = result
-  const wrong = [...overlaps, ...fencesOutOfOrder, ...ghosts, ...stuck]
+  const { overlaps, fencesOutOfOrder, orphans, stuck } = result
+  const wrong = [...overlaps, ...fencesOutOfOrder, ...orphans, ...stuck]
   if (wrong.length > 0) throw new Error(`seed ${seed}: ${wrong.join('; ')}`)
 }

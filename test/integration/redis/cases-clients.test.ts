@@ -5,8 +5,8 @@ import { createRequire } from 'node:module'
 import { test } from 'node:test'
 import { createLeases } from '../../../src/index.js'
 import { type RedisClientLike, redisStore } from '../../../src/stores/redis.js'
+import { type RedisContext, redisContext } from '../../support/redis/context.js'
 import { ownerAt } from '../../support/redis/fixture.js'
-import { type RedisStage, redisStage } from '../../support/redis/stage.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, type TestClient } from '../../support/servers/redis-clients.js'
 
@@ -16,10 +16,8 @@ const unusedAddress = { host: '127.0.0.1', port: 1 }
 
 /** Returns unsupported clients with their expected errors. None of them connects. */
 function wrongClients(): [description: string, client: unknown, expected: RegExp][] {
-  const cluster =
-    /a Redis Cluster client that does not expose its options.*node-redis 5 or later$/
-  const sentinel =
-    /a createSentinel\(\) client, .* redisStore\(redisSentinel\(createClient, options\)\)/
+  const cluster = /a Redis Cluster client that does not expose its options.*node-redis 5 or later$/
+  const sentinel = /a createSentinel\(\) client, .* redisStore\(redisSentinel\(createClient, options\)\)/
   const old = Object.assign(Object.create({ call() {}, duplicate() {}, connect() {} }), { status: 'wait' })
   old.options = { ...unusedAddress, dropBufferSupport: false }
   return [
@@ -53,7 +51,11 @@ test('B016: redisStore rejects an unsupported client and lists the supported one
       () => redisStore(client as RedisClientLike),
       (error) => {
         assert.ok(error instanceof TypeError, description)
-assert.match(error.message, /^redisStore: client must be an ioredis \(5 .* node-redis \(4 .*but got /, description)
+        assert.match(
+          error.message,
+          /^redisStore: client must be an ioredis \(5 .* node-redis \(4 .*but got /,
+          description,
+        )
         assert.match(error.message, expected, description)
         return true
       },
@@ -63,16 +65,16 @@ assert.match(error.message, /^redisStore: client must be an ioredis \(5 .* node-
 
 for (const library of CLIENTS) {
   test(`B016: ${library.name}: accepts an unconnected, connected, closed or duplicated client`, async (t) => {
-    const stage = await redisStage(t)
-    const unconnected = await library.open({ port: stage.server.port, connect: false, also: { lazyConnect: true } })
-    const connected = await library.open({ port: stage.server.port })
-    const closed = await library.open({ port: stage.server.port })
+    const redis = await redisContext(t)
+    const unconnected = await library.open({ port: redis.server.port, connect: false, also: { lazyConnect: true } })
+    const connected = await library.open({ port: redis.server.port })
+    const closed = await library.open({ port: redis.server.port })
     library.close(closed)
     const duplicate = unconnected.duplicate()
     for (const client of [unconnected, connected, closed, duplicate]) {
       const store = redisStore(client, { trustRestart: true })
-      stage.atEnd(() => store.close())
-      stage.atEnd(() => library.close(client))
+      redis.atEnd(() => store.close())
+      redis.atEnd(() => library.close(client))
       const leases = createLeases(store, { ttlMs: 30_000 })
       const lease = await leases.tryAcquire('k')
       assert.ok(lease)
@@ -103,7 +105,10 @@ const IOREDIS_SETTINGS: Setting[] = [
   { description: 'keyPrefix', also: { keyPrefix: 'app:' } },
   { description: 'a 1 ms commandTimeout', also: { commandTimeout: 1 } },
   { description: 'auto-pipelining', also: { enableAutoPipelining: true, autoPipeliningIgnoredCommands: [] } },
-  { description: 'resending, without limit', also: { autoResendUnfulfilledCommands: true, maxRetriesPerRequest: null } },
+  {
+    description: 'resending, without limit',
+    also: { autoResendUnfulfilledCommands: true, maxRetriesPerRequest: null },
+  },
   { description: 'READONLY connections', also: { readOnly: true } },
   { description: 'custom scripts', also: { scripts: { evalsha: { lua: 'return 1', numberOfKeys: 0 } } } },
 ]
@@ -160,8 +165,12 @@ const NAMES = ['INFO', 'info', 'EVALSHA', 'EVAL', 'evalsha', 'eval']
 const COUNTERS = ['9007199254740993', '9223372036854775807', '9999999999999999999', '123456789012345678901234567890']
 
 /** Exercises every operation and its outcomes on one key. */
-async function checkAllOperations(stage: RedisStage, library: ClientLibrary, { also = {}, view = (c) => c }: Setting) {
-  const client = await library.open({ port: stage.server.port, connect: false, also: { lazyConnect: true, ...also } })
+async function checkAllOperations(
+  redis: RedisContext,
+  library: ClientLibrary,
+  { also = {}, view = (c) => c }: Setting,
+) {
+  const client = await library.open({ port: redis.server.port, connect: false, also: { lazyConnect: true, ...also } })
   const store = redisStore(view(client), { trustRestart: true })
   const [ours, others] = [
     createLeases(store, { ttlMs: 30_000 }),
@@ -169,10 +178,10 @@ async function checkAllOperations(stage: RedisStage, library: ClientLibrary, { a
   ]
   try {
     for (const counter of COUNTERS) {
-      await stage.server.send('SET', 'holdfast:fence', counter)
+      await redis.server.send('SET', 'holdfast:fence', counter)
       const lease = await ours.acquire('k', { heartbeat: false, label: 'ours' })
       assert.equal(lease.fence, BigInt(counter) + 1n)
-      assert.equal(await ownerAt(stage.server, 'k'), lease.owner)
+      assert.equal(await ownerAt(redis.server, 'k'), lease.owner)
       assert.equal(await others.tryAcquire('k'), null, 'held by us')
       await assert.rejects(others.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_HELD', holder: 'ours' })
       await lease.renew()
@@ -191,7 +200,7 @@ async function checkAllOperations(stage: RedisStage, library: ClientLibrary, { a
       assert.ok(next.fence > lease.fence)
       assert.equal(await lease.release(), 'lost')
       assert.equal(await next.release(), 'released')
-      assert.equal(await ownerAt(stage.server, 'k'), null)
+      assert.equal(await ownerAt(redis.server, 'k'), null)
     }
   } finally {
     await Promise.all([ours.close(), others.close()])
@@ -201,19 +210,19 @@ async function checkAllOperations(stage: RedisStage, library: ClientLibrary, { a
 
 for (const library of CLIENTS) {
   test(`B107: ${library.name}: client options do not change the result of any operation`, async (t) => {
-    const stage = await redisStage(t)
+    const redis = await redisContext(t)
     for (const setting of [{ description: 'defaults' }, ...SETTINGS[library.name]])
-      await t.test(setting.description, () => checkAllOperations(stage, library, setting))
+      await t.test(setting.description, () => checkAllOperations(redis, library, setting))
   })
 }
 
 for (const module of ['ioredis-5', 'ioredis']) {
   test(`B107: ${module}: a global reply transformer causes an error, never a false grant`, async (t) => {
-    const stage = await redisStage(t)
+    const redis = await redisContext(t)
     const { Redis, Command } = require(module)
-    const client = new Redis({ port: stage.server.port, lazyConnect: true })
+    const client = new Redis({ port: redis.server.port, lazyConnect: true })
     const leases = createLeases(redisStore(client, { trustRestart: true }), { ttlMs: 30_000 })
-    stage.atEnd(() => leases.close())
+    redis.atEnd(() => leases.close())
     const lease = await leases.acquire('held', { heartbeat: false })
     const transformers = Command._transformer.reply
     t.after(() => {

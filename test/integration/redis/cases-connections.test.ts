@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Leases, LeasesOptions } from '../../../src/index.js'
+import { acquireSoon, redisContext } from '../../support/redis/context.js'
 import { type RedisFixture, redisFixture, untilQueued, untilRenewed } from '../../support/redis/fixture.js'
-import { acquireSoon, redisStage } from '../../support/redis/stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, loadDrivers } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -79,31 +79,31 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
     })
 
     test(`B103: ${library.name}: holders and waiters survive the server closing their connections`, async (t) => {
-      const stage = await redisStage(t)
-      const ours = await stage.party({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
-      const others = await stage.party({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
+      const redis = await redisContext(t)
+      const ours = await redis.contender({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
+      const others = await redis.contender({ library }, { ttlMs: 9_000, renewEveryMs: 300 })
       const lease = await ours.leases.acquire('k')
       const waiting = others.leases.acquire('k')
       await untilQueued(ours.leases, 'k')
       for (let round = 0; round < 5; round++) {
-        await stage.server.send('CLIENT', 'KILL', 'TYPE', 'normal')
-        await stage.server.send('CLIENT', 'KILL', 'TYPE', 'pubsub')
+        await redis.server.send('CLIENT', 'KILL', 'TYPE', 'normal')
+        await redis.server.send('CLIENT', 'KILL', 'TYPE', 'pubsub')
         await sleep(150)
       }
       await untilRenewed(ours.events, 'k')
       assert.ok(lease.held)
       await until('the waiter has resubscribed', async () =>
-        /:turns:/.test(`${await stage.server.send('PUBSUB', 'CHANNELS')}`),
+        /:turns:/.test(`${await redis.server.send('PUBSUB', 'CHANNELS')}`),
       )
       await lease.release()
       const next = await waiting
       await next.release()
 
       // Let the server's idle timeout close the connections.
-      await stage.server.send('CONFIG', 'SET', 'timeout', '1')
+      await redis.server.send('CONFIG', 'SET', 'timeout', '1')
       await until(
         'the server has closed the idle connections',
-        async () => !/cmd=eval/.test(`${await stage.server.send('CLIENT', 'LIST')}`),
+        async () => !/cmd=eval/.test(`${await redis.server.send('CLIENT', 'LIST')}`),
       )
       const again = await ours.leases.tryAcquire('k')
       assert.ok(again)
@@ -112,10 +112,10 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
     })
 
     test(`B106: ${library.name}: repeated SCRIPT FLUSH does not affect leases`, async (t) => {
-      const stage = await redisStage(t)
-      const { leases, events } = await stage.party({ library }, { renewEveryMs: 200 })
+      const redis = await redisContext(t)
+      const { leases, events } = await redis.contender({ library }, { renewEveryMs: 200 })
       const held = await Promise.all(Array.from({ length: 5 }, (_, n) => leases.acquire(`held ${n}`)))
-      const flush = () => stage.server.send('SCRIPT', 'FLUSH')
+      const flush = () => redis.server.send('SCRIPT', 'FLUSH')
       for (let round = 0; round < 10; round++) {
         await flush()
         const [, ...acquired] = await Promise.all([

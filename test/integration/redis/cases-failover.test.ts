@@ -6,8 +6,8 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease, LeaseEvent } from '../../../src/index.js'
+import { acquireSoon, type RedisContext, redisContext } from '../../support/redis/context.js'
 import { now, ownerAt, SHORT_TTL, untilRenewed } from '../../support/redis/fixture.js'
-import { acquireSoon, type RedisStage, redisStage } from '../../support/redis/stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/until.js'
 
@@ -33,34 +33,34 @@ const renewalsAfter = (events: readonly LeaseEvent[], lease: Lease) =>
 describe('server data loss', { concurrency: true }, () => {
   for (const policy of ['allkeys-random', 'volatile-ttl']) {
     test(`B062: an evicted lease (${policy}) is lost at the next renewal and is not recreated`, async (t) => {
-      const stage = await redisStage(t, { args: ['--maxmemory-policy', policy] })
-      const refused = await stage.leases({}, FREQUENT_HEARTBEATS)
+      const redis = await redisContext(t, { args: ['--maxmemory-policy', policy] })
+      const refused = await redis.leases({}, FREQUENT_HEARTBEATS)
       await assert.rejects(refused.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /maxmemory_policy/ })
-      const { leases, events } = await stage.party({ store: { allowEviction: true } }, FREQUENT_HEARTBEATS)
+      const { leases, events } = await redis.contender({ store: { allowEviction: true } }, FREQUENT_HEARTBEATS)
       const lease = await leases.acquire('k')
-      await fill(stage.server)
-      await stage.server.send('SET', 'data', 'x').catch(() => {})
-      assert.equal(await stage.server.send('EXISTS', KEY), 0)
+      await fill(redis.server)
+      await redis.server.send('SET', 'data', 'x').catch(() => {})
+      assert.equal(await redis.server.send('EXISTS', KEY), 0)
       assert.equal(await waitForLossReason(lease), 'missing')
       await sleep(1500)
-      assert.equal(await stage.server.send('EXISTS', KEY), 0)
+      assert.equal(await redis.server.send('EXISTS', KEY), 0)
       assert.deepEqual(renewalsAfter(events, lease), [])
       // Even without the counter, the server's clock makes the next fencing token higher.
-      await makeRoom(stage.server)
-      await stage.server.send('FLUSHALL')
+      await makeRoom(redis.server)
+      await redis.server.send('FLUSHALL')
       const next = await leases.acquire('k')
       assert.ok(next.fence > lease.fence)
       assert.equal(await lease.release(), 'lost')
-      assert.equal(await ownerAt(stage.server, 'k'), next.owner)
+      assert.equal(await ownerAt(redis.server, 'k'), next.owner)
       await next.release()
     })
   }
 
   test('B062: a full server reports out of memory, and held leases continue', async (t) => {
-    const stage = await redisStage(t, { args: ['--maxmemory-policy', 'noeviction'] })
-    const { leases, events } = await stage.party({}, FREQUENT_HEARTBEATS)
+    const redis = await redisContext(t, { args: ['--maxmemory-policy', 'noeviction'] })
+    const { leases, events } = await redis.contender({}, FREQUENT_HEARTBEATS)
     const lease = await leases.acquire('k')
-    await fill(stage.server)
+    await fill(redis.server)
     const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /out of memory/ }
     await assert.rejects(leases.tryAcquire('other'), refused)
     await assert.rejects(leases.acquire('other', { waitMs: 300 }), refused)
@@ -70,13 +70,13 @@ describe('server data loss', { concurrency: true }, () => {
     assert.ok(lease.held)
     assert.ok(events.every(({ type }) => type !== 'at-risk'))
     assert.equal(await lease.release(), 'released')
-    await makeRoom(stage.server)
+    await makeRoom(redis.server)
     assert.equal(await (await leases.acquire('other')).release(), 'released')
   })
 
   /** Starts a proxy whose target can be switched, like a virtual IP. Switching closes its connections. */
   async function movingAddress(
-    stage: RedisStage,
+    redis: RedisContext,
     first: number,
   ): Promise<{ port: number; moveTo(port: number): void }> {
     let target = first
@@ -98,7 +98,7 @@ describe('server data loss', { concurrency: true }, () => {
     const cut = () => {
       for (const socket of sockets) socket.destroy()
     }
-    stage.atEnd(() => {
+    redis.atEnd(() => {
       cut()
       address.close()
     })
@@ -112,23 +112,23 @@ describe('server data loss', { concurrency: true }, () => {
   }
 
   test('B109: failover to a lagging replica loses the lease, and the next fencing token is higher', async (t) => {
-    const stage = await redisStage(t, { args: ['--repl-diskless-sync-delay', '0'] })
-    const replica = await redisServer({ args: ['--replicaof', '127.0.0.1', `${stage.server.port}`] })
-    stage.atEnd(() => replica.end())
-    const address = await movingAddress(stage, stage.server.port)
-    const { leases, events } = await stage.party({ client: { port: address.port } })
-    const others = await stage.leases({ client: { port: address.port } })
+    const redis = await redisContext(t, { args: ['--repl-diskless-sync-delay', '0'] })
+    const replica = await redisServer({ args: ['--replicaof', '127.0.0.1', `${redis.server.port}`] })
+    redis.atEnd(() => replica.end())
+    const address = await movingAddress(redis, redis.server.port)
+    const { leases, events } = await redis.contender({ client: { port: address.port } })
+    const others = await redis.leases({ client: { port: address.port } })
     // Replicate a fence counter first.
     await (await leases.acquire('before')).release()
     const synced = async () => Number(await replica.send('EXISTS', 'holdfast:fence')) === 1
     await until('the replica has caught up', synced)
-    const asReplica = await stage.leases({ client: { port: replica.port } })
+    const asReplica = await redis.leases({ client: { port: replica.port } })
     await assert.rejects(asReplica.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /is a replica of/ })
 
     await replica.send('REPLICAOF', 'NO', 'ONE')
     const lease = await leases.acquire('k')
     assert.equal(await ownerAt(replica, 'k'), null, 'the replica must not have the lease')
-    await stage.server.kill()
+    await redis.server.kill()
     address.moveTo(replica.port)
     const next = await acquireSoon(others, 'k')
     assert.ok(next.fence > lease.fence, `${next.fence} after ${lease.fence}`)
@@ -143,15 +143,15 @@ describe('server data loss', { concurrency: true }, () => {
   })
 
   test('B133: after a restart without data, the holder is notified before a successor starts', async (t) => {
-    const stage = await redisStage(t)
+    const redis = await redisContext(t)
     const options = { store: { trustRestart: false, maxTtlMs: 3000 } }
     const [ours, others] = [
-      await stage.party(options, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
-      await stage.party(options, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
+      await redis.contender(options, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
+      await redis.contender(options, { ...SHORT_TTL, ...FREQUENT_HEARTBEATS }),
     ]
     const lease = await ours.leases.acquire('k', { waitMs: 10_000 })
-    await stage.server.kill()
-    await stage.server.start({ empty: true })
+    await redis.server.kill()
+    await redis.server.start({ empty: true })
     const waiting = others.leases.acquire('k', { waitMs: 10_000 })
     let startedAt = Number.POSITIVE_INFINITY
     const started = waiting.then((next) => {
@@ -162,23 +162,23 @@ describe('server data loss', { concurrency: true }, () => {
     assert.ok(now() < startedAt, 'the loss must be reported before the successor starts')
     const next = await started
     assert.equal(await lease.release(), 'lost')
-    assert.equal(await ownerAt(stage.server, 'k'), next.owner)
+    assert.equal(await ownerAt(redis.server, 'k'), next.owner)
     await next.release()
   })
 
   test('B162: 200 leases survive a server pause below their TTL, and stay lost after a longer one', async (t) => {
-    const stage = await redisStage(t)
-    const { leases, events } = await stage.party({}, { ttlMs: 4_500 })
+    const redis = await redisContext(t)
+    const { leases, events } = await redis.contender({}, { ttlMs: 4_500 })
     const held = await Promise.all(Array.from({ length: 200 }, (_, n) => leases.acquire(`k ${n}`)))
-    stage.server.pause()
+    redis.server.pause()
     await sleep(1600)
-    stage.server.resume()
+    redis.server.resume()
     await untilRenewed(events, 'k 199')
     assert.equal(held.filter((lease) => lease.held).length, 200)
-    stage.server.pause()
+    redis.server.pause()
     await sleep(4_600)
     assert.equal(held.filter((lease) => lease.held).length, 0)
-    stage.server.resume()
+    redis.server.resume()
     await sleep(1500)
     assert.equal(events.filter(({ type }) => type === 'lost').length, 200)
     assert.equal(held.filter((lease) => lease.held).length, 0)

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Lease, Leases } from '../../../src/index.js'
 import { KeySpace } from '../../../src/stores/redis/keys.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { type RedisStage, redisStage } from '../../support/redis/stage.js'
+import { type RedisContext, redisContext } from '../../support/redis/context.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
@@ -27,16 +27,16 @@ const FOREIGN: Record<string, (key: string) => (string | number)[]> = {
 const contents = (server: RedisServer, key: string) =>
   server.send('EVAL', `return redis.sha1hex(redis.call('DUMP', KEYS[1]))`, 1, key)
 
-test("B017: a lease does not affect application data with the same name", async (t) => {
-  const stage = await redisStage(t)
+test('B017: a lease does not affect application data with the same name', async (t) => {
+  const redis = await redisContext(t)
   for (const [type, write] of Object.entries(FOREIGN)) {
-    const leases = await stage.leases()
-    await stage.server.send(...write(`order:${type}`))
-    const before = await contents(stage.server, `order:${type}`)
+    const leases = await redis.leases()
+    await redis.server.send(...write(`order:${type}`))
+    const before = await contents(redis.server, `order:${type}`)
     const lease = await leases.acquire(`order:${type}`)
     await lease.renew()
     assert.equal(await lease.release(), 'released')
-    assert.equal(await contents(stage.server, `order:${type}`), before)
+    assert.equal(await contents(redis.server, `order:${type}`), before)
   }
 })
 
@@ -44,12 +44,12 @@ test('B017: foreign data in a lease key is reported by every call and left uncha
   // Concurrently, because each release is retried until it times out.
   await Promise.all(
     Object.entries(FOREIGN).map(async ([type, write]) => {
-      const stage = await redisStage(t)
-      const leases = await stage.leases({}, { callTimeoutMs: 1_500 })
+      const redis = await redisContext(t)
+      const leases = await redis.leases({}, { callTimeoutMs: 1_500 })
       const lease = await leases.acquire('k', { heartbeat: false })
-      await stage.server.send('DEL', `${LEASE_PREFIX}k`)
-      await stage.server.send(...write(`${LEASE_PREFIX}k`))
-      const before = await contents(stage.server, `${LEASE_PREFIX}k`)
+      await redis.server.send('DEL', `${LEASE_PREFIX}k`)
+      await redis.server.send(...write(`${LEASE_PREFIX}k`))
+      const before = await contents(redis.server, `${LEASE_PREFIX}k`)
       const calls = {
         acquire: leases.acquire('k', { waitMs: 50 }),
         renew: lease.renew(),
@@ -68,34 +68,34 @@ test('B017: foreign data in a lease key is reported by every call and left uncha
       const listed = []
       for await (const { key } of leases.list()) listed.push(key)
       assert.deepEqual(listed, [], 'list() must skip the key')
-      assert.equal(await contents(stage.server, `${LEASE_PREFIX}k`), before, type)
-      await stage.server.send('DEL', `${LEASE_PREFIX}k`)
+      assert.equal(await contents(redis.server, `${LEASE_PREFIX}k`), before, type)
+      await redis.server.send('DEL', `${LEASE_PREFIX}k`)
       await leases.close()
     }),
   )
 })
 
 test('B017: foreign data in the fence counter is reported and left unchanged', async (t) => {
-  const stage = await redisStage(t)
+  const redis = await redisContext(t)
   for (const [type, write] of Object.entries(FOREIGN)) {
     if (type === 'number') continue
-    const leases = await stage.leases()
-    await stage.server.send('DEL', 'holdfast:fence')
-    await stage.server.send(...write('holdfast:fence'))
-    const before = await contents(stage.server, 'holdfast:fence')
+    const leases = await redis.leases()
+    await redis.server.send('DEL', 'holdfast:fence')
+    await redis.server.send(...write('holdfast:fence'))
+    const before = await contents(redis.server, 'holdfast:fence')
     await assert.rejects(leases.tryAcquire('k'), {
       code: 'ERR_LEASE_UNAVAILABLE',
       message: /key "holdfast:fence" does not contain a valid fence counter/,
     })
-    assert.equal(await contents(stage.server, 'holdfast:fence'), before, type)
-    assert.equal(await stage.server.send('EXISTS', `${LEASE_PREFIX}k`), 0)
+    assert.equal(await contents(redis.server, 'holdfast:fence'), before, type)
+    assert.equal(await redis.server.send('EXISTS', `${LEASE_PREFIX}k`), 0)
   }
 })
 
 test('B068 B145: leases conflict only within the same prefix, namespace and database', async (t) => {
-  const stage = await redisStage(t)
+  const redis = await redisContext(t)
   const at = (prefix: string | undefined, namespace: string, database = 0) =>
-    stage.leases({ ...(prefix && { store: { prefix } }), client: { database } }, { namespace })
+    redis.leases({ ...(prefix && { store: { prefix } }), client: { database } }, { namespace })
   const apart = [
     await at(undefined, 'default'),
     await at('app', 'default'),
@@ -107,7 +107,7 @@ test('B068 B145: leases conflict only within the same prefix, namespace and data
   assert.ok(held.every((lease) => lease !== null))
   assert.equal(await (await at('app', 'default')).tryAcquire('k'), null)
   assert.equal(await (await at('app', 'default', 3)).tryAcquire('k'), null)
-  assert.equal(await stage.server.send('EXISTS', 'app:lease:default:k', 'app:lease:lease%3Adefault:k'), 2)
+  assert.equal(await redis.server.send('EXISTS', 'app:lease:default:k', 'app:lease:lease%3Adefault:k'), 2)
   // Pub/Sub spans databases, but a revocation in another database only triggers a renewal.
   assert.equal((await (apart[4] as Leases).revoke('k', { force: true })).kind, 'freed')
   await held[1]?.renew()
@@ -134,8 +134,8 @@ test('B068: a prefix is text of 1 to 64 bytes without braces', () => {
 
 for (const library of CLIENTS.filter(({ name }) => name.startsWith('ioredis'))) {
   test(`B068: ${library.name}: applications with different keyPrefix exclude each other`, async (t) => {
-    const stage = await redisStage(t)
-    const at = (keyPrefix: string) => stage.leases({ library, client: { also: { keyPrefix } } }, { label: keyPrefix })
+    const redis = await redisContext(t)
+    const at = (keyPrefix: string) => redis.leases({ library, client: { also: { keyPrefix } } }, { label: keyPrefix })
     const [one, two] = [await at('one:'), await at('two:')]
     const lease = await one.acquire('k')
     await assert.rejects(two.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_HELD', holder: 'one:' })
@@ -143,7 +143,7 @@ for (const library of CLIENTS.filter(({ name }) => name.startsWith('ioredis'))) 
     assert.equal(await lease.release(), 'released')
     const next = await waiting
     assert.ok(next.fence > lease.fence)
-    const keys = (await stage.server.send('KEYS', '*')) as string[]
+    const keys = (await redis.server.send('KEYS', '*')) as string[]
     assert.deepEqual(keys.sort(), ['holdfast:fence', `${LEASE_PREFIX}k`])
     await next.release()
   })
@@ -173,8 +173,8 @@ test('B132: 20,000 names with special characters encode to distinct keys and dec
 })
 
 /** Holds all keys at once and checks that each is listed under its own name. Returns a function to release them. */
-async function assertDistinctKeys(stage: RedisStage, keys: readonly string[]): Promise<() => Promise<void>> {
-  const [ours, others] = [await stage.leases({}, { ttlMs: 20_000 }), await stage.leases()]
+async function assertDistinctKeys(redis: RedisContext, keys: readonly string[]): Promise<() => Promise<void>> {
+  const [ours, others] = [await redis.leases({}, { ttlMs: 20_000 }), await redis.leases()]
   const held: (Lease | null)[] = []
   for (const key of keys) {
     held.push(await ours.tryAcquire(key))
@@ -189,7 +189,7 @@ async function assertDistinctKeys(stage: RedisStage, keys: readonly string[]): P
 }
 
 test('B132 B136 B137: names are not truncated, hashed or case-folded', async (t) => {
-  const release = await assertDistinctKeys(await redisStage(t), [
+  const release = await assertDistinctKeys(await redisContext(t), [
     // Pairs with the same CRC-32.
     ...['plumless', 'buckeroo', 'codding', 'gnu'],
     ...[64, 65, 192, 193, 1000, 1023, 1024].map((length) => 'k'.repeat(length)),
@@ -200,8 +200,8 @@ test('B132 B136 B137: names are not truncated, hashed or case-folded', async (t)
 })
 
 test('B159 B184: special characters and shared prefixes have no special meaning in names', async (t) => {
-  const stage = await redisStage(t)
-  const release = await assertDistinctKeys(stage, [
+  const redis = await redisContext(t)
+  const release = await assertDistinctKeys(redis, [
     ...[
       'a',
       'a/',
@@ -239,7 +239,7 @@ test('B159 B184: special characters and shared prefixes have no special meaning 
       ' ',
     ],
   ])
-  const leases = await stage.leases()
+  const leases = await redis.leases()
   const under = async (prefix: string) => {
     const names: string[] = []
     for await (const { key } of leases.list(prefix)) names.push(key)
@@ -252,8 +252,8 @@ test('B159 B184: special characters and shared prefixes have no special meaning 
   }
   assert.deepEqual(await under('a[b'), ['a[b]'])
   // Freeing similarly named keys must not let this waiter acquire its key.
-  const party = await stage.party()
-  const refused = assert.rejects(party.leases.acquire('a/b', { waitMs: 300 }), { code: 'ERR_LEASE_HELD' })
+  const contender = await redis.contender()
+  const refused = assert.rejects(contender.leases.acquire('a/b', { waitMs: 300 }), { code: 'ERR_LEASE_HELD' })
   for (const key of ['a', 'a/', 'a/1', 'ab']) await leases.revoke(key, { force: true })
   await refused
   await release()

@@ -9,9 +9,9 @@ import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual } from 'node:util'
 import { createLeases, type Store } from '../../../src/index.js'
 import { firstOutput, runChild } from '../../support/child.js'
+import { acquireSoon, redisContext } from '../../support/redis/context.js'
 import { now, redisFixture, SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
-import { complaints, manyKeys } from '../../support/redis/memory.js'
-import { acquireSoon, redisStage } from '../../support/redis/stage.js'
+import { findLeaks, measureGrowth } from '../../support/redis/memory.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -20,18 +20,18 @@ const LEAKS = new URL('../../support/children/leaks.js', import.meta.url)
 const ABANDONS = fileURLToPath(new URL('../../support/children/redis-abandons.js', import.meta.url))
 
 test('B087 B091: acquiring and releasing 10,000 keys does not grow server memory', async (t) => {
-  const stage = await redisStage(t)
+  const redis = await redisContext(t)
   const keys = 10_000
-  const growth = await manyKeys(stage.server, await stage.store(), keys)
-  assert.deepEqual(complaints(growth, keys), [])
+  const growth = await measureGrowth(redis.server, await redis.store(), keys)
+  assert.deepEqual(findLeaks(growth, keys), [])
   assert.equal(growth.after.keys, 1, 'only the fence counter remains')
 })
 
 test('B087: control: the memory check detects a leak', async (t) => {
-  const stage = await redisStage(t)
-  const store = await stage.store()
-  const connection = await stage.server.connection()
-  stage.atEnd(() => connection.close())
+  const redis = await redisContext(t)
+  const store = await redis.store()
+  const connection = await redis.server.connection()
+  redis.atEnd(() => connection.close())
   let n = 0
   const leakingStore: Store = {
     ...store,
@@ -48,7 +48,7 @@ test('B087: control: the memory check detects a leak', async (t) => {
       return store.release(ref, call)
     },
   }
-  const found = complaints(await manyKeys(stage.server, leakingStore, 3000), 3000)
+  const found = findLeaks(await measureGrowth(redis.server, leakingStore, 3000), 3000)
   assert.ok(
     found.some((each) => /usedBytes grew/.test(each)),
     `${found}`,
@@ -56,24 +56,24 @@ test('B087: control: the memory check detects a leak', async (t) => {
 })
 
 test('B087 B169: repeated use does not leak heap, listeners, handles or files', async (t) => {
-  const { server } = await redisStage(t)
+  const { server } = await redisContext(t)
   const load = { cycles: 1000, lost: 100, keys: 1000, refused: 500 }
   const ended = await runChild(LEAKS, ['redis', JSON.stringify(load), `${server.port}`], { flags: ['--expose-gc'] })
   assert.deepEqual([ended.code, ended.stderr], [0, ''])
   assert.deepEqual(JSON.parse(ended.stdout), [])
 })
 
-test('B091: only the fence counter remains after a killed holder\'s leases expire', async (t) => {
-  const stage = await redisStage(t)
+test("B091: only the fence counter remains after a killed holder's leases expire", async (t) => {
+  const redis = await redisContext(t)
   const ttlMs = 3000
-  const child = spawn(process.execPath, [ABANDONS, `${stage.server.port}`, `${ttlMs}`, '500'], {
+  const child = spawn(process.execPath, [ABANDONS, `${redis.server.port}`, `${ttlMs}`, '500'], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   await firstOutput(child)
   child.kill('SIGKILL')
   await once(child, 'exit')
   const killedAt = now()
-  const leases = await stage.leases()
+  const leases = await redis.leases()
   for (let n = 0; n < 500; n += 100)
     await Promise.all(
       Array.from({ length: 100 }, async (_, i) => {
@@ -83,8 +83,8 @@ test('B091: only the fence counter remains after a killed holder\'s leases expir
     )
   // An expired key is free immediately, but Redis reclaims its memory gradually.
   await sleep(Math.max(0, killedAt + ttlMs + 50 - now()))
-  assert.equal(await stage.server.send('EXISTS', 'holdfast:lease:default:abandoned 1'), 0)
-  await until('only the counter is left', async () => (await stage.server.send('DBSIZE')) === 1)
+  assert.equal(await redis.server.send('EXISTS', 'holdfast:lease:default:abandoned 1'), 0)
+  await until('only the counter is left', async () => (await redis.server.send('DBSIZE')) === 1)
 })
 
 /** Counts the server's connections and subscribed channels. */
@@ -95,10 +95,10 @@ async function countClients(server: RedisServer): Promise<{ connections: number;
 
 for (const library of NEWEST_CLIENTS) {
   test(`B169: ${library.name}: failed attempts and waits do not leak connections or channels`, async (t) => {
-    const stage = await redisStage(t)
-    const idle = await countClients(stage.server)
-    const leases = await stage.leases({ library })
-    const others = await stage.leases({ library })
+    const redis = await redisContext(t)
+    const idle = await countClients(redis.server)
+    const leases = await redis.leases({ library })
+    const others = await redis.leases({ library })
     const held = await Promise.all(Array.from({ length: 300 }, (_, n) => others.acquire(`k ${n}`)))
     const wait = (n: number) =>
       leases.acquire(`k ${n}`, { waitMs: 50 }).then(
@@ -106,32 +106,38 @@ for (const library of NEWEST_CLIENTS) {
         (error) => assert.equal(error.code, 'ERR_LEASE_HELD'),
       )
     await wait(0)
-    await until('the waiter has subscribed', async () => (await countClients(stage.server)).channels > 0)
-    const before = await countClients(stage.server)
+    await until('the waiter has subscribed', async () => (await countClients(redis.server)).channels > 0)
+    const before = await countClients(redis.server)
     for (let n = 0; n < 1000; n += 50)
       assert.ok(
         (await Promise.all(Array.from({ length: 50 }, () => leases.tryAcquire('k 1')))).every((l) => l === null),
       )
     await Promise.all(held.map((_, n) => wait(n)))
     await sleep(50)
-    const after = await countClients(stage.server)
+    const after = await countClients(redis.server)
     assert.ok(after.connections <= idle.connections + 4, `${after.connections} connections; two per store at most`)
     // Up to 64 idle channels stay subscribed.
     assert.ok(after.channels <= before.channels + 64, `${after.channels} channels`)
     await Promise.all(held.map((lease) => lease.release()))
     await Promise.all([leases.close(), others.close()])
     // The server notices closed connections after a delay.
-    await until('the stores\' connections are closed', async () => isDeepStrictEqual(await countClients(stage.server), idle))
+    await until("the stores' connections are closed", async () =>
+      isDeepStrictEqual(await countClients(redis.server), idle),
+    )
   })
 }
 
 describe('outages', { concurrency: true }, () => {
   for (const how of ['unresponsive', 'refusing'] as const) {
     test(`B102: requests and connections stay bounded during a long outage (${how})`, async (t) => {
-      const stage = await redisStage(t)
-      const fixture = await redisFixture(stage.server, CLIENTS[how === 'unresponsive' ? 1 : 4] as ClientLibrary, SHORT_TTL)
-      stage.atEnd(() => fixture.end())
-      const others = await stage.leases({}, { ttlMs: 30_000 })
+      const redis = await redisContext(t)
+      const fixture = await redisFixture(
+        redis.server,
+        CLIENTS[how === 'unresponsive' ? 1 : 4] as ClientLibrary,
+        SHORT_TTL,
+      )
+      redis.atEnd(() => fixture.end())
+      const others = await redis.leases({}, { ttlMs: 30_000 })
       const warned: string[] = []
       const onWarning = (warning: Error) => warned.push(warning.message)
       process.on('warning', onWarning)
@@ -150,7 +156,10 @@ describe('outages', { concurrency: true }, () => {
       const sent = fixture.proxy.counts
       const connections = sent.connections - before.sent.connections
       // A stalled connection attempt is repeated every 400 ms, and a refused one after a short pause.
-assert.ok(connections < (now() - before.at) / { unresponsive: 100, refusing: 15 }[how], `${connections} connections`)
+      assert.ok(
+        connections < (now() - before.at) / { unresponsive: 100, refusing: 15 }[how],
+        `${connections} connections`,
+      )
       assert.ok(sent.lostRequestBytes < 1e6, `${sent.lostRequestBytes} bytes were sent during the outage`)
       fixture.proxy.heal()
       const lease = await acquireSoon(fixture.leases, 'new')
@@ -164,18 +173,18 @@ assert.ok(connections < (now() - before.at) / { unresponsive: 100, refusing: 15 
 })
 
 test('B040 B168: a lease key has an expiry time in every state', async (t) => {
-  const stage = await redisStage(t)
-  const { store } = await stage.party()
+  const redis = await redisContext(t)
+  const { store } = await redis.contender()
   const leases = createLeases(store, { ttlMs: 20_000, lockDelayMs: 5_000 })
-  stage.atEnd(() => leases.close())
-  const left = async () => Number(await stage.server.send('PTTL', 'holdfast:lease:default:k'))
+  redis.atEnd(() => leases.close())
+  const left = async () => Number(await redis.server.send('PTTL', 'holdfast:lease:default:k'))
   const between = async (description: string, least: number, most: number) => {
     const ms = await left()
     assert.ok(ms > least && ms <= most, `${description}: ${ms} ms`)
   }
   const lease = await leases.acquire('k', { heartbeat: false, label: 'x'.repeat(100) })
   await between('acquired', 20_000, 25_000)
-  await stage.server.send('PEXPIRE', 'holdfast:lease:default:k', 10_000)
+  await redis.server.send('PEXPIRE', 'holdfast:lease:default:k', 10_000)
   await lease.renew()
   await between('renewed', 20_000, 25_000)
   await leases.revoke('k')
@@ -183,11 +192,11 @@ test('B040 B168: a lease key has an expiry time in every state', async (t) => {
   await assert.rejects(lease.renew(), { reason: 'revoked' })
   await lease.release()
   assert.ok((await left()) !== -1, 'released')
-  await stage.server.send('DEL', 'holdfast:lease:default:k')
+  await redis.server.send('DEL', 'holdfast:lease:default:k')
   const brief = await leases.acquire('k', { minHoldMs: 2_500 })
   await brief.release()
   await between('kept', 0, 2_500)
   await until('the key has expired', async () => (await left()) === -2)
-  const keys = (await stage.server.send('KEYS', '*')) as string[]
+  const keys = (await redis.server.send('KEYS', '*')) as string[]
   assert.deepEqual(keys, ['holdfast:fence'], 'only the fence counter has no expiry')
 })

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Leases, LeasesOptions } from '../../../src/index.js'
+import { acquireSoon, type RedisContext, redisContext } from '../../support/redis/context.js'
 import { ownerAt, type RedisFixture, redisFixture } from '../../support/redis/fixture.js'
-import { acquireSoon, type RedisStage, redisStage } from '../../support/redis/stage.js'
 import { CLIENTS, type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
 
@@ -13,22 +13,22 @@ const KEY = 'holdfast:lease:default:k'
 const UNAVAILABLE = { code: 'ERR_LEASE_UNAVAILABLE' }
 
 interface Setup {
-  readonly stage: RedisStage
+  readonly redis: RedisContext
   /** Connected through a fault-injecting proxy. */
   readonly fixture: RedisFixture
   readonly others: Leases
 }
 
 async function setUp(t: TestContext, options: LeasesOptions = {}, library = CLIENTS[1]): Promise<Setup> {
-  const stage = await redisStage(t)
-  const fixture = await redisFixture(stage.server, library as ClientLibrary, { callTimeoutMs: 1_500, ...options })
-  stage.atEnd(() => fixture.end())
-  const others = await stage.leases()
+  const redis = await redisContext(t)
+  const fixture = await redisFixture(redis.server, library as ClientLibrary, { callTimeoutMs: 1_500, ...options })
+  redis.atEnd(() => fixture.end())
+  const others = await redis.leases()
   // Connect and load the scripts first, so that a lost reply belongs to a command that was executed.
   const first = await acquireSoon(fixture.leases, 'first', { heartbeat: false })
   await first.renew()
   await first.release()
-  return { stage, fixture, others }
+  return { redis, fixture, others }
 }
 
 await loadDrivers()
@@ -37,10 +37,10 @@ await loadDrivers()
 describe('lost and late replies', { concurrency: true }, () => {
   for (const library of NEWEST_CLIENTS) {
     test(`B060: ${library.name}: a grant whose reply is lost is released before its TTL`, async (t) => {
-      const { stage, fixture, others } = await setUp(t, {}, library)
+      const { redis, fixture, others } = await setUp(t, {}, library)
       for (const next of [fixture.leases, others]) {
         // The lease may already be released, so use the counter as evidence of the grant.
-        const fence = () => stage.server.send('GET', 'holdfast:fence')
+        const fence = () => redis.server.send('GET', 'holdfast:fence')
         const before = await fence()
         fixture.proxy.loseReplies()
         await assert.rejects(fixture.leases.acquire('k', { waitMs: 0 }), UNAVAILABLE)
@@ -53,7 +53,7 @@ describe('lost and late replies', { concurrency: true }, () => {
   }
 
   test('B131: a wait that times out or is cancelled during a handoff leaves the key free', async (t) => {
-    const { stage, fixture, others } = await setUp(t)
+    const { redis, fixture, others } = await setUp(t)
     fixture.proxy.delay(1)
     const round = async (key: string, n: number) => {
       const holder = await others.acquire(key)
@@ -72,7 +72,7 @@ describe('lost and late replies', { concurrency: true }, () => {
       if (n < 2) assert.equal(lease !== null, n === 0)
       await holder.release()
       if (lease) {
-        assert.equal(await ownerAt(stage.server, key), lease.owner)
+        assert.equal(await ownerAt(redis.server, key), lease.owner)
         await lease.release()
       } else {
         // Any late grant must have been released, so the key is free well before its TTL.
@@ -88,8 +88,8 @@ describe('lost and late replies', { concurrency: true }, () => {
   })
 
   test('B173: a grant that arrives after the caller has given up is released', async (t) => {
-    const { stage, fixture, others } = await setUp(t)
-    const fence = () => stage.server.send('GET', 'holdfast:fence')
+    const { redis, fixture, others } = await setUp(t)
+    const fence = () => redis.server.send('GET', 'holdfast:fence')
     for (const how of ['cancelled', 'timed out'] as const) {
       await fixture.leases.inspect('k')
       const before = await fence()
@@ -97,7 +97,7 @@ describe('lost and late replies', { concurrency: true }, () => {
       await assert.rejects(
         fixture.leases.acquire('k', how === 'cancelled' ? { signal: AbortSignal.timeout(50) } : { waitMs: 0 }),
       )
-      assert.equal(await ownerAt(stage.server, 'k'), null)
+      assert.equal(await ownerAt(redis.server, 'k'), null)
       fixture.proxy.heal()
       await until('the late request is granted', async () => (await fence()) !== before)
       const lease = await others.acquire('k', { waitMs: 10_000 })
@@ -107,35 +107,35 @@ describe('lost and late replies', { concurrency: true }, () => {
 
   for (const library of NEWEST_CLIENTS) {
     test(`B198: ${library.name}: a lost renew or release reply is not reported as a lost lease`, async (t) => {
-      const { stage, fixture } = await setUp(t, {}, library)
+      const { redis, fixture } = await setUp(t, {}, library)
       const lease = await fixture.leases.acquire('k', { heartbeat: false })
-      await stage.server.send('PEXPIRE', KEY, 15_000)
+      await redis.server.send('PEXPIRE', KEY, 15_000)
       fixture.proxy.loseReplies()
       await assert.rejects(lease.renew(), UNAVAILABLE)
-      assert.ok(Number(await stage.server.send('PTTL', KEY)) > 15_000, 'the server must have executed the renewal')
+      assert.ok(Number(await redis.server.send('PTTL', KEY)) > 15_000, 'the server must have executed the renewal')
       fixture.proxy.heal()
       await until('the store has reconnected', () => lease.renew().then(() => true))
       await lease.renew()
       assert.ok(lease.held)
-      assert.equal(await ownerAt(stage.server, 'k'), lease.owner)
+      assert.equal(await ownerAt(redis.server, 'k'), lease.owner)
 
       fixture.proxy.loseReplies()
       const releasing = lease.release()
-      await until('the release has run', async () => (await ownerAt(stage.server, 'k')) === null)
+      await until('the release has run', async () => (await ownerAt(redis.server, 'k')) === null)
       fixture.proxy.heal()
       assert.notEqual(await releasing, 'lost')
     })
   }
 
   test('B043: an acquire on a paused server times out and leaves no lease behind', async (t) => {
-    const { stage, fixture } = await setUp(t, { renewEveryMs: 100 })
-    const fence = () => stage.server.send('GET', 'holdfast:fence')
+    const { redis, fixture } = await setUp(t, { renewEveryMs: 100 })
+    const fence = () => redis.server.send('GET', 'holdfast:fence')
     const before = await fence()
-    await stage.server.send('CLIENT', 'PAUSE', 60_000, 'WRITE')
+    await redis.server.send('CLIENT', 'PAUSE', 60_000, 'WRITE')
     await assert.rejects(fixture.leases.acquire('k', { waitMs: 100 }), UNAVAILABLE)
-    await stage.server.send('CLIENT', 'UNPAUSE')
+    await redis.server.send('CLIENT', 'UNPAUSE')
     await until('the late request is granted', async () => (await fence()) !== before)
-    await until('it is released before its TTL', async () => (await stage.server.send('GET', KEY)) === null)
+    await until('it is released before its TTL', async () => (await redis.server.send('GET', KEY)) === null)
     await sleep(300)
     assert.equal(
       fixture.events.filter(({ type, key }) => key === 'k' && (type === 'renewed' || type === 'acquired')).length,
@@ -144,8 +144,8 @@ describe('lost and late replies', { concurrency: true }, () => {
   })
 
   test('B172: a release that is interrupted by a disconnect is retried', async (t) => {
-    const { stage, fixture, others } = await setUp(t, { ttlMs: 20_000 })
-for (const lost of ['request', 'reply']) {
+    const { redis, fixture, others } = await setUp(t, { ttlMs: 20_000 })
+    for (const lost of ['request', 'reply']) {
       const lease = await fixture.leases.acquire('k')
       if (lost === 'request') fixture.proxy.hang()
       else fixture.proxy.loseReplies()
@@ -157,6 +157,6 @@ for (const lost of ['request', 'reply']) {
       const next = await others.acquire('k', { waitMs: 10_000 })
       assert.equal(await next.release(), 'released')
     }
-    assert.equal(await stage.server.send('GET', KEY), null)
+    assert.equal(await redis.server.send('GET', KEY), null)
   })
 })

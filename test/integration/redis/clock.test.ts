@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { redisStore } from '../../../src/stores/redis.js'
-import { Diary, endOfBelief } from '../../support/redis/belief.js'
+import { EventLog, waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, type RedisFixture, redisFixture } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
@@ -16,7 +16,7 @@ const [LIBRARY = assert.fail('no client library')] = CLIENTS
 async function withServer(
   body: (
     server: RedisServer,
-    fixture: (log?: Diary | null, trustRestart?: boolean) => Promise<RedisFixture>,
+    fixture: (log?: EventLog | null, trustRestart?: boolean) => Promise<RedisFixture>,
   ) => Promise<void>,
 ): Promise<void> {
   const server = await redisServer({ clock: true })
@@ -49,7 +49,7 @@ describe('server clock jumps', { concurrency: true }, () => {
       const gone = await one.leases.acquire('gone')
       await acquireNow(other, 'other')
       const taken = await one.leases.acquire('taken', { heartbeat: false })
-      const loss = endOfBelief(gone)
+      const loss = waitForLoss(gone)
       server.stepClock(HOUR_MS)
       const next = await acquireNow(other, 'taken')
       // This overlap is why the documentation recommends slewing the clock.
@@ -68,7 +68,7 @@ describe('server clock jumps', { concurrency: true }, () => {
 
   test('a backward jump prolongs the lease of a dead holder, and fencing tokens increase', () =>
     withServer(async (server, fixture) => {
-      const log = new Diary()
+      const log = new EventLog()
       const [one, other] = [await fixture(), await fixture(log)]
       const alive = await one.leases.acquire('alive')
       const dying = await fixture()
@@ -105,7 +105,7 @@ describe('server clock jumps', { concurrency: true }, () => {
         await server.start({ empty: true })
         // The reported uptime now exceeds the grace period.
         await sleep(WAIT_MS + 100)
-        const log = new Diary()
+        const log = new EventLog()
         const cautious = await fixture(log, false)
         const beganAt = now()
         const lease = await cautious.leases.acquire('k', { waitMs: 3 * WAIT_MS })
@@ -114,9 +114,7 @@ describe('server clock jumps', { concurrency: true }, () => {
         const why = log.attempts('k')[0]?.why ?? ''
         assert.match(
           why,
-          new RegExp(
-            `uptime is unreliable \\(its clock is 3(60|59)[0-9] s ${description} this host's\\), and AOF`,
-          ),
+          new RegExp(`uptime is unreliable \\(its clock is 3(60|59)[0-9] s ${description} this host's\\), and AOF`),
         )
         // Losing the counter while the clock goes back lowers the token. This is why fencing is 'volatile'.
         assert.equal(lease.fence > before.fence, byMs > 0)
@@ -124,9 +122,9 @@ describe('server clock jumps', { concurrency: true }, () => {
         assert.ok(another.fence > lease.fence)
       }))
 
-test(`a ${byMs > 0 ? 'forward' : 'backward'} jump does not shorten the restart grace period`, () =>
+    test(`a ${byMs > 0 ? 'forward' : 'backward'} jump does not shorten the restart grace period`, () =>
       withServer(async (server, fixture) => {
-        const log = new Diary()
+        const log = new EventLog()
         const [watching, late] = [await fixture(log, false), await fixture(null, false)]
         const startedAt = now()
         await server.kill()

@@ -5,15 +5,15 @@ import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Lease, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { type Belief, judge } from '../../support/beliefs.js'
-import { endOfBelief } from '../../support/redis/belief.js'
 import { clusterFixture, nameWhere, slotOfName } from '../../support/redis/cluster-fixture.js'
-import { refusal, SECRET } from '../../support/redis/errors.js'
+import { captureAcquireError, SECRET } from '../../support/redis/errors.js'
+import { waitForLoss } from '../../support/redis/events.js'
 import { now, SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
+import { CLUSTER_ACL, MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 import { redisCluster } from '../../support/servers/redis-cluster.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
-import { LEAST_RIGHTS, RIGHTS_IN_CLUSTER } from '../../support/servers/redis-rights.js'
 import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
@@ -119,7 +119,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       // A probe can take the slot map from any node.
       for (const server of cluster.servers.filter((each) => each !== old)) {
         await until('the node has learned of the failover', async () =>
-          (await cluster.told(server)).every(({ port, slots }) => port !== old.port || slots.length === 0),
+          (await cluster.nodes(server)).every(({ port, slots }) => port !== old.port || slots.length === 0),
         )
       }
       await renewAll(held)
@@ -182,7 +182,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await cluster.failover(slot)
       const next = await other.leases.acquire('lost', { waitMs: 20_000 })
       assert.ok(next.fence > lease.fence)
-      assert.match(`${(await endOfBelief(lease)).reason}`, /missing|taken/)
+      assert.match(`${(await waitForLoss(lease)).reason}`, /missing|taken/)
       assert.equal(await lease.release(), 'lost')
       await next.release()
     } finally {
@@ -201,10 +201,7 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
       const fixture = clusterFixture(cluster, library, { client: { password: `${SECRET}?` } })
       const error = await fixture.leases.acquire('k', { waitMs: 0 }).then(failOnGrant, (each) => each)
       assert.ok(error instanceof StoreUnavailableError, `${error}`)
-      assert.match(
-        error.message,
-        /^redis cluster at .* could not acquire "k": .*authentication failed.*\(WRONGPASS /,
-      )
+      assert.match(error.message, /^redis cluster at .* could not acquire "k": .*authentication failed.*\(WRONGPASS /)
       assert.ok(!error.message.includes(SECRET))
       await fixture.end()
     }
@@ -212,7 +209,7 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
 
   test('the minimum permissions are sufficient, and a missing one is named', async () => {
     const user = { username: 'leases', password: SECRET }
-    const permissions = [...LEAST_RIGHTS, ...RIGHTS_IN_CLUSTER]
+    const permissions = [...MINIMUM_ACL, ...CLUSTER_ACL]
     const grant = (given: readonly string[]) =>
       Promise.all(
         cluster.servers.map((server) => server.send('ACL', 'SETUSER', 'leases', 'reset', 'on', `>${SECRET}`, ...given)),
@@ -238,14 +235,14 @@ describe('a cluster without replicas', { concurrency: 1 }, async () => {
 
   test('a client of the wrong topology is rejected', async () => {
     const [DRIVER = assert.fail('no client')] = CLIENTS
-    const error = await refusal(DRIVER, { port: cluster.ports[0] ?? 0, password: SECRET })
+    const error = await captureAcquireError(DRIVER, { port: cluster.ports[0] ?? 0, password: SECRET })
     assert.ok(error instanceof StoreUnsafeError, `${error}`)
     assert.match(error.message, /is a Redis Cluster node .* Use a cluster client/)
     const single = await redisServer()
     const fixture = clusterFixture({ ports: [single.port] }, IOREDIS)
-const mismatch = await fixture.leases.acquire('k', { waitMs: 0 }).then(failOnGrant, (each) => each)
-assert.ok(mismatch instanceof StoreUnsafeError, `${mismatch}`)
-assert.match(mismatch.message, /is not a Redis Cluster node .* Use a single-server client/)
+    const mismatch = await fixture.leases.acquire('k', { waitMs: 0 }).then(failOnGrant, (each) => each)
+    assert.ok(mismatch instanceof StoreUnsafeError, `${mismatch}`)
+    assert.match(mismatch.message, /is not a Redis Cluster node .* Use a single-server client/)
     await fixture.end()
     await single.end()
   })
@@ -254,7 +251,7 @@ assert.match(mismatch.message, /is not a Redis Cluster node .* Use a single-serv
     const fixtures = [IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library, { client }))
     try {
       const master = await cluster.masterOf(slotOfName('x'))
-      const [first, last] = (await cluster.told(master)).find(({ port }) => port === master.port)?.slots[0] ?? [0, 0]
+      const [first, last] = (await cluster.nodes(master)).find(({ port }) => port === master.port)?.slots[0] ?? [0, 0]
       const elsewhere = nameWhere('y', (slot) => slot < first || slot > last)
       for (const { leases } of fixtures) await (await leases.acquire('x')).release()
       await master.kill()

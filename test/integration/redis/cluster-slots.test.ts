@@ -13,7 +13,8 @@ describe('slots', () => {
       const connection = await server.connection()
       for (const [bucket, tag] of TAGS.entries())
         assert.equal(await connection.send('CLUSTER', 'KEYSLOT', `holdfast:{${tag}}:lease:a:b`), BUCKET_SLOTS[bucket])
-      for (const text of ['größe', '💥']) assert.equal(await connection.send('CLUSTER', 'KEYSLOT', text), crc16(text) % SLOTS)
+      for (const text of ['größe', '💥'])
+        assert.equal(await connection.send('CLUSTER', 'KEYSLOT', text), crc16(text) % SLOTS)
       connection.close()
     } finally {
       await server.end()

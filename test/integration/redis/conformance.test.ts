@@ -5,12 +5,12 @@
 import { after } from 'node:test'
 import { conformanceOf, conformanceSharedBy, redisHarness } from '../../support/redis/harness.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { CLIENTS, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
-import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'
 
 const server = await redisServer({ tls: true })
 after(() => server.end())
-await server.send('ACL', 'SETUSER', 'leases', 'on', '>secret', ...LEAST_RIGHTS)
+await server.send('ACL', 'SETUSER', 'leases', 'on', '>secret', ...MINIMUM_ACL)
 const access = {
   port: server.tlsPort ?? 0,
   host: 'localhost',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { endOfBelief } from '../../support/redis/belief.js'
+import { waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, type RedisFixture, redisFixture, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, type RedisServerOptions, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
@@ -37,7 +37,10 @@ async function restartBehindProxy(
 async function assertNotReady(fixture: RedisFixture, key: string): Promise<void> {
   await assert.rejects(fixture.leases.acquire(key, { waitMs: 0 }), (error: Error & { code?: string; why?: string }) => {
     assert.equal(error.code, 'ERR_LEASE_NOT_READY', error.message)
-    assert.match(error.why ?? '', /^restart grace period: the server started \d+ s ago, and AOF persistence is disabled/)
+    assert.match(
+      error.why ?? '',
+      /^restart grace period: the server started \d+ s ago, and AOF persistence is disabled/,
+    )
     return true
   })
 }
@@ -95,7 +98,7 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
         const renewing = await autoRenews.leases.acquire('renewing', { waitMs: 4 * TTL_MS })
         const taken = waits.leases.acquire('first', { waitMs: 6 * TTL_MS }).then((lease) => ({ lease, at: now() }))
         taken.catch(() => {})
-        const losses = Promise.all([endOfBelief(first), endOfBelief(second), endOfBelief(renewing)])
+        const losses = Promise.all([waitForLoss(first), waitForLoss(second), waitForLoss(renewing)])
         await untilQueued(acquires.leases, 'first')
         await restartBehindProxy(server, fixtures, [acquires, renews, releases])
 
@@ -152,7 +155,7 @@ describe('a restart without data that a proxy hides', { concurrency: true }, () 
         const renewing = await autoRenews.leases.acquire('renewing')
         await restartBehindProxy(server, fixtures, [acquires])
         await assertNotReady(acquires, 'second')
-        assert.equal((await endOfBelief(renewing)).reason, 'missing')
+        assert.equal((await waitForLoss(renewing)).reason, 'missing')
       }),
     )
   }

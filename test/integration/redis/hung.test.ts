@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease } from '../../../src/index.js'
+import { acquireSoon } from '../../support/redis/context.js'
 import {
   now,
   ownerAt,
@@ -13,7 +14,6 @@ import {
   untilQueued,
   untilRenewed,
 } from '../../support/redis/fixture.js'
-import { acquireSoon } from '../../support/redis/stage.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'

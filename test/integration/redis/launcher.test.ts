@@ -72,7 +72,7 @@ test('restarts a server with or without its data', async () => {
   })
 })
 
-test('shifts the server\'s clock in both directions, and keeps the offset across restarts', async () => {
+test("shifts the server's clock in both directions, and keeps the offset across restarts", async () => {
   await using({ clock: true }, async (server) => {
     const aheadMs = async () => {
       const [seconds, micros] = (await server.send('TIME')) as [string, string]

@@ -137,17 +137,17 @@ describe('randomised rounds of delay, loss, reset and half-open connections', ()
   test('holders never overlap, tokens increase, no lease is orphaned, and the store recovers', async (t) => {
     const seed = `${Date.now()}`
     t.diagnostic(`seed ${seed}`)
-    const { overlaps, fencesOutOfOrder, ghosts, stuck, ...result } = await runRounds({
+    const { overlaps, fencesOutOfOrder, orphans, stuck, ...result } = await runRounds({
       seed,
       rounds: 20,
       lanes: 5,
       libraries: NEWEST_CLIENTS,
     })
     t.diagnostic(JSON.stringify(result))
-    const wrong = { overlaps, fencesOutOfOrder, ghosts, stuck }
-    assert.deepEqual(wrong, { overlaps: [], fencesOutOfOrder: [], ghosts: [], stuck: [] }, `seed ${seed}`)
+    const wrong = { overlaps, fencesOutOfOrder, orphans, stuck }
+    assert.deepEqual(wrong, { overlaps: [], fencesOutOfOrder: [], orphans: [], stuck: [] }, `seed ${seed}`)
     assert.equal(result.rounds, 20)
-    assert.ok(result.beliefs > 20, 'the key changed hands under faults too')
+    assert.ok(result.periods > 20, 'the key changed hands under faults too')
     assert.ok(result.lost > 0 && result.unavailable > 0, 'the faults must have had an effect')
   })
 
@@ -158,7 +158,7 @@ describe('randomised rounds of delay, loss, reset and half-open connections', ()
       rounds: 150,
       lanes: 5,
       libraries: [IOREDIS],
-      onlySilence: true,
+      onlyOutages: true,
       wrap: overstateTtl,
       enough: ({ overlaps }) => overlaps.length > 0,
     })

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { Diary, endOfBelief } from '../../support/redis/belief.js'
+import { EventLog, waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, type RedisFixture, redisFixture, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
@@ -22,9 +22,9 @@ const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 interface Scenario {
   readonly server: RedisServer
   readonly holder: RedisFixture
-  readonly holderLog: Diary
+  readonly holderLog: EventLog
   readonly other: RedisFixture
-  readonly otherLog: Diary
+  readonly otherLog: EventLog
 }
 
 async function scenario(
@@ -33,7 +33,7 @@ async function scenario(
   body: (scenario: Scenario) => Promise<void>,
 ): Promise<void> {
   const server = await redisServer({ args })
-  const [holderLog, otherLog] = [new Diary(), new Diary()]
+  const [holderLog, otherLog] = [new EventLog(), new EventLog()]
   const store = { maxTtlMs: TTL_MS }
   const holder = await redisFixture(server, library, {
     ttlMs: TTL_MS,
@@ -92,7 +92,7 @@ async function restartWithWaiter({ server, holder, other }: Scenario) {
   await untilQueued(holder.leases, 'k')
   const killedAt = now()
   await killAndStart(server)
-  const [loss, granted] = await Promise.all([endOfBelief(lease), grant])
+  const [loss, granted] = await Promise.all([waitForLoss(lease), grant])
   return { lease, killedAt, loss, granted }
 }
 
@@ -106,7 +106,7 @@ describe('a server that was restarted without its data', { concurrency: true }, 
         // Wait out the grace period of the initial start.
         await (await other.leases.acquire('other', { waitMs: 2 * GRACE_MS })).release()
         const renewing = await holder.leases.acquire('renewing')
-        const renewingLoss = endOfBelief(renewing).then((loss) => ({ ...loss, at: now() }))
+        const renewingLoss = waitForLoss(renewing).then((loss) => ({ ...loss, at: now() }))
         const { lease, killedAt, loss, granted } = await restartWithWaiter(scenario)
 
         const [notReady, ...more] = otherLog.attempts('k', killedAt).filter(({ outcome }) => outcome === 'not-ready')
@@ -170,7 +170,7 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
       await killAndStart(server, { empty: true })
       await assertNotReady(other, /no persistence marker/)
       assert.match(await findingsOf(server), /^warning: .* not ready for another \d+ ms$/)
-      assert.equal((await endOfBelief(again)).reason, 'missing')
+      assert.equal((await waitForLoss(again)).reason, 'missing')
     }))
 
   for (const [description, args] of [
@@ -182,10 +182,7 @@ describe('a server that writes each change to disk', { concurrency: true }, () =
         const { lease, renewals } = await killedWhileHeld(scenario)
         await assertNotReady(scenario.other, new RegExp(`the AOF can lose recent writes \\(.*${description}`))
         const findings = await findingsOf(scenario.server)
-        assert.match(
-          findings,
-          new RegExp(`^info: .*${description}.*restart grace period is ${GRACE_MS} ms$`, 'm'),
-        )
+        assert.match(findings, new RegExp(`^info: .*${description}.*restart grace period is ${GRACE_MS} ms$`, 'm'))
         assert.match(findings, /^warning: .* not ready for another \d+ ms$/m)
         await (await scenario.other.leases.acquire('fresh', { waitMs: 2 * GRACE_MS })).release()
         await stillHeld(scenario, lease, renewals)
@@ -241,7 +238,7 @@ test('B109: a lease that the promoted replica lacks is lost at its next renewal'
       await server.send('REPLICAOF', 'NO', 'ONE')
       const next = await other.leases.acquire('k', { waitMs: 2000 })
       assert.ok(next.fence > lease.fence)
-      assert.match((await endOfBelief(lease)).reason ?? '', /^(missing|taken)$/)
+      assert.match((await waitForLoss(lease)).reason ?? '', /^(missing|taken)$/)
       assert.equal(await ownerAt(server, 'k'), next.owner, 'the old holder must not restore its lease')
       await Promise.all([lease.release(), next.release()])
     } finally {

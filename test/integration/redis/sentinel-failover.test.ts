@@ -5,10 +5,10 @@ import { after, describe, test } from 'node:test'
 import { createLeases, type LeaseEvent, type LeasesOptions, StoreError } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
-import { failovers } from '../../support/redis/failover.js'
+import { acquireSoon } from '../../support/redis/context.js'
+import { runFailovers } from '../../support/redis/failover.js'
 import { ownerAt } from '../../support/redis/fixture.js'
 import { sentinelTopology } from '../../support/redis/sentinel-topology.js'
-import { acquireSoon } from '../../support/redis/stage.js'
 import { until } from '../../support/until.js'
 
 const TTL_MS = 4_500
@@ -42,13 +42,13 @@ describe('Sentinel', { concurrency: 1 }, async () => {
   }
 
   test('the master is killed under load: fences neither repeat nor go back', async (t) => {
-    const report = await failovers(topology, { rounds: 1, stalled: false, ttlMs: TTL_MS })
+    const report = await runFailovers(topology, { rounds: 1, stalled: false, ttlMs: TTL_MS })
     t.diagnostic(JSON.stringify(report))
     assert.deepEqual(report.wrongFences, [])
   })
 
   test('an unreplicated lease is lost in a failover, and fencing rejects its writes', async (t) => {
-    const report = await failovers(topology, { rounds: 1, stalled: true, ttlMs: TTL_MS })
+    const report = await runFailovers(topology, { rounds: 1, stalled: true, ttlMs: TTL_MS })
     t.diagnostic(JSON.stringify(report))
     assert.deepEqual(report.wrongFences, [])
     assert.equal(report.lost, 1)
@@ -182,6 +182,8 @@ describe('Sentinel', { concurrency: 1 }, async () => {
       /^redis sentinel at 127\.0\.0\.1:\d+,127\.0\.0\.1:\d+,127\.0\.0\.1:\d+, master "mymaster"$/,
     )
     const { findings } = await store.probe(call())
-    assert.ok(findings.some(({ level, message }) => level === 'warning' && /a failover can lose a recent lease/.test(message)))
+    assert.ok(
+      findings.some(({ level, message }) => level === 'warning' && /a failover can lose a recent lease/.test(message)),
+    )
   })
 })

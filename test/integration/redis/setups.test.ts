@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
-import { redisStage } from '../../support/redis/stage.js'
+import { redisContext } from '../../support/redis/context.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import {
   CLIENTS,
@@ -247,10 +247,10 @@ describe('slow and failed connections', { concurrency: true }, () => {
   }
 
   test('an unsafe server is reported as unsafe even if connecting takes more than a second', async (t) => {
-    const stage = await redisStage(t, { args: ['--maxmemory-policy', 'allkeys-lru'] })
+    const redis = await redisContext(t, { args: ['--maxmemory-policy', 'allkeys-lru'] })
     const credentials = () => sleep(1_100, { username: 'default', password: 'any' })
     const also = { credentialsProvider: { type: 'async-credentials-provider', credentials } }
-    const leases = await stage.leases({ library: NODE_REDIS, client: { also } })
+    const leases = await redis.leases({ library: NODE_REDIS, client: { also } })
     await assert.rejects(leases.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE' })
   })
 
@@ -284,17 +284,17 @@ describe('slow and failed connections', { concurrency: true }, () => {
   }
 
   test('an idle process exits although the server never replies to an abandoned request', async (t) => {
-    const { server } = await redisStage(t)
+    const { server } = await redisContext(t)
     await assertExits('probe', { port: server.port }, () => server.pause())
   })
 
   test('a process stays alive for an awaited renewal on a stalled connection, and exits afterwards', async (t) => {
-    const { server } = await redisStage(t)
+    const { server } = await redisContext(t)
     await assertExits('renew', { port: server.port }, () => server.pause())
   })
 
   test('an idle process exits while it is resubscribing to a dead server', async (t) => {
-    const { server } = await redisStage(t)
+    const { server } = await redisContext(t)
     await assertExits('watch', { port: server.port }, () => server.kill())
   })
 

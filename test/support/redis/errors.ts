@@ -16,7 +16,7 @@ export interface AttemptOptions extends RedisOptions {
 }
 
 /** Attempts an acquisition through an unconnected client and returns the error. */
-export async function refusal(
+export async function captureAcquireError(
   library: ClientLibrary,
   options: ClientOptions,
   attempt: AttemptOptions = {},

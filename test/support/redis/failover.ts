@@ -48,7 +48,7 @@ export interface FailoverReport {
   /** Fencing tokens that repeated or decreased. Must be empty. */
   readonly wrongFences: readonly string[]
   /** The longest delay from a completed failover to the loss notification. */
-  readonly heardAfterMs: number
+  readonly notifiedAfterMs: number
   readonly heartbeatMs: number
   /** The longest delay from a kill to the next acquisition. */
   readonly replacedAfterMs: number
@@ -149,11 +149,11 @@ class Load {
   }
 }
 
-export async function failovers(topology: Topology, options: FailoverOptions): Promise<FailoverReport> {
+export async function runFailovers(topology: Topology, options: FailoverOptions): Promise<FailoverReport> {
   const load = new Load()
   const reasons: string[] = []
   const heartbeatMs = options.ttlMs / 3
-  let heardAfterMs = 0
+  let notifiedAfterMs = 0
   let replacedAfterMs = 0
   load.start(topology, options)
   try {
@@ -175,7 +175,7 @@ export async function failovers(topology: Topology, options: FailoverOptions): P
       replacedAfterMs = Math.max(replacedAfterMs, now() - killedAt)
       if (!old.lease.signal.aborted) continue
       reasons.push((old.lease.signal.reason as { reason?: string }).reason ?? 'unknown')
-      heardAfterMs = Math.max(heardAfterMs, old.period.until - replacedAt)
+      notifiedAfterMs = Math.max(notifiedAfterMs, old.period.until - replacedAt)
     }
   } finally {
     await load.end()
@@ -196,7 +196,7 @@ export async function failovers(topology: Topology, options: FailoverOptions): P
     refusedWrites: load.guarded.refused,
     acceptedWrites: load.guarded.accepted,
     wrongFences,
-    heardAfterMs,
+    notifiedAfterMs,
     heartbeatMs,
     replacedAfterMs,
   }

@@ -23,7 +23,7 @@ const CONCURRENCY = 256
 const WARM_UP_KEYS = 2_000
 
 /** Closes the store. */
-export async function manyKeys(server: RedisServer, store: Store, keys: number): Promise<Growth> {
+export async function measureGrowth(server: RedisServer, store: Store, keys: number): Promise<Growth> {
   const leases = createLeases(store, { ttlMs: 10_000 })
   let next = 0
   const work = async (upTo: number) => {
@@ -63,7 +63,7 @@ async function memoryUse(server: RedisServer): Promise<MemoryUse> {
 const BYTES_FOR_EACH_KEY = 20
 const NOISE_BYTES = 1_000_000
 
-export function complaints({ before, after }: Growth, keys: number): string[] {
+export function findLeaks({ before, after }: Growth, keys: number): string[] {
   const allowed = Math.min(NOISE_BYTES, keys * BYTES_FOR_EACH_KEY)
   const found: string[] = []
   const grown = (metric: keyof MemoryUse, limit: number) => {

@@ -18,7 +18,7 @@ import { until } from '../until.js'
 /** Quorum tests use one driver; the single-server tests cover the others. */
 export const QUORUM_LIBRARY = 'ioredis 6'
 
-export interface Opening {
+export interface OpenOptions {
   /** Options for each member store. */
   readonly redis?: RedisOptions
   readonly quorum?: QuorumOptions
@@ -34,19 +34,19 @@ export class RedisQuorum {
     this.servers = servers
   }
 
-  async store({ redis = {}, quorum = {}, ports }: Opening = {}): Promise<Store> {
+  async store({ redis = {}, quorum = {}, ports }: OpenOptions = {}): Promise<Store> {
     const store = await openQuorum(ports ?? this.servers.map(({ port }) => port), redis, quorum)
     this.atEnd(() => store.close())
     return store
   }
 
   /** The default TTL of 30 s gives each member 1.5 s to reply, so that a stall does not look like an outage. */
-  async leases(options: LeasesOptions = {}, storeOptions: Opening = {}): Promise<Leases> {
+  async leases(options: LeasesOptions = {}, storeOptions: OpenOptions = {}): Promise<Leases> {
     return this.#leasesOn(await this.store(storeOptions), options)
   }
 
   /** Like `leases`, but resolves when every member has a vote. */
-  async connected(options: LeasesOptions = {}, storeOptions: Opening = {}): Promise<Leases> {
+  async connected(options: LeasesOptions = {}, storeOptions: OpenOptions = {}): Promise<Leases> {
     return this.#leasesOn(await introduced(await this.store(storeOptions)), options)
   }
 

@@ -29,7 +29,7 @@ export interface RoundsOptions {
   /** Default: every version of both drivers. */
   readonly libraries?: readonly ClientLibrary[]
   /** Injects only long outages. Used by the control test. */
-  readonly onlySilence?: boolean
+  readonly onlyOutages?: boolean
   /** Wraps each contender's store. Used by the control test. */
   readonly wrap?: (store: Store) => Store
   /** Checked before each round; returning `true` stops the run. */
@@ -38,30 +38,30 @@ export interface RoundsOptions {
 
 export interface RoundsResult extends Verdict {
   readonly rounds: number
-  readonly beliefs: number
+  readonly periods: number
   /** Leases that were lost before they were released. */
   readonly lost: number
   /** Acquisitions that failed with ERR_LEASE_UNAVAILABLE. */
   readonly unavailable: number
   readonly faults: Readonly<Record<string, number>>
   /** Leases without a holder that remained for more than a TTL after the faults stopped. */
-  readonly ghosts: readonly string[]
+  readonly orphans: readonly string[]
   /** Keys that could not be acquired after the faults stopped. */
   readonly stuck: readonly string[]
 }
 
 class Tally {
   rounds = 0
-  readonly beliefs: Belief[] = []
+  readonly periods: Belief[] = []
   lost = 0
   unavailable = 0
   readonly faults: Record<string, number> = {}
-  readonly ghosts: string[] = []
+  readonly orphans: string[] = []
   readonly stuck: string[] = []
 
   get result(): RoundsResult {
-    const { rounds, lost, unavailable, faults, ghosts, stuck } = this
-    return { rounds, beliefs: this.beliefs.length, lost, unavailable, faults, ghosts, stuck, ...judge(this.beliefs) }
+    const { rounds, lost, unavailable, faults, orphans, stuck } = this
+    return { rounds, periods: this.periods.length, lost, unavailable, faults, orphans, stuck, ...judge(this.periods) }
   }
 }
 
@@ -70,7 +70,7 @@ export async function runRounds({
   rounds,
   lanes,
   libraries = CLIENTS,
-  onlySilence = false,
+  onlyOutages = false,
   wrap,
   enough,
 }: RoundsOptions): Promise<RoundsResult> {
@@ -92,7 +92,7 @@ export async function runRounds({
     try {
       while (next < rounds && !enough?.(tally.result)) {
         const round = ++next
-        await runRound(`${seed}/${round}`, random.fork(`${round}`), server, fixtures, onlySilence, tally)
+        await runRound(`${seed}/${round}`, random.fork(`${round}`), server, fixtures, onlyOutages, tally)
       }
     } finally {
       await Promise.all(fixtures.map((fixture) => fixture.end()))
@@ -117,7 +117,7 @@ async function runRound(
   random: SeededRandom,
   server: RedisServer,
   fixtures: readonly RedisFixture[],
-  onlySilence: boolean,
+  onlyOutages: boolean,
   tally: Tally,
 ): Promise<void> {
   const until = now() + ROUND_MS
@@ -125,7 +125,7 @@ async function runRound(
     ...fixtures.map((fixture, i) =>
       contend(fixture, key, `contender ${i}`, random.fork(`contender ${i}`), until, tally),
     ),
-    ...fixtures.map(({ proxy }, i) => injectFaults(proxy, random.fork(`faults ${i}`), until, onlySilence, tally)),
+    ...fixtures.map(({ proxy }, i) => injectFaults(proxy, random.fork(`faults ${i}`), until, onlyOutages, tally)),
   ])
   for (const { proxy } of fixtures) {
     proxy.heal()
@@ -170,7 +170,7 @@ async function contend(
     await Promise.race([sleep(holdMs), aborted])
     // Reading `held` checks the deadline and reports a loss synchronously.
     const held = lease.held
-    tally.beliefs.push({ key, who, fence: lease.fence, from, until: held ? now() : lostAt })
+    tally.periods.push({ key, who, fence: lease.fence, from, until: held ? now() : lostAt })
     if (!held) tally.lost++
     await lease.release()
   }
@@ -195,16 +195,16 @@ async function injectFaults(
   proxy: TcpProxy,
   random: SeededRandom,
   until: number,
-  onlySilence: boolean,
+  onlyOutages: boolean,
   tally: Tally,
 ): Promise<void> {
   const length = () =>
-    (onlySilence ? TTL_MS : 0) +
+    (onlyOutages ? TTL_MS : 0) +
     Math.max(1, random.chance(0.3) ? TTL_MS - 2 + random.below(5) : random.below(random.chance(0.5) ? 30 : 2 * TTL_MS))
   const wait = (ms: number) => sleep(Math.max(0, Math.min(ms, until - now())))
   await wait(random.below(200))
   while (now() < until) {
-    const kind = onlySilence ? 'hole' : random.pick(FAULTS)
+    const kind = onlyOutages ? 'hole' : random.pick(FAULTS)
     tally.faults[kind] = (tally.faults[kind] ?? 0) + 1
     if (kind === 'delay') proxy.delay(length() / 2)
     else if (kind === 'late') proxy.delay({ requests: length() })
@@ -229,11 +229,11 @@ async function checkRecovery(key: string, server: RedisServer, leases: Leases, t
   await sleep(Math.max(0, healedAt + TTL_MS + LOCK_DELAY_MS + 10 - now()))
   const owner = await ownerAt(server, key)
   const held = lease.held
-  tally.beliefs.push({ key, who: 'recovery check', fence: lease.fence, from, until: held ? now() : from })
-  if (held && owner !== lease.owner) tally.ghosts.push(`${key}: the server has owner ${owner} instead of the holder`)
+  tally.periods.push({ key, who: 'recovery check', fence: lease.fence, from, until: held ? now() : from })
+  if (held && owner !== lease.owner) tally.orphans.push(`${key}: the server has owner ${owner} instead of the holder`)
   if ((await lease.release()) !== 'released') return
   const left = await ownerAt(server, key)
-  if (left !== null) tally.ghosts.push(`${key}: owner ${left} remained after the release`)
+  if (left !== null) tally.orphans.push(`${key}: owner ${left} remained after the release`)
 }
 
 /** Returns the code of an expected error (held or unavailable), and rethrows any other. */

@@ -23,7 +23,7 @@ export interface ClientOptions {
 
 /** The part of a client that all drivers have in common. */
 export interface TestClient {
-// biome-ignore lint/suspicious/noExplicitAny: the signature differs between drivers
+  // biome-ignore lint/suspicious/noExplicitAny: the signature differs between drivers
   duplicate(...args: any[]): any
 }
 

@@ -48,7 +48,7 @@ export class RedisCluster {
   }
 
   /** Returns one node's view of the cluster. The timeout is short, because the node may be paused. */
-  async told(server: RedisServer): Promise<readonly NodeInfo[]> {
+  async nodes(server: RedisServer): Promise<readonly NodeInfo[]> {
     const connection = await server.connection({ timeoutMs: 400 })
     try {
       return parseNodes(await connection.send('CLUSTER', 'NODES'))
@@ -60,10 +60,10 @@ export class RedisCluster {
   /** Returns the master that most running nodes report for a slot. */
   async masterOf(slot: number): Promise<RedisServer> {
     const alive = this.servers.filter(({ pid }) => pid !== 0)
-    const all = await Promise.all(alive.map((server) => this.told(server).catch(() => [])))
+    const all = await Promise.all(alive.map((server) => this.nodes(server).catch(() => [])))
     const votes = new Map<number, number>()
-    for (const told of all)
-      for (const { port, slots, flags } of told)
+    for (const nodes of all)
+      for (const { port, slots, flags } of nodes)
         if (!flags.includes('fail') && slots.some(([first, last]) => slot >= first && slot <= last))
           votes.set(port, (votes.get(port) ?? 0) + 1)
     const [port] = [...votes].sort(([, a], [, b]) => b - a)[0] ?? []
@@ -73,9 +73,9 @@ export class RedisCluster {
   }
 
   async replicaOf(master: RedisServer): Promise<RedisServer> {
-    const told = await this.told(master)
-    const id = told.find(({ port }) => port === master.port)?.id
-    const port = told.find(({ masterId, flags }) => masterId === id && !flags.includes('fail'))?.port
+    const nodes = await this.nodes(master)
+    const id = nodes.find(({ port }) => port === master.port)?.id
+    const port = nodes.find(({ masterId, flags }) => masterId === id && !flags.includes('fail'))?.port
     const found = this.servers.find((server) => server.port === port)
     if (!found) throw new Error(`${master.port} has no replica`)
     return found
@@ -129,7 +129,10 @@ export class RedisCluster {
   async manualFailover(slot: number): Promise<{ readonly old: RedisServer; readonly next: RedisServer }> {
     const old = await this.masterOf(slot)
     const replica = await this.replicaOf(old)
-    await until('the replica accepts the failover command', async () => (await replica.send('CLUSTER', 'FAILOVER')) === 'OK')
+    await until(
+      'the replica accepts the failover command',
+      async () => (await replica.send('CLUSTER', 'FAILOVER')) === 'OK',
+    )
     return { old, next: await this.replaced(slot, old) }
   }
 

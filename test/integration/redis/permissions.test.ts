@@ -9,8 +9,8 @@ import { redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
 import { SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
+import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
 import { type ClientLibrary, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
-import { LEAST_RIGHTS } from '../../support/servers/redis-rights.js'
 
 const [DRIVER = assert.fail('no client library')] = NEWEST_CLIENTS
 const TTL_MS = 30_000
@@ -85,7 +85,7 @@ describe('missing ACL permissions', async () => {
       username,
       'on',
       '>secret',
-      ...LEAST_RIGHTS.filter((each) => !permissions.includes(each)),
+      ...MINIMUM_ACL.filter((each) => !permissions.includes(each)),
     )
     // Cached scripts and leftover keys could hide a missing permission.
     await server.send('SCRIPT', 'FLUSH')
@@ -151,11 +151,12 @@ describe('missing ACL permissions', async () => {
   }
 
   test('control: every operation works with the minimum permissions', async () => {
-    for (const library of NEWEST_CLIENTS) assert.deepEqual([...(await collectFailures(library, await userWithout()))], [])
+    for (const library of NEWEST_CLIENTS)
+      assert.deepEqual([...(await collectFailures(library, await userWithout()))], [])
   })
 
   test('these tests cover every required permission', () => {
-    assert.deepEqual([...Object.keys(NEEDED), ...FOR_COMPACTION, ...FOR_NOTIFICATIONS].sort(), [...LEAST_RIGHTS].sort())
+    assert.deepEqual([...Object.keys(NEEDED), ...FOR_COMPACTION, ...FOR_NOTIFICATIONS].sort(), [...MINIMUM_ACL].sort())
   })
 
   for (const [permission, { fail, expected }] of Object.entries(NEEDED)) {
@@ -175,7 +176,7 @@ describe('missing ACL permissions', async () => {
       const waits = (owner: string) => store.acquire(plainClaim(owner, { queue: true, ttlMs: 10_000 }), call)
       try {
         await waits('holder')
-        await waits('patient')
+        await waits('waiter')
         const leaving = async () => {
           for (let i = 0; i < 200; i++) {
             await waits(`leaver${i}`)
@@ -193,7 +194,7 @@ describe('missing ACL permissions', async () => {
   }
 
   for (const missing of [...FOR_NOTIFICATIONS.map((permission) => [permission]), FOR_NOTIFICATIONS]) {
-test(`without ${missing.join(' ')}: all operations work and waiters are served`, async () => {
+    test(`without ${missing.join(' ')}: all operations work and waiters are served`, async () => {
       const user = await userWithout(...missing)
       assert.deepEqual([...(await collectFailures(DRIVER, user))], [])
       const client = await DRIVER.open({ ...user, connect: false })

@@ -4,18 +4,18 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { plainClaim } from '../../support/claims.js'
+import { redisContext } from '../../support/redis/context.js'
 import { now, untilQueued } from '../../support/redis/fixture.js'
 import { killedHolder } from '../../support/redis/harness.js'
-import { redisStage } from '../../support/redis/stage.js'
 
 const QUEUE_KEY = 'holdfast:line:default:k'
 
 describe('waiters on Redis', { concurrency: true }, () => {
   test('B021: 100 waiters behind a killed holder poll only a few times per TTL', async (t) => {
-    const stage = await redisStage(t)
+    const redis = await redisContext(t)
     const ttlMs = 4_500
-    const { leases, events } = await stage.party({}, { ttlMs })
-    await killedHolder('ioredis 6', { port: stage.server.port, connect: false }, plainClaim('dead', { ttlMs }))
+    const { leases, events } = await redis.contender({}, { ttlMs })
+    await killedHolder('ioredis 6', { port: redis.server.port, connect: false }, plainClaim('dead', { ttlMs }))
     const all = Array.from({ length: 100 }, () => leases.run('k', async () => {}))
     const began = now()
     await Promise.all(all)
@@ -25,8 +25,8 @@ describe('waiters on Redis', { concurrency: true }, () => {
   })
 
   test('B185: 300 waiters of one client are served without waking the whole queue', async (t) => {
-    const stage = await redisStage(t)
-    const { leases, events } = await stage.party()
+    const redis = await redisContext(t)
+    const { leases, events } = await redis.contender()
     const holder = await leases.acquire('k')
     // Polling alone would take longer than this.
     const all = Array.from({ length: 300 }, () => leases.run('k', { waitMs: 40_000 }, async () => {}))
@@ -37,9 +37,9 @@ describe('waiters on Redis', { concurrency: true }, () => {
   })
 
   test('B227: if the holder dies while filling a cache, exactly one waiter repeats the work', async (t) => {
-    const stage = await redisStage(t)
-    const contenders = [await stage.leases(), await stage.leases(), await stage.leases()]
-    await killedHolder('ioredis 6', { port: stage.server.port, connect: false }, plainClaim('dead', { ttlMs: 3_000 }))
+    const redis = await redisContext(t)
+    const contenders = [await redis.leases(), await redis.leases(), await redis.leases()]
+    await killedHolder('ioredis 6', { port: redis.server.port, connect: false }, plainClaim('dead', { ttlMs: 3_000 }))
     let cached: string | undefined
     let worked = 0
     const fetched = Array.from({ length: 30 }, (_, i) =>
@@ -56,14 +56,14 @@ describe('waiters on Redis', { concurrency: true }, () => {
   })
 
   test('B155: a waiter whose queue entry is deleted rejoins the queue', async (t) => {
-    const stage = await redisStage(t)
-    const leases = await stage.leases({}, { ttlMs: 6_000 })
+    const redis = await redisContext(t)
+    const leases = await redis.leases({}, { ttlMs: 6_000 })
     const holder = await leases.acquire('k')
     const waiting = leases.acquire('k')
     await untilQueued(leases, 'k')
-    assert.equal(await stage.server.send('DEL', QUEUE_KEY), 1)
+    assert.equal(await redis.server.send('DEL', QUEUE_KEY), 1)
     await untilQueued(leases, 'k')
-    assert.equal(await stage.server.send('EXISTS', QUEUE_KEY), 1)
+    assert.equal(await redis.server.send('EXISTS', QUEUE_KEY), 1)
     await holder.release()
     const lease = await waiting
     await lease.release()

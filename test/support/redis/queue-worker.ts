@@ -3,7 +3,7 @@ import { createLeases, type LeaseEvent, systemEnvironment } from '../../../src/i
 import { redisStore } from '../../../src/stores/redis.js'
 import { CLIENTS } from '../servers/redis-clients.js'
 
-export interface LineOrder {
+export interface QueueWorkerOptions {
   readonly port: number
   readonly slot: number
   readonly waiters: number
@@ -15,7 +15,7 @@ export interface LineOrder {
 }
 
 /** `attempted`: the first attempt completed. `freed`: about to release. `left`: the wait was cancelled. */
-export interface LineMoment {
+export interface QueueEvent {
   readonly event: 'attempted' | 'held' | 'freed' | 'left' | 'error'
   readonly waiter: string
   readonly at: number
@@ -26,10 +26,10 @@ export interface LineMoment {
   readonly message?: string
 }
 
-const options = JSON.parse(process.argv[2] ?? '{}') as LineOrder
+const options = JSON.parse(process.argv[2] ?? '{}') as QueueWorkerOptions
 const { clock, host } = systemEnvironment()
 const pause = (ms: number) => new Promise<void>((resolve) => clock.timer(ms, resolve, { keepAlive: true }))
-const report = (event: LineMoment['event'], waiter: string, details: Partial<LineMoment> = {}) =>
+const report = (event: QueueEvent['event'], waiter: string, details: Partial<QueueEvent> = {}) =>
   process.stdout.write(`${JSON.stringify({ event, waiter, at: host.now(), ...details })}\n`)
 
 const library = CLIENTS[options.slot % CLIENTS.length]

@@ -7,21 +7,21 @@ import { fileURLToPath } from 'node:url'
 import { commandCounts, executed } from '../../../bench/support/redis-counters.js'
 import { systemEnvironment } from '../../../src/index.js'
 import { type RedisServer, redisServer } from '../servers/redis.js'
-import type { LineMoment, LineOrder } from './line-worker.js'
+import type { QueueEvent, QueueWorkerOptions } from './queue-worker.js'
 
-const WORKER = fileURLToPath(new URL('./line-worker.js', import.meta.url))
+const WORKER = fileURLToPath(new URL('./queue-worker.js', import.meta.url))
 const { host } = systemEnvironment()
 
-export interface LineOptions extends Partial<Omit<LineOrder, 'port' | 'slot'>> {
+export interface QueueStressOptions extends Partial<Omit<QueueWorkerOptions, 'port' | 'slot'>> {
   readonly processes: number
   readonly waiters: number
   readonly seconds: number
   /** The rate of random kills and pauses. Default 0. */
-  readonly blowsPerSecond?: number
+  readonly faultsPerSecond?: number
 }
 
-export interface LineReport {
-  readonly turns: number
+export interface QueueStressReport {
+  readonly grants: number
   readonly kills: number
   readonly pauses: number
   readonly aborts: number
@@ -34,7 +34,7 @@ export interface LineReport {
   /** The highest and lowest number of acquisitions by one waiter. */
   readonly most: number
   readonly fewest: number
-  readonly commandsPerTurn: number
+  readonly commandsPerGrant: number
   /** The longest time without a holder after a release, and after a holder was killed or paused. */
   readonly longestStallMs: number
   readonly longestAfterDeathMs: number
@@ -53,13 +53,13 @@ interface Grant {
   released: boolean
 }
 
-export async function lineOf({
+export async function stressQueue({
   processes,
   waiters,
   seconds,
-  blowsPerSecond = 0,
+  faultsPerSecond = 0,
   ...options
-}: LineOptions): Promise<LineReport> {
+}: QueueStressOptions): Promise<QueueStressReport> {
   const server = await redisServer()
   const recorder = new Recorder()
   const full = { ttlMs: 2_000, holdMs: 5, thinkMs: 20, abortShare: 0, ...options, port: server.port, waiters }
@@ -74,8 +74,8 @@ export async function lineOf({
     const before = await commandCounts(server)
     const until = from + seconds * 1_000
     while (host.now() < until) {
-      await sleep(blowsPerSecond > 0 ? (1_000 / blowsPerSecond) * (0.5 + Math.random()) : until - host.now())
-      if (blowsPerSecond === 0) continue
+      await sleep(faultsPerSecond > 0 ? (1_000 / faultsPerSecond) * (0.5 + Math.random()) : until - host.now())
+      if (faultsPerSecond === 0) continue
       // Spare the first process, so that there is always an active waiter.
       const slot = 1 + Math.floor(Math.random() * (processes - 1))
       const victim = workers[slot] as ChildProcess
@@ -130,20 +130,20 @@ const UNREPORTED_MS = 100
 /** Collects the workers' events. */
 class Recorder {
   readonly faultTimes: number[] = []
-  readonly #firstAttempts = new Map<string, LineMoment>()
+  readonly #firstAttempts = new Map<string, QueueEvent>()
   readonly #holding = new Map<string, Grant>()
   readonly #grants: Grant[] = []
   readonly #errors: string[] = []
   #aborts = 0
 
-  startWorker(options: LineOrder): ChildProcess {
+  startWorker(options: QueueWorkerOptions): ChildProcess {
     const worker = fork(WORKER, [JSON.stringify(options)], { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
     if (worker.stdout)
-      createInterface({ input: worker.stdout }).on('line', (line) => this.#note(JSON.parse(line) as LineMoment))
+      createInterface({ input: worker.stdout }).on('line', (line) => this.#note(JSON.parse(line) as QueueEvent))
     return worker
   }
 
-  #note({ event, waiter, at, sentAt = 0, fence = '0', until = 0, message }: LineMoment): void {
+  #note({ event, waiter, at, sentAt = 0, fence = '0', until = 0, message }: QueueEvent): void {
     if (event === 'attempted') this.#firstAttempts.set(waiter, { event, waiter, at, sentAt })
     if (event === 'left') this.#aborts++
     if (event === 'error') this.#errors.push(`${waiter}: ${message}`)
@@ -169,7 +169,7 @@ class Recorder {
   }
 
   summarize(from: number, to: number, sent: number, waiters: number, ttlMs: number) {
-    const turns = this.#grants.toSorted((a, b) => a.heldAt - b.heldAt)
+    const grants = this.#grants.toSorted((a, b) => a.heldAt - b.heldAt)
     const overlaps: string[] = []
     const fencesOutOfOrder: string[] = []
     const outOfOrder: string[] = []
@@ -178,7 +178,7 @@ class Recorder {
     let last: Grant | undefined
     let latest: Grant | undefined
     let counted = 0
-    for (const grant of turns) {
+    for (const grant of grants) {
       const { waiter, fence, heldAt } = grant
       if (last) {
         if (heldAt < last.endedAt)
@@ -195,16 +195,14 @@ class Recorder {
       last = grant
       if (heldAt < from || heldAt >= to) continue
       if (latest && latest.sentAt > grant.repliedAt)
-        outOfOrder.push(
-          `${latest.waiter} overtook ${waiter}, which queued ${(latest.sentAt - grant.repliedAt).toFixed(3)} ms earlier`,
-        )
+        outOfOrder.push(`${latest.waiter} overtook ${waiter} by ${(latest.sentAt - grant.repliedAt).toFixed(3)} ms`)
       if (!latest || grant.sentAt > latest.sentAt) latest = grant
       counted++
       served.set(waiter, (served.get(waiter) ?? 0) + 1)
     }
     const counts = [...served.values()]
     return {
-      turns: counted,
+      grants: counted,
       aborts: this.#aborts,
       errors: this.#errors,
       overlaps,
@@ -212,7 +210,7 @@ class Recorder {
       outOfOrder,
       most: Math.max(...counts),
       fewest: served.size < waiters ? 0 : Math.min(...counts),
-      commandsPerTurn: sent / counted,
+      commandsPerGrant: sent / counted,
       longestStallMs,
       longestAfterDeathMs,
     }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { StoreUnavailableError } from '../../../src/index.js'
-import { endOfBelief } from '../../support/redis/belief.js'
+import { waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, type RedisFixture, redisFixture, untilRenewed } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
@@ -44,9 +44,7 @@ const assertRejected = (work: Promise<unknown>, description: string, key: string
     assert.ok(error instanceof StoreUnavailableError, `${error}`)
     assert.match(
       error.message,
-      new RegExp(
-        `could not ${description}: key "${key}" does not contain a valid ${kind} and was left unchanged`,
-      ),
+      new RegExp(`could not ${description}: key "${key}" does not contain a valid ${kind} and was left unchanged`),
     )
     return true
   })
@@ -109,7 +107,7 @@ describe('foreign data', { concurrency: true }, async () => {
       assert.ok(repaired.held && lasting.held, 'a failed renewal must not end the lease')
       await server.send('SET', leaseKey(`${name}-repaired`), original, 'PX', TTL_MS)
       const repairedAt = now()
-      const loss = await endOfBelief(lasting)
+      const loss = await waitForLoss(lasting)
       assert.equal(loss.reason, 'expired')
       assert.match(String(lasting.signal.reason), /the last renewal failed: .* does not contain a valid lease/)
       assert.ok(loss.lastHeldAt > repairedAt)

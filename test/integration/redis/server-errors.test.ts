@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
-import { Diary, endOfBelief } from '../../support/redis/belief.js'
+import { EventLog, waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
-import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { freePort } from '../../support/servers/launched.js'
+import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import type { RawConnection } from '../../support/servers/resp.js'
 import { until } from '../../support/until.js'
@@ -65,7 +65,8 @@ const CONDITIONS: readonly Condition[] = [
     description: 'loading its data',
     // Redis serves clients about every 1,000 keys while loading, so use many keys and a short delay.
     args: ['--appendonly', 'yes', '--appendfsync', 'always', '--key-load-delay', '1'],
-    prepare: ({ connection }) => connection.send('EVAL', 'for i = 1, 60000 do redis.call("SET", "data:" .. i, "x") end', 0),
+    prepare: ({ connection }) =>
+      connection.send('EVAL', 'for i = 1, 60000 do redis.call("SET", "data:" .. i, "x") end', 0),
     async begin({ server }) {
       await server.kill()
       await server.start({ loading: true })
@@ -111,7 +112,8 @@ const CONDITIONS: readonly Condition[] = [
     },
     end: ({ connection }) => connection.send('CONFIG', 'SET', 'maxclients', '1000'),
     // Most drivers do not expose the error that Redis sends when it rejects a connection.
-    acquireError: /could not acquire "k": .*(max number of clients reached|closed before the first reply .* maxclients)/,
+    acquireError:
+      /could not acquire "k": .*(max number of clients reached|closed before the first reply .* maxclients)/,
     atRisk: /max number of clients reached|maxclients/,
   },
 ]
@@ -120,7 +122,7 @@ async function checkRecovery(condition: Condition, library = DRIVER): Promise<vo
   const { description, args = [], acquireError, atRisk } = condition
   const server = await redisServer({ args })
   const connection = await server.connection()
-  const log = new Diary()
+  const log = new EventLog()
   const fixture = await redisFixture(server, library, { ttlMs: TTL_MS, renewEveryMs: 300, observe: log.observe })
   try {
     await condition.prepare?.({ server, connection })
@@ -163,7 +165,7 @@ describe('temporary server errors', { concurrency: 6 }, () => {
     try {
       const lease = await fixture.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
-      assert.equal((await endOfBelief(lease)).reason, 'expired')
+      assert.equal((await waitForLoss(lease)).reason, 'expired')
       assert.match(String(lease.signal.reason), /the last renewal failed: .*NOREPLICAS/)
     } finally {
       await fixture.end()
@@ -175,7 +177,7 @@ describe('temporary server errors', { concurrency: 6 }, () => {
     for (const stale of ['yes', 'no']) {
       test(`${library.name}: demoted to a replica (replica-serve-stale-data ${stale}) and promoted again`, async () => {
         const server = await redisServer({ args: ['--replica-serve-stale-data', stale] })
-        const log = new Diary()
+        const log = new EventLog()
         const fixture = await redisFixture(server, library, {
           ttlMs: TTL_MS,
           renewEveryMs: 300,
@@ -184,19 +186,13 @@ describe('temporary server errors', { concurrency: 6 }, () => {
         try {
           const lease = await fixture.leases.acquire('held', { heartbeat: false })
           // The master does not exist, so the replica keeps its data.
-await server.send('REPLICAOF', '127.0.0.1', await freePort())
+          await server.send('REPLICAOF', '127.0.0.1', await freePort())
           const demotedAt = now()
           const [first, second] = [await captureError(fixture.leases), await captureError(fixture.leases)]
           assert.ok(first instanceof StoreUnavailableError, `${first}`)
-          assert.match(
-            first.message,
-            stale === 'yes' ? /read-only replica.*\(READONLY/ : /has lost its master/,
-          )
+          assert.match(first.message, stale === 'yes' ? /read-only replica.*\(READONLY/ : /has lost its master/)
           assert.ok(second instanceof StoreUnsafeError, `${second}`)
-          assert.match(
-            second.message,
-            /is a replica of 127\.0\.0\.1:\d+ \(INFO: role:slave\).*Connect to the master/,
-          )
+          assert.match(second.message, /is a replica of 127\.0\.0\.1:\d+ \(INFO: role:slave\).*Connect to the master/)
           await assert.rejects(lease.renew(), StoreUnavailableError)
           assert.match(log.lastRisk(demotedAt), stale === 'yes' ? /READONLY/ : /MASTERDOWN/)
           assert.ok(lease.held, 'a failed renewal must not end the lease')

@@ -6,7 +6,7 @@ import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { redisServer } from '../servers/redis.js'
 
-export interface Crowd {
+export interface WaiterCosts {
   readonly waiters: number
   readonly connections: number
   readonly channels: number
@@ -22,7 +22,7 @@ export interface Crowd {
 const SETTLED_MS = 1_000
 const WATCHED_MS = 4_000
 
-export async function crowd(waiters: number): Promise<Crowd> {
+export async function measureWaiterCosts(waiters: number): Promise<WaiterCosts> {
   const server = await redisServer()
   const clients = [0, 1].map(() => new Redis({ host: '127.0.0.1', port: server.port, lazyConnect: true }))
   const [holder, waiting] = clients.map((client) =>

@@ -1,5 +1,5 @@
 /** The minimum ACL rules of the store. Keep them in sync with docs/stores/redis.md. */
-export const LEAST_RIGHTS = [
+export const MINIMUM_ACL = [
   '~holdfast:*',
   '&holdfast:*',
   '+info',
@@ -24,7 +24,7 @@ export const LEAST_RIGHTS = [
 ] as const
 
 /** The additional rules for a Cluster. */
-export const RIGHTS_IN_CLUSTER = [
+export const CLUSTER_ACL = [
   '+cluster|slots',
   '+cluster|info',
   '+asking',

@@ -16,20 +16,20 @@ import { type RedisServer, type RedisServerOptions, redisServer } from '../serve
 import { type ClientLibrary, type ClientOptions, IOREDIS } from '../servers/redis-clients.js'
 import { now } from './fixture.js'
 
-export interface Opening {
+export interface OpenOptions {
   /** Default: ioredis. */
   readonly library?: ClientLibrary
   readonly client?: Partial<ClientOptions>
   readonly store?: RedisOptions
 }
 
-export interface Party {
+export interface Contender {
   readonly leases: Leases
   readonly store: Store
   readonly events: LeaseEvent[]
 }
 
-export class RedisStage {
+export class RedisContext {
   readonly server: RedisServer
   readonly #undo: (() => unknown)[] = []
 
@@ -38,7 +38,7 @@ export class RedisStage {
   }
 
   /** Opens a store. It skips the restart grace period by default. */
-  async store({ library, client: clientOptions = {}, store: options }: Opening = {}): Promise<Store> {
+  async store({ library, client: clientOptions = {}, store: options }: OpenOptions = {}): Promise<Store> {
     const { open, close } = library ?? IOREDIS
     const also = { lazyConnect: true, ...clientOptions.also }
     const client = await open({ port: this.server.port, connect: false, ...clientOptions, also })
@@ -51,7 +51,7 @@ export class RedisStage {
   }
 
   /** The default TTL is 30 s. */
-  async party(storeOptions: Opening = {}, options: LeasesOptions = {}): Promise<Party> {
+  async contender(storeOptions: OpenOptions = {}, options: LeasesOptions = {}): Promise<Contender> {
     const store = await this.store(storeOptions)
     const events: LeaseEvent[] = []
     const leases = createLeases(
@@ -62,8 +62,8 @@ export class RedisStage {
     return { leases, store, events }
   }
 
-  async leases(storeOptions?: Opening, options?: LeasesOptions): Promise<Leases> {
-    return (await this.party(storeOptions, options)).leases
+  async leases(storeOptions?: OpenOptions, options?: LeasesOptions): Promise<Leases> {
+    return (await this.contender(storeOptions, options)).leases
   }
 
   /** Registers a cleanup function. They run in reverse order. */
@@ -77,10 +77,10 @@ export class RedisStage {
   }
 }
 
-export async function redisStage(t: TestContext, options?: RedisServerOptions): Promise<RedisStage> {
-  const stage = new RedisStage(await redisServer(options))
-  t.after(() => stage.end())
-  return stage
+export async function redisContext(t: TestContext, options?: RedisServerOptions): Promise<RedisContext> {
+  const redis = new RedisContext(await redisServer(options))
+  t.after(() => redis.end())
+  return redis
 }
 
 /** Allows for a connection attempt from before the recovery to time out and be repeated. */

@@ -31,10 +31,7 @@ test('within one epoch the most reported address wins, and a tie is an error', (
 test('at least half of the sentinels must respond', () => {
   assert.deepEqual([1, 2, 3, 4, 5].map(requiredReports), [1, 1, 2, 2, 3])
   assert.equal(selectPort(report(1, 4), timedOut), 1)
-  assert.throws(
-    () => selectPort(report(1, 4), timedOut, timedOut),
-    /fewer than half of the sentinels/,
-  )
+  assert.throws(() => selectPort(report(1, 4), timedOut, timedOut), /fewer than half of the sentinels/)
   assert.throws(() => selectPort(timedOut, timedOut, timedOut), /from any sentinel \(s:1: no response; s:2/)
   const unknown = new UnknownMasterError('unknown master')
   assert.throws(() => selectPort(unknown, unknown), /unknown master "x"\. Use the name/)

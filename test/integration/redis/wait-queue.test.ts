@@ -8,9 +8,9 @@ import { createLeases, type Leases } from '../../../src/index.js'
 import type { Claim, Store } from '../../../src/store.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
+import { redisContext } from '../../support/redis/context.js'
 import { now, SHORT_TTL, untilQueued } from '../../support/redis/fixture.js'
-import { lineOf } from '../../support/redis/line.js'
-import { redisStage } from '../../support/redis/stage.js'
+import { stressQueue } from '../../support/redis/queue-stress.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { CLIENTS, loadDrivers, type TestClient } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
@@ -51,7 +51,7 @@ const NOTIFICATION_FAULTS: Readonly<Record<string, (target: FaultTarget) => Prom
     proxy.loseReplies()
     return () => {}
   },
-  'the subscriber\'s output buffer overflows': async ({ server }) => {
+  "the subscriber's output buffer overflows": async ({ server }) => {
     await server.send('CONFIG', 'SET', 'client-output-buffer-limit', 'pubsub 65536 0 0')
     return repeat(async () => {
       const channels = (await server.send('PUBSUB', 'CHANNELS', 'holdfast:turns:*')) as string[]
@@ -73,20 +73,20 @@ function routeSubscriber(client: TestClient, port: number): TestClient {
 
 await loadDrivers()
 
-// Fairness, commands per turn and stall times are measured by `npm run soak -- redis-line`.
+// Fairness, commands per handoff and stall times are measured by `npm run soak -- redis-line`.
 describe('the queue across processes', { concurrency: true }, () => {
   for (const [name, faults] of [
     ['undisturbed', { processes: 2, seconds: 2, ttlMs: 30_000 }],
     [
       'killed, paused and cancelled at random',
-      { processes: 2, seconds: 5, ttlMs: 6_000, blowsPerSecond: 1, abortShare: 0.2 },
+      { processes: 2, seconds: 5, ttlMs: 6_000, faultsPerSecond: 1, abortShare: 0.2 },
     ],
   ] as const) {
     test(`${name}: no overlap, increasing fences, and no keys left`, async (t) => {
-      const report = await lineOf({ waiters: 8, ...faults })
+      const report = await stressQueue({ waiters: 8, ...faults })
       t.diagnostic(JSON.stringify({ ...report, outOfOrder: report.outOfOrder.length }))
       assert.deepEqual([...report.errors, ...report.overlaps, ...report.fencesOutOfOrder, ...report.left], [])
-      assert.ok(report.turns > 0)
+      assert.ok(report.grants > 0)
       // A waiter that stalls for 250 ms is skipped by design.
       if (name === 'undisturbed' && report.longestStallMs < 250) assert.deepEqual(report.outOfOrder, [])
     })
@@ -95,8 +95,8 @@ describe('the queue across processes', { concurrency: true }, () => {
 
 describe('the wait queue', () => {
   test('only the first waiter is notified, others cannot overtake it, and it can leave', async (t) => {
-    const stage = await redisStage(t)
-    const store = await stage.store()
+    const redis = await redisContext(t)
+    const store = await redis.store()
     const [holder, a, b, c] = [waiter('holder'), waiter('a'), waiter('b'), waiter('c')]
     await store.acquire(holder, call)
     const notified: string[] = []
@@ -123,12 +123,12 @@ describe('the wait queue', () => {
     assert.equal(await kindOf(store, c), 'granted')
     assert.deepEqual((await store.inspect(c.key, call))?.waiters, [])
     await store.release(c, call)
-    assert.deepEqual(await stage.server.send('KEYS', 'holdfast:l*'), [])
+    assert.deepEqual(await redis.server.send('KEYS', 'holdfast:l*'), [])
   })
 
   test('a killed waiter is skipped without delay', async (t) => {
-    const stage = await redisStage(t)
-    const [store, dying] = [await stage.store(), await stage.store()]
+    const redis = await redisContext(t)
+    const [store, dying] = [await redis.store(), await redis.store()]
     const [holder, dead, alive] = [waiter('holder'), waiter('dead'), waiter('alive')]
     await store.acquire(holder, call)
     for (const [through, claim] of [
@@ -143,7 +143,7 @@ describe('the wait queue', () => {
     // Closing the connections has the same effect as killing the process.
     await dying.close()
     await until('one subscriber is left', async () => {
-      const channels = (await stage.server.send('PUBSUB', 'CHANNELS', 'holdfast:turns:*')) as string[]
+      const channels = (await redis.server.send('PUBSUB', 'CHANNELS', 'holdfast:turns:*')) as string[]
       return channels.length === 1
     })
     await store.release(holder, call)
@@ -153,8 +153,8 @@ describe('the wait queue', () => {
   })
 
   test('the queue is compacted after many cancellations or a corrupt entry number', async (t) => {
-    const stage = await redisStage(t)
-    const store = await stage.store()
+    const redis = await redisContext(t)
+    const store = await redis.store()
     const [holder, first, last] = [waiter('holder', { ttlMs: 30_000 }), waiter('first'), waiter('last')]
     await store.acquire(holder, call)
     for (let i = 0; i < 500; i++) {
@@ -164,10 +164,10 @@ describe('the wait queue', () => {
       await store.release(waiter(`${i}`), call)
     }
     await store.acquire(last, call)
-    const [count, number] = (await stage.server.send('HMGET', 'holdfast:line:default:k', 'last', '@last')) as string[]
+    const [count, number] = (await redis.server.send('HMGET', 'holdfast:line:default:k', 'last', '@last')) as string[]
     assert.ok(Number(count) < 100 && number === count, `${count} numbers for 2 entries`)
     assert.deepEqual((await store.inspect(first.key, call))?.waiters, ['first', 'last'])
-    await stage.server.send('HSET', 'holdfast:line:default:k', 'last', 900_000_000)
+    await redis.server.send('HSET', 'holdfast:line:default:k', 'last', 900_000_000)
     const [, ...kinds] = await Promise.all([store.release(holder, call), kindOf(store, last), kindOf(store, first)])
     assert.deepEqual(kinds, ['held', 'granted'])
     await store.release(first, call)
@@ -175,8 +175,8 @@ describe('the wait queue', () => {
   })
 
   test('if the holder and the first waiter die, the next waiter acquires the key at expiry', async (t) => {
-    const stage = await redisStage(t)
-    const [dying, leases] = [await stage.store(), await stage.leases()]
+    const redis = await redisContext(t)
+    const [dying, leases] = [await redis.store(), await redis.leases()]
     await dying.acquire(waiter('holder', { ttlMs: 3_000 }), call)
     await dying.acquire(waiter('first'), call)
     await dying.watch?.(waiter('first'), () => {}, call)
@@ -184,18 +184,18 @@ describe('the wait queue', () => {
     const waiting = leases.acquire('k').then((lease) => ({ lease, at: now() }))
     await untilQueued(leases, 'k', 2)
     await dying.close()
-    const endsAt = now() + 0.99 * Number(await stage.server.send('PTTL', 'holdfast:lease:default:k'))
+    const endsAt = now() + 0.99 * Number(await redis.server.send('PTTL', 'holdfast:lease:default:k'))
     const { lease, at } = await waiting
     assert.ok(at >= endsAt - 2, `${at - endsAt} ms after the TTL`)
     await lease.release()
   })
 
   test('a paused waiter is skipped after 250 ms and keeps its position', async (t) => {
-    const stage = await redisStage(t)
-    const store = await stage.store()
-    const leases = await stage.leases({}, { ttlMs: 10_000 })
+    const redis = await redisContext(t)
+    const store = await redis.store()
+    const leases = await redis.leases({}, { ttlMs: 10_000 })
     await store.acquire(waiter('holder', { ttlMs: 20_000 }), call)
-    const paused = await stage.store()
+    const paused = await redis.store()
     // This waiter ignores its notification.
     await paused.acquire(waiter('paused', { ttlMs: 10_000 }), call)
     await paused.watch?.(waiter('paused'), () => {}, call)
@@ -213,16 +213,16 @@ describe('the wait queue', () => {
   })
 
   test('foreign data in the queue key is reported and left unchanged', async (t) => {
-    const stage = await redisStage(t)
-    const store = await stage.store()
+    const redis = await redisContext(t)
+    const store = await redis.store()
     await store.acquire(waiter('holder'), call)
-    await stage.server.send('SET', 'holdfast:line:default:k', 'mine')
+    await redis.server.send('SET', 'holdfast:line:default:k', 'mine')
     await assert.rejects(store.acquire(waiter('a'), call), {
       effect: 'none',
       message: /key "holdfast:line:default:k" does not contain a valid wait queue/,
     })
     assert.equal((await store.release(waiter('holder'), call)).kind, 'released')
-    assert.equal(await stage.server.send('GET', 'holdfast:line:default:k'), 'mine')
+    assert.equal(await redis.server.send('GET', 'holdfast:line:default:k'), 'mine')
   })
 })
 
@@ -230,17 +230,17 @@ describe('the queue when notifications fail', { concurrency: true }, () => {
   for (const [description, injectFault] of Object.entries(NOTIFICATION_FAULTS)) {
     for (const library of CLIENTS.filter(({ name }) => name.endsWith('6'))) {
       test(`${library.name}: all waiters are served if ${description}`, async (t) => {
-        const stage = await redisStage(t)
-        const { port } = stage.server
+        const redis = await redisContext(t)
+        const { port } = redis.server
         // Only notifications pass through the proxy.
         const proxy = await tcpProxy({ port })
         const contenders: Leases[] = []
         for (let i = 0; i < 2; i++) {
           const client = await library.open({ port, connect: false, also: { lazyConnect: true } })
-          stage.atEnd(() => library.close(client))
+          redis.atEnd(() => library.close(client))
           const store = redisStore(routeSubscriber(client, proxy.port), { trustRestart: true })
           const leases = createLeases(store, SHORT_TTL)
-          stage.atEnd(() => leases.close())
+          redis.atEnd(() => leases.close())
           contenders.push(leases)
         }
         let served = 0
@@ -251,7 +251,7 @@ describe('the queue when notifications fail', { concurrency: true }, () => {
           }),
         )
         await until('handoffs have begun', async () => served > 2)
-        const end = await injectFault({ proxy, server: stage.server })
+        const end = await injectFault({ proxy, server: redis.server })
         await Promise.all(all)
         end()
         assert.equal(served, 12)

@@ -6,7 +6,7 @@ import { now } from './fixture.js'
 type AttemptEvent = Extract<LeaseEvent, { type: 'attempt' }>
 
 /** Collects timestamped events. Pass its `observe` to `createLeases`. */
-export class Diary {
+export class EventLog {
   readonly #entries: { readonly at: number; readonly event: LeaseEvent }[] = []
   readonly observe = (event: LeaseEvent): void => void this.#entries.push({ at: now(), event })
 
@@ -30,14 +30,14 @@ export class Diary {
   }
 }
 
-export interface Belief {
+export interface Loss {
   /** The last time at which `held` was true. */
   readonly lastHeldAt: number
   readonly reason: string | undefined
 }
 
 /** Resolves when `lease.held` becomes false. */
-export async function endOfBelief(lease: Lease): Promise<Belief> {
+export async function waitForLoss(lease: Lease): Promise<Loss> {
   let lastHeldAt = 0
   for (;;) {
     const readAt = now()

@@ -7,11 +7,11 @@ import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
-import { endOfBelief } from '../../support/redis/belief.js'
-import { refusal, SECRET } from '../../support/redis/errors.js'
+import { captureAcquireError, SECRET } from '../../support/redis/errors.js'
+import { waitForLoss } from '../../support/redis/events.js'
 import { redisFixture } from '../../support/redis/fixture.js'
-import { redisServer } from '../../support/servers/redis.js'
 import { freePort } from '../../support/servers/launched.js'
+import { redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
 
 const [DRIVER = assert.fail('no client library')] = CLIENTS
@@ -26,17 +26,17 @@ describe('unsafe servers', () => {
     try {
       for (const policy of ['allkeys-lru', 'volatile-lru', 'allkeys-random', 'volatile-ttl']) {
         await server.send('CONFIG', 'SET', 'maxmemory-policy', policy)
-        const error = await refusal(DRIVER, { port: server.port })
+        const error = await captureAcquireError(DRIVER, { port: server.port })
         assert.ok(error instanceof StoreUnsafeError, `${error}`)
-assert.ok(error.message.startsWith(`redis at 127.0.0.1:${server.port} may evict leases`), error.message)
-assert.match(error.message, new RegExp(`maxmemory_policy:${policy}.*noeviction.*allowEviction$`))
+        assert.ok(error.message.startsWith(`redis at 127.0.0.1:${server.port} may evict leases`), error.message)
+        assert.match(error.message, new RegExp(`maxmemory_policy:${policy}.*noeviction.*allowEviction$`))
       }
 
       // Control: with allowEviction, the lease is granted and then evicted.
       const lease = await permissive.leases.acquire('k')
       await server.send('EVAL', 'for i = 1, 30000 do redis.pcall("SET", "data:" .. i, string.rep("x", 1000)) end', 0)
       assert.equal(await server.send('GET', 'holdfast:lease:default:k'), null, 'it was evicted')
-      assert.equal((await endOfBelief(lease)).reason, 'missing')
+      assert.equal((await waitForLoss(lease)).reason, 'missing')
       assert.equal(await lease.release(), 'lost')
 
       await assert.rejects(fixture.leases.acquire('k', { waitMs: 0 }), StoreUnsafeError)
@@ -62,10 +62,7 @@ assert.match(error.message, new RegExp(`maxmemory_policy:${policy}.*noeviction.*
         warnings.map(({ level }) => level),
         ['warning'],
       )
-      assert.match(
-        warnings[0]?.message ?? '',
-        /allowEviction is set and maxmemory-policy is allkeys-lfu/,
-      )
+      assert.match(warnings[0]?.message ?? '', /allowEviction is set and maxmemory-policy is allkeys-lfu/)
     } finally {
       await store.close()
       DRIVER.close(client)
@@ -77,9 +74,12 @@ assert.match(error.message, new RegExp(`maxmemory_policy:${policy}.*noeviction.*
     const master = await redisServer()
     const replica = await redisServer({ args: ['--replicaof', '127.0.0.1', `${master.port}`] })
     try {
-      const error = await refusal(DRIVER, { port: replica.port })
+      const error = await captureAcquireError(DRIVER, { port: replica.port })
       assert.ok(error instanceof StoreUnsafeError, `${error}`)
-assert.match(error.message, new RegExp(`:${replica.port} is a replica of 127.0.0.1:${master.port} .*Connect to the master`))
+      assert.match(
+        error.message,
+        new RegExp(`:${replica.port} is a replica of 127.0.0.1:${master.port} .*Connect to the master`),
+      )
     } finally {
       await Promise.all([master.end(), replica.end()])
     }
@@ -99,16 +99,8 @@ describe('authentication failures', async () => {
   for (const library of CLIENTS) {
     for (const [description, user, pattern] of [
       ['no password', {}, /could not acquire "k": authentication failed: .*requires a password \(NOAUTH .*\)$/],
-      [
-        'a wrong password',
-        { password: `${SECRET}?` },
-        /"k": authentication failed: .*\(WRONGPASS .*\)$/,
-      ],
-      [
-        'an unknown user',
-        { username: 'who', password: SECRET },
-        /authentication failed: .*\(WRONGPASS .*\)$/,
-      ],
+      ['a wrong password', { password: `${SECRET}?` }, /"k": authentication failed: .*\(WRONGPASS .*\)$/],
+      ['an unknown user', { username: 'who', password: SECRET }, /authentication failed: .*\(WRONGPASS .*\)$/],
       [
         'a nonexistent database',
         { password: SECRET, database: 99 },
@@ -116,7 +108,7 @@ describe('authentication failures', async () => {
       ],
     ] as const) {
       test(`${library.name}: ${description}`, async () => {
-        const error = await refusal(library, { port, ...user })
+        const error = await captureAcquireError(library, { port, ...user })
         assert.ok(error instanceof StoreUnavailableError, `${error}`)
         assert.equal(error.code, 'ERR_LEASE_UNAVAILABLE')
         assert.match(error.message, pattern)
@@ -127,15 +119,17 @@ describe('authentication failures', async () => {
 })
 
 const HTTP = 'HTTP/1.1 400 Bad Request\r\nContent-Length: 15\r\nConnection: close\r\n\r\n400 Bad Request'
-const CLOSED_EARLY =
-  /could not acquire "k": connection closed before the first reply \(.+\).*TLS.*maxclients/
+const CLOSED_EARLY = /could not acquire "k": connection closed before the first reply \(.+\).*TLS.*maxclients/
 const NOT_REDIS =
   /could not acquire "k": (invalid response: .*not a Redis server|connection closed before the first reply)/
-const NO_RESPONSE =
-  /could not acquire "k": timed out: (no response|could not connect and authenticate) within 2000? ms/
+const NO_RESPONSE = /could not acquire "k": timed out: (no response|could not connect and authenticate) within 2000? ms/
 
 const NON_REDIS_SERVERS: readonly (Expectation & { readonly respond: (socket: Socket) => void })[] = [
-  { description: 'a web server', respond: (socket) => void socket.once('data', () => socket.end(HTTP)), pattern: NOT_REDIS },
+  {
+    description: 'a web server',
+    respond: (socket) => void socket.once('data', () => socket.end(HTTP)),
+    pattern: NOT_REDIS,
+  },
   {
     description: 'an SSH server',
     respond: (socket) => void socket.write('SSH-2.0-OpenSSH_9.2p1\r\n'),
@@ -163,7 +157,11 @@ describe('endpoints that are not Redis', { concurrency: true }, () => {
         const { port } = server.address() as AddressInfo
         for (const library of CLIENTS) {
           for (const user of [{}, { password: SECRET }]) {
-            const error = await refusal(library, { port, ...user }, pattern.source.includes('no response') ? BRIEF : {})
+            const error = await captureAcquireError(
+              library,
+              { port, ...user },
+              pattern.source.includes('no response') ? BRIEF : {},
+            )
             assert.ok(error instanceof StoreUnavailableError, `${error}`)
             assert.match(error.message, pattern, library.name)
           }
@@ -175,13 +173,13 @@ describe('endpoints that are not Redis', { concurrency: true }, () => {
     })
   }
 
-test('a closed port, through every library', async () => {
-const port = await freePort()
-const address = `127.0.0.1:${port}`
-for (const library of CLIENTS) {
-const error = await refusal(library, { port, password: SECRET })
-assert.ok(error instanceof StoreUnavailableError, `${error}`)
-assert.equal(error.message, `redis at ${address} could not acquire "k": connect ECONNREFUSED ${address}`)
+  test('a closed port, through every library', async () => {
+    const port = await freePort()
+    const address = `127.0.0.1:${port}`
+    for (const library of CLIENTS) {
+      const error = await captureAcquireError(library, { port, password: SECRET })
+      assert.ok(error instanceof StoreUnavailableError, `${error}`)
+      assert.equal(error.message, `redis at ${address} could not acquire "k": connect ECONNREFUSED ${address}`)
     }
   })
 })
@@ -191,11 +189,15 @@ test('TLS mismatches and untrusted certificates are reported', async () => {
   const tls = { ca: server.ca ?? '' }
   try {
     for (const library of CLIENTS) {
-      const toTls = await refusal(library, { port: server.tlsPort ?? 0, password: SECRET })
+      const toTls = await captureAcquireError(library, { port: server.tlsPort ?? 0, password: SECRET })
       assert.match(toTls.message, CLOSED_EARLY, library.name)
-      const toPlain = await refusal(library, { port: server.port, host: 'localhost', tls }, BRIEF)
+      const toPlain = await captureAcquireError(library, { port: server.port, host: 'localhost', tls }, BRIEF)
       assert.match(toPlain.message, NO_RESPONSE, library.name)
-      const untrusted = await refusal(library, { port: server.tlsPort ?? 0, host: 'localhost', tls: { ca: '' } })
+      const untrusted = await captureAcquireError(library, {
+        port: server.tlsPort ?? 0,
+        host: 'localhost',
+        tls: { ca: '' },
+      })
       assert.match(
         untrusted.message,
         /could not acquire "k": self-signed certificate in certificate chain$/,
