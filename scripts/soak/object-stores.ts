@@ -11,24 +11,24 @@ import { gcsServer } from '../../test/support/servers/gcs.js'
 import { freePort, launch } from '../../test/support/servers/launched.js'
 
 export const summary =
-  'guarded objects on Azure (its emulator) and Google Cloud (its client, a server of our own); fetches 400 MB of packages: [FOLDER WITH THEM]'
+  'objectGuard on the Azure emulator and a mock Google Cloud server; installs 400 MB: [PACKAGE DIRECTORY]'
 
-/** Too large for everybody's install. */
+/** Installed on demand, because they are too large for devDependencies. */
 const PACKAGES = ['azurite@3.35.0', '@azure/storage-blob@12.32.0', '@google-cloud/storage@7.22.0']
 
 export async function run([given]: readonly string[]): Promise<void> {
-  const folder = given ?? mkdtempSync(join(tmpdir(), 'holdfast-object-stores-'))
+  const directory = given ?? mkdtempSync(join(tmpdir(), 'holdfast-object-stores-'))
   try {
     if (given === undefined) {
-      console.error(`fetches ${PACKAGES.join(', ')}`)
-      writeFileSync(join(folder, 'package.json'), '{}')
-      execFileSync('npm', ['install', '--no-audit', '--no-fund', ...PACKAGES], { cwd: folder, stdio: 'inherit' })
+      console.error(`installing ${PACKAGES.join(', ')}`)
+      writeFileSync(join(directory, 'package.json'), '{}')
+      execFileSync('npm', ['install', '--no-audit', '--no-fund', ...PACKAGES], { cwd: directory, stdio: 'inherit' })
     }
-    const require = createRequire(join(folder, 'package.json'))
+    const require = createRequire(join(directory, 'package.json'))
     await azure(require)
     await google(require)
   } finally {
-    if (given === undefined) rmSync(folder, { recursive: true, force: true })
+    if (given === undefined) rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -45,13 +45,15 @@ async function azure(require: NodeJS.Require): Promise<void> {
   const server = await launch(process.execPath, args, {})
   try {
     const { BlobServiceClient } = require('@azure/storage-blob')
-    // The account that the emulator always has.
+    // The emulator's published default account.
     const key = 'Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw=='
-    const account = `DefaultEndpointsProtocol=http;AccountName=devstoreaccount1;AccountKey=${key};BlobEndpoint=http://127.0.0.1:${port}/devstoreaccount1`
+    const account =
+      `DefaultEndpointsProtocol=http;AccountName=devstoreaccount1;AccountKey=${key};` +
+      `BlobEndpoint=http://127.0.0.1:${port}/devstoreaccount1`
     const container = BlobServiceClient.fromConnectionString(account).getContainerClient('container')
     while (!server.log().includes('successfully')) await sleep(50)
     await container.create()
-    await prove('Azure', azureObjects(container))
+    await checkService('Azure', azureObjects(container))
   } finally {
     await server.signal('SIGKILL')
   }
@@ -70,14 +72,14 @@ async function google(require: NodeJS.Require): Promise<void> {
       projectId: 'test',
       credentials: { client_email: 'test', private_key: 'test' },
     })
-    await prove('Google Cloud', gcsObjects(storage.bucket('bucket')))
+    await checkService('Google Cloud', gcsObjects(storage.bucket('bucket')))
   } finally {
     server.end()
   }
 }
 
-/** Conditions hold, one winner for each of 100 races, and the guard's story. */
-async function prove(where: string, objects: Objects): Promise<void> {
+/** Checks conditional writes, 100 races, and the rejection of a stale write. */
+async function checkService(service: string, objects: Objects): Promise<void> {
   assert.equal(await objects.get('x'), null)
   assert.deepEqual([await objects.put('x', 'one', null), await objects.put('x', 'two', null)], [true, false])
   const first = await objects.get('x')
@@ -86,8 +88,8 @@ async function prove(where: string, objects: Objects): Promise<void> {
   await objects.delete('x')
   await objects.delete('x')
   for (let race = 0; race < 100; race++) {
-    const won = await Promise.all(['a', 'b', 'c'].map((who) => objects.put(`race ${race}`, who, null)))
-    assert.equal(won.filter(Boolean).length, 1, `${where}: race ${race}`)
+    const won = await Promise.all(['a', 'b', 'c'].map((writer) => objects.put(`race ${race}`, writer, null)))
+    assert.equal(won.filter(Boolean).length, 1, `${service}: race ${race}`)
   }
   const guard = objectGuard(objects, 'report')
   const lease = (fence: bigint) => ({ key: 'job', fence })
@@ -97,5 +99,5 @@ async function prove(where: string, objects: Objects): Promise<void> {
   await assert.rejects(guard.write(lease(1n), 'late'), StaleFenceError)
   await guard.write(lease(2n), 'second')
   assert.equal(Buffer.from((await guard.read()) ?? '').toString(), 'second')
-  console.log(`${where}: conditions hold, 100 races had one winner each, a late write was refused`)
+  console.log(`${service}: conditions hold, 100 races had one winner each, a late write was refused`)
 }

@@ -8,8 +8,12 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { conformance } from '../../src/conformance/index.js'
-import { isBusy } from '../../src/stores/sqlite/errors.js'
+import { systemEnvironment } from '../../src/runtime/environment.js'
+import { createDriver } from '../../src/stores/sqlite/driver.js'
+import { isBusy, sqliteCode } from '../../src/stores/sqlite/errors.js'
 import { loadPrebuiltDriver } from '../../src/stores/sqlite/prebuilt-driver.js'
+import { inspectContents } from '../../src/stores/sqlite/schema.js'
+import { Session } from '../../src/stores/sqlite/session.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
 import { linkPackage, ROOT, writeFiles } from '../support/packaging.js'
 import { toolchainBin } from '../support/toolchains.js'
@@ -63,12 +67,94 @@ test('a locked file is reported as busy when opening it and by every way of runn
   other.close()
 })
 
+test("the store's pragmas and tables reach the attached file, not the in-memory database", async (t) => {
+  const connections: InstanceType<typeof Connection>[] = []
+  class RecordedConnection extends Connection {
+    constructor(...args: ConstructorParameters<typeof Connection>) {
+      super(...args)
+      connections.push(this)
+    }
+  }
+  const path = join(directory, 'pragmas.db')
+  const driver = createDriver(RecordedConnection)
+  const options = {
+    path,
+    driver,
+    environment: systemEnvironment(),
+    observer: 'o',
+    keepJournalMode: false,
+    create: true,
+  }
+  const session = Session.open(options) ?? assert.fail()
+  const other = open('pragmas.db')
+  t.after(() => [session.close(), other.close()])
+  // The leading space stops the adapter from rewriting the statement.
+  const pragma = (name: string) => Object.values(connections[0].prepare(` PRAGMA ${name}`).get())[0]
+
+  assert.deepEqual(
+    ['journal_mode', 'locking_mode', 'synchronous'].map((name) => pragma(`leases.${name}`)),
+    ['wal', 'normal', 2],
+  )
+  assert.equal(session.journalMode, 'wal')
+  assert.equal(pragma('busy_timeout'), 0)
+  assert.equal(pragma('main.schema_version'), 0, 'a table was created in memory')
+  assert.equal(inspectContents(other, path), 'ready')
+
+  for (const [durability, level] of [
+    ['normal', 1],
+    ['full', 2],
+  ] as const) {
+    session.begin(durability)
+    assert.equal(pragma('leases.synchronous'), level)
+    assert.throws(() => other.exec('BEGIN IMMEDIATE'), isBusy)
+    session.commit()
+  }
+
+  // A read must not leave a snapshot open, which would hide later commits.
+  session.rows.meta()
+  const version = session.dataVersion()
+  other.exec('UPDATE holdfast_meta SET fence = 7')
+  assert.notEqual(session.dataVersion(), version)
+  assert.equal(session.rows.meta().fence, 7n)
+})
+
+test('a connection can commit and close after a statement found the file locked', () => {
+  const [holder, other] = [open('retry.db'), open('retry.db')]
+  for (const sql of ['PRAGMA journal_mode = WAL', 'CREATE TABLE t (a)']) holder.exec(sql)
+  const [begin, commit] = [other.prepare('BEGIN IMMEDIATE'), other.prepare('COMMIT')]
+  holder.exec('BEGIN IMMEDIATE')
+  assert.throws(() => begin.run(), isBusy)
+  holder.exec('COMMIT')
+  other.exec('PRAGMA synchronous = normal')
+  begin.run()
+  commit.run()
+  holder.exec('BEGIN IMMEDIATE')
+  assert.throws(() => begin.run(), isBusy)
+  const count = other.prepare('SELECT count(*) AS n FROM t')
+  assert.equal(count.get().n, 0)
+  holder.exec('INSERT INTO t VALUES (1)')
+  holder.exec('COMMIT')
+  assert.equal(count.get().n, 1, 'the failed statement kept an old snapshot open')
+  other.close()
+  holder.close()
+  assert.ok(!existsSync(join(directory, 'retry.db-shm')))
+})
+
+test('attaching a file that is not a database gives the usual result code', () => {
+  writeFiles(directory, { 'text.db': 'not a database '.repeat(500) })
+  assert.throws(
+    () => open('text.db'),
+    (error) => sqliteCode(error) === 'NOTADB',
+  )
+})
+
 const ROUNDS = 30
 const WORKER = `
   const { appendFileSync } = require('node:fs')
   const store = require('./cjs/stores/sqlite.js').sqliteStore({ path: 'shared.db' })
   const leases = require('./cjs/index.js').createLeases(store, { ttlMs: 60000 })
-  leases.run('k\\0ey', async () => {}).then(() => process.send(Object.keys(require.cache).filter((file) => file.endsWith('.node'))))
+  const addons = () => Object.keys(require.cache).filter((file) => file.endsWith('.node'))
+  leases.run('k\\0ey', async () => {}).then(() => process.send(addons()))
   process.once('message', async () => {
     for (let round = 0; round < ${ROUNDS}; round++) {
       await leases.run('k\\0ey', async ({ fence }) => {

@@ -97,7 +97,7 @@ export const retryBudgetFor = (ttlMs: number): number =>
 /** The file stayed locked until the call gave up. The call had no effect. */
 export class LockedError extends StoreError {
   constructor(path: string, waitedMs: number, tries: number, cause?: unknown) {
-    const message = `${path} was locked by another process for ${formatMs(waitedMs)} (${tries} attempts); nothing was changed`
-    super(message, 'none', { cause })
+    const message = `${path} was locked by another process for ${formatMs(waitedMs)} (${tries} attempts)`
+    super(`${message}; nothing was changed`, 'none', { cause })
   }
 }

@@ -36,7 +36,7 @@ function findings({ identity: { mode }, journalMode, path }: Session, environmen
   } else if (mode & 0o044) {
     found.push({
       level: 'info',
-      message: `${path} has mode ${octal}: other users can read keys and holders; if that is not intended, run chmod 600`,
+      message: `${path} has mode ${octal}: other users can read keys and holders; to prevent that, run chmod 600`,
     })
   }
   if (journalMode !== 'wal') {

@@ -87,7 +87,8 @@ for (const flavor of ['mysql8', 'mariadb'] as const) {
     commonTests('mysql', admin)
 
     for (const installed of [released, up]) {
-      test(`error 1419 leaves the triggers of the ${installed === up ? 'current' : 'released'} script in place, also with --force`, async () => {
+      const version = installed === up ? 'current' : 'released'
+      test(`error 1419 leaves the triggers of the ${version} script in place, even with --force`, async () => {
         await succeeds(admin, CREATE + (await installed('mysql')))
         for (const flags of [[], ['--force']]) {
           await fails(client('ordinary', ...flags), await up('mysql'), /ERROR 1419/)
@@ -148,12 +149,14 @@ describe('fence sql on PostgreSQL', () => {
     (input) =>
       cli.spawn(server.program('psql'), ['-q', '-v', setting, server.url(user)], { input }).ended
   const admin = client('postgres')
-  const OWNED = `DROP SCHEMA public CASCADE; CREATE SCHEMA public; ${CREATE}ALTER TABLE invoices OWNER TO migration_user;`
+  const OWNED = `DROP SCHEMA public CASCADE; CREATE SCHEMA public;
+    ${CREATE}ALTER TABLE invoices OWNER TO migration_user;`
   const REVOKE = 'REVOKE TRIGGER ON invoices FROM migration_user;'
   commonTests('postgres', admin)
 
   for (const installed of [released, up]) {
-    test(`a failure leaves the trigger of the ${installed === up ? 'current' : 'released'} script in place, also if the client continues`, async () => {
+    const version = installed === up ? 'current' : 'released'
+    test(`a failure leaves the trigger of the ${version} script in place, even if the client continues`, async () => {
       await succeeds(admin, `${OWNED}GRANT ALL ON SCHEMA public TO migration_user;`)
       // The owner can still drop the trigger, but can no longer create it.
       await succeeds(client('migration_user'), (await installed('postgres')) + REVOKE)
@@ -204,7 +207,7 @@ for (const args of [
   ['sql', '--dialect', 'mysql', '--column', 'a'],
   ['sql', '--dialect', 'sqlite', '--table', ''],
 ]) {
-  test(`fence ${args.join(' ')}: bad usage, in one line`, async () => {
+  test(`fence ${args.join(' ')} prints a one-line usage error`, async () => {
     const { code, stdout, stderr } = await cli.run(['fence', ...args])
     assert.deepEqual([code, stdout], [64, ''])
     assert.match(stderr, ONE_LINE)

@@ -1,4 +1,4 @@
-/** `checkFence` and `rowGuard` with the clients and query builders that people have, as docs/guides/fencing.md shows them. */
+/** `checkFence` and `rowGuard` with the clients and query builders listed in docs/guides/fencing.md. */
 import assert from 'node:assert/strict'
 import { createRequire } from 'node:module'
 import { after, before, describe, test } from 'node:test'
@@ -11,7 +11,7 @@ import { StaleFenceError } from '../../../src/index.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 import { type PostgresServer, postgresServer } from '../../support/servers/postgres.js'
 
-/** Its declarations do not compile where every one is checked, as here. */
+/** Drizzle is loaded untyped, because its declarations need `skipLibCheck`. */
 const require = createRequire(import.meta.url)
 interface Drizzle {
   execute(query: unknown): Promise<unknown>
@@ -22,13 +22,13 @@ const lease = (fence: bigint) => ({ key: 'job', fence })
 
 interface Client {
   readonly dialect: SqlDialect
-  /** A transaction; what it throws undoes it. */
+  /** Runs `work` in a transaction, and rolls back if it throws. */
   transaction(work: (run: Run) => Promise<void>): Promise<unknown>
   readonly run: Run
   end(): unknown
 }
 
-describe('the fence with clients of all kinds', () => {
+describe('checkFence and rowGuard', () => {
   let postgres: PostgresServer
   let mysql: MariadbServer
   before(async () => {
@@ -66,9 +66,9 @@ describe('the fence with clients of all kinds', () => {
     pg() {
       const pool = new pg.Pool({ connectionString: postgres.url() })
       const run: Run = ({ sql, params }) => pool.query(sql, [...params])
-      return { dialect: 'postgres', transaction: (work) => inOne(pool, work), run, end: () => pool.end() }
+      return { dialect: 'postgres', transaction: (work) => withTransaction(pool, work), run, end: () => pool.end() }
     },
-    'mysql2 that counts only what it changed'() {
+    'mysql2 without FOUND_ROWS'() {
       const pool = mysql.pool({ flags: ['-FOUND_ROWS'] })
       const run: Run = ({ sql, params }) => pool.execute(sql, params as string[])
       const transaction: Client['transaction'] = async (work) => {
@@ -100,7 +100,7 @@ describe('the fence with clients of all kinds', () => {
       const top = BigInt(Date.now()) * 1000n
       assert.equal(await guard.advance(lease(top), { id: 1 }), true)
       assert.equal(await guard.update(lease(top), { id: 1 }, { total: 11 }), true)
-      assert.equal(await guard.update(lease(top), { id: 1 }, { total: 11 }), true, 'the same once more')
+      assert.equal(await guard.update(lease(top), { id: 1 }, { total: 11 }), true, 'an identical update succeeds')
       await assert.rejects(guard.update(lease(top - 1n), { id: 1 }, { total: 12 }), {
         current: top,
         presented: top - 1n,
@@ -110,7 +110,7 @@ describe('the fence with clients of all kinds', () => {
     })
   }
 
-  test('in a transaction that began before a later holder came, a late update is refused too', async () => {
+  test('rejects a stale update in a transaction that began before the newer holder wrote', async () => {
     const pool = mysql.pool()
     const guardOf = (on: { execute: typeof pool.execute }) =>
       rowGuard({ dialect: 'mysql', run: ({ sql, params }) => on.execute(sql, params), table: 'invoices' })
@@ -127,7 +127,7 @@ describe('the fence with clients of all kinds', () => {
     await pool.end()
   })
 
-  test('a row is found by all columns of its key, null too; undefined is refused', async () => {
+  test('matches composite keys with null values, and rejects undefined', async () => {
     await postgres.sql('CREATE TABLE parts (a INTEGER, b TEXT, n INTEGER, lock_version BIGINT NOT NULL DEFAULT 0)')
     await postgres.sql("INSERT INTO parts VALUES (1, NULL, 0), (1, 'x', 0)")
     const pool = new pg.Pool({ connectionString: postgres.url() })
@@ -151,7 +151,7 @@ describe('the fence with clients of all kinds', () => {
 
 function fromKnex(dialect: SqlDialect, config: knex.Knex.Config): Client {
   const db = knex(config)
-  // Knex writes ? for every param, whatever the database.
+  // Knex uses ? placeholders for every dialect.
   const runOf =
     (on: knex.Knex): Run =>
     ({ strings, params }) =>
@@ -192,7 +192,7 @@ function fromDrizzle(dialect: SqlDialect, db: Drizzle, pool: { end(): Promise<vo
   }
 }
 
-async function inOne(pool: pg.Pool, work: (run: Run) => Promise<void>): Promise<void> {
+async function withTransaction(pool: pg.Pool, work: (run: Run) => Promise<void>): Promise<void> {
   const client = await pool.connect()
   try {
     await client.query('BEGIN')

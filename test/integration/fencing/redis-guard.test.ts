@@ -29,7 +29,7 @@ describe('redisGuard', () => {
   }
 
   for (const [name, open] of Object.entries(clients)) {
-    test(`${name}: writes, replies, refusals`, async () => {
+    test(`${name}: returns the replies, and rejects stale tokens and other scopes`, async () => {
       const { client, end } = await open()
       const guard = redisGuard(client, { resource: name })
       await guard.advance(lease(5n))
@@ -52,7 +52,7 @@ describe('redisGuard', () => {
     })
   }
 
-  test('fences around 2^53 and up to the end of 64 bits are exact', async () => {
+  test('tokens are exact up to 2^63 - 1', async () => {
     const client = new Redis(server.url())
     const guard = redisGuard(client, { resource: 'exact', ceiling: HIGHEST })
     for (const fence of [9n, 10n, 2n ** 53n - 1n, 2n ** 53n, 2n ** 53n + 1n, HIGHEST - 1n, HIGHEST]) {
@@ -62,7 +62,7 @@ describe('redisGuard', () => {
     client.disconnect()
   })
 
-  test('wrong arguments are refused before anything is written', async () => {
+  test('rejects invalid arguments before writing anything', async () => {
     const client = new Redis(server.url())
     const guard = redisGuard(client, { resource: 'wrong' })
     for (const command of [[], 'GET a', ['SET', 'a', null], ['SET', 'a', Number.NaN], ['SET', 'a', {}]])
@@ -71,7 +71,7 @@ describe('redisGuard', () => {
     await assert.rejects(guard.write(lease(1n), ['DEL', ...Array.from({ length: 7_000 }, String)]), RangeError)
     assert.equal(await server.send('EXISTS', 'holdfast:guard:{wrong}'), 0)
     assert.throws(() => redisGuard({} as never), TypeError)
-    // It would stand before the key of the fence, and not before those of the data.
+    // The prefix would apply to the fence key but not to the data keys.
     const prefixed = new Redis(server.url(), { keyPrefix: 'app:', lazyConnect: true })
     assert.throws(() => redisGuard(prefixed), /keyPrefix/)
     client.disconnect()

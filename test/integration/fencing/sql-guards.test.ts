@@ -1,4 +1,4 @@
-/** `postgresGuard` and `mysqlGuard`: writes in a transaction that looks at the fence first. */
+/** `postgresGuard` and `mysqlGuard` against real servers. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { mysqlGuard, postgresGuard, type SqlGuard } from '../../../src/fencing/index.js'
@@ -12,11 +12,11 @@ const lease = (fence: bigint, key = 'job', scope = '') => ({ key, fence, scope }
 const [postgres, mysql] = await Promise.all([postgresDatabase(), mysqlDatabase()])
 after(() => Promise.all([postgres.end(), mysql.end()]))
 
-/** Starts a write that never finishes, and resolves once it holds the fence's row. `ended` expects the idle timeout. */
+/** Starts a write that never finishes, and resolves once it has the row lock. `ended` expects the idle timeout. */
 async function pausedWrite(guard: SqlGuard<unknown>): Promise<{ ended: Promise<void> }> {
   const begun = deferred()
   const write = guard.write(lease(5n), () => new Promise(() => begun.resolve()))
-  const ended = assert.rejects(write, /ended in the midst of the write, and nothing was written: .*idleMs/)
+  const ended = assert.rejects(write, /connection lost during the write.*idleMs/)
   await Promise.race([begun.promise, ended])
   return { ended }
 }
@@ -31,13 +31,13 @@ for (const server of [postgres, mysql]) {
     const set = (value: number) => (client: { query(sql: string): Promise<unknown> }) =>
       client.query(`UPDATE account SET total = ${value}`)
 
-    test('its table is made at the first use, also by many at once', async () => {
+    test('creates its table on first use, even concurrently', async () => {
       const table = 'made by "many" `at` once?'
       const all = Array.from({ length: 12 }, (_, i) => server.guard({ table }).advance(lease(1n, `job ${i % 3}`)))
       await Promise.all(all)
     })
 
-    test('accepts higher fences and equal ones, refuses lower ones with nothing written', async () => {
+    test('accepts higher and equal tokens, and rejects lower ones without writing', async () => {
       const guard = server.guard({ resource: 'order' })
       await guard.write(lease(5n), set(1))
       await guard.write(lease(5n), set(2))
@@ -50,7 +50,7 @@ for (const server of [postgres, mysql]) {
       assert.equal(await total(), 3)
     })
 
-    test('resolves with what the write resolved with; a write that throws undoes itself, and its fence', async () => {
+    test("resolves with the callback's result, and rolls back the data and token if it throws", async () => {
       const guard = server.guard({ resource: 'undone' })
       assert.equal(await guard.write(lease(5n), () => 'value'), 'value')
       await server.sql('UPDATE account SET total = 10')
@@ -65,38 +65,38 @@ for (const server of [postgres, mysql]) {
       assert.equal(await total(), 12)
     })
 
-    test('a write that swallowed the error of a statement is not taken for done', async () => {
+    test('does not report success if a swallowed error aborted the transaction', async () => {
       const guard = server.guard({ resource: 'swallowed' })
       const swallowing = guard.write(lease(1n), async (client) => {
         await set(20)(client)
         await client.query('SELECT FROM nowhere').catch(() => {})
       })
-      // MySQL takes back the statement alone, and commits the rest.
+      // MySQL rolls back only the failed statement, and commits the rest.
       if (server.dialect === 'mysql') return void (await swallowing)
-      await assert.rejects(swallowing, /nothing was written: a statement had failed/)
+      await assert.rejects(swallowing, /nothing was written: a statement failed/)
       assert.notEqual(await total(), 20)
     })
 
-    test('a COMMIT or ROLLBACK inside a write is told: what comes after it is not guarded', async () => {
+    test('rejects if the callback runs COMMIT or ROLLBACK', async () => {
       const guard = server.guard({ resource: 'own' })
       for (const ending of ['ROLLBACK', 'COMMIT', 'ROLLBACK; BEGIN']) {
         const write = guard.write(lease(1n), async (client) => {
           for (const statement of ending.split('; ')) await client.query(statement)
         })
-        await assert.rejects(write, /the transaction ended before its time/, ending)
+        await assert.rejects(write, /transaction was ended early/, ending)
       }
     })
 
-    test('a write within a write to the same thing is refused, and does not wait for itself', async () => {
+    test('rejects a nested write to the same resource instead of deadlocking', async () => {
       const guard = server.guard({ resource: 'nested' })
       await assert.rejects(
         guard.write(lease(1n), () => guard.advance(lease(1n))),
-        /would wait for itself/,
+        /would deadlock/,
       )
       await guard.write(lease(1n), () => server.guard({ resource: 'another' }).advance(lease(1n)))
     })
 
-    test('writes that hold all connections, and wait for one more each, end: the pool is free again', async () => {
+    test('the idle timeout frees a pool that nested writes have exhausted', async () => {
       const exhausted = deferred()
       let begun = 0
       const outer = Array.from({ length: POOL_SIZE }, (_, i) =>
@@ -107,23 +107,20 @@ for (const server of [postgres, mysql]) {
         }),
       )
       const failed = (await Promise.allSettled(outer)).filter(({ status }) => status === 'rejected')
-      assert.ok(failed.length > 0, 'the control: they waited for each other')
+      assert.ok(failed.length > 0, 'the writes should have blocked each other')
       for (const each of failed)
-        assert.match(
-          `${(each as PromiseRejectedResult).reason}`,
-          /ended in the midst of the write, and nothing was written/,
-        )
+        assert.match(`${(each as PromiseRejectedResult).reason}`, /connection lost during the write/)
       await server.guard({ resource: 'afterwards' }).advance(lease(1n))
     })
 
-    test('a statement that ends the transaction is told', async () => {
+    test('rejects if DDL commits the transaction implicitly', async () => {
       const guard = server.guard({ resource: 'ended' })
       const altering = guard.write(lease(1n), (client) => client.query('CREATE TABLE another (id INTEGER)'))
       if (server.dialect === 'postgres') return void (await altering)
-      await assert.rejects(altering, /the transaction ended before its time/)
+      await assert.rejects(altering, /transaction was ended early/)
     })
 
-    test('fences at 2^53 ± 1 and up to the end of 64 bits are exact', async () => {
+    test('tokens are exact up to 2^63 - 1', async () => {
       const guard = server.guard({ resource: 'exact', ceiling: HIGHEST })
       for (const fence of [2n ** 53n - 1n, 2n ** 53n, 2n ** 53n + 1n, HIGHEST - 1n, HIGHEST]) {
         await guard.advance(lease(fence))
@@ -131,13 +128,13 @@ for (const server of [postgres, mysql]) {
       }
     })
 
-    test('an absurd fence locks nobody out: it is above the ceiling', async () => {
+    test('a token above the ceiling is rejected and not recorded', async () => {
       const guard = server.guard({ resource: 'absurd' })
       await assert.rejects(guard.advance(lease(HIGHEST)), RangeError)
       await guard.advance(lease(BigInt(Date.now()) * 1000n))
     })
 
-    test('fences of another store are refused, higher or lower', async () => {
+    test('rejects tokens from another scope, whether higher or lower', async () => {
       const guard = server.guard({ resource: 'scoped' })
       await guard.advance(lease(5n, 'job', 'eu'))
       for (const [fence, scope] of [
@@ -149,14 +146,14 @@ for (const server of [postgres, mysql]) {
       await guard.advance(lease(6n, 'job', 'eu'))
     })
 
-    test('resources are told apart by every letter, case, accent and space', async () => {
+    test('resource names are sensitive to case, accents and spaces', async () => {
       const guard = server.guard({ ceiling: HIGHEST })
       const names = ['a', 'A', 'á', 'a ', ' a', 'a\\', "a'", '"a"', '💡', 'x'.repeat(1_024)]
       for (const [i, key] of names.entries()) await guard.advance(lease(BigInt(names.length - i), key))
       await assert.rejects(guard.advance(lease(1n, 'y'.repeat(1_025))), RangeError)
     })
 
-    test('20 at once: writes come one after the other, and none is lost', async () => {
+    test('none of 20 concurrent writes is lost', async () => {
       const guard = server.guard({ resource: 'crowd' })
       await server.sql('UPDATE account SET total = 0')
       const add = () =>
@@ -167,7 +164,7 @@ for (const server of [postgres, mysql]) {
       assert.equal(await total(), 20)
     })
 
-    test('while a write goes on, nobody with a later fence gets by', async () => {
+    test('a newer holder waits for a write in progress', async () => {
       const guard = server.guard({ resource: 'slow' })
       const order: string[] = []
       const begun = deferred()
@@ -185,7 +182,7 @@ for (const server of [postgres, mysql]) {
   })
 }
 
-test('what is no pool is refused', () => {
+test('the guards reject an argument that is not a pool', () => {
   for (const wrong of [undefined, null, {}, { connect() {} }, { getConnection() {}, promise() {} }]) {
     assert.throws(() => postgresGuard(wrong as never), TypeError)
     assert.throws(() => mysqlGuard(wrong as never), TypeError)
@@ -193,7 +190,7 @@ test('what is no pool is refused', () => {
 })
 
 describe('postgresGuard', () => {
-  test('writers with different search paths meet; a holder that is paused in the midst of a write does not keep the next one waiting', async () => {
+  test('search_path does not affect the fence table, and a paused write does not block the next holder', async () => {
     const { default: pg } = await import('pg')
     const { server } = postgres
     await server.sql('CREATE SCHEMA a; CREATE SCHEMA b')
@@ -204,14 +201,14 @@ describe('postgresGuard', () => {
     const [a, b] = guards as [(typeof guards)[0], (typeof guards)[0]]
     await a.advance(lease(5n))
     await assert.rejects(b.advance(lease(4n)), StaleFenceError)
-    // As long as it does nothing: the server ends its transaction.
+    // The server ends the idle transaction.
     const paused = await pausedWrite(a)
     await b.advance(lease(6n))
     await paused.ended
     await Promise.all(pools.map((pool) => pool.end()))
   })
 
-  test('its client is typed as what the pool gives', () => {
+  test("the callback's client has the pool's client type", () => {
     const typed = (pool: import('pg').Pool, lease: import('../../../src/index.js').Lease) =>
       postgresGuard(pool).write(lease, async (client) => {
         const { rows, rowCount } = await client.query<{ total: number }>('SELECT 1 AS total')
@@ -222,7 +219,7 @@ describe('postgresGuard', () => {
 })
 
 describe('mysqlGuard', () => {
-  test('writers with different characters, and clients that give rows in other forms, meet', async () => {
+  test('works across connection character sets and result formats', async () => {
     const { server } = mysql
     const pools = [{}, { charset: 'latin1' }, { rowsAsArray: true }, { nestTables: true }, { typeCast: false }].map(
       (options) => server.pool(options),
@@ -236,7 +233,7 @@ describe('mysqlGuard', () => {
     await Promise.all(pools.map((pool) => pool.end()))
   })
 
-  test('a holder that is paused in the midst of a write does not keep the next one waiting; a connection goes back as it was', async (t) => {
+  test('a paused write does not block the next holder, and session settings are restored', async (t) => {
     const { server } = mysql
     const [pool, another] = [server.pool({ connectionLimit: 1 }), server.pool()]
     t.after(async () => {
@@ -248,14 +245,14 @@ describe('mysqlGuard', () => {
     const before = await settings()
     await slow.advance(lease(5n))
     assert.deepEqual(await settings(), before)
-    // As long as it does nothing: the server ends its connection.
+    // The server closes the idle connection.
     const paused = await pausedWrite(slow)
     await next.advance(lease(6n))
     await paused.ended
     await assert.rejects(slow.advance(lease(5n)), StaleFenceError)
   })
 
-  test('after a deadlock that its work has swallowed nothing more is written', async (t) => {
+  test('nothing is committed after the callback swallows a deadlock error', async (t) => {
     const { server } = mysql
     await server.sql(
       'CREATE TABLE test.pair (id INT PRIMARY KEY, value INT)',
@@ -268,7 +265,7 @@ describe('mysqlGuard', () => {
       await mine.end().catch(() => {})
     })
     await theirs.query('START TRANSACTION')
-    // More of it: the server ends the other one.
+    // Make this transaction the larger one, so that InnoDB rolls back the guarded one.
     await theirs.query('INSERT INTO pair VALUES (11, 0), (12, 0), (13, 0), (14, 0)')
     await theirs.query('UPDATE pair SET value = 2 WHERE id = 2')
     const stale = mysqlGuard(mine, { resource: 'pair' }).write(lease(1n), async (client) => {
@@ -279,7 +276,7 @@ describe('mysqlGuard', () => {
       await theirs.query('COMMIT')
       await client.query('UPDATE pair SET value = 666 WHERE id = 3')
     })
-    await assert.rejects(stale, /the transaction ended before its time/)
+    await assert.rejects(stale, /transaction was ended early/)
     const [rows] = await theirs.query('SELECT value FROM pair WHERE id < 10 ORDER BY id')
     assert.deepEqual(
       (rows as { value: number }[]).map(({ value }) => value),
@@ -288,15 +285,15 @@ describe('mysqlGuard', () => {
   })
 })
 
-describe('postgresGuard without the right to make its table', () => {
-  test('says what an administrator has to run', async () => {
+describe('postgresGuard without permission to create its table', () => {
+  test('names the command for an administrator to run', async () => {
     const { default: pg } = await import('pg')
     const { server } = postgres
     await server.sql('CREATE ROLE guest LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC')
     const pool = new pg.Pool({ connectionString: server.url('guest') })
     await assert.rejects(
       postgresGuard(pool, { table: 'missing' }).advance(lease(1n)),
-      /npx holdfast fence sql --dialect postgres prints/,
+      /npx holdfast fence sql --dialect postgres/,
     )
     await pool.end()
   })

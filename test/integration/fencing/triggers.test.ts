@@ -1,11 +1,11 @@
-/** What `holdfast fence sql` prints, on each database: statements of any code are refused for a fence that is too low. */
+/** The triggers that `fenceMigration` installs, on each database. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import Database from 'better-sqlite3'
 import { fenceMigration, isStaleFence } from '../../../src/fencing/index.js'
 import { type DatabaseServer, mysqlDatabase, postgresDatabase } from '../../support/fencing/databases.js'
 
-const HOSTILE = [
+const UNUSUAL_NAMES = [
   'in"voices',
   'in`voices',
   "in'voices",
@@ -55,26 +55,24 @@ for (const [name, open] of [
     const migration = (table: string, column?: string) =>
       fenceMigration({ dialect: server.dialect, table, ...(column && { column }) })
 
-    /** Two invoices, the second one with a later fence. */
+    /** Creates a protected table with two rows, whose tokens are 33 and 34. */
     async function invoices(table = 'invoices'): Promise<string> {
-      const whole = quoted(table)
+      const target = quoted(table)
       await sql(
-        `DROP TABLE IF EXISTS ${whole}`,
-        `CREATE TABLE ${whole} (id INTEGER NOT NULL PRIMARY KEY, total INTEGER)`,
+        `DROP TABLE IF EXISTS ${target}`,
+        `CREATE TABLE ${target} (id INTEGER NOT NULL PRIMARY KEY, total INTEGER)`,
       )
       await sql(...migration(table).up)
-      await sql(`INSERT INTO ${whole} (id, total, lock_version) VALUES (1, 10, 33), (2, 20, 34)`)
-      return whole
+      await sql(`INSERT INTO ${target} (id, total, lock_version) VALUES (1, 10, 33), (2, 20, 34)`)
+      return target
     }
-    const rows = async (table = 'invoices') =>
-      (
-        await sql(
-          `SELECT ${server.dialect === 'mysql' ? "CONCAT(total, ' ', lock_version)" : "total || ' ' || lock_version"} FROM ${quoted(table)} ORDER BY id`,
-        )
-      ).join(', ')
+    async function rows(table = 'invoices'): Promise<string> {
+      const row = server.dialect === 'mysql' ? "CONCAT(total, ' ', lock_version)" : "total || ' ' || lock_version"
+      return (await sql(`SELECT ${row} FROM ${quoted(table)} ORDER BY id`)).join(', ')
+    }
     const refused = (...statements: string[]) => assert.rejects(sql(...statements), isStaleFence)
 
-    test('an update with a lower fence is refused, whoever sends it; an equal or higher one is not', async () => {
+    test('rejects an update with a lower token, and accepts equal and higher ones', async () => {
       await invoices()
       await refused('UPDATE invoices SET total = 11, lock_version = 32 WHERE id = 1')
       await sql('UPDATE invoices SET total = 12, lock_version = 33 WHERE id = 1')
@@ -82,13 +80,13 @@ for (const [name, open] of [
       assert.equal(await rows(), '13 35, 20 34')
     })
 
-    test('one that does not name the column is let through: not everybody who writes has a lease', async () => {
+    test('accepts an update that does not set the token column', async () => {
       await invoices()
       await sql('UPDATE invoices SET total = 11 WHERE id = 2')
       assert.equal(await rows(), '10 33, 11 34')
     })
 
-    test('two rows with different fences in one statement: all of it, or nothing', async () => {
+    test('a multi-row update is applied completely or not at all', async () => {
       await invoices()
       await refused('UPDATE invoices SET total = 0, lock_version = 33')
       assert.equal(await rows(), '10 33, 20 34')
@@ -96,26 +94,28 @@ for (const [name, open] of [
       assert.equal(await rows(), '0 34, 0 34')
     })
 
-    test('INSERT … SELECT, and an upsert with a lower fence', async () => {
+    test('accepts INSERT ... SELECT, and rejects an upsert with a lower token', async () => {
       await invoices()
       await sql('INSERT INTO invoices (id, total, lock_version) SELECT id + 2, total, lock_version FROM invoices')
       const upsert = (fence: number) =>
         server.dialect === 'mysql'
-          ? `INSERT INTO invoices (id, total, lock_version) VALUES (1, 1, ${fence}) ON DUPLICATE KEY UPDATE total = VALUES(total), lock_version = VALUES(lock_version)`
-          : `INSERT INTO invoices (id, total, lock_version) VALUES (1, 1, ${fence}) ON CONFLICT (id) DO UPDATE SET total = excluded.total, lock_version = excluded.lock_version`
+          ? 'INSERT INTO invoices (id, total, lock_version) VALUES (1, 1, ' +
+            `${fence}) ON DUPLICATE KEY UPDATE total = VALUES(total), lock_version = VALUES(lock_version)`
+          : 'INSERT INTO invoices (id, total, lock_version) VALUES (1, 1, ' +
+            `${fence}) ON CONFLICT (id) DO UPDATE SET total = excluded.total, lock_version = excluded.lock_version`
       await refused(upsert(32))
       assert.equal(await rows(), '10 33, 20 34, 10 33, 20 34')
       await sql(upsert(36))
       assert.equal(await rows(), '1 36, 20 34, 10 33, 20 34')
     })
 
-    test('a transaction that is rolled back leaves the fence as it was', async () => {
+    test('a rollback restores the previous token', async () => {
       await invoices()
       await sql('BEGIN', 'UPDATE invoices SET total = 0, lock_version = 40', 'ROLLBACK')
       await sql('UPDATE invoices SET lock_version = 33 WHERE id = 1')
     })
 
-    test('no fence, a negative one and an absurd one are refused in words', async () => {
+    test('rejects null, negative, oversized and non-numeric tokens', async () => {
       await invoices()
       for (const wrong of ['NULL', '-1', '9223372036854775807', "'none'"]) {
         await assert.rejects(
@@ -130,7 +130,7 @@ for (const [name, open] of [
       assert.equal(await rows(), '10 33, 20 34')
     })
 
-    test('fences one apart are told apart; those beyond 2^53, which no clock has reached, are refused', async () => {
+    test('distinguishes adjacent tokens, and rejects those above 2^53', async () => {
       await invoices()
       await assert.rejects(sql('UPDATE invoices SET lock_version = 9007199254740993 WHERE id = 1'), /absurd|none/)
       const now = BigInt(Date.now()) * 1000n
@@ -138,10 +138,10 @@ for (const [name, open] of [
       await refused(`UPDATE invoices SET lock_version = ${now - 1n} WHERE id = 1`)
     })
 
-    test('a table whose rows would get by is refused, and stays as it was', async () => {
+    test('the migration fails without changes if the table cannot be fully protected', async () => {
       const { up } = migration('loose')
       if (server.dialect === 'sqlite') {
-        // Nothing gets by there; types are checked where a table wants it.
+        // Every SQLite table can be protected, including a STRICT one.
         await sql('CREATE TABLE loose (id INTEGER) STRICT', ...up, 'DROP TABLE loose')
         return
       }
@@ -152,7 +152,7 @@ for (const [name, open] of [
       await sql(...tables)
       await assert.rejects(sql(...up), message)
       await sql('INSERT INTO loose VALUES (1)')
-      // Partitions are no heirs.
+      // Partitioned tables are supported, unlike inheritance.
       if (server.dialect === 'mysql') return
       await sql(
         'CREATE TABLE parts (id INT) PARTITION BY RANGE (id)',
@@ -163,16 +163,19 @@ for (const [name, open] of [
       await refused('UPDATE parts SET lock_version = 4')
     })
 
-    test('applied twice it does no harm; undone, the schema is what it was', async () => {
+    test('applying the migration twice is harmless, and undoing it restores the schema', async () => {
       const schema = () =>
         server.dialect === 'sqlite'
           ? sql('SELECT sql FROM sqlite_master ORDER BY name')
           : server.dialect === 'mysql'
             ? sql(
-                "SELECT column_name FROM information_schema.columns WHERE table_schema = 'test' UNION SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = 'test'",
+                "SELECT column_name FROM information_schema.columns WHERE table_schema = 'test' UNION SELECT " +
+                  "trigger_name FROM information_schema.triggers WHERE trigger_schema = 'test'",
               )
             : sql(
-                "SELECT attname FROM pg_attribute JOIN pg_class ON oid = attrelid WHERE relname = 'bills' AND NOT attisdropped UNION SELECT tgname FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid WHERE relname = 'bills' UNION ALL SELECT proname FROM pg_proc WHERE proname LIKE 'holdfast%'",
+                "SELECT attname FROM pg_attribute JOIN pg_class ON oid = attrelid WHERE relname = 'bills' AND " +
+                  'NOT attisdropped UNION SELECT tgname FROM pg_trigger JOIN pg_class c ON c.oid = tgrelid WHERE ' +
+                  "relname = 'bills' UNION ALL SELECT proname FROM pg_proc WHERE proname LIKE 'holdfast%'",
               )
       await sql('CREATE TABLE bills (id INTEGER NOT NULL PRIMARY KEY, total INTEGER)')
       const untouched = (await schema()).sort()
@@ -180,7 +183,7 @@ for (const [name, open] of [
       await sql(...up)
       const migrated = (await schema()).sort()
       assert.notDeepEqual(migrated, untouched)
-      // SQLite has no way to ask first, and refuses the whole.
+      // SQLite has no ADD COLUMN IF NOT EXISTS, so the second run fails.
       await sql(...up).catch((error) => assert.match(`${server.dialect} ${error}`, /sqlite .*duplicate column name/))
       assert.deepEqual((await schema()).sort(), migrated)
       await sql(...down)
@@ -188,7 +191,7 @@ for (const [name, open] of [
       if (server.dialect !== 'sqlite') await sql(...down)
     })
 
-    test('a column of that name that was there before is left alone, and dropped by nobody', async () => {
+    test('an existing column with the same name is neither adopted nor dropped', async () => {
       await sql(
         'DROP TABLE IF EXISTS invoices',
         'CREATE TABLE invoices (id INTEGER NOT NULL PRIMARY KEY, lock_version INTEGER)',
@@ -200,21 +203,21 @@ for (const [name, open] of [
       await sql('SELECT lock_version FROM invoices')
     })
 
-    for (const table of HOSTILE) {
+    for (const table of UNUSUAL_NAMES) {
       test(`a table named ${table}`, async () => {
-        const whole = await invoices(table)
-        await refused(`UPDATE ${whole} SET lock_version = 1 WHERE id = 1`)
-        await sql(...migration(table).down, `DROP TABLE ${whole}`)
+        const target = await invoices(table)
+        await refused(`UPDATE ${target} SET lock_version = 1 WHERE id = 1`)
+        await sql(...migration(table).down, `DROP TABLE ${target}`)
       })
     }
 
-    test('a table that is not there is told', async () => {
+    test('the migration fails if the table does not exist', async () => {
       await assert.rejects(sql(...migration('nowhere').up), /nowhere/)
     })
   })
 }
 
-test('wrong options are refused', () => {
+test('fenceMigration rejects invalid options', () => {
   const make = fenceMigration as (options: unknown) => unknown
   for (const wrong of [
     {},

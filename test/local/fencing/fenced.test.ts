@@ -1,4 +1,4 @@
-/** What all guards share: fences that come from elsewhere, the ceiling, keys for what cannot compare fences, one file. */
+/** `fencedFrom`, the ceiling, `idempotencyKey` and `fileGuard`. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync } from 'node:fs'
@@ -13,8 +13,8 @@ import { memoryStore } from '../../../src/stores/memory.js'
 
 const lease = (fence: bigint, scope = '') => ({ key: 'job', fence, scope })
 
-describe('a fence that travels as JSON', () => {
-  test('is exact: a lease goes there and back, with its scope', async () => {
+describe('fencedFrom', () => {
+  test('round-trips a lease and its scope through JSON', async () => {
     const leases = createLeases(memoryStore(), { fenceScope: 'eu' })
     const held = await leases.acquire('job')
     assert.equal(held.scope, 'eu')
@@ -29,12 +29,12 @@ describe('a fence that travels as JSON', () => {
     await plain.close()
   })
 
-  test('2^53 ± 1, and near 2^63', () => {
+  test('is exact around 2^53 and 2^63', () => {
     for (const fence of [2n ** 53n - 1n, 2n ** 53n + 1n, 2n ** 63n - 1n])
       assert.equal(fencedFrom(`{"key":"job","fence":"${fence}"}`).fence, fence)
   })
 
-  test('a number is refused: it may have been rounded; so is everything else', () => {
+  test('rejects numeric tokens and malformed input', () => {
     for (const wrong of [
       7,
       null,
@@ -46,11 +46,11 @@ describe('a fence that travels as JSON', () => {
       { fence: '1' },
     ])
       assert.throws(() => fencedFrom(wrong), TypeError, JSON.stringify(wrong))
-    assert.throws(() => fencedFrom('nonsense'), TypeError)
+    assert.throws(() => fencedFrom('not JSON'), TypeError)
   })
 })
 
-test('the ceiling: what no store reaches is refused, unless it is set higher; a clock that was years ahead once is none of that', () => {
+test('the ceiling is configurable, and by default accepts tokens from a clock that is years ahead', () => {
   const database = new Database(':memory:')
   const inTenYears = BigInt(Date.now() + 3_650 * 86_400_000) * 1000n
   sqliteGuard(database).advance(lease(inTenYears))
@@ -61,7 +61,7 @@ test('the ceiling: what no store reaches is refused, unless it is set higher; a 
   database.close()
 })
 
-test('an idempotency key: the same for one holder and step, another for everything else', () => {
+test('an idempotency key is stable, and unique for each key, token, scope and step', () => {
   const all: [Fenced, string][] = [
     [lease(1n), 'pay'],
     [lease(2n), 'pay'],
@@ -77,16 +77,16 @@ test('an idempotency key: the same for one holder and step, another for everythi
 })
 
 describe('fileGuard', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-file-'))
-  const database = new Database(join(folder, 'fences.db'))
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-file-'))
+  const database = new Database(join(directory, 'fences.db'))
   after(() => {
     database.close()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   })
-  const path = join(folder, 'report.json')
-  const left = () => readdirSync(folder).filter((name) => name.includes('.tmp'))
+  const path = join(directory, 'report.json')
+  const left = () => readdirSync(directory).filter((name) => name.includes('.tmp'))
 
-  test('puts a whole new file in place, and leaves it where the fence is stale', async () => {
+  test('replaces the file, unless the token is stale or from another scope', async () => {
     const guard = fileGuard(database, path)
     await guard.write(lease(5n), 'first')
     await guard.write(lease(6n), Buffer.from('second'))
@@ -96,43 +96,44 @@ describe('fileGuard', () => {
     assert.deepEqual(left(), [])
   })
 
-  test('threads of one process, which have its number and count alike, never meet in one temporary file', async () => {
+  test('worker threads never share a temporary file', async () => {
     const module = new URL('../../../src/fencing/index.js', import.meta.url).href
     const code = `
-      const { workerData: { path, folder, module }, parentPort } = require('node:worker_threads')
+      const { workerData: { path, directory, module }, parentPort } = require('node:worker_threads')
       import(module).then(async ({ fileGuard }) => {
-        const database = new (require('better-sqlite3'))(folder + '/fences.db')
-        for (let i = 0; i < 30; i++) await fileGuard(database, path).write({ key: 'job', fence: 7n }, String(i % 10).repeat(100_000))
+        const database = new (require('better-sqlite3'))(directory + '/fences.db')
+        for (let i = 0; i < 30; i++)
+          await fileGuard(database, path).write({ key: 'job', fence: 7n }, String(i % 10).repeat(100_000))
         parentPort.postMessage('done')
       })`
-    const threads = [0, 1, 2].map(() => new Worker(code, { eval: true, workerData: { path, folder, module } }))
+    const threads = [0, 1, 2].map(() => new Worker(code, { eval: true, workerData: { path, directory, module } }))
     await Promise.all(threads.map((thread) => once(thread, 'message')))
     assert.match(readFileSync(path, 'utf8'), /^(\d)\1{99999}$/)
     assert.deepEqual(left(), [])
   })
 
-  test('who may read the file stays as it is; behind a link it is the same file', async () => {
+  test('preserves permissions and resolves symbolic links', async () => {
     chmodSync(path, 0o600)
-    const link = join(folder, 'link')
-    symlinkSync(folder, link)
+    const link = join(directory, 'link')
+    symlinkSync(directory, link)
     const through = fileGuard(database, join(link, 'report.json'))
     await assert.rejects(through.write(lease(1n), 'late'), StaleFenceError)
     await through.write(lease(8n), 'third')
     assert.equal(statSync(path).mode & 0o777, 0o600)
-    symlinkSync(path, join(folder, 'report'))
-    await fileGuard(database, join(folder, 'report')).write(lease(8n), 'fourth')
+    symlinkSync(path, join(directory, 'report'))
+    await fileGuard(database, join(directory, 'report')).write(lease(8n), 'fourth')
     assert.equal(readFileSync(path, 'utf8'), 'fourth')
   })
 
-  test('a file that cannot be written is told, and nothing is left behind', async () => {
-    const guard = fileGuard(database, join(folder, 'absent', 'report.json'))
+  test('a failed write rejects and leaves no temporary file', async () => {
+    const guard = fileGuard(database, join(directory, 'absent', 'report.json'))
     await assert.rejects(guard.write(lease(1n), 'x'), { code: 'ENOENT' })
-    // A folder stands at its place.
-    await assert.rejects(fileGuard(database, folder).write(lease(1n), 'x'), /EISDIR|ENOTEMPTY|EEXIST/)
+    // The target is a directory.
+    await assert.rejects(fileGuard(database, directory).write(lease(1n), 'x'), /EISDIR|ENOTEMPTY|EEXIST/)
     assert.deepEqual(left(), [])
     assert.deepEqual(
       readdirSync(tmpdir()).filter(
-        (name) => name.startsWith(folder.slice(tmpdir().length + 1)) && name.endsWith('.tmp'),
+        (name) => name.startsWith(directory.slice(tmpdir().length + 1)) && name.endsWith('.tmp'),
       ),
       [],
     )

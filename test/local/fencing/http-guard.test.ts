@@ -1,4 +1,4 @@
-/** `httpGuard` before services of all kinds, and what it makes of headers of all kinds. */
+/** `httpGuard` with each supported framework, and its parsing of the header. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -42,14 +42,14 @@ async function serve(listener: RequestListener): Promise<Service> {
   }
 }
 
-/** Each answers with the fence of what it has accepted. */
+/** Each service responds with the fencing token of the accepted request. */
 const SERVICES: Record<string, (guard: HttpGuard) => Promise<Service>> = {
   'node:http': (guard) =>
     serve(async (request, response) => {
       if (await guard.node(request, response)) response.end(`${guard.fencedOf(request)?.fence}`)
     }),
   express(guard) {
-    // It brings no declarations.
+    // Express has no bundled type declarations.
     const app = createRequire(import.meta.url)('express')()
     app.use(guard.express)
     app.all('/', (request: object, response: { send(text: string): void }) =>
@@ -74,24 +74,24 @@ const SERVICES: Record<string, (guard: HttpGuard) => Promise<Service>> = {
           (all ?? []).map((value): [string, string] => [name, value]),
         ),
       )
-      const answer = await app.fetch(
+      const result = await app.fetch(
         new Request(`http://${request.headers.host}/`, { method: request.method ?? 'GET', headers }),
       )
-      response.writeHead(answer.status, Object.fromEntries(answer.headers)).end(await answer.text())
+      response.writeHead(result.status, Object.fromEntries(result.headers)).end(await result.text())
     })
   },
 }
 
 describe('httpGuard', () => {
-  let folder = ''
+  let directory = ''
   before(() => {
-    folder = mkdtempSync(join(tmpdir(), 'holdfast-http-'))
+    directory = mkdtempSync(join(tmpdir(), 'holdfast-http-'))
   })
-  after(() => rmSync(folder, { recursive: true, force: true }))
+  after(() => rmSync(directory, { recursive: true, force: true }))
 
   for (const [name, open] of Object.entries(SERVICES)) {
-    test(`${name}: accepts, refuses, and goes on doing so after a restart`, async (t) => {
-      const path = join(folder, `${name.replace(':', '-')}.db`)
+    test(`${name}: accepts current tokens and rejects stale ones, even after a restart`, async (t) => {
+      const path = join(directory, `${name.replace(':', '-')}.db`)
       const start = async () => {
         const database = new Database(path)
         const service = await open(httpGuard(sqliteGuard(database)))
@@ -106,7 +106,7 @@ describe('httpGuard', () => {
       await assert.rejects(post(first.url, 6n), (error) => error instanceof StaleFenceError && error.current === 7n)
       await first.end()
       const second = await start()
-      // As a proxy sends an old request once more.
+      // Simulate a proxy that replays an old request.
       const replay = await fetch(second.url, { method: 'POST', headers: { 'fencing-token': fencingToken(lease(6n)) } })
       assert.equal(replay.status, 409)
       const { code, presented, current } = (await replay.json()) as Record<string, string>
@@ -115,7 +115,7 @@ describe('httpGuard', () => {
     })
   }
 
-  test('whatever is in the header: accepted only if it is exactly a fence', async (t) => {
+  test('rejects malformed, repeated and stale headers', async (t) => {
     const database = new Database(':memory:')
     const guard = httpGuard(sqliteGuard(database), { key: ({ url }) => url.slice(1) })
     const service = await serve(async (request, response) => {
@@ -159,13 +159,13 @@ describe('httpGuard', () => {
     assert.equal(await statusOf(['7; key=job; scope=eu']), 200)
   })
 
-  test('keys and scopes of all kinds go there and back', () => {
+  test('keys and scopes with special characters round-trip', () => {
     for (const key of ['a', 'a b', 'a;b=c,d', '"\'', 'ü/💡', '%41', '..', "!~*'()"])
       assert.deepEqual(readFencingToken(fencingToken(lease(1n, key, key))), lease(1n, key, key))
   })
 
-  test('a guard that fails lets nothing through', async () => {
-    const guard = httpGuard({ advance: () => Promise.reject(new Error('the database is away')) })
+  test('no request is accepted while the underlying guard fails', async () => {
+    const guard = httpGuard({ advance: () => Promise.reject(new Error('database unavailable')) })
     const errors: unknown[] = []
     const refused = new Promise<void>((resolve) => {
       const headers = { 'fencing-token': '7; key=job' }
@@ -175,23 +175,23 @@ describe('httpGuard', () => {
       })
     })
     await refused
-    assert.match(`${errors}`, /the database is away/)
-    const told: unknown[] = []
+    assert.match(`${errors}`, /database unavailable/)
+    const reported: unknown[] = []
     const node = httpGuard(
-      { advance: () => Promise.reject(new Error('away')) },
-      { onError: (error) => told.push(error) },
+      { advance: () => Promise.reject(new Error('unavailable')) },
+      { onError: (error) => reported.push(error) },
     )
-    const answers: unknown[] = []
-    const response = { writeHead: (status: number) => answers.push(status), end: (body: string) => answers.push(body) }
+    const sent: unknown[] = []
+    const response = { writeHead: (status: number) => sent.push(status), end: (body: string) => sent.push(body) }
     assert.equal(
       await node.node({ method: 'POST', url: '/', headers: { 'fencing-token': '7; key=job' } }, response),
       false,
     )
-    assert.equal(answers[0], 503)
-    assert.match(`${told}`, /away/)
+    assert.equal(sent[0], 503)
+    assert.match(`${reported}`, /unavailable/)
   })
 
-  test('wrong arguments are refused', () => {
+  test('rejects invalid arguments', () => {
     const make = httpGuard as (...given: unknown[]) => unknown
     for (const wrong of [[], [{}], [{ advance() {} }, { keys: 'a' }], [{ advance() {} }, { key: 7 }]])
       assert.throws(() => make(...wrong), TypeError)

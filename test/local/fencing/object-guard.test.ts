@@ -1,4 +1,4 @@
-/** `objectGuard` on a bucket, through the real SDK, on a server that honours conditions (`test/support/servers/s3.ts`). */
+/** `objectGuard` with the AWS SDK and a mock S3 server that honours conditional writes. */
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import type { S3 } from '@aws-sdk/client-s3'
@@ -29,7 +29,7 @@ describe('objectGuard', () => {
   }
   const names = (name: string) => [...server.objects.keys()].filter((key) => key.startsWith(`/bucket/${name}`)).sort()
 
-  test('reads what was written last; old contents go', async () => {
+  test('reads the latest content and deletes older content', async () => {
     const guard = guardOf('report')
     assert.equal(await guard.read(), null)
     await guard.write(lease(1n), 'first')
@@ -39,29 +39,29 @@ describe('objectGuard', () => {
     assert.equal(names('report').length, 2)
   })
 
-  test('the same content again is a change too: a later holder that only raised the fence is noticed', async () => {
+  test('advance rejects later stale writes even though the content is unchanged', async () => {
     const guard = guardOf('same')
     await guard.write(lease(1n), 'same')
     await guard.advance(lease(2n))
     await assert.rejects(guard.write(lease(1n), 'same'), StaleFenceError)
   })
 
-  test('a write whose answer was lost, and that the SDK sends again, counts once and is no refusal', async () => {
+  test('a write that the SDK resends after a lost response succeeds', async () => {
     const guard = guardOf('lost')
     await guard.write(lease(1n), 'first')
-    server.loseAnswers(1)
+    server.dropResponses(1)
     await guard.write(lease(1n), 'second')
     assert.equal(await text(guard), 'second')
     const before = server.counts.failed
-    // The content itself goes up first; then what names it.
+    // A write makes two requests: the content, then the pointer.
     const write = guard.write(lease(1n), 'third')
-    server.loseAnswers(2)
+    server.dropResponses(2)
     await write
-    assert.ok(server.counts.failed > before, 'nothing was sent again')
+    assert.ok(server.counts.failed > before, 'the SDK did not resend a request')
     assert.equal(await text(guard), 'third')
   })
 
-  test('an object uploaded in parts is published under its own name', async () => {
+  test('publishes a multipart upload', async () => {
     const guard = guardOf('large')
     await guard.write(lease(2n), 'small')
     const at = { Bucket: 'bucket', Key: 'uploads/1' }
@@ -77,10 +77,10 @@ describe('objectGuard', () => {
     await guard.publish(lease(2n), 'uploads/1')
     assert.equal(await text(guard), 'one two')
     await guard.write(lease(2n), 'small again')
-    assert.ok(server.objects.has('/bucket/uploads/1'), 'what the user has uploaded is left to the user')
+    assert.ok(server.objects.has('/bucket/uploads/1'), "the caller's upload must not be deleted")
   })
 
-  test('by owner: who has not advanced last is refused', async () => {
+  test('by owner: only the last holder to advance may write', async () => {
     const leases = createLeases(memoryStore())
     const guard = guardOf('owned', { by: 'owner' })
     const first = await leases.acquire('job')
@@ -93,7 +93,7 @@ describe('objectGuard', () => {
     await guard.write(second, 'second')
     assert.equal(await text(guard), 'second')
     assert.ok(![...server.objects.values()].some((body) => body.includes(first.owner) || body.includes(second.owner)))
-    // The limit that is said: an old one that advances late takes it over.
+    // The documented limitation: a former holder that advances late takes the object over.
     await guard.advance(first)
     await guard.write(first, 'very late')
     await assert.rejects(guard.advance(lease(1n)), TypeError)
@@ -101,19 +101,19 @@ describe('objectGuard', () => {
     await leases.close()
   })
 
-  test('what is no state of ours is told, and left alone; so is a client without methods, and a bucket that is not there', async () => {
+  test('rejects an unrelated existing object without changing it, and rejects an S3Client', async () => {
     await client.putObject({ Bucket: 'bucket', Key: 'foreign', Body: 'hello' })
     await assert.rejects(guardOf('foreign').write(lease(1n), 'x'), /was not written by objectGuard/)
     assert.equal(`${server.objects.get('/bucket/foreign')}`, 'hello')
     assert.throws(() => s3Objects({ send() {} } as never, 'bucket'), /not an S3Client/)
   })
 
-  // A thousand: `npm run soak -- object-races`.
-  test('two processes race for 50 objects: one winner each, also where some are told to come again', async (t) => {
+  // `npm run soak -- object-races` runs 1,000 races.
+  test('each of 50 races between two processes has one winner, despite 409 responses', async (t) => {
     server.conflict(5)
     const { wins, wrong } = await races(server, 50)
     const { conflicts, failed } = server.counts
-    t.diagnostic(`won ${wins.join(' and ')}; ${failed} answers 412, ${conflicts} answers 409`)
+    t.diagnostic(`wins: ${wins.join(' and ')}; status 412: ${failed}; status 409: ${conflicts}`)
     assert.equal(wrong, 0)
     assert.ok(conflicts > 0 && failed > 0, 'there was no race')
   })

@@ -6,8 +6,8 @@ import { StaleFenceError } from '../../../src/index.js'
 
 const lease = (fence: bigint, key = 'job') => ({ key, fence })
 
-/** An account with a guard; `add` reads and writes as an application would. */
-function stage() {
+/** Creates an in-memory account table with a guard. */
+function setUp() {
   const database = new Database(':memory:')
   database.exec('CREATE TABLE account (total INTEGER); INSERT INTO account VALUES (100)')
   const total = () => database.prepare('SELECT total FROM account').pluck().get() as number
@@ -15,9 +15,9 @@ function stage() {
   return { database, guard: sqliteGuard(database), total, set }
 }
 
-describe('a SQLite guard', () => {
-  test('accepts higher fences and equal ones, refuses lower ones with nothing written', () => {
-    const { guard, total, set } = stage()
+describe('sqliteGuard', () => {
+  test('accepts higher and equal tokens, and rejects lower ones without writing', () => {
+    const { guard, total, set } = setUp()
     guard.write(lease(5n), () => set(1))
     guard.write(lease(5n), () => set(2))
     guard.write(lease(7n), () => set(3))
@@ -33,8 +33,8 @@ describe('a SQLite guard', () => {
     assert.equal(total(), 3)
   })
 
-  test('returns what the write returns; a write that throws undoes itself, and its fence', () => {
-    const { guard, total, set } = stage()
+  test("returns the callback's result, and rolls back the data and token if it throws", () => {
+    const { guard, total, set } = setUp()
     assert.equal(
       guard.write(lease(5n), () => 'value'),
       'value',
@@ -53,9 +53,9 @@ describe('a SQLite guard', () => {
     assert.equal(total(), 2)
   })
 
-  test('the read trap: with advance no acknowledged update is lost; control: without it one is', () => {
+  test('advance prevents a lost update, which occurs without it', () => {
     for (const advances of [true, false]) {
-      const { guard, total, set } = stage()
+      const { guard, total, set } = setUp()
       const seenByA = total()
       if (advances) guard.advance(lease(34n))
       const seenByB = total()
@@ -72,8 +72,8 @@ describe('a SQLite guard', () => {
     }
   })
 
-  test('resources are apart: by key, or together under one name', () => {
-    const { database, guard, set } = stage()
+  test('each key is a separate resource unless the resource option is set', () => {
+    const { database, guard, set } = setUp()
     guard.write(lease(9n, 'a'), () => set(1))
     guard.write(lease(1n, 'b'), () => set(2))
     const together = sqliteGuard(database, { resource: 'account', table: 'odd "name"' })
@@ -81,8 +81,8 @@ describe('a SQLite guard', () => {
     assert.throws(() => together.advance(lease(1n, 'b')), StaleFenceError)
   })
 
-  test('fences beyond 2^53 are exact, to the end of 64 bits', () => {
-    const { database } = stage()
+  test('tokens are exact up to 2^63 - 1', () => {
+    const { database } = setUp()
     const guard = sqliteGuard(database, { ceiling: 2n ** 63n - 1n })
     guard.advance(lease(2n ** 53n + 1n))
     assert.throws(() => guard.advance(lease(2n ** 53n)), StaleFenceError)
@@ -92,8 +92,8 @@ describe('a SQLite guard', () => {
     assert.throws(() => guard.advance(lease(-1n)), RangeError)
   })
 
-  test('what would write later, unguarded, is refused: async functions before they are called, thenables after', () => {
-    const { database, guard, total, set } = stage()
+  test('rejects an async function before calling it, and a thenable after it is returned', () => {
+    const { database, guard, total, set } = setUp()
     let called = false
     const write = guard.write as (lease: unknown, write: unknown) => unknown
     const later = async () => {
@@ -102,15 +102,15 @@ describe('a SQLite guard', () => {
     // @ts-expect-error: an async function does not even compile
     assert.throws(() => guard.write(lease(1n), later), /synchronous/)
     assert.equal(called, false)
-    // biome-ignore lint/suspicious/noThenProperty: a lazy query, as query builders make them
+    // biome-ignore lint/suspicious/noThenProperty: imitates a query builder's lazy query
     const lazy = { then: () => set(1) }
     assert.throws(() => write(lease(1n), () => lazy), /synchronous/)
     assert.equal(total(), 100)
     assert.equal(database.inTransaction, false)
   })
 
-  test('a transaction that was ended inside of a write is told', () => {
-    const { database, guard, set } = stage()
+  test('throws if the callback ends the transaction', () => {
+    const { database, guard, set } = setUp()
     for (const ending of ['ROLLBACK', 'ROLLBACK; BEGIN'])
       assert.throws(
         () =>
@@ -122,15 +122,15 @@ describe('a SQLite guard', () => {
       )
   })
 
-  test('is told plainly that it needs a transaction of its own', () => {
-    const { database, guard } = stage()
+  test('throws if the database is already in a transaction', () => {
+    const { database, guard } = setUp()
     database.exec('BEGIN')
-    assert.throws(() => guard.advance(lease(1n)), /transaction of its own/)
+    assert.throws(() => guard.advance(lease(1n)), /already in a transaction/)
     assert.equal(database.inTransaction, true, "the caller's transaction is left alone")
   })
 
-  test('wrong arguments are refused, never taken for a default', () => {
-    const { database } = stage()
+  test('rejects invalid arguments instead of using defaults', () => {
+    const { database } = setUp()
     const make = sqliteGuard as (database?: unknown, options?: unknown) => { advance(lease?: unknown): void }
     const refused: [unknown, unknown][] = [
       [undefined, {}],

@@ -7,9 +7,9 @@ import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { Actor } from '../../support/sqlite/actors.js'
 import { rawLease } from '../../support/sqlite/raw.js'
 
-const folder = mkdtempSync(join(tmpdir(), 'holdfast-sqlite-'))
-const path = join(folder, 'leases.db')
-after(() => rmSync(folder, { recursive: true, force: true }))
+const directory = mkdtempSync(join(tmpdir(), 'holdfast-sqlite-'))
+const path = join(directory, 'leases.db')
+after(() => rmSync(directory, { recursive: true, force: true }))
 
 await conformance({
   name: 'sqlite',

@@ -4,9 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { StoreError } from '../../../src/errors.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { claim, stage } from '../../support/sqlite/actors.js'
+import { claim, withSandbox } from '../../support/sqlite/actors.js'
 import { count, openRaw, withRaw } from '../../support/sqlite/raw.js'
-import { crowd, crowdAtExpiry, hostNow } from '../../support/sqlite/scenarios.js'
+import { contendAtExpiry, contendOnNewFile, hostNow } from '../../support/sqlite/scenarios.js'
 
 const call = () => ({ signal: new AbortController().signal })
 
@@ -16,15 +16,15 @@ function storeWithClock(path: string, now: () => number) {
   return sqliteStore({ path, environment: { ...environment, host: { identity: environment.host.identity, now } } })
 }
 
-test('B147: a writer that holds the file for long stalls nothing but the calls that need it', async () => {
-  await stage(async (folder) => {
-    const store = sqliteStore({ path: `${folder}/leases.db` })
+test('B147: a long write lock delays only the calls that need to write', async () => {
+  await withSandbox(async (directory) => {
+    const store = sqliteStore({ path: `${directory}/leases.db` })
     const held = claim({ ttlMs: 60_000, life: 'outlives-process' })
     const grant = await store.acquire(held, call())
     assert.ok(grant.kind === 'granted')
-    const outsider = openRaw(`${folder}/leases.db`)
+    const outsider = openRaw(`${directory}/leases.db`)
     outsider.exec('BEGIN IMMEDIATE')
-    // Certainly nothing done: no verdict for the holder, and who wants a key may go on waiting; reading goes on.
+    // The renewal fails with no effect, the acquisition is not ready, and reads still work.
     const renewal = store.renew({ ...held, ttlMs: 1_000, fence: grant.fence }, call())
     const other = store.acquire(claim({ name: 'other' }), call())
     const isRefusal = (error: unknown) =>
@@ -52,21 +52,21 @@ test('B147: a writer that holds the file for long stalls nothing but the calls t
 })
 
 for (const mode of ['wal', 'delete'] as const) {
-  test(`B148: many processes on a cold file in ${mode} mode, beside a reader: no error, no double hold`, async () => {
-    await crowd(5, 15, mode, true)
+  test(`B148: many processes and a reader share a new file in ${mode} mode without errors or overlaps`, async () => {
+    await contendOnNewFile(5, 15, mode, true)
   })
 }
 
-test('B150: at the moment of expiry exactly one of many takes over, and not before it', async () => {
-  await crowdAtExpiry(6, 3)
+test('B150: exactly one of many contenders takes over at expiry, and none earlier', async () => {
+  await contendAtExpiry(6, 3)
 })
 
-test('B150: a contender paused between its look and its take takes nothing from the one who came before', async () => {
-  await stage(async (folder, actor) => {
-    const path = `${folder}/leases.db`
+test('B150: a contender paused between its read and its write does not displace a new holder', async () => {
+  await withSandbox(async (directory, actor) => {
+    const path = `${directory}/leases.db`
     const store = sqliteStore({ path })
     const dead = await actor()
-    // A lease that has expired, and one whose holder is dead: both look free.
+    // Both keys appear free: one lease has expired, and the other's holder is dead.
     await dead.acquire(claim({ name: 'dead', ttlMs: 60_000 }))
     await dead.kill()
     await store.acquire(claim({ name: 'expired', ttlMs: 50, life: 'outlives-process' }), call())
@@ -89,9 +89,9 @@ test('B150: a contender paused between its look and its take takes nothing from 
   })
 })
 
-test('B090: those who lose write nothing, and the key of a dead holder goes when its time is over', async () => {
-  await stage(async (folder) => {
-    const path = `${folder}/leases.db`
+test('B090: failed attempts write nothing and do not extend the lease', async () => {
+  await withSandbox(async (directory) => {
+    const path = `${directory}/leases.db`
     let now = 1_000
     const [holder, loser] = [storeWithClock(path, () => now), storeWithClock(path, () => now)]
     await holder.acquire(claim({ ttlMs: 400, life: 'outlives-process' }), call())
@@ -108,9 +108,9 @@ test('B090: those who lose write nothing, and the key of a dead holder goes when
   })
 })
 
-test('B091: rows that killed processes left behind go as others work, with their sightings', async () => {
-  await stage(async (folder, actor) => {
-    const path = `${folder}/leases.db`
+test('B091: other operations prune the rows of killed processes', async () => {
+  await withSandbox(async (directory, actor) => {
+    const path = `${directory}/leases.db`
     const [doomed, store] = [await actor(), storeWithClock(path, () => hostNow() + 60_000)]
     await Promise.all(
       Array.from({ length: 200 }, (_, i) => doomed.acquire(claim({ name: `left ${i}`, ttlMs: 60_000 }))),
@@ -127,9 +127,9 @@ test('B091: rows that killed processes left behind go as others work, with their
   })
 })
 
-test('B092: pruning while others hold and renew removes only what is over', async () => {
-  await stage(async (folder, actor) => {
-    const store = sqliteStore({ path: `${folder}/leases.db` })
+test('B092: pruning does not remove leases that are being renewed', async () => {
+  await withSandbox(async (directory, actor) => {
+    const store = sqliteStore({ path: `${directory}/leases.db` })
     const busy = await actor()
     const held = claim({ name: 'kept alive', ttlMs: 60_000, life: 'outlives-process' })
     const grant = await store.acquire(held, call())
@@ -144,9 +144,9 @@ test('B092: pruning while others hold and renew removes only what is over', asyn
   })
 })
 
-test('B198: a renewal whose answer was lost is recognised when it is asked again', async () => {
-  await stage(async (folder) => {
-    const store = sqliteStore({ path: `${folder}/leases.db` })
+test('B198: a renewal can be repeated after a lost response', async () => {
+  await withSandbox(async (directory) => {
+    const store = sqliteStore({ path: `${directory}/leases.db` })
     const held = claim({ ttlMs: 60_000, life: 'outlives-process' })
     const grant = await store.acquire(held, call())
     assert.ok(grant.kind === 'granted')
@@ -162,8 +162,8 @@ test('B198: a renewal whose answer was lost is recognised when it is asked again
 })
 
 test('watches leave no timers, handles or rows behind', async () => {
-  await stage(async (folder) => {
-    const path = `${folder}/leases.db`
+  await withSandbox(async (directory) => {
+    const path = `${directory}/leases.db`
     const [holder, store] = [sqliteStore({ path }), sqliteStore({ path })]
     await holder.acquire(claim({ life: 'outlives-process', ttlMs: 60_000 }), call())
     const { readdirSync } = await import('node:fs')
@@ -179,9 +179,9 @@ test('watches leave no timers, handles or rows behind', async () => {
   })
 })
 
-test('B040: whatever a killed writer had begun is undone, and the key can be taken within its TTL', async () => {
-  await stage(async (folder, actor) => {
-    const store = storeWithClock(`${folder}/leases.db`, () => hostNow() + 300)
+test("B040: a killed writer's transaction is rolled back, and the key is free within its TTL", async () => {
+  await withSandbox(async (directory, actor) => {
+    const store = storeWithClock(`${directory}/leases.db`, () => hostNow() + 300)
     for (let i = 0; i < 4; i++) {
       const victim = await actor()
       const cycles = victim.cycles(claim({ ttlMs: 300 }), 100_000).catch(() => {})
@@ -193,7 +193,7 @@ test('B040: whatever a killed writer had begun is undone, and the key can be tak
       await store.release(next, call())
     }
     assert.deepEqual(
-      withRaw(`${folder}/leases.db`, (raw) => raw.prepare('PRAGMA integrity_check').get()),
+      withRaw(`${directory}/leases.db`, (raw) => raw.prepare('PRAGMA integrity_check').get()),
       { integrity_check: 'ok' },
     )
     await store.close()

@@ -23,38 +23,38 @@ import { createLeases } from '../../../src/index.js'
 import { isBusy } from '../../../src/stores/sqlite/errors.js'
 import { isNetwork, mountOf } from '../../../src/stores/sqlite/file/mounts.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { stage } from '../../support/sqlite/actors.js'
-import { refuses } from '../../support/sqlite/files.js'
-import { call, hold, lasting } from '../../support/sqlite/holds.js'
+import { withSandbox } from '../../support/sqlite/actors.js'
+import { assertFileError } from '../../support/sqlite/files.js'
+import { call, hold, longClaim } from '../../support/sqlite/holds.js'
 import { openRaw, withRaw } from '../../support/sqlite/raw.js'
 import { until } from '../../support/until.js'
 
 const replacements: [string, (path: string) => unknown][] = [
   ['deleted', (path) => rmSync(path)],
-  ['deleted with its companions', (path) => ['', '-wal', '-shm'].map((end) => rmSync(path + end))],
+  ['deleted with its sidecar files', (path) => ['', '-wal', '-shm'].map((end) => rmSync(path + end))],
   ['moved away', (path) => renameSync(path, `${path}.old`)],
   ['replaced by a copy of itself', (path) => [copyFileSync(path, `${path}.new`), renameSync(`${path}.new`, path)]],
-  ['robbed of its log', (path) => rmSync(`${path}-wal`)],
-  ['robbed of its shared memory', (path) => rmSync(`${path}-shm`)],
+  ['left without its -wal file', (path) => rmSync(`${path}-wal`)],
+  ['left without its -shm file', (path) => rmSync(`${path}-shm`)],
 ]
 for (const [what, replace] of replacements) {
-  test(`the file is ${what} while held: the holder is told at once, and fences still grow`, async () => {
-    await stage(async (folder, actor) => {
-      const path = join(folder, 'leases.db')
+  test(`if the file is ${what}, the holder is notified and fencing tokens still increase`, async () => {
+    await withSandbox(async (directory, actor) => {
+      const path = join(directory, 'leases.db')
       const [holder, waiter, other] = [sqliteStore({ path }), sqliteStore({ path }), await actor()]
       const held = await hold(holder)
       let hints = 0
       const watch = await holder.watch?.(held, () => hints++, call())
-      assert.equal((await waiter.acquire(lasting(), call())).kind, 'held')
+      assert.equal((await waiter.acquire(longClaim(), call())).kind, 'held')
       replace(path)
       await until('a hint arrives', async () => hints > 0)
-      assert.equal(hints, 1, 'the keeper is told, so that it asks')
+      assert.equal(hints, 1, 'the holder is notified once')
       assert.deepEqual(await holder.renew(held, call()), { kind: 'lost', reason: 'missing' })
-      const taken = await hold(waiter, lasting({ name: 'next' }))
+      const taken = await hold(waiter, longClaim({ name: 'next' }))
       assert.ok(taken.fence > held.fence)
-      // All go on in one file.
-      assert.equal((await other.acquire(lasting({ name: 'next' }))).kind, 'held')
-      assert.equal((await holder.acquire(lasting({ name: 'next' }), call())).kind, 'held')
+      // All three stores now use the same file.
+      assert.equal((await other.acquire(longClaim({ name: 'next' }))).kind, 'held')
+      assert.equal((await holder.acquire(longClaim({ name: 'next' }), call())).kind, 'held')
       assert.equal((await holder.release(taken, call())).kind, 'released')
       watch?.close()
       await Promise.all([holder.close(), waiter.close()])
@@ -62,23 +62,23 @@ for (const [what, replace] of replacements) {
   })
 }
 
-test('a symbolic link that is turned to another file is another file', async () => {
-  await stage(async (folder) => {
-    const link = join(folder, 'link')
-    for (const name of ['a', 'b']) writeFileSync(join(folder, name), '')
-    symlinkSync(join(folder, 'a'), link)
+test('retargeting a symbolic link to another file loses the lease', async () => {
+  await withSandbox(async (directory) => {
+    const link = join(directory, 'link')
+    for (const name of ['a', 'b']) writeFileSync(join(directory, name), '')
+    symlinkSync(join(directory, 'a'), link)
     const store = sqliteStore({ path: link })
     const held = await hold(store)
     rmSync(link)
-    symlinkSync(join(folder, 'b'), link)
+    symlinkSync(join(directory, 'b'), link)
     assert.deepEqual(await store.renew(held, call()), { kind: 'lost', reason: 'missing' })
     await store.close()
   })
 })
 
-test('a new file and its companions are for their owner only; a file for others is reported', async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'leases.db')
+test('new files have mode 0600, and the probe reports wider permissions', async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'leases.db')
     const before = process.umask(0)
     const store = sqliteStore({ path })
     try {
@@ -86,7 +86,7 @@ test('a new file and its companions are for their owner only; a file for others 
     } finally {
       process.umask(before)
     }
-    for (const name of readdirSync(folder)) assert.equal(statSync(join(folder, name)).mode & 0o777, 0o600, name)
+    for (const name of readdirSync(directory)) assert.equal(statSync(join(directory, name)).mode & 0o777, 0o600, name)
     assert.deepEqual((await store.probe(call())).findings, [])
     await store.close()
     for (const [mode, level] of [
@@ -104,57 +104,57 @@ test('a new file and its companions are for their owner only; a file for others 
   })
 })
 
-test('what cannot be a lease file is refused in one line, and works once the cause is gone', async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'sub folder', 'leases.db')
+test('an unusable file causes a one-line error, and the store recovers once it is fixed', async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'sub directory', 'leases.db')
     const store = sqliteStore({ path })
-    const ask = () => store.acquire(lasting({ ttlMs: 50 }), call())
-    await refuses(ask(), path.slice(0, -10), /create it: mkdir -p '/, 'none')
-    mkdirSync(join(folder, 'sub folder'))
+    const acquire = () => store.acquire(longClaim({ ttlMs: 50 }), call())
+    await assertFileError(acquire(), path.slice(0, -10), /create it: mkdir -p '/, 'none')
+    mkdirSync(join(directory, 'sub directory'))
     mkdirSync(path)
-    await refuses(ask(), path, /is a folder/, 'none')
+    await assertFileError(acquire(), path, /is a directory/, 'none')
     rmSync(path, { recursive: true })
     writeFileSync(path, 'This is a text of some length, and no database at all. '.repeat(100))
-    await refuses(ask(), path, /is not a SQLite database/, 'unsafe')
+    await assertFileError(acquire(), path, /is not a SQLite database/, 'unsafe')
     assert.match(readFileSync(path, 'utf8'), /^This is a text/)
     rmSync(path)
     withRaw(path, (raw) =>
       raw.exec('CREATE TABLE holdfast_meta (id INTEGER, schema INTEGER); INSERT INTO holdfast_meta VALUES (1, 99)'),
     )
-    await refuses(ask(), path, /schema 99.*update/, 'unsafe')
+    await assertFileError(acquire(), path, /schema 99.*upgrade/, 'unsafe')
     rmSync(path)
     withRaw(path, (raw) =>
       raw.exec('CREATE TABLE holdfast_leases (mine INTEGER); INSERT INTO holdfast_leases VALUES (7)'),
     )
-    await refuses(ask(), path, /not those of this store/, 'unsafe')
+    await assertFileError(acquire(), path, /unexpected layout/, 'unsafe')
     assert.deepEqual(
       withRaw(path, (raw) => raw.prepare('SELECT mine FROM holdfast_leases').get()),
       { mine: 7 },
     )
     rmSync(path)
-    assert.equal((await ask()).kind, 'granted')
+    assert.equal((await acquire()).kind, 'granted')
     await store.close()
     const inFile = sqliteStore({ path: join(path, 'leases.db') })
-    await refuses(inFile.acquire(lasting(), call()), path, /there is no folder/, 'none')
+    await assertFileError(inFile.acquire(longClaim(), call()), path, /is not a directory/, 'none')
     await inFile.close()
   })
 })
 
-test('a newer release takes the file while we have it open: we write no more', async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'leases.db')
+test('writes stop when a newer release upgrades the open file', async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'leases.db')
     const store = sqliteStore({ path })
     const held = await hold(store)
     withRaw(path, (raw) => raw.exec('UPDATE holdfast_meta SET schema = 2'))
-    await refuses(store.renew(held, call()), path, /schema 2/, 'unsafe')
-    await refuses(store.acquire(lasting({ name: 'other' }), call()), path, /schema 2/, 'unsafe')
+    await assertFileError(store.renew(held, call()), path, /schema 2/, 'unsafe')
+    await assertFileError(store.acquire(longClaim({ name: 'other' }), call()), path, /schema 2/, 'unsafe')
     await store.close()
   })
 })
 
-test('an empty file is made ours, and the tables of an application are left alone, its journal mode too', async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'app.db')
+test("an empty file is initialised, and an application's tables and journal mode are preserved", async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'app.db')
     writeFileSync(path, '')
     const first = sqliteStore({ path })
     await hold(first)
@@ -173,11 +173,11 @@ test('an empty file is made ours, and the tables of an application are left alon
   })
 })
 
-test('a truncated or damaged file is refused, and a clean one takes its place', async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'leases.db')
+test('a truncated or corrupt file is rejected until it is restored', async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'leases.db')
     const store = sqliteStore({ path })
-    for (let i = 0; i < 300; i++) await hold(store, lasting({ name: `a name of some length ${i}` }))
+    for (let i = 0; i < 300; i++) await hold(store, longClaim({ name: `a name of some length ${i}` }))
     await store.close()
     const whole = readFileSync(path)
     for (const damage of [
@@ -186,27 +186,32 @@ test('a truncated or damaged file is refused, and a clean one takes its place', 
     ]) {
       damage()
       const damaged = sqliteStore({ path })
-      await refuses(damaged.acquire(lasting({ name: 'a name of some length 7' }), call()), path, /is damaged/, 'unsafe')
+      await assertFileError(
+        damaged.acquire(longClaim({ name: 'a name of some length 7' }), call()),
+        path,
+        /is corrupt/,
+        'unsafe',
+      )
       writeFileSync(path, whole)
-      assert.equal((await damaged.acquire(lasting({ name: 'a name of some length 7' }), call())).kind, 'held')
+      assert.equal((await damaged.acquire(longClaim({ name: 'a name of some length 7' }), call())).kind, 'held')
       await damaged.close()
     }
   })
 })
 
-test('a file truncated while held: never two holders, and never a smaller fence', async () => {
+test('truncating the file never causes two holders or a lower fencing token', async () => {
   for (const checkpoint of [true, false]) {
-    await stage(async (folder, actor) => {
-      const path = join(folder, 'leases.db')
+    await withSandbox(async (directory, actor) => {
+      const path = join(directory, 'leases.db')
       const holder = await actor()
-      const held = lasting()
+      const held = longClaim()
       const grant = await holder.acquire(held)
       assert.ok(grant.kind === 'granted')
       if (checkpoint) withRaw(path, (raw) => raw.exec('PRAGMA wal_checkpoint(TRUNCATE)'))
       truncateSync(path, 0)
       for (let i = 0; i < 3; i++) {
         const contender = await actor()
-        const taken = await contender.acquire(lasting()).catch((error: Error) => error)
+        const taken = await contender.acquire(longClaim()).catch((error: Error) => error)
         const renewal = await holder.renew({ ...held, fence: grant.fence }).catch((error: Error) => error)
         if (!('kind' in taken) || taken.kind !== 'granted') continue
         assert.ok(taken.fence > grant.fence)
@@ -226,7 +231,7 @@ const MOUNTS = `
 44 43 0:44 / /over rw - fuse.sshfs host: rw
 `
 
-test('the mount of a path is the longest that covers it, and of several at one point the last', () => {
+test('mountOf selects the longest matching mount point, and the last of equal ones', () => {
   const types = {
     '/a.db': 'ext4',
     '/home/me/a.db': 'nfs4',
@@ -257,16 +262,16 @@ test('the mount of a path is the longest that covers it, and of several at one p
     assert.ok(!isNetwork(type), type)
 })
 
-test("a caller's database object: its file, a connection of our own, and the caller's is neither used nor closed", async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'app.db')
+test("given a database object, the store opens its own connection and leaves the caller's alone", async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'app.db')
     const database = openRaw(path)
     database.exec('CREATE TABLE app (id INTEGER)')
     const store = sqliteStore(database as never)
     assert.equal(store.location, path)
-    // In the middle of a transaction of the caller's, which then goes on.
+    // The caller's open transaction blocks the store, and can still commit.
     database.exec('BEGIN; INSERT INTO app VALUES (1)')
-    assert.equal((await store.acquire(lasting({ ttlMs: 100 }), call())).kind, 'not-ready')
+    assert.equal((await store.acquire(longClaim({ ttlMs: 100 }), call())).kind, 'not-ready')
     database.exec('COMMIT')
     const held = await hold(store)
     assert.equal((await store.renew(held, call())).kind, 'renewed')
@@ -281,46 +286,55 @@ test("a caller's database object: its file, a connection of our own, and the cal
   })
 })
 
-test('options are checked on entry', () => {
+test('invalid options are rejected immediately', () => {
   const wrong: [unknown, RegExp][] = [
-    [undefined, /expected/], [null, /expected/], ['leases.db', /expected \{ path \}/], [{}, /path: expected/], [{ path: '' }, /path: expected/],
-    [{ path: 7 }, /path: expected/], [{ path: 'a\0b' }, /path: expected/], [{ path: ':memory:' }, /memoryStore/], [{ path: 'file:a.db' }, /path: expected/], [{ path: '\ud800' }, /path: expected/], [{ path: 'a\udc00/b.db' }, /path: expected/],
+    [undefined, /must be \{ path \}/],
+    [null, /must be \{ path \}/],
+    ['leases.db', /must be \{ path \}/],
+    [{}, /path must be/],
+    [{ path: '' }, /path must be/],
+    [{ path: 7 }, /path must be/],
+    [{ path: 'a\0b' }, /path must be/],
+    [{ path: ':memory:' }, /memoryStore/],
+    [{ path: 'file:a.db' }, /path must be/],
+    [{ path: '\ud800' }, /path must be/],
+    [{ path: 'a\udc00/b.db' }, /path must be/],
     [{ path: 'a.db', ttlMs: 1 }, /unknown option "ttlMs"/],
-  ] // biome-ignore format: a table
+  ]
   for (const [options, message] of wrong)
     assert.throws(() => sqliteStore(options as never), { name: 'TypeError', message })
 })
 
-test('a missing driver is said in one line, at the first call and not before', async (t) => {
+test('a missing driver is reported by the first call, not by the constructor', async (t) => {
   if (typeof process.getBuiltinModule === 'function' && process.getBuiltinModule('node:sqlite'))
     return t.skip('this Node has a driver built in')
-  await stage(async (folder) => {
-    // Where nothing is installed.
-    cpSync(fileURLToPath(new URL('../../../src', import.meta.url)), join(folder, 'src'), { recursive: true })
-    writeFileSync(join(folder, 'package.json'), '{"type":"module"}')
+  await withSandbox(async (directory) => {
+    // Copy the package to a directory without node_modules.
+    cpSync(fileURLToPath(new URL('../../../src', import.meta.url)), join(directory, 'src'), { recursive: true })
+    writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
     writeFileSync(
-      join(folder, 'try.js'),
+      join(directory, 'try.js'),
       `import { sqliteStore } from './src/stores/sqlite.js'
        const store = sqliteStore({ path: 'leases.db' })
        await store.inspect({ namespace: 'n', name: 'k' }, { signal: new AbortController().signal }).catch((error) => {
          console.log(JSON.stringify([error.effect, error.message]))
        })`,
     )
-    const { stdout } = spawnSync(process.execPath, ['try.js'], { cwd: folder, encoding: 'utf8' })
+    const { stdout } = spawnSync(process.execPath, ['try.js'], { cwd: directory, encoding: 'utf8' })
     const [effect, message] = JSON.parse(stdout) as string[]
     assert.equal(effect, 'none')
     assert.match(message ?? '', /npm install better-sqlite3/)
   })
 })
 
-test('fences: one counter for the file, floors honoured and kept, and an end that is said', async () => {
-  await stage(async (folder) => {
-    const path = join(folder, 'leases.db')
+test('all keys share one fence counter, which keeps floors and reports overflow', async () => {
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'leases.db')
     const store = sqliteStore({ path })
-    const first = await hold(store, lasting({ name: 'a' }))
+    const first = await hold(store, longClaim({ name: 'a' }))
     const floor = first.fence + 10n ** 15n
-    assert.equal((await hold(store, lasting({ name: 'b', fenceFloor: floor }))).fence, floor)
-    assert.equal((await hold(store, lasting({ name: 'c' }))).fence, floor + 1n)
+    assert.equal((await hold(store, longClaim({ name: 'b', fenceFloor: floor }))).fence, floor)
+    assert.equal((await hold(store, longClaim({ name: 'c' }))).fence, floor + 1n)
     const raised = floor + 500n
     assert.deepEqual(await store.renew({ ...first, fenceFloor: raised }, call()), {
       kind: 'renewed',
@@ -329,13 +343,13 @@ test('fences: one counter for the file, floors honoured and kept, and an end tha
     })
     await store.close()
     const again = sqliteStore({ path })
-    assert.equal((await hold(again, lasting({ name: 'd' }))).fence, raised + 1n)
+    assert.equal((await hold(again, longClaim({ name: 'd' }))).fence, raised + 1n)
     const most = 2n ** 63n - 1n
-    assert.equal((await hold(again, lasting({ name: 'e', fenceFloor: most }))).fence, most)
+    assert.equal((await hold(again, longClaim({ name: 'e', fenceFloor: most }))).fence, most)
     for (const fenceFloor of [0n, most + 1n]) {
-      await assert.rejects(again.acquire(lasting({ name: 'f', fenceFloor }), call()), {
+      await assert.rejects(again.acquire(longClaim({ name: 'f', fenceFloor }), call()), {
         effect: 'none',
-        message: /counts no further/,
+        message: /exceeds SQLite's maximum/,
       })
     }
     assert.equal((await again.renew({ ...first, fenceFloor: most }, call())).kind, 'renewed')
@@ -343,9 +357,9 @@ test('fences: one counter for the file, floors honoured and kept, and an end tha
   })
 })
 
-test('hostile keys: every well-formed string is a key of its own, and comes back as it went in', async () => {
-  await stage(async (folder) => {
-    const store = sqliteStore({ path: join(folder, 'leases.db') })
+test('unusual keys stay distinct and are returned unchanged', async () => {
+  await withSandbox(async (directory) => {
+    const store = sqliteStore({ path: join(directory, 'leases.db') })
     const names = [
       'a',
       'a\0',
@@ -367,9 +381,9 @@ test('hostile keys: every well-formed string is a key of its own, and comes back
       '漢'.repeat(341),
       'x'.repeat(1_024),
     ]
-    for (const name of names) await hold(store, lasting({ name, label: name }))
+    for (const name of names) await hold(store, longClaim({ name, label: name }))
     for (const name of names) {
-      assert.equal((await store.acquire(lasting({ name }), call())).kind, 'held')
+      assert.equal((await store.acquire(longClaim({ name }), call())).kind, 'held')
       const holding = await store.inspect({ namespace: 'test', name }, call())
       assert.deepEqual([holding?.key, holding?.label], [name, name])
     }
@@ -386,16 +400,16 @@ test('hostile keys: every well-formed string is a key of its own, and comes back
   })
 })
 
-test('a closed store refuses, and a list may be longer than a page', async () => {
-  await stage(async (folder) => {
-    const store = sqliteStore({ path: join(folder, 'leases.db') })
-    for (let i = 0; i < 250; i++) await hold(store, lasting({ name: `n${String(i).padStart(3, '0')}` }))
+test('list spans several pages, and a closed store rejects calls', async () => {
+  await withSandbox(async (directory) => {
+    const store = sqliteStore({ path: join(directory, 'leases.db') })
+    for (let i = 0; i < 250; i++) await hold(store, longClaim({ name: `n${String(i).padStart(3, '0')}` }))
     const listed: string[] = []
     for await (const holding of store.list?.('test', 'n', call()) ?? []) listed.push(holding.key)
     assert.deepEqual([listed.length, listed[0], listed[100], listed[249]], [250, 'n000', 'n100', 'n249'])
     await store.close()
     await store.close()
-    await assert.rejects(store.acquire(lasting(), call()), { effect: 'none', message: /is closed/ })
+    await assert.rejects(store.acquire(longClaim(), call()), { effect: 'none', message: /is closed/ })
   })
 })
 
@@ -405,12 +419,12 @@ test('driver errors from another realm are recognized', () => {
 })
 
 test('a newer schema ends an unlimited wait', { timeout: 20_000 }, async (t) => {
-  await stage(async (folder) => {
-    const path = join(folder, 'leases.db')
+  await withSandbox(async (directory) => {
+    const path = join(directory, 'leases.db')
     const leases = createLeases(sqliteStore({ path }))
     t.after(() => leases.close())
     await leases.run('k', () => {})
     withRaw(path, (raw) => raw.exec('UPDATE holdfast_meta SET schema = 2'))
-    await refuses(leases.acquire('k'), path, /schema 2/, 'unsafe')
+    await assertFileError(leases.acquire('k'), path, /schema 2/, 'unsafe')
   })
 })

@@ -2,28 +2,28 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { contend, judge } from '../../support/contention.js'
 
-/** A short form; the whole of it is `npm run soak -- contention`. */
+/** `npm run soak -- contention` runs the full-size version. */
 const SIZE = { processes: 4, waiters: 3, seconds: 2, ttlMs: 30_000 }
 
-test('4 processes x 3 waiters on one key: no overlap, growing fences, nobody starves', async (t) => {
-  const verdict = await contend(SIZE)
-  t.diagnostic(JSON.stringify(verdict))
-  assert.deepEqual(verdict.overlaps, [])
-  assert.equal(verdict.fencesOutOfOrder, 0)
-  assert.equal(verdict.falseLosses, 0)
-  assert.ok(verdict.least >= 1, `the least fortunate waiter was served ${verdict.least} times`)
+test('4 processes x 3 waiters on one key: no overlaps, increasing fencing tokens, no starvation', async (t) => {
+  const result = await contend(SIZE)
+  t.diagnostic(JSON.stringify(result))
+  assert.deepEqual(result.overlaps, [])
+  assert.equal(result.fencesOutOfOrder, 0)
+  assert.equal(result.falseLosses, 0)
+  assert.ok(result.least >= 1, `the least fortunate waiter was served ${result.least} times`)
 })
 
-test('the same with 2 kills -9 a second', async (t) => {
-  const verdict = await contend({ ...SIZE, killsPerSecond: 2 })
-  t.diagnostic(JSON.stringify(verdict))
-  assert.ok(verdict.kills >= 1)
-  assert.deepEqual(verdict.overlaps, [])
-  assert.equal(verdict.fencesOutOfOrder, 0)
-  assert.equal(verdict.falseLosses, 0)
+test('no overlaps or false losses with two SIGKILLs per second', async (t) => {
+  const result = await contend({ ...SIZE, killsPerSecond: 2 })
+  t.diagnostic(JSON.stringify(result))
+  assert.ok(result.kills >= 1)
+  assert.deepEqual(result.overlaps, [])
+  assert.equal(result.fencesOutOfOrder, 0)
+  assert.equal(result.falseLosses, 0)
 })
 
-test('control: the judge sees an overlap, a holder that was never seen to end, and a fence that goes back', () => {
+test('control: the checker detects an overlap, an unfinished hold and a decreasing fencing token', () => {
   const hold = (fence: number, entered: number, exited: number | null, pid = fence) => ({
     fence,
     pid,

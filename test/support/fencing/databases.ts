@@ -1,4 +1,4 @@
-/** Both database servers behind one face, for what must hold on each. */
+/** A common interface to PostgreSQL and MySQL, for tests that run on both. */
 import type { Statement } from '../../../src/fencing/index.js'
 import {
   mysqlGuard,
@@ -10,20 +10,19 @@ import {
 import { type MariadbServer, type MysqlFlavor, mysqlServer } from '../servers/mariadb.js'
 import { type PostgresServer, postgresServer } from '../servers/postgres.js'
 
-/** A connection out of the pool, as a write gets it. */
+/** The pooled connection that a write callback receives. */
 export interface Connection {
   query(sql: string): Promise<unknown>
 }
 
-/** Of each server's pool. */
 export const POOL_SIZE = 20
 
 export interface DatabaseServer {
   readonly dialect: SqlDialect
   readonly url: string
-  /** Statements of an administrator, one after the other on one connection. The first column of the last one's rows. */
+  /** Runs statements as an administrator on one connection. Returns the first column of the last result. */
   sql(...statements: readonly string[]): Promise<string[]>
-  /** A statement as guards make them, with the client's own answer. */
+  /** Runs a guard's statement and returns the client's result unchanged. */
   run(statement: Pick<Statement, 'sql' | 'params'>): Promise<unknown>
   guard(options?: SqlGuardOptions & { readonly idleMs?: number }): SqlGuard<Connection>
   end(): Promise<void>

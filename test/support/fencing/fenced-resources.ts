@@ -1,7 +1,4 @@
-/**
- * One and the same thing, a list of updates that is read, added to and written back, kept in every place that has a guard: as an application
- * would use it, and without the guard.
- */
+/** Stores a list of updates in every kind of resource that has a guard, with guarded and unguarded writes. */
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import Database from 'better-sqlite3'
@@ -21,9 +18,9 @@ import {
 } from '../../../src/fencing/index.js'
 import type { Lease } from '../../../src/index.js'
 
-/** Where everything is, as plain data. */
-export interface Places {
-  readonly folder: string
+/** The locations of the test servers and files. Passed to workers as JSON. */
+export interface Endpoints {
+  readonly directory: string
   readonly postgres: string
   readonly mysql: { readonly host: string; readonly port: number; readonly user: string; readonly database: string }
   readonly redis: string
@@ -33,10 +30,9 @@ export interface Places {
 
 export interface Resource {
   advance(lease: Lease): unknown
-  /** What was written last. */
   read(): Promise<string>
   write(lease: Lease, value: string): Promise<unknown>
-  /** As those do who have never heard of fences. */
+  /** Writes without checking a fencing token. */
   overwrite(value: string): Promise<unknown>
   end?(): unknown
 }
@@ -58,11 +54,11 @@ export const KINDS = [
 ] as const
 export type Kind = (typeof KINDS)[number]
 
-type Open = (places: Places, name: string) => Promise<Resource>
+type Open = (endpoints: Endpoints, name: string) => Promise<Resource>
 
 export const EMPTY = '[]'
 
-/** The statements of one database: `?` for each param. */
+/** A database connection. `query` takes `?` placeholders in every dialect. */
 interface Sql {
   readonly dialect: SqlDialect
   query(text: string, params?: readonly unknown[]): Promise<readonly Record<string, unknown>[]>
@@ -70,10 +66,10 @@ interface Sql {
   end(): unknown
 }
 
-/** Drivers are loaded by who needs them: each worker has one. */
-const postgresSql = async (places: Places) => {
+/** Imports the driver lazily, so that a worker loads only what it uses. */
+const postgresSql = async (endpoints: Endpoints) => {
   const { default: pg } = await import('pg')
-  const pool = new pg.Pool({ connectionString: places.postgres, max: 2 })
+  const pool = new pg.Pool({ connectionString: endpoints.postgres, max: 2 })
   const run: Run = ({ sql, params }) => pool.query(sql, [...params])
   const query: Sql['query'] = async (text, params = []) => {
     let number = 0
@@ -87,9 +83,9 @@ const postgresSql = async (places: Places) => {
   return { dialect: 'postgres', query, run, end: () => pool.end(), pool } as const
 }
 
-const mysqlSql = async (places: Places) => {
+const mysqlSql = async (endpoints: Endpoints) => {
   const { createPool } = await import('mysql2/promise')
-  const pool = createPool({ ...places.mysql, connectionLimit: 2 })
+  const pool = createPool({ ...endpoints.mysql, connectionLimit: 2 })
   const run: Run = ({ sql, params }) => pool.execute(sql, [...params] as string[])
   const query: Sql['query'] = async (text, params = []) => {
     const [rows] = await pool.query(text, [...params])
@@ -98,9 +94,9 @@ const mysqlSql = async (places: Places) => {
   return { dialect: 'mysql', query, run, end: () => pool.end(), pool } as const
 }
 
-/** A file for each: whoever is stopped in the midst of a write keeps it locked, and it takes this process to wake them. */
-const sqliteSql = async (places: Places, name: string) => {
-  const database = new Database(join(places.folder, `${name}.db`))
+/** Uses one file per resource, because a worker that is stopped during a write keeps its file locked. */
+const sqliteSql = async (endpoints: Endpoints, name: string) => {
+  const database = new Database(join(endpoints.directory, `${name}.db`))
   const query: Sql['query'] = async (text, params = []) => {
     const statement = database.prepare(text)
     if (statement.reader) return statement.all(...params) as Record<string, unknown>[]
@@ -117,11 +113,11 @@ const sqliteSql = async (places: Places, name: string) => {
 const table = (sql: Sql, name: string) =>
   sql.query(`CREATE TABLE IF NOT EXISTS ${name} (id INTEGER NOT NULL PRIMARY KEY, value TEXT NOT NULL)`)
 
-/** The row of an application's own table. */
+/** Creates the application's table with its single row. */
 async function row(sql: Sql, name: string) {
   await table(sql, name)
-  const isThere = (await sql.query(`SELECT id FROM ${name}`)).length > 0
-  if (!isThere) await sql.query(`INSERT INTO ${name} (id, value) VALUES (1, '${EMPTY}')`)
+  const exists = (await sql.query(`SELECT id FROM ${name}`)).length > 0
+  if (!exists) await sql.query(`INSERT INTO ${name} (id, value) VALUES (1, '${EMPTY}')`)
   return {
     read: async () => String((await sql.query(`SELECT value FROM ${name} WHERE id = 1`))[0]?.value),
     overwrite: (value: string) => sql.query(`UPDATE ${name} SET value = ? WHERE id = 1`, [value]),
@@ -130,9 +126,9 @@ async function row(sql: Sql, name: string) {
 }
 
 const inRow =
-  (connect: (places: Places, name: string) => Promise<Sql>): Open =>
-  async (places, name) => {
-    const sql = await connect(places, name)
+  (connect: (endpoints: Endpoints, name: string) => Promise<Sql>): Open =>
+  async (endpoints, name) => {
+    const sql = await connect(endpoints, name)
     const rest = await row(sql, name)
     const type = sql.dialect === 'sqlite' ? 'INTEGER' : 'BIGINT'
     // Another worker may have added it.
@@ -146,11 +142,11 @@ const inRow =
     }
   }
 
-/** The statements are the application's own, and the database refuses them. */
+/** Writes with plain SQL and relies on the trigger to reject stale tokens. */
 const byTrigger =
-  (connect: (places: Places, name: string) => Promise<Sql>): Open =>
-  async (places, name) => {
-    const sql = await connect(places, name)
+  (connect: (endpoints: Endpoints, name: string) => Promise<Sql>): Open =>
+  async (endpoints, name) => {
+    const sql = await connect(endpoints, name)
     const rest = await row(sql, name)
     const statement = (set: string) => `UPDATE ${name} SET ${set}lock_version = ? WHERE id = 1`
     return {
@@ -160,15 +156,15 @@ const byTrigger =
     }
   }
 
-/** Once, by whoever administrates: the trigger of `byTrigger`. */
-export async function migrate(kind: Kind, places: Places, name: string): Promise<void> {
+/** Installs the triggers, if this kind of resource uses them. */
+export async function migrate(kind: Kind, endpoints: Endpoints, name: string): Promise<void> {
   const connect = { 'postgres-trigger': postgresSql, 'mysql-trigger': mysqlSql, 'sqlite-trigger': sqliteSql }[
     kind as string
   ]
   if (!connect) return
-  const sql = await connect(places, name)
+  const sql = await connect(endpoints, name)
   await table(sql, name)
-  // MySQL's are several that belong together: on one connection.
+  // MySQL's statements use session variables, so they need a single connection.
   const { dialect } = sql
   const { up } = fenceMigration({ dialect, table: name })
   if (sql.dialect !== 'mysql') for (const statement of up) await sql.query(statement)
@@ -181,8 +177,8 @@ export async function migrate(kind: Kind, places: Places, name: string): Promise
 }
 
 const RESOURCES: Record<Kind, Open> = {
-  async postgres(places, name) {
-    const sql = await postgresSql(places)
+  async postgres(endpoints, name) {
+    const sql = await postgresSql(endpoints)
     const rest = await row(sql, name)
     const guard = postgresGuard(sql.pool, { resource: name })
     return {
@@ -195,8 +191,8 @@ const RESOURCES: Record<Kind, Open> = {
   'postgres-row': inRow(postgresSql),
   'postgres-trigger': byTrigger(postgresSql),
 
-  async mysql(places, name) {
-    const sql = await mysqlSql(places)
+  async mysql(endpoints, name) {
+    const sql = await mysqlSql(endpoints)
     const rest = await row(sql, name)
     const guard = mysqlGuard(sql.pool, { resource: name })
     return {
@@ -209,8 +205,8 @@ const RESOURCES: Record<Kind, Open> = {
   'mysql-row': inRow(mysqlSql),
   'mysql-trigger': byTrigger(mysqlSql),
 
-  async sqlite(places, name) {
-    const sql = await sqliteSql(places, name)
+  async sqlite(endpoints, name) {
+    const sql = await sqliteSql(endpoints, name)
     const rest = await row(sql, name)
     const guard = sqliteGuard(sql.database, { resource: name })
     const update = sql.database.prepare(`UPDATE ${name} SET value = ? WHERE id = 1`)
@@ -223,9 +219,9 @@ const RESOURCES: Record<Kind, Open> = {
   'sqlite-row': inRow(sqliteSql),
   'sqlite-trigger': byTrigger(sqliteSql),
 
-  async redis(places, name) {
+  async redis(endpoints, name) {
     const { Redis } = await import('ioredis')
-    const redis = new Redis(places.redis)
+    const redis = new Redis(endpoints.redis)
     const guard = redisGuard(redis, { resource: name })
     return {
       advance: (lease) => guard.advance(lease),
@@ -236,9 +232,9 @@ const RESOURCES: Record<Kind, Open> = {
     }
   },
 
-  async s3(places, name) {
+  async s3(endpoints, name) {
     const { s3Client } = await import('../servers/s3.js')
-    const client = s3Client(places.s3)
+    const client = s3Client(endpoints.s3)
     const guard = objectGuard(s3Objects(client, 'bucket'), name)
     const plain = { Bucket: 'bucket', Key: `${name}-plain` }
     const readPlain = async () => {
@@ -257,9 +253,9 @@ const RESOURCES: Record<Kind, Open> = {
     }
   },
 
-  async file(places, name) {
-    const path = join(places.folder, `${name}.json`)
-    const database = new Database(join(places.folder, 'fences.db'))
+  async file(endpoints, name) {
+    const path = join(endpoints.directory, `${name}.json`)
+    const database = new Database(join(endpoints.directory, 'fences.db'))
     const guard = fileGuard(database, path)
     return {
       advance: (lease) => guard.advance(lease),
@@ -273,8 +269,8 @@ const RESOURCES: Record<Kind, Open> = {
     }
   },
 
-  async http(places, name) {
-    const url = `${places.http}/${name}`
+  async http(endpoints, name) {
+    const url = `${endpoints.http}/${name}`
     const check = (response: Response) => {
       if (!response.ok) throw new Error(`${response.status}`)
       return response.text()
@@ -288,5 +284,5 @@ const RESOURCES: Record<Kind, Open> = {
   },
 }
 
-export const openResource = (kind: Kind, places: Places, name: string): Promise<Resource> =>
-  RESOURCES[kind](places, name)
+export const openResource = (kind: Kind, endpoints: Endpoints, name: string): Promise<Resource> =>
+  RESOURCES[kind](endpoints, name)

@@ -1,4 +1,4 @@
-/** An HTTP service that keeps texts by their path, behind a guard whose fences outlive it. */
+/** An HTTP service that stores text by path, protected by a guard with persistent tokens. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -14,8 +14,8 @@ export interface FencedService {
   end(): Promise<void>
 }
 
-export async function fencedService(folder: string): Promise<FencedService> {
-  const database = new Database(join(folder, 'service.db'))
+export async function fencedService(directory: string): Promise<FencedService> {
+  const database = new Database(join(directory, 'service.db'))
   database.exec('CREATE TABLE IF NOT EXISTS texts (path TEXT PRIMARY KEY, value TEXT NOT NULL)')
   const read = database.prepare('SELECT value FROM texts WHERE path = ?').pluck()
   const save = database.prepare('INSERT OR REPLACE INTO texts VALUES (?, ?)')

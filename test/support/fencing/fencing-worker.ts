@@ -1,45 +1,45 @@
-/** A holder that does not care whether it still holds: only the resource can stop it. `fencing-worker.js PLACES WORKER`. */
+/** `fencing-worker.js ENDPOINTS NAME`: a holder that ignores lease loss, so that only a guard can stop its writes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Redis } from 'ioredis'
 import { isStaleFence } from '../../../src/fencing/index.js'
 import { createLeases, type Lease } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { withLongTimeout } from '../long-timeout.js'
-import { type Kind, openResource, type Places, type Resource } from './fenced-resources.js'
+import { type Endpoints, type Kind, openResource, type Resource } from './fenced-resources.js'
 
-export interface Told {
-  readonly event: 'ready' | 'read' | 'wrote' | 'refused' | 'failed' | 'rested'
+export interface WorkerEvent {
+  readonly event: 'ready' | 'read' | 'wrote' | 'refused' | 'failed' | 'finished'
   readonly id?: string
   readonly error?: string
 }
-export interface Order {
-  /** `take`: has the key, and has read. `write`: what it read, and one more. `work`: both, over and over, until `rest`. */
-  readonly order: 'take' | 'write' | 'work' | 'rest'
-  /** Of the lease, and of what is read and written. */
+export interface Command {
+  /** `take`: acquire and read. `write`: append to what was read. `work`: repeat both until `finish`. */
+  readonly action: 'take' | 'write' | 'work' | 'finish'
+  /** The name of both the lease and the resource. */
   readonly name: string
   readonly kind: Kind
   readonly advances: boolean
   readonly guarded: boolean
 }
 
-const [places, me] = process.argv.slice(2) as [string, string]
-const where = JSON.parse(places) as Places
-const leases = createLeases(redisStore(new Redis(where.redis)), withLongTimeout({ ttlMs: 1_000 }))
+const [endpointsJson, workerName] = process.argv.slice(2) as [string, string]
+const endpoints = JSON.parse(endpointsJson) as Endpoints
+const leases = createLeases(redisStore(new Redis(endpoints.redis)), withLongTimeout({ ttlMs: 1_000 }))
 const resources = new Map<string, Promise<Resource>>()
-const tell = (told: Told) => process.send?.(told)
+const report = (event: WorkerEvent) => process.send?.(event)
 let lease: Lease
 let seen = ''
 let count = 0
-let works = false
+let isWorking = false
 
-function resourceOf({ kind, name }: Order): Promise<Resource> {
-  const known = resources.get(name) ?? openResource(kind, where, name)
+function resourceOf({ kind, name }: Command): Promise<Resource> {
+  const known = resources.get(name) ?? openResource(kind, endpoints, name)
   resources.set(name, known)
   return known
 }
 
-/** Without a place in line: one who is stopped there would hold up the others. After a stop a question may have had no answer in time. */
-async function taken(name: string): Promise<Lease> {
+/** Polls instead of queueing, since a stopped waiter would block the queue. A pause can also make a call time out. */
+async function acquire(name: string): Promise<Lease> {
   for (;;) {
     const lease = await leases.tryAcquire(name).catch(() => null)
     if (lease) return lease
@@ -47,12 +47,12 @@ async function taken(name: string): Promise<Lease> {
   }
 }
 
-/** False where somebody came after. */
-async function take(order: Order): Promise<boolean> {
-  const resource = await resourceOf(order)
-  lease = await taken(order.name)
+/** Acquires the lease and reads the resource. Returns false if the token is already stale. */
+async function take(command: Command): Promise<boolean> {
+  const resource = await resourceOf(command)
+  lease = await acquire(command.name)
   try {
-    if (order.advances) await resource.advance(lease)
+    if (command.advances) await resource.advance(lease)
   } catch (error) {
     if (!isStaleFence(error)) throw error
     return false
@@ -61,34 +61,34 @@ async function take(order: Order): Promise<boolean> {
   return true
 }
 
-async function write(order: Order): Promise<void> {
-  const resource = await resourceOf(order)
-  const id = `${me}${++count}`
+async function write(command: Command): Promise<void> {
+  const resource = await resourceOf(command)
+  const id = `${workerName}${++count}`
   const value = JSON.stringify([...JSON.parse(seen), id])
   try {
-    await (order.guarded ? resource.write(lease, value) : resource.overwrite(value))
-    tell({ event: 'wrote', id })
+    await (command.guarded ? resource.write(lease, value) : resource.overwrite(value))
+    report({ event: 'wrote', id })
   } catch (error) {
-    tell({ event: isStaleFence(error) ? 'refused' : 'failed', id, error: String(error) })
+    report({ event: isStaleFence(error) ? 'refused' : 'failed', id, error: String(error) })
   }
 }
 
-async function work(order: Order): Promise<void> {
-  for (works = true; works; ) {
-    if (await take(order)) {
+async function work(command: Command): Promise<void> {
+  for (isWorking = true; isWorking; ) {
+    if (await take(command)) {
       if (count % 3 === 0) await sleep(2)
-      await write(order)
+      await write(command)
     }
     await lease.release()
   }
-  tell({ event: 'rested' })
+  report({ event: 'finished' })
 }
 
-process.on('message', async (order: Order) => {
-  if (order.order === 'take') tell({ event: (await take(order)) ? 'read' : 'refused' })
-  else if (order.order === 'write') await write(order)
-  else if (order.order === 'work') await work(order)
-  else works = false
+process.on('message', async (command: Command) => {
+  if (command.action === 'take') report({ event: (await take(command)) ? 'read' : 'refused' })
+  else if (command.action === 'write') await write(command)
+  else if (command.action === 'work') await work(command)
+  else isWorking = false
 })
 process.on('disconnect', () => process.exit())
-tell({ event: 'ready' })
+report({ event: 'ready' })

@@ -1,4 +1,4 @@
-/** Two holders of one lease, in processes that can be stopped, on something that has a guard; with every server that is needed. */
+/** Starts the servers for all guards, and pairs of holder processes that tests can pause. */
 import assert from 'node:assert/strict'
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,46 +15,52 @@ import { mariadbServer } from '../servers/mariadb.js'
 import { postgresServer } from '../servers/postgres.js'
 import { establishedRedis } from '../servers/redis.js'
 import { s3Server } from '../servers/s3.js'
-import { type Kind, migrate, openResource, type Places } from './fenced-resources.js'
+import { type Endpoints, type Kind, migrate, openResource } from './fenced-resources.js'
 import { fencedService } from './fenced-service.js'
-import type { Order, Told } from './fencing-worker.js'
+import type { Command, WorkerEvent } from './fencing-worker.js'
 
 const WORKER = fileURLToPath(new URL('./fencing-worker.js', import.meta.url))
 
-/** How the two write. */
-export type Way = Pick<Order, 'advances' | 'guarded'>
+/** Whether the holders call `advance`, and whether their writes are guarded. */
+export type WriteMode = Pick<Command, 'advances' | 'guarded'>
 
 export interface Rounds {
   readonly wrote: readonly string[]
   readonly refused: readonly string[]
-  /** Errors that say neither. */
+  /** Errors other than a stale token. */
   readonly failed: readonly string[]
-  /** Acknowledged, and not there. */
+  /** Writes that were acknowledged but are missing. */
   readonly lost: readonly string[]
-  /** Refused, and there all the same. */
-  readonly sneaked: readonly string[]
+  /** Writes that were rejected but were applied. */
+  readonly wronglyApplied: readonly string[]
 }
 
-export class Stage {
-  readonly places: Places
+export class FencingFixture {
+  readonly endpoints: Endpoints
   readonly #redis: Redis
   readonly #leases: Leases
   readonly #ends: readonly (() => unknown)[]
 
-  static async open(): Promise<Stage> {
-    const folder = mkdtempSync(join(tmpdir(), 'holdfast-fencing-'))
-    const servers = [postgresServer(), mariadbServer(), establishedRedis(), s3Server(), fencedService(folder)] as const
+  static async open(): Promise<FencingFixture> {
+    const directory = mkdtempSync(join(tmpdir(), 'holdfast-fencing-'))
+    const servers = [
+      postgresServer(),
+      mariadbServer(),
+      establishedRedis(),
+      s3Server(),
+      fencedService(directory),
+    ] as const
     const [postgres, mysql, redis, s3, http] = await Promise.all(servers)
     const ends = [postgres, mysql, redis, s3, http].map((server) => () => server.end())
-    const remove = () => rmSync(folder, { recursive: true, force: true })
-    const places = { postgres: postgres.url(), mysql: mysql.config, redis: redis.url(), s3: s3.url, http: http.url }
-    return new Stage({ folder, ...places }, [...ends, remove])
+    const remove = () => rmSync(directory, { recursive: true, force: true })
+    const endpoints = { postgres: postgres.url(), mysql: mysql.config, redis: redis.url(), s3: s3.url, http: http.url }
+    return new FencingFixture({ directory, ...endpoints }, [...ends, remove])
   }
 
-  private constructor(places: Places, ends: readonly (() => unknown)[]) {
-    this.places = places
+  private constructor(endpoints: Endpoints, ends: readonly (() => unknown)[]) {
+    this.endpoints = endpoints
     this.#ends = ends
-    this.#redis = new Redis(places.redis)
+    this.#redis = new Redis(endpoints.redis)
     this.#leases = createLeases(redisStore(this.#redis))
   }
 
@@ -64,26 +70,26 @@ export class Stage {
     for (const end of this.#ends) await end()
   }
 
-  /** As an operator would, who does not know that the holder is only stopped. */
+  /** Force-revokes the lease, like an operator who mistakes a paused holder for a dead one. */
   free(name: string): Promise<unknown> {
     return this.#leases.revoke(name, { force: true })
   }
 
   async holders(kind: Kind): Promise<Holders> {
-    const [a, b] = [new Worker(this.places, 'a'), new Worker(this.places, 'b')]
+    const [a, b] = [new Worker(this.endpoints, 'a'), new Worker(this.endpoints, 'b')]
     await Promise.all([a.next(), b.next()])
     return new Holders(this, kind, a, b)
   }
 }
 
 export class Holders {
-  readonly #stage: Stage
+  readonly #fixture: FencingFixture
   readonly #kind: Kind
   readonly #a: Worker
   readonly #b: Worker
 
-  constructor(stage: Stage, kind: Kind, a: Worker, b: Worker) {
-    this.#stage = stage
+  constructor(fixture: FencingFixture, kind: Kind, a: Worker, b: Worker) {
+    this.#fixture = fixture
     this.#kind = kind
     this.#a = a
     this.#b = b
@@ -91,7 +97,7 @@ export class Holders {
 
   /** The same two processes, working on another kind of resource. */
   using(kind: Kind): Holders {
-    return new Holders(this.#stage, kind, this.#a, this.#b)
+    return new Holders(this.#fixture, kind, this.#a, this.#b)
   }
 
   async end(): Promise<void> {
@@ -99,50 +105,51 @@ export class Holders {
   }
 
   /**
-   * A has read and is stopped; B takes over, when A's lease has ended or (`free`) is ended by force, and reads; then both write. What each was
-   * told, and whose writes are there: `['refused a', 'wrote b', 'has b']`.
+   * A reads and is paused. B acquires the key, after a forced revocation if `free` is set and otherwise after expiry,
+   * and reads. Then both write. Returns their results and the final content: `['refused a', 'wrote b', 'has b']`.
    */
-  async story(what: string, way: Way, first: 'a' | 'b', free = true): Promise<readonly string[]> {
+  async pauseAndTakeOver(what: string, mode: WriteMode, first: 'a' | 'b', free = true): Promise<readonly string[]> {
     const [a, b] = [this.#a, this.#b]
-    const { played, value } = await this.#on(what, async (name) => {
-      const take: Order = { order: 'take', kind: this.#kind, name, ...way }
-      const write: Order = { ...take, order: 'write' }
-      assert.equal((await a.ask(take)).event, 'read')
+    const { result, value } = await this.#withResource(what, async (name) => {
+      const take: Command = { action: 'take', kind: this.#kind, name, ...mode }
+      const write: Command = { ...take, action: 'write' }
+      assert.equal((await a.request(take)).event, 'read')
       a.stop()
-      if (free) await this.#stage.free(name)
-      assert.equal((await b.ask(take)).event, 'read')
+      if (free) await this.#fixture.free(name)
+      assert.equal((await b.request(take)).event, 'read')
       const late = () => {
-        a.goOn()
-        return a.ask(write)
+        a.resume()
+        return a.request(write)
       }
-      return first === 'a' ? [await late(), await b.ask(write)] : [await b.ask(write), await late()].reverse()
+      return first === 'a' ? [await late(), await b.request(write)] : [await b.request(write), await late()].reverse()
     })
-    return [...played.map(({ event, id }) => `${event} ${id?.[0]}`), ...value.map((id) => `has ${id[0]}`)]
+    return [...result.map(({ event, id }) => `${event} ${id?.[0]}`), ...value.map((id) => `has ${id[0]}`)]
   }
 
-  /** Both write over and over, and so often one of them is stopped, at whatever moment, and the key given to the other. */
+  /** Both holders write continuously. In each round, one is paused at a random moment and the lease is revoked. */
   async rounds(count: number): Promise<Rounds> {
     const random = new SeededRandom(this.#kind)
     const workers = [this.#a, this.#b] as const
-    const { played, value } = await this.#on('rounds', async (name) => {
-      const work: Order = { order: 'work', kind: this.#kind, name, advances: true, guarded: true }
-      const told: Told[] = []
+    const { result, value } = await this.#withResource('rounds', async (name) => {
+      const work: Command = { action: 'work', kind: this.#kind, name, advances: true, guarded: true }
+      const events: WorkerEvent[] = []
       const working = workers.map(async (worker) => {
-        for (let last = await worker.ask(work); last.event !== 'rested'; last = await worker.next()) told.push(last)
+        for (let last = await worker.request(work); last.event !== 'finished'; last = await worker.next())
+          events.push(last)
       })
       for (let round = 0; round < count; round++) {
         await sleep(random.next() * 20)
         const victim = random.pick(workers)
         victim.stop()
-        await this.#stage.free(name)
+        await this.#fixture.free(name)
         await sleep(random.next() * 15)
-        victim.goOn()
+        victim.resume()
       }
-      for (const worker of workers) worker.say({ ...work, order: 'rest' })
+      for (const worker of workers) worker.send({ ...work, action: 'finish' })
       await Promise.all(working)
-      return told
+      return events
     })
-    const of = (event: Told['event']) => played.filter((each) => each.event === event)
+    const of = (event: WorkerEvent['event']) => result.filter((each) => each.event === event)
     const [wrote, refused] = [of('wrote'), of('refused')].map((all) => all.map(({ id = '' }) => id)) as [
       string[],
       string[],
@@ -152,19 +159,19 @@ export class Holders {
       refused,
       failed: of('failed').map(({ error = '' }) => error),
       lost: wrote.filter((id) => !value.includes(id)),
-      sneaked: refused.filter((id) => value.includes(id)),
+      wronglyApplied: refused.filter((id) => value.includes(id)),
     }
   }
 
-  /** What `play` came to with a resource of its own, and what stands there in the end. */
-  async #on<T>(what: string, play: (name: string) => Promise<T>): Promise<{ played: T; value: string[] }> {
-    // No table of SQLite may begin with its name.
+  /** Runs `body` on a new resource. Returns its result and the resource's final content. */
+  async #withResource<T>(what: string, body: (name: string) => Promise<T>): Promise<{ result: T; value: string[] }> {
+    // SQLite reserves table names that start with "sqlite_".
     const name = `of_${this.#kind}_${what}`.replaceAll('-', '_')
-    await migrate(this.#kind, this.#stage.places, name)
-    const resource = await openResource(this.#kind, this.#stage.places, name)
+    await migrate(this.#kind, this.#fixture.endpoints, name)
+    const resource = await openResource(this.#kind, this.#fixture.endpoints, name)
     try {
-      const played = await play(name)
-      return { played, value: JSON.parse(await resource.read()) }
+      const result = await body(name)
+      return { result, value: JSON.parse(await resource.read()) }
     } finally {
       await resource.end?.()
     }
@@ -173,39 +180,39 @@ export class Holders {
 
 class Worker {
   readonly #child: ChildProcess
-  readonly #told: Told[] = []
+  readonly #events: WorkerEvent[] = []
   #wake = () => {}
 
-  constructor(places: Places, me: string) {
-    this.#child = fork(WORKER, [JSON.stringify(places), me])
-    this.#child.on('message', (told: Told) => {
-      this.#told.push(told)
+  constructor(endpoints: Endpoints, name: string) {
+    this.#child = fork(WORKER, [JSON.stringify(endpoints), name])
+    this.#child.on('message', (event: WorkerEvent) => {
+      this.#events.push(event)
       this.#wake()
     })
     this.#child.on('exit', () => this.#wake())
   }
 
-  async next(): Promise<Told> {
-    while (this.#told.length === 0) {
+  async next(): Promise<WorkerEvent> {
+    while (this.#events.length === 0) {
       if (this.#hasEnded) throw new Error(`a holder has ended (${this.#child.signalCode ?? this.#child.exitCode})`)
       await new Promise<void>((resolve) => {
         this.#wake = resolve
       })
     }
-    return this.#told.shift() as Told
+    return this.#events.shift() as WorkerEvent
   }
 
   get #hasEnded(): boolean {
     return this.#child.exitCode !== null || this.#child.signalCode !== null
   }
 
-  say(order: Order): void {
-    this.#child.send(order)
+  send(command: Command): void {
+    this.#child.send(command)
   }
 
-  /** What it says to that. */
-  ask(order: Order): Promise<Told> {
-    this.say(order)
+  /** Sends a command and waits for the next event. */
+  request(command: Command): Promise<WorkerEvent> {
+    this.send(command)
     return this.next()
   }
 
@@ -213,7 +220,7 @@ class Worker {
     this.#child.kill('SIGSTOP')
   }
 
-  goOn(): void {
+  resume(): void {
     this.#child.kill('SIGCONT')
   }
 

@@ -1,4 +1,4 @@
-/** As much of Google Cloud Storage's JSON interface as conditional writes need: each write makes a new generation, and `ifGenerationMatch` is honoured. */
+/** A minimal Google Cloud Storage JSON API. Every write creates a generation, and `ifGenerationMatch` is honoured. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -9,7 +9,7 @@ interface Stored {
   readonly generation: string
 }
 
-/** `checksumOf`: the CRC32C of a text, which the client compares. */
+/** Starts the server. `checksumOf` computes the CRC32C that the client verifies. */
 export async function gcsServer(checksumOf: (body: Buffer) => string): Promise<{ url: string; end(): void }> {
   const objects = new Map<string, Stored>()
   let generations = 0
@@ -20,14 +20,14 @@ export async function gcsServer(checksumOf: (body: Buffer) => string): Promise<{
         .writeHead(status, { 'content-type': Buffer.isBuffer(body) ? 'text/plain' : 'application/json' })
         .end(Buffer.isBuffer(body) ? body : JSON.stringify(body))
     const refuse = (code: number) => reply(code, { error: { code, message: `${code}` } })
-    const facts = (name: string, { body, generation }: Stored) => ({
+    const metadata = (name: string, { body, generation }: Stored) => ({
       name,
       generation,
       size: `${body.length}`,
       crc32c: checksumOf(body),
     })
     if (request.method === 'POST') {
-      // Two parts: what describes the object, and the object.
+      // A multipart upload has two parts: metadata and content.
       const boundary = /boundary=([^;]+)/.exec(request.headers['content-type'] ?? '')?.[1]?.replaceAll('"', '')
       const parts = (await buffer(request)).toString('latin1').split(`--${boundary}`)
       const content = (part = '') => part.slice(part.indexOf('\r\n\r\n') + 4, part.lastIndexOf('\r\n'))
@@ -36,7 +36,7 @@ export async function gcsServer(checksumOf: (body: Buffer) => string): Promise<{
       if (wanted !== null && wanted !== (objects.get(name)?.generation ?? '0')) return refuse(412)
       const stored = { body: Buffer.from(content(parts[2]), 'latin1'), generation: `${++generations}` }
       objects.set(name, stored)
-      return reply(200, facts(name, stored))
+      return reply(200, metadata(name, stored))
     }
     const name = decodeURIComponent(url.pathname.split('/o/')[1] ?? '')
     const found = objects.get(name)
@@ -46,7 +46,7 @@ export async function gcsServer(checksumOf: (body: Buffer) => string): Promise<{
       objects.delete(name)
       return response.writeHead(204).end()
     }
-    return reply(200, url.searchParams.get('alt') === 'media' ? found.body : facts(name, found))
+    return reply(200, url.searchParams.get('alt') === 'media' ? found.body : metadata(name, found))
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')
   return {

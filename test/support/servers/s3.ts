@@ -1,7 +1,6 @@
 /**
- * As much of S3 as conditional writes need, as its documentation has it: the ETag is the MD5 of the content and of nothing else, `If-Match` and
- * `If-None-Match` are honoured, and of writes that come at the same time some are told to come again (409). The servers that npm has for tests
- * answer 200 to every write, whatever its condition.
+ * A minimal S3 server with conditional writes, as AWS documents them: the ETag is the MD5 of the content, `If-Match`
+ * and `If-None-Match` are honoured, and some concurrent writes get 409. The S3 mocks on npm ignore these conditions.
  */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -14,8 +13,8 @@ export interface S3Server {
   readonly url: string
   readonly objects: ReadonlyMap<string, Buffer>
   readonly counts: { conflicts: number; failed: number }
-  /** The next so many writes are carried out, and their answers lost. */
-  loseAnswers(count: number): void
+  /** Applies the next `count` writes, but closes the connection instead of responding. */
+  dropResponses(count: number): void
   /** Rejects the next `count` conditional writes with 409, as if they had overlapped with others. */
   conflict(count: number): void
   end(): Promise<void>
@@ -41,7 +40,7 @@ export async function s3Server(): Promise<S3Server> {
   let forcedConflicts = 0
   let overlaps = 0
 
-  async function answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async function handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const url = new URL(request.url ?? '', 'http://s3')
     const name = decodeURIComponent(url.pathname)
     const reply = (status: number, body: string | Buffer = '', headers = {}) =>
@@ -64,7 +63,7 @@ export async function s3Server(): Promise<S3Server> {
     }
     writing.set(name, (writing.get(name) ?? 0) + 1)
     const body = contentOf(request, await bodyOf(request))
-    // As long as it takes to make a write last, others may come.
+    // Simulate write latency, so that writes can overlap.
     await sleep(1)
     const isAlone = writing.get(name) === 1
     writing.set(name, (writing.get(name) ?? 1) - 1)
@@ -96,13 +95,13 @@ export async function s3Server(): Promise<S3Server> {
     reply(200, request.method === 'POST' ? xml : '', { etag: etagOf(content) })
   }
 
-  const server = createServer((request, response) => void answer(request, response)).listen(0, '127.0.0.1')
+  const server = createServer((request, response) => void handle(request, response)).listen(0, '127.0.0.1')
   await once(server, 'listening')
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     objects,
     counts,
-    loseAnswers(count) {
+    dropResponses(count) {
       lost = count
     },
     conflict(count) {
@@ -124,7 +123,7 @@ async function bodyOf(request: IncomingMessage): Promise<Buffer> {
   return Buffer.concat(parts)
 }
 
-/** The SDK sends a body in chunks, each with its length, and a checksum behind the last one. */
+/** Decodes `aws-chunked` content: length-prefixed chunks followed by a checksum. */
 function contentOf(request: IncomingMessage, body: Buffer): Buffer {
   if (!`${request.headers['content-encoding']}`.includes('aws-chunked')) return body
   const parts: Buffer[] = []

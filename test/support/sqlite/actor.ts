@@ -1,6 +1,6 @@
 /**
- * A process of its own that does what it is told, line by line: the raw store, driven from outside, so that it can be
- * killed, stopped, or put into another namespace. `sqlite-actors.ts` is the other end.
+ * A child process that runs store operations received on stdin, so that tests can kill it, stop it or put it in another
+ * namespace. `actors.ts` is the parent's side.
  */
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -8,28 +8,28 @@ import { StoreError } from '../../../src/errors.js'
 import { systemEnvironment } from '../../../src/runtime/environment.js'
 import type { Claim, ClaimRef, HeldRef, Key, Watch } from '../../../src/store.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { decode, encode } from './lines.js'
+import { decode, encode } from './codec.js'
 
 const [path = ''] = process.argv.slice(2)
 const environment = systemEnvironment()
 const store = sqliteStore({ path })
 const call = () => ({ signal: new AbortController().signal })
 const sleep = (ms: number) => new Promise<void>((resolve) => environment.clock.timer(ms, resolve, { keepAlive: true }))
-const say = (line: unknown) => process.stdout.write(`${encode(line)}\n`)
+const reply = (line: unknown) => process.stdout.write(`${encode(line)}\n`)
 
-/** What the asker sees of the claims of an actor: `pids: []` stands for this process. */
-const ours = (claim: Claim): Claim =>
+/** Replaces the placeholder `pids: []` with this process's PID. */
+const withOwnPid = (claim: Claim): Claim =>
   claim.life !== 'outlives-process' && claim.life.pids.length === 0
     ? { ...claim, life: { pids: [process.pid] } }
     : claim
 
-/** Asks until it has the key, by hint where `hints`, else every millisecond; tells when it has it, on the host clock. */
+/** Retries until the key is granted: on each notification if `hints` is set, otherwise every millisecond. */
 async function obtain(claim: Claim, hints: boolean) {
   let wake = () => {}
   let watch: Watch | undefined
   for (;;) {
     const sentAt = environment.host.now()
-    const outcome = await store.acquire(ours(claim), call())
+    const outcome = await store.acquire(withOwnPid(claim), call())
     if (outcome.kind === 'granted') {
       watch?.close()
       return { fence: outcome.fence, sentAt, at: environment.host.now() }
@@ -47,7 +47,7 @@ async function obtain(claim: Claim, hints: boolean) {
   }
 }
 
-/** Acquire and release again and again; each hold as an interval on the host clock, with its fence. */
+/** Acquires and releases repeatedly. Returns each hold's interval on the host clock, and its fencing token. */
 async function cycles(claim: Claim, count: number, holdMs: number) {
   const holds: { from: number; to: number; fence: bigint }[] = []
   for (let i = 0; i < count; i++) {
@@ -68,7 +68,7 @@ const operations: Record<string, (...args: never[]) => unknown> = {
     now: environment.host.now(),
     wall: environment.clock.wall(),
   }),
-  acquire: (claim: Claim) => store.acquire(ours(claim), call()),
+  acquire: (claim: Claim) => store.acquire(withOwnPid(claim), call()),
   renew: (held: HeldRef) => store.renew(held, call()),
   release: (ref: ClaimRef, keepMs: number) => store.release(ref, { ...call(), keepMs }),
   revoke: (key: Key, force: boolean) => store.revoke?.(key, { force }, call()),
@@ -76,7 +76,7 @@ const operations: Record<string, (...args: never[]) => unknown> = {
   probe: () => store.probe(call()),
   obtain,
   cycles,
-  /** Whether /proc shows this process to us. */
+  /** Whether this process can see `pid` in /proc. */
   sees: (pid: number) => existsSync(`/proc/${pid}/stat`),
   close: () => store.close(),
 }
@@ -85,11 +85,11 @@ createInterface({ input: process.stdin })
   .on('line', async (line) => {
     const [id, name, ...args] = decode(line) as [number, string, ...never[]]
     try {
-      say([id, 'ok', await operations[name]?.(...args)])
+      reply([id, 'ok', await operations[name]?.(...args)])
     } catch (error) {
       const { name, message } = error as Error
-      say([id, 'error', { name, message, effect: error instanceof StoreError ? error.effect : undefined }])
+      reply([id, 'error', { name, message, effect: error instanceof StoreError ? error.effect : undefined }])
     }
   })
   .on('close', () => process.exit(0))
-say([0, 'ok', 'ready'])
+reply([0, 'ok', 'ready'])

@@ -1,4 +1,4 @@
-/** Starts actors, in namespaces and as users of their own where asked, and ends every one of them with its test. */
+/** Starts and controls `actor.ts` child processes, optionally in other namespaces or as other users. */
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -18,7 +18,7 @@ import type {
   RenewOutcome,
 } from '../../../src/store.js'
 import { plainClaim } from '../claims.js'
-import { decode, encode } from './lines.js'
+import { decode, encode } from './codec.js'
 
 export interface Hold {
   readonly from: number
@@ -26,7 +26,7 @@ export interface Hold {
   readonly fence: bigint
 }
 
-/** On the host clock: when the question that was answered with a grant was sent, and when the answer was there. */
+/** The host clock times at which the successful request was sent and its response arrived. */
 export interface Grant {
   readonly fence: bigint
   readonly sentAt: number
@@ -36,7 +36,7 @@ export interface Grant {
 export interface ActorOptions {
   /** A command that runs the actor, such as `['unshare', '--pid', '--fork']`. */
   readonly through?: readonly string[]
-  /** Shell lines to run before it, such as mounts; implies a shell. */
+  /** Shell commands to run before the actor starts, such as mounts. */
   readonly before?: string
   readonly env?: Record<string, string>
 }
@@ -55,7 +55,7 @@ export class Actor {
     const [command = '', ...args] = [...through, ...run]
     this.process = spawn(command, args, { stdio: ['pipe', 'pipe', 'pipe'], env: { ...process.env, ...env } })
     const { stdout, stderr } = this.process
-    if (stdout) createInterface({ input: stdout }).on('line', (line) => this.#hear(line))
+    if (stdout) createInterface({ input: stdout }).on('line', (line) => this.#onResponse(line))
     stderr?.setEncoding('utf8').on('data', (text: string) => {
       this.#stderr += text
     })
@@ -71,19 +71,19 @@ export class Actor {
     return this
   }
 
-  acquire = (claim: Claim): Promise<AcquireOutcome> => this.#ask('acquire', claim)
-  renew = (held: HeldRef): Promise<RenewOutcome> => this.#ask('renew', held)
-  release = (ref: ClaimRef, keepMs = 0): Promise<ReleaseOutcome> => this.#ask('release', ref, keepMs)
-  revoke = (key: Key, force: boolean): Promise<{ kind: string }> => this.#ask('revoke', key, force)
-  inspect = (key: Key): Promise<Holding | null> => this.#ask('inspect', key)
-  probe = (): Promise<Probe> => this.#ask('probe')
-  about = (): Promise<{ pid: number; identity: string | null; now: number; wall: number }> => this.#ask('about')
-  obtain = (claim: Claim, hints = true): Promise<Grant> => this.#ask('obtain', claim, hints)
-  cycles = (claim: Claim, count: number, holdMs = 0): Promise<Hold[]> => this.#ask('cycles', claim, count, holdMs)
+  acquire = (claim: Claim): Promise<AcquireOutcome> => this.#request('acquire', claim)
+  renew = (held: HeldRef): Promise<RenewOutcome> => this.#request('renew', held)
+  release = (ref: ClaimRef, keepMs = 0): Promise<ReleaseOutcome> => this.#request('release', ref, keepMs)
+  revoke = (key: Key, force: boolean): Promise<{ kind: string }> => this.#request('revoke', key, force)
+  inspect = (key: Key): Promise<Holding | null> => this.#request('inspect', key)
+  probe = (): Promise<Probe> => this.#request('probe')
+  about = (): Promise<{ pid: number; identity: string | null; now: number; wall: number }> => this.#request('about')
+  obtain = (claim: Claim, hints = true): Promise<Grant> => this.#request('obtain', claim, hints)
+  cycles = (claim: Claim, count: number, holdMs = 0): Promise<Hold[]> => this.#request('cycles', claim, count, holdMs)
 
-  sees = (pid: number): Promise<boolean> => this.#ask('sees', pid)
+  sees = (pid: number): Promise<boolean> => this.#request('sees', pid)
 
-  #ask<T>(...request: [string, ...unknown[]]): Promise<T> {
+  #request<T>(...request: [string, ...unknown[]]): Promise<T> {
     const id = ++this.#ids
     return new Promise<T>((resolve, reject) => {
       this.#waiting.set(id, { resolve, reject })
@@ -91,16 +91,16 @@ export class Actor {
     })
   }
 
-  #hear(line: string): void {
-    const [id, verdict, value] = decode(line) as [number, 'ok' | 'error', never]
+  #onResponse(line: string): void {
+    const [id, status, value] = decode(line) as [number, 'ok' | 'error', never]
     const waiting = this.#waiting.get(id)
     this.#waiting.delete(id)
-    if (verdict === 'ok') return waiting?.resolve(value)
-    const facts = value as { name: string; message: string; effect?: string }
-    waiting?.reject(Object.assign(new Error(facts.message), facts))
+    if (status === 'ok') return waiting?.resolve(value)
+    const fields = value as { name: string; message: string; effect?: string }
+    waiting?.reject(Object.assign(new Error(fields.message), fields))
   }
 
-  /** Ends the actor; with a signal that cannot be waited for, such as SIGSTOP, only sends it. */
+  /** Sends a signal. For SIGKILL, also waits for the process to exit. */
   kill(signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
     const ended = new Promise<void>((resolve) => {
       if (this.process.exitCode !== null || this.process.signalCode !== null) return resolve()
@@ -112,29 +112,29 @@ export class Actor {
   }
 }
 
-/** A folder of its own, and every actor that works in it; all gone at the end. */
-export async function stage<T>(
-  play: (folder: string, actor: (options?: ActorOptions & { path?: string }) => Promise<Actor>) => Promise<T>,
+/** Runs a test with a temporary directory and an actor factory, and cleans up both afterwards. */
+export async function withSandbox<T>(
+  body: (directory: string, actor: (options?: ActorOptions & { path?: string }) => Promise<Actor>) => Promise<T>,
 ): Promise<T> {
-  const folder = mkdtempSync(join(tmpdir(), 'holdfast-sqlite-'))
+  const directory = mkdtempSync(join(tmpdir(), 'holdfast-sqlite-'))
   const actors: Actor[] = []
   try {
-    return await play(folder, (options = {}) => {
-      const actor = new Actor(options.path ?? join(folder, 'leases.db'), options)
+    return await body(directory, (options = {}) => {
+      const actor = new Actor(options.path ?? join(directory, 'leases.db'), options)
       actors.push(actor)
       return actor.ready()
     })
   } finally {
     await Promise.all(actors.map((actor) => actor.kill()))
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(directory, { recursive: true, force: true })
   }
 }
 
 let owners = 0
 
-/** `life: { pids: [] }` stands for the actor that claims. */
-export const claim = (over: Partial<Claim> & { name?: string } = {}): Claim => {
-  const { name = 'k', ...rest } = over
+/** Builds an acquire request. An actor replaces the default `life: { pids: [] }` with its own PID. */
+export const claim = (overrides: Partial<Claim> & { name?: string } = {}): Claim => {
+  const { name = 'k', ...rest } = overrides
   const owner = `owner ${process.pid} ${++owners}`
   return plainClaim(owner, { key: { namespace: 'test', name }, life: { pids: [] }, ...rest })
 }

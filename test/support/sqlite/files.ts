@@ -5,17 +5,17 @@ import { join } from 'node:path'
 import { StoreError, StoreUnsafeError } from '../../../src/errors.js'
 import type { HeldRef, Store } from '../../../src/store.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { type Actor, stage } from './actors.js'
-import { call, hold, lasting } from './holds.js'
+import { type Actor, withSandbox } from './actors.js'
+import { call, hold, longClaim } from './holds.js'
 
-/** One line, with the path, and of the right kind. */
-export async function refuses(
-  asked: Promise<unknown>,
+/** Asserts that the call rejects with a one-line error of the given kind that names the path. */
+export async function assertFileError(
+  promise: Promise<unknown>,
   path: string,
   pattern: RegExp,
   kind: 'none' | 'unsafe',
 ): Promise<void> {
-  await assert.rejects(asked, (error: Error) => {
+  await assert.rejects(promise, (error: Error) => {
     assert.ok(error.message.includes(path), error.message)
     assert.match(error.message, pattern)
     assert.ok(!error.message.includes('\n'))
@@ -25,18 +25,18 @@ export async function refuses(
   })
 }
 
-export const refusesAll = async (store: Store, held: HeldRef, message: RegExp): Promise<void> => {
+export const assertAllUnsafe = async (store: Store, held: HeldRef, message: RegExp): Promise<void> => {
   const isRefusal = (error: unknown) => error instanceof StoreUnsafeError && message.test(error.message)
-  await assert.rejects(store.acquire(lasting(), call()), isRefusal)
+  await assert.rejects(store.acquire(longClaim(), call()), isRefusal)
   await assert.rejects(store.renew(held, call()), isRefusal)
   await assert.rejects(store.release(held, call()), isRefusal)
   await assert.rejects(store.inspect(held.key, call()), isRefusal)
   await assert.rejects(store.probe(call()), isRefusal)
 }
 
-/** Two folders, and the lease file in the first of them, held. */
-export async function twoFolders(
-  play: (facts: {
+/** Runs a test with paths in two directories. The first is a lease file in which a lease is held. */
+export async function withTwoDirectories(
+  body: (fixture: {
     a: string
     b: string
     holder: Store
@@ -45,18 +45,18 @@ export async function twoFolders(
     actor(options: { path: string }): Promise<Actor>
   }) => Promise<void>,
 ): Promise<void> {
-  await stage(async (folder, actor) => {
-    for (const name of ['a', 'b']) mkdirSync(join(folder, name))
+  await withSandbox(async (directory, actor) => {
+    for (const name of ['a', 'b']) mkdirSync(join(directory, name))
     const stores: Store[] = []
     const open = (path: string) => {
       const store = sqliteStore({ path })
       stores.push(store)
       return store
     }
-    const [a, b] = [join(folder, 'a', 'l.db'), join(folder, 'b', 'l.db')]
+    const [a, b] = [join(directory, 'a', 'l.db'), join(directory, 'b', 'l.db')]
     const holder = open(a)
     try {
-      await play({ a, b, holder, held: await hold(holder), open, actor })
+      await body({ a, b, holder, held: await hold(holder), open, actor })
     } finally {
       await Promise.all(stores.map((store) => store.close()))
     }

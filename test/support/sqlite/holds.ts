@@ -4,12 +4,12 @@ import { claim } from './actors.js'
 
 export const call = (): CallOptions => ({ signal: new AbortController().signal })
 
-/** A claim that lasts through a test, whoever dies. */
-export const lasting = (over: Parameters<typeof claim>[0] = {}) =>
-  claim({ life: 'outlives-process', ttlMs: 60_000, ...over })
+/** Builds a request for a lease that lasts for the whole test, even if its holder dies. */
+export const longClaim = (overrides: Parameters<typeof claim>[0] = {}) =>
+  claim({ life: 'outlives-process', ttlMs: 60_000, ...overrides })
 
-export async function hold(store: Store, over = lasting()): Promise<HeldRef> {
-  const outcome = await store.acquire(over, call())
+export async function hold(store: Store, overrides = longClaim()): Promise<HeldRef> {
+  const outcome = await store.acquire(overrides, call())
   assert.ok(outcome.kind === 'granted')
-  return { ...over, fence: outcome.fence }
+  return { ...overrides, fence: outcome.fence }
 }

@@ -1,22 +1,22 @@
-/** What of another host or user can be had on this machine; tests that need it are skipped visibly without. */
+/** Test options that skip a test if the machine lacks a capability or tool. */
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** With `CI` set nothing may be missing: the tests run, and fail where they cannot. */
-export const needs = (isThere: boolean, reason: string): { skip?: string } =>
-  isThere || process.env.CI ? {} : { skip: reason }
+/** Skips a test unless the requirement is met. In CI the test runs anyway, so that a missing tool is a failure. */
+export const needs = (isAvailable: boolean, reason: string): { skip?: string } =>
+  isAvailable || process.env.CI ? {} : { skip: reason }
 
 const canUnshare =
   process.platform === 'linux' && spawnSync('unshare', ['--mount', '--pid', '--fork', 'true']).status === 0
-export const privileged = needs(canUnshare, 'needs Linux, and the right to make namespaces')
+export const privileged = needs(canUnshare, 'needs Linux and permission to create namespaces')
 
-const faketimes = (): string | undefined => {
+const findFaketime = (): string | undefined => {
   const root = '/usr/lib'
-  const folders = existsSync(root) ? readdirSync(root).map((folder) => join(root, folder, 'faketime')) : []
-  return folders.map((folder) => join(folder, 'libfaketime.so.1')).find((path) => existsSync(path))
+  const directories = existsSync(root) ? readdirSync(root).map((directory) => join(root, directory, 'faketime')) : []
+  return directories.map((directory) => join(directory, 'libfaketime.so.1')).find((path) => existsSync(path))
 }
-export const faketime = faketimes()
+export const faketime = findFaketime()
 export const withFaketime = needs(faketime !== undefined, 'needs libfaketime')
 
 const sshfsRuns =
@@ -28,11 +28,11 @@ export const withSshfs = {
   ...(canUnshare ? { skip: sshfsRuns ? false : 'needs sshfs, sftp-server and /dev/fuse' } : {}),
 }
 
-/** A folder and all in it, for every user: what people do who share a lease file between users. */
-export function openToAll(folder: string): void {
-  chmodSync(folder, 0o777)
-  for (const name of readdirSync(folder)) {
-    const path = join(folder, name)
+/** Makes a directory and its files accessible to all users. */
+export function openToAll(directory: string): void {
+  chmodSync(directory, 0o777)
+  for (const name of readdirSync(directory)) {
+    const path = join(directory, name)
     if (statSync(path).isFile()) chmodSync(path, 0o666)
   }
 }

@@ -1,4 +1,4 @@
-/** The database as it is, through a driver of our own: what tests ask when they do not want to ask our client. */
+/** Direct access to the lease file, so that tests can check it independently of the store. */
 import { createRequire } from 'node:module'
 import { hrtime } from 'node:process'
 import type { Key } from '../../../src/store.js'
@@ -30,7 +30,7 @@ export function openRaw(path: string, { timeout = 5_000 }: { timeout?: number } 
   return database
 }
 
-/** Opens, works, closes. `timeout`: how long SQLite itself waits for locks, in ms. */
+/** Runs `work` on a temporary connection. */
 export function withRaw<T>(path: string, work: (database: RawDatabase) => T, options: { timeout?: number } = {}): T {
   const database = openRaw(path, options)
   try {
@@ -42,7 +42,7 @@ export function withRaw<T>(path: string, work: (database: RawDatabase) => T, opt
   }
 }
 
-/** What is there now by the clock of this host; `null` when nothing is, or when it is over. */
+/** Returns the stored lease, or null if there is none or it has expired. */
 export function rawLease(path: string, { namespace, name }: Key): { owner: string | null; fence: bigint } | null {
   const row = withRaw(path, (database) =>
     database
@@ -55,7 +55,7 @@ export function rawLease(path: string, { namespace, name }: Key): { owner: strin
   return { owner: row.owner, fence: BigInt(row.fence) }
 }
 
-/** Rows of a table, of one key where named. */
+/** Counts the rows of a table, optionally for one key name. */
 export const count = (path: string, table: string, name?: string): number =>
   withRaw(path, (database) => {
     const where = name === undefined ? '' : ' WHERE name = ?'

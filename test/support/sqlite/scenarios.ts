@@ -1,13 +1,13 @@
-/** What the SQLite store must live through, each as often as asked: a few times in the suite, long in a soak. */
+/** Multi-process scenarios, run briefly by the test suite and at length by the soak tests. */
 import assert from 'node:assert/strict'
 import { hrtime } from 'node:process'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type ActorOptions, claim, type Hold, stage } from './actors.js'
+import { type ActorOptions, claim, type Hold, withSandbox } from './actors.js'
 import { openRaw } from './raw.js'
 
 export const hostNow = (): number => Number(hrtime.bigint() / 1_000n) / 1_000
 
-/** No two holds overlap, and fences grow in their order. Holds are on one host clock. */
+/** Asserts that no two holds overlap and that their fencing tokens increase. */
 export function assertInOrder(holds: readonly Hold[]): void {
   const ordered = [...holds].sort((a, b) => a.from - b.from)
   ordered.forEach((hold, i) => {
@@ -21,13 +21,13 @@ export function assertInOrder(holds: readonly Hold[]): void {
   })
 }
 
-/** How long after kill -9 of a holder a waiter in another process has the key, in ms, kill by kill. */
+/** Kills a holder `count` times. Returns each takeover's delay in milliseconds, from the kill and from the expiry. */
 export async function takeOversAfterKill(
   count: number,
   holderOptions: ActorOptions = {},
   ttlMs = 10_000,
 ): Promise<{ afterKill: number; afterEnd: number }[]> {
-  return stage(async (_, actor) => {
+  return withSandbox(async (_, actor) => {
     const waiter = await actor()
     const gaps: { afterKill: number; afterEnd: number }[] = []
     for (let i = 0; i < count; i++) {
@@ -50,16 +50,16 @@ export async function takeOversAfterKill(
   })
 }
 
-/** B148: everybody opens a cold file at once and works as fast as it can, while others read. */
-export async function crowd(
+/** B148: many processes open a new file at once and contend for one key, optionally alongside a reader. */
+export async function contendOnNewFile(
   processes: number,
   cycles: number,
   mode: 'wal' | 'delete',
   reader: boolean,
 ): Promise<number> {
-  return stage(async (folder, actor) => {
-    const path = `${folder}/leases.db`
-    // A file with something in it keeps its journal mode.
+  return withSandbox(async (directory, actor) => {
+    const path = `${directory}/leases.db`
+    // A non-empty file keeps its journal mode.
     if (mode === 'delete') {
       const database = openRaw(path)
       database.exec('CREATE TABLE of_an_application (id INTEGER)')
@@ -80,7 +80,7 @@ export async function crowd(
   })
 }
 
-/** A reader that stays in its transaction: for good in WAL mode; in DELETE mode, where writers must wait, by turns. */
+/** Keeps a read transaction open: permanently in WAL mode, and intermittently in DELETE mode, which blocks writers. */
 function holdSnapshots(path: string): () => Promise<void> {
   let stopped = false
   const done = (async () => {
@@ -104,9 +104,9 @@ function holdSnapshots(path: string): () => Promise<void> {
   }
 }
 
-/** B150: many processes ask at the moment when a lease ends. Everyone gets it once, nobody before its time. */
-export async function crowdAtExpiry(processes: number, rounds: number): Promise<void> {
-  await stage(async (_, actor) => {
+/** B150: many processes contend as a lease expires. Each acquires the key once, and none before the expiry. */
+export async function contendAtExpiry(processes: number, rounds: number): Promise<void> {
+  await withSandbox(async (_, actor) => {
     const actors = await Promise.all(Array.from({ length: processes }, () => actor()))
     const ttlMs = 50
     for (let round = 0; round < rounds; round++) {
@@ -118,7 +118,7 @@ export async function crowdAtExpiry(processes: number, rounds: number): Promise<
       grants.forEach((grant, i) => {
         const before = grants[i - 1]
         if (before)
-          assert.ok(grant.at >= before.sentAt + ttlMs, `taken ${before.sentAt + ttlMs - grant.at} ms before its end`)
+          assert.ok(grant.at >= before.sentAt + ttlMs, `acquired ${before.sentAt + ttlMs - grant.at} ms early`)
       })
     }
   })

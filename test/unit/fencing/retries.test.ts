@@ -142,7 +142,7 @@ for (const service of ['gcs', 'azure', 's3'] as const) {
 
   test(`${service}: read() backs off and rejects if a write precedes every request`, async () => {
     const { guard, other } = setUp(service, (): unknown => other.write(lease(1n), 'new'))
-    await assert.rejects(guard.read(), /Could not read "report".* 30 attempts/)
+    await assert.rejects(guard.read(), /could not read "report".* 30 attempts/)
     assertBackedOff()
   })
 

@@ -11,10 +11,10 @@ export function postgres({ table, schema, column, trigger }: MigrationTarget): M
   const children =
     'SELECT FROM pg_inherits JOIN pg_class ON oid = inhparent WHERE inhparent = ' +
     `${literal(target)}::regclass AND relkind = 'r'`
-  const inheritedMessage = `holdfast: other tables inherit from ${table}, and their rows would not be protected; nothing was changed`
+  const inheritedMessage = `holdfast: other tables inherit from ${table}, and their rows would not be protected`
   const missingMessage = `holdfast: a write to ${table} needs a fence of 0 or more in ${column}`
-  const stalePrefix = literal(`${STALE_PREFIX} for ${table}: `)
-  const staleMessage = `${stalePrefix} || NEW.${fence} || ', and ' || OLD.${fence} || ' came after; nothing was written'`
+  const prefix = literal(`${STALE_PREFIX} for ${table}: `)
+  const staleMessage = `${prefix} || NEW.${fence} || ', and ' || OLD.${fence} || ' came after; nothing was written'`
   const installedColumn =
     `SELECT FROM pg_attribute WHERE attrelid = ${literal(target)}::regclass AND attname = ${literal(column)} AND ` +
     `col_description(attrelid, attnum) = ${literal(COLUMN_COMMENT)}`
@@ -22,7 +22,7 @@ export function postgres({ table, schema, column, trigger }: MigrationTarget): M
     up: atomically([
       // A row trigger does not fire for the rows of a child table.
       `IF EXISTS (${children}) THEN
-    RAISE EXCEPTION USING MESSAGE = ${literal(inheritedMessage)};
+    RAISE EXCEPTION USING MESSAGE = ${literal(`${inheritedMessage}; nothing was changed`)};
   END IF`,
       `IF NOT EXISTS (${installedColumn}) THEN
     ALTER TABLE ${target} ADD COLUMN ${fence} BIGINT NOT NULL DEFAULT 0;

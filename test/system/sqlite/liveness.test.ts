@@ -1,22 +1,19 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type ActorOptions, claim, stage } from '../../support/sqlite/actors.js'
+import { type ActorOptions, claim, withSandbox } from '../../support/sqlite/actors.js'
 import { openToAll, privileged } from '../../support/sqlite/hosts.js'
 import { takeOversAfterKill } from '../../support/sqlite/scenarios.js'
 
 /** `--kill-child`: the actor is the first process of its namespace, and dies with the `unshare` that made it. */
 const hiddenHolders: [string, ActorOptions][] = [
+  ['in its own PID namespace', { through: ['unshare', '--pid', '--fork', '--kill-child=SIGKILL', '--mount-proc'] }],
   [
-    'in a pid namespace of its own',
-    { through: ['unshare', '--pid', '--fork', '--kill-child=SIGKILL', '--mount-proc'] },
-  ],
-  [
-    'in a pid namespace of its own, with the outer /proc',
+    'in its own PID namespace with the outer /proc',
     { through: ['unshare', '--pid', '--fork', '--kill-child=SIGKILL'] },
   ],
 ]
 for (const [where, options] of hiddenHolders) {
-  test(`kill -9 of a holder ${where}: taken over when its TTL has passed, and not before`, privileged, async () => {
+  test(`the lease of a killed holder ${where} lasts until its TTL has passed`, privileged, async () => {
     const ttlMs = 1_000
     for (const { afterEnd } of await takeOversAfterKill(1, options, ttlMs)) {
       assert.ok(afterEnd >= 0, `taken over ${afterEnd} ms after the TTL had passed`)
@@ -24,8 +21,8 @@ for (const [where, options] of hiddenHolders) {
   })
 }
 
-test('a contender in another pid namespace does not take a living process for a dead one', privileged, async () => {
-  await stage(async (_, actor) => {
+test('a contender in another PID namespace does not treat a live holder as dead', privileged, async () => {
+  await withSandbox(async (_, actor) => {
     const holder = await actor()
     await holder.acquire(claim({ ttlMs: 60_000 }))
     for (const through of [
@@ -36,7 +33,7 @@ test('a contender in another pid namespace does not take a living process for a 
       const contender = await actor({ through })
       for (let i = 0; i < 3; i++) assert.equal((await contender.acquire(claim())).kind, 'held')
     }
-    // Within one namespace, the same pair sees it: so does a mount namespace of its own.
+    // A separate mount namespace alone does not prevent detecting the death.
     const neighbour = await actor({ through: ['unshare', '--mount'] })
     assert.equal((await neighbour.acquire(claim())).kind, 'held')
     await holder.kill()
@@ -45,13 +42,13 @@ test('a contender in another pid namespace does not take a living process for a 
 })
 
 test(
-  'hidepid: a user who cannot see the holder waits for it, and takes over from it when it is dead',
+  'with hidepid, another user waits while the holder is alive and takes over once it is dead',
   privileged,
   async () => {
-    await stage(async (folder, actor) => {
+    await withSandbox(async (directory, actor) => {
       const holder = await actor()
       await holder.acquire(claim({ ttlMs: 60_000 }))
-      openToAll(folder)
+      openToAll(directory)
       const contender = await actor({
         through: [
           'unshare',
@@ -63,7 +60,7 @@ test(
         ],
       })
       assert.equal(await contender.sees(holder.process.pid ?? 0), false, 'the control: invisible to the contender')
-      for (let i = 0; i < 3; i++) assert.equal((await contender.acquire(claim())).kind, 'held', 'invisible is not gone')
+      for (let i = 0; i < 3; i++) assert.equal((await contender.acquire(claim())).kind, 'held', 'hidden, but alive')
       await holder.kill()
       assert.equal((await contender.acquire(claim())).kind, 'granted')
     })

@@ -1,4 +1,4 @@
-/** JSON with fences: one line, integers of any size. */
+/** Encodes a value as one line of JSON, with support for bigint. */
 export const encode = (value: unknown): string =>
   JSON.stringify(value, (_, each: unknown) => (typeof each === 'bigint' ? { $fence: String(each) } : each))
 

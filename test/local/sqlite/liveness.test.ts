@@ -10,7 +10,7 @@ import {
   type RecordedLife,
 } from '../../../src/stores/sqlite/liveness.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
-import { claim, stage } from '../../support/sqlite/actors.js'
+import { claim, withSandbox } from '../../support/sqlite/actors.js'
 import { until } from '../../support/until.js'
 
 const call = () => ({ signal: new AbortController().signal })
@@ -19,13 +19,13 @@ const here = { host: 'boot 1', pidNamespace: 'pid:[1]' }
 const life = (...pids: number[]): RecordedLife => ({ ...here, processes: pids.map((pid) => ({ pid, started: '100' })) })
 const running: ProcessView = { started: '100', state: 'S', threads: 8 }
 
-test('a holder is dead only when every process of it certainly is', () => {
+test('a holder is dead only if all of its processes are certainly dead', () => {
   const cases: [string, ProcessView, boolean][] = [
     ['no such process', 'gone', true],
     ['hidden by hidepid, or another user', 'hidden', false],
     ['running', running, false],
     ['stopped', { ...running, state: 'T' }, false],
-    ['another process with its number', { ...running, started: '101' }, true],
+    ['a reused PID', { ...running, started: '101' }, true],
     ['a zombie', { ...running, state: 'Z', threads: 1 }, true],
     ['a finished leader whose threads still run', { ...running, state: 'Z', threads: 3 }, false],
   ]
@@ -48,7 +48,7 @@ test('a holder is dead only when every process of it certainly is', () => {
   }
 })
 
-test('a death is not seen from another boot, time namespace or pid namespace, nor where nothing was recorded', () => {
+test('death is not inferred across boots, time namespaces or PID namespaces, or without a record', () => {
   const gone = () => 'gone' as const
   assert.equal(areAllDead(life(7), here, gone), true, 'the control')
   assert.equal(areAllDead(life(7), { ...here, host: 'boot 2' }, gone), false)
@@ -58,7 +58,7 @@ test('a death is not seen from another boot, time namespace or pid namespace, no
   assert.equal(areAllDead(life(), here, gone), false, 'no process at all')
 })
 
-test('what was recorded is read again, and what cannot be understood says nothing', () => {
+test('process records round-trip, and a malformed record never counts as dead', () => {
   assert.deepEqual(decodeLife(encodeLife(life(7, 8))), life(7, 8))
   for (const text of [
     '',
@@ -83,36 +83,37 @@ test('what was recorded is read again, and what cannot be understood says nothin
   assert.equal(parseStat(''), null)
 })
 
-test('a lease that was asked to last is not freed by a death: outlives-process, lock delay, minimal hold', async () => {
-  await stage(async (_, actor) => {
+test('death does not free a lease with outlives-process, a lock delay or a minimum hold time', async () => {
+  await withSandbox(async (_, actor) => {
     const holder = await actor()
-    const lasting = [{ life: 'outlives-process' as const }, { lockDelayMs: 1 }, { minHoldMs: 1 }]
-    for (const [i, over] of lasting.entries()) await holder.acquire(claim({ name: `k${i}`, ttlMs: 60_000, ...over }))
+    const variants = [{ life: 'outlives-process' as const }, { lockDelayMs: 1 }, { minHoldMs: 1 }]
+    for (const [i, overrides] of variants.entries())
+      await holder.acquire(claim({ name: `k${i}`, ttlMs: 60_000, ...overrides }))
     await holder.acquire(claim({ name: 'control', ttlMs: 60_000 }))
     await holder.kill()
     const contender = await actor()
     assert.equal((await contender.acquire(claim({ name: 'control' }))).kind, 'granted')
-    for (const i of lasting.keys()) assert.equal((await contender.acquire(claim({ name: `k${i}` }))).kind, 'held')
+    for (const i of variants.keys()) assert.equal((await contender.acquire(claim({ name: `k${i}` }))).kind, 'held')
   })
 })
 
-test('a renewal moves the lease to other processes; one that cannot be told apart frees nothing', async () => {
-  await stage(async (folder, actor) => {
+test('a renewal can change the recorded processes, and an unidentifiable one disables early takeover', async () => {
+  await withSandbox(async (directory, actor) => {
     const [first, second] = [await actor(), await actor()]
-    const store = sqliteStore({ path: `${folder}/leases.db` })
+    const store = sqliteStore({ path: `${directory}/leases.db` })
     const pidOf = ({ process }: typeof first) => process.pid ?? 0
     const taken = claim({ ttlMs: 60_000, life: { pids: [pidOf(first)] } })
     const grant = await store.acquire(taken, call())
     assert.ok(grant.kind === 'granted')
     const held = { ...taken, fence: grant.fence }
     await store.renew({ ...held, life: { pids: [pidOf(second)] } }, call())
-    // A renewal that says nothing of it changes nothing of it.
+    // A renewal without `life` keeps the recorded processes.
     await store.renew(
       { key: held.key, owner: held.owner, ttlMs: 60_000, lockDelayMs: 0, fence: held.fence, fenceFloor: 0n },
       call(),
     )
     await first.kill()
-    assert.equal((await store.acquire(claim(), call())).kind, 'held', 'it is the second now')
+    assert.equal((await store.acquire(claim(), call())).kind, 'held', 'the lease is tied to the second process')
     await second.kill()
     assert.equal((await store.acquire(claim(), call())).kind, 'granted')
 
@@ -123,16 +124,16 @@ test('a renewal moves the lease to other processes; one that cannot be told apar
     const dead = { pids: [pidOf(third), pidOf(second)] }
     await store.renew({ ...other, fence: granted.fence, life: dead }, call())
     await third.kill()
-    assert.equal((await store.acquire(claim({ name: 'other' }), call())).kind, 'held', 'by time only')
+    assert.equal((await store.acquire(claim({ name: 'other' }), call())).kind, 'held', 'only expiry frees it')
     await store.close()
   })
 })
 
-test('of several recorded processes all must be dead; a stopped one lives; a zombie is dead', async () => {
-  await stage(async (folder, actor) => {
+test('all recorded processes must be dead; a stopped process is alive and a zombie is dead', async () => {
+  await withSandbox(async (directory, actor) => {
     const [one, two] = [await actor(), await actor()]
     const pids = [one.process.pid ?? 0, two.process.pid ?? 0]
-    const store = sqliteStore({ path: `${folder}/leases.db` })
+    const store = sqliteStore({ path: `${directory}/leases.db` })
     await store.acquire(claim({ ttlMs: 60_000, life: { pids } }), call())
     await one.kill()
     assert.equal((await store.acquire(claim(), call())).kind, 'held')
@@ -158,9 +159,9 @@ test('of several recorded processes all must be dead; a stopped one lives; a zom
   })
 })
 
-test('a process that is named but cannot be told from a later one frees nothing early', async () => {
-  await stage(async (folder) => {
-    const store = sqliteStore({ path: `${folder}/leases.db` })
+test('a lease with an invalid or nonexistent PID is not freed early', async () => {
+  await withSandbox(async (directory) => {
+    const store = sqliteStore({ path: `${directory}/leases.db` })
     for (const pids of [[], [0], [-1], [1.5], [2 ** 30], [process.pid, 2 ** 30]]) {
       const name = pids.join()
       await store.acquire(claim({ name, ttlMs: 60_000, life: { pids } }), call())
