@@ -44,7 +44,7 @@ const retryAfter = async (store: Store, overrides = longClaim()) => {
   return outcome.kind === 'held' ? outcome.retryAfterMs : undefined
 }
 
-test('B110, B193: on a shared clock, a lease expires to the millisecond and an old row is taken immediately', async () => {
+test('B110, B193: on a shared clock, expiry is exact and an old row is taken immediately', async () => {
   await withHosts(async (_, open) => {
     const host = new Host('one')
     const [a, b] = [open(host), open(host)]

@@ -215,7 +215,7 @@ test('truncating the file never causes two holders or a lower fencing token', as
         const renewal = await holder.renew({ ...held, fence: grant.fence }).catch((error: Error) => error)
         if (!('kind' in taken) || taken.kind !== 'granted') continue
         assert.ok(taken.fence > grant.fence)
-        assert.ok(!('kind' in renewal) || renewal.kind === 'lost', 'two hold the key')
+        assert.ok(!('kind' in renewal) || renewal.kind === 'lost', 'the key has two holders')
       }
     })
   }

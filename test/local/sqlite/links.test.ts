@@ -54,7 +54,7 @@ const moves: [string, (a: string, b: string) => unknown][] = [
 ]
 for (const [what, move] of moves) {
   for (const link of [false, true]) {
-    test(`moving the file ${what} and leaving a symlink loses a lease${link ? ' held via a symlink' : ''}`, async () => {
+    test(`moving the file ${what} and leaving a symlink loses a lease${link ? ' held via a link' : ''}`, async () => {
       await withTwoDirectories(async ({ a, b, holder: first, open }) => {
         // Connections in one process share state for an inode, which the next test covers.
         await first.close()
