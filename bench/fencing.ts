@@ -1,7 +1,7 @@
 import { createLeases } from '../src/index.js'
 import { memoryStore } from '../src/stores/memory.js'
 import { EMPTY, KINDS, migrate, openResource } from '../test/support/fencing/fenced-resources.js'
-import { Stage } from '../test/support/fencing/paused-holders.js'
+import { FencingFixture } from '../test/support/fencing/paused-holders.js'
 import { medianOf } from './support/median.js'
 import { interval } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
@@ -12,14 +12,14 @@ export const summary = 'guarded writes compared with plain writes, for every gua
 const IN_A_ROW = 50
 
 export async function run([rounds = '9']: readonly string[]): Promise<void> {
-  const stage = await Stage.open()
+  const fixture = await FencingFixture.open()
   const leases = createLeases(memoryStore(), { ttlMs: 600_000 })
   const rows: string[][] = []
   try {
     for (const kind of KINDS) {
       const name = `bench_${kind.replaceAll('-', '_')}`
-      await migrate(kind, stage.places, name)
-      const resource = await openResource(kind, stage.places, name)
+      await migrate(kind, fixture.endpoints, name)
+      const resource = await openResource(kind, fixture.endpoints, name)
       const lease = await leases.acquire(name)
       const time = async (write: () => Promise<unknown>) => {
         const from = performance.now()
@@ -45,7 +45,7 @@ export async function run([rounds = '9']: readonly string[]): Promise<void> {
     }
   } finally {
     await leases.close()
-    await stage.end()
+    await fixture.end()
   }
   console.log(table(['', 'plain ms', 'guarded ms', 'guarded / plain'], rows))
 }
