@@ -80,7 +80,7 @@ describe('run validates its options before starting the command', () => {
       /--lock-delay must be at most 20h31m23s647ms with --ttl 24d .*but got 24d$/m,
     ],
     [['--wait', 'soon'], /--wait must be a duration/],
-    [['--wait', '1s', '-n'], /exclude each other/],
+    [['--wait', '1s', '-n'], /cannot be used together/],
     [['--grace', 'forever'], /--grace must be a duration/],
     [['-E', '256'], /from 0 to 255/],
     [['--not-ready-exit-code', '256'], /--not-ready-exit-code must be .* from 0 to 255/],
