@@ -98,9 +98,9 @@ describe('several Redis servers', () => {
 
   test('reports the fault tolerance and warns about an even number of members', async () => {
     for (const [count, message] of [
-      [2, /warning: 0 of 2 members may fail, .*either failure stops both/],
+      [2, /warning: 0 of 2 members may fail, .*use one server or three/],
       [3, /info: 1 of 3 members may fail$/m],
-      [4, /warning: 1 of 4 members may fail, no more than of 3: take one away, or add one/],
+      [4, /warning: 1 of 4 members may fail, the same as with 3; add or remove a member/],
     ] as const) {
       const { code, stdout, stderr } = await runDoctor(...urls.slice(0, count))
       assert.equal(code, 0, stderr)
@@ -156,7 +156,7 @@ describe('MariaDB', () => {
   test('detects a missing fencing table that the user cannot create', async () => {
     assert.match(
       await assertAgreesWithRun(store('reader'), 78),
-      /^ {2}unsafe: mysql at .*there is no table for fences/m,
+      /^ {2}unsafe: mysql at .*permission denied to create or use table/m,
     )
   })
 
@@ -165,7 +165,7 @@ describe('MariaDB', () => {
     const unsafeFinding = (reason: string) => new RegExp(`^ {2}unsafe: mysql at .*${reason}`, 'm')
     assert.match(await assertAgreesWithRun(store('reader'), 78), unsafeFinding('GRANT SELECT, INSERT, UPDATE'))
     await server.sql('update holdfast_lease_fences set fence = 9223372036854775807')
-    assert.match(await assertAgreesWithRun(store('app'), 78), unsafeFinding('the table of fences is damaged'))
+    assert.match(await assertAgreesWithRun(store('app'), 78), unsafeFinding('holdfast_lease_fences is damaged'))
     await server.sql('drop table holdfast_lease_fences', 'create table holdfast_lease_fences (a int)')
     assert.match(await assertAgreesWithRun(store('app'), 78), unsafeFinding('lacks the column bucket and fence'))
   })

@@ -147,7 +147,7 @@ describe('store errors have one line, a remedy and the right exit code', () => {
     ['a directory', () => cli.folder, 69, /is a directory/],
     ['not SQLite', () => file('text.db', 'hello '.repeat(1000)), 78, /not a SQLite database/],
     ['a newer schema', () => newerSchema(), 78, /schema 99, written by a newer release/],
-    ['part of the path is a file', () => join(file('plain', ''), 'x.db'), 69, /directory .* does not exist/],
+    ['part of the path is a file', () => join(file('plain', ''), 'x.db'), 69, /is not a directory/],
   ]
   function file(name: string, text: string): string {
     const path = join(cli.folder, name)

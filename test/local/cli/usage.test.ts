@@ -67,8 +67,8 @@ describe('store selection', () => {
 describe('run validates its options before starting the command', () => {
   const cases: [string[], RegExp][] = [
     [['--ttl', '10'], /--ttl must be a duration with a unit.*write 10s/],
-    [['--ttl', '0s'], /--ttl must be at least 133ms, .*but got 0s/],
-    [['--ttl', '10ms'], /--ttl must be at least 133ms, .*but got 10ms/],
+    [['--ttl', '0s'], /--ttl must be at least 133ms .*but got 0s/],
+    [['--ttl', '10ms'], /--ttl must be at least 133ms .*but got 10ms/],
     [
       ['--ttl', '2s', '--grace', '1s'],
       /--grace must be at most \d+ms with --ttl 2s, but got 1s: .*--ttl of at least 2s810ms/,
@@ -113,7 +113,7 @@ test('doctor reports the minimum TTL that run accepts', async () => {
   const { stdout } = await cli.run(['doctor'])
   const [, minimum] = /at least (\w+) for holdfast run/m.exec(stdout) ?? []
   const { stderr } = await cli.run(['run', '--ttl', '1ms', 'k', '--', 'true'])
-  assert.ok(minimum && stderr.includes(`--ttl must be at least ${minimum},`), stdout + stderr)
+  assert.ok(minimum && stderr.includes(`--ttl must be at least ${minimum} `), stdout + stderr)
 })
 
 test('every command accepts keys that begin with a dash', async () => {
