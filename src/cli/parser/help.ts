@@ -3,7 +3,7 @@ import { COMMANDS, type CommandSpec, type OptionSpec } from './commands.js'
 
 const WIDTH = 100
 
-export const TAGLINE = 'distributed locks (leases) that handle crashes, pauses and network partitions'
+export const TAGLINE = 'distributed locks that handle crashes, pauses and partitions'
 
 /** Returns the text of `holdfast --help`. */
 export function formatOverview(): string {
