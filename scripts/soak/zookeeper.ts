@@ -38,7 +38,7 @@ const PARTS: Record<string, (server: ZookeeperServer) => Promise<void>> = {
     const gaps = await inBatches((count) => measureTakeovers(server, timeoutMs, count))
     const boundMs = timeoutMs + TICK_MS + 500
     console.log(
-      `${TIMES} kills, timeout ${timeoutMs} ms: takeover min / median / max ${formatSpread(gaps)} ms (limit ${boundMs})`,
+      `${TIMES} kills, timeout ${timeoutMs} ms: takeover min/median/max ${formatSpread(gaps)} ms (limit ${boundMs})`,
     )
     ensure(Math.max(...gaps) <= boundMs, 'a takeover exceeded the limit')
   },
