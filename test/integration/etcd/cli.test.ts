@@ -23,7 +23,7 @@ describe('etcds://', () => {
       [store.replace(/:[^:@/]*@/, ':secret@'), 69, /authentication failed/],
       [store.replace(/\?.*$/, ''), 69, /certificate is not trusted/],
       [store.replace(/^etcds/, 'etcd').replace(/\?.*$/, ''), 69, /requires TLS/],
-      [`${store}&cert=/none`, 64, /takes both/],
+      [`${store}&cert=/none`, 64, /requires both/],
     ] as const) {
       const { code: got, stderr } = await cli.run(['run', '--store', url, 'k', '--', 'true'])
       assert.equal(got, code, stderr)

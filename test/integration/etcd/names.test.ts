@@ -65,7 +65,7 @@ describe('etcd entry names', () => {
     const fence = held?.kind === 'granted' ? held.fence : 0n
     const renewed = await first?.renew({ ...claimOf('owner 0', 'same'), fence }, call)
     assert.deepEqual(renewed, { kind: 'lost', reason: 'taken' })
-    assert.equal((await fixture.keys('all four waiters are still queued')).length, 4, 'all of them still stand in line')
+    assert.equal((await fixture.keys('holdfast/default/same/')).length, 4, 'all four waiters are still queued')
 
     // Drain the queue in order.
     for (const [owner, store] of [

@@ -32,8 +32,8 @@ describe('zookeeper://', () => {
       [['--store', store.replace(':secret', ':guessed')], 69, /permission denied.*user name and password/],
       [['--store', `${store}&tls=yes`], 69, /TLS/],
       [['--store', `${store}&tick=1`], 64, /unknown parameter "tick"/],
-      [['--store', store, '--ttl', '10s'], 64, /--ttl must lie between .* and 4s .*max-ttl=30s/],
-      [['--store', store, '--store', store], 64, /a quorum by themselves/],
+      [['--store', store, '--ttl', '10s'], 64, /--ttl must be between .* and 4s .*max-ttl=30s/],
+      [['--store', store, '--store', store], 64, /already a quorum/],
       [['--store', store, '--trust-restart'], 64, /keeps its leases/],
       [['--store', store, '--min-hold', '1s'], 64, /--min-hold must be 0s/],
     ] as const) {
