@@ -76,7 +76,7 @@ describe('mysql://', () => {
   })
 
   test('run reports a locked fence table while it waits', async (t) => {
-    const running = () => cli.start(['run', TRUST_RESTART, '--ttl', '20s', 'nobodyhas', 'free-key', 'true'], { env })
+    const running = () => cli.start(['run', TRUST_RESTART, '--ttl', '20s', 'free-key', '--', 'true'], { env })
     assert.equal(await running().exited, 0)
     const locker = await createConnection(server.config)
     t.after(() => locker.destroy())

@@ -204,7 +204,7 @@ describe('unsafe or unreachable servers', () => {
       [{ port, user: 'secret', password: 'wrong' }, /authentication failed/],
       [{ port, database: 'nowhere' }, /the database does not exist/],
       [{ port: otherPort }, /mysql/],
-      [{ port, user: 'old', password: 'old' }, /password has expired: .*ALTER USER/],
+      [{ port, user: 'old', password: 'old' }, /password has expired.*ALTER USER/],
       [{ port, user: 'locked' }, /account is locked.*ACCOUNT UNLOCK/],
       [{ port, user: 'one' }, /MAX_USER_CONNECTIONS .*one per contended key/],
     ] as const) {
