@@ -51,13 +51,13 @@ describe('redis+cluster://', () => {
     for (const [store, code, message] of [
       [url({ login: ':s3cret@' }), 69, /redis cluster at .*authentication failed.*\(WRONGPASS/],
       [url({ login: '' }), 69, /redis cluster at .*authentication failed.*\(NOAUTH/],
-      [url().replace('?', '/1?'), 64, /nothing may follow the hosts: a cluster has one database/],
+      [url().replace('?', '/1?'), 64, /only one database/],
       [
         url()
           .replace(/,[^?]*/, '')
           .replace('redis+cluster', 'redis'),
         78,
-        /is a node of a Redis Cluster .*redis\+cluster:\/\//,
+        /is a Redis Cluster node .*redis\+cluster:\/\//,
       ],
     ] as const) {
       const { code: exit, stderr } = await run(store, 'k', 'true')

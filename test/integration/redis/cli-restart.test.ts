@@ -65,7 +65,7 @@ describe('a server that was restarted without its data', () => {
       })
       assert.equal(result.code, code, result.stderr)
       assert.match(result.stderr, ONE_LINE)
-      assert.match(result.stderr, /is not ready to grant "k": it started .*ask again in \d+(\.\d)?s/)
+      assert.match(result.stderr, /is not ready to grant "k": restart grace period.*retry in \d+(\.\d)?s/)
       const last = readFileSync(join(cli.folder, 'short'), 'utf8').trim().split('\n').at(-1) ?? ''
       assert.equal((JSON.parse(last) as { outcome: string }).outcome, 'not-ready')
     }

@@ -51,17 +51,13 @@ describe('redis+sentinel://', () => {
 
   test('errors exit with 69 or 64 and do not reveal the password', async () => {
     for (const [store, code, message] of [
-      [
-        url({ master: 'other' }),
-        69,
-        /redis sentinel at .*, master "other", database 2 .*its sentinels know no master named "other"/,
-      ],
-      [url({ more: '' }), 69, /none of its sentinels names the master .*authentication failed.*\(NOAUTH/],
+      [url({ master: 'other' }), 69, /redis sentinel at .*, master "other", database 2 .*unknown master "other"/],
+      [url({ more: '' }), 69, /from any sentinel .*authentication failed.*\(NOAUTH/],
       [url({ login: ':s3cret@' }), 69, /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:/],
       [
         url({ more: '&sentinel-password-file=/nowhere/s3cret-not' }),
         64,
-        /cannot read \/nowhere\/.* \(ENOENT\), .*sentinel-password-file=/,
+        /cannot read \/nowhere\/.* \(ENOENT\).*sentinel-password-file/,
       ],
     ] as const) {
       const { code: exitCode, stderr } = await run(store, '-n')
@@ -94,7 +90,7 @@ describe('redis+sentinel://', () => {
       const right = { ...login, sentinels: set.addresses }
       assert.equal(await attempt(right), 'granted, released')
       assert.equal(await attempt({ ...right, database: 3 }), 'granted, released')
-      assert.match(await attempt({ ...right, master: 'other' }), /its sentinels know no master named "other"/)
+      assert.match(await attempt({ ...right, master: 'other' }), /unknown master "other"/)
       const sentinels = [await closedAddress(), await closedAddress()].sort((a, b) => a.port - b.port)
       const [first, second] = sentinels.map(({ host, port }) => `${host}:${port}`)
       const unreachable = await attempt({ ...right, sentinels })
@@ -102,13 +98,13 @@ describe('redis+sentinel://', () => {
       assert.match(unreachable, new RegExp(`\\(${first}: .*ECONNREFUSED.*; ${second}: `))
       assert.match(
         await attempt({ ...right, sentinelPassword: 'wrong' }),
-        /none of its sentinels .*authentication failed.*\(WRONGPASS/,
+        /from any sentinel .*authentication failed.*\(WRONGPASS/,
       )
       const { sentinelPassword: _, ...without } = right
-      assert.match(await attempt(without), /none of its sentinels .*authentication failed.*\(NOAUTH/)
+      assert.match(await attempt(without), /from any sentinel .*authentication failed.*\(NOAUTH/)
       assert.match(
         await attempt({ ...right, password: 'wrong' }),
-        /refused: authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
+        /authentication failed.*\(WRONGPASS .*at the master 127\.0\.0\.1:\d+/,
       )
       const closed = await closedAddress()
       assert.match(

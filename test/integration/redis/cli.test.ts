@@ -227,7 +227,7 @@ describe('redis://', () => {
     assert.match(untrusted.stderr, new RegExp(`redis at localhost:${server.tlsPort} .*certificate`))
     const unread = await cli.run(['ls', '--store', `${secure}&ca=no.pem`])
     assert.equal(unread.code, 64)
-    assert.match(unread.stderr, /^holdfast: .*read .*no\.pem.*ENOENT.*\n$/)
+    assert.match(unread.stderr, /^holdfast: cannot read \S+no\.pem \(ENOENT\).* ca parameter.*\n$/)
     for (const { stderr } of [untrusted, unread]) assert.doesNotMatch(stderr, SECRET)
   })
 

@@ -187,11 +187,11 @@ describe('the file', () => {
     ['-', /must be a file path, but got "-"/],
     ['no/such/directory.log', /its directory does not exist/],
     ['directory', /it is a directory/],
-    ['plain/below', /should be its directory is a file/],
-    ['circle', /links lead nowhere/],
-    ['fifo', /unused reads this FIFO/],
+    ['plain/below', /is not a directory/],
+    ['circle', /symbolic links/],
+    ['fifo', /FIFO has no reader/],
     ['/proc/self/nothing.log', /but got "\/proc\/self\/nothing\.log"/],
-    ['x'.repeat(300), /its name is too long/],
+    ['x'.repeat(300), /name is too long/],
   ] as const) {
     test(`refused before anything is acquired: ${path.slice(0, 30) || 'an empty one'}`, async () => {
       const { code, stdout, stderr } = await cli.run(['run', `--json-log=${path}`, 'k', '--', 'touch', 'ran'])

@@ -129,6 +129,6 @@ describe('every script', () => {
   test('an unknown shell is rejected with a list of supported ones', async () => {
     const { code, stderr } = await cli.run(['completion', 'tcsh'])
     assert.equal(code, 64)
-    assert.match(stderr, /tcsh.*bash, zsh,? (or )?fish/)
+    assert.match(stderr, /unsupported shell "tcsh".*bash, zsh, fish/)
   })
 })

@@ -49,8 +49,8 @@ describe('on a terminal', needsCommands('tmux'), () => {
   test('ls --watch redraws, and Ctrl-C restores the terminal and exits with 130', async () => {
     const line = `echo before; ${HOLDFAST} ls --watch --interval 200ms; echo "code $?"; cat`
     const terminal = open(cli, 'watch', `bash --norc -c 'trap : INT; ${line.replaceAll("'", `'\\''`)}'`)
-    await terminal.sees(/every 200ms, Ctrl-C ends it\n\nKEY .*\njob:.*\nshort /)
-    assert.deepEqual(terminal.state(), { secondScreen: true, cursor: false })
+    await terminal.sees(/every 200ms, Ctrl-C to quit\n\nKEY .*\njob:.*\nshort /)
+    assert.deepEqual(terminal.state(), { alternateScreen: true, cursor: false })
     const late = await hold('late', 'three')
     await terminal.sees(/^late .*three/m)
     late.process.stdin?.end()
@@ -63,7 +63,7 @@ describe('on a terminal', needsCommands('tmux'), () => {
     terminal.press('C-c')
     const end = await terminal.sees(/code \d+/)
     assert.match(end, /^before\n(?:\^C)?code 130\n/)
-    assert.deepEqual(terminal.state(), { secondScreen: false, cursor: true })
+    assert.deepEqual(terminal.state(), { alternateScreen: false, cursor: true })
   })
 
   test('show --watch shows a released key as free, and TERM restores the terminal', async () => {
@@ -79,21 +79,21 @@ describe('on a terminal', needsCommands('tmux'), () => {
     const pid = Number(readFileSync(join(cli.folder, 'watch.pid'), 'utf8'))
     process.kill(pid, 'SIGTERM')
     assert.match(await terminal.sees(/code \d+/), /^before\ncode 143\n/)
-    assert.deepEqual(terminal.state(), { secondScreen: false, cursor: true })
+    assert.deepEqual(terminal.state(), { alternateScreen: false, cursor: true })
   })
 
   test('a watch restores the terminal when suspended and redraws when resumed', async () => {
     const terminal = open(cli, 'stop', 'bash --norc -i')
     terminal.type(`${HOLDFAST} ls --watch`)
     terminal.press('Enter')
-    await terminal.sees(/Ctrl-C ends it/)
+    await terminal.sees(/Ctrl-C to quit/)
     terminal.press('C-z')
     await terminal.sees(/Stopped/)
-    assert.deepEqual(terminal.state(), { secondScreen: false, cursor: true })
+    assert.deepEqual(terminal.state(), { alternateScreen: false, cursor: true })
     terminal.type('fg')
     terminal.press('Enter')
-    await terminal.sees(/Ctrl-C ends it/)
-    assert.deepEqual(terminal.state(), { secondScreen: true, cursor: false })
+    await terminal.sees(/Ctrl-C to quit/)
+    assert.deepEqual(terminal.state(), { alternateScreen: true, cursor: false })
     terminal.press('C-c')
     await terminal.sees(/fg\n/)
   })
@@ -132,7 +132,7 @@ describe('on a terminal', needsCommands('tmux'), () => {
       await one.ended
       const two = await hold('passed-on', 'two')
       terminal.press('y', 'Enter')
-      await terminal.sees(/meanwhile "passed-on" is held by two .*\[y\/N\]/)
+      await terminal.sees(/changed: "passed-on" is held by two .*\[y\/N\]/)
       assert.ok(alive(two.pid))
       terminal.press('y', 'Enter')
       await terminal.sees(/"passed-on" is free now.*\ncode 0\n/)

@@ -32,7 +32,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
     const { runner, pids } = await startTree(cli, 'revoked', '--ttl', '6s')
     const revoke = await cli.run(['revoke', 'revoked'])
     assert.equal(revoke.code, 0)
-    assert.match(revoke.stderr, /asked for "revoked" back/)
+    assert.match(revoke.stderr, /revoked "revoked"/)
     const { code, stderr } = await runner.ended
     assertDead(pids)
     assert.equal(code, 76)
@@ -89,7 +89,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
     assert.equal(code, 76)
     assert.match(
       stderr,
-      /^holdfast: sent SIGKILL.+\nholdfast: lost the lease on "deleted" .+exit 76: .+deleted or replaced.+\n$/,
+      /^holdfast: sent SIGKILL.+\nholdfast: lost the lease on "deleted" .+no longer has it.+exit 76: .+replaced.+\n$/,
     )
   })
 
@@ -120,7 +120,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
       const died = lastTick(file)
       assert.equal(code, 76)
       assert.match(stderr, /could not renew the lease on "cut" \(.+\); retrying until it expires in/)
-      assert.match(stderr, /(could not be renewed in time|lost the lease).+locked by another process.+; exit 76/)
+      assert.match(stderr, /(could not be renewed in time|expired before it).+locked by another process.+; exit 76/)
       assert.match(stderr, /the command was terminated by SIGKILL; exit 76: .+longer --ttl/)
       assert.ok(died < lockedAt + 8_000, `died ${died - lockedAt} ms after the last possible renewal`)
       const started = Number((await next.ended).stdout)
@@ -199,7 +199,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
     const { code, stderr, stdout } = await runner.ended
     assert.equal(code, 70)
     assert.match(stderr, ONE_LINE)
-    assert.match(stderr, /^holdfast: .*: planted; .*report.*HOLDFAST_DEBUG=1/)
+    assert.match(stderr, /^holdfast: unexpected error: planted; .*HOLDFAST_DEBUG=1.*report/)
     assert.equal(pidsIn(stdout).length, 4)
     assertDead(pidsIn(stdout))
   })
