@@ -73,7 +73,7 @@ function routeSubscriber(client: TestClient, port: number): TestClient {
 
 await loadDrivers()
 
-// Fairness, commands per handoff and stall times are measured by `npm run soak -- redis-line`.
+// Fairness, commands per handoff and stall times: `npm run soak -- redis-wait-queue`.
 describe('the queue across processes', { concurrency: true }, () => {
   for (const [name, faults] of [
     ['undisturbed', { processes: 2, seconds: 2, ttlMs: 30_000 }],
