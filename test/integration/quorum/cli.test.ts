@@ -13,15 +13,11 @@ const storeArgs = (urls: readonly string[]): string[] => urls.flatMap((url) => [
 describe('an invalid quorum is rejected before connecting', () => {
   const [a, b, c] = ['redis://:secret@a', 'redis://:secret@b', 'redis://:secret@c'] as const
   for (const [what, urls, message] of [
-    ['two members', [a, b], /two stores are worse than one.*--allow-fewer/],
+    ['two members', [a, b], /a quorum of two stores.*--allow-fewer/],
     ['a repeated server', [a, b, a], /redis at a:6379 was given twice/],
     ['two databases on one server', [a, b, `${b}/1?prefix=x`], /redis at b:6379 was given twice/],
-    ['a SQLite member', [a, b, 'sqlite:x.db'], /x\.db: a lease file is for one host and cannot be one of several/],
-    [
-      'a ZooKeeper member',
-      [a, b, 'zookeeper://app:secret@c'],
-      /zookeeper at c:2181: ZooKeeper servers are a quorum by themselves/,
-    ],
+    ['a SQLite member', [a, b, 'sqlite:x.db'], /x\.db: a lease file .* cannot be a quorum member/],
+    ['a ZooKeeper member', [a, b, 'zookeeper://app:secret@c'], /zookeeper at c:2181: .* cannot be a quorum member/],
     ['refuse:', [a, b, c, 'refuse:'], /refuse: /],
     [
       'sixteen members',
@@ -45,7 +41,7 @@ describe('an invalid quorum is rejected before connecting', () => {
 
   test('HOLDFAST_STORE with --allow-fewer but no URL', async () => {
     const { code, stderr } = await cli.run(['ls'], { env: { HOLDFAST_STORE: '--allow-fewer' } })
-    assert.deepEqual([code, /HOLDFAST_STORE is set but names none/.test(stderr)], [64, true], stderr)
+    assert.deepEqual([code, /HOLDFAST_STORE is set but contains no URL/.test(stderr)], [64, true], stderr)
   })
 })
 
@@ -72,7 +68,7 @@ describe('three Redis servers', () => {
       cli.run(['ls', '--keys'], { env }),
     ])
     assert.equal(refused.code, 75, refused.stderr)
-    assert.ok(refused.stderr.includes(`(asked ${location()})`), refused.stderr)
+    assert.ok(refused.stderr.includes(`(store: ${location()})`), refused.stderr)
     assert.ok(show.stdout.includes(`store     ${location()}\n`), show.stdout)
     const again = urls.map((url) => `--store '${url.replace('default:hunter2', '***')}'`).join(' ')
     assert.ok(show.stdout.includes(`holdfast revoke ${again} k\n`), show.stdout)
@@ -101,7 +97,7 @@ describe('three Redis servers', () => {
   test('a --ttl above the lowest max-ttl is rejected with a remedy', async () => {
     const { code, stderr } = await cli.run(['run', '--ttl', '25s', 'k', '--', 'true'], { env })
     assert.equal(code, 64)
-    assert.match(stderr, /--ttl must lie between .* and 20s .*end the URL of each store in \?max-ttl=5m/)
+    assert.match(stderr, /--ttl must be between .* and 20s .*each store URL.*\?max-ttl=5m/)
   })
 
   test('one server under two names exits 78', async () => {

@@ -67,7 +67,9 @@ describe('members that fail', { concurrency: 5 }, () => {
         for (const { port } of others)
           assert.match(
             error.message,
-            new RegExp(`too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: .*started`),
+            new RegExp(
+              `too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: restart grace period`,
+            ),
           )
       else {
         for (const { port } of quorum.servers)
@@ -90,7 +92,9 @@ describe('members that fail', { concurrency: 5 }, () => {
     await restarted.kill()
     await restarted.start({ empty: true })
     const leases = await quorum.leases()
-    const expected = new RegExp(`:${down.port}: .*ECONNREFUSED.*; .*:${restarted.port}: not ready: .*started`)
+    const expected = new RegExp(
+      `:${down.port}: .*ECONNREFUSED.*; .*:${restarted.port}: not ready: restart grace period`,
+    )
     await assert.rejects(leases.acquire('k', { waitMs: 0 }), { code: 'ERR_LEASE_NOT_READY', message: expected })
   })
 
