@@ -68,7 +68,8 @@ describe('members that fail', { concurrency: 5 }, () => {
           assert.match(
             error.message,
             new RegExp(
-              `too few members are ready \\(2 of 3 are needed\\): .*:${port}(: | and .*)not ready: restart grace period`,
+              `too few members are ready \\(2 of 3 are needed\\): ` +
+                `.*:${port}(: | and .*)not ready: restart grace period`,
             ),
           )
       else {
