@@ -1,4 +1,4 @@
-import { contend, type StoreKind, waitQuietly } from '../../test/support/contention.js'
+import { contend, measureIdleCpu, type StoreKind } from '../../test/support/contention.js'
 
 export const summary =
   '[seconds] [sqlite|redis]: checks exclusion, fencing, fairness and idle CPU with 8 processes of 8 waiters'
@@ -18,7 +18,7 @@ export async function run([seconds = '60', store = 'sqlite']: readonly string[])
     if (!isFair) failures.push('a waiter was never served')
   }
   const everyMs = store === 'redis' ? 50 : 5
-  const { waiting, polling } = await waitQuietly(size, everyMs)
+  const { waiting, polling } = await measureIdleCpu(size, everyMs)
   const used =
     `63 waiters used ${waiting.toFixed(2)} s of CPU in ${seconds} s; ` +
     `polling every ${everyMs} ms used ${polling.toFixed(2)} s`

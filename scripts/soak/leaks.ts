@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { memoryStore } from '../../src/stores/memory.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
 import { exposeGc } from '../../test/support/expose-gc.js'
-import { complaints, growth } from '../../test/support/leaks.js'
+import { findLeaks, measureGrowth } from '../../test/support/leaks.js'
 
 export const summary =
   'checks memory and SQLite for leaks over 10,000 cycles, 1,000 losses and 100,000 keys (about 5 min)'
@@ -17,9 +17,9 @@ export async function run(): Promise<void> {
   const log = (line: string) => console.log(line)
   try {
     console.log('memory')
-    const inMemory = complaints(await growth(memoryStore(), LOAD, log))
+    const inMemory = findLeaks(await measureGrowth(memoryStore(), LOAD, log))
     console.log('SQLite')
-    const inSqlite = complaints(await growth(sqliteStore({ path: join(directory, 'leases.db') }), LOAD, log))
+    const inSqlite = findLeaks(await measureGrowth(sqliteStore({ path: join(directory, 'leases.db') }), LOAD, log))
     if (inMemory.length + inSqlite.length > 0) throw new Error([...inMemory, ...inSqlite].join('; '))
   } finally {
     rmSync(directory, { recursive: true })

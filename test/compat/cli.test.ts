@@ -25,7 +25,7 @@ class Recorder extends CliFixture {
   }
 
   read(file: string): string {
-    return readFileSync(join(this.folder, file), 'utf8')
+    return readFileSync(join(this.directory, file), 'utf8')
   }
 
   async expect(exitCode: number, line: string, options?: Options): Promise<string> {
@@ -38,7 +38,7 @@ class Recorder extends CliFixture {
   /** Holds the key `k` until its stdin ends. The command ignores SIGTERM. */
   async hold(...flags: string[]): Promise<Running> {
     const holder = this.start(['run', ...flags, 'k', '--', 'sh', '-c', 'trap "" TERM; echo up; cat'], { stdin: 'open' })
-    await holder.saw(/^up$/m)
+    await holder.waitForOutput(/^up$/m)
     return holder
   }
 
@@ -82,7 +82,7 @@ compare('commands and flags', /^run -E is --conflict-exit-code$/m, async (cli) =
 })
 
 compare('exit codes and JSON log of failures', /outcome: "unsafe"/, async (cli) => {
-  writeFileSync(join(cli.folder, 'text'), 'Neither a program nor a database.\n'.repeat(100))
+  writeFileSync(join(cli.directory, 'text'), 'Neither a program nor a database.\n'.repeat(100))
   await cli.expect(1, 'run --json-log log k -- false')
   await cli.expect(64, 'run --json-log log --ttl never k -- true')
   await cli.expect(69, 'run --json-log log --store sqlite:missing/leases.db k -- true')
@@ -125,10 +125,10 @@ compare('exit codes and JSON on a server that has just started', /because: "not-
 compare('environment variables and default paths', /^HOLDFAST_KEY=k$/m, async (cli) => {
   for (const flag of ['--quiet', '--no-inherit-store']) {
     const output = await cli.expect(0, `run ${flag} k -- env`, { env: { XDG_STATE_HOME: undefined } })
-    const stable = output.replaceAll(cli.folder, '~').replace(/(?<=FENCE=)\d+$|(?<=TREE=).+/gm, '')
+    const stable = output.replaceAll(cli.directory, '~').replace(/(?<=FENCE=)\d+$|(?<=TREE=).+/gm, '')
     cli.facts.push(...(stable.match(/^HOLDFAST_.*/gm) ?? []))
   }
-  assert.ok(existsSync(join(cli.folder, '.local/state/holdfast/leases.db')))
+  assert.ok(existsSync(join(cli.directory, '.local/state/holdfast/leases.db')))
   const { code, stderr } = await cli.run(['ls'], { env: { HOLDFAST_STORE: 'refuse:', HOLDFAST_DEBUG: '1' } })
   assert.equal(code, 64)
   assert.match(stderr, / at .*:\d+:\d+/)
@@ -177,7 +177,7 @@ for (const [first, second] of BOTH_ORDERS) {
   test(`on the default store, ${second.name} takes over only when the ${first.name} process dies`, async (t) => {
     const [holding, waiting] = [new Recorder(first), new Recorder(second)]
     for (const cli of [holding, waiting]) t.after(() => cli.end())
-    const env = { XDG_STATE_HOME: holding.folder }
+    const env = { XDG_STATE_HOME: holding.directory }
     const holder = await holding.hold('--ttl', '10m')
     await waiting.expect(75, 'run -n k -- true', { env })
     holder.process.kill('SIGKILL')

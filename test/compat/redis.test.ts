@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { Cluster, Redis } from 'ioredis'
-import { forgetfulServers, introduced } from '../support/redis/quorum.js'
+import { volatileServers, waitForAllVotes } from '../support/redis/quorum.js'
 import { redisServer } from '../support/servers/redis.js'
 import { redisCluster } from '../support/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../support/servers/redis-sentinel.js'
@@ -15,7 +15,7 @@ const [server, sentinels, cluster, members] = await Promise.all([
   redisServer(),
   sentinelSet(),
   redisCluster({ replicas: false }),
-  forgetfulServers(3),
+  volatileServers(3),
 ])
 const host = '127.0.0.1'
 const clientOf = ({ port }: { port: number }) => new Redis({ host, port, lazyConnect: true })
@@ -94,6 +94,6 @@ describe('Redis Cluster', () => {
 describe('a quorum of Redis servers', () => {
   storeChecks(async (version) => {
     const stores = await Promise.all(members.map((member) => open(version, clientOf(member))))
-    return introduced((await version.load('./quorum')).quorumStore(stores))
+    return waitForAllVotes((await version.load('./quorum')).quorumStore(stores))
   })
 })

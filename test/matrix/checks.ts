@@ -32,11 +32,11 @@ export function cliSmokeTest(name: string, url?: string): void {
       return stdout
     }
     const run = url ? ['run', '--trust-restart'] : ['run']
-    const log = join(cli.folder, 'log')
+    const log = join(cli.directory, 'log')
     const job = [...run, '--json-log', log, 'k', '--', 'sh', '-c', 'echo "fence=$HOLDFAST_FENCE"; cat']
 
     const first = cli.start(job, { env, stdin: 'open' })
-    const [, firstFence = ''] = await first.saw(/fence=(\d+)\n/)
+    const [, firstFence = ''] = await first.waitForOutput(/fence=(\d+)\n/)
     await expect(75, ...run, '-n', 'k', '--', 'true')
     assert.equal(JSON.parse(await expect(0, 'show', '--json', 'k')).state, 'held')
     assert.equal(JSON.parse(await expect(0, 'doctor', '--json')).safe, true)
@@ -48,7 +48,7 @@ export function cliSmokeTest(name: string, url?: string): void {
     const { code, stderr } = await first.ended
     assert.equal(code, 0, stderr)
     assert.doesNotMatch(stderr, /(Experimental|Deprecation)Warning/)
-    const [, secondFence = ''] = await second.saw(/fence=(\d+)\n/)
+    const [, secondFence = ''] = await second.waitForOutput(/fence=(\d+)\n/)
     assert.ok(BigInt(secondFence) > BigInt(firstFence))
 
     await expect(0, 'revoke', '--force', '--yes', 'k')

@@ -12,7 +12,7 @@ const at = cliFixture()
 
 /** Returns the project files that a program executed, according to V8 coverage. */
 function filesRun(main: string, args: readonly string[]): string[] {
-  const counts = mkdtempSync(join(at.folder, 'counts-'))
+  const counts = mkdtempSync(join(at.directory, 'counts-'))
   const env = at.env({ NODE_V8_COVERAGE: counts })
   const { status, stderr } = spawnSync(process.execPath, [main, ...args], { env, encoding: 'utf8' })
   assert.equal(status, 0, stderr)
@@ -37,10 +37,10 @@ describe('the project code that `run` loads', () => {
 test('package.json names the file that the tests run', () => {
   const { bin } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { bin: { holdfast: string } }
   assert.equal(join(root, bin.holdfast), MAIN)
-  const folder = join(root, 'test')
-  const elsewhere = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+  const directory = join(root, 'test')
+  const elsewhere = readdirSync(directory, { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.ts') && file !== 'package/cli-bundle.test.ts')
-    .filter((file) => readFileSync(join(folder, file), 'utf8').includes('src/cli/main.js'))
+    .filter((file) => readFileSync(join(directory, file), 'utf8').includes('src/cli/main.js'))
   assert.deepEqual(elsewhere, [], 'these run something that does not ship')
 })
 
@@ -56,7 +56,7 @@ test('every program of the command is bundled, strict, and names no machine', ()
 })
 
 test('an internal error prints a readable stack trace', async () => {
-  const breaking = join(at.folder, 'breaking.cjs')
+  const breaking = join(at.directory, 'breaking.cjs')
   writeFileSync(breaking, "require('node:os').homedir = () => { throw new RangeError('broken on purpose'); }")
   const env = { HOLDFAST_DEBUG: '1', XDG_STATE_HOME: '', NODE_OPTIONS: `--require ${breaking}` }
   const { code, stderr } = await at.run(['run', 'k', '--', 'true'], { env })
@@ -65,7 +65,7 @@ test('an internal error prints a readable stack trace', async () => {
 })
 
 test('an event loop that empties before the command completes is an internal error', async () => {
-  const mute = join(at.folder, 'mute.cjs')
+  const mute = join(at.directory, 'mute.cjs')
   writeFileSync(
     mute,
     "const fs = require('node:fs'); const { write } = fs; fs.write = (fd, ...rest) => fd === 1 || write(fd, ...rest)",

@@ -17,7 +17,7 @@ let redis: RedisServer
 
 /** Commits the working tree to a new repository, so that uncommitted changes are tested too. */
 async function createRepository(): Promise<string> {
-  const repository = join(cli.folder, 'repository')
+  const repository = join(cli.directory, 'repository')
   const { stdout } = await run('git', ['ls-files', '-z', '--cached', '--others', '--exclude-standard'], ROOT)
   for (const file of stdout.split('\0')) {
     if (file && existsSync(join(ROOT, file))) cpSync(join(ROOT, file), join(repository, file))
@@ -33,7 +33,7 @@ async function createRepository(): Promise<string> {
 
 before(async () => {
   redis = await establishedRedis()
-  sources.tarball = (await pack(cli.folder)).tarball
+  sources.tarball = (await pack(cli.directory)).tarball
   sources.git = await createRepository()
 })
 after(() => redis.end())
@@ -49,9 +49,9 @@ async function assertTakeTurns(holdfast: string, cwd: string, env: NodeJS.Proces
     env,
     stdin: 'open',
   })
-  await first.saw(/^started$/m)
+  await first.waitForOutput(/^started$/m)
   const second = cli.spawn(holdfast, [...args, 'echo second >> log'], { cwd, env })
-  await second.saw(/waiting/i)
+  await second.waitForOutput(/waiting/i)
   first.process.stdin?.end('\n')
   for (const { code, stderr } of [await first.ended, await second.ended]) assert.equal(code, 0, stderr)
   assert.equal(readFileSync(join(cwd, 'log'), 'utf8'), 'first\nsecond\n')
@@ -63,7 +63,7 @@ for (const source of ['tarball', 'git'] as const) {
       const name = `${source}-${scope}-${node}`
       if (!process.env.HOLDFAST_TEST_ALL_INSTALLS && !DEFAULT_INSTALLS.includes(name)) continue
       test(`${name}: installs without a compiler, and competing commands take turns`, async () => {
-        const cwd = writeFiles(join(cli.folder, name), { 'package.json': '{}' })
+        const cwd = writeFiles(join(cli.directory, name), { 'package.json': '{}' })
         const PATH = pathFor(node)
         const where = scope === 'global' ? ['--global', '--prefix', cwd] : []
         await npm(['install', ...where, sources[source]], cwd, { PATH, CC: 'false', CXX: 'false' })

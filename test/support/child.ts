@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 
-export interface Ended {
+export interface ChildResult {
   readonly code: number | null
   readonly signal: NodeJS.Signals | null
   readonly stdout: string
@@ -14,7 +14,7 @@ export function runChild(
   module: URL,
   args: readonly string[] = [],
   options: { readonly flags?: readonly string[]; readonly onStderr?: (child: ChildProcess, text: string) => void } = {},
-): Promise<Ended> {
+): Promise<ChildResult> {
   const child = spawn(process.execPath, [...(options.flags ?? []), fileURLToPath(module), ...args], {
     stdio: ['ignore', 'pipe', 'pipe'],
   })

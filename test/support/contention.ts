@@ -29,7 +29,7 @@ export interface Contention {
   readonly ttlMs?: number
 }
 
-export interface Verdict {
+export interface ContentionResult {
   readonly holds: number
   readonly kills: number
   /** Holds that began before the previous one ended. */
@@ -51,7 +51,7 @@ interface Hold {
   readonly exited: number | null
 }
 
-export async function contend(contention: Contention): Promise<Verdict> {
+export async function contend(contention: Contention): Promise<ContentionResult> {
   const { processes, waiters, seconds, killsPerSecond = 0, ttlMs = 2_000 } = contention
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-contention-'))
   const { store, end } = await openStore(contention, directory)
@@ -88,7 +88,7 @@ export async function contend(contention: Contention): Promise<Verdict> {
     const holds = holdLog
       .prepare('SELECT fence, pid, waiter, entered, exited FROM holds ORDER BY entered')
       .all() as Hold[]
-    return { ...judge(holds, killedAt, processes * waiters), kills: killedAt.size, falseLosses }
+    return { ...checkHolds(holds, killedAt, processes * waiters), kills: killedAt.size, falseLosses }
   } finally {
     for (const worker of workers) worker.kill('SIGKILL')
     holdLog.close()
@@ -98,7 +98,7 @@ export async function contend(contention: Contention): Promise<Verdict> {
 }
 
 /** Checks the logged holds. Exported so that a control test can verify that it detects violations. */
-export function judge(holds: readonly Hold[], killedAt: ReadonlyMap<number, number>, waiters: number) {
+export function checkHolds(holds: readonly Hold[], killedAt: ReadonlyMap<number, number>, waiters: number) {
   const overlaps: string[] = []
   let fencesOutOfOrder = 0
   let last: Hold | undefined
@@ -117,13 +117,13 @@ export function judge(holds: readonly Hold[], killedAt: ReadonlyMap<number, numb
 }
 
 /** The total CPU seconds used by the waiting processes, and by as many polling processes over the same period. */
-export interface Quiet {
+export interface IdleCpu {
   readonly waiting: number
   readonly polling: number
 }
 
 /** Measures the CPU cost of waiting for a held key, compared with polling every `everyMs`. */
-export async function waitQuietly(contention: Contention, everyMs: number): Promise<Quiet> {
+export async function measureIdleCpu(contention: Contention, everyMs: number): Promise<IdleCpu> {
   const { naivePoller } = await import('./naive-poller.js')
   const { processes, waiters, seconds } = contention
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-quiet-'))

@@ -27,7 +27,11 @@ export interface Growth {
 
 const TTL_MS = 500
 
-export async function growth(store: Store, load: Load, log: (line: string) => void = () => {}): Promise<Growth[]> {
+export async function measureGrowth(
+  store: Store,
+  load: Load,
+  log: (line: string) => void = () => {},
+): Promise<Growth[]> {
   const faulty = faultyStore(store)
   const leases = createLeases(faulty, { ttlMs: 60_000 })
   const short = createLeases(faulty, { ttlMs: TTL_MS })
@@ -69,7 +73,7 @@ export async function growth(store: Store, load: Load, log: (line: string) => vo
 /** The tolerated heap growth. A leaked key takes at least 100 bytes, so 20,000 of them exceed this. */
 const HEAP_NOISE = 1_500_000
 
-export function complaints(grown: readonly Growth[]): string[] {
+export function findLeaks(grown: readonly Growth[]): string[] {
   return grown.flatMap(({ after, heapBytes, ...counts }) => {
     const more = Object.entries(counts).flatMap(([what, n]) => (n > 0 ? [`${n} more ${what}`] : []))
     if (heapBytes > HEAP_NOISE) more.push(`${heapBytes} more bytes of heap`)

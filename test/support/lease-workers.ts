@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 
 const WORKER = fileURLToPath(new URL('./lease-worker.js', import.meta.url))
 
-export interface Told {
+export interface WorkerReport {
   readonly event: 'started' | 'held' | 'lost' | 'refused' | 'now'
   /** The time on the worker's host clock. */
   readonly at: number
@@ -30,7 +30,7 @@ export interface WorkerOptions {
 
 export class LeaseWorker {
   readonly process: ChildProcess
-  readonly told: Told[] = []
+  readonly reports: WorkerReport[] = []
   stderr = ''
   #waiters: (() => void)[] = []
   #closed = false
@@ -49,7 +49,7 @@ export class LeaseWorker {
       this.#wake()
     })
     createInterface({ input: this.process.stdout }).on('line', (line) => {
-      this.told.push(JSON.parse(line) as Told)
+      this.reports.push(JSON.parse(line) as WorkerReport)
       this.#wake()
     })
   }
@@ -59,27 +59,27 @@ export class LeaseWorker {
   }
 
   /** Waits for the first report of `event` at or after index `from`. Rejects if the worker exits without one. */
-  async hear(event: Told['event'], from = 0): Promise<Told> {
+  async waitFor(event: WorkerReport['event'], from = 0): Promise<WorkerReport> {
     for (;;) {
-      const found = this.told.slice(from).find((told) => told.event === event)
+      const found = this.reports.slice(from).find((reports) => reports.event === event)
       if (found) return found
       if (this.#closed) {
-        throw new Error(`the worker exited before "${event}"; reports: ${JSON.stringify(this.told)} ${this.stderr}`)
+        throw new Error(`the worker exited before "${event}"; reports: ${JSON.stringify(this.reports)} ${this.stderr}`)
       }
       await new Promise<void>((resolve) => this.#waiters.push(resolve))
     }
   }
 
   /** Waits for the result of the acquisition: `held` or `refused`. */
-  verdict(): Promise<Told> {
-    return Promise.any([this.hear('held'), this.hear('refused')])
+  acquireResult(): Promise<WorkerReport> {
+    return Promise.any([this.waitFor('held'), this.waitFor('refused')])
   }
 
   /** Requests the worker's current time and lease state. */
-  async ask(): Promise<Told> {
-    const from = this.told.length
+  async requestStatus(): Promise<WorkerReport> {
+    const from = this.reports.length
     this.process.stdin?.write('?\n')
-    return this.hear('now', from)
+    return this.waitFor('now', from)
   }
 
   async kill(): Promise<void> {

@@ -25,12 +25,12 @@ export async function takeOvers(kind: HolderKind, kills: number, ttlMs: number):
     for (let i = 0; i < kills; i++) {
       const holder = await startHolder(kind, path, ttlMs)
       const waiter = new LeaseWorker({ path, ttlMs })
-      await waiter.hear('started')
+      await waiter.waitFor('started')
       // Spread the kills over the heartbeat interval, which is a third of the TTL.
       await sleep(150 + (i * ttlMs) / 3 / kills)
       const killedAt = host.now()
       await holder.kill()
-      const { at } = await waiter.hear('held')
+      const { at } = await waiter.waitFor('held')
       gaps.push(at - killedAt)
       await waiter.kill()
     }
@@ -48,7 +48,7 @@ async function startHolder(kind: HolderKind, path: string, ttlMs: number): Promi
   if (kind === 'run') return startRun(path, ttlMs)
   const through = kind === 'hidden' ? ['unshare', '--pid', '--fork', '--mount-proc', '--kill-child'] : []
   const worker = new LeaseWorker({ path, ttlMs, through })
-  await worker.hear('held')
+  await worker.waitFor('held')
   return { kill: () => worker.kill() }
 }
 

@@ -9,7 +9,7 @@ export interface PgClientLike {
   connect(...given: any[]): any
   query(...given: any[]): any
   end(...given: any[]): any
-  on(event: any, listener: (...told: any[]) => void): any
+  on(event: any, listener: (...args: any[]) => void): any
   // biome-ignore-end lint/suspicious/noExplicitAny: as above
 }
 

@@ -1,4 +1,4 @@
-/** The bench runs, without the peers, and counts turns rightly. What it measures is for people to read. */
+/** Checks that the benchmarks run and count handoffs correctly. Asserts no timings. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { describe, test } from 'node:test'

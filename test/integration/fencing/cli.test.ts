@@ -181,7 +181,7 @@ describe('fence sql on PostgreSQL', () => {
 
 describe('fence sql on SQLite', () => {
   // Without -bail, sqlite3 continues after an error.
-  const client: Client = (input) => cli.spawn('sqlite3', [join(cli.folder, 'data.db')], { input }).ended
+  const client: Client = (input) => cli.spawn('sqlite3', [join(cli.directory, 'data.db')], { input }).ended
   commonTests('sqlite', client)
 
   test('a failure leaves the triggers in place', async () => {

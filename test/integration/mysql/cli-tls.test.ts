@@ -8,12 +8,12 @@ import { cliBeside } from '../../support/packaging.js'
 import { type MariadbServer, mariadbServer } from '../../support/servers/mariadb.js'
 
 const cli = cliFixture()
-const main = cliBeside(join(cli.folder, 'bundled'))
-const unrelated = certificateFor(cli.folder, ...HOSTS)
+const main = cliBeside(join(cli.directory, 'bundled'))
+const unrelated = certificateFor(cli.directory, ...HOSTS)
 
 for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
   describe(`a certificate for ${host}`, () => {
-    const { certFile, keyFile } = certificateFor(cli.folder, host)
+    const { certFile, keyFile } = certificateFor(cli.directory, host)
     let server: MariadbServer
     before(async () => {
       server = await mariadbServer([`ssl-cert=${certFile}`, `ssl-key=${keyFile}`])

@@ -22,7 +22,7 @@ describe('mysql://', () => {
       ['run', TRUST_RESTART, '--quiet', 'job', '--', 'sh', '-c', 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'],
       { env },
     )
-    await holder.saw(/fence \d{16}/)
+    await holder.waitForOutput(/fence \d{16}/)
     const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
     assert.deepEqual([shown.key, shown.state], ['job', 'held'])
     assert.match(shown.label, /^connection \d+ of app@/)

@@ -12,11 +12,11 @@ import { postgresServer } from '../../support/servers/postgres.js'
 const server = await postgresServer()
 after(() => server.end())
 const cli = cliFixture()
-const main = cliBeside(join(cli.folder, 'bundled'))
+const main = cliBeside(join(cli.directory, 'bundled'))
 
 for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
   test(`a certificate for ${host} is rejected for ${otherHost}, and only a name is sent as SNI`, async (t) => {
-    const { certFile, keyFile } = certificateFor(cli.folder, host)
+    const { certFile, keyFile } = certificateFor(cli.directory, host)
     const names = new Set<unknown>()
     const tls = createServer({ cert: readFileSync(certFile), key: readFileSync(keyFile) }, (socket) => {
       names.add(socket.servername)

@@ -1,7 +1,16 @@
 /** The CLI against a real PostgreSQL server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
-import { alive, cliFixture, eventually, FAMILY, killed, ONE_LINE, pidsIn, START_MS } from '../../support/cli/fixture.js'
+import {
+  alive,
+  cliFixture,
+  eventually,
+  ONE_LINE,
+  PROCESS_TREE,
+  pidsIn,
+  START_MS,
+  tryKill,
+} from '../../support/cli/fixture.js'
 import { findHelpers, waitForHelper } from '../../support/cli/run-losses.js'
 import { assertKillStopsCommand, exerciseCommands, listAliveScript } from '../../support/cli/store-scenarios.js'
 import { freePort } from '../../support/servers/launched.js'
@@ -28,7 +37,7 @@ describe('postgres://', () => {
     assertKillStopsCommand(cli, env, [TRUST_RESTART]))
 
   test('control: if the watchdogs die too, the connection closes and the commands overlap', async () => {
-    const holder = cli.start(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', FAMILY], { env })
+    const holder = cli.start(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', PROCESS_TREE], { env })
     await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
     const family = pidsIn(holder.stdout())
     await waitForHelper(holder.pid, 'watchdog')
@@ -37,7 +46,7 @@ describe('postgres://', () => {
     for (const signal of ['SIGSTOP', 'SIGKILL'] as const)
       for (const pid of [backup, watchdog, holder.pid]) process.kill(pid, signal)
     const next = await cli.run(['run', TRUST_RESTART, 'alone', '--', 'sh', '-c', listAliveScript(family)], { env })
-    for (const pid of family) killed(pid)
+    for (const pid of family) tryKill(pid)
     await holder.ended
     assert.equal(next.stdout, 'alive\nalive\nalive\nalive\ndone\n')
   })
@@ -49,7 +58,9 @@ describe('postgres://', () => {
       await secure.stopNow()
       await secure.start()
       const url = `postgres://postgres@localhost:${secure.port}/postgres?sslmode=verify-full&sslrootcert=${ca}`
-      const holder = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', FAMILY], { env: { HOLDFAST_STORE: url } })
+      const holder = cli.start(['run', TRUST_RESTART, 'k', '--', 'sh', '-c', PROCESS_TREE], {
+        env: { HOLDFAST_STORE: url },
+      })
       await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
       assert.deepEqual(
         await secure.sql(`select ssl from pg_stat_ssl join pg_locks using (pid) where objid::bigint % 2 = 0`),
@@ -68,7 +79,7 @@ describe('postgres://', () => {
   })
 
   test('terminating the session kills the command and exits with 76', async () => {
-    const holder = cli.start(['run', TRUST_RESTART, 'ended', '--', 'sh', '-c', FAMILY], { env })
+    const holder = cli.start(['run', TRUST_RESTART, 'ended', '--', 'sh', '-c', PROCESS_TREE], { env })
     await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
     await server.sql(
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and objid::bigint % 2 = 0`,

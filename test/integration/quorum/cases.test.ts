@@ -10,10 +10,10 @@ import type { QuorumOptions } from '../../../src/stores/quorum.js'
 import { now, ownerAt } from '../../support/redis/fixture.js'
 import {
   establishedServers,
-  forgetfulServers,
   openQuorum,
   type RedisQuorum,
   redisQuorum,
+  volatileServers,
 } from '../../support/redis/quorum.js'
 import { until } from '../../support/until.js'
 
@@ -111,7 +111,7 @@ describe('a quorum', { concurrency: 6 }, () => {
     [3, 1],
   ] as const) {
     test(`${count} members have just started, ${down} down: not ready, then granted`, async (t) => {
-      const quorum = await redisQuorum(t, forgetfulServers(count))
+      const quorum = await redisQuorum(t, volatileServers(count))
       await Promise.all(quorum.servers.slice(count - down).map((server) => server.kill()))
       // Each member is the arbiter of some of these.
       const keys = Array.from({ length: 12 }, (_, number) => `k${number}`)
@@ -206,7 +206,7 @@ describe('a quorum', { concurrency: 6 }, () => {
   test('B047 B094 B153: a holder cut off from the majority expires in time and is fenced out', async (t) => {
     const quorum = await startQuorum(t, 3)
     const { proxies, leases } = await connectViaProxies(quorum, { ttlMs: 1_500 })
-    const database = new Database(join(quorum.servers[0]?.folder ?? '', 'results.db'))
+    const database = new Database(join(quorum.servers[0]?.directory ?? '', 'results.db'))
     t.after(() => database.close())
     const guard = sqliteGuard(database)
     const first = await leases.acquire('k', { waitMs: 20_000 })

@@ -60,7 +60,7 @@ describe('three Redis servers', () => {
 
   test('run, ls, show and revoke name every server and redact passwords', async () => {
     const holder = cli.start(['run', ...storeArgs(urls), 'k', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     const [refused, show, json, ls] = await Promise.all([
       cli.run(['run', '-n', ...storeArgs(urls), 'k', '--', 'true']),
       cli.run(['show', ...storeArgs(urls), 'k']),
@@ -116,7 +116,7 @@ describe('three Redis servers', () => {
   // This test kills servers, so it must run last.
   test('B215: a lease survives the loss of one server, and commands exit 69 after the loss of two', async () => {
     const holder = cli.start(['run', '--ttl', '8s', 'k', '--', 'sh', '-c', 'echo up; cat'], { env, stdin: 'open' })
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     // A renewal extends the lease to any member that missed the acquisition.
     await until('every member has the lease', async () =>
       (await Promise.all(servers.map((server) => server.send('EXISTS', 'holdfast:lease:default:k')))).every(

@@ -3,7 +3,7 @@ import { after } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import type { Claim, Key } from '../../../src/store.js'
 import { conformanceSharedBy, killedHolder } from '../../support/redis/harness.js'
-import { forgetfulServers, introduced, openQuorum, QUORUM_LIBRARY } from '../../support/redis/quorum.js'
+import { openQuorum, QUORUM_LIBRARY, volatileServers, waitForAllVotes } from '../../support/redis/quorum.js'
 import { rawLease } from '../../support/redis/raw.js'
 
 /** Key prefixes that let parts of the suite run concurrently on the same servers. */
@@ -12,7 +12,7 @@ const PREFIXES = ['a', 'b', 'c', 'd']
 const LONG_TIMEOUT = { memberTimeoutMs: 3_000 }
 const TTL_MS = 600
 
-const servers = await forgetfulServers(3)
+const servers = await volatileServers(3)
 after(() => Promise.all(servers.map((server) => server.end())))
 const ports = servers.map(({ port }) => port)
 
@@ -37,7 +37,7 @@ function harness(prefix: string) {
     const proxied = proxies.map(({ port }) => port)
     const store = await openQuorum(proxied, options, LONG_TIMEOUT)
     // Connect first. Otherwise the proxies would drop the handshake instead of the reply under test.
-    await introduced(store)
+    await waitForAllVotes(store)
     return {
       store,
       lose: () => {
@@ -51,7 +51,7 @@ function harness(prefix: string) {
 
   return {
     name: `quorum of 3 on Redis, ${prefix}`,
-    open: () => openQuorum(ports, options, LONG_TIMEOUT).then(introduced),
+    open: () => openQuorum(ports, options, LONG_TIMEOUT).then(waitForAllVotes),
     wait: (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms)),
     ttlMs: TTL_MS,
     truth,

@@ -177,7 +177,7 @@ describe('members that fail', { concurrency: 5 }, () => {
     const start = () =>
       sandbox.spawn(process.execPath, [program, ...servers.map(({ port }) => `${port}`)], { stdin: 'open' })
     const connectedBefore = start()
-    await connectedBefore.saw(/held/)
+    await connectedBefore.waitForOutput(/held/)
     servers[0]?.pause()
     for (const child of [connectedBefore, start()]) {
       child.process.stdin?.end()

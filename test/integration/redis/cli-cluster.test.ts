@@ -33,13 +33,13 @@ describe('redis+cluster://', () => {
     const env = { HOLDFAST_STORE: url() }
     const names = ['a', 'b', 'c']
     const runs = Promise.all(names.map((name) => run(url(), name, 'sh', '-c', WHEN_SEEN)))
-    await until('every command runs', async () => names.every((name) => existsSync(join(cli.folder, `up-${name}`))))
+    await until('every command runs', async () => names.every((name) => existsSync(join(cli.directory, `up-${name}`))))
     const listed = await cli.run(['ls'], { env })
     for (const name of names) assert.match(listed.stdout, new RegExp(`^${name} `, 'm'))
     assert.equal(listed.code, 0, listed.stderr)
     const shown = await cli.run(['show', 'a'], { env })
     assert.equal(shown.code, 0, shown.stderr)
-    writeFileSync(join(cli.folder, 'seen'), '')
+    writeFileSync(join(cli.directory, 'seen'), '')
     for (const { code, stdout, stderr } of [...(await runs), listed, shown]) {
       assert.equal(code, 0, stderr)
       assert.doesNotMatch(stdout + stderr, /s3cret/)

@@ -10,10 +10,10 @@ import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 const cli = cliFixture()
 const TRUSTING = ['run', '--trust-restart', '--quiet']
 
-const installed = (name: string, packages: Record<string, string>) => cliBeside(join(cli.folder, name), packages)
+const installed = (name: string, packages: Record<string, string>) => cliBeside(join(cli.directory, name), packages)
 
 /** A preload script that records which third-party packages were loaded, by their real directories. */
-const watcher = join(cli.folder, 'watcher.cjs')
+const watcher = join(cli.directory, 'watcher.cjs')
 writeFileSync(
   watcher,
   `process.on('exit', () => {
@@ -23,7 +23,7 @@ writeFileSync(
   })`,
 )
 const loadedBy = async (main: string, args: readonly string[], env: NodeJS.ProcessEnv): Promise<string[]> => {
-  const LOADED = join(cli.folder, 'loaded')
+  const LOADED = join(cli.directory, 'loaded')
   rmSync(LOADED, { force: true })
   const watched = { ...env, LOADED }
   const { code, stderr } = await cli.spawn(process.execPath, ['--require', watcher, main, ...args], { env: watched })
@@ -71,7 +71,7 @@ describe('the Redis driver', () => {
   ] as const) {
     test(`${name}: supports a TLS client certificate, a password and a database`, async () => {
       const main = installed(`tls-${name}`, packages)
-      const files = dirname(strict.folder)
+      const files = dirname(strict.directory)
       const url = strict.url({ tls: true, database: 2 })
       const trusting = `${url}?ca=${files}/ca.crt`
       const certified = `${trusting}&cert=${files}/server.crt&key=${files}/server.key`
@@ -105,7 +105,7 @@ describe('the Redis driver', () => {
 
   test('uses the bundled driver if none is installed, and does not search the working directory', async () => {
     const main = installed('none', {})
-    const here = join(cli.folder, 'current')
+    const here = join(cli.directory, 'current')
     for (const name of ['ioredis', 'redis']) {
       const directory = join(here, 'node_modules', name)
       mkdirSync(directory, { recursive: true })

@@ -9,7 +9,7 @@ import { freePort } from '../../support/servers/launched.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
 const cli = cliFixture()
-const LOG = join(cli.folder, 'log')
+const LOG = join(cli.directory, 'log')
 /** Makes every DNS lookup fail, so that the result does not depend on the machine's resolver. */
 const FAILING_DNS = `import dns from 'node:dns'
 dns.lookup = (host, options, done) =>

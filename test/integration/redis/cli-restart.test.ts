@@ -35,18 +35,18 @@ describe('a server that was restarted without its data', () => {
       // Long enough that some of the grace period remains after a slow start.
       env: env('6s'),
     })
-    await waiter.saw(/is not ready to grant "k" for another [1-9](?:\.\d)?s: .*; waiting\n/)
+    await waiter.waitForOutput(/is not ready to grant "k" for another [1-9](?:\.\d)?s: .*; waiting\n/)
     const { code, stdout, stderr } = await waiter.ended
     const ranAfter = performance.now() - restartedAt
     assert.deepEqual([code, stdout], [0, 'ran\n'])
     assert.match(stderr, /\nholdfast: acquired "k" after [1-9](?:\.\d+)?s\n$/)
     assert.equal(stderr.match(/\n/g)?.length, 2, stderr)
     assert.ok(ranAfter > 6_000, `${ranAfter} ms`)
-    const [first] = readFileSync(join(cli.folder, 'log'), 'utf8').split('\n')
+    const [first] = readFileSync(join(cli.directory, 'log'), 'utf8').split('\n')
     const { event, because, retryAfterMs } = JSON.parse(first ?? '') as Record<string, unknown>
     assert.deepEqual([event, because], ['waiting', 'not-ready'])
     assert.ok(Number(retryAfterMs) > 500 && Number(retryAfterMs) <= 7_000, `${retryAfterMs}`)
-    const metrics = readFileSync(join(cli.folder, 'm.prom'), 'utf8')
+    const metrics = readFileSync(join(cli.directory, 'm.prom'), 'utf8')
     const attempts = /^holdfast_acquire_attempts_total\{[^}]*outcome="not-ready"[^}]*\} (\d+)$/m.exec(metrics)?.[1]
     assert.ok(Number(attempts) > 0, metrics)
     assert.match(metrics, /^holdfast_last_run_wait_seconds\{[^}]*\} [1-9]/m)
@@ -66,7 +66,7 @@ describe('a server that was restarted without its data', () => {
       assert.equal(result.code, code, result.stderr)
       assert.match(result.stderr, ONE_LINE)
       assert.match(result.stderr, /is not ready to grant "k": restart grace period.*retry in \d+(\.\d)?s/)
-      const last = readFileSync(join(cli.folder, 'short'), 'utf8').trim().split('\n').at(-1) ?? ''
+      const last = readFileSync(join(cli.directory, 'short'), 'utf8').trim().split('\n').at(-1) ?? ''
       assert.equal((JSON.parse(last) as { outcome: string }).outcome, 'not-ready')
     }
     const quiet = cli.start([...RUN, '--wait', '1s', 'k', '--', 'true'], { env: env('30s') })
@@ -103,7 +103,7 @@ describe('a server that was restarted without its data', () => {
     await server.start({ empty: true })
     const trusting = [...RUN, '--trust-restart', '--quiet', 'k', '--', 'sh', '-c', 'echo up $$; exec sleep 300']
     const holder = cli.start(trusting, { env: env('6s') })
-    const [, pid] = await holder.saw(/up (\d+)\n/)
+    const [, pid] = await holder.waitForOutput(/up (\d+)\n/)
     const restartedAt = performance.now()
     await restart()
     // Fails if the first command is still alive.

@@ -23,7 +23,7 @@ describe('redis+sentinel://', () => {
   before(async () => {
     set = await sentinelSet({ password: PASSWORD, sentinelPassword: SENTINEL_PASSWORD, downAfterMs: 30_000 })
     hosts = set.addresses.map(({ host, port }) => `${host}:${port}`).join(',')
-    file = join(cli.folder, 'sentinel-password')
+    file = join(cli.directory, 'sentinel-password')
     writeFileSync(file, `${SENTINEL_PASSWORD}\n`)
   })
   after(() => set.end())

@@ -23,9 +23,9 @@ import { until } from '../../support/until.js'
 
 const cli = cliFixture()
 const certificates = {
-  localhost: certificateFor(cli.folder, 'localhost'),
-  '127.0.0.1': certificateFor(cli.folder, '127.0.0.1'),
-  both: certificateFor(cli.folder, ...HOSTS),
+  localhost: certificateFor(cli.directory, 'localhost'),
+  '127.0.0.1': certificateFor(cli.directory, '127.0.0.1'),
+  both: certificateFor(cli.directory, ...HOSTS),
 }
 let primary: RedisServer
 let clusterNode: RedisServer
@@ -37,7 +37,7 @@ before(async () => {
   })
   await clusterNode.send('CLUSTER', 'ADDSLOTSRANGE', 0, 16383)
   primary = await redisServer()
-  const [port, config] = [await freePort(), join(cli.folder, 'sentinel.conf')]
+  const [port, config] = [await freePort(), join(cli.directory, 'sentinel.conf')]
   writeFileSync(config, `port ${port}\nbind 127.0.0.1\nsentinel monitor ${MASTER} 127.0.0.1 ${primary.port} 1\n`)
   sentinel = new Sentinel(port, config, undefined)
   await sentinel.start()
@@ -69,7 +69,7 @@ async function startProxies(t: TestContext, scheme: string, validFor: keyof type
 }
 
 for (const [driver, packages] of Object.entries({ ioredis: {}, 'node-redis': { redis: 'redis' } })) {
-  const main = cliBeside(join(cli.folder, driver), packages)
+  const main = cliBeside(join(cli.directory, driver), packages)
   for (const scheme of ['rediss', 'rediss+sentinel', 'rediss+cluster']) {
     for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
       test(`${driver}, ${scheme}://${host}: each server gets its own name as SNI, but no address`, async (t) => {

@@ -30,7 +30,7 @@ describe('redis://', () => {
   const hold = async (key: string, ...options: string[]): Promise<Running> => {
     const command = ['--', 'sh', '-c', 'echo up; cat']
     const holder = cli.start(['run', ...TTL, ...options, key, ...command], { env, stdin: 'open' })
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     return holder
   }
   const release = async (holder: Running) => {
@@ -56,7 +56,7 @@ describe('redis://', () => {
     assert.match(refused.stderr, ONE_LINE)
     assert.ok(refused.stderr.includes(`(store: ${location()})`), refused.stderr)
     const second = cli.start(['run', ...TTL, 'busy', '--', 'echo', 'ran'], { env })
-    await second.saw(/"busy" is held by web-1 for .*; waiting/)
+    await second.waitForOutput(/"busy" is held by web-1 for .*; waiting/)
     await release(first)
     const { code, stdout, stderr } = await second.ended
     assert.deepEqual([code, stdout], [0, 'ran\n'])
@@ -69,7 +69,7 @@ describe('redis://', () => {
     const waiters: Running[] = []
     for (const label of ['web-2', 'web-3']) {
       const waiter = cli.start(['run', ...TTL, '--label', label, 'wanted', '--', 'echo', label], { env })
-      await waiter.saw(/"wanted" is held by /)
+      await waiter.waitForOutput(/"wanted" is held by /)
       waiters.push(waiter)
     }
     const [show, ls, json] = [
@@ -214,7 +214,7 @@ describe('redis://', () => {
   })
 
   test("rediss:// connects only if the server's CA is trusted", async () => {
-    writeFileSync(join(cli.folder, 'ca.pem'), server.ca ?? '')
+    writeFileSync(join(cli.directory, 'ca.pem'), server.ca ?? '')
     const secure = `${server.url({ tls: true })}?max-ttl=9s`
     // A relative CA path must still work for a nested call in another directory.
     const nested = `cd / && "$NODE" "$MAIN" run ${TTL.join(' ')} inner -- echo nested`
@@ -234,7 +234,7 @@ describe('redis://', () => {
   test('after kill -9 the watchdog kills the command, and the key is free when the TTL expires', async () => {
     const key = 'orphan'
     const holder = cli.start(['run', ...TTL, key, '--', 'sh', '-c', 'echo pid $$; exec sleep 300'], { env })
-    const [, pid] = await holder.saw(/^pid (\d+)$/m)
+    const [, pid] = await holder.waitForOutput(/^pid (\d+)$/m)
     holder.process.kill('SIGKILL')
     await holder.exited
     const killedAt = performance.now()

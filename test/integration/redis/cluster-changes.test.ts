@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Lease, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
-import { type Belief, judge } from '../../support/beliefs.js'
 import { clusterFixture, nameWhere, slotOfName } from '../../support/redis/cluster-fixture.js'
 import { captureAcquireError, SECRET } from '../../support/redis/errors.js'
 import { waitForLoss } from '../../support/redis/events.js'
@@ -15,6 +14,7 @@ import { CLIENTS } from '../../support/servers/redis-clients.js'
 import { redisCluster } from '../../support/servers/redis-cluster.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
 import { until } from '../../support/until.js'
+import { findViolations, type ValidityPeriod } from '../../support/validity-periods.js'
 
 const call = { signal: new AbortController().signal }
 const failOnGrant = () => assert.fail('granted')
@@ -40,7 +40,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
     const fixtures = [IOREDIS, NODE_REDIS, IOREDIS, NODE_REDIS].map((library) => clusterFixture(cluster, library))
     const slot = slotOfName('held')
     const wanted = nameWhere('wanted', (each) => each === slot)
-    const periods: Belief[] = []
+    const periods: ValidityPeriod[] = []
     let done = false
     try {
       const held = await fixtures[0]?.leases.acquire('held')
@@ -73,7 +73,7 @@ describe('a cluster with replicas', { concurrency: 1 }, async () => {
       await Promise.all(contenders)
       assert.ok(held.held)
       await held.release()
-      assert.deepEqual(judge(periods), { overlaps: [], fencesOutOfOrder: [] })
+      assert.deepEqual(findViolations(periods), { overlaps: [], fencesOutOfOrder: [] })
     } finally {
       done = true
       await Promise.all(fixtures.map((fixture) => fixture.end()))

@@ -24,7 +24,7 @@ async function using(options: RedisServerOptions, use: (server: RedisServer) => 
 test('starts a server, parses every reply type, and removes its directory', async () => {
   let directory = ''
   await using({}, async (server) => {
-    directory = server.folder
+    directory = server.directory
     assert.equal(await server.send('SET', 'ключ', 'a\r\nb'), 'OK')
     assert.equal(await server.send('GET', 'ключ'), 'a\r\nb')
     assert.equal(await server.send('GET', 'nothing'), null)

@@ -5,12 +5,12 @@ import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { DEFAULTS } from '../../../src/core/options.js'
 import type { AcquireOutcome, RenewOutcome, Store } from '../../../src/store.js'
-import { judge } from '../../support/beliefs.js'
 import { now, ownerAt, type RedisFixture, redisFixture, SHORT_TTL, untilRenewed } from '../../support/redis/fixture.js'
 import { runRounds } from '../../support/redis/rounds.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { type ClientLibrary, IOREDIS, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
 import { until } from '../../support/until.js'
+import { findViolations } from '../../support/validity-periods.js'
 
 const TTL_MS = SHORT_TTL.ttlMs
 const LOCK_DELAY_MS = 300
@@ -171,12 +171,15 @@ describe('randomised rounds of delay, loss, reset and half-open connections', ()
       ...{ key, who, fence, from, until },
     })
     const valid = [period('b', 2n, 20, 30), period('a', 1n, 10, 20), period('c', 3n, 31, 40)]
-    assert.deepEqual(judge(valid), { overlaps: [], fencesOutOfOrder: [] })
-    assert.deepEqual(judge([...valid, period('x', 1n, 10, 40, 'another key')]), { overlaps: [], fencesOutOfOrder: [] })
-    assert.equal(judge([period('a', 1n, 10, 20.001), period('b', 2n, 20, 30)]).overlaps.length, 1)
+    assert.deepEqual(findViolations(valid), { overlaps: [], fencesOutOfOrder: [] })
+    assert.deepEqual(findViolations([...valid, period('x', 1n, 10, 40, 'another key')]), {
+      overlaps: [],
+      fencesOutOfOrder: [],
+    })
+    assert.equal(findViolations([period('a', 1n, 10, 20.001), period('b', 2n, 20, 30)]).overlaps.length, 1)
     const within = [period('a', 1n, 10, 100), period('b', 2n, 20, 30), period('c', 3n, 40, 50)]
-    assert.equal(judge(within).overlaps.length, 2)
-    assert.equal(judge([period('a', 2n, 10, 20), period('b', 2n, 20, 30)]).fencesOutOfOrder.length, 1)
+    assert.equal(findViolations(within).overlaps.length, 2)
+    assert.equal(findViolations([period('a', 2n, 10, 20), period('b', 2n, 20, 30)]).fencesOutOfOrder.length, 1)
   })
 })
 

@@ -70,7 +70,7 @@ describe('misleading server information', { concurrency: 4 }, () => {
       await withStore(server.port, {}, (store) => store.probe(call()))
       await sleep(1_200)
       // Simulate a crash that loses the last acknowledged write from the AOF.
-      const log = join(server.folder, 'appendonlydir')
+      const log = join(server.directory, 'appendonlydir')
       const file = join(log, readdirSync(log).find((name) => name.includes('.incr.')) as string)
       const { size } = statSync(file)
       assert.equal((await acquired(server, 'job', { trustRestart: true }, 20_000)).kind, 'granted')

@@ -83,14 +83,14 @@ const CONDITIONS: readonly Condition[] = [
     args: ['--dbfilename', 'dump'],
     async begin({ server, connection }) {
       // A non-empty directory at the dump's path makes saving fail.
-      mkdirSync(join(server.folder, 'dump'))
-      writeFileSync(join(server.folder, 'dump', 'file'), '')
+      mkdirSync(join(server.directory, 'dump'))
+      writeFileSync(join(server.directory, 'dump', 'file'), '')
       await connection.send('CONFIG', 'SET', 'save', '3600 1')
       await connection.send('BGSAVE')
       while (!/rdb_last_bgsave_status:err/.test(String(await connection.send('INFO', 'persistence')))) await sleep(10)
     },
     async end({ server, connection }) {
-      rmSync(join(server.folder, 'dump'), { recursive: true })
+      rmSync(join(server.directory, 'dump'), { recursive: true })
       await connection.send('BGSAVE')
       while (!/rdb_last_bgsave_status:ok/.test(String(await connection.send('INFO', 'persistence')))) await sleep(10)
     },

@@ -7,7 +7,7 @@ import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 
 const cli = cliFixture()
 const directory = (name: string): string => {
-  const path = join(cli.folder, name)
+  const path = join(cli.directory, name)
   mkdirSync(path)
   return path
 }
@@ -39,7 +39,7 @@ test('concurrent first runs all succeed', async () => {
 
 describe('if the directory cannot be created, exits with 69, suggests a remedy and creates nothing', () => {
   const file = () => {
-    const path = join(cli.folder, 'regular-file')
+    const path = join(cli.directory, 'regular-file')
     writeFileSync(path, '')
     return path
   }
@@ -52,12 +52,12 @@ describe('if the directory cannot be created, exits with 69, suggests a remedy a
     ],
     [
       'HOME does not exist',
-      () => ({ HOME: join(cli.folder, 'no/home'), XDG_STATE_HOME: '' }),
+      () => ({ HOME: join(cli.directory, 'no/home'), XDG_STATE_HOME: '' }),
       /the home directory, \S+no\/home, does not exist; create it, or/,
     ],
     [
       'the parent of XDG_STATE_HOME does not exist',
-      () => ({ XDG_STATE_HOME: join(cli.folder, 'no/such/state') }),
+      () => ({ XDG_STATE_HOME: join(cli.directory, 'no/such/state') }),
       /the parent directory of XDG_STATE_HOME, \S+no\/such, does not exist/,
     ],
     ['XDG_STATE_HOME is a file', () => ({ XDG_STATE_HOME: file() }), /cannot create the directory /],
@@ -69,7 +69,7 @@ describe('if the directory cannot be created, exits with 69, suggests a remedy a
   for (const [index, [title, env, message]] of cases.entries()) {
     test(title, async () => {
       const given = env()
-      const before = readdirSync(cli.folder)
+      const before = readdirSync(cli.directory)
       for (const args of index === 0 ? commands : commands.slice(0, 1)) {
         const { code, stdout, stderr } = await cli.run(args, { env: given })
         assert.deepEqual([code, stdout], [69, ''], stderr)
@@ -77,7 +77,7 @@ describe('if the directory cannot be created, exits with 69, suggests a remedy a
         assert.match(stderr, message)
         assert.match(stderr, /pass --store sqlite:\/path/)
       }
-      assert.deepEqual(readdirSync(cli.folder), before)
+      assert.deepEqual(readdirSync(cli.directory), before)
     })
   }
 })

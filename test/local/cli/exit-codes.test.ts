@@ -27,7 +27,7 @@ interface LoggedOutcome {
 
 /** Returns arguments for `run` with a new log file, and a function that reads the logged outcome. */
 function runArgs(args: readonly string[]): { args: string[]; logged: () => LoggedOutcome } {
-  const log = join(cli.folder, `log-${logs++}`)
+  const log = join(cli.directory, `log-${logs++}`)
   const logged = () => {
     const last = readFileSync(log, 'utf8').trimEnd().split('\n').at(-1) ?? ''
     const { event, outcome, exitCode, commandExitCode, signal, reason } = JSON.parse(last)
@@ -79,8 +79,8 @@ describe('B212: 128 + n when signal n ended the command', () => {
 
 describe('B212: 126 and 127 if the command cannot start; the lease is released', () => {
   before(() => {
-    writeFileSync(join(cli.folder, 'plain'), '#!/bin/sh\n')
-    writeFileSync(join(cli.folder, 'no-interpreter'), '#!/no/such/interpreter\n', { mode: 0o755 })
+    writeFileSync(join(cli.directory, 'plain'), '#!/bin/sh\n')
+    writeFileSync(join(cli.directory, 'no-interpreter'), '#!/no/such/interpreter\n', { mode: 0o755 })
   })
   for (const [command, code, message] of [
     ['no-such-command', 127, /command not found: no-such-command/],
@@ -94,7 +94,7 @@ describe('B212: 126 and 127 if the command cannot start; the lease is released',
     test(`${code}: ${JSON.stringify(command)}`, async () => {
       const { args, logged } = runArgs(['none', '--', command])
       // An unreadable directory in the user's PATH would turn "not found" into "permission denied".
-      const result = await cli.run(args, { env: { PATH: cli.folder } })
+      const result = await cli.run(args, { env: { PATH: cli.directory } })
       assertOutcome(result, logged(), code, { ...NONE, outcome: 'not-started' })
       assert.match(result.stderr, ONE_LINE)
       assert.match(result.stderr, message)
@@ -129,7 +129,7 @@ describe('64: bad usage', () => {
       const { code, stdout, stderr } = await cli.run(args)
       assert.deepEqual([code, stdout], [64, ''], stderr)
       if (args.length > 0) assert.match(stderr, ONE_LINE)
-      assert.throws(() => readFileSync(join(cli.folder, 'ran')), { code: 'ENOENT' })
+      assert.throws(() => readFileSync(join(cli.directory, 'ran')), { code: 'ENOENT' })
     })
   }
   test('is logged if the arguments could be parsed', async () => {
@@ -139,10 +139,10 @@ describe('64: bad usage', () => {
 })
 
 describe('69: the store is unavailable', () => {
-  before(() => writeFileSync(join(cli.folder, 'file'), ''))
+  before(() => writeFileSync(join(cli.directory, 'file'), ''))
   for (const [title, path] of [
     ['the directory does not exist', 'no/such/l.db'],
-    ['the path is a directory', cli.folder],
+    ['the path is a directory', cli.directory],
     ['a path component is a file', 'file/l.db'],
   ] as const) {
     test(title, async () => {
@@ -153,7 +153,7 @@ describe('69: the store is unavailable', () => {
     })
   }
   test('the file is not readable', async () => {
-    const db = join(cli.folder, 'unreadable.db')
+    const db = join(cli.directory, 'unreadable.db')
     await cli.run(['run', '--store', `sqlite:${db}`, 'k', '--', 'true'])
     chmodSync(db, 0o000)
     for (const args of [
@@ -166,14 +166,14 @@ describe('69: the store is unavailable', () => {
     }
   })
   test('the store becomes unavailable during the wait and does not recover', async () => {
-    const directory = join(cli.folder, 'going')
+    const directory = join(cli.directory, 'going')
     mkdirSync(directory)
     const store = ['--store', `sqlite:${directory}/l.db`]
     const holder = cli.start(['run', ...store, 'k', '--', 'sh', '-c', 'echo up; exec sleep 300'])
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     const { args, logged } = runArgs(['--wait', '3s', ...store, 'k', '--', 'touch', 'ran'])
     const waiter = cli.start(args)
-    await waiter.saw(/waiting/)
+    await waiter.waitForOutput(/waiting/)
     renameSync(directory, `${directory}-away`)
     const result = await waiter.ended
     renameSync(`${directory}-away`, directory)
@@ -185,7 +185,7 @@ describe('69: the store is unavailable', () => {
 })
 
 test('70: an internal error still logs the outcome', async () => {
-  const preload = join(cli.folder, 'bomb.mjs')
+  const preload = join(cli.directory, 'bomb.mjs')
   const code =
     "import { existsSync } from 'node:fs'; setInterval(() => { if (existsSync('up')) throw Error('planted') }, 100)"
   writeFileSync(preload, code)
@@ -199,7 +199,7 @@ describe('75, or -E: the key is still held when the wait ends', () => {
   let holder: Running
   before(async () => {
     holder = cli.start(['run', '--ttl', '60s', 'taken', '--', 'sh', '-c', 'echo up; exec sleep 300'])
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
   })
   after(async () => {
     holder.process.kill('SIGTERM')
@@ -267,7 +267,7 @@ describe('76: the lease was lost, whatever the exit code of the command', { conc
     isolatedTest(reason, async (cli) => {
       const { args, logged } = runArgs(['--ttl', '6s', '--grace', '2s', 'k', ...command])
       const runner = cli.start(args)
-      const [, child] = await runner.saw(/pid (\d+)/)
+      const [, child] = await runner.waitForOutput(/pid (\d+)/)
       await lose(cli, runner)
       assertOutcome(await runner.ended, logged(), 76, { ...NONE, outcome: 'lost', reason, ...end })
       assert.equal(alive(Number(child)), false)
@@ -276,7 +276,7 @@ describe('76: the lease was lost, whatever the exit code of the command', { conc
   isolatedTest('the command exited with 0 while holdfast was stopped', async (cli) => {
     const { args, logged } = runArgs(['--ttl', '4s', 'k', '--', 'sh', '-c', 'echo up; cat'])
     const runner = cli.start(args, { stdin: 'open' })
-    await runner.saw(/up/)
+    await runner.waitForOutput(/up/)
     runner.process.kill('SIGSTOP')
     runner.process.stdin?.end()
     await delay(4_300)
@@ -292,7 +292,7 @@ describe('78: the store is unsafe', () => {
     ['a corrupt database', `SQLite format 3\0${'x'.repeat(8_000)}`],
   ] as const) {
     test(title, async () => {
-      const path = join(cli.folder, `${title.replaceAll(' ', '-')}.db`)
+      const path = join(cli.directory, `${title.replaceAll(' ', '-')}.db`)
       writeFileSync(path, bytes)
       const { args, logged } = runArgs(['--store', `sqlite:${path}`, 'k', '--', 'touch', 'ran'])
       const result = await cli.run(args)
@@ -314,7 +314,7 @@ describe('128 + n when signal n ended the wait; the command never runs', () => {
     test(`${code}: ${signal}`, async () => {
       const { args, logged } = runArgs(['wait', '--', 'touch', 'ran'])
       const waiter = cli.start(args)
-      await waiter.saw(/waiting/)
+      await waiter.waitForOutput(/waiting/)
       waiter.process.kill(signal)
       const result = await waiter.ended
       assertOutcome(result, logged(), code, { ...NONE, outcome: 'interrupted', signal })
@@ -336,7 +336,7 @@ describe('B031: 128 + n when signal n was sent to holdfast and ended the command
     test(`${code}: ${signal}`, async () => {
       const { args, logged } = runArgs(['--ttl', '60s', signal, '--', 'sh', '-c', 'echo up; exec sleep 300'])
       const runner = cli.start(args)
-      await runner.saw(/up/)
+      await runner.waitForOutput(/up/)
       runner.process.kill(signal)
       const result = await runner.ended
       assertOutcome(result, logged(), code, { ...NONE, outcome: 'completed', signal })
@@ -346,6 +346,6 @@ describe('B031: 128 + n when signal n was sent to holdfast and ended the command
 })
 
 test('rejected and interrupted commands never ran and left no leases', async () => {
-  assert.throws(() => readFileSync(join(cli.folder, 'ran')), { code: 'ENOENT' })
+  assert.throws(() => readFileSync(join(cli.directory, 'ran')), { code: 'ENOENT' })
   assert.equal((await cli.run(['ls', '--json', '--namespace', 'default'])).stdout, '[]\n')
 })

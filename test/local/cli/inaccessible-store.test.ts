@@ -34,7 +34,7 @@ async function assertUnavailable(
 
 describe('exits with 69 if the lease file is inaccessible', () => {
   test('a directory without search permission that contains a held key', async () => {
-    const directory = join(cli.folder, 'private')
+    const directory = join(cli.directory, 'private')
     mkdirSync(directory)
     const holder = cli.start(
       ['run', '--ttl', '10m', '--store', `sqlite:${directory}/l.db`, 'k', '--', 'sh', '-c', 'echo up; cat'],
@@ -42,7 +42,7 @@ describe('exits with 69 if the lease file is inaccessible', () => {
         stdin: 'open',
       },
     )
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     // A running holder would notice the change too, and give up its lease.
     holder.process.kill('SIGSTOP')
     chmodSync(directory, 0o000)
@@ -56,34 +56,34 @@ describe('exits with 69 if the lease file is inaccessible', () => {
   })
 
   test('an unreadable file', async () => {
-    const path = join(cli.folder, 'unreadable.db')
+    const path = join(cli.directory, 'unreadable.db')
     await cli.run(['run', '--store', `sqlite:${path}`, 'k', '--', 'true'])
     chmodSync(path, 0o000)
     await assertUnavailable(`sqlite:${path}`, /unreadable\.db/)
   })
 
   for (const [title, path] of [
-    ['a name that is too long', () => join(cli.folder, 'x'.repeat(300))],
-    ['a path that is too long', () => join(cli.folder, 'x/'.repeat(3_000), 'l.db')],
-    ['a missing directory', () => join(cli.folder, 'no/such/l.db')],
-    ['a directory instead of a file', () => cli.folder],
+    ['a name that is too long', () => join(cli.directory, 'x'.repeat(300))],
+    ['a path that is too long', () => join(cli.directory, 'x/'.repeat(3_000), 'l.db')],
+    ['a missing directory', () => join(cli.directory, 'no/such/l.db')],
+    ['a directory instead of a file', () => cli.directory],
     ['a symbolic link loop', () => link('circle', 'circle')],
     ['a path component is a file', () => join(createFile('plain'), 'l.db')],
   ] as const) {
     test(title, () => assertUnavailable(`sqlite:${path()}`, /^holdfast: /))
   }
   function link(name: string, target: string): string {
-    symlinkSync(target, join(cli.folder, name))
-    return join(cli.folder, name)
+    symlinkSync(target, join(cli.directory, name))
+    return join(cli.directory, name)
   }
   function createFile(name: string): string {
-    writeFileSync(join(cli.folder, name), '')
-    return join(cli.folder, name)
+    writeFileSync(join(cli.directory, name), '')
+    return join(cli.directory, name)
   }
 })
 
 test('a missing file in a readable directory counts as empty and is not created', async () => {
-  const directory = join(cli.folder, 'empty')
+  const directory = join(cli.directory, 'empty')
   mkdirSync(directory)
   const store = `sqlite:${directory}/l.db`
   const results = await Promise.all(commandsFor(store).map((args) => cli.run(args)))

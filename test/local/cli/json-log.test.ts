@@ -9,15 +9,15 @@ import {
   alive,
   cliFixture,
   eventually,
-  FAMILY,
   isolatedTest,
   ONE_LINE,
+  PROCESS_TREE,
   pidsIn,
   START_MS,
 } from '../../support/cli/fixture.js'
 
 const cli = cliFixture()
-const file = (name: string) => join(cli.folder, name)
+const file = (name: string) => join(cli.directory, name)
 type Line = Record<string, unknown>
 const linesOf = (path: string): Line[] =>
   readFileSync(path, 'utf8')
@@ -58,11 +58,11 @@ function checkSchema(lines: readonly Line[], pid: number): void {
 
 test('logs one line per change, with the outcome last and the fence as a string', async () => {
   const holder = cli.start(['run', '--label', 'first', 'whole', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-  await holder.saw(/up/)
+  await holder.waitForOutput(/up/)
   const log = file('whole.log')
   const script = 'echo fence $HOLDFAST_FENCE; echo pid $$; sleep 0.2; exit 76'
   const runner = cli.start(['run', '--namespace', 'default', '--json-log', log, 'whole', '--', 'sh', '-c', script])
-  await runner.saw(/waiting/)
+  await runner.waitForOutput(/waiting/)
   await eventually('the wait is logged', () => readFileSync(log, 'utf8').endsWith('}\n'))
   holder.process.stdin?.end()
   const { code, stdout } = await runner.ended
@@ -92,11 +92,11 @@ describe('an unresponsive store', { concurrency: true }, () => {
       ['run', '--ttl', '10s', '--grace', '0s', '--json-log', log, 'hiccup', '--', 'sh', '-c', 'echo up; cat'],
       { stdin: 'open' },
     )
-    await runner.saw(/up/)
+    await runner.waitForOutput(/up/)
     const unlock = cli.lockFile()
     await eventually('it is at risk', () => events(linesOf(log)).includes('at-risk'))
     unlock()
-    await runner.saw(/renewed the lease/)
+    await runner.waitForOutput(/renewed the lease/)
     runner.process.stdin?.end()
     assert.equal((await runner.ended).code, 0)
     assert.match(runner.stderr(), /^holdfast: could not renew[^\n]+\nholdfast: renewed the lease on "hiccup"[^\n]+\n$/)
@@ -108,7 +108,7 @@ describe('an unresponsive store', { concurrency: true }, () => {
 
   isolatedTest('logs at-risk, termination and loss in order, with the reason', async (cli) => {
     const log = file('night.log')
-    const args = ['run', '--ttl', '6s', '--json-log', log, 'gone', '--', 'sh', '-c', `trap '' TERM\n${FAMILY}`]
+    const args = ['run', '--ttl', '6s', '--json-log', log, 'gone', '--', 'sh', '-c', `trap '' TERM\n${PROCESS_TREE}`]
     const runner = cli.start(args)
     await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
     const unlock = cli.lockFile()
@@ -137,7 +137,7 @@ describe('an unresponsive store', { concurrency: true }, () => {
         ['run', '--ttl', '4s', '--grace', '0s', '--json-log', log, 'release', '--', 'sh', '-c', script],
         { stdin: 'open' },
       )
-      await runner.saw(/up/)
+      await runner.waitForOutput(/up/)
       const unlock = cli.lockFile()
       runner.process.stdin?.end()
       const { code, stderr } = await runner.ended
@@ -228,7 +228,7 @@ describe('write failures do not affect the run', () => {
       '-c',
       'exec 4>stalled; echo filling; dd if=/dev/zero bs=4096 count=16 >&4; echo full; exec sleep 300',
     ])
-    await Promise.all([reader.saw(/reading/), writer.saw(/full/)])
+    await Promise.all([reader.waitForOutput(/reading/), writer.waitForOutput(/full/)])
     const { code, stdout, stderr } = await cli.run([
       'run',
       '--json-log',
@@ -248,9 +248,9 @@ describe('write failures do not affect the run', () => {
 test('after kill -9 the command is dead before its successor starts, and the log has no outcome', async () => {
   const log = file('killed.log')
   const runner = cli.start(['run', '--json-log', log, 'killed', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
-  const [, pid] = await runner.saw(/pid (\d+)/)
+  const [, pid] = await runner.waitForOutput(/pid (\d+)/)
   const successor = cli.start(['run', 'killed', '--', 'sh', '-c', `cat /proc/${pid}/stat || echo gone`])
-  await successor.saw(/waiting/)
+  await successor.waitForOutput(/waiting/)
   await eventually('the start is logged', () => events(linesOf(log)).includes('started'))
   runner.process.kill('SIGKILL')
   assert.match((await successor.ended).stdout, /^gone$|\) [ZX] /m)

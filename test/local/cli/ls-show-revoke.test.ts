@@ -20,7 +20,7 @@ describe('held keys', () => {
     ] as const) {
       holders.push(cli.start(['run', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' }))
     }
-    await Promise.all(holders.map((holder) => holder.saw(/up/)))
+    await Promise.all(holders.map((holder) => holder.waitForOutput(/up/)))
   })
   after(async () => {
     for (const holder of holders) holder.process.stdin?.end()
@@ -143,19 +143,24 @@ describe('a free key', () => {
 
 describe('store errors have one line, a remedy and the right exit code', () => {
   const cases: [string, () => string, number, RegExp][] = [
-    ['a missing directory', () => join(cli.folder, 'no/such/leases.db'), 69, /directory .* does not exist.*mkdir -p/],
-    ['a directory', () => cli.folder, 69, /is a directory/],
+    [
+      'a missing directory',
+      () => join(cli.directory, 'no/such/leases.db'),
+      69,
+      /directory .* does not exist.*mkdir -p/,
+    ],
+    ['a directory', () => cli.directory, 69, /is a directory/],
     ['not SQLite', () => file('text.db', 'hello '.repeat(1000)), 78, /not a SQLite database/],
     ['a newer schema', () => newerSchema(), 78, /schema 99, written by a newer release/],
     ['part of the path is a file', () => join(file('plain', ''), 'x.db'), 69, /is not a directory/],
   ]
   function file(name: string, text: string): string {
-    const path = join(cli.folder, name)
+    const path = join(cli.directory, name)
     writeFileSync(path, text)
     return path
   }
   function newerSchema(): string {
-    const path = join(cli.folder, 'newer.db')
+    const path = join(cli.directory, 'newer.db')
     spawnSync(process.execPath, [MAIN, 'run', '--store', `sqlite:${path}`, 'k', '--', 'true'])
     cli.sql('UPDATE holdfast_meta SET schema = 99', path)
     return path
@@ -176,7 +181,7 @@ describe('store errors have one line, a remedy and the right exit code', () => {
   }
 
   test('a read-only directory', async () => {
-    const directory = join(cli.folder, 'read-only')
+    const directory = join(cli.directory, 'read-only')
     mkdirSync(directory)
     chmodSync(directory, 0o500)
     const { code, stderr } = await cli.runUnprivileged([

@@ -10,7 +10,7 @@ describe('unwritable stdout gives exit code 74 and a one-line error', () => {
   let holder: Running
   before(async () => {
     holder = cli.start(['run', 'held', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
   })
   after(async () => {
     holder.process.stdin?.end()

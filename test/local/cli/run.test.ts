@@ -23,7 +23,7 @@ test('each run gets a higher fencing token', async () => {
 describe('with a second holder', () => {
   test('-n exits with 75 and reports the holder, hold time, store and remedy', async () => {
     const holder = cli.start(['run', '--label', 'first', 'taken', '--', 'sh', '-c', 'echo up; sleep 300'])
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     const { code, stdout, stderr } = await cli.run(['run', '-n', 'taken', '--', 'echo', 'ran'])
     assert.deepEqual([code, stdout], [75, ''])
     assert.match(stderr, ONE_LINE)
@@ -45,9 +45,9 @@ describe('with a second holder', () => {
 
   test('a waiter runs when the holder exits', async () => {
     const first = cli.start(['run', 'jobs', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-    await first.saw(/up/)
+    await first.waitForOutput(/up/)
     const second = cli.start(['run', 'jobs', '--', 'echo', 'second'])
-    await second.saw(/waiting/)
+    await second.waitForOutput(/waiting/)
     first.process.stdin?.end()
     assert.equal((await first.ended).code, 0)
     const { code, stdout } = await second.ended
@@ -92,7 +92,7 @@ describe("the command's input and environment", () => {
   })
 
   test('the key and store are exported, and a nested holdfast uses that store', async () => {
-    const db = join(cli.folder, 'my leases.db')
+    const db = join(cli.directory, 'my leases.db')
     const script = 'echo $HOLDFAST_KEY $HOLDFAST_STORE; cd /; "$NODE" "$MAIN" show --json "$HOLDFAST_KEY"'
     const env = { NODE: process.execPath, MAIN }
     const { code, stdout } = await cli.run(
@@ -120,7 +120,7 @@ describe("the command's input and environment", () => {
     const other = await cli.run(['run', 'a', '--', ...nested('b')])
     assert.deepEqual([other.code, other.stdout, other.stderr], [0, 'b\n', ''])
     const same = cli.start(['run', 'a', '--', ...nested('a')])
-    await same.saw(/leases are not re-?entrant/)
+    await same.waitForOutput(/leases are not re-?entrant/)
     same.process.kill('SIGTERM')
     assert.deepEqual([(await same.ended).code, same.stdout()], [143, ''])
   })
@@ -153,7 +153,7 @@ test('a lease is renewed for as long as the command runs', async () => {
   const runner = cli.start(['run', '--quiet', '--ttl', '4s', 'long', '--', 'sh', '-c', 'echo up; read line'], {
     stdin: 'open',
   })
-  await runner.saw(/up/)
+  await runner.waitForOutput(/up/)
   assert.equal((await cli.run(['run', '--wait', '5s', 'long', '--', 'true'])).code, 75)
   runner.process.stdin?.end('done\n')
   const { code, stderr } = await runner.ended

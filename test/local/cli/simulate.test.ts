@@ -16,7 +16,7 @@ interface Report {
 
 /** Copies the CLI, patches its simulator, and returns a function that runs the copy. */
 function patchCli(name: string, from: RegExp, to: string): (...args: string[]) => Promise<Result> {
-  const directory = join(cli.folder, name)
+  const directory = join(cli.directory, name)
   cpSync(dirname(MAIN), directory, { recursive: true })
   const program = join(directory, 'simulate-main.js')
   const text = readFileSync(program, 'utf8')
@@ -117,7 +117,7 @@ describe('one schedule', () => {
     ])
     assert.equal(all.lines, whole.lines)
     assert.deepEqual(one.numbers, whole.numbers.slice(0, 1))
-    const svg = readFileSync(join(cli.folder, 'a.svg'), 'utf8')
+    const svg = readFileSync(join(cli.directory, 'a.svg'), 'utf8')
     for (const name of ['A', 'B', 'C', 'Z', 'server 1', 'server 3']) assert.ok(svg.includes(`>${name}</text>`), name)
     assert.doesNotMatch(svg, /NaN|undefined|Infinity/)
     assert.deepEqual(unclosed(svg), [])

@@ -41,7 +41,7 @@ describe('store selection', () => {
         assert.match(stderr, ONE_LINE)
         assert.match(stderr, new RegExp(`HOLDFAST_STORE is set but ${word}; set it .* or unset it`))
       }
-      const given = ['ls', '--json', '--store', `sqlite:${cli.folder}/given.db`]
+      const given = ['ls', '--json', '--store', `sqlite:${cli.directory}/given.db`]
       assert.equal((await cli.run(given, { env: { HOLDFAST_STORE: text } })).code, 0, '--store takes precedence')
     }
   })
@@ -56,7 +56,7 @@ describe('store selection', () => {
   })
 
   test('--store takes precedence over HOLDFAST_STORE', async () => {
-    const [a, b] = ['a.db', 'b.db'].map((name) => join(cli.folder, name))
+    const [a, b] = ['a.db', 'b.db'].map((name) => join(cli.directory, name))
     await cli.run(['run', '--store', `sqlite:${a}`, 'k', '--', 'true'], { env: { HOLDFAST_STORE: `sqlite:${b}` } })
     assert.deepEqual([existsSync(a ?? ''), existsSync(b ?? '')], [true, false])
     await cli.run(['run', 'k', '--', 'true'], { env: { HOLDFAST_STORE: ` sqlite:${b} ` } })
@@ -121,7 +121,7 @@ test('every command accepts keys that begin with a dash', async () => {
     const holder = cli.start(['run', '--ttl', '5s', '--label', 'dashed', '--', key, '--', 'sh', '-c', 'echo up; cat'], {
       stdin: 'open',
     })
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     const shown = await cli.run(['show', '--', key])
     assert.equal(shown.code, 0, shown.stderr)
     assert.ok(shown.stdout.includes(`holdfast revoke -- ${key}\n`), shown.stdout)

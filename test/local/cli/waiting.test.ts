@@ -10,7 +10,7 @@ import { cliFixture, eventually, ONE_LINE, type Running } from '../../support/cl
 const cli = cliFixture()
 const hold = async (key: string, ...options: string[]): Promise<Running> => {
   const holder = cli.start(['run', ...options, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-  await holder.saw(/up/)
+  await holder.waitForOutput(/up/)
   return holder
 }
 const release = async (holder: Running) => {
@@ -23,7 +23,7 @@ describe('waiting without a terminal', { concurrency: 2 }, () => {
   test('reports the holder, hold time, store and remedy, then the acquisition', async () => {
     const holder = await hold('night', '--label', 'web-1:4711')
     const waiter = cli.start(['run', '--wait', '1h', 'night', '--', 'echo', 'ran'])
-    await waiter.saw(/waiting/)
+    await waiter.waitForOutput(/waiting/)
     await delay(1_200)
     await release(holder)
     const { code, stdout, stderr } = await waiter.ended
@@ -47,9 +47,9 @@ describe('waiting without a terminal', { concurrency: 2 }, () => {
     const first = await hold('busy', '--label', 'first')
     const startedAt = performance.now()
     const waiter = cli.start(['run', 'busy', '--', 'true'])
-    await waiter.saw(/held by first .*waiting/)
+    await waiter.waitForOutput(/held by first .*waiting/)
     cli.sql("UPDATE holdfast_leases SET label = 'second' WHERE name = 'busy'")
-    await waiter.saw(/held by second .*still waiting/)
+    await waiter.waitForOutput(/held by second .*still waiting/)
     assert.ok(performance.now() - startedAt >= 5_000, 'at most one line in five seconds')
     assert.equal(linesOf(waiter.stderr()).length, 2)
     cli.sql("UPDATE holdfast_leases SET label = 'first' WHERE name = 'busy'")
@@ -58,18 +58,18 @@ describe('waiting without a terminal', { concurrency: 2 }, () => {
   })
 
   test('reports an outage and the recovery', async () => {
-    const directory = join(cli.folder, 'store')
+    const directory = join(cli.directory, 'store')
     mkdirSync(directory)
     const store = ['--store', `sqlite:${directory}/l.db`]
     const holder = await hold('away', '--ttl', '60s', ...store)
     const waiter = cli.start(['run', ...store, 'away', '--', 'true'])
-    await waiter.saw(/waiting/)
+    await waiter.waitForOutput(/waiting/)
     // Otherwise the holder would detect the outage and release its lease.
     holder.process.kill('SIGSTOP')
     renameSync(directory, `${directory}-away`)
-    await waiter.saw(/l\.db is unavailable \(.+\); still trying to acquire "away"\n/)
+    await waiter.waitForOutput(/l\.db is unavailable \(.+\); still trying to acquire "away"\n/)
     renameSync(`${directory}-away`, directory)
-    await waiter.saw(/l\.db is available again\n/)
+    await waiter.waitForOutput(/l\.db is available again\n/)
     holder.process.kill('SIGCONT')
     holder.process.kill('SIGTERM')
     await holder.ended
@@ -93,7 +93,7 @@ describe('waiting without a terminal', { concurrency: 2 }, () => {
   test('--quiet prints only errors', async () => {
     const holder = await hold('quiet')
     const waiter = cli.start(['run', '--quiet', 'quiet', '--', 'echo', 'ran'])
-    const log = join(cli.folder, 'quiet.log')
+    const log = join(cli.directory, 'quiet.log')
     const interrupted = cli.start(['run', '--json-log', log, '--quiet', 'quiet', '--', 'echo', 'ran'])
     const late = await cli.run(['run', '--quiet', '--wait', '500ms', 'quiet', '--', 'echo', 'ran'])
     assert.equal(late.code, 75)

@@ -12,7 +12,7 @@ test('a nested run keeps the default namespace and warns, also with --quiet and 
   const { code, stderr } = await nested('my shop', 'run', '-n', '--quiet', '--json-log', 'log', 'a', '--', 'true')
   assert.equal(code, 0)
   assert.match(stderr, /--namespace='my shop' or --namespace=default/)
-  const [first = ''] = readFileSync(join(cli.folder, 'log'), 'utf8').split('\n')
+  const [first = ''] = readFileSync(join(cli.directory, 'log'), 'utf8').split('\n')
   const logged = JSON.parse(first) as Record<string, string>
   assert.deepEqual([logged.event, logged.code, logged.namespace], ['warning', 'HOLDFAST_NESTED_NAMESPACE', 'default'])
   assert.equal(stderr, `holdfast: warning: ${logged.message} [${logged.code}]\n`)
@@ -38,5 +38,5 @@ test('run refuses to start on Windows, before it opens the store', async () => {
   const { code, stdout, stderr } = await cli.spawn(process.execPath, args).ended
   assert.deepEqual([code, stdout], [64, ''])
   assert.match(stderr, /not supported on Windows.*WSL/)
-  assert.equal(existsSync(join(cli.folder, 'windows.db')), false)
+  assert.equal(existsSync(join(cli.directory, 'windows.db')), false)
 })

@@ -10,7 +10,7 @@ import { cliFixture, eventually, MAIN, type Running, START_MS } from '../../supp
 const cli = cliFixture()
 const hold = async (key: string, label = key): Promise<Running> => {
   const holder = cli.start(['run', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-  await holder.saw(/up/)
+  await holder.waitForOutput(/up/)
   return holder
 }
 const release = async (holder: Running): Promise<void> => {
@@ -66,9 +66,9 @@ describe('--json --watch: one line for each change', () => {
 
 test('without --json, prints a timestamp and a table per change, with no escape sequences', async () => {
   const watch = cli.start(['ls', ...FAST])
-  await watch.saw(/^\d{4}-\d\d-\d\dT[\d:.]+Z\nno keys are held in namespace "default" of .*\n\n$/)
+  await watch.waitForOutput(/^\d{4}-\d\d-\d\dT[\d:.]+Z\nno keys are held in namespace "default" of .*\n\n$/)
   const k = await hold('k')
-  await watch.saw(/\n\d{4}-\d\d-\d\dT[\d:.]+Z\nKEY +FENCE .*\nk +\d+ +held +k .*\n\n$/)
+  await watch.waitForOutput(/\n\d{4}-\d\d-\d\dT[\d:.]+Z\nKEY +FENCE .*\nk +\d+ +held +k .*\n\n$/)
   await release(k)
   watch.process.kill('SIGTERM')
   const { stdout } = await watch.ended
@@ -79,7 +79,7 @@ describe('pipe handling', () => {
   test('a closed pipe is detected at the next change and is not an error', async () => {
     const line = `{ "${process.execPath}" ${MAIN} ls --json ${FAST.join(' ')}; echo "code $?" >&2; } | head -1`
     const watch = cli.spawn('sh', ['-c', line])
-    await watch.saw(/^\[\]\n/)
+    await watch.waitForOutput(/^\[\]\n/)
     const k = await hold('k')
     // Hold the key until the watch sees it. If the pipe was still open then, the release causes another write.
     const seen = await Promise.race([watch.ended, delay(3_000)])
@@ -93,9 +93,9 @@ describe('pipe handling', () => {
     const script = `exec "${process.execPath}" ${MAIN} ls --watch --interval 100ms 1>&9`
     const fill = 'dd if=/dev/zero of=f bs=4096 oflag=nonblock'
     const watch = cli.spawn('sh', ['-c', `mkfifo f; exec 9<>f; ${fill}; ${script} 9>&-`])
-    await watch.saw(/records out/)
+    await watch.waitForOutput(/records out/)
     // holdfast reopens stdout for its first write, which then stalls on the full pipe.
-    const { ino } = statSync(join(cli.folder, 'f'))
+    const { ino } = statSync(join(cli.directory, 'f'))
     const fds = `/proc/${watch.pid}/fd`
     const isPipe = (fd: string) => statSync(join(fds, fd), { throwIfNoEntry: false })?.ino === ino
     await eventually('it writes', () => readdirSync(fds).some((fd) => Number(fd) > 10 && isPipe(fd)))
@@ -118,9 +118,9 @@ describe('store outages', () => {
       await eventually('the first line', () => lines(watch).length === 1)
       renameSync(cli.db, `${cli.db}.away`)
       writeFileSync(cli.db, 'no database at all '.repeat(500))
-      await watch.saw(/retrying every 100ms\n/)
+      await watch.waitForOutput(/retrying every 100ms\n/)
       renameSync(`${cli.db}.away`, cli.db)
-      await watch.saw(/is available again\n/)
+      await watch.waitForOutput(/is available again\n/)
       const again = await hold('k')
       await eventually('the watch resumes', () => lines(watch).length === 2)
       await release(again)
@@ -131,7 +131,7 @@ describe('store outages', () => {
   }
 
   test('exits immediately if the first poll fails', async () => {
-    const { code, stdout } = await cli.run(['ls', ...FAST, '--store', `sqlite:${cli.folder}/no/such.db`])
+    const { code, stdout } = await cli.run(['ls', ...FAST, '--store', `sqlite:${cli.directory}/no/such.db`])
     assert.deepEqual([code, stdout], [69, ''])
   })
 })

@@ -31,9 +31,9 @@ describe('an idle process that holds leases exits', { concurrency: true, timeout
     ['replaced', replace, /valid \d/],
   ] as const) {
     test(`when the file is ${what}`, async (t) => {
-      const path = join(cli.folder, `${fault.name}.db`)
+      const path = join(cli.directory, `${fault.name}.db`)
       const holder = cli.spawn(process.execPath, [HOLDER, path], { stdin: 'open' })
-      await holder.saw(/ready/)
+      await holder.waitForOutput(/ready/)
       fault(path, t)
       holder.process.stdin?.end()
       const { code, stdout, stderr } = await holder.ended

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { contend, judge } from '../../support/contention.js'
+import { checkHolds, contend } from '../../support/contention.js'
 
 /** `npm run soak -- contention` runs the full-size version. */
 const SIZE = { processes: 4, waiters: 3, seconds: 2, ttlMs: 30_000 }
@@ -32,9 +32,9 @@ test('control: the checker detects an overlap, an unfinished hold and a decreasi
     exited,
   })
   const none = new Map<number, number>()
-  assert.equal(judge([hold(1, 0, 10), hold(2, 11, 20)], none, 1).overlaps.length, 0)
-  assert.equal(judge([hold(1, 0, 10), hold(2, 9, 20)], none, 1).overlaps.length, 1)
-  assert.equal(judge([hold(1, 0, null), hold(2, 9, 20)], none, 1).overlaps.length, 1)
-  assert.equal(judge([hold(1, 0, null), hold(2, 9, 20)], new Map([[1, 8]]), 1).overlaps.length, 0)
-  assert.equal(judge([hold(2, 0, 1), hold(1, 9, 20)], none, 1).fencesOutOfOrder, 1)
+  assert.equal(checkHolds([hold(1, 0, 10), hold(2, 11, 20)], none, 1).overlaps.length, 0)
+  assert.equal(checkHolds([hold(1, 0, 10), hold(2, 9, 20)], none, 1).overlaps.length, 1)
+  assert.equal(checkHolds([hold(1, 0, null), hold(2, 9, 20)], none, 1).overlaps.length, 1)
+  assert.equal(checkHolds([hold(1, 0, null), hold(2, 9, 20)], new Map([[1, 8]]), 1).overlaps.length, 0)
+  assert.equal(checkHolds([hold(2, 0, 1), hold(1, 9, 20)], none, 1).fencesOutOfOrder, 1)
 })

@@ -4,7 +4,7 @@
  */
 import type { Store } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import { complaints, growth, type Load } from '../leaks.js'
+import { findLeaks, type Load, measureGrowth } from '../leaks.js'
 
 const [kind, load = '{}', path] = process.argv.slice(2)
 if (!globalThis.gc) throw new Error('needs --expose-gc')
@@ -30,4 +30,4 @@ const open = async (): Promise<Store> => {
   const { sqliteStore } = await import('../../../src/stores/sqlite.js')
   return sqliteStore({ path })
 }
-console.log(JSON.stringify(complaints(await growth(await open(), JSON.parse(load) as Load))))
+console.log(JSON.stringify(findLeaks(await measureGrowth(await open(), JSON.parse(load) as Load))))

@@ -21,7 +21,7 @@ export class ExampleHost {
 
   constructor(cli: CliFixture, name: string) {
     this.#cli = cli
-    this.directory = join(cli.folder, name)
+    this.directory = join(cli.directory, name)
     for (const each of ['bin', 'old-bin', 'var-lib/holdfast'])
       mkdirSync(join(this.directory, each), { recursive: true })
     this.store = `sqlite:${join(this.directory, 'var-lib/holdfast/leases.db')}`

@@ -35,7 +35,7 @@ export interface Running {
   /** Resolves when the process itself exits. */
   readonly exited: Promise<number | null>
   /** Waits until stdout or stderr matches, a minute at most. */
-  saw(pattern: RegExp): Promise<RegExpExecArray>
+  waitForOutput(pattern: RegExp): Promise<RegExpExecArray>
 }
 
 export interface Options {
@@ -47,13 +47,13 @@ export interface Options {
 }
 
 export class CliFixture {
-  readonly folder = mkdtempSync(join(tmpdir(), 'holdfast-cli-'))
-  readonly db = join(this.folder, 'holdfast/leases.db')
+  readonly directory = mkdtempSync(join(tmpdir(), 'holdfast-cli-'))
+  readonly db = join(this.directory, 'holdfast/leases.db')
   readonly #pids = new Set<number>()
 
   env(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
     const { PATH } = process.env
-    return { PATH, HOME: this.folder, XDG_STATE_HOME: this.folder, ...more }
+    return { PATH, HOME: this.directory, XDG_STATE_HOME: this.directory, ...more }
   }
 
   start(args: readonly string[], options: Options = {}): Running {
@@ -74,9 +74,9 @@ export class CliFixture {
 
   spawn(file: string, args: readonly string[], options: Options = {}, more: SpawnOptions = {}): Running {
     const began = performance.now()
-    const { env, cwd = this.folder } = options
+    const { env, cwd = this.directory } = options
     const child = spawn(file, args, { cwd, env: this.env(env), detached, stdio: ['pipe', 'pipe', 'pipe'], ...more })
-    this.mind(child.pid ?? 0)
+    this.track(child.pid ?? 0)
     let stdout = ''
     let stderr = ''
     const waiting = new Set<() => void>()
@@ -85,7 +85,7 @@ export class CliFixture {
     }
     child.stdout?.setEncoding('utf8').on('data', (text: string) => {
       stdout += text
-      for (const [, pid] of text.matchAll(/^pid (\d+)$/gm)) this.mind(Number(pid))
+      for (const [, pid] of text.matchAll(/^pid (\d+)$/gm)) this.track(Number(pid))
       notifyWaiters()
     })
     child.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -99,7 +99,7 @@ export class CliFixture {
       child.on('close', (code, signal) => resolve({ code, signal, stdout, stderr, ms: performance.now() - began }))
     })
     const exited = new Promise<number | null>((resolve) => child.once('exit', resolve))
-    const saw = (pattern: RegExp) =>
+    const waitForOutput = (pattern: RegExp) =>
       new Promise<RegExpExecArray>((resolve, reject) => {
         const check = () => {
           const match = pattern.exec(stdout) ?? pattern.exec(stderr)
@@ -118,11 +118,19 @@ export class CliFixture {
         check()
         void ended.then(() => fail('ended without'))
       })
-    return { process: child, pid: child.pid ?? 0, stdout: () => stdout, stderr: () => stderr, ended, exited, saw }
+    return {
+      process: child,
+      pid: child.pid ?? 0,
+      stdout: () => stdout,
+      stderr: () => stderr,
+      ended,
+      exited,
+      waitForOutput,
+    }
   }
 
   /** Registers a process for `end()` to kill. */
-  mind(pid: number): void {
+  track(pid: number): void {
     if (pid > 0) this.#pids.add(pid)
   }
 
@@ -148,22 +156,22 @@ export class CliFixture {
 
   end(): void {
     this.kill()
-    rmSync(this.folder, { recursive: true, force: true })
+    rmSync(this.directory, { recursive: true, force: true })
   }
 
   /** Kills all registered processes except `spared`. */
   kill(spared: ReadonlySet<number> = new Set()): void {
     for (const pid of this.#pids) {
-      if (spared.has(pid) || !isOurs(pid, this.folder)) continue
-      killed(pid)
+      if (spared.has(pid) || !isOurs(pid, this.directory)) continue
+      tryKill(pid)
     }
   }
 }
 
 /** Guards against PID reuse: only processes whose HOME is the fixture's directory belong to it. */
-function isOurs(pid: number, folder: string): boolean {
+function isOurs(pid: number, directory: string): boolean {
   try {
-    return readFileSync(`/proc/${pid}/environ`, 'latin1').includes(`HOME=${folder}`)
+    return readFileSync(`/proc/${pid}/environ`, 'latin1').includes(`HOME=${directory}`)
   } catch {
     return false
   }
@@ -203,7 +211,7 @@ export function alive(pid: number): boolean {
 }
 
 /** Sends SIGKILL. Returns false if the process had already exited. */
-export function killed(pid: number): boolean {
+export function tryKill(pid: number): boolean {
   try {
     return process.kill(pid, 'SIGKILL')
   } catch {
@@ -233,7 +241,7 @@ export const ticker = (file: string): string =>
   `trap '' TERM; echo pid $$; while :; do echo $(($(date +%s%N) / 1000000)) >> ${file}; sleep 0.03; done`
 
 /** A shell script with four processes: itself, a child, a child in a new session, and an orphan in a new session. */
-export const FAMILY = [
+export const PROCESS_TREE = [
   'echo pid $$',
   'sleep 300 & echo pid $!',
   "setsid sh -c 'echo pid $$; exec sleep 300' &",

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import Database from 'better-sqlite3'
-import { alive, type CliFixture, eventually, killed, type Running } from './fixture.js'
+import { alive, type CliFixture, eventually, type Running, tryKill } from './fixture.js'
 
 const source = (name: string) => fileURLToPath(new URL(`../../../../test/support/${name}`, import.meta.url))
 const FAMILY = ['command', 'child', 'grandchild', 'session', 'orphan']
@@ -38,7 +38,7 @@ export interface Round {
 
 /** A library that makes the file locks of one process fail. */
 export function failingLocks(cli: CliFixture): string {
-  const shim = join(cli.folder, 'failing-locks.so')
+  const shim = join(cli.directory, 'failing-locks.so')
   if (!existsSync(shim)) execFileSync('cc', ['-shared', '-fPIC', '-o', shim, source('failing-locks.c'), '-ldl'])
   return shim
 }
@@ -55,7 +55,7 @@ echo "started $(date +%s%N)"`
 const STUCK_MS = 6_000
 
 export async function runRound(cli: CliFixture, loss: Loss, ttl: string, delayMs: number): Promise<Round> {
-  const directory = join(cli.folder, `${loss}-${delayMs}-${process.hrtime.bigint()}`)
+  const directory = join(cli.directory, `${loss}-${delayMs}-${process.hrtime.bigint()}`)
   mkdirSync(directory)
   const fault = join(directory, 'fault')
   const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
@@ -66,9 +66,9 @@ export async function runRound(cli: CliFixture, loss: Loss, ttl: string, delayMs
     () => FAMILY.every((name) => ticks(directory, name).length > 0),
     20_000,
   )
-  for (const name of FAMILY) cli.mind(pidOf(directory, name))
+  for (const name of FAMILY) cli.track(pidOf(directory, name))
   const next = cli.start(['run', '--ttl', ttl, key, '--', 'sh', '-c', NEXT, directory])
-  await next.saw(/waiting/)
+  await next.waitForOutput(/waiting/)
   await pause(delayMs)
   const faultAt = Date.now()
   await injectFault(cli, loss, first, key, fault)
@@ -157,7 +157,7 @@ export async function killHelper(holdfast: number, name: 'watchdog' | 'backup'):
   // Retry, because holdfast may be replacing this helper already.
   const isKilled = () => {
     pid = findHelpers(holdfast)[name]
-    return pid > 0 && killed(pid)
+    return pid > 0 && tryKill(pid)
   }
   await eventually(`the ${name} is killed`, isKilled, 10_000)
   await eventually(`the ${name} is dead`, () => !alive(pid))
@@ -183,7 +183,7 @@ function readOrEmpty(path: string): string {
 }
 
 function killAll(...pids: readonly number[]): void {
-  for (const pid of pids) if (pid > 0) killed(pid)
+  for (const pid of pids) if (pid > 0) tryKill(pid)
 }
 
 const ticks = (directory: string, name: string): string[] =>

@@ -1,6 +1,6 @@
 /** CLI scenarios shared by the integration tests of several stores. */
 import assert from 'node:assert/strict'
-import { type CliFixture, eventually, FAMILY, pidsIn, START_MS } from './fixture.js'
+import { type CliFixture, eventually, PROCESS_TREE, pidsIn, START_MS } from './fixture.js'
 
 type Env = { readonly HOLDFAST_STORE: string }
 
@@ -17,9 +17,9 @@ export async function exerciseCommands(cli: CliFixture, env: Env, options: reado
     '-c',
     'echo "fence $HOLDFAST_FENCE"; exec sleep 60',
   )
-  const [, fence] = await holder.saw(/fence (\d+)/)
+  const [, fence] = await holder.waitForOutput(/fence (\d+)/)
   const waiter = run('job', '--', 'echo', 'waiter ran')
-  await waiter.saw(/"job" is held by the holder .*; waiting/)
+  await waiter.waitForOutput(/"job" is held by the holder .*; waiting/)
   const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
   assert.deepEqual([shown.key, shown.state, shown.label, shown.fence], ['job', 'held', 'the holder', fence])
   assert.equal(shown.waiters.length, 1)
@@ -46,7 +46,7 @@ export const listAliveScript = (pids: readonly number[]): string =>
 
 /** Kills holdfast and asserts that its command's process tree is dead before the next holder starts. */
 export async function assertKillStopsCommand(cli: CliFixture, env: Env, options: readonly string[]): Promise<void> {
-  const holder = cli.start(['run', ...options, 'family', '--', 'sh', '-c', FAMILY], { env })
+  const holder = cli.start(['run', ...options, 'family', '--', 'sh', '-c', PROCESS_TREE], { env })
   await eventually('the process tree has started', () => pidsIn(holder.stdout()).length === 4, START_MS)
   const living = listAliveScript(pidsIn(holder.stdout()))
   const next = cli.start(['run', ...options, 'family', '--', 'sh', '-c', living], { env })

@@ -2,7 +2,7 @@
 import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { afterEach } from 'node:test'
-import { type CliFixture, eventually, killed, MAIN } from './fixture.js'
+import { type CliFixture, eventually, MAIN, tryKill } from './fixture.js'
 import { Screen, type Size, WITHIN_MS } from './tmux.js'
 
 let opened = 0
@@ -16,8 +16,8 @@ export class Terminal extends Screen {
 
   constructor(cli: CliFixture, size: Size) {
     const name = `t${++opened}`
-    const path = (suffix: string) => join(cli.folder, `${name}.${suffix}`)
-    const bin = join(cli.folder, 'bin')
+    const path = (suffix: string) => join(cli.directory, `${name}.${suffix}`)
+    const bin = join(cli.directory, 'bin')
     mkdirSync(bin, { recursive: true })
     writeFileSync(join(bin, 'holdfast'), `#!/bin/sh\nexec "${process.execPath}" "${MAIN}" "$@"\n`)
     chmodSync(join(bin, 'holdfast'), 0o755)
@@ -57,7 +57,7 @@ export class Terminal extends Screen {
 
   /** Returns the terminal modes that a foreground program sees, in `stty -g` format. */
   async modes(): Promise<string> {
-    const file = join(this.#cli.folder, `${this.#name}.modes`)
+    const file = join(this.#cli.directory, `${this.#name}.modes`)
     await this.run(`stty -g > ${file}`)
     return readFileSync(file, 'utf8').trim()
   }
@@ -72,7 +72,7 @@ export function listProcesses(cli: CliFixture): string[] {
         const stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
         const name = stat.slice(stat.indexOf('(') + 1, stat.lastIndexOf(')'))
         const isZombie = stat.slice(stat.lastIndexOf(')') + 2).startsWith('Z')
-        const isOurs = readFileSync(`/proc/${pid}/environ`, 'latin1').split('\0').includes(`HOME=${cli.folder}`)
+        const isOurs = readFileSync(`/proc/${pid}/environ`, 'latin1').split('\0').includes(`HOME=${cli.directory}`)
         return isOurs && !isZombie && !name.startsWith('tmux') ? [`${pid} ${name}`] : []
       } catch {
         return []
@@ -88,7 +88,7 @@ export function terminals(cli: CliFixture): (columns?: number, rows?: number) =>
     open = []
     await eventually('all processes have exited', () => listProcesses(cli).length === 0).catch(() => {
       const left = listProcesses(cli)
-      for (const each of left) killed(Number.parseInt(each, 10))
+      for (const each of left) tryKill(Number.parseInt(each, 10))
       throw new Error(`left behind after its terminal was closed: ${left.join(', ')}`)
     })
   })

@@ -30,9 +30,9 @@ export class Screen {
     { columns, rows }: Size = { columns: 100, rows: 24 },
     env: NodeJS.ProcessEnv = {},
   ) {
-    this.#socket = join(cli.folder, `${name}.tmux`)
+    this.#socket = join(cli.directory, `${name}.tmux`)
     this.#env = cli.env({ TERM: 'xterm-256color', LC_ALL: 'C.UTF-8', ...env })
-    this.#tmux('new-session', '-d', '-c', cli.folder, '-x', `${columns}`, '-y', `${rows}`, command)
+    this.#tmux('new-session', '-d', '-c', cli.directory, '-x', `${columns}`, '-y', `${rows}`, command)
     this.#tmux('set-option', '-g', 'remain-on-exit', 'on')
   }
 

@@ -3,7 +3,7 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { judge } from '../beliefs.js'
+import { findViolations } from '../validity-periods.js'
 import type { Contender, Grant } from './contender.js'
 
 const WORKER = fileURLToPath(new URL('./contender.js', import.meta.url))
@@ -46,7 +46,9 @@ export async function contest({ processes, during, ...contender }: Contest): Pro
   } finally {
     for (const worker of workers) worker.kill('SIGKILL')
   }
-  const { overlaps, fencesOutOfOrder } = judge(grants.map((grant) => ({ ...grant, fence: BigInt(grant.fence) })))
+  const { overlaps, fencesOutOfOrder } = findViolations(
+    grants.map((grant) => ({ ...grant, fence: BigInt(grant.fence) })),
+  )
   return { grants: grants.length, overlaps, fencesOutOfOrder, errors, longestFreeMs: longestFree(grants, processes) }
 }
 

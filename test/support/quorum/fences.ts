@@ -1,6 +1,6 @@
 /** Runs contenders on three Redis servers without persistence, which are killed and restarted one at a time. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { forgetfulServers } from '../redis/quorum.js'
+import { volatileServers } from '../redis/quorum.js'
 import { type ContestReport, contest } from './contest.js'
 
 /** The restart grace period is one second longer than this. */
@@ -17,7 +17,7 @@ export async function fencesOverRestarts(
   },
   load = { processes: 4, holdMs: 1 },
 ): Promise<ContestReport & { readonly restarts: number }> {
-  const servers = await forgetfulServers(3)
+  const servers = await volatileServers(3)
   let restarts = 0
   try {
     await sleep(READY_AFTER_MS)

@@ -6,8 +6,8 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, type Lease, type Leases } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
-import { type Belief, judge } from '../beliefs.js'
 import type { TestClient } from '../servers/redis-clients.js'
+import { findViolations, type ValidityPeriod } from '../validity-periods.js'
 import { now } from './fixture.js'
 
 /** A deployment with automatic failover: Sentinel or Cluster. */
@@ -76,12 +76,12 @@ class FencedResource {
 
 interface Held {
   readonly lease: Lease
-  readonly period: Belief & { until: number }
+  readonly period: ValidityPeriod & { until: number }
 }
 
 class Load {
   readonly guarded = new FencedResource()
-  readonly periods: (Belief & { until: number })[] = []
+  readonly periods: (ValidityPeriod & { until: number })[] = []
   readonly #contenders: { readonly leases: Leases; readonly end: () => Promise<void> }[] = []
   readonly #loops: Promise<void>[] = []
   #stopped = false
@@ -180,7 +180,7 @@ export async function runFailovers(topology: Topology, options: FailoverOptions)
   } finally {
     await load.end()
   }
-  const { overlaps, fencesOutOfOrder } = judge(load.periods)
+  const { overlaps, fencesOutOfOrder } = findViolations(load.periods)
   const repeated = new Set<bigint>()
   const wrongFences = [...fencesOutOfOrder]
   for (const { fence, who } of load.periods) {

@@ -47,7 +47,7 @@ export class RedisQuorum {
 
   /** Like `leases`, but resolves when every member has a vote. */
   async connected(options: LeasesOptions = {}, storeOptions: OpenOptions = {}): Promise<Leases> {
-    return this.#leasesOn(await introduced(await this.store(storeOptions)), options)
+    return this.#leasesOn(await waitForAllVotes(await this.store(storeOptions)), options)
   }
 
   #leasesOn(store: Store, options: LeasesOptions): Leases {
@@ -110,7 +110,7 @@ export const establishedServers = (count: number): Promise<RedisServer[]> =>
   Promise.all(Array.from({ length: count }, () => establishedRedis()))
 
 /** Starts servers without persistence. */
-export const forgetfulServers = (count: number): Promise<RedisServer[]> =>
+export const volatileServers = (count: number): Promise<RedisServer[]> =>
   Promise.all(Array.from({ length: count }, () => redisServer()))
 
 export async function redisQuorum(
@@ -123,7 +123,7 @@ export async function redisQuorum(
 }
 
 /** Waits until every member has a vote. A new quorum otherwise starts as soon as a majority has connected. */
-export async function introduced(store: Store): Promise<Store> {
+export async function waitForAllVotes(store: Store): Promise<Store> {
   await until('every member has a vote', async () => {
     const { findings } = await store.probe({ signal: new AbortController().signal })
     return !findings.some(({ message }) => message.includes('no vote'))

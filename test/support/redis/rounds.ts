@@ -7,9 +7,9 @@ import type { TcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Lease, type LeaseLostError, type Leases } from '../../../src/index.js'
 import { SeededRandom } from '../../../src/simulation/index.js'
 import type { Store } from '../../../src/store.js'
-import { type Belief, judge, type Verdict } from '../beliefs.js'
 import { type RedisServer, redisServer } from '../servers/redis.js'
 import { CLIENTS, type ClientLibrary } from '../servers/redis-clients.js'
+import { findViolations, type ValidityPeriod, type Violations } from '../validity-periods.js'
 import { now, ownerAt, type RedisFixture, redisFixture, SHORT_TTL } from './fixture.js'
 
 export const TTL_MS = 200
@@ -36,7 +36,7 @@ export interface RoundsOptions {
   readonly enough?: (soFar: RoundsResult) => boolean
 }
 
-export interface RoundsResult extends Verdict {
+export interface RoundsResult extends Violations {
   readonly rounds: number
   readonly periods: number
   /** Leases that were lost before they were released. */
@@ -52,7 +52,7 @@ export interface RoundsResult extends Verdict {
 
 class Tally {
   rounds = 0
-  readonly periods: Belief[] = []
+  readonly periods: ValidityPeriod[] = []
   lost = 0
   unavailable = 0
   readonly faults: Record<string, number> = {}
@@ -61,7 +61,16 @@ class Tally {
 
   get result(): RoundsResult {
     const { rounds, lost, unavailable, faults, orphans, stuck } = this
-    return { rounds, periods: this.periods.length, lost, unavailable, faults, orphans, stuck, ...judge(this.periods) }
+    return {
+      rounds,
+      periods: this.periods.length,
+      lost,
+      unavailable,
+      faults,
+      orphans,
+      stuck,
+      ...findViolations(this.periods),
+    }
   }
 }
 

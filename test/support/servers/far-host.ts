@@ -14,7 +14,7 @@ export interface FarHost {
   /** The command prefix that runs a program on the simulated host. */
   readonly through: readonly string[]
   /** Takes the link down, which drops all packets without closing any connection. */
-  pull(): void
+  disconnect(): void
   end(): void
 }
 
@@ -43,7 +43,7 @@ export function farHost(): FarHost | null {
   return {
     address: `${net}.1`,
     through: ['ip', 'netns', 'exec', name],
-    pull: () => void run(`ip -n ${name} link set ${far} down`),
+    disconnect: () => void run(`ip -n ${name} link set ${far} down`),
     end,
   }
 }

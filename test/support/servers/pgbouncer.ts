@@ -2,7 +2,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort, type Launched, launch } from './launched.js'
-import { asPostgres, type PostgresServer, postgresFolder } from './postgres.js'
+import { asPostgres, type PostgresServer, postgresDirectory } from './postgres.js'
 
 const PROGRAM = '/usr/sbin/pgbouncer'
 
@@ -17,7 +17,7 @@ export async function pgbouncer(
   mode: 'session' | 'transaction',
   size = 50,
 ): Promise<Pgbouncer> {
-  const [directory, port] = [postgresFolder(), await freePort()]
+  const [directory, port] = [postgresDirectory(), await freePort()]
   const settings = [
     '[databases]',
     `postgres = host=127.0.0.1 port=${server.port} user=postgres`,

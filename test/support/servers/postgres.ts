@@ -44,7 +44,7 @@ const run = (program: string, args: readonly string[]) =>
   promisify(execFile)(...asPostgres(program, args), { cwd: '/' })
 
 /** Creates a temporary directory that the server's user owns. */
-export function postgresFolder(): string {
+export function postgresDirectory(): string {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-postgres-'))
   if (owner) chownSync(directory, owner.uid, owner.gid)
   return directory
@@ -238,7 +238,7 @@ async function createAndStart(
   options: PostgresLaunchOptions,
   create: (server: PostgresServer) => Promise<void>,
 ): Promise<PostgresServer> {
-  const server = new PostgresServer(postgresFolder(), await freePort(), settings, options)
+  const server = new PostgresServer(postgresDirectory(), await freePort(), settings, options)
   try {
     await create(server)
     await server.start()

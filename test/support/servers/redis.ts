@@ -40,7 +40,7 @@ export class RedisServer {
   /** The CA certificate in PEM format, or `undefined` without `tls`. */
   readonly ca: string | undefined
   /** The data directory. */
-  readonly folder: string
+  readonly directory: string
   readonly #home: string
   readonly #program: string
   readonly #password: string | undefined
@@ -55,7 +55,7 @@ export class RedisServer {
     this.#home = home
     const { toolchain } = options
     this.#program = toolchain ? join(toolchainBin(toolchain), TOOLCHAINS[toolchain].program) : 'redis-server'
-    this.folder = join(home, 'data')
+    this.directory = join(home, 'data')
     this.#args = options.args ?? []
     this.#password = options.password
     this.#certificates = options.tls ? makeCertificates(home) : undefined
@@ -94,8 +94,8 @@ export class RedisServer {
   /** Starts the server on the same port and waits until it responds. */
   async start({ empty = false, args, loading = false }: StartOptions = {}): Promise<void> {
     if (this.pid !== 0) throw new Error('the server is running already')
-    if (empty) rmSync(this.folder, { recursive: true, force: true })
-    mkdirSync(this.folder, { recursive: true })
+    if (empty) rmSync(this.directory, { recursive: true, force: true })
+    mkdirSync(this.directory, { recursive: true })
     this.#args = args ?? this.#args
     const child = await launch(this.#program, this.#commandLine(), this.#clock?.env ?? {})
     this.#process = child
@@ -149,7 +149,7 @@ export class RedisServer {
   #commandLine(): string[] {
     const tls = this.#certificates
     return [
-      ...['--port', `${this.port}`, '--bind', '127.0.0.1', '--dir', this.folder, '--save', ''],
+      ...['--port', `${this.port}`, '--bind', '127.0.0.1', '--dir', this.directory, '--save', ''],
       ...(this.#password === undefined ? [] : ['--requirepass', this.#password]),
       ...(tls
         ? [

@@ -96,7 +96,7 @@ export async function cutOff({ kind, config: near }: Database, ttlMs: number, us
     await waiter.waitFor('started')
     await sleep(200 + Math.random() * 1_000)
     const cutAt = host.now()
-    if (far) far.pull()
+    if (far) far.disconnect()
     else proxy?.hole()
     const [stopped, next] = [await holder.waitFor('lost'), await waiter.waitFor('held')]
     return { by: far ? 'network namespace' : 'proxy', stoppedMs: stopped.at - cutAt, nextMs: next.at - cutAt }

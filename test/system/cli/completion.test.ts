@@ -8,14 +8,14 @@ import { cliFixture, MAIN, type Running } from '../../support/cli/fixture.js'
 import { needsCommands, Screen } from '../../support/cli/tmux.js'
 
 const cli = cliFixture()
-const script = (shell: string): string => join(cli.folder, `completion.${shell}`)
+const script = (shell: string): string => join(cli.directory, `completion.${shell}`)
 const quoted = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`
 const OTHER = 'sqlite:other.db'
 const holders: Running[] = []
 
 before(async () => {
-  mkdirSync(join(cli.folder, 'bin'))
-  const program = join(cli.folder, 'bin/holdfast')
+  mkdirSync(join(cli.directory, 'bin'))
+  const program = join(cli.directory, 'bin/holdfast')
   writeFileSync(program, `#!/bin/sh\nexec ${quoted(process.execPath)} ${quoted(MAIN)} "$@"\n`)
   chmodSync(program, 0o755)
   for (const shell of ['bash', 'zsh', 'fish']) {
@@ -23,11 +23,11 @@ before(async () => {
     assert.deepEqual([code, stderr], [0, ''])
     writeFileSync(script(shell), stdout)
   }
-  writeFileSync(join(cli.folder, 'plain.store'), '')
+  writeFileSync(join(cli.directory, 'plain.store'), '')
   const hold = ['--', 'sh', '-c', 'echo up; cat']
   for (const args of [['job:invoices:2031'], ['odd key $x'], ['--store', OTHER, 'elsewhere']])
     holders.push(cli.start(['run', ...args, ...hold], { stdin: 'open' }))
-  await Promise.all(holders.map((holder) => holder.saw(/up/)))
+  await Promise.all(holders.map((holder) => holder.waitForOutput(/up/)))
 })
 after(async () => {
   for (const holder of holders) holder.process.stdin?.end()

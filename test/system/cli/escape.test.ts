@@ -8,7 +8,7 @@ import { alive, cliFixture, eventually, MAIN, pidsIn } from '../../support/cli/f
 import { privileged } from '../../support/sqlite/hosts.js'
 
 const cli = cliFixture()
-const CHAIN = join(cli.folder, 'chain.sh')
+const CHAIN = join(cli.directory, 'chain.sh')
 // Each process starts the next in a new session and exits, which orphans it.
 writeFileSync(CHAIN, '[ $1 -lt 5000 ] || exit\necho . >>$2\nsetsid sh "$0" $(($1 + 1)) $2 &\n')
 
@@ -19,7 +19,7 @@ describe('B213: a chain of short-lived processes is killed', () => {
   ] as const) {
     test(how, async () => {
       const key = how.replaceAll(' ', '-')
-      const files = Array.from({ length: chains }, (_, index) => join(cli.folder, `${key}.${index}`))
+      const files = Array.from({ length: chains }, (_, index) => join(cli.directory, `${key}.${index}`))
       const script = `${files.map((file) => `sh ${CHAIN} 0 ${file}`).join('\n')}\nsleep 300`
       const runner = cli.start(['run', '--ttl', '3s', '--grace', '200ms', key, '--', 'sh', '-c', script])
       const length = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0
@@ -43,7 +43,7 @@ test('an unkillable process is reported by PID and does not block the exit', pri
   const holdfast = ['--inh-caps=-kill', '--bounding-set=-kill', process.execPath, MAIN]
   const command = ['setpriv', '--reuid', '65534', 'sh', '-c', 'echo pid $$; exec sleep 300']
   const runner = cli.spawn('setpriv', [...holdfast, 'run', '--ttl', '4s', 'k', '--', ...command])
-  await runner.saw(/pid/)
+  await runner.waitForOutput(/pid/)
   const [pid = Number.NaN] = pidsIn(runner.stdout())
   assert.equal((await cli.run(['revoke', '--force', '--yes', 'k'])).code, 0)
   assert.equal(await runner.exited, 76)

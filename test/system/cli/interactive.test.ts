@@ -13,7 +13,7 @@ const hold = async (key: string, label: string): Promise<Running> => {
   const holder = cli.start(['run', '--ttl', '6s', '--label', label, key, '--', 'sh', '-c', 'echo up; cat'], {
     stdin: 'open',
   })
-  await holder.saw(/up/)
+  await holder.waitForOutput(/up/)
   return holder
 }
 
@@ -76,7 +76,7 @@ describe('on a terminal', needsCommands('tmux'), () => {
     brief.process.stdin?.end()
     await brief.ended
     await terminal.sees(/state +free\n(?:.*\n)*next .*: holdfast run brief -- command/)
-    const pid = Number(readFileSync(join(cli.folder, 'watch.pid'), 'utf8'))
+    const pid = Number(readFileSync(join(cli.directory, 'watch.pid'), 'utf8'))
     process.kill(pid, 'SIGTERM')
     assert.match(await terminal.sees(/code \d+/), /^before\ncode 143\n/)
     assert.deepEqual(terminal.state(), { alternateScreen: false, cursor: true })

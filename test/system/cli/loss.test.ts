@@ -8,20 +8,20 @@ import {
   alive,
   type CliFixture,
   eventually,
-  FAMILY,
   isolatedTest,
-  killed,
   lastTick,
   MAIN,
   ONE_LINE,
+  PROCESS_TREE,
   pidsIn,
   START_MS,
   ticker,
+  tryKill,
 } from '../../support/cli/fixture.js'
 
 /** Starts a run and waits until its command's four processes are running. */
 async function startTree(cli: CliFixture, key: string, ...options: string[]) {
-  const runner = cli.start(['run', ...options, key, '--', 'sh', '-c', FAMILY])
+  const runner = cli.start(['run', ...options, key, '--', 'sh', '-c', PROCESS_TREE])
   await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
   return { runner, pids: pidsIn(runner.stdout()) }
 }
@@ -56,12 +56,12 @@ describe('losing the lease', { concurrency: 3 }, () => {
       '-c',
       script,
     ])
-    await runner.saw(/pid/)
+    await runner.waitForOutput(/pid/)
     await cli.run(['revoke', 'grace'])
     const { code, stderr } = await runner.ended
     assert.equal(code, 76)
     assert.match(stderr, /sent SIGTERM.*terminated by SIGKILL/s)
-    const log = readFileSync(join(cli.folder, 'log'), 'utf8')
+    const log = readFileSync(join(cli.directory, 'log'), 'utf8')
     const timeOf = (event: string) => Date.parse(new RegExp(`"([^"]+)","event":"${event}"`).exec(log)?.[1] ?? '')
     // The exact schedule is tested in virtual time, in unit/cli/guard.test.ts.
     assert.ok(timeOf('ended') - timeOf('terminating') >= 900, log)
@@ -69,9 +69,9 @@ describe('losing the lease', { concurrency: 3 }, () => {
   })
 
   isolatedTest('revoke --force sends KILL immediately, since the key may have a new holder', async (cli) => {
-    const file = join(cli.folder, 'force')
+    const file = join(cli.directory, 'force')
     const runner = cli.start(['run', '--ttl', '4s', 'force', '--', 'sh', '-c', ticker(file)])
-    await runner.saw(/pid/)
+    await runner.waitForOutput(/pid/)
     assert.equal((await cli.run(['revoke', '--force', '--yes', 'force'])).code, 0)
     assert.equal((await cli.run(['run', '-n', 'force', '--', 'true'])).code, 0, 'free at once')
     const { code, stderr } = await runner.ended
@@ -95,7 +95,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
 
   isolatedTest('moving the lease file kills the command and exits with 76', async (cli) => {
     const { runner, pids } = await startTree(cli, 'moved', '--ttl', '4s')
-    const directory = join(cli.folder, 'holdfast')
+    const directory = join(cli.directory, 'holdfast')
     renameSync(directory, `${directory}.away`)
     const { code, stderr } = await runner.ended
     renameSync(`${directory}.away`, directory)
@@ -107,14 +107,14 @@ describe('losing the lease', { concurrency: 3 }, () => {
   isolatedTest(
     'B208: without renewals, the command is dead before the TTL expires and the next holder starts',
     async (cli) => {
-      const file = join(cli.folder, 'cut-off')
+      const file = join(cli.directory, 'cut-off')
       const runner = cli.start(['run', '--ttl', '8s', 'cut', '--', 'sh', '-c', ticker(file)])
-      await runner.saw(/pid/)
+      await runner.waitForOutput(/pid/)
       const next = cli.start(['run', 'cut', '--', 'sh', '-c', 'echo $(($(date +%s%N) / 1000000))'])
-      await next.saw(/waiting/)
+      await next.waitForOutput(/waiting/)
       const unlock = cli.lockFile()
       const lockedAt = Date.now()
-      await runner.saw(/sent SIGTERM to the command, SIGKILL follows in/)
+      await runner.waitForOutput(/sent SIGTERM to the command, SIGKILL follows in/)
       const { code, stderr } = await runner.ended
       unlock()
       const died = lastTick(file)
@@ -138,7 +138,7 @@ describe('losing the lease', { concurrency: 3 }, () => {
   })
 
   isolatedTest('a stalled stderr reader does not delay termination', async (cli) => {
-    const file = join(cli.folder, 'stalled')
+    const file = join(cli.directory, 'stalled')
     // The command fills the pipe, which is never read.
     const line =
       `"$NODE" "$MAIN" run --ttl 4s stalled -- sh -c 'yes >&2 & ${ticker(file).replaceAll("'", "'\\''")}' ` +
@@ -158,9 +158,9 @@ describe('losing the lease', { concurrency: 3 }, () => {
   })
 
   isolatedTest('B208: if holdfast is stopped past the TTL, the command is dead before it resumes', async (cli) => {
-    const file = join(cli.folder, 'paused')
+    const file = join(cli.directory, 'paused')
     const runner = cli.start(['run', '--ttl', '4s', 'paused', '--', 'sh', '-c', ticker(file)])
-    await runner.saw(/pid/)
+    await runner.waitForOutput(/pid/)
     runner.process.kill('SIGSTOP')
     await delay(4_500)
     const resumed = Date.now()
@@ -186,12 +186,12 @@ describe('losing the lease', { concurrency: 3 }, () => {
     assert.deepEqual(left, ownSession, 'only processes outside the process group survive')
     for (const pid of left)
       assert.match(runner.stderr(), new RegExp(`left processes running without the lease: .*pid ${pid}\\)`))
-    for (const pid of left) killed(pid)
+    for (const pid of left) tryKill(pid)
   })
 
   isolatedTest('an internal error kills the tree, prints one line and exits with 70', async (cli) => {
     const planted = 'data:text/javascript,process.on(`SIGURG`,()=>{throw(Error(`planted`))})'
-    const runner = cli.start(['run', '--ttl', '4s', 'fault', '--', 'sh', '-c', FAMILY], {
+    const runner = cli.start(['run', '--ttl', '4s', 'fault', '--', 'sh', '-c', PROCESS_TREE], {
       env: { NODE_OPTIONS: `--import=${planted}` },
     })
     await eventually('the tree has started', () => pidsIn(runner.stdout()).length === 4)
@@ -216,8 +216,8 @@ describe('losing the lease', { concurrency: 3 }, () => {
   })
 
   isolatedTest('deleting the lease file kills the command and exits with 76', async (cli) => {
-    const db = join(cli.folder, 'other.db')
-    const runner = cli.start(['run', '--store', `sqlite:${db}`, '--ttl', '4s', 'k', '--', 'sh', '-c', FAMILY])
+    const db = join(cli.directory, 'other.db')
+    const runner = cli.start(['run', '--store', `sqlite:${db}`, '--ttl', '4s', 'k', '--', 'sh', '-c', PROCESS_TREE])
     await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
     for (const suffix of ['', '-wal', '-shm']) rmSync(db + suffix, { force: true })
     const { code } = await runner.ended

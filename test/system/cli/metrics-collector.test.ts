@@ -20,7 +20,7 @@ const cli = cliFixture()
 
 /** Returns the metrics that the exporter serves for a directory, and its logged warnings. */
 async function collect(directory: string): Promise<{ text: string; log: string }> {
-  chmodSync(cli.folder, 0o755)
+  chmodSync(cli.directory, 0o755)
   const [command = EXPORTER, ...before] = process.getuid?.() === 0 ? AS_ANOTHER : [EXPORTER]
   const exporter = cli.spawn(command, [
     ...before,
@@ -29,7 +29,7 @@ async function collect(directory: string): Promise<{ text: string; log: string }
     `--collector.textfile.directory=${directory}`,
     '--web.listen-address=127.0.0.1:0',
   ])
-  const [, port] = await exporter.saw(/address=127\.0\.0\.1:(\d+)/)
+  const [, port] = await exporter.waitForOutput(/address=127\.0\.0\.1:(\d+)/)
   const text = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
   exporter.process.kill()
   const { stderr } = await exporter.ended
@@ -38,7 +38,7 @@ async function collect(directory: string): Promise<{ text: string; log: string }
 }
 
 test('exports every series once, with a shared key and with special characters', withExporter, async () => {
-  const directory = join(cli.folder, 'collected')
+  const directory = join(cli.directory, 'collected')
   mkdirSync(directory)
   const jobs = [
     ['backup', 'database', 'true'],
@@ -62,7 +62,7 @@ test('exports every series once, with a shared key and with special characters',
 })
 
 test('control: the exporter rejects duplicate series, which the file label prevents', withExporter, async () => {
-  const directory = join(cli.folder, 'twice')
+  const directory = join(cli.directory, 'twice')
   mkdirSync(directory)
   const file = join(directory, 'a.prom')
   await cli.run(['run', '--metrics-file', file, 'k', '--', 'true'])

@@ -15,7 +15,7 @@ const TTL = ['--ttl', '4s']
 /** A job with its own metrics file. */
 class Job {
   readonly name = `job${++jobs}`
-  readonly path = join(cli.folder, `${this.name}.prom`)
+  readonly path = join(cli.directory, `${this.name}.prom`)
 
   args(...args: readonly string[]): string[] {
     return ['run', '--metrics-file', this.path, ...args]
@@ -136,7 +136,7 @@ describe('every outcome, with its exit code', () => {
 
   test('a held key records the exit code and the wait time', async () => {
     const holder = cli.start(['run', 'taken', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-    await holder.saw(/up/)
+    await holder.waitForOutput(/up/)
     const [once, waits] = [new Job(), new Job()]
     await exits(once, ['-n', '-E', '0', 'taken', '--', 'true'], 0, 'held')
     assert.deepEqual(
@@ -155,7 +155,7 @@ describe('every outcome, with its exit code', () => {
 
     const interrupted = new Job()
     const waiter = cli.start(interrupted.args('taken', '--', 'true'))
-    await waiter.saw(/waiting/)
+    await waiter.waitForOutput(/waiting/)
     waiter.process.kill('SIGTERM')
     assert.equal((await waiter.ended).code, 143)
     assert.deepEqual(interrupted.last(), ['interrupted'])
@@ -164,7 +164,7 @@ describe('every outcome, with its exit code', () => {
   })
 
   test('the store is unavailable, or unsafe', async () => {
-    const directory = join(cli.folder, 'stores')
+    const directory = join(cli.directory, 'stores')
     mkdirSync(join(directory, 'directory.db'), { recursive: true })
     writeFileSync(join(directory, 'no.db'), 'no database at all, '.repeat(100))
     await exits(new Job(), ['--store', `sqlite:${directory}/none/l.db`, 'k', '--', 'true'], 69, 'unavailable')
@@ -198,7 +198,7 @@ describe('many runs', () => {
     assert.ok((job.value('holdfast_acquire_wait_seconds_sum') ?? 0) > (wait ?? 0))
     assert.ok((job.value('holdfast_heartbeat_latency_seconds_sum') ?? 0) >= (renewals ?? 0))
     assert.deepEqual(
-      readdirSync(cli.folder).filter((name) => name.startsWith('.holdfast-')),
+      readdirSync(cli.directory).filter((name) => name.startsWith('.holdfast-')),
       [],
     )
   })
@@ -274,10 +274,10 @@ test('jobs that contend for one key each count their own runs', withPromtool, as
   const key = 'contended'
   const [holder, waiter] = [new Job(), new Job()]
   const holding = cli.start(holder.args(...TTL, key, '--', 'sh', '-c', 'echo up; exec sleep 60'))
-  await holding.saw(/up/)
+  await holding.waitForOutput(/up/)
   assert.equal((await waiter.run(['-n', key, '--', 'true'])).code, 75)
   const waiting = cli.start(waiter.args(key, '--', 'true'))
-  await waiting.saw(/waiting/)
+  await waiting.waitForOutput(/waiting/)
   await cli.run(['revoke', key])
   assert.deepEqual([(await holding.ended).code, (await waiting.ended).code], [76, 0])
   assert.deepEqual([holder.outcomes(), waiter.outcomes()], [{ lost: 1 }, { held: 1, completed: 1 }])
@@ -297,26 +297,26 @@ test('jobs that contend for one key each count their own runs', withPromtool, as
 })
 
 describe('a file that cannot be written', () => {
-  const never = join(cli.folder, 'never.db')
-  const fifo = join(cli.folder, 'fifo.prom')
-  const circle = join(cli.folder, 'circle.prom')
+  const never = join(cli.directory, 'never.db')
+  const fifo = join(cli.directory, 'fifo.prom')
+  const circle = join(cli.directory, 'circle.prom')
   symlinkSync('circle.prom', circle)
 
   for (const [what, path, message] of [
-    ['a wrong extension', join(cli.folder, 'a.txt'), /must end in \.prom for node_exporter to read it, but got/],
+    ['a wrong extension', join(cli.directory, 'a.txt'), /must end in \.prom for node_exporter to read it, but got/],
     ['no name', '', /must end in \.prom/],
-    ['only the extension', join(cli.folder, '.prom'), /must end in \.prom/],
-    ['a missing directory', join(cli.folder, 'none/a.prom'), /cannot be written: its directory must exist .*ENOENT/],
-    ['a directory', join(cli.folder, 'directory.prom'), /must be a regular file, but/],
+    ['only the extension', join(cli.directory, '.prom'), /must end in \.prom/],
+    ['a missing directory', join(cli.directory, 'none/a.prom'), /cannot be written: its directory must exist .*ENOENT/],
+    ['a directory', join(cli.directory, 'directory.prom'), /must be a regular file, but/],
     ['a FIFO', fifo, /must be a regular file, but/],
     ['a symlink loop', circle, /ELOOP/],
-    ['a parent that is a file', join(cli.folder, 'plain/a.prom'), /ENOTDIR/],
+    ['a parent that is a file', join(cli.directory, 'plain/a.prom'), /ENOTDIR/],
     ['an unwritable directory', '/proc/self/a.prom', /cannot be written/],
-    ['a name that is too long', join(cli.folder, `${'x'.repeat(300)}.prom`), /ENAMETOOLONG/],
+    ['a name that is too long', join(cli.directory, `${'x'.repeat(300)}.prom`), /ENAMETOOLONG/],
   ] as const) {
     test(`${what}: exit 64, and nothing was acquired`, async () => {
-      mkdirSync(join(cli.folder, 'directory.prom'), { recursive: true })
-      writeFileSync(join(cli.folder, 'plain'), '')
+      mkdirSync(join(cli.directory, 'directory.prom'), { recursive: true })
+      writeFileSync(join(cli.directory, 'plain'), '')
       if (path === fifo) await cli.spawn('mkfifo', [fifo]).ended
       const args = ['run', '--store', `sqlite:${never}`, '--metrics-file', path, 'k', '--', 'echo', 'ran']
       const { code, stdout, stderr } = await cli.run(args)
@@ -328,7 +328,7 @@ describe('a file that cannot be written', () => {
   }
 
   test('a failure after the run prints one line and preserves the exit code', async () => {
-    const directory = join(cli.folder, 'gone')
+    const directory = join(cli.directory, 'gone')
     mkdirSync(directory)
     const { code, stdout, stderr } = await cli.run([
       ...['run', '--metrics-file', join(directory, 'a.prom'), 'k', '--'],
@@ -343,7 +343,7 @@ describe('a file that cannot be written', () => {
     'on a full disk the job runs, the previous file is intact and no temporary file remains',
     privileged,
     async () => {
-      const directory = join(cli.folder, 'small')
+      const directory = join(cli.directory, 'small')
       mkdirSync(directory)
       const file = join(directory, 'a.prom')
       const holdfast = `"${process.execPath}" "${MAIN}" run --metrics-file ${file} k --`
@@ -364,7 +364,7 @@ describe('a file that cannot be written', () => {
   )
 
   test('an unreadable previous file is reported and replaced', async () => {
-    const directory = join(cli.folder, 'own')
+    const directory = join(cli.directory, 'own')
     mkdirSync(directory)
     const file = join(directory, 'a.prom')
     writeFileSync(file, 'not for you', { mode: 0o000 })
@@ -382,7 +382,7 @@ test('killing holdfast leaves the previous file unchanged', async () => {
   await job.run([job.name, '--', 'true'])
   const before = job.text()
   const runner = cli.start(job.args(job.name, '--', 'sh', '-c', 'echo pid $$; exec sleep 60'))
-  await runner.saw(/pid/)
+  await runner.waitForOutput(/pid/)
   runner.process.kill('SIGKILL')
   await runner.ended
   assert.equal(job.text(), before)

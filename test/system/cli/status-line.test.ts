@@ -9,7 +9,7 @@ const cli = cliFixture()
 const env = { NODE: process.execPath, MAIN }
 const hold = async (key: string, ...options: string[]): Promise<Running> => {
   const holder = cli.start(['run', ...options, key, '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-  await holder.saw(/up/)
+  await holder.waitForOutput(/up/)
   return holder
 }
 const release = async (holder: Running) => {
@@ -38,7 +38,7 @@ describe('the status line', { concurrency: 3 }, () => {
   test('shows the wait, holder and hold time, and is cleared before the command starts', async () => {
     const mine = await hold('job', '--label', 'web-1:4711')
     const runner = terminal(`stty cols 120; ${waits('job', '--wait 5m')}`)
-    await runner.saw(/waiting \d+s of 5m for "job": held for/)
+    await runner.waitForOutput(/waiting \d+s of 5m for "job": held for/)
     await release(mine)
     const { code, stdout } = await runner.ended
     assert.equal(code, 0)
@@ -53,7 +53,7 @@ describe('the status line', { concurrency: 3 }, () => {
   test('fits the terminal width, even after a resize', async () => {
     const widths = (text: string) => updates(text).map((each) => each.length)
     const runner = terminal(`stty -echo cols 50; ${waits('tty')} & read line; stty cols 30; wait`)
-    await runner.saw(/…/)
+    await runner.waitForOutput(/…/)
     runner.process.stdin?.write('\n')
     await eventually('it was updated', () => updates(runner.stdout()).some((each) => each.length < 30))
     const shown = updates(runner.stdout())
@@ -64,9 +64,9 @@ describe('the status line', { concurrency: 3 }, () => {
 
   test('a paused terminal (Ctrl-S) blocks neither the command nor renewals', async () => {
     const mine = await hold('stopped')
-    const done = join(cli.folder, 'done')
+    const done = join(cli.directory, 'done')
     const runner = terminal(`"$NODE" "$MAIN" run --ttl 4s stopped -- sh -c 'sleep 5; touch ${done}'`)
-    await runner.saw(/waiting \d+s/)
+    await runner.waitForOutput(/waiting \d+s/)
     runner.process.stdin?.write('\x13')
     await release(mine)
     await eventually('the command has run to its end', () => existsSync(done))
@@ -76,7 +76,7 @@ describe('the status line', { concurrency: 3 }, () => {
 
   test('is cleared when a signal cancels the wait', async () => {
     const runner = terminal(waits('tty'))
-    await runner.saw(/waiting \d+s/)
+    await runner.waitForOutput(/waiting \d+s/)
     runner.process.stdin?.write('\x03')
     const { code, stdout } = await runner.ended
     assert.equal(code, 130)

@@ -29,7 +29,7 @@ test('library warnings are printed once as messages of the CLI, and logged', asy
     assert.equal(code, 0, stderr)
     assert.match(stderr, /^holdfast: warning: .*allow-eviction.* \[HOLDFAST_REDIS_EVICTION_UNKNOWN\]\n$/)
   }
-  const log = readFileSync(join(cli.folder, 'log'), 'utf8')
+  const log = readFileSync(join(cli.directory, 'log'), 'utf8')
   assert.match(log, /"event":"warning".*"code":"HOLDFAST_REDIS_EVICTION_UNKNOWN"/)
 })
 

@@ -3,14 +3,14 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, cliFixture, eventually, FAMILY, pidsIn } from '../../support/cli/fixture.js'
+import { alive, cliFixture, eventually, PROCESS_TREE, pidsIn } from '../../support/cli/fixture.js'
 import { type Terminal, terminals } from '../../support/cli/terminal.js'
 import { needsCommands, WITHIN_MS } from '../../support/cli/tmux.js'
 
 const cli = cliFixture()
 const terminal = terminals(cli)
 const withTmux = needsCommands('tmux', 'bash')
-const path = (name: string) => join(cli.folder, name)
+const path = (name: string) => join(cli.directory, name)
 const text = (name: string) => (existsSync(path(name)) ? readFileSync(path(name), 'utf8') : '')
 const countLines = (name: string, line: string) =>
   text(name)
@@ -145,7 +145,7 @@ describe('keys that send signals', withTmux, () => {
   test('Ctrl-C ends a wait with 130', async () => {
     const shell = await terminal()
     const other = cli.start(['run', 'taken', '--', 'sh', '-c', 'echo up; sleep 300'])
-    await other.saw(/up/)
+    await other.waitForOutput(/up/)
     shell.line('holdfast run taken -- true')
     await shell.sees(/held by/)
     shell.press('C-c')
@@ -180,7 +180,7 @@ describe('job control', withTmux, () => {
   test('a waiting run can be suspended and resumed', async () => {
     const shell = await terminal()
     const other = cli.start(['run', 'awaited', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
-    await other.saw(/up/)
+    await other.waitForOutput(/up/)
     shell.line('holdfast run awaited -- echo ran')
     await shell.sees(/held by/)
     shell.press('C-z')
@@ -369,7 +369,7 @@ describe('the terminal itself', withTmux, () => {
   test('a lost lease kills the whole tree and restores the modes of the terminal', async () => {
     const shell = await terminal()
     const before = await shell.modes()
-    writeFileSync(path('raw.sh'), `stty raw -echo\n${FAMILY}`)
+    writeFileSync(path('raw.sh'), `stty raw -echo\n${PROCESS_TREE}`)
     shell.line('holdfast run --ttl 4s raw -- sh raw.sh > raw.pids')
     await eventually('the tree has started', () => pidsIn(text('raw.pids')).length === 4)
     assert.equal((await cli.run(['revoke', '--force', '--yes', 'raw'])).code, 0)

@@ -27,7 +27,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
         stdin: 'open',
       },
     )
-    await runner.saw(/up/)
+    await runner.waitForOutput(/up/)
     for (let death = 0; death < 6; death++) await killHelper(runner.pid, 'watchdog')
     // Outlast every deadline sent to an earlier watchdog, in case one is still running.
     await delay(6_000)
@@ -39,7 +39,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
   isolatedTest(
     'without /proc, a command that ignores TERM is killed when holdfast is stopped',
     async (cli) => {
-      const file = join(cli.folder, 'unseen')
+      const file = join(cli.directory, 'unseen')
       // holdfast ignores a /proc that belongs to another PID namespace.
       const args = [
         '--pid',
@@ -69,7 +69,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
   )
 
   isolatedTest('the backup watchdog kills the group itself if the Node.js binary is missing', async (cli) => {
-    const node = join(cli.folder, 'node')
+    const node = join(cli.directory, 'node')
     copyFileSync(process.execPath, node)
     const runner = cli.spawn(node, [
       MAIN,
@@ -92,7 +92,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
 
   isolatedTest('with file descriptors exhausted, a loss still kills the command and holdfast exits', async (cli) => {
     const runner = cli.start(['run', '--ttl', '4s', 'descriptors', '--', 'sh', '-c', 'echo pid $$; exec sleep 300'])
-    await runner.saw(/pid/)
+    await runner.waitForOutput(/pid/)
     await waitForRegistration(cli, runner.pid)
     execFileSync('prlimit', ['--pid', String(runner.pid), '--nofile=3:3'])
     cli.sql("DELETE FROM holdfast_leases WHERE name = 'descriptors'")
@@ -117,7 +117,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
       )
 
     isolatedTest('does not prevent holdfast from exiting', async (cli) => {
-      const done = join(cli.folder, 'done')
+      const done = join(cli.directory, 'done')
       const shell = stalled(cli, `"$NODE" "$MAIN" run k -- no-such-command; echo $? > ${done}; kill $$;`)
       await eventually('it has ended', () => existsSync(done))
       shell.process.kill('SIGKILL')
@@ -126,7 +126,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
 
   isolatedTest('TSTP followed quickly by CONT leaves no process stopped', async (cli) => {
     const runner = cli.start(['run', 'in a row', '--', 'sh', '-c', 'echo up; sleep 2; echo done'])
-    await runner.saw(/up/)
+    await runner.waitForOutput(/up/)
     runner.process.kill('SIGTSTP')
     await delay(20)
     runner.process.kill('SIGCONT')
@@ -136,7 +136,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
 
   isolatedTest('killing holdfast just after start-up frees the key before the TTL', async (cli) => {
     const runner = cli.start(['run', '--ttl', '60s', 'early', '--', 'sh', '-c', 'echo up; exec sleep 300'])
-    await runner.saw(/up/)
+    await runner.waitForOutput(/up/)
     await waitForRegistration(cli, runner.pid)
     runner.process.kill('SIGKILL')
     const next = await cli.run(['run', '--wait', '30s', 'early', '--', 'true'])

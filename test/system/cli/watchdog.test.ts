@@ -3,7 +3,15 @@ import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { alive, cliFixture, eventually, FAMILY, isolatedTest, pidsIn, START_MS } from '../../support/cli/fixture.js'
+import {
+  alive,
+  cliFixture,
+  eventually,
+  isolatedTest,
+  PROCESS_TREE,
+  pidsIn,
+  START_MS,
+} from '../../support/cli/fixture.js'
 import {
   assertNoOverlap,
   failingLocks,
@@ -51,11 +59,11 @@ describe('B208, B210: the process tree is dead before the next command starts', 
 })
 
 test('one renewal that takes a third of the TTL does not stop the command', async () => {
-  const fault = join(cli.folder, 'slow')
+  const fault = join(cli.directory, 'slow')
   const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
   const args = ['run', '--ttl', '6s', '--grace', '0s', 'slow', '--', 'sh', '-c', 'echo up; sleep 6.5; echo done']
   const runner = cli.start(args, { env })
-  await runner.saw(/up/)
+  await runner.waitForOutput(/up/)
   await waitForRegistration(cli, runner.pid)
   writeFileSync(fault, 'slow 2000')
   const { code, stdout, stderr } = await runner.ended
@@ -78,7 +86,7 @@ print('not blocking in', seen, 'of', samples, 'samples', flush=True)
 
 test("replacing a helper process keeps the command's stderr blocking", async () => {
   const runner = cli.start(['run', 'sampled', '--', 'python3', '-c', SAMPLER], { stdin: 'open' })
-  await runner.saw(/up/)
+  await runner.waitForOutput(/up/)
   for (const name of ['watchdog', 'backup', 'watchdog'] as const) await killHelper(runner.pid, name)
   await waitForHelper(runner.pid, 'watchdog')
   runner.process.stdin?.end()
@@ -86,7 +94,7 @@ test("replacing a helper process keeps the command's stderr blocking", async () 
 })
 
 test('a watchdog that is stopped is replaced', async () => {
-  const runner = cli.start(['run', '--ttl', '4s', 'stopped', '--', 'sh', '-c', FAMILY])
+  const runner = cli.start(['run', '--ttl', '4s', 'stopped', '--', 'sh', '-c', PROCESS_TREE])
   await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
   const first = await waitForHelper(runner.pid, 'watchdog')
   process.kill(first, 'SIGSTOP')
@@ -99,7 +107,7 @@ test('a watchdog that is stopped is replaced', async () => {
 test('the watchdog prints a message only when it has to act', async () => {
   const { stderr } = await cli.run(['run', 'quiet', '--', 'sleep', '0.3'])
   assert.equal(stderr, '')
-  const runner = cli.start(['run', 'killed', '--', 'sh', '-c', FAMILY])
+  const runner = cli.start(['run', 'killed', '--', 'sh', '-c', PROCESS_TREE])
   await eventually('the process tree has started', () => pidsIn(runner.stdout()).length === 4, START_MS)
   await waitForHelper(runner.pid, 'watchdog')
   runner.process.kill('SIGKILL')

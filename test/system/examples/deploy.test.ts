@@ -10,7 +10,7 @@ const cli = cliFixture()
 
 /** Creates a directory with the script, the two programs that it calls, and holdfast in PATH. */
 function createSite(name: string, migrate: string, script = exampleText('deploy.sh')) {
-  const directory = join(cli.folder, name)
+  const directory = join(cli.directory, name)
   mkdirSync(join(directory, 'bin'), { recursive: true })
   const program = (path: string, text: string) => writeFileSync(join(directory, path), text, { mode: 0o755 })
   program('deploy.sh', script)
@@ -40,7 +40,7 @@ test('concurrent deploys migrate one after the other', async () => {
   const first = site.deploy('1.0')
   await eventually('the first migrates', () => site.log().includes('begin 1.0'), 15_000)
   const second = site.deploy('1.1')
-  await second.saw(/is held by deploy of 1\.0 by/)
+  await second.waitForOutput(/is held by deploy of 1\.0 by/)
   assert.equal(site.log(), 'begin 1.0\n')
   site.write('go')
   assert.equal((await first.ended).code, 0)

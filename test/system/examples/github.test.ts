@@ -25,7 +25,7 @@ const root = fileURLToPath(new URL('../../../..', import.meta.url))
 
 /** Simulates a checkout after `npm ci`, with `migrate` as its migration script. */
 function checkout(name: string, migrate: string) {
-  const directory = join(cli.folder, name)
+  const directory = join(cli.directory, name)
   mkdirSync(join(directory, 'node_modules/.bin'), { recursive: true })
   symlinkSync(root, join(directory, 'node_modules/holdfast'))
   symlinkSync(MAIN, join(directory, 'node_modules/.bin/holdfast'))
@@ -73,7 +73,7 @@ describe('the GitHub Actions step', { ...withYaml, concurrency: 2 }, () => {
   test('a lost lease stops the migration and adds an annotation', async () => {
     const { directory, store } = checkout('lost', 'echo up; sleep 300; echo done')
     const running = start(directory, store)
-    await running.saw(/^up$/m)
+    await running.waitForOutput(/^up$/m)
     const revoked = await cli.run(['revoke', '--store', store, '--force', '--yes', 'migrate:production'])
     assert.equal(revoked.code, 0, revoked.stderr)
     const { code, stdout } = await running.ended

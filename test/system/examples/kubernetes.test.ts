@@ -95,7 +95,7 @@ describe('the CronJob', { ...options, concurrency: 2 }, () => {
   test('deleting the pod sends TERM to the job and releases the lease', async () => {
     const { host, secrets } = hostWith('deleted', `trap 'echo term; exit 5' TERM; echo up; while :; do sleep 0.1; done`)
     const running = start(host, secrets)
-    await running.saw(/^up$/m)
+    await running.waitForOutput(/^up$/m)
     process.kill(inContainer(running.pid), 'SIGTERM')
     const { code, stdout } = await running.ended
     assert.deepEqual([code, stdout], [5, 'up\nterm\n'])
@@ -105,7 +105,7 @@ describe('the CronJob', { ...options, concurrency: 2 }, () => {
   test('a lost lease fails the pod and kills descendants in other sessions', async () => {
     const { host, secrets } = hostWith('lost', `(setsid sh -c 'echo up; exec sleep 300' &); sleep 300`)
     const running = start(host, secrets)
-    await running.saw(/^up$/m)
+    await running.waitForOutput(/^up$/m)
     const revoked = await cli.run(['revoke', '--store', host.store, '--force', '--yes', 'invoices'])
     assert.equal(revoked.code, 0, revoked.stderr)
     // `ended` also waits for every process that inherited stdout.
@@ -115,9 +115,9 @@ describe('the CronJob', { ...options, concurrency: 2 }, () => {
   test('succeeds if the key is still held when the wait ends', async () => {
     const { host, secrets } = hostWith('held', 'echo ran')
     const holder = cli.start(['run', '--store', host.store, 'invoices', '--', 'sh', '-c', 'echo up; sleep 300'])
-    await holder.saw(/^up$/m)
+    await holder.waitForOutput(/^up$/m)
     const running = start(host, secrets)
-    await running.saw(/is held by/)
+    await running.waitForOutput(/is held by/)
     const { code, stdout } = await running.ended
     assert.deepEqual([code, stdout], [0, ''])
     holder.process.kill('SIGTERM')

@@ -69,25 +69,25 @@ describe('a holder with another clock', { concurrency: true }, () => {
     test(`${setup}: short-lived contenders take over only after renewals stop`, privileged, async () => {
       await withWorkers(setup, async (start, through) => {
         const holder = start({ through })
-        await holder.hear('held')
+        await holder.waitFor('held')
         const here = start({ once: true })
-        await here.hear('refused')
-        assert.notEqual(holder.told[0]?.clock, here.told[0]?.clock, 'the clock identities must differ')
+        await here.waitFor('refused')
+        assert.notEqual(holder.reports[0]?.clock, here.reports[0]?.clock, 'the clock identities must differ')
         for (let i = 0; i < 4; i++) {
           const contender = start({ once: true })
-          await contender.verdict()
-          assert.equal(contender.told.at(-1)?.event, 'refused', JSON.stringify([holder.told, contender.told]))
+          await contender.acquireResult()
+          assert.equal(contender.reports.at(-1)?.event, 'refused', JSON.stringify([holder.reports, contender.reports]))
           await sleep(TTL_MS / 2)
         }
         const checkedAt = performance.now()
-        const { held, remainingMs = 0 } = await holder.ask()
+        const { held, remainingMs = 0 } = await holder.requestStatus()
         assert.equal(held, true)
 
         await holder.kill()
         let firstRefusedAt = Number.POSITIVE_INFINITY
         for (;;) {
           const startedAt = performance.now()
-          if ((await start({ once: true }).verdict()).event === 'held') break
+          if ((await start({ once: true }).acquireResult()).event === 'held') break
           assert.ok(startedAt <= firstRefusedAt + OBSERVED_MS + 1, 'refused after the observation period')
           firstRefusedAt = Math.min(firstRefusedAt, performance.now())
           await sleep(TTL_MS / 4)
@@ -99,9 +99,9 @@ describe('a holder with another clock', { concurrency: true }, () => {
     test(`${setup}: a holder stopped past its TTL finds the lease expired on resuming`, privileged, async () => {
       await withWorkers(setup, async (start, through, path) => {
         const holder = start({ through })
-        const first = await holder.hear('held')
+        const first = await holder.waitFor('held')
         const waiter = start()
-        await waiter.hear('started')
+        await waiter.waitFor('started')
         // A holder that is stopped inside a renewal would keep the file locked.
         const database = openRaw(path)
         database.exec('BEGIN IMMEDIATE')
@@ -109,12 +109,12 @@ describe('a holder with another clock', { concurrency: true }, () => {
         const tree = [holder.process.pid ?? 0, ...childrenOf(holder.process.pid ?? 0)]
         for (const pid of tree) process.kill(pid, 'SIGSTOP')
         database.close()
-        const second = await waiter.hear('held')
+        const second = await waiter.waitFor('held')
         assert.ok(BigInt(second.fence ?? 0) > BigInt(first.fence ?? 0))
         for (const pid of tree) process.kill(pid, 'SIGCONT')
-        assert.equal((await holder.ask()).held, false)
-        assert.equal((await holder.hear('lost')).reason, 'expired')
-        assert.equal((await waiter.ask()).held, true)
+        assert.equal((await holder.requestStatus()).held, false)
+        assert.equal((await holder.waitFor('lost')).reason, 'expired')
+        assert.equal((await waiter.requestStatus()).held, true)
       })
     })
   }

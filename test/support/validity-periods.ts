@@ -1,6 +1,6 @@
 /** Checks recorded validity periods for mutual exclusion and fencing token order. All times use one monotonic clock. */
 
-export interface Belief {
+export interface ValidityPeriod {
   readonly key: string
   readonly who: string
   readonly fence: bigint
@@ -10,18 +10,18 @@ export interface Belief {
   readonly until: number
 }
 
-export interface Verdict {
+export interface Violations {
   readonly overlaps: readonly string[]
   /** Leases whose fencing token is not higher than that of their predecessor. */
   readonly fencesOutOfOrder: readonly string[]
 }
 
-export function judge(beliefs: readonly Belief[]): Verdict {
+export function findViolations(periods: readonly ValidityPeriod[]): Violations {
   const overlaps: string[] = []
   const fencesOutOfOrder: string[] = []
-  let longest: Belief | undefined
-  let last: Belief | undefined
-  for (const each of beliefs.toSorted((a, b) => (a.key < b.key ? -1 : a.key > b.key ? 1 : a.from - b.from))) {
+  let longest: ValidityPeriod | undefined
+  let last: ValidityPeriod | undefined
+  for (const each of periods.toSorted((a, b) => (a.key < b.key ? -1 : a.key > b.key ? 1 : a.from - b.from))) {
     if (last?.key !== each.key) longest = last = undefined
     if (longest && each.from < longest.until)
       overlaps.push(`${name(each)} began ${(longest.until - each.from).toFixed(3)} ms before ${name(longest)} ended`)
@@ -32,4 +32,4 @@ export function judge(beliefs: readonly Belief[]): Verdict {
   return { overlaps, fencesOutOfOrder }
 }
 
-const name = ({ key, who, fence }: Belief): string => `${who} with fence ${fence} of ${key}`
+const name = ({ key, who, fence }: ValidityPeriod): string => `${who} with fence ${fence} of ${key}`
