@@ -1,0 +1,52 @@
+/** The statements that a table store needs from its database. See `docs/internals/formats/sql-table.md`. */
+
+import type { StoreUnsafeError } from '../../errors.js'
+import type { Claim, ClaimRef, Finding, HeldRef, Holding, Key, RenewOutcome } from '../../store.js'
+
+export interface TableServer {
+  /** Stores with the same `id` use the same server and database. */
+  readonly id: string
+  readonly incarnation: string
+  readonly version: string
+  readonly serverTimeMs: number
+  /** The time since the last restart that may have lost commits. Only used if `notDurable` is set. */
+  readonly uptimeMs: number
+  /** The setting that lets a crash lose commits, such as `fsync is off`, or `null` if commits are durable. */
+  readonly notDurable: string | null
+  /** The reason why the server or connection is unsafe for leases, if any. */
+  readonly refusal: StoreUnsafeError | null
+  /** Findings other than `refusal` and `notDurable`. */
+  readonly findings: readonly Finding[]
+}
+
+export type TableGrant =
+  | { readonly kind: 'granted'; readonly fence: bigint }
+  | { readonly kind: 'held'; readonly holder?: string; readonly retryAfterMs?: number }
+
+/**
+ * Methods reject with a `StoreError` or `StoreUnsafeError`, and retry deadlocks and serialization failures themselves.
+ * An expired row counts as absent. Only `acquire` creates missing tables; the other methods treat them as empty.
+ */
+export interface TableDialect {
+  /** The store's name, such as `postgres-table`. */
+  readonly name: string
+  readonly location: string
+  /** Runs before the first grant, after errors and periodically. Must work without the tables. */
+  inspectServer(): Promise<TableServer>
+  /** As `Store.acquire`. Writes and locks nothing if another owner holds the key. */
+  acquire(claim: Claim): Promise<TableGrant>
+  /** As `Store.renew`, for up to 500 leases with distinct keys. Returns the outcomes in the same order. */
+  renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]>
+  /** Returns whether the owner held the key. */
+  release(ref: ClaimRef, keepMs: number): Promise<boolean>
+  /** Returns the leases on up to 500 distinct keys in the same order, without locking. */
+  read(keys: readonly Key[]): Promise<(Holding | null)[]>
+  /** Returns the leases whose names start with `prefix`, in any order. */
+  list(namespace: string, prefix: string): Promise<Holding[]>
+  /** Returns whether the key was held. */
+  revoke(key: Key, force: boolean): Promise<boolean>
+  /** Deletes up to `limit` rows of leases that have ended, and returns their number. */
+  prune(limit: number): Promise<number>
+  /** Returns whether statements are waiting for a connection, or `undefined` if the client does not say. */
+  isPoolExhausted(): boolean | undefined
+}
