@@ -24,6 +24,16 @@ export interface RedisOptions {
   /** Grants leases even if the server's eviction policy can delete them early. Default `false`. */
   readonly allowEviction?: boolean
   /**
+   * Set to `false` for a server that hides INFO or its `run_id`. Restart and eviction detection are then off, so a key
+   * can have two holders after the server loses data. Default `true`.
+   */
+  readonly serverChecks?: boolean
+  /**
+   * Puts all keys into one hash slot, for a single endpoint in front of several shards. It changes the key names, so
+   * **use the same value in every process**. A Cluster client always uses hash tags and ignores it. Default `false`.
+   */
+  readonly hashTag?: boolean
+  /**
    * The number of replicas that must acknowledge each acquisition and renewal (WAIT). This reduces, but does not
    * remove, the risk that a failover loses a lease. Default 0; at most 10.
    */
@@ -47,6 +57,8 @@ export interface Settings {
   readonly maxTtlMs: number
   readonly trustRestart: boolean
   readonly allowEviction: boolean
+  readonly serverChecks: boolean
+  readonly hashTag: boolean
   readonly waitReplicas: number
   readonly database: number | undefined
   readonly connectTimeoutMs: number
@@ -59,6 +71,8 @@ const NAMES = [
   'maxTtlMs',
   'trustRestart',
   'allowEviction',
+  'serverChecks',
+  'hashTag',
   'waitReplicas',
   'database',
   'connectTimeoutMs',
@@ -77,6 +91,8 @@ export function validateOptions(options: RedisOptions): Settings {
     maxTtlMs = MAX_TTL_MS.default,
     trustRestart = false,
     allowEviction = false,
+    serverChecks = true,
+    hashTag = false,
     waitReplicas = 0,
     database,
     connectTimeoutMs = CONNECT_TIMEOUT_MS.default,
@@ -85,6 +101,8 @@ export function validateOptions(options: RedisOptions): Settings {
   check.duration('maxTtlMs', maxTtlMs, MAX_TTL_MS.max, MAX_TTL_MS.min)
   check.boolean('trustRestart', trustRestart)
   check.boolean('allowEviction', allowEviction)
+  check.boolean('serverChecks', serverChecks)
+  check.boolean('hashTag', hashTag)
   check.integer('waitReplicas', waitReplicas, [0, MAX_REPLICAS])
   if (database !== undefined) check.integer('database', database, [0, MAX_DATABASE])
   check.duration('connectTimeoutMs', connectTimeoutMs, CONNECT_TIMEOUT_MS.max, CONNECT_TIMEOUT_MS.min)
@@ -93,6 +111,8 @@ export function validateOptions(options: RedisOptions): Settings {
     maxTtlMs,
     trustRestart,
     allowEviction,
+    serverChecks,
+    hashTag,
     waitReplicas,
     database,
     connectTimeoutMs,
