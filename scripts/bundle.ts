@@ -5,7 +5,7 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build } from 'esbuild'
-import { BUNDLED_DRIVERS } from '../src/cli/stores/drivers.js'
+import { BUNDLED_DRIVERS } from '../src/connect/drivers.js'
 import { licenseNotices } from './licenses.js'
 
 /** Has the same depth as `dist/src/cli`, so that relative paths to package.json work in both. */

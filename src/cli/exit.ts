@@ -1,4 +1,5 @@
 import { constants } from 'node:os'
+import { InputError } from '../connect/input-error.js'
 import { LeaseError, StoreError, StoreUnsafeError } from '../errors.js'
 
 /** Exit codes follow sysexits.h and shell conventions. `specs/exit-codes.ts` describes each one. */
@@ -56,7 +57,7 @@ export const isMissingCwdError = (error: unknown): boolean =>
 /** Maps an error to its exit code. Returns `null` for an unexpected error. */
 export function exitCodeOf(error: unknown): number | null {
   if (error instanceof CliError) return error.exitCode
-  if (isMissingCwdError(error)) return EXIT.usage
+  if (error instanceof InputError || isMissingCwdError(error)) return EXIT.usage
   if (error instanceof StoreUnsafeError) return EXIT.unsafe
   if (error instanceof StoreError) return EXIT.unavailable
   return error instanceof LeaseError ? (BY_CODE[error.code] ?? null) : null

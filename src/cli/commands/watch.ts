@@ -1,10 +1,11 @@
 /** Implements `--watch`: polls the store, and either redraws the terminal or prints each change. */
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
+import { formatExactDuration, parseDuration } from '../../connect/duration.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import { EXIT, exitCodeOf, signalExitCode, usageError } from '../exit.js'
-import { formatDuration, formatExactDuration, parseDuration } from '../output/duration.js'
+import { formatDuration } from '../output/duration.js'
 import { print, printable, say } from '../output/output.js'
 import { Screen, terminalSize } from '../output/screen.js'
 import { clockTime, isoTime } from '../output/wall-time.js'

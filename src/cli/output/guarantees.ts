@@ -1,7 +1,8 @@
 /** Describes the guarantees that follow from a store's traits, for `holdfast doctor`. */
+
+import { formatExactDuration } from '../../connect/duration.js'
 import type { StoreTraits } from '../../store.js'
 import { minRunTtlMs } from '../run/plan.js'
-import { formatExactDuration } from './duration.js'
 
 const SCOPE = {
   process: 'within this process',

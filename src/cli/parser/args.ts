@@ -1,9 +1,9 @@
 import { parseArgs } from 'node:util'
+import { redactUrl } from '../../connect/redact.js'
+import { nearest } from '../../util/nearest.js'
 import { usageError } from '../exit.js'
-import { redactUrl } from '../output/redact.js'
 import { shellLine } from '../output/shell.js'
 import type { CommandSpec, OptionSpec } from './commands.js'
-import { nearest } from './nearest.js'
 
 /** The parsed arguments of a subcommand. */
 export interface Parsed {

@@ -1,4 +1,6 @@
 /** The table of commands, built from `specs/`. It drives the parser, `--help`, the manual page and shell completion. */
+
+import { nearest } from '../../util/nearest.js'
 import { usageError } from '../exit.js'
 import { shellWord } from '../output/shell.js'
 import { COMPLETION } from '../specs/completion.js'
@@ -11,7 +13,6 @@ import { RUN } from '../specs/run.js'
 import { SHOW } from '../specs/show.js'
 import { SIMULATE } from '../specs/simulate.js'
 import type { CommandSpec } from '../specs/spec.js'
-import { nearest } from './nearest.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'
 

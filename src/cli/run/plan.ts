@@ -1,8 +1,9 @@
+import { formatExactDuration } from '../../connect/duration.js'
 import { deadlineOf } from '../../core/deadline.js'
 import { DEFAULTS } from '../../core/options.js'
 import type { Store, StoreTraits } from '../../store.js'
 import { usageError } from '../exit.js'
-import { formatDuration, formatExactDuration } from '../output/duration.js'
+import { formatDuration } from '../output/duration.js'
 
 /** When to send TERM and KILL, counted back from the lease deadline. Also sent to the watchdog as JSON. */
 export interface Plan {

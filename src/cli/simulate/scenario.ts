@@ -1,11 +1,11 @@
 /** `holdfast simulate --scenario NAME` runs one Redlock safety experiment. */
 
+import { nearest } from '../../util/nearest.js'
 import { EXIT, usageError } from '../exit.js'
 import { print, printable } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
 import { wrap } from '../parser/help.js'
-import { nearest } from '../parser/nearest.js'
 import { formatTimeline } from './timeline.js'
 import { type Simulator, withSimulators } from './workers.js'
 

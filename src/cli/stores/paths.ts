@@ -1,7 +1,7 @@
 import { mkdirSync, statSync } from 'node:fs'
-import { homedir } from 'node:os'
 import { basename, dirname, isAbsolute, join, resolve } from 'node:path'
-import { CliError, EXIT, usageError } from '../exit.js'
+import { homeDirectory } from '../../connect/paths.js'
+import { CliError, EXIT } from '../exit.js'
 
 const REMEDY = 'pass --store sqlite:/path/to/leases.db, or set HOLDFAST_STORE or XDG_STATE_HOME'
 
@@ -28,26 +28,15 @@ export function defaultLeaseFile(): string {
   return join(directory, 'leases.db')
 }
 
-/** Makes a path absolute and expands a leading `~/`, which shells do not expand inside a URL. */
-export const resolvePath = (path: string): string =>
-  path.startsWith('~/') ? resolve(homeDirectory(), path.slice(2)) : resolve(path)
-
-/** @throws CliError (exit 64) if the user has no home directory. */
-function homeDirectory(): string {
-  try {
-    const found = homedir()
-    if (isAbsolute(found)) return found
-  } catch {
-    // The user has neither HOME nor an entry in the user database.
-  }
-  throw usageError(`the current user has no home directory for the lease file; ${REMEDY}`)
-}
-
 function findStateLocation(): StateLocation {
   const state = process.env.XDG_STATE_HOME
   // The XDG Base Directory Specification requires relative paths to be ignored.
   if (!state || !isAbsolute(state)) {
-    return { base: homeDirectory(), subdirectories: ['.local', 'state', 'holdfast'], baseLabel: 'the home directory' }
+    return {
+      base: homeDirectory(`for the lease file; ${REMEDY}`),
+      subdirectories: ['.local', 'state', 'holdfast'],
+      baseLabel: 'the home directory',
+    }
   }
   const path = resolve(state)
   return {

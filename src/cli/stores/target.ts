@@ -1,12 +1,14 @@
 /** Selects the store from the command line and the environment, and opens it. */
+
+import type { OpenOptions } from '../../connect/adapter.js'
+import { redactUrl } from '../../connect/redact.js'
+import { adapterFor, parseStoreUrl, type StoreDescription } from '../../connect/store-url.js'
 import type { Store } from '../../store.js'
 import { asUsage, usageError } from '../exit.js'
-import { redactUrl } from '../output/redact.js'
+import { muteLibraries } from '../output/output.js'
 import { shellLine } from '../output/shell.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
-import type { OpenOptions } from './adapter.js'
 import { defaultLeaseFile } from './paths.js'
-import { adapterFor, parseStoreUrl, type StoreDescription } from './store-url.js'
 
 /** Also accepted among the URLs in `HOLDFAST_STORE`, so that a nested call can inherit a two-member quorum. */
 const ALLOW_FEWER = '--allow-fewer'
@@ -107,7 +109,12 @@ async function openMember(member: StoreDescription, options: OpenOptions): Promi
       `--trust-restart does not apply to ${member.kind}, which keeps its leases across restarts; remove the option`,
     )
   }
-  return adapter.open(member, options)
+  if (adapter.restartGrace) muteLibraries()
+  return adapter.open(member, options).catch((error: unknown) => {
+    throw error instanceof TypeError || error instanceof RangeError
+      ? usageError(error.message, { cause: error })
+      : error
+  })
 }
 
 /** Returns the path of the lease file, or `null` if the target is a server. */

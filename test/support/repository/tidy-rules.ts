@@ -21,7 +21,10 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   conformance: { values: ['base', 'core', 'stores', 'conformance'] },
   fencing: { values: ['base', 'fencing'], types: ['core'] },
   metrics: { values: ['base', 'metrics'], types: ['core'] },
-  cli: { values: ['base', 'core', 'stores', 'faults', 'simulation', 'conformance', 'fencing', 'metrics', 'cli'] },
+  connect: { values: ['base', 'core', 'stores', 'connect'] },
+  cli: {
+    values: ['base', 'core', 'stores', 'connect', 'faults', 'simulation', 'conformance', 'fencing', 'metrics', 'cli'],
+  },
 }
 
 /** Returns the layer of a source file. The base layer is the public contract, `util/` and `runtime/`. */
@@ -130,7 +133,7 @@ export const noMachinePaths: Rule = (files) => linesMatching(files, MACHINE_PATH
 // ---------------------------------------------------------------------------------------------- stores are complete
 
 /** Directories in `src/stores/` that are not stores. */
-const SHARED = ['sql-session', 'shared']
+const SHARED = ['sql-session', 'sql-table', 'shared']
 
 export const storesComplete: Rule = (files) => {
   const names = new Set<string>()

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CliError } from '../../../src/cli/exit.js'
-import { parseDuration } from '../../../src/cli/output/duration.js'
 import {
   assertStoreSupports,
   createPlan,
@@ -10,6 +9,7 @@ import {
   type Plan,
   stepAt,
 } from '../../../src/cli/run/plan.js'
+import { parseDuration } from '../../../src/connect/duration.js'
 import { deadlineOf } from '../../../src/core/deadline.js'
 import { DEFAULTS } from '../../../src/core/options.js'
 import { sqliteTraits } from '../../../src/stores/sqlite.js'

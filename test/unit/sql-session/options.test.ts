@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMysqlUrl, parseMysqlUrl } from '../../../src/cli/stores/mysql.js'
-import { formatPostgresUrl, parsePostgresUrl } from '../../../src/cli/stores/postgres.js'
+import { formatMysqlUrl, parseMysqlUrl } from '../../../src/connect/mysql.js'
+import { formatPostgresUrl, parsePostgresUrl } from '../../../src/connect/postgres.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 
 test('maxConnections and connectTimeoutMs are validated', () => {

@@ -3,7 +3,7 @@
  * directory is never searched: a job may run as root in a directory that other users can write to.
  */
 import { createRequire } from 'node:module'
-import { loadOptionalModule } from '../../runtime/optional-module.js'
+import { loadOptionalModule } from '../runtime/optional-module.js'
 
 export const BUNDLED_DRIVERS = ['ioredis', 'pg', 'mysql2'] as const
 

@@ -1,7 +1,6 @@
 /** Creates the client for `redisStore`. This client never connects: the store duplicates it. */
 
-import { type RedisClientLike, redisSentinel } from '../../stores/redis.js'
-import { muteLibraries } from '../output/output.js'
+import { type RedisClientLike, redisSentinel } from '../stores/redis.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
 import { readParameterFile, readTlsFiles } from './tls-files.js'
@@ -82,10 +81,8 @@ const NODE_REDIS: Library = {
   },
 }
 
-/** @throws CliError (exit 64) if a TLS file cannot be read. */
+/** @throws InputError if a TLS file cannot be read. */
 export function createRedisClient(description: AnyRedis): RedisClientLike {
-  // The drivers log to the console: a warning about an unneeded password and, with DEBUG, every command including AUTH.
-  muteLibraries()
   // ioredis comes first because it loads in half the time.
   for (const library of [IOREDIS, NODE_REDIS]) {
     const driver = installedDriver(

@@ -1,5 +1,5 @@
-import { usageError } from '../exit.js'
 import type { StoreAdapter } from './adapter.js'
+import { InputError } from './input-error.js'
 import { resolvePath } from './paths.js'
 import { decode, invalidUrl } from './url-parts.js'
 
@@ -30,11 +30,11 @@ export const sqliteAdapter: StoreAdapter<SqliteDescription> = {
   format: ({ path }) => `sqlite:${path.replace(/[\s%?\p{Cc}]/gu, (character) => encodeURIComponent(character))}`,
   describe: ({ path }) => path,
   async open({ path }) {
-    const { sqliteStore } = await import('../../stores/sqlite.js')
+    const { sqliteStore } = await import('../stores/sqlite.js')
     return sqliteStore({ path })
   },
   quorumMember({ path }) {
-    throw usageError(
+    throw new InputError(
       `${path}: a lease file is local to one host and cannot be a quorum member; use it alone, or use three servers`,
     )
   },

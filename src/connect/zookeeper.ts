@@ -1,8 +1,8 @@
-import type { ZookeeperOptions } from '../../stores/zookeeper.js'
-import type { Address } from '../../util/address.js'
-import { asUsage, usageError } from '../exit.js'
-import { formatExactDuration, parseDuration } from '../output/duration.js'
+import type { ZookeeperOptions } from '../stores/zookeeper.js'
+import type { Address } from '../util/address.js'
 import type { StoreAdapter } from './adapter.js'
+import { formatExactDuration, parseDuration } from './duration.js'
+import { InputError } from './input-error.js'
 import { readTlsFiles } from './tls-files.js'
 import {
   type Credentials,
@@ -68,7 +68,7 @@ function formatZookeeperUrl(
   return `zookeeper://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
 }
 
-/** @throws CliError (exit 64) if the `ca` file cannot be read. */
+/** @throws InputError if the `ca` file cannot be read. */
 function zookeeperOptions({ endpoints, credentials, chroot, parameters }: ZookeeperDescription): ZookeeperOptions {
   const { maxTtlMs, tls = false, ca } = parameters
   return {
@@ -88,12 +88,12 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   format: formatZookeeperUrl,
   describe,
   async open(description) {
-    const { zookeeperStore } = await import('../../stores/zookeeper.js')
+    const { zookeeperStore } = await import('../stores/zookeeper.js')
     const options = zookeeperOptions(description)
-    return asUsage(() => zookeeperStore(options))
+    return zookeeperStore(options)
   },
   quorumMember(store) {
-    throw usageError(
+    throw new InputError(
       `${describe(store)}: a ZooKeeper ensemble is already a quorum and cannot be a quorum member; ` +
         'use a single URL that lists its servers, separated by commas',
     )

@@ -1,12 +1,10 @@
 /** The PostgreSQL adapter. It extracts holdfast's parameters and passes the rest of the URL to the driver. */
-import type { Connect, PgClientLike } from '../../stores/postgres.js'
-import type { Address } from '../../util/address.js'
-import { errorMessage } from '../../util/error-message.js'
-import { asUsage } from '../exit.js'
-import { formatExactDuration, parseDuration } from '../output/duration.js'
-import { muteLibraries } from '../output/output.js'
+import type { Connect, PgClientLike } from '../stores/postgres.js'
+import type { Address } from '../util/address.js'
+import { errorMessage } from '../util/error-message.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { bundledDriver, installedDriver } from './drivers.js'
+import { formatExactDuration, parseDuration } from './duration.js'
 import { setTlsHost } from './tls-files.js'
 import { type Credentials, formatHosts, invalidUrl, splitUrl, unknownParameter } from './url-parts.js'
 
@@ -110,7 +108,6 @@ interface Pg {
 }
 
 function createConnect({ url }: PostgresDescription): Connect {
-  muteLibraries()
   const pg = (installedDriver('pg', 8) ?? bundledDriver('pg')) as Pg
   const connect = () => {
     const client = new pg.Client({ connectionString: url })
@@ -138,10 +135,10 @@ export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   format: formatPostgresUrl,
   describe,
   async open(description, { trustRestart }) {
-    const { postgresStore } = await import('../../stores/postgres.js')
+    const { postgresStore } = await import('../stores/postgres.js')
     const connect = createConnect(description)
     const options = { ...description.parameters, location: describe(description), trustRestart }
-    return asUsage(() => postgresStore(connect, options))
+    return postgresStore(connect, options)
   },
   quorumMember: (store) => ({
     serverId: serverId(store.kind, store.endpoints),

@@ -1,5 +1,5 @@
-import type { Store } from '../../store.js'
-import { type Address, formatAddress } from '../../util/address.js'
+import type { Store } from '../store.js'
+import { type Address, formatAddress } from '../util/address.js'
 
 export interface OpenOptions {
   readonly trustRestart: boolean
@@ -28,7 +28,7 @@ export interface StoreAdapter<Description> {
   describe(description: Description): string
   /** Creates the store. Import its implementation dynamically, so that other stores do not pay for loading it. */
   open(description: Description, options: OpenOptions): Promise<Store>
-  /** @throws CliError (exit 64) if this kind of store cannot be a quorum member. */
+  /** @throws InputError if this kind of store cannot be a quorum member. */
   quorumMember(description: Description): QuorumMember
 }
 

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { homedir } from 'node:os'
 import { resolve } from 'node:path'
 import { describe, test } from 'node:test'
-import { CliError } from '../../../src/cli/exit.js'
-import { redactUrl } from '../../../src/cli/output/redact.js'
-import { formatRedisUrl } from '../../../src/cli/stores/redis-url.js'
-import { sqliteAdapter } from '../../../src/cli/stores/sqlite.js'
-import { KNOWN_SCHEMES, type ParsedStoreUrl, parseStoreUrl } from '../../../src/cli/stores/store-url.js'
+import { exitCodeOf } from '../../../src/cli/exit.js'
+import { redactUrl } from '../../../src/connect/redact.js'
+import { formatRedisUrl } from '../../../src/connect/redis-url.js'
+import { sqliteAdapter } from '../../../src/connect/sqlite.js'
+import { KNOWN_SCHEMES, type ParsedStoreUrl, parseStoreUrl } from '../../../src/connect/store-url.js'
 
 const host = (name: string, port: number) => ({ host: name, port })
 
@@ -266,8 +266,8 @@ describe('rejects invalid URLs with exit code 64 and hides the password', () => 
       assert.throws(
         () => parseStoreUrl(url),
         (error) => {
-          assert.ok(error instanceof CliError)
-          assert.equal(error.exitCode, 64)
+          assert.ok(error instanceof TypeError)
+          assert.equal(exitCodeOf(error), 64)
           assert.match(error.message, message)
           assert.doesNotMatch(error.message, /secret|sec[@/#]/)
           return true

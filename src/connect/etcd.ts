@@ -1,6 +1,5 @@
-import type { EtcdOptions } from '../../stores/etcd.js'
-import type { Address } from '../../util/address.js'
-import { asUsage } from '../exit.js'
+import type { EtcdOptions } from '../stores/etcd.js'
+import type { Address } from '../util/address.js'
 import { type StoreAdapter, serverId } from './adapter.js'
 import { readTlsFiles, TLS_FILES, type TlsFiles, validateClientCertificate } from './tls-files.js'
 import {
@@ -67,8 +66,8 @@ export const etcdAdapter: StoreAdapter<EtcdDescription> = {
   format: formatEtcdUrl,
   describe,
   async open(description) {
-    const { etcdStore } = await import('../../stores/etcd.js')
-    return asUsage(() => etcdStore(etcdOptions(description)))
+    const { etcdStore } = await import('../stores/etcd.js')
+    return etcdStore(etcdOptions(description))
   },
   quorumMember: (store) => ({ serverId: serverId(store.kind, store.endpoints), name: describe(store) }),
 }

@@ -1,13 +1,12 @@
 /** The MySQL adapter. It parses the whole URL, because mysql2 would treat any parameter as one of its options. */
 import { readFileSync } from 'node:fs'
-import type { MysqlConnect, MysqlConnectionLike } from '../../stores/mysql.js'
-import type { Address } from '../../util/address.js'
-import { errorMessage } from '../../util/error-message.js'
-import { asUsage, usageError } from '../exit.js'
-import { formatExactDuration, parseDuration } from '../output/duration.js'
-import { muteLibraries } from '../output/output.js'
+import type { MysqlConnect, MysqlConnectionLike } from '../stores/mysql.js'
+import type { Address } from '../util/address.js'
+import { errorMessage } from '../util/error-message.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { bundledDriver, installedDriver } from './drivers.js'
+import { formatExactDuration, parseDuration } from './duration.js'
+import { InputError } from './input-error.js'
 import { setTlsHost } from './tls-files.js'
 import {
   type Credentials,
@@ -118,7 +117,6 @@ interface Mysql {
 }
 
 function createConnect({ endpoints: [server], credentials, database, transport }: MysqlDescription): MysqlConnect {
-  muteLibraries()
   const verifyIdentity = transport.ssl === 'verify'
   // Early versions of mysql2 silently ignore `verifyIdentity`, so it is entrusted only to the tested version or later.
   const mysql = (installedDriver('mysql2', 3, verifyIdentity ? 27 : 0) ?? bundledDriver('mysql2')) as Mysql
@@ -146,7 +144,7 @@ function readCertificate(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (cause) {
-    throw usageError(`cannot read the ssl-ca file in the store URL: ${errorMessage(cause)}`, { cause })
+    throw new InputError(`cannot read the ssl-ca file in the store URL: ${errorMessage(cause)}`, { cause })
   }
 }
 
@@ -163,10 +161,10 @@ export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
   format: formatMysqlUrl,
   describe,
   async open(description, { trustRestart }) {
-    const { mysqlStore } = await import('../../stores/mysql.js')
+    const { mysqlStore } = await import('../stores/mysql.js')
     const connect = createConnect(description)
     const options = { ...description.parameters, location: describe(description), trustRestart }
-    return asUsage(() => mysqlStore(connect, options))
+    return mysqlStore(connect, options)
   },
   quorumMember: (store) => ({
     serverId: serverId(store.kind, store.endpoints),

@@ -1,12 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CliError } from '../../../src/cli/exit.js'
-import {
-  formatDuration,
-  formatExactDuration,
-  parseDuration,
-  parseDurationOrForever,
-} from '../../../src/cli/output/duration.js'
+import { exitCodeOf } from '../../../src/cli/exit.js'
+import { formatDuration } from '../../../src/cli/output/duration.js'
+import { formatExactDuration, parseDuration, parseDurationOrForever } from '../../../src/connect/duration.js'
 
 const good: [string, number][] = [
   ['500ms', 500],
@@ -38,7 +34,7 @@ for (const text of bad) {
   test(`rejects ${JSON.stringify(text)}`, () => {
     assert.throws(
       () => parseDuration('--ttl', text),
-      (error) => error instanceof CliError && error.exitCode === 64 && error.message.startsWith('--ttl must be '),
+      (error) => error instanceof TypeError && exitCodeOf(error) === 64 && error.message.startsWith('--ttl must be '),
     )
   })
 }

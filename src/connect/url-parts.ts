@@ -1,8 +1,8 @@
 /** Parses and formats the parts that all server URLs share. */
-import { type Address, formatAddress } from '../../util/address.js'
-import { usageError } from '../exit.js'
-import { redactUrl } from '../output/redact.js'
-import { nearest } from '../parser/nearest.js'
+import { type Address, formatAddress } from '../util/address.js'
+import { nearest } from '../util/nearest.js'
+import { InputError } from './input-error.js'
+import { redactUrl } from './redact.js'
 
 export interface Credentials {
   readonly username: string
@@ -18,7 +18,7 @@ export interface UrlParts {
 }
 
 export const invalidUrl = (url: string, reason: string, options?: ErrorOptions): Error =>
-  usageError(`invalid store URL ${redactUrl(url)}: ${reason}`, options)
+  new InputError(`invalid store URL ${redactUrl(url)}: ${reason}`, options)
 
 // An unencoded @ after the hosts is rejected. It suggests a password with an unencoded /, in which case the apparent
 // host is part of the credentials.

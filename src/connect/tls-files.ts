@@ -1,6 +1,6 @@
 /** TLS and password files that a store URL refers to by path, so that the URL's parameters contain no secrets. */
 import { readFileSync } from 'node:fs'
-import { usageError } from '../exit.js'
+import { InputError } from './input-error.js'
 import { resolvePath } from './paths.js'
 import { invalidUrl } from './url-parts.js'
 
@@ -38,14 +38,14 @@ export function readTlsFiles(paths: TlsFiles): Record<string, Buffer> {
 
 /**
  * Reads the file given by the URL parameter `name`.
- * @throws CliError (exit 64) if it cannot be read.
+ * @throws InputError if it cannot be read.
  */
 export function readParameterFile(name: string, path: string): Buffer {
   try {
     return readFileSync(path)
   } catch (cause) {
     const code = (cause as NodeJS.ErrnoException).code ?? String(cause)
-    throw usageError(`cannot read ${path} (${code}); check the ${name} parameter of the store URL`, { cause })
+    throw new InputError(`cannot read ${path} (${code}); check the ${name} parameter of the store URL`, { cause })
   }
 }
 

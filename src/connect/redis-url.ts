@@ -1,7 +1,7 @@
 /** Parses and formats URLs for standalone Redis, Redis Sentinel and Redis Cluster. */
 
-import type { Address } from '../../util/address.js'
-import { formatExactDuration, parseDuration } from '../output/duration.js'
+import type { Address } from '../util/address.js'
+import { formatExactDuration, parseDuration } from './duration.js'
 import { parseFileParameter, TLS_FILES, type TlsFiles, validateClientCertificate } from './tls-files.js'
 import {
   type Credentials,

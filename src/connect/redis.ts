@@ -1,4 +1,3 @@
-import { asUsage } from '../exit.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { type AnyRedis, formatRedisUrl, parseClusterUrl, parseRedisUrl, parseSentinelUrl } from './redis-url.js'
 import { formatHosts } from './url-parts.js'
@@ -26,7 +25,7 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
   describe,
   async open(description, { trustRestart }) {
     const { createRedisClient } = await import('./redis-client.js')
-    const { redisStore } = await import('../../stores/redis.js')
+    const { redisStore } = await import('../stores/redis.js')
     const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs } = description.parameters
     const options = {
       ...(maxTtlMs !== undefined && { maxTtlMs }),
@@ -37,7 +36,7 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
       trustRestart,
     }
     const client = createRedisClient(description)
-    return asUsage(() => redisStore(client, options))
+    return redisStore(client, options)
   },
   quorumMember: (store) => ({
     serverId: serverId(store.kind, store.endpoints, 'master' in store ? store.master : ''),

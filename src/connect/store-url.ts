@@ -1,11 +1,12 @@
 /** The table of store adapters, and URL parsing by scheme. */
-import { usageError } from '../exit.js'
-import { redactUrl } from '../output/redact.js'
-import { nearest } from '../parser/nearest.js'
+
+import { nearest } from '../util/nearest.js'
 import type { StoreAdapter } from './adapter.js'
 import { type EtcdDescription, etcdAdapter } from './etcd.js'
+import { InputError } from './input-error.js'
 import { type MysqlDescription, mysqlAdapter } from './mysql.js'
 import { type PostgresDescription, postgresAdapter } from './postgres.js'
+import { redactUrl } from './redact.js'
 import { redisAdapter } from './redis.js'
 import type { AnyRedis } from './redis-url.js'
 import { type SqliteDescription, sqliteAdapter } from './sqlite.js'
@@ -41,17 +42,17 @@ export const KNOWN_SCHEMES = [...PARSERS.keys()]
 
 export const adapterFor = ({ kind }: StoreDescription): StoreAdapter<StoreDescription> => ADAPTERS[kind]
 
-/** @throws CliError (exit 64) if the URL is invalid. The message never contains the password. */
+/** @throws InputError if the URL is invalid. The message never contains the password. */
 export function parseStoreUrl(url: string): ParsedStoreUrl {
   const scheme = /^([a-z][a-z0-9+.-]*):/i.exec(url)?.[1]?.toLowerCase()
   const valid = `valid schemes: ${KNOWN_SCHEMES.join(', ')}`
   if (scheme === undefined) {
-    throw usageError(`store ${JSON.stringify(redactUrl(url))} is not a URL; for a file, use sqlite:path (${valid})`)
+    throw new InputError(`store ${JSON.stringify(redactUrl(url))} is not a URL; for a file, use sqlite:path (${valid})`)
   }
   const parse = scheme === 'refuse' ? (): ParsedStoreUrl => ({ kind: 'refuse' }) : PARSERS.get(scheme)
   if (!parse) {
     const match = nearest(scheme, KNOWN_SCHEMES)
-    throw usageError(`unknown store URL scheme "${scheme}"${match ? `; did you mean ${match}?` : ''} (${valid})`)
+    throw new InputError(`unknown store URL scheme "${scheme}"${match ? `; did you mean ${match}?` : ''} (${valid})`)
   }
   if ((url.match(/:\/\//g) ?? []).length > 1) {
     throw invalidUrl(url, 'found several URLs; repeat --store, or separate them with spaces in HOLDFAST_STORE')

@@ -1,0 +1,76 @@
+import { InputError } from './input-error.js'
+
+/** The longest delay that Node.js timers support, almost 25 days. Longer timers fire immediately. */
+const MAX_MS = 2 ** 31 - 1
+const UNITS = [
+  ['d', 86_400_000],
+  ['h', 3_600_000],
+  ['m', 60_000],
+  ['s', 1_000],
+  ['ms', 1],
+] as const
+const UNIT_NAMES = 'ms, s, m, h or d'
+const EXAMPLES = 'such as 500ms, 10s, 5m, 1h30m or 2d'
+const COMPOUND = /^(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?(?:(\d+)ms)?$/
+const DECIMAL = /^(\d+)\.(\d{1,9})(d|h|m|s)$/
+
+/**
+ * Parses a duration into milliseconds. Each unit may appear once, in descending order. A unit is required, because a
+ * bare number could mean seconds or milliseconds.
+ */
+export function parseDuration(option: string, text: string): number {
+  return parse(option, text, '')
+}
+
+/** Like {@link parseDuration}, but also accepts `forever`. */
+export function parseDurationOrForever(option: string, text: string): number {
+  return text === 'forever' ? Number.POSITIVE_INFINITY : parse(option, text, ', or forever')
+}
+
+function parse(option: string, text: string, alternative: string): number {
+  const ms = fromDecimal(text) ?? fromParts(text)
+  if (ms === null) {
+    const hint = /^\d+$/.test(text) ? ` (for seconds write ${text}s)` : ''
+    throw new InputError(
+      `${option} must be a duration with a unit (${UNIT_NAMES}), ${EXAMPLES}${alternative}, ` +
+        `but got ${JSON.stringify(text)}${hint}`,
+    )
+  }
+  if (!Number.isInteger(ms))
+    throw new InputError(`${option} must be whole milliseconds, but got ${JSON.stringify(text)}`)
+  if (ms > MAX_MS) {
+    throw new InputError(
+      `${option} must be at most ${formatExactDuration(MAX_MS)} (2^31-1 ms)${alternative}, ` +
+        `but got ${JSON.stringify(text)}`,
+    )
+  }
+  return ms
+}
+
+function fromParts(text: string): number | null {
+  const match = COMPOUND.exec(text)
+  if (!match || text === '') return null
+  return UNITS.reduce((sum, [, length], index) => sum + Number(match[index + 1] ?? 0) * length, 0)
+}
+
+/** Parses a decimal such as `1.5s`. Integer arithmetic avoids floating-point rounding errors. */
+function fromDecimal(text: string): number | null {
+  const match = DECIMAL.exec(text)
+  if (!match) return null
+  const [, whole = '', fraction = '', unit] = match
+  const length = UNITS.find(([name]) => name === unit)?.[1] ?? 0
+  const scaled = BigInt(fraction) * BigInt(length)
+  const scale = 10n ** BigInt(fraction.length)
+  return scaled % scale === 0n ? Number(whole) * length + Number(scaled / scale) : Number.NaN
+}
+
+/** Formats a duration exactly, in the syntax that options accept: `1m30s500ms`, `0s`. */
+export function formatExactDuration(ms: number): string {
+  let rest = ms
+  const parts = UNITS.map(([unit, length]) => {
+    const count = Math.floor(rest / length)
+    rest -= count * length
+    return count === 0 ? '' : `${count}${unit}`
+  })
+  return parts.join('') || '0s'
+}
