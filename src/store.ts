@@ -100,7 +100,13 @@ export type AcquireOutcome =
       readonly retryAfterMs?: number
     }
   /** The store responds but must not grant leases yet, for example because it has just lost its data in a restart. */
-  | { readonly kind: 'not-ready'; readonly why: string; readonly retryAfterMs: number }
+  | {
+      readonly kind: 'not-ready'
+      readonly why: string
+      readonly retryAfterMs: number
+      /** Marks a restart grace period that ends in `retryAfterMs`. The core then emits a warning that quotes `why`. */
+      readonly restartGrace?: boolean
+    }
 
 /**
  * Why a lease was lost.
@@ -185,6 +191,11 @@ export interface StoreTraits {
   readonly listsNames: boolean
   readonly ttlMinMs: number
   readonly ttlMaxMs: number
+  /**
+   * If present, a lease with a heartbeat may have a TTL up to this value. `Claim.ttlMs` still never exceeds `ttlMaxMs`:
+   * the core adds the rest to `lockDelayMs`, or drops it if the store has no `lockDelay`.
+   */
+  readonly longTtlMaxMs?: number
   readonly ttlGranularityMs: number
 }
 

@@ -1,3 +1,5 @@
+import type { StoreTraits } from '../../store.js'
+
 const QUEUE_ENTRY_TTL_MS = { min: 1_000, max: 10_000 }
 
 /**
@@ -9,3 +11,16 @@ export const queueEntryTtl = (ttlMs: number): number =>
 
 /** The default and the bounds of `maxTtlMs`, which determines the restart grace period. */
 export const MAX_TTL_MS = { default: 30_000, min: 1_000, max: 86_400_000 }
+
+export type TtlLimits = Pick<StoreTraits, 'ttlMaxMs' | 'longTtlMaxMs'>
+
+/** Returns the traits for the `maxTtlMs` option as the user gave it. Only the default allows long TTLs. */
+export const ttlLimits = (maxTtlMs?: number): TtlLimits =>
+  maxTtlMs === undefined ? { ttlMaxMs: MAX_TTL_MS.default, longTtlMaxMs: MAX_TTL_MS.max } : { ttlMaxMs: maxTtlMs }
+
+/** Returns the limits that all of the stores support. */
+export function commonTtlLimits(all: readonly TtlLimits[]): TtlLimits {
+  const ttlMaxMs = Math.min(...all.map((limits) => limits.ttlMaxMs))
+  const longTtlMaxMs = Math.min(...all.map((limits) => limits.longTtlMaxMs ?? limits.ttlMaxMs))
+  return longTtlMaxMs > ttlMaxMs ? { ttlMaxMs, longTtlMaxMs } : { ttlMaxMs }
+}
