@@ -92,7 +92,7 @@ before(() => {
   ]) {
     symlinkSync(join(root, 'node_modules', name), join(directory, 'node_modules', name))
   }
-  for (const name of ['redlock', 'redis-semaphore']) {
+  for (const name of ['redlock', 'redis-semaphore', 'postgres']) {
     symlinkSync(join(root, 'tools/consumers/node_modules', name), join(directory, 'node_modules', name))
   }
 })
