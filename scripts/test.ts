@@ -66,7 +66,7 @@ for (const tier of tiers) {
   if (!Object.hasOwn(TIERS, tier)) usageError(`Unknown tier "${tier}". Valid tiers: ${Object.keys(TIERS).join(', ')}.`)
 }
 // Most tests wait for timers or servers, so more than one file runs per core.
-const concurrency = Number(values.concurrency ?? Math.min(2 * availableParallelism(), 12))
+const concurrency = Number(values.concurrency ?? Math.min(3 * availableParallelism(), 12))
 if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency must be a positive integer.')
 
 // Node.js 20 parses these certificates at every start, and the tests start thousands of processes that only use the

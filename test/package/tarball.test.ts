@@ -134,7 +134,8 @@ describe('import and require in one program', () => {
             assert.equal(custom instanceof other[target], expected)
           }
           assert.deepEqual([custom instanceof Custom, error instanceof Custom], [true, false])
-          for (const value of [null, undefined, 'a', new Error(), { ...error }]) assert.ok(!(value instanceof own[name]))
+          for (const value of [null, undefined, 'a', new Error(), { ...error }])
+            assert.ok(!(value instanceof own[name]))
         }
       }`,
       TWO_COPIES,

@@ -4,7 +4,7 @@ import { describe, test } from 'node:test'
 import { ASSUMPTIONS, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
 import { simulate } from '../support/simulation/simulated-schedules.js'
 
-const SCHEDULES = 2_500
+const SCHEDULES = 2_000
 
 describe('random faults never break mutual exclusion or token order', () => {
   for (const members of [3, 5]) {

@@ -35,7 +35,7 @@ export type Contents = 'fresh' | 'foreign' | 'ready'
 /** Classifies the file. Throws if it has tables with the store's names but an unsupported layout. */
 export function inspectContents(connection: Connection, path: string): Contents {
   const objects = connection.prepare('SELECT type, name FROM sqlite_schema').all() as { type: string; name: string }[]
-  const storeTables = objects.filter(({ name }) => name in TABLES)
+  const storeTables = objects.filter(({ name }) => Object.hasOwn(TABLES, name))
   if (storeTables.length === 0) return objects.length === 0 ? 'fresh' : 'foreign'
   const meta = storeTables.some(({ name }) => name === 'holdfast_meta') ? readSchema(connection) : undefined
   if (typeof meta === 'number' && meta > SCHEMA_VERSION) throw newerSchemaError(path, meta)

@@ -47,9 +47,9 @@ export class RedisCluster {
     return this.servers.map(({ port }) => port)
   }
 
-  /** Returns one node's view of the cluster. The timeout is short, because the node may be paused. */
-  async nodes(server: RedisServer): Promise<readonly NodeInfo[]> {
-    const connection = await server.connection({ timeoutMs: 400 })
+  /** Returns one node's view of the cluster. The default timeout is short, because the node may be paused. */
+  async nodes(server: RedisServer, timeoutMs = 400): Promise<readonly NodeInfo[]> {
+    const connection = await server.connection({ timeoutMs })
     try {
       return parseNodes(await connection.send('CLUSTER', 'NODES'))
     } finally {
@@ -60,7 +60,10 @@ export class RedisCluster {
   /** Returns the master that most running nodes report for a slot. */
   async masterOf(slot: number): Promise<RedisServer> {
     const alive = this.servers.filter(({ pid }) => pid !== 0)
-    const all = await Promise.all(alive.map((server) => this.nodes(server).catch(() => [])))
+    const views = (timeoutMs?: number) => Promise.all(alive.map((each) => this.nodes(each, timeoutMs).catch(() => [])))
+    let all = await views()
+    // If no node replied in time, it was this process that stalled.
+    if (all.flat().length === 0) all = await views(5_000)
     const votes = new Map<number, number>()
     for (const nodes of all)
       for (const { port, slots, flags } of nodes)

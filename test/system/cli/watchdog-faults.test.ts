@@ -84,6 +84,8 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
     ])
     await eventually('both processes have started', () => pidsIn(runner.stdout()).length === 2, START_MS)
     const watchdog = await waitForHelper(runner.pid, 'watchdog')
+    // Without Node.js, the backup can only kill a process group whose ID holdfast has already sent.
+    await waitForRegistration(cli, runner.pid)
     rmSync(node)
     for (const pid of [runner.pid, watchdog]) process.kill(pid, 'SIGKILL')
     await eventually('both are dead', () => !pidsIn(runner.stdout()).some(alive))
