@@ -88,12 +88,13 @@ async function runQueue(): Promise<void> {
     const seconds = (result.durationMs / 1000).toFixed(1).padStart(6)
     console.log(`${result.failures.length > 0 ? 'FAIL' : 'ok  '} ${seconds} s  ${file} (${result.passed} passed)`)
     for (const line of [...(values.verbose ? result.log : []), ...result.skipped]) console.log(`       ${line}`)
+    for (const failure of result.failures) console.log(`\n${failure}\n`)
   }
 }
 await Promise.all(Array.from({ length: concurrency }, runQueue))
 
 const failures = results.flatMap((result) => result.failures)
-for (const failure of failures) console.log(`\n${failure}`)
+for (const failure of failures) console.log(failure.split('\n')[0])
 if (failures.length > 0 && tiers.some((tier) => EXTENDED.includes(tier))) reportMissingPrerequisites()
 const passed = results.reduce((sum, result) => sum + result.passed, 0)
 const skipped = results.flatMap((result) => result.skipped).length

@@ -3,18 +3,21 @@
  * work five times slower. The low priority protects timing-sensitive tests that run concurrently.
  */
 import { readdirSync } from 'node:fs'
-import { constants, setPriority } from 'node:os'
+import { setPriority } from 'node:os'
 import { Worker } from 'node:worker_threads'
 
+/** Not the lowest priority, at which a busy machine would starve the work until the test times out. */
+const NICENESS = 5
+
 /**
- * Gives this process and its future children the lowest CPU priority. On Linux, priority is set per thread, including
+ * Lowers the CPU priority of this process and its future children. On Linux, priority is set per thread, including
  * the garbage collector's, and new threads inherit it.
  */
 export function lowerPriority(): void {
   const threads = process.platform === 'linux' ? readdirSync('/proc/self/task').map(Number) : [0]
   for (const thread of threads) {
     try {
-      setPriority(thread, constants.priority.PRIORITY_LOW)
+      setPriority(thread, NICENESS)
     } catch {
       // The thread has already exited.
     }

@@ -161,6 +161,7 @@ test("an empty file is initialised, and an application's tables and journal mode
     await first.close()
     rmSync(path)
     withRaw(path, (raw) => raw.exec('CREATE TABLE app (id INTEGER); INSERT INTO app VALUES (1)'))
+    withRaw(path, (raw) => raw.exec('CREATE TABLE constructor (id INTEGER)'))
     const store = sqliteStore({ path })
     const held = await hold(store)
     assert.match((await store.probe(call())).findings.at(-1)?.message ?? '', /journal mode delete/)
