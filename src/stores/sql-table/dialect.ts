@@ -50,3 +50,6 @@ export interface TableDialect {
   /** Returns whether statements are waiting for a connection, or `undefined` if the client does not say. */
   isPoolExhausted(): boolean | undefined
 }
+
+/** The most keys that one statement renews or reads. */
+export const MAX_BATCH = 500

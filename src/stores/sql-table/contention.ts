@@ -1,0 +1,75 @@
+import { type Clock, sleep } from '../../runtime/environment.js'
+import type { Claim, Key } from '../../store.js'
+import { keyId } from '../shared/key-id.js'
+import type { TableGrant } from './dialect.js'
+import type { Poller } from './poller.js'
+import { Streaks } from './streaks.js'
+import { resultWithin } from './within.js'
+
+/** How long waiters rely on another waiter's attempt before one of them makes its own. */
+const SHARE_MS = 100
+/** A pause counts against the TTL and the call timeout. */
+const MAX_PAUSE_TTL_SHARE = 0.1
+
+const heldBy = (holder: string | undefined): TableGrant => ({ kind: 'held', ...(holder !== undefined && { holder }) })
+
+/** Lets the waiters of one store share attempts, so that the server sees one contender per key. */
+export class LocalContention {
+  readonly #clock: Clock
+  readonly #poller: Poller
+  readonly #streaks: Streaks
+  /** For each key, the attempt in flight and what its result means for other waiters. */
+  readonly #attempts = new Map<string, { readonly owner: string; readonly refusal: Promise<TableGrant | undefined> }>()
+  readonly #seen = new WeakSet<Claim>()
+
+  constructor(clock: Clock, poller: Poller) {
+    this.#clock = clock
+    this.#poller = poller
+    this.#streaks = new Streaks(clock)
+  }
+
+  /** Calls `send`, unless the caller is willing to wait and the key is known to be held. */
+  async attempt(claim: Claim, send: () => Promise<TableGrant>): Promise<TableGrant> {
+    // A repeated claim may itself be the holder, which only the server knows.
+    if (!claim.queue || this.#seen.has(claim)) return send()
+    this.#seen.add(claim)
+    const id = keyId(claim.key)
+    const holding = this.#poller.recentHolding(claim.key)
+    if (holding) return heldBy(holding.label)
+    const other = this.#attempts.get(id)
+    if (other && other.owner !== claim.owner) return (await other.refusal) ?? this.#successor(id, claim, send)
+    return this.#lead(id, claim, send)
+  }
+
+  /** Hands a key that this store has freed to one of its waiters. */
+  onFreed(key: Key): void {
+    this.#streaks.onRelease(keyId(key))
+    this.#poller.wakeOne(key)
+  }
+
+  /** After a shared attempt has failed or stalled, the waiters share one more before each makes its own. */
+  async #successor(id: string, claim: Claim, send: () => Promise<TableGrant>): Promise<TableGrant> {
+    const other = this.#attempts.get(id)
+    return (other && (await other.refusal)) ?? this.#lead(id, claim, send)
+  }
+
+  #lead(id: string, claim: Claim, send: () => Promise<TableGrant>): Promise<TableGrant> {
+    const pauseMs = Math.min(this.#streaks.pauseMs(id), claim.ttlMs * MAX_PAUSE_TTL_SHARE)
+    const attempt = this.#sendAfter(id, pauseMs, send)
+    const refusal = resultWithin(this.#clock, pauseMs + SHARE_MS, attempt).then((result) => {
+      if (this.#attempts.get(id)?.refusal === refusal) this.#attempts.delete(id)
+      return result && heldBy(result.kind === 'granted' ? claim.label : result.holder)
+    }) as Promise<TableGrant | undefined>
+    this.#attempts.set(id, { owner: claim.owner, refusal })
+    return attempt
+  }
+
+  async #sendAfter(id: string, pauseMs: number, send: () => Promise<TableGrant>): Promise<TableGrant> {
+    if (pauseMs > 0) await sleep(this.#clock, pauseMs, { keepAlive: true })
+    const sentAt = this.#clock.now()
+    const result = await send()
+    if (result.kind === 'granted') this.#streaks.onGrant(id, sentAt)
+    else this.#streaks.onRefusal(id, sentAt)
+    return result
+  }
+}

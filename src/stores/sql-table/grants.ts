@@ -1,0 +1,61 @@
+import { StoreError } from '../../errors.js'
+import type { Clock } from '../../runtime/environment.js'
+import type { Claim, ClaimRef } from '../../store.js'
+import { deferred } from '../../util/async.js'
+import { keyId } from '../shared/key-id.js'
+import type { TableDialect, TableGrant } from './dialect.js'
+import { resultWithin } from './within.js'
+
+/** How long a release waits for an acquire statement that it has overtaken. */
+const OVERTAKEN_WAIT_MS = 2_000
+
+interface InFlight {
+  readonly settled: Promise<void>
+  /** Set when a release for the same owner has been sent. */
+  keepMs?: number
+}
+
+const claimId = ({ key, owner }: ClaimRef): string => `${owner} ${keyId(key)}`
+
+/**
+ * Sends acquire and release statements. A pool does not keep them in order, so a release is repeated after any acquire
+ * statement that it may have overtaken. The key would otherwise stay locked for a TTL without a holder.
+ */
+export class Grants {
+  readonly #dialect: TableDialect
+  readonly #clock: Clock
+  readonly #inFlight = new Map<string, Set<InFlight>>()
+
+  constructor(dialect: TableDialect, clock: Clock) {
+    this.#dialect = dialect
+    this.#clock = clock
+  }
+
+  async acquire(claim: Claim): Promise<TableGrant> {
+    const id = claimId(claim)
+    const { promise: settled, resolve } = deferred()
+    const request: InFlight = { settled }
+    const requests = this.#inFlight.get(id) ?? new Set()
+    this.#inFlight.set(id, requests.add(request))
+    try {
+      const result = await this.#dialect.acquire(claim)
+      if (request.keepMs === undefined) return result
+      throw new StoreError(`${this.#dialect.location}: the request was released before it completed`, 'released')
+    } finally {
+      // If this fails too, the lease expires.
+      if (request.keepMs !== undefined) await this.#dialect.release(claim, request.keepMs).catch(() => {})
+      requests.delete(request)
+      if (requests.size === 0) this.#inFlight.delete(id)
+      resolve()
+    }
+  }
+
+  async release(ref: ClaimRef, keepMs: number): Promise<boolean> {
+    const overtaken = [...(this.#inFlight.get(claimId(ref)) ?? [])]
+    for (const request of overtaken) request.keepMs = keepMs
+    const wasHeld = await this.#dialect.release(ref, keepMs)
+    if (!wasHeld && overtaken.length > 0)
+      await resultWithin(this.#clock, OVERTAKEN_WAIT_MS, Promise.all(overtaken.map(({ settled }) => settled)))
+    return wasHeld
+  }
+}

@@ -1,0 +1,168 @@
+import { StoreError } from '../../errors.js'
+import type {
+  AcquireOutcome,
+  CallOptions,
+  Cancellation,
+  Claim,
+  ClaimRef,
+  HeldRef,
+  Holding,
+  Key,
+  Probe,
+  ReleaseOptions,
+  ReleaseOutcome,
+  RenewOutcome,
+  RevokeOutcome,
+  Store,
+  StoreTraits,
+  Watch,
+} from '../../store.js'
+import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancellation.js'
+import { errorMessage } from '../../util/error-message.js'
+import { StoreWarnings } from '../../util/warnings.js'
+import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
+import { LocalContention } from './contention.js'
+import type { TableDialect } from './dialect.js'
+import { Grants } from './grants.js'
+import { type TableSettings, tableTraits } from './options.js'
+import { Poller } from './poller.js'
+import { Pruner } from './pruner.js'
+import { RenewalBatcher } from './renewals.js'
+import { ServerChecks } from './server-checks.js'
+
+/** A store that keeps each lease in a table row, and nothing in a session. */
+export class TableStore implements Store {
+  readonly name: string
+  readonly location: string
+  readonly traits: StoreTraits
+  readonly onWarning: StoreWarnings['subscribe']
+  readonly #dialect: TableDialect
+  readonly #checks: ServerChecks
+  readonly #grants: Grants
+  readonly #renewals: RenewalBatcher
+  readonly #poller: Poller
+  readonly #contention: LocalContention
+  readonly #pruner: Pruner
+  #isClosed = false
+
+  constructor(dialect: TableDialect, settings: TableSettings) {
+    const { clock } = settings.environment
+    const { warn, subscribe } = new StoreWarnings()
+    this.name = dialect.name
+    this.location = dialect.location
+    this.traits = tableTraits(settings.maxTtlMs)
+    this.onWarning = subscribe
+    this.#dialect = dialect
+    this.#checks = new ServerChecks(dialect, settings, warn)
+    this.#grants = new Grants(dialect, clock)
+    this.#renewals = new RenewalBatcher(dialect, clock, warn)
+    this.#poller = new Poller(dialect, settings.environment)
+    this.#contention = new LocalContention(clock, this.#poller)
+    this.#pruner = new Pruner(dialect, clock, warn)
+  }
+
+  acquire(requested: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#run(call, async (signal) => {
+      const claim = this.#limitTtl(requested)
+      const server = await this.#checks.recent()
+      const notReady = this.#checks.notReady(server, claim)
+      if (notReady) return notReady
+      const result = await this.#contention.attempt(claim, () => {
+        this.#assertWanted(signal)
+        return this.#grants.acquire(claim)
+      })
+      if (result.kind === 'held') return { ...result, queued: false }
+      const restarted = this.#checks.needsGrace(server) ? await this.#undoIfRestarted(claim) : null
+      if (!this.#isClosed) this.#pruner.onGrant()
+      return restarted ?? { ...result, ttlMs: claim.ttlMs }
+    })
+  }
+
+  renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
+    return this.#run(call, (signal) => this.#renewals.renew(this.#limitTtl(held), signal))
+  }
+
+  release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+    return this.#run(call, async () => {
+      const keepMs = Math.ceil(call.keepMs ?? 0)
+      if (!(await this.#grants.release(ref, keepMs))) return ABSENT
+      if (keepMs <= 0) this.#contention.onFreed(ref.key)
+      return RELEASED
+    })
+  }
+
+  inspect(key: Key, call: CallOptions): Promise<Holding | null> {
+    return this.#runChecked(call, async () => (await this.#dialect.read([key]))[0] ?? null)
+  }
+
+  async *list(namespace: string, prefix: string, call: CallOptions): AsyncIterable<Holding> {
+    const holdings = await this.#runChecked(call, () => this.#dialect.list(namespace, prefix))
+    yield* holdings.sort((a, b) => (a.key < b.key ? -1 : 1))
+  }
+
+  revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#runChecked(call, async () => {
+      if (!(await this.#dialect.revoke(key, force))) return ABSENT
+      if (force) this.#poller.wakeOne(key)
+      return { kind: force ? 'freed' : 'refusing' }
+    })
+  }
+
+  async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
+    this.#assertWanted(cancellationOf(call))
+    // A holder learns of a revocation from its next renewal.
+    return 'fence' in ref ? { close() {} } : this.#poller.watch(ref.key, onHint)
+  }
+
+  probe(call: CallOptions): Promise<Probe> {
+    return this.#run(call, () => this.#checks.probe())
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#poller.close()
+    this.#renewals.close()
+  }
+
+  /** Only a check that follows a grant can prove that the server had not just restarted and lost an earlier lease. */
+  async #undoIfRestarted(claim: Claim): Promise<AcquireOutcome | null> {
+    const server = await this.#checks.fresh().catch((cause: unknown) => {
+      throw new StoreError(errorMessage(cause), 'unknown', { cause })
+    })
+    const notReady = this.#checks.notReady(server, claim)
+    if (notReady)
+      await this.#grants.release(claim, 0).catch((cause: unknown) => {
+        throw new StoreError(errorMessage(cause), 'released', { cause })
+      })
+    return notReady
+  }
+
+  #limitTtl<T extends Claim | HeldRef>(request: T): T {
+    const ttlMs = Math.min(Math.max(request.ttlMs, this.traits.ttlMinMs), this.traits.ttlMaxMs)
+    return ttlMs === request.ttlMs ? request : { ...request, ttlMs }
+  }
+
+  async #run<T>(call: CallOptions, operation: (signal: Cancellation) => Promise<T>): Promise<T> {
+    const signal = cancellationOf(call)
+    this.#assertWanted(signal)
+    try {
+      return await awaitResponse(operation(signal), signal)
+    } catch (error) {
+      if (!signal.aborted) this.#checks.invalidate()
+      throw error
+    }
+  }
+
+  #runChecked<T>(call: CallOptions, operation: () => Promise<T>): Promise<T> {
+    return this.#run(call, async (signal) => {
+      await this.#checks.recent()
+      this.#assertWanted(signal)
+      return operation()
+    })
+  }
+
+  #assertWanted(signal: Cancellation): void {
+    if (this.#isClosed) throw closedError(this.location)
+    if (signal.aborted) throw cancelledError(signal)
+  }
+}
