@@ -13,6 +13,10 @@ export function printWarning({ code, message }: LeaseWarning): void {
   say(`warning: ${message} [${code}]`)
 }
 
+/** Whether the warning explains why the store grants nothing yet, which `run` and `doctor` report themselves. */
+export const describesWait = ({ code }: LeaseWarning): boolean =>
+  code === 'HOLDFAST_RESTART_GRACE' || code === 'HOLDFAST_STORE_UNREACHABLE'
+
 /** A nested call inherits the store but not the namespace. Inheriting it would change the locks of existing scripts. */
 export function checkNestedNamespace(namespace: string | undefined, warn: WarningListener): void {
   const parent = process.env.HOLDFAST_PARENT_NAMESPACE

@@ -7,7 +7,7 @@ import { type AttemptResult, attemptAcquire, type Grant, Owner } from './attempt
 import { deadlineOf } from './deadline.js'
 import { emit, type LeaseEvent } from './events.js'
 import { HintLimiter } from './hint-limiter.js'
-import { heldError, notReadyError, unavailableError } from './messages.js'
+import { describeRestartGrace, describeUnreachable, heldError, notReadyError, unavailableError } from './messages.js'
 import type { ResolvedAcquireOptions } from './options.js'
 import { CallTimeoutError, subscribeToHints } from './store-call.js'
 
@@ -94,7 +94,7 @@ export class Acquisition {
         if (this.#cancelled.aborted) throw this.#cancelled.reason
         if (status.kind === 'unavailable' && !this.#isRetryable(status.error)) throw this.#errorFor(status)
         if (this.#now() >= this.#endsAt) throw this.#errorFor(status)
-        if (status.kind === 'unavailable' && status.error instanceof StoreUnsafeError) this.#warnUnsafe(status.error)
+        if (status.kind === 'unavailable') this.#warnAboutRetry(status.error)
         await this.#pause(status)
         if (this.#cancelled.aborted) throw this.#cancelled.reason
       }
@@ -106,24 +106,31 @@ export class Acquisition {
 
   /**
    * Decides whether to retry after an error. If the store has never responded, its address is probably wrong, so the
-   * wait fails early. Timeouts are tolerated briefly, because a starting process may itself be too busy to connect.
+   * wait fails early, unless `waitForStore` is set. Timeouts are tolerated briefly, because a starting process may
+   * itself be too busy to connect.
    */
   #isRetryable(error: unknown): boolean {
     if (error instanceof StoreUnsafeError) return this.#acquirer.storeHasResponded && !isPermanent(error)
     return (
       this.#acquirer.storeHasResponded ||
+      this.#options.waitForStore ||
       (error instanceof CallTimeoutError && this.#now() < this.#startedAt + FIRST_RESPONSE_MS)
     )
   }
 
   /** The condition may pass, as in a failover. If it does not, an unlimited wait would otherwise hide it. */
-  #warnUnsafe({ message }: StoreUnsafeError): void {
-    this.#options.warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${message}`)
+  #warnAboutRetry(error: unknown): void {
+    const { warn, waitForStore } = this.#options
+    if (error instanceof StoreUnsafeError)
+      warn('HOLDFAST_STORE_UNSAFE', `Waiting for the store to become safe to use again: ${error.message}`)
+    else if (waitForStore && !this.#acquirer.storeHasResponded)
+      warn('HOLDFAST_STORE_UNREACHABLE', describeUnreachable(this.#store, error))
   }
 
   #attempt(): Promise<AttemptResult> {
     const { clock } = this.#options.environment
-    const { ttlMs, lockDelayMs, minHoldMs, fenceFloor, label, life, callTimeoutMs } = this.#options
+    const { ttlMs, minHoldMs, fenceFloor, label, life, callTimeoutMs } = this.#options
+    const lockDelayMs = this.#options.lockDelayMs + this.#options.extraTtlMs
     if (this.#owner.retired) {
       this.#owner = this.#createOwner()
       if (this.#queued) this.#unsubscribe()
@@ -181,6 +188,8 @@ export class Acquisition {
         ),
       }
     }
+    if (outcome.kind === 'not-ready' && outcome.restartGrace)
+      this.#options.warn('HOLDFAST_RESTART_GRACE', describeRestartGrace(this.#store, outcome))
     if (outcome.kind === 'held') {
       this.#holder = outcome.holder
       // Queued waiters are notified differently, so replace the watch after joining the queue.
@@ -304,6 +313,10 @@ export class Acquisition {
       }
       if (result.kind === 'unavailable')
         return { type: 'attempt', ...common, outcome: 'unavailable', error: result.error }
+      if (result.outcome.kind === 'not-ready') {
+        const { why, retryAfterMs } = result.outcome
+        return { type: 'attempt', ...common, why, retryAfterMs, outcome: 'not-ready' }
+      }
       const { kind, ...details } = result.outcome
       return { type: 'attempt', ...common, ...details, outcome: kind }
     })

@@ -65,14 +65,15 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
     this.owner = owner.owner
     this.fence = grant.fence
     this.scope = options.fenceScope
-    this.ttlMs = grant.ttlMs
+    this.ttlMs = grant.ttlMs + options.extraTtlMs
     this.#store = store
     this.#options = options
     this.#owner = owner
     this.#grant = grant
     this.#registry = registry
     const { clock } = options.environment
-    const { ttlMs, lockDelayMs, fenceFloor } = options
+    const { ttlMs, fenceFloor } = options
+    const lockDelayMs = options.lockDelayMs + options.extraTtlMs
     const held = { key: owner.key, owner: owner.owner, ttlMs, lockDelayMs, fence: grant.fence, fenceFloor }
     this.#renewer = new LeaseRenewer(store, clock, held, options, grant, this, keepAlive)
     if (options.maxHoldMs !== undefined) {
@@ -120,9 +121,18 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
     return this.#state === 'held' ? Math.max(this.#renewer.deadline - this.#now(), 0) : 0
   }
 
+  /** Reads the clock, but unlike `checkExpiry()` runs no listeners. */
+  get isHeld(): boolean {
+    return this.remainingMs() > 0 && !this.#isPastMaxHold()
+  }
+
+  #isPastMaxHold(): boolean {
+    return this.#maxHoldAt !== undefined && this.#now() >= this.#maxHoldAt
+  }
+
   checkExpiry(): void {
     if (this.#state === 'held') this.#renewer.checkExpiry()
-    if (this.#maxHoldAt !== undefined && this.#now() >= this.#maxHoldAt) this.end('max-hold')
+    if (this.#isPastMaxHold()) this.end('max-hold')
   }
 
   async renew(): Promise<void> {
@@ -266,7 +276,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
     const { clock } = this.#options.environment
     const freedAt =
       this.#renewer.deadline +
-      this.ttlMs * this.#options.driftRatio +
+      this.#grant.ttlMs * this.#options.driftRatio +
+      this.#options.extraTtlMs +
       this.#options.marginMs +
       this.#options.lockDelayMs
     this.#cleanupTimer = clock.timer(Math.max(freedAt - clock.now(), 0), () => void this.release(), { prompt: true })

@@ -43,7 +43,7 @@ export class Lease implements AsyncDisposable {
   readonly fence: bigint
   /** The `fenceScope` option, which names the store. Fencing tokens from different stores are not comparable. */
   readonly scope: string
-  /** The TTL that the store granted, in ms. */
+  /** The TTL that the store granted, in ms. With a long TTL, the deadline is much earlier: see `remainingMs`. */
   readonly ttlMs: number
   readonly #core: LeaseCore
 

@@ -67,7 +67,7 @@ export class Leases implements AsyncDisposable {
   readonly #background = new Set<Promise<unknown>>()
   readonly #acquirer: Acquirer = {
     retire: (owner, options) => this.#retire(owner, options),
-    holds: (name) => (this.#latestByKey.get(name)?.remainingMs() ?? 0) > 0,
+    holds: (name) => this.#latestByKey.get(name)?.isHeld ?? false,
     storeHasResponded: false,
   }
   readonly #registry: LeaseRegistry = {
@@ -115,7 +115,8 @@ export class Leases implements AsyncDisposable {
 
   /**
    * Acquires the key, waiting up to `waitMs` (default `Infinity`). The wait continues through an outage if the store
-   * has responded to an earlier acquisition. Otherwise it fails immediately, or after a few seconds of timeouts.
+   * has responded to an earlier acquisition or `waitForStore` is set. Otherwise it fails immediately, or after a few
+   * seconds of timeouts.
    * @throws {AcquireTimeoutError} if the key is still held when the wait ends.
    * @throws {StoreUnavailableError} if the store is unavailable or not ready.
    * @throws `signal.reason` if the acquisition is cancelled.
@@ -216,7 +217,7 @@ export class Leases implements AsyncDisposable {
 
   /** Returns the keys on which this instance holds an unexpired lease. */
   heldKeys(): string[] {
-    return [...this.#active].flatMap((lease) => (lease.remainingMs() > 0 ? [lease.key] : []))
+    return [...this.#active].flatMap((lease) => (lease.isHeld ? [lease.key] : []))
   }
 
   /**

@@ -2,7 +2,7 @@
 import { AcquireTimeoutError, LeaseError, LeaseLostError, StoreError, StoreUnavailableError } from '../errors.js'
 import type { LossReason, Store } from '../store.js'
 import { errorMessage, stripLocation } from '../util/error-message.js'
-import { forAudience, formatMs } from '../util/message-style.js'
+import { forAudience, formatMs, optionName } from '../util/message-style.js'
 
 /** A loss that is detected less than this long after the deadline is ordinary timer jitter. */
 const MIN_REPORTED_DELAY_MS = 20
@@ -17,11 +17,19 @@ export function unavailableError(store: Store, action: string, cause: unknown): 
   return new StoreUnavailableError(`${location} could not ${action}: ${reason}`, { errors }, { cause })
 }
 
-export function notReadyError(
-  store: Store,
-  key: string,
-  { why, retryAfterMs }: { readonly why: string; readonly retryAfterMs: number },
-): StoreUnavailableError {
+export const describeUnreachable = (store: Store, cause: unknown): string =>
+  `${unavailableError(store, 'be used yet', cause).message}. Retrying because ${optionName('waitForStore')} is set; ` +
+  'if this continues, check the address and credentials.'
+
+interface NotReady {
+  readonly why: string
+  readonly retryAfterMs: number
+}
+
+export const describeRestartGrace = (store: Store, { why, retryAfterMs }: NotReady): string =>
+  `${storeLocation(store)} grants no leases for the next ${Math.ceil(retryAfterMs / 1_000)} s: ${why}`
+
+export function notReadyError(store: Store, key: string, { why, retryAfterMs }: NotReady): StoreUnavailableError {
   const name = JSON.stringify(key)
   const message = `${storeLocation(store)} is not ready to grant ${name}: ${why} (retry in ${formatMs(retryAfterMs)})`
   return new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })

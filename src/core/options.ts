@@ -6,12 +6,16 @@ import * as check from '../util/validate.js'
 import { createWarn, type Warn } from '../util/warnings.js'
 import { deadlineOf } from './deadline.js'
 import type { Observe, Observers } from './events.js'
+import { checkTtl, describeLongTtl, type SplitTtl, splitTtl } from './long-ttl.js'
 
-/** The options of `createLeases`. Invalid values and combinations throw; they are never adjusted. */
+/** The options of `createLeases`. Invalid values and combinations throw. */
 export interface LeasesOptions {
   /** Separates groups of keys: equal keys in different namespaces do not conflict. Default `'default'`. */
   readonly namespace?: string
-  /** How long a lease lasts without renewal. Must be within the store's limits. Default 10,000. */
+  /**
+   * How long a lease lasts without renewal. It need not cover the job. On Redis and with SQL session locks, a lease is
+   * lost after at most 30 s without renewal unless the store's `maxTtlMs` is set. Default 10,000.
+   */
   readonly ttlMs?: number
   /** The heartbeat interval. Default: a third of the TTL, so that two renewals fit before the deadline. */
   readonly renewEveryMs?: number
@@ -32,6 +36,8 @@ export interface LeasesOptions {
   readonly fenceScope?: string
   /** A human-readable name for the holder. Default `hostname:pid`. */
   readonly label?: string
+  /** Makes `waitMs` also cover a store that has never been reachable, as during startup. Default `false`. */
+  readonly waitForStore?: boolean
   /** Receives every lease event. Use `Leases.observe` to add more observers. */
   readonly observe?: Observe
   /** Receives warnings, once per store and cause. By default they go to `process.emitWarning`. */
@@ -88,7 +94,7 @@ export const DEFAULTS = {
 /** The longest delay of a Node.js timer. Longer timers fire immediately. */
 export const MAX_MS = 2 ** 31 - 1
 /** Fencing tokens must fit a signed 64-bit column, so the floor has to leave room for later tokens. */
-const MAX_FENCE_FLOOR = 2n ** 62n
+export const MAX_FENCE_FLOOR = 2n ** 62n
 
 const LEASES_OPTIONS = [
   'namespace',
@@ -101,9 +107,30 @@ const LEASES_OPTIONS = [
   'fenceFloor',
   'fenceScope',
   'label',
+  'waitForStore',
   'observe',
   'onWarning',
   'environment',
+]
+/** Store options that are easily passed to `createLeases` by mistake. */
+const STORE_OPTIONS = [
+  'maxTtlMs',
+  'trustRestart',
+  'allowEviction',
+  'serverChecks',
+  'hashTag',
+  'database',
+  'prefix',
+  'waitReplicas',
+  'schema',
+  'pooler',
+  'fencing',
+  'maxConnections',
+  'connectTimeoutMs',
+  'sessionTimeoutMs',
+  'memberTimeoutMs',
+  'allowFewer',
+  'path',
 ]
 const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
 const ACQUIRE_OPTIONS = [...TRY_OPTIONS, 'waitMs']
@@ -121,13 +148,14 @@ export interface Settings {
   readonly fenceFloor: bigint
   readonly fenceScope: string
   readonly label: string
+  readonly waitForStore: boolean
   readonly observers: Observers
   readonly warn: Warn
   readonly environment: Environment
 }
 
-/** The settings of a `Leases`, combined with the options of one acquisition. */
-export interface ResolvedAcquireOptions extends Settings {
+/** The settings of a `Leases`, combined with the options of one acquisition. A long TTL has been split. */
+export interface ResolvedAcquireOptions extends Settings, SplitTtl {
   readonly waitMs: number
   readonly signal: AbortSignal | undefined
   readonly heartbeat: boolean
@@ -138,6 +166,7 @@ export interface ResolvedAcquireOptions extends Settings {
 
 export function resolveSettings(store: Store, options: LeasesOptions, observers: Observers): Settings {
   check.store('store', store)
+  rejectStoreOptions(options)
   check.knownOptions('createLeases', options, LEASES_OPTIONS)
   const ttlMs = orDefault(options.ttlMs, DEFAULTS.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
@@ -153,12 +182,14 @@ export function resolveSettings(store: Store, options: LeasesOptions, observers:
     fenceFloor: orDefault(options.fenceFloor, DEFAULTS.fenceFloor),
     fenceScope: orDefault(options.fenceScope, DEFAULTS.fenceScope),
     label: orDefault(options.label, DEFAULTS.label()),
+    waitForStore: orDefault(options.waitForStore, false),
     observers,
     warn: createWarn(store, options.onWarning),
     environment: orDefault(options.environment, systemEnvironment()),
   }
   check.text('namespace', settings.namespace, 255)
   check.text('label', settings.label, 255)
+  check.boolean('waitForStore', settings.waitForStore)
   check.ratio('driftRatio', settings.driftRatio)
   check.duration('marginMs', settings.marginMs, MAX_MS)
   check.duration('lockDelayMs', settings.lockDelayMs, MAX_MS)
@@ -168,8 +199,17 @@ export function resolveSettings(store: Store, options: LeasesOptions, observers:
   check.environment('environment', settings.environment)
   check.positiveDuration('renewEveryMs', settings.renewEveryMs, MAX_MS)
   check.positiveDuration('callTimeoutMs', settings.callTimeoutMs, MAX_MS)
-  checkCombinations(settings, store)
+  resolveTiming(settings, options, store, true)
   return Object.freeze(settings)
+}
+
+function rejectStoreOptions(options: LeasesOptions): void {
+  const name = Object.keys(options ?? {}).find((each) => STORE_OPTIONS.includes(each))
+  if (name === undefined) return
+  throw new TypeError(
+    `createLeases: unknown option "${name}". It is an option of the store: ` +
+      'pass it to the function that creates the store, or set it in the store URL',
+  )
 }
 
 /** `try` is used by `tryAcquire()`, and `wait` by `acquire()` and `run()`. */
@@ -206,11 +246,9 @@ function resolveAcquireOptions(
   check.knownOptions(waits ? 'acquire' : 'tryAcquire', options, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
   const ttlMs = orDefault(options.ttlMs, settings.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
-  const resolved: ResolvedAcquireOptions = {
+  const resolved = {
     ...settings,
     ttlMs,
-    renewEveryMs: orDefault(base.renewEveryMs, DEFAULTS.renewEveryMs(ttlMs)),
-    callTimeoutMs: orDefault(base.callTimeoutMs, DEFAULTS.callTimeoutMs(ttlMs)),
     label: orDefault(options.label, settings.label),
     waitMs: waits ? orDefault(options.waitMs, Number.POSITIVE_INFINITY) : 0,
     signal: options.signal,
@@ -226,9 +264,11 @@ function resolveAcquireOptions(
   check.boolean('heartbeat', resolved.heartbeat)
   check.duration('minHoldMs', resolved.minHoldMs, MAX_MS)
   if (resolved.maxHoldMs !== undefined) check.positiveDuration('maxHoldMs', resolved.maxHoldMs, MAX_MS)
-  checkCombinations(resolved, store)
+  const timing = resolveTiming(resolved, base, store, resolved.heartbeat)
   if (resolved.minHoldMs > 0) requireTrait(store, 'lockDelay', 'minHoldMs')
-  return { ...resolved, life: resolveLife(store, resolved, resolved.life) }
+  const life = resolveLife(store, resolved, resolved.life)
+  if (timing.ttlMs < ttlMs) settings.warn('HOLDFAST_LONG_TTL', describeLongTtl(ttlMs, timing, store.name))
+  return { ...resolved, ...timing, life }
 }
 
 /** Validates `life`. A lock delay or minimum hold overrides it, because both must outlast the holder's exit. */
@@ -246,28 +286,34 @@ interface LifeLimits {
 /** Unlike `??`, passes `null` through, so that validation rejects it. */
 const orDefault = <T>(value: T | undefined, fallback: T): T => (value === undefined ? fallback : value)
 
-function checkCombinations(settings: Settings, store: Store): void {
-  const { ttlMinMs, ttlMaxMs } = store.traits
-  if (settings.ttlMs < ttlMinMs || settings.ttlMs + settings.lockDelayMs > ttlMaxMs) {
-    throw new RangeError(
-      `${optionName('ttlMs')} (plus ${optionName('lockDelayMs')}) must be between ${optionMs(ttlMinMs)} and ` +
-        `${optionMs(ttlMaxMs)} on ${store.name}, but got ${optionMs(settings.ttlMs)}` +
-        (settings.lockDelayMs > 0 ? ` + ${optionMs(settings.lockDelayMs)}` : ''),
-    )
-  }
-  const validityMs = deadlineOf(0, settings.ttlMs, settings)
-  if (settings.renewEveryMs + settings.callTimeoutMs >= validityMs) {
+type Timing = SplitTtl & Pick<Settings, 'renewEveryMs' | 'callTimeoutMs'>
+
+/** Checks the settings against each other and the store, and derives the intervals that `given` does not set. */
+function resolveTiming(settings: Settings, given: LeasesOptions, store: Store, heartbeat: boolean): Timing {
+  if (settings.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
+  checkTtl(settings, store, heartbeat)
+  const { ttlMs, extraTtlMs } = splitTtl(settings, store.traits)
+  // An interval that was chosen for a long TTL would miss the earlier deadline.
+  const longestIntervalMs = ttlMs < settings.ttlMs ? DEFAULTS.renewEveryMs(ttlMs) : MAX_MS
+  const renewEveryMs = Math.min(given.renewEveryMs ?? DEFAULTS.renewEveryMs(ttlMs), longestIntervalMs)
+  const callTimeoutMs = given.callTimeoutMs ?? DEFAULTS.callTimeoutMs(ttlMs)
+  const validityMs = deadlineOf(0, ttlMs, settings)
+  if (renewEveryMs + callTimeoutMs >= validityMs) {
     throw new RangeError(
       'renewEveryMs + callTimeoutMs must be less than the validity period of the lease ' +
         `(${formatMs(validityMs)} for a ${optionName('ttlMs')} of ${optionMs(settings.ttlMs)}), ` +
-        `but got ${optionMs(settings.renewEveryMs)} + ${optionMs(settings.callTimeoutMs)}`,
+        `but got ${optionMs(renewEveryMs)} + ${optionMs(callTimeoutMs)}`,
     )
   }
-  if (settings.lockDelayMs > 0) requireTrait(store, 'lockDelay', 'lockDelayMs')
   if (settings.fenceFloor > 0n) requireTrait(store, 'fenceFloor', 'fenceFloor')
+  return { ttlMs, extraTtlMs, renewEveryMs, callTimeoutMs }
 }
 
 function requireTrait(store: Store, trait: keyof StoreTraits, option: string): void {
-  if (!store.traits[trait])
-    throw new RangeError(`${optionName(option)} is not supported by ${store.name} (traits.${trait} is false)`)
+  if (store.traits[trait]) return
+  const advice =
+    trait !== 'fenceFloor' && store.traits.expiry === 'session'
+      ? ', because its locks end with their session; use postgresTableStore, mysqlTableStore or redisStore'
+      : ''
+  throw new RangeError(`${optionName(option)} is not supported by ${store.name} (traits.${trait} is false)${advice}`)
 }

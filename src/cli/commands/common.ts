@@ -1,12 +1,12 @@
 import { createLeases, type Leases } from '../../core/leases.js'
 import { DEFAULTS } from '../../core/options.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
-import type { Store } from '../../store.js'
+import type { Store, WarningListener } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { asUsage } from '../exit.js'
 import type { Parsed } from '../parser/args.js'
 import { openStore, type Target } from '../stores/target.js'
-import { checkNestedNamespace, printWarning } from '../warnings.js'
+import { checkNestedNamespace, describesWait, printWarning } from '../warnings.js'
 
 export function parseKey(parsed: Parsed): string {
   const key = parsed.positionals[0] ?? ''
@@ -32,7 +32,10 @@ export async function withLeases<T>(target: Target, work: (leases: Leases, store
   // The TTL is irrelevant here, but must not exceed the store's maximum.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
   const callTimeoutMs = Math.min(DEFAULTS.callTimeoutMs(DEFAULTS.ttlMs), Math.floor(ttlMs / 2))
-  const options = { ttlMs, callTimeoutMs, onWarning: printWarning, ...(namespace !== undefined && { namespace }) }
+  const onWarning: WarningListener = (warning) => {
+    if (!describesWait(warning)) printWarning(warning)
+  }
+  const options = { ttlMs, callTimeoutMs, onWarning, ...(namespace !== undefined && { namespace }) }
   const leases = asUsage(() => createLeases(store, options))
   try {
     return await work(leases, store)

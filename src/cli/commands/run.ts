@@ -1,4 +1,3 @@
-import { parseDuration, parseDurationOrForever } from '../../connect/duration.js'
 import type { Observe } from '../../core/events.js'
 import type { Lease } from '../../core/lease.js'
 import { createLeases, type Leases } from '../../core/leases.js'
@@ -6,7 +5,7 @@ import { type AcquireOptions, DEFAULTS, type LeasesOptions } from '../../core/op
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { Store, StoreTraits, WarningListener } from '../../store.js'
-import { asUsage, CliError, EXIT, exitCodeOf, signalExitCode, signalName, usageError } from '../exit.js'
+import { asUsage, CliError, EXIT, exitCodeOf, signalExitCode, signalName } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { formatDuration } from '../output/duration.js'
 import { describeHolding } from '../output/holdings.js'
@@ -16,27 +15,14 @@ import { Cgroup } from '../process/cgroup.js'
 import { assertSupportedPlatform, assertUtf8Arguments } from '../process/child.js'
 import { InterruptedError, Signals } from '../process/signals.js'
 import type { JsonLog } from '../run/json-log.js'
-import { assertStoreSupports, createPlan, type Durations, fitPlan, type Plan } from '../run/plan.js'
+import { assertStoreSupports, createPlanner, type Plan } from '../run/plan.js'
 import { formatStore, Progress } from '../run/progress.js'
 import { Report } from '../run/report.js'
+import { parseRequest, type Request } from '../run/request.js'
 import { superviseCommand } from '../run/supervise.js'
-import { maxTtlAdvice, openStore, resolveTarget, revokeAdvice, suggestCommand, type Target } from '../stores/target.js'
-import { checkInitProcess, checkNestedNamespace, printWarning } from '../warnings.js'
+import { maxTtlAdvice, openStore, revokeAdvice, suggestCommand } from '../stores/target.js'
+import { checkInitProcess, checkNestedNamespace, describesWait, printWarning } from '../warnings.js'
 import { closeWithTimeout, parseKey } from './common.js'
-
-interface Request {
-  readonly key: string
-  readonly target: Target
-  readonly durations: Durations
-  readonly plan: Plan
-  readonly label: string | undefined
-  readonly waitMs: number
-  readonly conflictExitCode: number
-  readonly notReadyExitCode: number | undefined
-  readonly inheritStore: boolean
-  readonly quiet: boolean
-  readonly trustRestart: boolean
-}
 
 const TRUST_RESTART_NOTICE =
   '--trust-restart skips the restart grace period: if the server lost its leases in a restart, ' +
@@ -87,6 +73,8 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   const signals = new Signals()
   detachStderr()
   const onWarning: WarningListener = (warning) => {
+    // Progress reports the wait unless it is quiet, and a single attempt ends with an error that gives the reason.
+    if (describesWait(warning) && (!quiet || waitMs === 0)) return
     printWarning(warning)
     report.warning(warning)
   }
@@ -97,6 +85,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
   newGroup()?.remove()
   const store = await openStore(target, { trustRestart: request.trustRestart })
   assertStoreSupports(durations, store, maxTtlAdvice(target))
+  const planFor = createPlanner(durations, store.traits, maxTtlAdvice(target))
   if (request.trustRestart && !quiet) say(TRUST_RESTART_NOTICE)
   const progress = new Progress(target, key, () => leases.inspect(key), { quiet, waitMs })
   const observe: Observe = (event) => {
@@ -124,7 +113,7 @@ async function runOnce(parsed: Parsed, report: Report, metrics: MetricsFile | un
       cgroup,
       command: parsed.command,
       env,
-      plan: await fitPlanOrRelease(lease, request),
+      plan: await fitPlanOrRelease(lease, planFor),
       signals,
       progress,
       report,
@@ -157,9 +146,9 @@ async function preconnect(store: Store, ttlMs: number, signal: AbortSignal): Pro
 }
 
 /** Adapts the plan to the granted TTL. Releases the lease and throws if that TTL is too short. */
-async function fitPlanOrRelease(lease: Lease, { durations, plan }: Request): Promise<Plan> {
+async function fitPlanOrRelease(lease: Lease, planFor: (grantedMs: number) => Plan): Promise<Plan> {
   try {
-    return fitPlan(lease.ttlMs, durations, plan)
+    return planFor(lease.ttlMs)
   } catch (error) {
     await lease.release()
     throw error
@@ -232,37 +221,17 @@ async function describeConflict(
   return `${status}${waited} (${formatStore(target)}); ${waitAdvice(waitMs)}, or ${revokeHint}`
 }
 
-function parseRequest(parsed: Parsed): Request {
-  const key = parseKey(parsed)
-  const duration = (name: string) => {
-    const text = getOption(parsed, name)
-    return text === undefined ? undefined : parseDuration(`--${name}`, text)
-  }
-  const durations = {
-    ttlMs: duration('ttl') ?? DEFAULTS.ttlMs,
-    graceMs: duration('grace'),
-    lockDelayMs: duration('lock-delay') ?? DEFAULTS.lockDelayMs,
-    minHoldMs: duration('min-hold') ?? 0,
-  }
-  return {
-    key,
-    target: resolveTarget(parsed),
-    durations,
-    plan: createPlan(durations.ttlMs, durations.graceMs),
-    label: getOption(parsed, 'label'),
-    waitMs: parseWait(parsed),
-    conflictExitCode: exitCodeOption(parsed, 'conflict-exit-code', '--conflict-exit-code (-E)') ?? EXIT.held,
-    notReadyExitCode: exitCodeOption(parsed, 'not-ready-exit-code'),
-    inheritStore: !has(parsed, 'no-inherit-store'),
-    quiet: has(parsed, 'quiet'),
-    trustRestart: has(parsed, 'trust-restart'),
-  }
-}
-
-function leasesOptions({ target, durations, label }: Request): LeasesOptions {
+function leasesOptions({ target, durations, label, fenceFloor, waitForStore }: Request): LeasesOptions {
   const { ttlMs, lockDelayMs } = durations
   const { namespace } = target
-  return { ttlMs, lockDelayMs, ...(namespace !== undefined && { namespace }), ...(label !== undefined && { label }) }
+  return {
+    ttlMs,
+    lockDelayMs,
+    fenceFloor,
+    waitForStore,
+    ...(namespace !== undefined && { namespace }),
+    ...(label !== undefined && { label }),
+  }
 }
 
 // The lease must not be freed when holdfast alone dies. WatchdogLink later ties it to the command and the watchdogs.
@@ -276,20 +245,3 @@ const acquireOptions = (
   ...(detachable && { life: 'outlives-process' }),
   signal,
 })
-
-function parseWait(parsed: Parsed): number {
-  const wait = getOption(parsed, 'wait')
-  if (!has(parsed, 'no-wait'))
-    return wait === undefined ? Number.POSITIVE_INFINITY : parseDurationOrForever('--wait', wait)
-  if (wait !== undefined) throw usageError('--wait and --no-wait (-n) cannot be used together')
-  return 0
-}
-
-function exitCodeOption(parsed: Parsed, name: string, flag = `--${name}`): number | undefined {
-  const text = getOption(parsed, name)
-  if (text === undefined) return undefined
-  if (!/^\d{1,3}$/.test(text) || Number(text) > 255) {
-    throw usageError(`${flag} must be an integer from 0 to 255, but got ${JSON.stringify(text)}`)
-  }
-  return Number(text)
-}

@@ -7,6 +7,8 @@ const OPTION_NAMES = new Map([
   ['ttlMs', '--ttl'],
   ['lockDelayMs', '--lock-delay'],
   ['minHoldMs', '--min-hold'],
+  ['fenceFloor', '--fence-floor'],
+  ['waitForStore', '--wait-for-store'],
   ['namespace', '--namespace'],
   ['label', '--label'],
   ['trustRestart', '--trust-restart'],
@@ -14,6 +16,9 @@ const OPTION_NAMES = new Map([
   ['maxConnections', 'max-connections'],
   ['maxTtlMs', 'max-ttl'],
   ['allowEviction', 'allow-eviction'],
+  ['serverChecks', 'server-checks'],
+  ['hashTag', 'hash-tag'],
+  ['schema', 'holdfast-schema'],
   ['waitReplicas', 'wait-replicas'],
 ])
 

@@ -45,6 +45,12 @@ export function describeGuarantees(traits: StoreTraits, supportsRun: boolean): s
     REVOKE[traits.revoke],
     `The TTL can range from ${formatExactDuration(traits.ttlMinMs)} ` +
       `to ${formatExactDuration(traits.ttlMaxMs)}${forRun}.`,
+    ...(traits.longTtlMaxMs === undefined
+      ? []
+      : [
+          `With a heartbeat it can be up to ${formatExactDuration(traits.longTtlMaxMs)}, ` +
+            `but the lease is still lost after ${formatExactDuration(traits.ttlMaxMs)} without a renewal.`,
+        ]),
     ...(supportsRun
       ? []
       : ['Only the library can use this store: holdfast run needs leases that outlive a killed process.']),

@@ -39,6 +39,7 @@ export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
   for (const token of tokens) {
     if (token.kind === 'option-terminator') continue
     if (token.kind === 'positional') {
+      if (options.has('command') && positionals.length === 1) throw usageError(ONE_COMMAND)
       // Report the missing `--` first. Later options belong to the child command, so errors about them would mislead.
       if (spec.wraps && end === -1 && positionals.length === 1) throw missingSeparatorError(spec, ownArgs, token.index)
       positionals.push(token.value)
@@ -53,9 +54,20 @@ export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
   }
   if (unknown !== null) throw unknownOptionError(spec, unknown)
   if (!spec.wraps) positionals.push(...trailing)
-  const command = spec.wraps ? extractCommand(positionals, trailing) : []
+  const command = spec.wraps ? selectCommand(options.get('command')?.[0], extractCommand(positionals, trailing)) : []
   if (!options.has('help')) checkPositionals(spec, positionals, command, consumed)
   return { positionals, command, options }
+}
+
+const ONE_COMMAND = "--command (-c) takes the whole command as one argument: use either -c 'echo hi' or -- echo hi"
+
+/** Returns the shell invocation for the script given with `-c`, or else the command after `--`. */
+function selectCommand(script: string | undefined, command: readonly string[]): readonly string[] {
+  if (script === undefined) return command
+  if (command.length > 0) throw usageError(ONE_COMMAND)
+  // An unset variable must not look like a successful job.
+  if (script.trim() === '') throw usageError("--command (-c) is empty; give a shell command, such as -c 'echo hi'")
+  return ['/bin/sh', '-c', script]
 }
 
 /** The last option that consumed the next argument as its value. It may explain a missing key. */

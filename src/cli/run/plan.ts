@@ -1,5 +1,6 @@
 import { formatExactDuration } from '../../connect/duration.js'
 import { deadlineOf } from '../../core/deadline.js'
+import { longestLockDelayMs, longestTtlMs, splitTtl } from '../../core/long-ttl.js'
 import { DEFAULTS } from '../../core/options.js'
 import type { Store, StoreTraits } from '../../store.js'
 import { usageError } from '../exit.js'
@@ -111,7 +112,7 @@ export function assertStoreSupports(
   if (!traits.detachable && !store.carrier)
     throw usageError(
       `run is not supported on ${name}, which cannot keep a lease until the command has stopped if holdfast dies; ` +
-        'use sqlite:path, Redis, or a single PostgreSQL or MySQL server',
+        'use sqlite:path, Redis, locks=table, or a single PostgreSQL or MySQL server',
     )
   for (const [flag, ms] of [
     ['--lock-delay', lockDelayMs],
@@ -120,27 +121,40 @@ export function assertStoreSupports(
     if (ms === 0 || traits.lockDelay) continue
     throw usageError(
       `${flag} must be 0s on ${name}, which cannot reserve a key without a holder, ` +
-        `but got ${formatExactDuration(ms)}; omit the option, or use sqlite:path`,
+        `but got ${formatExactDuration(ms)}; omit the option, or use Redis, ` +
+        'or PostgreSQL or MySQL with locks=table in the store URL',
     )
   }
-  const { ttlMinMs, ttlMaxMs } = traits
-  if (ttlMs < ttlMinMs || ttlMs > ttlMaxMs)
+  const [minMs, maxMs] = [traits.ttlMinMs, longestTtlMs(traits)]
+  if (ttlMs < minMs || ttlMs > maxMs)
     throw usageError(
-      `--ttl must be between ${formatExactDuration(ttlMinMs)} and ${formatExactDuration(ttlMaxMs)} on ${name}, ` +
-        `but got ${formatExactDuration(ttlMs)}${ttlMs > ttlMaxMs ? maxTtlHint : ''}`,
+      `--ttl must be between ${formatExactDuration(minMs)} and ${formatExactDuration(maxMs)} on ${name}, ` +
+        `but got ${formatExactDuration(ttlMs)}${ttlMs > maxMs && maxMs === traits.ttlMaxMs ? maxTtlHint : ''}`,
     )
-  if (ttlMs + lockDelayMs > ttlMaxMs)
+  const maxDelayMs = longestLockDelayMs(ttlMs, traits)
+  if (lockDelayMs > maxDelayMs)
     throw usageError(
-      `--lock-delay must be at most ${formatExactDuration(ttlMaxMs - ttlMs)} ` +
-        `with --ttl ${formatExactDuration(ttlMs)} ` +
-        `on ${name} (${formatExactDuration(ttlMaxMs)} in total), ` +
+      `--lock-delay must be at most ${formatExactDuration(maxDelayMs)} with --ttl ${formatExactDuration(ttlMs)} ` +
+        `on ${name} (${formatExactDuration(ttlMs + maxDelayMs)} in total), ` +
         `but got ${formatExactDuration(lockDelayMs)}${maxTtlHint}`,
     )
-  if (minHoldMs > ttlMaxMs)
+}
+
+/**
+ * Returns a function that builds the plan for a lease's `ttlMs`. Only the first part of a long TTL counts.
+ * @throws CliError (exit 64) if that part is too short for the grace period.
+ */
+export function createPlanner(durations: Durations, traits: StoreTraits, maxTtlHint = ''): (grantedMs: number) => Plan {
+  const { ttlMs, extraTtlMs } = splitTtl(durations, traits)
+  const { graceMs } = durations
+  if (ttlMs < durations.ttlMs && graceMs !== undefined && graceMs > maxGraceMs(ttlMs))
     throw usageError(
-      `--min-hold must be at most ${formatExactDuration(ttlMaxMs)} on ${name}, ` +
-        `but got ${formatExactDuration(minHoldMs)}${maxTtlHint}`,
+      `--grace must be at most ${formatExactDuration(maxGraceMs(ttlMs))}, but got ${formatExactDuration(graceMs)}: ` +
+        `on this store the lease is lost after ${formatExactDuration(ttlMs)} without a renewal, ` +
+        `even with --ttl ${formatExactDuration(durations.ttlMs)}${maxTtlHint}`,
     )
+  const plan = createPlan(ttlMs, graceMs)
+  return (grantedMs) => fitPlan(grantedMs - extraTtlMs, { ...durations, ttlMs }, plan)
 }
 
 /**

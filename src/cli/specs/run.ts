@@ -15,7 +15,11 @@ export const RUN: CommandSpec = {
       help: 'lease duration; the lease is renewed while the command runs (default: 10s)',
     },
     { name: 'wait', value: 'DURATION', help: 'how long to wait for the key, or forever (default: forever)' },
+    { name: 'timeout', short: 'w', value: 'SECONDS', help: 'like --wait, but a bare number is seconds, as in flock' },
+    { name: 'wait-for-store', help: 'also wait for a store that is not reachable yet, instead of exiting with 69' },
     { name: 'no-wait', short: 'n', help: 'try once, and exit with 75 if the key is held' },
+    { name: 'nonblock', help: 'the same as --no-wait, as in flock' },
+    { name: 'command', short: 'c', value: 'TEXT', help: 'run TEXT with /bin/sh -c, instead of a command after --' },
     {
       name: 'conflict-exit-code',
       short: 'E',
@@ -46,6 +50,7 @@ export const RUN: CommandSpec = {
       name: 'trust-restart',
       help: 'Redis, PostgreSQL, MySQL: skip the restart grace period; this can allow two holders (development only)',
     },
+    { name: 'fence-floor', value: 'N', help: 'the lowest fencing token to grant, for use after changing stores' },
     { name: 'label', value: 'TEXT', help: 'holder name shown by ls and show (default: host:pid)' },
     {
       name: 'cgroup',
@@ -61,7 +66,7 @@ export const RUN: CommandSpec = {
       choice: 'file',
       help: "write metrics to FILE (*.prom) for node_exporter's textfile collector",
     },
-    { name: 'quiet', help: 'print only errors and warnings' },
+    { name: 'quiet', short: 'q', help: 'print only errors and warnings' },
     {
       name: 'json-log',
       value: 'FILE',
@@ -73,7 +78,7 @@ export const RUN: CommandSpec = {
   ],
   notes: [
     'The command inherits stdin, stdout and stderr, and signals are forwarded to it. Its environment includes ' +
-      'HOLDFAST_KEY, HOLDFAST_FENCE and HOLDFAST_STORE. It is not run through a shell.',
+      'HOLDFAST_KEY, HOLDFAST_FENCE and HOLDFAST_STORE. It is not run through a shell, unless you use -c.',
     'If the lease cannot be renewed, the command and its descendants receive TERM, then KILL, before another ' +
       'process can acquire the key. holdfast then exits with 76.',
     'Not supported on Windows. In a container, start it under an init process (docker run --init, or tini).',

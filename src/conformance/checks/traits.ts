@@ -33,6 +33,11 @@ export const traitsChecks: readonly Check[] = [
       const { ttlMinMs, ttlMaxMs, ttlGranularityMs } = traits
       for (const ms of [ttlMinMs, ttlMaxMs, ttlGranularityMs])
         assert.ok(Number.isInteger(ms) && ms > 0, `TTL traits must be positive integers, but got ${ms}`)
+      const { longTtlMaxMs = ttlMaxMs } = traits
+      assert.ok(
+        Number.isInteger(longTtlMaxMs) && longTtlMaxMs >= ttlMaxMs,
+        `longTtlMaxMs must be an integer of at least ttlMaxMs, but got ${longTtlMaxMs}`,
+      )
       assert.ok(
         ttlMinMs <= context.ttlMs && context.ttlMs <= ttlMaxMs,
         `the suite's TTL of ${context.ttlMs} ms is out of bounds`,

@@ -1,0 +1,87 @@
+/** Validates the options of `holdfast run`. */
+
+import { parseDuration, parseDurationOrForever } from '../../connect/duration.js'
+import { DEFAULTS, MAX_FENCE_FLOOR } from '../../core/options.js'
+import { parseKey } from '../commands/common.js'
+import { EXIT, usageError } from '../exit.js'
+import { getOption, has, type Parsed } from '../parser/args.js'
+import { resolveTarget, type Target } from '../stores/target.js'
+import { createPlan, type Durations } from './plan.js'
+
+export interface Request {
+  readonly key: string
+  readonly target: Target
+  readonly durations: Durations
+  readonly fenceFloor: bigint
+  readonly label: string | undefined
+  readonly waitMs: number
+  readonly waitForStore: boolean
+  readonly conflictExitCode: number
+  readonly notReadyExitCode: number | undefined
+  readonly inheritStore: boolean
+  readonly quiet: boolean
+  readonly trustRestart: boolean
+}
+
+export function parseRequest(parsed: Parsed): Request {
+  const key = parseKey(parsed)
+  const duration = (name: string) => {
+    const text = getOption(parsed, name)
+    return text === undefined ? undefined : parseDuration(`--${name}`, text)
+  }
+  const durations = {
+    ttlMs: duration('ttl') ?? DEFAULTS.ttlMs,
+    graceMs: duration('grace'),
+    lockDelayMs: duration('lock-delay') ?? DEFAULTS.lockDelayMs,
+    minHoldMs: duration('min-hold') ?? 0,
+  }
+  const target = resolveTarget(parsed)
+  // Reject a TTL that is too short for the grace period before the store is opened.
+  createPlan(durations.ttlMs, durations.graceMs)
+  return {
+    key,
+    target,
+    durations,
+    fenceFloor: parseFenceFloor(getOption(parsed, 'fence-floor')),
+    label: getOption(parsed, 'label'),
+    waitMs: parseWait(parsed),
+    waitForStore: has(parsed, 'wait-for-store'),
+    conflictExitCode: exitCodeOption(parsed, 'conflict-exit-code', '--conflict-exit-code (-E)') ?? EXIT.held,
+    notReadyExitCode: exitCodeOption(parsed, 'not-ready-exit-code'),
+    inheritStore: !has(parsed, 'no-inherit-store'),
+    quiet: has(parsed, 'quiet'),
+    trustRestart: has(parsed, 'trust-restart'),
+  }
+}
+
+function parseWait(parsed: Parsed): number {
+  const [wait, timeout] = [getOption(parsed, 'wait'), getOption(parsed, 'timeout')]
+  const given = [
+    wait !== undefined && '--wait',
+    timeout !== undefined && '--timeout (-w)',
+    has(parsed, 'no-wait') ? '--no-wait (-n)' : has(parsed, 'nonblock') && '--nonblock',
+  ].filter(Boolean)
+  if (given.length > 1) throw usageError(`${given.join(' and ')} cannot be used together`)
+  if (wait !== undefined) return wait === '0' ? 0 : parseDurationOrForever('--wait', wait)
+  if (timeout !== undefined) return parseDurationOrForever('--timeout (-w)', defaultToSeconds(timeout))
+  return given.length > 0 ? 0 : Number.POSITIVE_INFINITY
+}
+
+/** Adds the unit to a bare number such as `10` or `.5`, which flock reads as seconds. */
+const defaultToSeconds = (text: string): string =>
+  /^(\d+|\d*\.\d+)$/.test(text) ? `${text.replace(/^\./, '0.')}s` : text
+
+function parseFenceFloor(text: string | undefined): bigint {
+  if (text === undefined) return DEFAULTS.fenceFloor
+  if (/^\d+$/.test(text) && BigInt(text) <= MAX_FENCE_FLOOR) return BigInt(text)
+  throw usageError(`--fence-floor must be an integer from 0 to ${MAX_FENCE_FLOOR}, but got ${JSON.stringify(text)}`)
+}
+
+function exitCodeOption(parsed: Parsed, name: string, flag = `--${name}`): number | undefined {
+  const text = getOption(parsed, name)
+  if (text === undefined) return undefined
+  if (!/^\d{1,3}$/.test(text) || Number(text) > 255) {
+    throw usageError(`${flag} must be an integer from 0 to 255, but got ${JSON.stringify(text)}`)
+  }
+  return Number(text)
+}
