@@ -157,7 +157,7 @@ describe('a usage error exits with 64 before connecting', () => {
     [
       'a ttl above max-ttl',
       ['--ttl', '31s'],
-      NOWHERE,
+      `${NOWHERE}?max-ttl=30s`,
       /--ttl must be between 50ms and 30s on redis, but got 31s; .*\?max-ttl=5m/,
     ],
     [
@@ -174,10 +174,10 @@ describe('a usage error exits with 64 before connecting', () => {
       /--lock-delay must be at most 20s .*but got 25s; .*\?max-ttl=/,
     ],
     [
-      'a min-hold above max-ttl',
-      ['--min-hold', '1m'],
+      'a grace period that only the full length of a long ttl would allow',
+      ['--ttl', '1h', '--grace', '1m'],
       NOWHERE,
-      /--min-hold must be at most 30s on redis, but got 1m; .*\?max-ttl=/,
+      /--grace must be at most .* lost after 30s .*; .*\?max-ttl=/,
     ],
     ['max-ttl out of bounds', [], `${NOWHERE}?max-ttl=10ms`, /max-ttl must be between 1s and 1d, but got 10ms/],
     [

@@ -115,7 +115,7 @@ describe('fish', needsCommands('fish'), () => {
 describe('every script', () => {
   test('offers URL schemes', () => {
     for (const shell of ['bash', 'zsh', 'fish'])
-      assert.match(readFileSync(script(shell), 'utf8'), / sqlite: redis:\/\/ rediss:\/\//, shell)
+      assert.match(readFileSync(script(shell), 'utf8'), / sqlite: redis:\/\/ .* postgres:\/\/ .* etcd:\/\//, shell)
   })
   test('includes every command and option', () => {
     for (const shell of ['bash', 'zsh', 'fish']) {

@@ -4,6 +4,7 @@ import { CliError } from '../../../src/cli/exit.js'
 import {
   assertStoreSupports,
   createPlan,
+  createPlanner,
   type Durations,
   fitPlan,
   type Plan,
@@ -12,6 +13,7 @@ import {
 import { parseDuration } from '../../../src/connect/duration.js'
 import { deadlineOf } from '../../../src/core/deadline.js'
 import { DEFAULTS } from '../../../src/core/options.js'
+import { redisTraits } from '../../../src/stores/redis/options.js'
 import { sqliteTraits } from '../../../src/stores/sqlite.js'
 
 test('the default grace period is a fifth of the TTL, up to 5 s', () => {
@@ -92,12 +94,11 @@ test("an unsupported duration is rejected with its flag and the store's limit", 
     [
       { lockDelayMs: 1_500 },
       lacking,
-      /^--lock-delay must be 0s on plain, .* but got 1s500ms; omit the option, or use sqlite/,
+      /^--lock-delay must be 0s on plain, .* but got 1s500ms; omit the option, or use Redis, .*locks=table/,
     ],
     [{ minHoldMs: 60_000 }, lacking, /^--min-hold must be 0s on plain, .* but got 1m; omit the option/],
     [{ ttlMs: 500 }, bounded, /^--ttl must be between 1s and 30s on short, but got 500ms$/],
     [{ ttlMs: 31_000 }, bounded, /^--ttl must be between 1s and 30s on short, but got 31s$/],
-    [{ minHoldMs: 30_001 }, bounded, /^--min-hold must be at most 30s on short, but got 30s1ms$/],
     [{ lockDelayMs: 20_001 }, bounded, /^--lock-delay must be at most 20s with --ttl 10s on short .*but got 20s1ms$/],
     [{}, { name: 'tied', traits: { ...sqliteTraits, detachable: false } }, /^run is not supported on tied, .*; use/],
   ] as const)
@@ -145,4 +146,14 @@ test('control: the original plan leaves no time to retry a renewal under a short
     () => fitPlan(3_000, DURATIONS, createPlan(10_000, undefined)),
     refused(/^the store granted only 3s of --ttl 10s, too short to renew/),
   )
+})
+
+test('a long TTL is planned for the time that a renewal is valid, and the minimum hold is not limited', () => {
+  const traits = redisTraits
+  const durations = { ...DURATIONS, ttlMs: 3_600_000, lockDelayMs: 20_000, minHoldMs: 3_600_000 }
+  assertStoreSupports(durations, { name: 'redis', traits })
+  assert.deepEqual(createPlanner(durations, traits)(3_600_000), createPlan(10_000, undefined))
+  assert.throws(() => createPlanner({ ...durations, graceMs: 5_000 }, traits), /--grace .* lost after 10s/)
+  const onSession = createPlanner({ ...durations, lockDelayMs: 0 }, { ...traits, lockDelay: false })
+  assert.deepEqual(onSession(30_000), createPlan(30_000, undefined))
 })

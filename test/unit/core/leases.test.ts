@@ -171,3 +171,17 @@ test('a refused attempt does not examine the other held leases', async (t) => {
   assert.equal(await clockReads(), withOne)
   await here.end()
 })
+
+onFixture('heldKeys() respects maxHoldMs before its timer has fired', async ({ env, server }) => {
+  let blockedMs = 0
+  const clock = {
+    now: () => env.clock.now() + blockedMs,
+    wall: () => env.clock.wall(),
+    timer: env.clock.timer.bind(env.clock),
+  }
+  await using leases = createLeases(server.connect(), { environment: { clock, host: env.host, random: env.random } })
+  await using lease = await leases.acquire('k', { maxHoldMs: 100 })
+  assert.deepEqual(leases.heldKeys(), [lease.key])
+  blockedMs = 100
+  assert.deepEqual(leases.heldKeys(), [])
+})

@@ -31,7 +31,7 @@ test('the TTL plus the lock delay must be within the limits of the store', async
   const bounded = withTraits({ ttlMinMs: 2000, ttlMaxMs: 30_000 })
   const rangeError = (got: string) => ({
     name: 'RangeError',
-    message: `ttlMs (plus lockDelayMs) must be between 2000 and 30000 on memory, but got ${got}`,
+    message: new RegExp(`^ttlMs .* must be between 2000 and 30000 on memory, but got ${got.replace('+', '\\+')}\\b`),
   })
   assert.throws(() => create({ ttlMs: 1999 }, bounded), rangeError('1999'))
   assert.throws(() => create({ ttlMs: 1 }, bounded), rangeError('1'), 'the TTL is checked before derived options')

@@ -1,12 +1,12 @@
 /** Derives the data that the completion scripts share from the command table. */
 
+import { KNOWN_SCHEMES } from '../../../connect/store-url.js'
 import type { Choice } from '../../specs/spec.js'
 import { COMMANDS, type CommandSpec, type OptionSpec } from '../commands.js'
 
 export const PROGRAM = 'holdfast'
 
-export const STORE_PREFIXES =
-  'sqlite: redis:// rediss:// redis+sentinel:// rediss+sentinel:// redis+cluster:// rediss+cluster://'
+export const STORE_PREFIXES = KNOWN_SCHEMES.map((name) => (name === 'sqlite' ? 'sqlite:' : `${name}://`)).join(' ')
 
 /** Quotes a string for bash and zsh. */
 export const quote = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
