@@ -210,6 +210,8 @@ export interface Finding {
 export interface Probe {
   /** Identifies the server: stores with equal IDs use the same one. */
   readonly id: string
+  /** Set if the server hides its identity, so that different IDs may be the same server. A quorum refuses it. */
+  readonly anonymous?: boolean
   /** Changes when the server restarts or loses its data. */
   readonly incarnation: string
   readonly serverTimeMs?: number
