@@ -4,6 +4,8 @@ import { MysqlAdmin } from './mysql/admin.js'
 import { mysqlBackend } from './mysql/backend.js'
 import { type MysqlConnect, validateConnect } from './mysql/driver.js'
 import { lockOf } from './mysql/keys.js'
+import { adaptClient, type MysqlQueryable } from './mysql/table-client.js'
+import { MysqlTableDialect } from './mysql/table-dialect.js'
 import { WaitConnections } from './mysql/wait-connections.js'
 import { MysqlWaitQueue } from './mysql/wait-queue.js'
 import {
@@ -14,8 +16,13 @@ import {
   sessionTraits,
 } from './sql-session/options.js'
 import { SessionStore } from './sql-session/store.js'
+import { resolveTableOptions, type TableStoreOptions } from './sql-table/options.js'
+import { TableStore } from './sql-table/store.js'
 
 export type { MysqlConnect, MysqlConnectionLike } from './mysql/driver.js'
+export type { MysqlQueryable } from './mysql/table-client.js'
+
+export type MysqlTableOptions = TableStoreOptions
 
 export type MysqlOptions = SessionStoreOptions & {
   /**
@@ -76,4 +83,31 @@ export function mysqlStore(connect: MysqlConnect, options: MysqlOptions = {}): S
       ),
     createAdmin: (heldLocks, release) => new MysqlAdmin(clock, heldLocks, release),
   })
+}
+
+/**
+ * Creates a store that keeps leases in a table on MySQL or MariaDB. It has no session state, so it works on the
+ * application's pool and through proxies, and leases survive a restart of the server. The first acquisition creates
+ * `holdfast_leases` and `holdfast_pruned_fence` in the pool's database. Its leases do not exclude those of
+ * `mysqlStore`. See `docs/stores/sql-table.md`.
+ *
+ * @param pool Must have autocommit on and be outside a transaction. Closing the store leaves it open.
+ * @throws TypeError if `pool` cannot run queries or an option is invalid, RangeError if an option is out of range.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { mysqlTableStore } from 'holdfast/mysql'
+ * import mysql from 'mysql2/promise'
+ *
+ * const pool = mysql.createPool('mysql://app@localhost/shop')
+ * const leases = createLeases(mysqlTableStore(pool))
+ * await leases.run('report', async (lease) => console.log(lease.fence))
+ * await leases.close()
+ * await pool.end()
+ * ```
+ */
+export function mysqlTableStore(pool: MysqlQueryable, options: MysqlTableOptions = {}): Store {
+  const client = adaptClient(pool)
+  const settings = resolveTableOptions('mysqlTableStore', options)
+  return new TableStore(new MysqlTableDialect(client, settings), settings)
 }

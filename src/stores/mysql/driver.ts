@@ -104,7 +104,7 @@ function requireUnused(given: unknown): Connection {
   return connection
 }
 
-function formatLocation({ config = {} }: Connection): string {
+export function formatLocation({ config = {} }: Pick<Connection, 'config'>): string {
   const { host = 'localhost', port = 3_306, socketPath, database } = config
   const at = socketPath ?? formatAddress({ host, port })
   return `mysql at ${at}${database ? `, database ${database}` : ''}`

@@ -9,9 +9,9 @@ import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-sessi
 import { ERRNO, errnoOf } from './errors.js'
 import { SESSION_LOCK } from './keys.js'
 
-type Facts = ReadonlyMap<string, string>
+export type Facts = ReadonlyMap<string, string>
 
-const VARIABLES = [
+export const VARIABLES = [
   'version',
   'hostname',
   'port',
@@ -96,14 +96,14 @@ async function readFacts(session: Executor, text: string): Promise<Facts> {
   return new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
 }
 
-const idOf = (facts: Facts): string => {
+export const idOf = (facts: Facts): string => {
   const fallback = ['hostname', 'port', 'datadir', 'server_id'].map((name) => facts.get(name)).join(' ')
   return `mysql ${facts.get('server_uuid') ?? `${facts.get('server_uid') ?? ''} ${fallback}`}`
 }
 
 /** Start times by server ID. Uptime is in whole seconds, so the computed start time varies between readings. */
 const starts = new Map<string, number>()
-function stableStartTime(id: string, ms: number): number {
+export function stableStartTime(id: string, ms: number): number {
   const known = starts.get(id)
   if (known !== undefined && Math.abs(known - ms) < 2_500) return known
   starts.set(id, ms)
@@ -134,7 +134,7 @@ const detectProxy = (pid: number, announcedId: number | undefined, location: str
           'It may share locks between clients; connect to the server directly',
       )
 
-const isOn = (value: string | undefined): boolean => value !== undefined && !['off', '0', ''].includes(value)
+export const isOn = (value: string | undefined): boolean => value !== undefined && !['off', '0', ''].includes(value)
 
 function checkSafety(
   facts: Facts,

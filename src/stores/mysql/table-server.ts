@@ -1,0 +1,109 @@
+/** The server checks of the MySQL table store. They need no privileges. */
+
+import { StoreUnsafeError } from '../../errors.js'
+import type { Finding } from '../../store.js'
+import type { TableServer } from '../sql-table/dialect.js'
+import { ERRNO } from './errors.js'
+import { type Facts, idOf, isOn, stableStartTime, VARIABLES } from './server-info.js'
+import { serverErrno } from './table-client.js'
+import type { TableExecutor } from './table-executor.js'
+import { LEASES, NOW, PRUNED } from './table-statements.js'
+
+/** How MySQL, TiDB, Vitess and prepared statements reject a `SHOW` statement that is forbidden or not supported. */
+const UNAVAILABLE = [ERRNO.privilegeRequired, ERRNO.parseError, 1105, 1235, 1295, 8108]
+const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
+const SETTINGS = `SHOW GLOBAL VARIABLES ${named(VARIABLES)}`
+const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running'])}`
+const ENGINES =
+  'SELECT table_name AS a, engine AS b FROM information_schema.tables ' +
+  `WHERE table_schema = DATABASE() AND table_name IN ('${LEASES}', '${PRUNED}')`
+
+export class TableServerInspector {
+  readonly #executor: TableExecutor
+  /** These statements are not repeated, because some clients log every error. */
+  readonly #unavailable = new Set<string>()
+
+  constructor(executor: TableExecutor) {
+    this.#executor = executor
+  }
+
+  async inspect(): Promise<TableServer> {
+    const executor = this.#executor
+    const { location } = executor
+    const uncommitted = await executor.checkAutocommit()
+    const rows = [...(await executor.select(SETTINGS)), ...((await this.#show(STATUS)) ?? [])]
+    const facts = new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
+    const [[version = '', nowUs] = []] = await executor.select(`SELECT VERSION() AS a, CONCAT(${NOW}) AS b`)
+    // MySQL before 8.0.22 lacks the first statement, and 8.4 removed the second.
+    const sources = (await this.#show('SHOW REPLICA STATUS')) ?? (await this.#show('SHOW SLAVE STATUS'))
+    const obstacle = checkTopology(facts, Boolean(sources?.length)) ?? (await this.#checkEngines())
+
+    const isTidb = /tidb/i.test(version)
+    const findings: Finding[] = []
+    const note = (message: string) => findings.push({ level: 'info', message: `${location}: ${message}` })
+    if (isTidb) note('each TiDB node judges expiry by its own clock; keep the clocks synchronized')
+    else if (!sources && !/vitess/i.test(version))
+      note(
+        'cannot rule out that the server is a writable replica, which would grant leases independently of its ' +
+          'primary; grant REPLICATION CLIENT (MariaDB: REPLICA MONITOR), or check it yourself',
+      )
+    // TiDB's nodes share their data, so they must not count as distinct servers. It ignores the InnoDB settings.
+    const id = isTidb ? 'tidb' : idOf(facts)
+    const isDurable = isTidb || ['1', '3'].includes(facts.get('innodb_flush_log_at_trx_commit') ?? '')
+    const serverTimeMs = Math.floor(Number(nowUs) / 1_000)
+    const uptimeS = Number(facts.get('uptime')) || 0
+    const hasStartTime = facts.has('uptime') && !isTidb
+    return {
+      id,
+      incarnation: hasStartTime ? `${id} ${stableStartTime(id, serverTimeMs - uptimeS * 1_000)}` : id,
+      version,
+      serverTimeMs,
+      // Uptime is a difference of whole seconds, so it can be up to a second too high.
+      uptimeMs: Math.max(0, uptimeS - 1) * 1_000,
+      notDurable: isDurable ? null : 'innodb_flush_log_at_trx_commit is not 1',
+      refusal: obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : uncommitted,
+      findings,
+    }
+  }
+
+  async #checkEngines(): Promise<string | null> {
+    const [table, engine] =
+      (await this.#executor.select(ENGINES)).find(([, name = '']) => !/^innodb$/i.test(name)) ?? []
+    return table
+      ? `stores ${table} with the engine ${engine}, which can lose leases in a crash; ` +
+          `run: ALTER TABLE ${table} ENGINE = InnoDB`
+      : null
+  }
+
+  /** Returns `null` if the statement is forbidden or not supported. */
+  async #show(text: string): Promise<readonly (readonly string[])[] | null> {
+    if (this.#unavailable.has(text)) return null
+    try {
+      return await this.#executor.select(text)
+    } catch (error) {
+      if (!UNAVAILABLE.includes(serverErrno(error))) throw error
+      this.#unavailable.add(text)
+      return null
+    }
+  }
+}
+
+/** Returns why this server may not be the only one that writes the tables. */
+function checkTopology(facts: Facts, hasSource: boolean): string | null {
+  const enabled = (...names: string[]) => names.find((name) => isOn(facts.get(name)))
+  if (enabled('wsrep_on'))
+    return (
+      'belongs to a Galera cluster (wsrep_on), whose nodes share neither row locks nor a clock; ' +
+      'use a standalone server, or a quorum of three'
+    )
+  if (enabled('group_replication_group_name') && !enabled('group_replication_single_primary_mode'))
+    return (
+      'is configured for multi-primary Group Replication, whose members share neither row locks nor a clock; ' +
+      'use the primary of a single-primary group, or a standalone server'
+    )
+  const readOnly = enabled('read_only', 'super_read_only', 'innodb_read_only', 'tx_read_only', 'transaction_read_only')
+  if (readOnly) return `is read-only (${readOnly}) and may be a replica; connect to the primary`
+  if (hasSource || enabled('slave_running', 'slaves_running'))
+    return 'is a replica (SHOW REPLICA STATUS), so its primary could grant the same keys; connect to the primary'
+  return null
+}

@@ -1,0 +1,151 @@
+/**
+ * The SQL of the MySQL table store. See `docs/internals/formats/sql-table.md` for why it is safe.
+ *
+ * Values are written only as hexadecimal literals and integers. Drivers escape parameters on the client, which is wrong
+ * under `NO_BACKSLASH_ESCAPES` and depends on the character set. No assignment reads a column that another one sets.
+ */
+
+import { createHash } from 'node:crypto'
+import type { Claim, HeldRef, Holding, Key } from '../../store.js'
+
+export const LEASES = 'holdfast_leases'
+export const PRUNED = 'holdfast_pruned_fence'
+
+/** The lease table comes last, so that its existence implies that of the other. */
+export const CREATE_TABLES = [
+  `CREATE TABLE IF NOT EXISTS ${PRUNED} (id INT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL) ENGINE = InnoDB`,
+  `CREATE TABLE IF NOT EXISTS ${LEASES} (id BINARY(32) NOT NULL PRIMARY KEY, namespace BLOB NOT NULL, ` +
+    'name BLOB NOT NULL, version BINARY(16) NOT NULL, state TINYINT NOT NULL DEFAULT 0, owner BINARY(32), ' +
+    'label BLOB, fence BIGINT NOT NULL DEFAULT 0, fence_floor BIGINT NOT NULL DEFAULT 0, ' +
+    'granted_at BIGINT NOT NULL DEFAULT 0, expires_at BIGINT NOT NULL, KEY expiry (expires_at)) ENGINE = InnoDB',
+]
+
+const STATES = ['free', 'held', 'revoked', 'kept'] as const
+const [FREE, HELD, REVOKED, KEPT] = STATES.keys()
+
+/** The start of the statement in µs since the Unix epoch. `UNIX_TIMESTAMP(NOW())` can be ambiguous when DST ends. */
+export const NOW = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6))"
+const IS_LIVE = `(state <> ${FREE} AND expires_at > ${NOW})`
+/** A scan, or a search by expiry, would lock the rows of other keys. */
+const BY_ID = `${LEASES} FORCE INDEX (PRIMARY)`
+/** How long a new row is protected from pruning while it awaits its first grant. */
+const NEW_ROW_MS = 60_000
+/** Overrides `sql_select_limit`. */
+const ALL_ROWS = 'LIMIT 2147483647'
+
+const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
+const bytes = (text: string): string => `x'${Buffer.from(text).toString('hex')}'`
+const after = (ms: number): string => `${NOW} + ${BigInt(Math.ceil(ms * 1_000))}`
+const idIn = (ids: readonly string[]): string => `id IN (${ids.map((id) => `x'${id}'`).join(', ')})`
+
+export const idOf = ({ namespace, name }: Key): string => sha256(`${Buffer.byteLength(namespace)}:${namespace}${name}`)
+/** Owner tokens are stored as hashes, so that query logs and driver errors do not reveal them. */
+export const ownerHash = sha256
+export const versionOf = (randomToken: string): string => sha256(randomToken).slice(0, 32)
+
+export interface LeaseRow {
+  readonly id: string
+  readonly version: string
+  readonly owner: string
+  readonly fence: bigint
+  /** `null` if the key is free. */
+  readonly holding: (Holding & { readonly remainingMs: number }) | null
+}
+
+/** Numbers are selected as text, because drivers round large integers. */
+const SELECT_ROWS =
+  'SELECT HEX(id) AS a, HEX(version) AS b, HEX(owner) AS c, HEX(namespace) AS d, HEX(name) AS e, HEX(label) AS f, ' +
+  `CONCAT_WS(' ', state, fence, ${NOW} - granted_at, expires_at - ${NOW}) AS g FROM`
+
+export function parseRow(columns: readonly string[]): LeaseRow {
+  const [id = '', version = '', owner = ''] = columns.slice(0, 3).map((hex) => hex.toLowerCase())
+  const [namespace = '', key = '', label] = columns.slice(3, 6).map((hex) => Buffer.from(hex, 'hex').toString())
+  const [code, token = '', ageUs, remainingUs] = (columns[6] ?? '').split(' ')
+  const state = STATES[Number(code)] ?? 'kept'
+  const fence = BigInt(token)
+  const heldForMs = Math.max(0, Math.floor(Number(ageUs) / 1_000))
+  const remainingMs = Math.ceil(Number(remainingUs) / 1_000)
+  const holding =
+    state === 'free' || remainingMs <= 0
+      ? null
+      : { namespace, key, fence, state, heldForMs, remainingMs, ...(label ? { label } : {}) }
+  return { id, version, owner, fence, holding }
+}
+
+export const read = (ids: readonly string[]): string => `${SELECT_ROWS} ${BY_ID} WHERE ${idIn(ids)} LIMIT ${ids.length}`
+
+/** Sees only committed rows at every isolation level, and is sent to the primary by proxies that split reads. */
+export const readCommitted = (ids: readonly string[]): string => `${read(ids)} FOR UPDATE`
+
+export const list = (namespace: string, prefix: string): string =>
+  `${SELECT_ROWS} ${LEASES} WHERE ${IS_LIVE} AND namespace = ${bytes(namespace)} ` +
+  `${prefix && `AND LEFT(name, ${Buffer.byteLength(prefix)}) = ${bytes(prefix)} `}${ALL_ROWS}`
+
+/** Inserts a free row. An insertion never grants, so it is harmless however late it runs. */
+export const insert = (id: string, { namespace, name }: Key, version: string): string =>
+  `INSERT INTO ${LEASES} (id, namespace, name, version, expires_at) ` +
+  `VALUES (x'${id}', ${bytes(namespace)}, ${bytes(name)}, x'${version}', ${after(NEW_ROW_MS)}) ` +
+  'ON DUPLICATE KEY UPDATE state = state'
+
+/**
+ * Grants the key if its row still has the version that was seen. That version existed before this statement started, so
+ * the pruned fence that it reads covers every earlier row of the key.
+ */
+export function grant(seen: Pick<LeaseRow, 'id' | 'version' | 'fence'>, claim: Claim, version: string): string {
+  const previous = seen.fence === 0n ? `COALESCE((SELECT p.fence FROM ${PRUNED} p WHERE p.id = 0), 0)` : 'fence'
+  return (
+    `UPDATE ${BY_ID} SET fence = GREATEST(${previous} + 1, fence_floor + 1, ${NOW}, ${BigInt(claim.fenceFloor)}), ` +
+    `version = x'${version}', state = ${HELD}, owner = x'${ownerHash(claim.owner)}', ` +
+    `label = ${claim.label ? bytes(claim.label) : 'NULL'}, granted_at = ${NOW}, ` +
+    `expires_at = ${after(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs))} ` +
+    `WHERE id = x'${seen.id}' AND version = x'${seen.version}' AND NOT (${IS_LIVE})`
+  )
+}
+
+export type Renewal = HeldRef & { readonly id: string }
+
+export function renew(batch: readonly Renewal[], version: string): string {
+  const perRow = (valueFor: (held: Renewal) => string | bigint) => {
+    const values = batch.map(valueFor)
+    if (new Set(values).size === 1) return values[0]
+    return `CASE id ${batch.map(({ id }, index) => `WHEN x'${id}' THEN ${values[index]}`).join(' ')} END`
+  }
+  return (
+    `UPDATE ${BY_ID} SET expires_at = GREATEST(expires_at, ${perRow((held) => after(held.ttlMs + held.lockDelayMs))}), ` +
+    `fence_floor = GREATEST(fence_floor, ${perRow((held) => BigInt(held.fenceFloor))}), version = x'${version}' ` +
+    `WHERE ${idIn(batch.map(({ id }) => id))} AND state = ${HELD} AND expires_at > ${NOW} ` +
+    `AND owner = ${perRow((held) => `x'${ownerHash(held.owner)}'`)} AND fence = ${perRow((held) => BigInt(held.fence))}`
+  )
+}
+
+const setFree = (id: string, version: string): string =>
+  `UPDATE ${BY_ID} SET state = ${FREE}, owner = NULL, version = x'${version}', expires_at = ${NOW} WHERE id = x'${id}'`
+
+/** Also changes the version of a free row, so that a grant which is still on its way fails. */
+export const release = (id: string, owner: string, version: string): string =>
+  `${setFree(id, version)} AND (owner = x'${ownerHash(owner)}' OR NOT (${IS_LIVE}))`
+
+export const keep = (id: string, owner: string, keepMs: number, version: string): string =>
+  `UPDATE ${BY_ID} SET state = ${KEPT}, owner = NULL, version = x'${version}', expires_at = ${after(keepMs)} ` +
+  `WHERE id = x'${id}' AND owner = x'${ownerHash(owner)}'`
+
+/** Matches the fence, so that a stalled revocation cannot affect a later holder. */
+export const revoke = ({ id, fence }: LeaseRow, force: boolean, version: string): string =>
+  force
+    ? `${setFree(id, version)} AND fence = ${fence}`
+    : `UPDATE ${BY_ID} SET state = ${REVOKED}, version = x'${version}' ` +
+      `WHERE id = x'${id}' AND fence = ${fence} AND state = ${HELD}`
+
+export const findEnded = (limit: number): string =>
+  `SELECT HEX(id) AS a, CONCAT(GREATEST(fence, fence_floor)) AS b FROM ${LEASES} WHERE expires_at <= ${NOW} ` +
+  `ORDER BY expires_at LIMIT ${limit}`
+
+export const raisePrunedFence = (fence: bigint): string =>
+  `INSERT INTO ${PRUNED} (id, fence) VALUES (0, ${fence}) ON DUPLICATE KEY UPDATE fence = GREATEST(fence, ${fence})`
+
+export const READ_PRUNED_FENCE = `SELECT CONCAT(fence) AS a FROM ${PRUNED} WHERE id = 0 LIMIT 1 FOR UPDATE`
+
+/** Only the multiple-table syntax of `DELETE` accepts an index hint. */
+export const deleteEnded = (ids: readonly string[], prunedFence: bigint): string =>
+  `DELETE ${LEASES} FROM ${BY_ID} WHERE ${idIn(ids)} AND expires_at <= ${NOW} ` +
+  `AND GREATEST(fence, fence_floor) <= ${prunedFence}`
