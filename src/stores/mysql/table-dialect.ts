@@ -127,7 +127,8 @@ export class MysqlTableDialect implements TableDialect {
   async prune(limit: number): Promise<number> {
     const ended = await this.#executor.select(sql.findEnded(limit)).catch(emptyIfMissing)
     if (ended.length === 0) return 0
-    const highest = ended.map(([, fence = 0]) => BigInt(fence)).reduce((a, b) => (a > b ? a : b))
+    let highest = 0n
+    for (const [, fence = 0] of ended) if (BigInt(fence) > highest) highest = BigInt(fence)
     await this.#executor.write(sql.raisePrunedFence(highest))
     const [[committed = 0] = []] = await this.#executor.select(sql.READ_PRUNED_FENCE)
     const ids = ended.map(([id = '']) => id)
@@ -144,7 +145,7 @@ export class MysqlTableDialect implements TableDialect {
   }
 
   #newVersion(): string {
-    return sql.versionOf(this.#environment.token())
+    return sql.versionOf(this.#environment.random.id())
   }
 }
 

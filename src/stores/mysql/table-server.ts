@@ -12,7 +12,7 @@ import { LEASES, NOW, PRUNED } from './table-statements.js'
 /** How MySQL, TiDB, Vitess and prepared statements reject a `SHOW` statement that is forbidden or not supported. */
 const UNAVAILABLE = [ERRNO.privilegeRequired, ERRNO.parseError, 1105, 1235, 1295, 8108]
 const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
-const SETTINGS = `SHOW GLOBAL VARIABLES ${named(VARIABLES)}`
+const SETTINGS = `SHOW GLOBAL VARIABLES ${named([...VARIABLES, 'log_bin', 'sync_binlog'])}`
 const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running'])}`
 const ENGINES =
   'SELECT table_name AS a, engine AS b FROM information_schema.tables ' +
@@ -49,7 +49,6 @@ export class TableServerInspector {
       )
     // TiDB's nodes share their data, so they must not count as distinct servers. It ignores the InnoDB settings.
     const id = isTidb ? 'tidb' : idOf(facts)
-    const isDurable = isTidb || ['1', '3'].includes(facts.get('innodb_flush_log_at_trx_commit') ?? '')
     const serverTimeMs = Math.floor(Number(nowUs) / 1_000)
     const uptimeS = Number(facts.get('uptime')) || 0
     const hasStartTime = facts.has('uptime') && !isTidb
@@ -60,7 +59,7 @@ export class TableServerInspector {
       serverTimeMs,
       // Uptime is a difference of whole seconds, so it can be up to a second too high.
       uptimeMs: Math.max(0, uptimeS - 1) * 1_000,
-      notDurable: isDurable ? null : 'innodb_flush_log_at_trx_commit is not 1',
+      notDurable: isTidb ? null : checkDurability(facts),
       refusal: obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : uncommitted,
       findings,
     }
@@ -106,4 +105,14 @@ function checkTopology(facts: Facts, hasSource: boolean): string | null {
   if (hasSource || enabled('slave_running', 'slaves_running'))
     return 'is a replica (SHOW REPLICA STATUS), so its primary could grant the same keys; connect to the primary'
   return null
+}
+
+/** Returns the setting that lets a crash lose commits. */
+function checkDurability(facts: Facts): string | null {
+  const flush = facts.get('innodb_flush_log_at_trx_commit')
+  // MariaDB's value 3 flushes both phases of a commit.
+  if (flush === '3') return null
+  if (flush !== '1') return 'innodb_flush_log_at_trx_commit is not 1'
+  // Recovery rolls back a prepared transaction that is missing from the binary log.
+  return isOn(facts.get('log_bin')) && facts.get('sync_binlog') !== '1' ? 'sync_binlog is not 1' : null
 }

@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { after, type TestContext, test } from 'node:test'
+import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { MysqlFixture } from '../../support/mysql/fixture.js'
+import { claimOf, hold, unsafe } from '../../support/mysql/table-fixture.js'
 import { mysqlServer } from '../../support/servers/mariadb.js'
 import { until } from '../../support/until.js'
 
@@ -42,4 +44,13 @@ test('a member of a multi-primary group is refused, whatever the privileges of t
   await server.sql('SELECT group_replication_switch_to_multi_primary_mode()')
   for (const user of USERS)
     await assert.rejects(run(t, user), { code: 'ERR_LEASE_UNSAFE', message: /multi-primary Group Replication/ })
+})
+
+test('the table store also accepts only a single-primary group', async (t) => {
+  const pool = server.pool({ user: 'ordinary' })
+  t.after(() => pool.end())
+  await assert.rejects(hold(mysqlTableStore(pool), claimOf('k', 'a')), unsafe(/multi-primary Group Replication/))
+  await server.sql('SELECT group_replication_switch_to_single_primary_mode()')
+  await until('it is writable', async () => (await server.sql('SELECT @@read_only'))[0] === '0')
+  await hold(mysqlTableStore(pool), claimOf('k', 'a'))
 })

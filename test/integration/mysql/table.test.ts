@@ -1,0 +1,46 @@
+/** The table store on MariaDB. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { likeTidb } from '../../support/mysql/hosted.js'
+import {
+  call,
+  claimOf,
+  hold,
+  rowsOnly,
+  TableFixture,
+  tableConformance,
+  unsafe,
+} from '../../support/mysql/table-fixture.js'
+import { serverTests, stallTests } from '../../support/mysql/table-scenarios.js'
+import { until } from '../../support/until.js'
+
+const fixture = await TableFixture.start('mariadb')
+after(() => fixture.end())
+
+describe('conformance', { concurrency: true }, () => {
+  tableConformance('a callback pool of one', [fixture.pool({ connectionLimit: 1 }).pool])
+  tableConformance('varied sessions with the restrictions of TiDB', fixture.variedPools().map(likeTidb))
+})
+
+test('rows of released keys are pruned', async () => {
+  const store = mysqlTableStore(fixture.pool())
+  for (let i = 0; i < 300; i++) await store.release(await hold(store, claimOf(`order:${i}`, 'a')), call)
+  const count = "SELECT COUNT(*) FROM holdfast_leases WHERE name LIKE 'order:%'"
+  await until('most rows are gone', async () => Number(await fixture.server.sql(count)) < 150)
+})
+
+test('a server that reports Galera is refused', async () => {
+  const galera = rowsOnly(fixture.pool(), (text) => (text.includes('wsrep_on') ? "SELECT 'wsrep_on', 'ON'" : text))
+  await assert.rejects(mysqlTableStore(galera).acquire(claimOf('k', 'a'), call), unsafe(/Galera/))
+})
+
+test('an unusable client is explained without revealing it', async () => {
+  for (const given of [undefined, null, {}, () => {}, 'mysql://app:secret@db/shop'])
+    assert.throws(() => mysqlTableStore(given as never), /^TypeError: .* mysql2 pool.* a value of type \w+$/)
+  assert.throws(() => mysqlTableStore(Promise.resolve() as never), /await it first/)
+  await assert.rejects(mysqlTableStore({ query() {} }).acquire(claimOf('k', 'a'), call), unsafe(/did not return rows/))
+})
+
+stallTests(fixture)
+serverTests(fixture)

@@ -1,0 +1,25 @@
+/** The table store on MySQL 8.4. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import { mysqlTableStore } from '../../src/stores/mysql.js'
+import { likePlanetScale } from '../support/mysql/hosted.js'
+import { call, claimOf, TableFixture, tableConformance } from '../support/mysql/table-fixture.js'
+import { serverTests, stallTests } from '../support/mysql/table-scenarios.js'
+
+const fixture = await TableFixture.start('mysql8')
+after(() => fixture.end())
+const planetScale = likePlanetScale(fixture.pool({ connectionLimit: 1 }))
+
+test('if DDL is disabled, the error contains the migration', async () => {
+  const message = await mysqlTableStore(planetScale).acquire(claimOf('k', 'a'), call).then(String, String)
+  assert.match(message, /direct DDL is disabled/)
+  await fixture.server.sql(...(message.match(/CREATE TABLE [^;]+/g) ?? []))
+})
+
+describe('conformance', { concurrency: true }, () => {
+  tableConformance('varied sessions', fixture.variedPools())
+  tableConformance('a pool of one with the restrictions of PlanetScale', [planetScale])
+})
+
+stallTests(fixture)
+serverTests(fixture)
