@@ -4,19 +4,25 @@ import { postgresBackend } from './postgres/backend.js'
 import { type Connect, validateConnect } from './postgres/driver.js'
 import { lockOf } from './postgres/keys.js'
 import { type PostgresOptions, resolveOptions } from './postgres/options.js'
+import { resolveSchema } from './postgres/schema.js'
+import { adaptClient, type PostgresQueryable } from './postgres/table/client.js'
+import { PostgresTableDialect } from './postgres/table/dialect.js'
 import { PostgresWaitQueue } from './postgres/wait-queue.js'
 import { sessionTraits } from './sql-session/options.js'
 import { SessionStore } from './sql-session/store.js'
+import { resolveTableOptions, type TableStoreOptions } from './sql-table/options.js'
+import { TableStore } from './sql-table/store.js'
 
 export type { Connect, PgClientLike } from './postgres/driver.js'
 export { type PostgresOptions, postgresTraits } from './postgres/options.js'
+export type { PostgresQueryable } from './postgres/table/client.js'
 
 /**
  * Creates a store that uses session-level advisory locks on PostgreSQL 14 or later. Its leases share one dedicated
  * connection and are lost when that connection ends. The first acquisition creates the table `holdfast.fences`.
  * See `docs/stores/postgres.md` for the behaviour during restarts and failovers.
  *
- * @param connect Returns a new, unconnected `pg` client on every call. Pools are not accepted.
+ * @param connect Returns a new, unconnected `pg` client on every call. For a pool, use `postgresTableStore`.
  * @throws TypeError if `connect` is not a function or an option is invalid, RangeError if an option is out of range.
  * @example
  * ```ts
@@ -42,4 +48,38 @@ export function postgresStore(connect: Connect, options: PostgresOptions = {}): 
     createQueue: (getSession) => new PostgresWaitQueue(clock, getSession),
     createAdmin: (heldLocks, release) => new PostgresAdmin(clock, heldLocks, release),
   })
+}
+
+export interface PostgresTableOptions extends TableStoreOptions {
+  /**
+   * The schema of the tables, case-sensitive. Clients with different schemas do not exclude each other.
+   * Default `'holdfast'`.
+   */
+  readonly schema?: string
+}
+
+/**
+ * Creates a store that keeps leases in a table on PostgreSQL 14 or later. It has no session state, so it works on the
+ * application's pool and through transaction poolers, and its leases survive a server restart. The first acquisition
+ * creates the tables. Its leases and those of `postgresStore` do not exclude each other.
+ *
+ * @param pool Runs the statements. It must not be inside a transaction, and `close()` leaves it open.
+ * @throws TypeError if `pool` or an option is invalid, RangeError if an option is out of range.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { postgresTableStore } from 'holdfast/postgres'
+ * import pg from 'pg'
+ *
+ * const pool = new pg.Pool({ connectionString: 'postgres://app@localhost/shop' })
+ * const leases = createLeases(postgresTableStore(pool))
+ * await leases.run('report', async (lease) => console.log(lease.fence))
+ * await leases.close()
+ * await pool.end()
+ * ```
+ */
+export function postgresTableStore(pool: PostgresQueryable, options: PostgresTableOptions = {}): Store {
+  const client = adaptClient(pool)
+  const settings = resolveTableOptions('postgresTableStore', options, ['schema'])
+  return new TableStore(new PostgresTableDialect(client, resolveSchema(options.schema), settings), settings)
 }

@@ -72,7 +72,7 @@ export class ServerChecks {
       )
     this.#warn('HOLDFAST_NOT_DURABLE', `${this.#describe(server)} to avoid a grace period after each restart.`)
     const grace = this.#graceOf(server)
-    return grace && { kind: 'not-ready', why: grace.why, retryAfterMs: Math.ceil(grace.readyAt) }
+    return grace && { kind: 'not-ready', why: grace.why, retryAfterMs: Math.ceil(grace.readyAt), restartGrace: true }
   }
 
   async probe(): Promise<Probe> {

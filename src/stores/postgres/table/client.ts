@@ -1,0 +1,56 @@
+/** Adapts the application's database client. */
+
+import { formatAddress } from '../../../util/address.js'
+
+/**
+ * A `pg` pool, a postgres.js instance, a Prisma client, or any object with a `query` function. The function must run
+ * one statement on the primary, outside a transaction, and resolve with the rows as objects or with `{ rows }`.
+ */
+export type PostgresQueryable =
+  | { query(text: string, values: string[]): PromiseLike<unknown> }
+  | { unsafe(text: string, values: string[]): PromiseLike<unknown> }
+  | { $queryRawUnsafe(text: string, ...values: string[]): PromiseLike<unknown> }
+
+export interface TableClient {
+  readonly location: string
+  query(text: string, values: string[]): PromiseLike<unknown>
+  isPoolExhausted(): boolean | undefined
+}
+
+interface Members {
+  readonly query?: unknown
+  readonly unsafe?: unknown
+  readonly $queryRawUnsafe?: unknown
+  readonly waitingCount?: unknown
+  readonly options?: { readonly host?: unknown; readonly port?: unknown; readonly connectionString?: unknown }
+}
+
+/** @throws TypeError if `pool` cannot run statements. */
+export function adaptClient(pool: PostgresQueryable): TableClient {
+  const members = (pool ?? {}) as Members
+  return {
+    query: queryFunction(members),
+    location: locationOf(members),
+    isPoolExhausted: () => (typeof members.waitingCount === 'number' ? members.waitingCount > 0 : undefined),
+  }
+}
+
+function queryFunction(pool: Members): TableClient['query'] {
+  const { query, unsafe, $queryRawUnsafe } = pool
+  if (typeof $queryRawUnsafe === 'function') return (text, values) => $queryRawUnsafe.call(pool, text, ...values)
+  if (typeof query === 'function') return (text, values) => query.call(pool, text, values)
+  if (typeof unsafe === 'function') return (text, values) => unsafe.call(pool, text, values)
+  // The value is not quoted, because it may be a URL with a password.
+  throw new TypeError(
+    'postgresTableStore needs a pg.Pool, a postgres.js instance, a Prisma client or an object with ' +
+      "query(text, values). For a URL, add ?locks=table and use connect() from 'holdfast/connect'",
+  )
+}
+
+/** A connection string overrides the other options. It is not parsed: a malformed one could expose its password. */
+function locationOf({ options }: Members): string {
+  const [host] = [options?.host].flat()
+  const [port] = [options?.port ?? 5432].flat()
+  if (typeof host !== 'string' || options?.connectionString) return 'postgres'
+  return `postgres at ${formatAddress({ host, port: Number(port) })}`
+}

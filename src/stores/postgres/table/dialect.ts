@@ -1,0 +1,146 @@
+import { createHash } from 'node:crypto'
+import type { Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import type { TableDialect, TableGrant, TableServer } from '../../sql-table/dialect.js'
+import type { TableSettings } from '../../sql-table/options.js'
+import type { TableClient } from './client.js'
+import { TableExecutor } from './executor.js'
+import { ServerInspector } from './server-info.js'
+import { tableStatements } from './statements.js'
+import { createTables, isPermissionDenied, isTableMissing, permissionError } from './tables.js'
+
+const toHex = (text: string) => Buffer.from(text).toString('hex')
+const fromHex = (hex: string) => Buffer.from(hex, 'hex').toString()
+const sha256 = (text: string) => createHash('sha256').update(text).digest('hex')
+
+/** The primary key of a lease, in hexadecimal. All clients must agree on this mapping. */
+export const rowId = ({ namespace, name }: Key): string => sha256(`${Buffer.byteLength(namespace)}:${namespace}${name}`)
+
+/** The owner token is hashed, so that it appears neither in the table nor in statement logs. */
+const identify = ({ key, owner }: ClaimRef) => [rowId(key), sha256(owner)]
+
+type Values = readonly (string | number | bigint)[]
+
+/** Turns rows into one comma-separated list per column. */
+const toColumns = (rows: readonly Values[]) => (rows[0] ?? []).map((_, i) => rows.map((row) => row[i]).join())
+
+type AcquireRow = ['granted', fence: string, xid: string] | ['held', label: string | null, remainingMs: number]
+type RenewRow = [position: number, outcome: 'renewed' | LossReason, xid: string]
+
+interface HoldingRow {
+  readonly id: string
+  readonly namespace: string
+  readonly name: string
+  readonly label: string | null
+  readonly fence: string
+  readonly state: Holding['state']
+  readonly heldForMs: number
+  readonly remainingMs: number
+}
+
+const toHolding = (row: HoldingRow): Holding => ({
+  namespace: fromHex(row.namespace),
+  key: fromHex(row.name),
+  fence: BigInt(row.fence),
+  state: row.state,
+  ...(row.label !== null && { label: fromHex(row.label) }),
+  heldForMs: Math.max(row.heldForMs, 0),
+  remainingMs: Math.max(row.remainingMs, 0),
+})
+
+export class PostgresTableDialect implements TableDialect {
+  readonly name = 'postgres-table'
+  readonly location: string
+  readonly isPoolExhausted: () => boolean | undefined
+  readonly #schema: string
+  readonly #executor: TableExecutor
+  readonly #inspector: ServerInspector
+  readonly #sql: ReturnType<typeof tableStatements>
+
+  constructor(client: TableClient, schema: string, settings: TableSettings) {
+    this.location = settings.location ?? client.location
+    this.isPoolExhausted = client.isPoolExhausted
+    this.#schema = schema
+    this.#executor = new TableExecutor(client, this.location, settings.environment)
+    this.#inspector = new ServerInspector(this.#executor, schema)
+    this.#sql = tableStatements(schema)
+  }
+
+  inspectServer(): Promise<TableServer> {
+    return this.#inspector.inspect()
+  }
+
+  async acquire(claim: Claim): Promise<TableGrant> {
+    const { key, label = '', fenceFloor } = claim
+    const ms = Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
+    const values = [...identify(claim), ms, fenceFloor, ...[key.namespace, key.name, label].map(toHex)]
+    const [row] = await this.#run<AcquireRow>(this.#sql.acquire, values, async () => {
+      await createTables(this.#executor, this.#schema)
+      return this.#executor.run(this.#sql.acquire, values)
+    })
+    // Another owner won the key after the statement took its snapshot.
+    if (!row) return { kind: 'held' }
+    if (row[0] === 'held') {
+      const [, holder, remainingMs] = row
+      return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
+    }
+    const [, fence, xid] = row
+    await this.#executor.confirm(xid, () => this.#executor.run(this.#sql.keep, [...identify(claim), 0]))
+    return { kind: 'granted', fence: BigInt(fence) }
+  }
+
+  async renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]> {
+    // Floors are raised first: if the renewal then succeeds, no other grant of the key came before them.
+    const floors = batch.filter((held) => held.fenceFloor > held.fence)
+    if (floors.length > 0)
+      await this.#write(this.#sql.raiseFloors, toColumns(floors.map((held) => [...identify(held), held.fenceFloor])))
+    const values = toColumns(batch.map((held) => [...identify(held), held.fence, held.ttlMs + held.lockDelayMs]))
+    const rows = await this.#run<RenewRow>(this.#sql.renew, values)
+    if (rows[0]) await this.#executor.confirm(rows[0][2])
+    const outcomes = new Map(rows.map(([position, outcome]) => [position - 1, outcome]))
+    return batch.map(({ fence, ttlMs }, i) => {
+      const outcome = outcomes.get(i) ?? 'missing'
+      return outcome === 'renewed' ? { kind: 'renewed', fence, ttlMs } : { kind: 'lost', reason: outcome }
+    })
+  }
+
+  async release(ref: ClaimRef, keepMs: number): Promise<boolean> {
+    const [text, values] = keepMs > 0 ? [this.#sql.keep, [keepMs]] : [this.#sql.release, []]
+    const [row] = await this.#run<[wasLive: boolean]>(text, [...identify(ref), ...values])
+    return row?.[0] ?? false
+  }
+
+  async read(keys: readonly Key[]): Promise<(Holding | null)[]> {
+    const ids = keys.map(rowId)
+    const rows = await this.#run<HoldingRow>(this.#sql.read, [ids.join()])
+    const holdings = new Map(rows.map((row) => [row.id, toHolding(row)]))
+    return ids.map((id) => holdings.get(id) ?? null)
+  }
+
+  async list(namespace: string, prefix: string): Promise<Holding[]> {
+    return (await this.#run<HoldingRow>(this.#sql.list, [namespace, prefix].map(toHex))).map(toHolding)
+  }
+
+  revoke(key: Key, force: boolean): Promise<boolean> {
+    return this.#write(force ? this.#sql.free : this.#sql.revoke, [rowId(key)])
+  }
+
+  async prune(limit: number): Promise<number> {
+    return (await this.#run(this.#sql.prune, [limit])).length
+  }
+
+  /** Returns whether the statement changed a row, after confirming its commit. */
+  async #write(text: string, values: Values): Promise<boolean> {
+    const [row] = await this.#run<[xid: string]>(text, values)
+    if (row) await this.#executor.confirm(row[0])
+    return row !== undefined
+  }
+
+  #run<Row>(text: string, values: Values, ifTableMissing = async (): Promise<Row[]> => []): Promise<Row[]> {
+    return this.#executor
+      .run<Row>(text, values)
+      .catch((error: Error) => (isTableMissing(error) ? ifTableMissing() : Promise.reject(error)))
+      .catch(async (error: Error) => {
+        throw isPermissionDenied(error) ? await permissionError(this.#executor, this.#schema, error) : error
+      })
+  }
+}

@@ -1,0 +1,119 @@
+import { StoreError, StoreUnsafeError } from '../../../errors.js'
+import { type Environment, sleep } from '../../../runtime/environment.js'
+import { backoff } from '../../../util/backoff.js'
+import { markPermanent } from '../../../util/permanent-error.js'
+import { describeError } from '../errors.js'
+import type { TableClient } from './client.js'
+
+/** Serialization failure and deadlock. The server has rolled the statement back. */
+const CONFLICTS = ['40001', '40P01']
+const RETRY = { attempts: 40, baseMs: 1, capMs: 100 }
+/** The SQLSTATE classes that prove that nothing was committed. */
+const NOT_EXECUTED = /^(0A|2[2358]|3[DF]|42|55|40001|40P01|53300|57P03)/
+const READ_ONLY = '25006'
+const IN_FAILED_TRANSACTION = '25P02'
+
+interface DriverError {
+  readonly code?: unknown
+  readonly cause?: unknown
+  readonly meta?: {
+    readonly code?: unknown
+    readonly driverAdapterError?: { readonly cause?: { readonly originalCode?: unknown } }
+  }
+}
+
+/** Returns the SQLSTATE or system code of an error or of its causes. Prisma keeps it in `meta`. */
+export function codeOf(error: unknown, depth = 3): string {
+  const { code, meta, cause } = (error ?? {}) as DriverError
+  const found = meta?.driverAdapterError?.cause?.originalCode ?? meta?.code ?? code
+  // P2034 is Prisma's code for both kinds of conflict.
+  if (typeof found === 'string') return found === 'P2034' ? '40001' : found
+  return depth > 0 ? codeOf(cause, depth - 1) : ''
+}
+
+export const transactionError = (location: string): StoreUnsafeError =>
+  new StoreUnsafeError(
+    `${location}: the connection is inside a transaction, where a lease would be invisible to others and could be ` +
+      'rolled back. Pass the pool itself, and end every transaction before returning its connection to the pool',
+  )
+
+export const readOnlyError = (location: string): StoreUnsafeError =>
+  new StoreUnsafeError(
+    `${location} is a standby or is read-only (default_transaction_read_only); connect to the writable primary`,
+  )
+
+/**
+ * Runs single statements. Parameters are text, and each row is one text column, `result`, that contains JSON. This
+ * bypasses the type parsers and column name transforms of the application's client.
+ */
+export class TableExecutor {
+  readonly location: string
+  readonly #client: TableClient
+  readonly #environment: Environment
+
+  constructor(client: TableClient, location: string, environment: Environment) {
+    this.location = location
+    this.#client = client
+    this.#environment = environment
+  }
+
+  async run<Row>(text: string, values: readonly (string | number | bigint)[] = []): Promise<Row[]> {
+    const response = await this.#send(text, values.map(String))
+    const rows = Array.isArray(response) ? response : (response as { rows?: unknown } | undefined)?.rows
+    if (Array.isArray(rows) && rows.every((row) => typeof row?.result === 'string'))
+      return rows.map(({ result }) => JSON.parse(result) as Row)
+    throw this.#resultError()
+  }
+
+  /** Runs a statement that always returns one row. */
+  async one<Row>(text: string, values: readonly string[] = []): Promise<Row> {
+    const [row] = await this.run<Row>(text, values)
+    if (row === undefined) throw this.#resultError()
+    return row
+  }
+
+  /**
+   * Proves that a write was committed. A statement cannot tell whether it runs in a transaction block, and the
+   * application can open one on a shared connection at any time.
+   * @param undo Runs if the transaction is still open, in case the application commits it later.
+   */
+  async confirm(xid: string, undo?: () => Promise<unknown>): Promise<void> {
+    const text = 'select json_build_array(pg_xact_status($1::text::xid8))::text as result'
+    const [status] = await this.one<[string | null]>(text, [xid]).catch((cause: Error) => {
+      throw new StoreError(cause.message, 'unknown', { cause })
+    })
+    if (status === 'committed') return
+    if (status !== 'in progress') throw new StoreError(`${this.location}: the write was rolled back`, 'unknown')
+    await undo?.().catch(() => {})
+    throw transactionError(this.location)
+  }
+
+  async #send(text: string, values: string[]): Promise<unknown> {
+    const { clock, random } = this.#environment
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await this.#client.query(text, values)
+      } catch (error) {
+        if (!CONFLICTS.includes(codeOf(error)) || attempt === RETRY.attempts) throw this.#translate(error)
+        if (attempt > 1) await sleep(clock, backoff(attempt, random.next(), RETRY), { keepAlive: true })
+      }
+    }
+  }
+
+  #translate(cause: unknown): Error {
+    const code = codeOf(cause)
+    if (code === READ_ONLY) return readOnlyError(this.location)
+    if (code === IN_FAILED_TRANSACTION) return transactionError(this.location)
+    const effect = NOT_EXECUTED.test(code) || code === 'ECONNREFUSED' ? 'none' : 'unknown'
+    const message = describeError(cause).replaceAll(/\n+/g, ' ').trim()
+    return new StoreError(`${this.location}: ${message}`, effect, { cause })
+  }
+
+  #resultError(): Error {
+    return markPermanent(
+      new StoreUnsafeError(
+        `${this.location}: query() returned an unexpected result; it must resolve with the rows as objects, or { rows }`,
+      ),
+    )
+  }
+}

@@ -1,0 +1,95 @@
+/** The server checks of the table store. They use no WAL function or statistics view, which Aurora lacks. */
+
+import { StoreUnsafeError } from '../../../errors.js'
+import type { TableServer } from '../../sql-table/dialect.js'
+import { SQLSTATE } from '../errors.js'
+import { codeOf, readOnlyError, type TableExecutor, transactionError } from './executor.js'
+
+const MIN_VERSION = 140_000
+const UNAVAILABLE = [SQLSTATE.insufficientPrivilege, SQLSTATE.undefinedFunction, SQLSTATE.featureNotSupported]
+
+/** Equal in two statements only if they share a transaction. */
+const TRANSACTION = "pg_backend_pid()::text || ' ' || transaction_timestamp()::text"
+
+const GREETING = `select json_build_array(
+  ${TRANSACTION}, version(), current_setting('server_version_num')::int)::text as result`
+
+const FACTS = `select json_build_object(
+  'transaction', ${TRANSACTION}, 'version', current_setting('server_version'),
+  'isReadOnly', pg_is_in_recovery() or current_setting('transaction_read_only') = 'on',
+  'database', (select oid::bigint from pg_database where datname = current_database()),
+  'startedMs', floor(extract(epoch from pg_postmaster_start_time()) * 1000),
+  'timeMs', floor(extract(epoch from clock_timestamp()) * 1000),
+  'isDurable', current_setting('fsync') = 'on'
+    or coalesce(current_setting('neon.timeline_id', true), '') <> ''
+      and current_setting('synchronous_standby_names') = 'walproposer',
+  'unlogged', (select min(c.oid::regclass::text) from pg_class c join pg_namespace n on n.oid = relnamespace
+    where nspname = $1::text and relname in ('leases', 'lease_fences') and relpersistence <> 'p')
+)::text as result`
+
+const SYSTEM = 'select to_json(system_identifier::text)::text as result from pg_control_system()'
+
+interface Facts {
+  readonly transaction: string
+  readonly version: string
+  readonly isReadOnly: boolean
+  readonly database: number
+  readonly startedMs: number
+  readonly timeMs: number
+  /** Neon turns `fsync` off, because its commits wait for remote storage instead. */
+  readonly isDurable: boolean
+  readonly unlogged: string | null
+}
+
+export class ServerInspector {
+  readonly #executor: TableExecutor
+  readonly #schema: string
+  #system: { readonly startedMs: number; readonly id: string } | undefined
+
+  constructor(executor: TableExecutor, schema: string) {
+    this.#executor = executor
+    this.#schema = schema
+  }
+
+  /** @throws StoreUnsafeError for an unsupported server, or a connection inside a transaction. */
+  async inspect(): Promise<TableServer> {
+    const { location } = this.#executor
+    const [transaction, product, number] = await this.#executor.one<[string, string, number]>(GREETING)
+    if (number < MIN_VERSION || product.startsWith('CockroachDB'))
+      throw new StoreUnsafeError(
+        `${location}: unsupported server version ${JSON.stringify(product)}; use PostgreSQL 14 or later`,
+      )
+    const facts = await this.#executor.one<Facts>(FACTS, [this.#schema])
+    // Stop before any statement that could fail and abort the application's transaction.
+    if (facts.transaction === transaction) throw transactionError(location)
+    return {
+      id: `postgres ${await this.#systemId(facts)}, database ${facts.database}`,
+      incarnation: String(facts.startedMs),
+      version: facts.version,
+      serverTimeMs: facts.timeMs,
+      uptimeMs: facts.timeMs - facts.startedMs,
+      notDurable: facts.isDurable ? null : 'fsync is off',
+      refusal: refusalOf(facts, location),
+      findings: [],
+    }
+  }
+
+  /** If the system identifier is hidden, the start time still tells servers apart. */
+  async #systemId({ startedMs }: Facts): Promise<string> {
+    if (this.#system?.startedMs === startedMs) return this.#system.id
+    const id = await this.#executor.one<string>(SYSTEM).catch((error: unknown) => {
+      if (UNAVAILABLE.includes(codeOf(error))) return `started at ${startedMs}`
+      throw error
+    })
+    this.#system = { startedMs, id }
+    return id
+  }
+}
+
+function refusalOf({ isReadOnly, unlogged }: Facts, location: string): StoreUnsafeError | null {
+  if (isReadOnly) return readOnlyError(location)
+  if (unlogged === null) return null
+  return new StoreUnsafeError(
+    `${location}: ${unlogged} is unlogged, so a crash would empty it. Run: alter table ${unlogged} set logged`,
+  )
+}

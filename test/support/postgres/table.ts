@@ -1,0 +1,41 @@
+/** Pools and the conformance harness for the PostgreSQL table store. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import pg from 'pg'
+import type { Harness } from '../../../src/conformance/index.js'
+import { rowId } from '../../../src/stores/postgres/table/dialect.js'
+import { postgresTableStore } from '../../../src/stores/postgres.js'
+import type { PostgresServer } from '../servers/postgres.js'
+
+/** Opens a pool that needs no cleanup and survives the death of its server. */
+export function openPool(server: PostgresServer, config: pg.PoolConfig = {}): pg.Pool {
+  return new pg.Pool({ ...server.database.config, max: 6, allowExitOnIdle: true, ...config }).on('error', () => {})
+}
+
+export function tableHarness(name: string, pool: pg.Pool, schema = 'holdfast'): Omit<Harness, 'test'> {
+  return {
+    name,
+    open: async () => postgresTableStore(pool, { schema }),
+    wait: (ms) => sleep(ms),
+    async truth(key) {
+      const text = `select fence from ${pg.escapeIdentifier(schema)}.leases
+        where id = decode($1, 'hex') and expires_at > clock_timestamp()`
+      const [row] = (await pool.query(text, [rowId(key)])).rows
+      return row ? { fence: BigInt(row.fence) } : null
+    },
+    async lostReply() {
+      let isLosing = false
+      const query = async (text: string, values: string[]) => {
+        const { rows } = await pool.query(text, values)
+        if (isLosing) throw new Error('Connection terminated unexpectedly')
+        return rows
+      }
+      const store = postgresTableStore({ query }, { schema })
+      // Complete the server checks first, so that the lost reply is that of a write.
+      await store.inspect({ namespace: 'warm', name: 'up' }, { signal: new AbortController().signal })
+      const setLosing = (value: boolean) => () => {
+        isLosing = value
+      }
+      return { store, lose: setLosing(true), heal: setLosing(false) }
+    },
+  }
+}
