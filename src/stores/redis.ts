@@ -3,7 +3,7 @@ import { ClusterStore } from './redis/cluster/store.js'
 import { ConnectionManager } from './redis/connection-manager.js'
 import { detectClient } from './redis/drivers/detect.js'
 import type { RedisClientLike } from './redis/drivers/driver.js'
-import { KeySpace } from './redis/keys.js'
+import { KeySpace, SINGLE_TAG } from './redis/keys.js'
 import { type RedisOptions, validateOptions } from './redis/options.js'
 import { RedisStore } from './redis/store.js'
 import { Subscriber } from './redis/subscriber.js'
@@ -37,7 +37,7 @@ export function redisStore(client: RedisClientLike, options: RedisOptions = {}):
   const settings = validateOptions(options)
   const source = detectClient(client, settings.database)
   if ('seeds' in source) return new ClusterStore(source, settings)
-  const keys = new KeySpace(settings.prefix)
+  const keys = new KeySpace(settings.prefix, settings.hashTag ? SINGLE_TAG : undefined)
   const connections = new ConnectionManager(source, settings, keys.counter)
   return new RedisStore(source, settings, keys, connections, new Subscriber(source, settings))
 }

@@ -1,6 +1,7 @@
 import { StoreUnsafeError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
+import { forAudience } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { fanOut, untilMajority } from './fan-out.js'
 import { Member } from './member.js'
@@ -62,7 +63,7 @@ export class Members {
     )
   }
 
-  /** The error that every operation fails with while two members are the same server. */
+  /** The error that every operation fails with while two members are, or could be, the same server. */
   get duplicateError(): StoreUnsafeError | null {
     return this.#duplicateMessage === null ? null : markPermanent(new StoreUnsafeError(this.#duplicateMessage))
   }
@@ -130,6 +131,13 @@ export class Members {
             ? `${member.location} is listed twice`
             : `${duplicate.location} and ${member.location} are the same server`
         this.#duplicateMessage = `${problem}, so its vote would count twice; use a separate server for each member`
+      }
+      if (member.server?.anonymous) {
+        const option = forAudience({ library: 'serverChecks: false', cli: 'server-checks=no' })
+        this.#duplicateMessage =
+          `${member.location} hides its identity (${option}), ` +
+          'so the quorum cannot verify that its members are distinct servers, and a vote could count twice; ' +
+          'use members whose INFO reply has a run_id, or use this server without a quorum'
       }
       known.set(id, member)
     }

@@ -9,8 +9,11 @@ import { BACKGROUND_CALL, type Connection } from './connection.js'
 import type { ReplyHandler } from './drivers/driver.js'
 import { isDemoted, replyToText, scriptCommandError } from './errors.js'
 import { isSharded, type KeySpace } from './keys.js'
+import { CHECK_RECORD, checkRunId, type RestartCheck } from './lua/restart-checks.js'
 import { buildScript, type Operation } from './lua/scripts.js'
-import { type CommandFailure, decodeBatch, extractOwner, type Reply } from './protocol.js'
+import type { Settings } from './options.js'
+import { type BatchReply, type CommandFailure, decodeBatch, extractOwner, type Reply } from './protocol.js'
+import { gracePeriodMs } from './server-info.js'
 
 /** How long to wait for a reply after the caller cancels, so that a late grant can be released. */
 const LINGER_MS = 1_000
@@ -151,6 +154,8 @@ class Batch implements ReplyHandler {
   requests: PendingRequest[]
   readonly #batcher: ScriptBatcher
   #sendSource = false
+  /** The check in the script that was sent last. */
+  restartCheck: RestartCheck = 'none'
 
   constructor(batcher: ScriptBatcher, connection: Connection, operation: Operation, request: PendingRequest) {
     this.#batcher = batcher
@@ -168,6 +173,7 @@ class Batch implements ReplyHandler {
       this.#sendSource ||= request.sendSource
       if (request.stallMs < stallMs) stallMs = request.stallMs
     }
+    this.restartCheck = this.#batcher.restartCheckFor(this)
     const command = this.#batcher.command(this, this.#sendSource)
     const replicas = this.operation === 'acquire' || this.operation === 'renew' ? this.#batcher.waitReplicas : 0
     if (replicas === 0) this.connection.send(command, stallMs, this)
@@ -177,7 +183,11 @@ class Batch implements ReplyHandler {
   /** If `replicationError` is set, successful acquisitions and renewals are rejected with it. */
   onReply(reply: unknown, replicationError: StoreError | null = null): void {
     try {
-      deliver(this, replyToText(reply), replicationError)
+      const result = decodeBatch(this.operation, replyToText(reply), this.requests.length)
+      if (this.restartCheck === 'run-id' && this.#batcher.cannotCheckRunId(result)) {
+        this.connection.scriptsSeeRunId = false
+        this.#resend()
+      } else deliver(this, result, replicationError)
     } catch (error) {
       this.#reject(error)
     }
@@ -186,8 +196,13 @@ class Batch implements ReplyHandler {
   /** Resends the batch with EVAL if the server has not cached the script. */
   onError(error: unknown): void {
     if (this.#sendSource || !isUnknownScript(error)) return this.#reject(error)
-    for (const request of this.requests) request.markUnsent()
     this.#sendSource = true
+    this.#resend()
+  }
+
+  /** Repeats a batch that the server did not execute. */
+  #resend(): void {
+    for (const request of this.requests) request.markUnsent()
     this.send()
   }
 
@@ -202,12 +217,14 @@ export class ScriptBatcher {
   readonly #openBatches = new Map<Operation, Batch>()
   readonly #scripts = new Map<string, Map<Operation, { readonly text: string; readonly sha: string }>>()
   readonly #inFlightAcquires = new InFlightAcquires()
+  readonly #settings: Settings
 
   readonly waitReplicas: number
 
-  constructor(keys: KeySpace, waitReplicas: number) {
+  constructor(keys: KeySpace, settings: Settings) {
     this.#keys = keys
-    this.waitReplicas = waitReplicas
+    this.#settings = settings
+    this.waitReplicas = settings.waitReplicas
   }
 
   /**
@@ -266,30 +283,47 @@ export class ScriptBatcher {
     else void nextEventLoopTurn().then(flush)
   }
 
+  restartCheckFor({ connection, operation }: Batch): RestartCheck {
+    if (!this.#settings.serverChecks) return 'none'
+    if (connection.scriptsSeeRunId) return 'run-id'
+    // Only grants wait for the grace period. The other operations cannot create a lease.
+    return (operation === 'acquire' || operation === 'touch') && !this.#settings.trustRestart ? 'record' : 'none'
+  }
+
+  /** Whether INFO is forbidden in scripts, or the endpoint may have sent INFO and the script to different shards. */
+  cannotCheckRunId(result: BatchReply): boolean {
+    if (result.kind === 'restarted') return this.#settings.hashTag
+    return result.kind === 'command-failed' && result.command === 'INFO'
+  }
+
   /** Builds the EVAL or EVALSHA command for a batch. */
-  command({ connection, operation, requests }: Batch, sendSource: boolean): string[] {
-    const { text, sha } = this.#script(connection.server.runId, operation)
+  command({ connection, operation, requests, restartCheck }: Batch, sendSource: boolean): string[] {
+    const { text, sha } = this.#script(restartCheck, connection.server.runId ?? '', operation)
+    const usesRecord = restartCheck === 'record'
     const usesCounter = operation === 'acquire' || operation === 'renew'
-    const keys = requests.length * (operation === 'renew' ? 1 : 2) + (usesCounter ? 1 : 0)
+    const keys = requests.length * (operation === 'renew' ? 1 : 2) + (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0)
     const command = [sendSource ? 'EVAL' : 'EVALSHA', sendSource ? text : sha, String(keys)]
     if (usesCounter) command.push(this.#keys.counter.value)
     for (const { key } of requests) command.push(key)
     if (operation !== 'renew') for (const { key } of requests) command.push(this.#keys.queue(key))
+    if (usesRecord) command.push(this.#keys.incarnation)
     for (const { arg } of requests) command.push(arg)
-    command.push(connection.marker)
+    command.push(usesRecord ? String(gracePeriodMs(this.#settings)) : connection.marker)
     return command
   }
 
-  #script(runId: string, operation: Operation): { readonly text: string; readonly sha: string } {
-    let scripts = this.#scripts.get(runId)
+  #script(check: RestartCheck, runId: string, operation: Operation): { readonly text: string; readonly sha: string } {
+    const variant = check === 'run-id' ? runId : check
+    let scripts = this.#scripts.get(variant)
     if (!scripts) {
       if (this.#scripts.size >= MAX_CACHED_RUN_IDS) this.#scripts.delete(this.#scripts.keys().next().value as string)
       scripts = new Map()
-      this.#scripts.set(runId, scripts)
+      this.#scripts.set(variant, scripts)
     }
     let script = scripts.get(operation)
     if (!script) {
-      const text = buildScript(operation, runId, isSharded(this.#keys.counter.value) ? 'SPUBLISH' : 'PUBLISH')
+      const source = { 'run-id': checkRunId(runId), record: CHECK_RECORD, none: '' }[check]
+      const text = buildScript(operation, source, isSharded(this.#keys.counter.value) ? 'SPUBLISH' : 'PUBLISH')
       script = { text, sha: createHash('sha1').update(text).digest('hex') }
       scripts.set(operation, script)
     }
@@ -307,8 +341,7 @@ function handleCommandFailure(connection: Connection, { command, message }: Comm
 }
 
 /** Settles each request with its reply. Throws a StoreError if the whole batch failed. */
-function deliver({ connection, operation, requests }: Batch, text: string, replicationError: StoreError | null): void {
-  const result = decodeBatch(operation, text, requests.length)
+function deliver({ connection, requests }: Batch, result: BatchReply, replicationError: StoreError | null): void {
   if (result.kind === 'restarted') throw connection.endAfterRestart()
   if (result.kind === 'command-failed') throw handleCommandFailure(connection, result)
   if (result.marker !== undefined) connection.marker = result.marker
@@ -320,6 +353,7 @@ function deliver({ connection, operation, requests }: Batch, text: string, repli
       request.reject(replicationError)
     else request.resolve(reply)
   }
+  if (connection.server.monitorsEviction) connection.checkEviction(result.replies.some(({ kind }) => kind === 'lost'))
 }
 
 /** The master executed the command, but fewer than `waitReplicas` replicas acknowledged it. */

@@ -9,7 +9,7 @@ import type { RedisClient } from './drivers/driver.js'
 import { redactError } from './errors.js'
 import type { Counter } from './keys.js'
 import type { Settings } from './options.js'
-import { allowEvictionName, FirstSeen, inspectServer, type ServerInfo } from './server-info.js'
+import { FirstSeen, inspectServer, type ServerInfo } from './server-info.js'
 
 /** While connecting stalls, this many attempts start within one connect timeout, in case packets were lost. */
 const ATTEMPTS_PER_TIMEOUT = 5
@@ -121,14 +121,6 @@ export class ConnectionManager implements ConnectionProvider {
     const send = (...args: string[]) => connection.request(args, this.#settings.connectTimeoutMs)
     const server = await inspectServer(send, this.#client.location, this.#counter, this.#settings, this.#firstSeen)
     connection.server = server
-    if (server.hidesEvictionPolicy && !this.#settings.allowEviction) {
-      this.#settings.warnings.warn(
-        'HOLDFAST_REDIS_EVICTION_UNKNOWN',
-        `${this.#client.location} does not report its eviction policy. Any policy other than noeviction can delete a ` +
-          "lease while it is held. Check maxmemory-policy in the server's or provider's settings, then set " +
-          `${allowEvictionName()} to turn off this warning.`,
-      )
-    }
     return server
   }
 

@@ -5,6 +5,7 @@ import { NEVER_CANCELLED } from '../../util/cancellation.js'
 import type { DriverConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
 import { describeDisconnect, isDemoted, isLoggedOut, redactError, toStoreError } from './errors.js'
 import type { ServerInfo } from './server-info.js'
+import { detectPlainPort } from './tls.js'
 
 /** Options for calls that are never cancelled. `cancellation` avoids listener leak warnings on the shared signal. */
 export const BACKGROUND_CALL: CallOptions = { signal: new AbortController().signal, cancellation: NEVER_CANCELLED }
@@ -41,6 +42,10 @@ const STALL_CHECK_MS = 2_500
 
 /** How long to cache the finding that a server's configuration is unsafe. */
 const REINSPECT_MS = 1_000
+/** How often a server with an eviction policy is inspected while it is in use. */
+const EVICTION_CHECK_MS = 5_000
+/** After a TLS handshake has taken this long, check whether the port uses TLS at all. */
+const SLOW_HANDSHAKE_MS = 400
 
 /** The request was not executed and can be retried on a new connection. */
 export class StaleConnectionError extends StoreError {}
@@ -65,10 +70,13 @@ export class Connection {
   #rejectReady: (error: StoreError) => void = () => {}
   #stallCheck: Timer | undefined
   #retired = false
+  #isCheckingEviction = false
   #hasReplied = false
   #server: ServerInfo | undefined
-  /** Lets scripts detect a server restart cheaply; see `lua/scripts.ts`. Taken from the first script reply. */
+  /** Lets scripts detect a server restart cheaply; see `lua/restart-checks.ts`. Taken from the first script reply. */
   marker = UNKNOWN_MARKER
+  /** Cleared when a script fails to check the `run_id`. Later scripts use the incarnation record instead. */
+  scriptsSeeRunId = true
   /** Server time minus local monotonic time, in µs. Updated when a server clock jump is detected. */
   clockOffsetUs = 0
 
@@ -94,14 +102,43 @@ export class Connection {
 
   /** Resolves when connected and authenticated. Rejects with a StoreError with effect `none`. */
   async ready(): Promise<void> {
+    const stopWatching = this.#watchHandshake()
     await new Promise<unknown>((resolve, reject) => {
       this.#rejectReady = reject
       if (this.#ended) reject(this.#ended)
       this.#ready.then(resolve, () => {})
-    })
+    }).finally(stopWatching)
     if (this.#ended) throw this.#ended
     // Only pending commands keep the process alive; holding a lease does not.
     this.#driver.keepProcessAlive(false)
+  }
+
+  /** Ends the connection if its TLS handshake stalls on a plain port. Returns a function that stops watching. */
+  #watchHandshake(): () => void {
+    let cancelCheck: (() => void) | undefined
+    const check = () => {
+      const address = this.#driver.pendingTlsAddress?.()
+      if (address)
+        cancelCheck = detectPlainPort(address, (error) => this.#driver.pendingTlsAddress?.() && this.end(error))
+    }
+    const timer = this.#clock.timer(SLOW_HANDSHAKE_MS, check, { afterIo: true })
+    return () => {
+      timer.cancel()
+      cancelCheck?.()
+    }
+  }
+
+  /** Inspects the server in the background, periodically or after a lost lease, for evictions or a new memory limit. */
+  checkEviction(hasLostLease: boolean): void {
+    const now = this.#clock.now()
+    if (this.#isCheckingEviction || (!hasLostLease && now - this.#inspectedAt < EVICTION_CHECK_MS) || !this.usable)
+      return
+    this.#isCheckingEviction = true
+    this.#inspectedAt = now
+    const finish = () => {
+      this.#isCheckingEviction = false
+    }
+    this.inspect().then(finish, finish)
   }
 
   set server(server: ServerInfo) {

@@ -1,6 +1,8 @@
 /** Normalizes replies and errors across drivers and protocol versions (B107). */
 import { StoreError } from '../../errors.js'
 import { errorMessage } from '../../util/error-message.js'
+import { shardsObstacle } from './obstacles.js'
+import { describeTlsError } from './tls.js'
 
 /** Converts a reply to a string. Depending on the driver, it arrives as a string, a buffer or a number. */
 export function replyToText(reply: unknown): string {
@@ -64,6 +66,10 @@ export const isLoggedOut = (error: unknown): boolean =>
   serverErrorCode(error) === 'NOAUTH' ||
   (error instanceof Error && error.message.includes('Protocol error: unauthenticated'))
 
+/** Whether a command was rejected because its keys are in different hash slots. Proxies word this differently. */
+export const isCrossSlot = (error: unknown): boolean =>
+  serverErrorCode(error) !== null && /CROSSSLOT|keys must in same slot/.test(errorMessage(error))
+
 /** Errors that Redis returns without executing the command. Others may come from a proxy or follow a write. */
 const REJECTIONS: Readonly<Record<string, string>> = {
   LOADING: 'the server is still loading its data; retry later',
@@ -77,7 +83,6 @@ const REJECTIONS: Readonly<Record<string, string>> = {
   MOVED: 'the key belongs to another cluster node',
   ASK: 'the key is migrating to another cluster node',
   TRYAGAIN: 'the slot of this lease is migrating between cluster nodes; retry later',
-  CROSSSLOT: 'the server is a cluster node; use a cluster client',
   NOAUTH: 'authentication failed: the server requires a password',
   WRONGPASS: 'authentication failed: check the username and password',
   NOPERM: 'permission denied; see the required ACL rules in docs/stores/redis.md',
@@ -90,6 +95,8 @@ export function describeDisconnect(error: unknown, hasReplied: boolean): string 
   const message = redactedMessage(error)
   const meaning = REJECTIONS[serverErrorCode(error) ?? '']
   if (meaning) return `${meaning} (${message})`
+  const tlsError = describeTlsError(message)
+  if (tlsError !== null) return tlsError
   if (hasReplied || !/^(?:read|write) E|closed/.test(message)) return message
   return (
     `connection closed before the first reply (${message}). ` +
@@ -109,7 +116,7 @@ export function toStoreError(error: unknown, location: string): StoreError {
   const options = { cause: redactError(error) }
   if (code === 'NOPERM')
     return new StoreError(`${location}: ${describePermissionError(null, message)}`, 'none', options)
-  const meaning = REJECTIONS[code]
+  const meaning = isCrossSlot(error) ? `the server ${shardsObstacle()}` : REJECTIONS[code]
   const effect = meaning === undefined || message.includes('script:') ? 'unknown' : 'none'
   return new StoreError(`${location}: ${meaning ?? 'the command failed'} (${message})`, effect, options)
 }

@@ -21,19 +21,25 @@ export interface Counter {
 
 const escapeGlob = (text: string): string => text.replace(/[\\*?[\]]/g, '\\$&')
 
+/** The tag of the `hashTag` option. The tags of Cluster buckets are numbers. */
+export const SINGLE_TAG = 'leases'
+
 export class KeySpace {
   /** The keys of the fence counter and of the persistence marker (the `run_id` since which the server is durable). */
   readonly counter: Counter
+  /** The key that records restarts if scripts cannot check the `run_id`. */
+  readonly incarnation: string
   /** The channel for revocations. The payload is the lease key. */
   readonly revoked: string
   readonly #leasePrefix: string
   readonly #queuePrefix: string
   readonly #handoffPrefix: string
 
-  /** `tag` is the hash tag of a Cluster bucket, which puts all keys of a script into one slot. */
+  /** `tag` is a hash tag, which puts all keys of a script into one slot. */
   constructor(prefix: string, tag?: string) {
     const base = tag === undefined ? prefix : `${prefix}:{${tag}}`
     this.counter = { value: `${base}:fence`, durableSince: `${base}:born` }
+    this.incarnation = `${base}:incarnation`
     this.revoked = `${prefix}:revoked`
     this.#leasePrefix = `${base}:lease:`
     this.#queuePrefix = `${base}:line:`
@@ -85,5 +91,5 @@ export const encodeLabel = (label: string | undefined): string =>
 export const decodeLabel = (field: string): string | undefined =>
   field.startsWith('=') ? percentDecode(field.slice(1)) : undefined
 
-/** Whether a channel uses sharded Pub/Sub. Only the hash tag of a Cluster bucket puts a brace in a name. */
-export const isSharded = (channel: string): boolean => channel.includes('{')
+/** Whether a channel uses sharded Pub/Sub. Only the channels of Cluster buckets do. */
+export const isSharded = (channel: string): boolean => /\{\d/.test(channel)

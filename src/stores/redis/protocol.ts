@@ -43,7 +43,7 @@ export interface CommandFailure {
 /** A key contains data that this version did not write, or the reply is malformed. */
 export interface UnusableReply {
   readonly kind: 'unusable'
-  readonly foreignKey: 'counter' | 'lease' | 'queue' | undefined
+  readonly foreignKey: 'counter' | 'lease' | 'queue' | 'incarnation' | undefined
   readonly text: string
 }
 
@@ -54,6 +54,8 @@ interface Replies {
     | { readonly kind: 'granted'; readonly fence: bigint }
     | { readonly kind: 'held'; readonly outcome: HeldOutcome; readonly missedNotification: boolean }
     | { readonly kind: 'too-late'; readonly serverTimeUs: number }
+    | { readonly kind: 'grace-period'; readonly remainingMs: number }
+  readonly touch: { readonly kind: 'touched' }
   readonly renew:
     | { readonly kind: 'renewed' }
     | { readonly kind: 'lost'; readonly reason: 'missing' | 'taken' | 'revoked' }
@@ -73,7 +75,7 @@ interface Replies {
 /** The reply for one key. */
 export type Reply<O extends Operation = Operation> = Replies[O] | UnusableReply
 
-type BatchReply =
+export type BatchReply =
   // `marker` is present if the request did not carry the server's incarnation marker.
   | { readonly kind: 'ok'; readonly marker: string | undefined; readonly replies: readonly (Reply | CommandFailure)[] }
   | { readonly kind: 'restarted' }
@@ -103,9 +105,11 @@ const DECODERS: { readonly [O in Operation]: (text: string) => Reply<O> } = {
     if (/^g \d+$/.test(text)) return { kind: 'granted', fence: BigInt(text.slice(2)) }
     if (/^[hqd] /.test(text))
       return { kind: 'held', outcome: decodeHeld(text.slice(2), text[0] !== 'h'), missedNotification: text[0] === 'd' }
+    if (/^s \d+$/.test(text)) return { kind: 'grace-period', remainingMs: Number(text.slice(2)) }
     if (text.startsWith('l ')) return { kind: 'too-late', serverTimeUs: Number(text.slice(2)) }
     return decodeUnusable(text)
   },
+  touch: () => ({ kind: 'touched' }),
   renew(text) {
     if (text === 'y') return { kind: 'renewed' }
     if (text === 'm') return { kind: 'lost', reason: 'missing' }
@@ -143,6 +147,7 @@ const FOREIGN_KEYS = new Map<string, UnusableReply['foreignKey']>([
   ['c', 'counter'],
   ['f', 'lease'],
   ['w', 'queue'],
+  ['i', 'incarnation'],
 ])
 
 const decodeUnusable = (text: string): UnusableReply => ({ kind: 'unusable', foreignKey: FOREIGN_KEYS.get(text), text })
@@ -183,6 +188,7 @@ export function unusableReplyError(reply: UnusableReply, lease: string, keys: Ke
   if (!reply.foreignKey) return invalidResponseError(reply.text)
   const [key, expected] = {
     counter: [keys.counter.value, 'fence counter'],
+    incarnation: [keys.incarnation, 'incarnation record'],
     lease: [lease, 'lease'],
     queue: [keys.queue(lease), 'wait queue'],
   }[reply.foreignKey]

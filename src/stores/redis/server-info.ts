@@ -1,18 +1,26 @@
 /** Inspects the server on each new connection: its role, eviction policy, persistence and restart grace period. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import type { Environment } from '../../runtime/environment.js'
 import type { Finding } from '../../store.js'
-import { forAudience, formatMs, optionMs, optionName } from '../../util/message-style.js'
-import { replyToList, replyToText, serverErrorCode } from './errors.js'
+import { formatMs, optionMs, optionName } from '../../util/message-style.js'
+import { isCrossSlot, redactedMessage, replyToList, replyToText, serverErrorCode } from './errors.js'
+import { evictionFindings, monitorsEviction, warnAboutEviction } from './eviction.js'
 import type { Counter } from './keys.js'
+import {
+  describeObstacles,
+  findObstacles,
+  hiddenRunIdObstacle,
+  noServerChecksName,
+  shardsObstacle,
+} from './obstacles.js'
 import type { Settings } from './options.js'
 
 /** Information about one server process. A restart changes `runId`. */
 export interface ServerInfo {
-  readonly runId: string
+  /** `null` if the server hides it, which requires `serverChecks: false`. */
+  readonly runId: string | null
   readonly version: string
   readonly isClusterNode: boolean
-  readonly hidesEvictionPolicy: boolean
+  readonly monitorsEviction: boolean
   /** Set if the server's configuration makes it unsafe to grant leases. */
   readonly unsafeError: StoreUnsafeError | null
   /** The end of the restart grace period on the local monotonic clock. `why` explains the wait. */
@@ -36,6 +44,9 @@ const MAX_CLOCK_SKEW_MS = 5_000
 const UPTIME_TOLERANCE_MS = 2_000
 const MAX_TRACKED_RUN_IDS = 16
 const RUN_ID = /^[0-9a-f]+$/
+const NO_GRACE_PERIOD = { readyAt: Number.NEGATIVE_INFINITY, why: '' }
+
+export const gracePeriodMs = ({ maxTtlMs }: Pick<Settings, 'maxTtlMs'>): number => maxTtlMs + UPTIME_RESOLUTION_MS
 
 interface Observation {
   readonly at: number
@@ -66,8 +77,8 @@ export async function inspectServer(
   const sentAt = clock.now()
   // One round trip. Providers often forbid CONFIG, and the scripts report a counter of the wrong type, so neither
   // failure is an error here.
-  const [infoReply, timeReply, config, value, durableSince] = await Promise.all([
-    send('INFO').then(replyToText),
+  const [{ info, infoError }, timeReply, config, value, durableSince] = await Promise.all([
+    readInfo(send),
     send('TIME').then(replyToList),
     send('CONFIG', 'GET', '*append*').then(parsePairs, ignoreRejection),
     counter && send('GET', counter.value).then(textOrNull, ignoreRejection),
@@ -76,10 +87,7 @@ export async function inspectServer(
   // Attribute the uptime to the time of the reply. Using the send time would overestimate the server's age and end the
   // grace period too early.
   const receivedAt = clock.now()
-  const info = parseInfo(infoReply)
-  const runId = info.get('run_id')
-  if (runId === undefined || !RUN_ID.test(runId))
-    throw new StoreError(`${location}: the INFO reply has no run_id. Check that the endpoint is a Redis server`, 'none')
+  const runId = runIdOrNull(info.get('run_id') ?? null)
   if (info.get('loading') === '1')
     throw new StoreError(`${location}: the server is still loading its data; retry later`, 'none')
 
@@ -95,32 +103,77 @@ export async function inspectServer(
     inCluster: counter === null,
     survived: value !== null && durableSince !== null && durableSince !== runId,
   }
-  const durable = isDurable(facts)
+  const durable = settings.serverChecks && isDurable(facts)
   // Maintain the persistence marker. After a restart, CONFIG cannot show whether the previous run was durable.
-  if (counter && durable && durableSince === null)
+  if (counter && runId !== null && durable && durableSince === null)
     await send('SET', counter.durableSince, runId, 'NX').catch(ignoreRejection)
-  if (counter && isKnownVolatile(facts) && durableSince !== null)
+  if (counter && runId !== null && isKnownVolatile(facts) && durableSince !== null)
     await send('DEL', counter.durableSince).catch(ignoreRejection)
-  const { readyAt, why } = computeGracePeriod(
-    facts,
-    durable,
-    settings,
-    firstSeen.first(runId, { at: receivedAt, uptimeMs: facts.uptimeMs }),
-  )
+  const { readyAt, why } =
+    runId === null || !settings.serverChecks
+      ? NO_GRACE_PERIOD
+      : computeGracePeriod(
+          facts,
+          durable,
+          settings,
+          firstSeen.first(runId, { at: receivedAt, uptimeMs: facts.uptimeMs }),
+        )
+
+  const isClusterNode = info.has('cluster_enabled') ? info.get('cluster_enabled') === '1' : facts.inCluster
+  const lacksRunId = runId === null && settings.serverChecks
+  const obstacles = findObstacles(info, facts.inCluster, settings)
+  if (lacksRunId) obstacles.unshift(hiddenRunIdObstacle(infoError))
+  // If nothing else stops or delays the first script, that script finds out about shards without an extra round trip.
+  const isBlocked = obstacles.length > 0 || readyAt > receivedAt
+  if (isBlocked && counter && !settings.hashTag && !isClusterNode && (await hasShards(send, counter)))
+    obstacles.push(shardsObstacle())
+  if (lacksRunId) throw new StoreError(`${location}: the server ${describeObstacles(obstacles)}`, 'none')
+  const unsafeError = obstacles.length > 0 ? new StoreUnsafeError(`${location} ${describeObstacles(obstacles)}`) : null
+  warnAboutEviction(info, location, settings)
   return {
     runId,
-    version: info.get('redis_version') ?? 'unknown',
-    isClusterNode: info.get('cluster_enabled') === '1',
-    hidesEvictionPolicy: !info.has('maxmemory_policy'),
-    unsafeError: checkSafety(facts, settings),
+    version: describeVersion(info),
+    isClusterNode,
+    monitorsEviction: monitorsEviction(info, settings),
+    unsafeError,
     readyAt,
     why,
     durable,
     clockOffsetUs: timeUs - sentAt * 1000,
     serverTimeMs: facts.serverTimeMs,
-    findings: collectFindings(facts, durable, settings, readyAt, settings.environment),
+    findings: collectFindings(facts, durable, settings, readyAt, unsafeError),
   }
 }
+
+/** Runs INFO. If the server rejects the command, `info` is empty and `infoError` has the server's reason. */
+async function readInfo(send: SendCommand): Promise<{ info: ReadonlyMap<string, string>; infoError: string | null }> {
+  try {
+    return { info: parseInfo(replyToText(await send('INFO'))), infoError: null }
+  } catch (error) {
+    const code = serverErrorCode(error)
+    if (code !== 'NOPERM' && code !== 'ERR') throw error
+    return { info: new Map(), infoError: redactedMessage((error as StoreError).cause) }
+  }
+}
+
+/** Whether the server rejects a script whose keys are in different hash slots. */
+const hasShards = (send: SendCommand, { value, durableSince }: Counter): Promise<boolean> =>
+  send('EVAL', 'return 0', '2', value, durableSince).then(() => false, isCrossSlot)
+
+/** Valkey and Dragonfly report a fixed `redis_version` for compatibility. */
+function describeVersion(info: ReadonlyMap<string, string>): string {
+  const product = ['Valkey', 'Dragonfly'].find((name) => info.has(`${name.toLowerCase()}_version`))
+  return product
+    ? `${info.get(`${product.toLowerCase()}_version`)} (${product})`
+    : (info.get('redis_version') ?? 'unknown')
+}
+
+/** Explains a grace period that the incarnation record imposes; see `lua/restart-checks.ts`. */
+export const describeRecordedRestart = ({ maxTtlMs }: Settings): string =>
+  'restart grace period: this is the first use of the server since it started, failed over or lost its data, and ' +
+  'scripts cannot read its uptime. Leases are granted once all earlier ones have expired ' +
+  `(${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). To avoid this wait, use ${optionName('trustRestart')} ` +
+  `(development only). If the wait keeps starting over, this server needs ${noServerChecksName()}`
 
 /** Whether every acknowledged write is on disk. With `everysec`, a crash can lose acknowledged writes. */
 function isDurable({ info, config }: ServerFacts): boolean {
@@ -146,9 +199,9 @@ function computeGracePeriod(
   { maxTtlMs, trustRestart }: Settings,
   first: Observation,
 ) {
-  const graceMs = maxTtlMs + UPTIME_RESOLUTION_MS
+  const graceMs = gracePeriodMs({ maxTtlMs })
   const observedEndAt = first.at + graceMs
-  if (trustRestart || (durable && facts.survived)) return { readyAt: Number.NEGATIVE_INFINITY, why: '' }
+  if (trustRestart || (durable && facts.survived)) return NO_GRACE_PERIOD
 
   const { uptimeMs, clockSkewMs, receivedAt } = facts
   const uptimeJumped = Math.abs(uptimeMs - first.uptimeMs - (receivedAt - first.at)) > UPTIME_TOLERANCE_MS
@@ -218,8 +271,6 @@ interface ServerFacts {
   readonly survived: boolean
 }
 
-export const allowEvictionName = (): string => forAudience({ library: 'allowEviction', cli: 'allow-eviction=yes' })
-
 function describePersistence({ info, config }: ServerFacts): string {
   if (info.get('aof_enabled') !== '1') return 'AOF persistence is disabled (appendonly no)'
   if (config === null) return 'the persistence settings are unknown (CONFIG GET is not permitted)'
@@ -229,65 +280,35 @@ function describePersistence({ info, config }: ServerFacts): string {
   )
 }
 
-function checkSafety({ info, location, inCluster }: ServerFacts, { allowEviction }: Settings): StoreUnsafeError | null {
-  const role = info.get('role')
-  // A Cluster replica is harmless, because it redirects requests to its master.
-  if (!inCluster && role !== undefined && role !== 'master') {
-    const master = info.has('master_host') ? ` of ${info.get('master_host')}:${info.get('master_port')}` : ''
-    return new StoreUnsafeError(
-      `${location} is a replica${master} (INFO: role:${role}) and cannot grant leases. Connect to the master`,
-    )
-  }
-  const isClusterNode = info.get('cluster_enabled') === '1'
-  if (isClusterNode !== inCluster) {
-    return new StoreUnsafeError(
-      isClusterNode
-        ? `${location} is a Redis Cluster node (INFO: cluster_enabled:1), but the client is for a single server. ` +
-            'Use a cluster client (Cluster, createCluster) or a redis+cluster:// URL'
-        : `${location} is not a Redis Cluster node (INFO: cluster_enabled:0). ` +
-            'Use a single-server client or a redis:// URL',
-    )
-  }
-  const policy = info.get('maxmemory_policy')
-  if (policy !== undefined && policy !== 'noeviction' && !allowEviction) {
-    return new StoreUnsafeError(
-      `${location} may evict leases before they expire (INFO: maxmemory_policy:${policy}). ` +
-        `Set maxmemory-policy noeviction, use a dedicated server, or accept the risk with ${allowEvictionName()}`,
-    )
-  }
-  return null
-}
-
 function collectFindings(
   facts: ServerFacts,
   durable: boolean,
   settings: Settings,
   readyAt: number,
-  { clock }: Environment,
+  unsafeError: StoreUnsafeError | null,
 ): Finding[] {
+  const { clock } = settings.environment
   const { info, location, clockSkewMs, config } = facts
   const findings: Finding[] = []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message: `${location}: ${message}` })
-  const unsafeError = checkSafety(facts, settings)
   if (unsafeError) findings.push({ level: 'unsafe', message: unsafeError.message })
-  if (!durable)
+  if (!settings.serverChecks)
+    add(
+      'warning',
+      `${noServerChecksName()} is set: restart and eviction detection are off, so a key can have two holders ` +
+        'after the server loses data; use the fencing token to protect writes',
+    )
+  else if (!durable)
     add(
       'info',
       `${config === null ? 'CONFIG GET is not permitted, so persistence is unknown' : describePersistence(facts)}; ` +
-        `the restart grace period is ${formatMs(settings.maxTtlMs + UPTIME_RESOLUTION_MS)}`,
+        `the restart grace period is ${formatMs(gracePeriodMs(settings))}`,
     )
   if (settings.trustRestart)
     add('warning', `${optionName('trustRestart')} is set: a key can have two holders after a restart that loses data`)
   else if (readyAt > clock.now())
     add('warning', `restart grace period: not ready for another ${formatMs(Math.ceil(readyAt - clock.now()))}`)
-  if (settings.allowEviction && info.get('maxmemory_policy') !== 'noeviction')
-    add(
-      'warning',
-      `${allowEvictionName()} is set and maxmemory-policy is ${info.get('maxmemory_policy') ?? 'unknown'}: ` +
-        'a lease may be evicted while it is held',
-    )
-  if (!info.has('maxmemory_policy'))
-    add('warning', 'the server does not report its eviction policy; check that it is noeviction')
+  for (const { level, message } of evictionFindings(info, settings)) add(level, message)
   if (Math.abs(clockSkewMs) > MAX_CLOCK_SKEW_MS)
     add(
       'warning',

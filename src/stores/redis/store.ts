@@ -37,6 +37,7 @@ import {
   type UnusableReply,
   unusableReplyError,
 } from './protocol.js'
+import { describeRecordedRestart } from './server-info.js'
 import type { Notifications } from './subscriber.js'
 import { Waiters } from './waiters.js'
 
@@ -54,6 +55,8 @@ export class RedisStore implements Store {
   readonly location: string
   readonly traits: StoreTraits
   readonly onWarning: NonNullable<Store['onWarning']>
+  /** Called when the incarnation record shows a recent restart. Assigned by `ClusterStore`. */
+  onGracePeriod: () => void = () => {}
   readonly #client: Client
   readonly #settings: Settings
   readonly #keys: KeySpace
@@ -61,6 +64,7 @@ export class RedisStore implements Store {
   readonly #batcher: ScriptBatcher
   readonly #subscriber: Notifications
   readonly #waiters: Waiters
+  readonly #touched = new WeakSet<Connection>()
   readonly #checkDatabase: (() => void) | undefined
 
   constructor(
@@ -77,7 +81,7 @@ export class RedisStore implements Store {
     this.#settings = settings
     this.#keys = keys
     this.#connections = connections
-    this.#batcher = new ScriptBatcher(keys, settings.waitReplicas)
+    this.#batcher = new ScriptBatcher(keys, settings)
     this.#subscriber = subscriber
     this.#checkDatabase = createDatabaseCheck(client, settings)
     this.#waiters = new Waiters(subscriber, keys, settings.environment, (lease, entry) =>
@@ -138,6 +142,12 @@ export class RedisStore implements Store {
     return this.#request(call, 'inspect', this.#keys.lease(key), '', DEFAULT_REQUEST, (reply) => reply)
   }
 
+  /** Starts the grace period of the incarnation record, if one is needed, without waiting for an acquire request. */
+  touch(): void {
+    const lease = this.#keys.lease({ namespace: '', name: '' })
+    this.#request(BACKGROUND_CALL, 'touch', lease, '', DEFAULT_REQUEST, () => {}).catch(() => {})
+  }
+
   async *list(namespace: string, prefix: string, call: CallOptions): AsyncGenerator<Holding> {
     const send = (command: readonly string[]) =>
       this.#withConnection(call, (connection, signal) =>
@@ -156,8 +166,9 @@ export class RedisStore implements Store {
     return this.#withConnection(call, async (connection, signal) => {
       const server = await unlessAborted(connection.inspect(), signal)
       return {
-        id: `redis ${server.runId}`,
-        incarnation: server.runId,
+        id: server.runId === null ? this.location : `redis ${server.runId}`,
+        ...(server.runId === null && { anonymous: true }),
+        incarnation: server.runId ?? 'unknown',
         serverTimeMs: server.serverTimeMs,
         version: server.version,
         // With Sentinel, a promoted replica can have an outdated fence counter even if every server is durable.
@@ -206,6 +217,11 @@ export class RedisStore implements Store {
   async #reportNotReady(connection: Connection, now: number): Promise<AcquireOutcome> {
     const { unsafeError, readyAt, why } = connection.server
     if (unsafeError) throw connection.retireIfOutdated() ?? unsafeError
+    // Let both grace periods run at the same time.
+    if (!this.#touched.has(connection)) {
+      this.#touched.add(connection)
+      this.touch()
+    }
     return { kind: 'not-ready', why, retryAfterMs: Math.ceil(readyAt - now) }
   }
 
@@ -224,6 +240,10 @@ export class RedisStore implements Store {
       this.#waiters.onAcquireReply(claim.owner, queue.channel, reply)
       if (reply.kind === 'granted') return { kind: 'granted', fence: reply.fence, ttlMs }
       if (reply.kind === 'held') return reply.outcome
+      if (reply.kind === 'grace-period') {
+        this.onGracePeriod()
+        return { kind: 'not-ready', why: describeRecordedRestart(this.#settings), retryAfterMs: reply.remainingMs }
+      }
       if (reply.kind === 'unusable') throw this.#unusableError(reply, lease)
       // After a fast round trip, "too late" means that the server's clock jumped: correct the offset and retry once.
       if (attempts > 0 || clock.now() - now > ttlMs / 2) {

@@ -58,6 +58,15 @@ export class ClusterStore implements Store {
           new BucketSubscriber(topology, bucket),
         ),
     )
+    // Start the grace periods of all buckets together, so that callers do not wait once for each.
+    let nextTouchAt = Number.NEGATIVE_INFINITY
+    const touchAll = () => {
+      const now = settings.environment.clock.now()
+      if (now < nextTouchAt) return
+      nextTouchAt = now + settings.maxTtlMs
+      for (const bucket of this.#buckets) bucket.touch()
+    }
+    for (const bucket of this.#buckets) bucket.onGracePeriod = touchAll
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
@@ -115,6 +124,7 @@ export class ClusterStore implements Store {
     const versions = new Set(servers.map(({ version }) => version))
     return {
       id: `redis cluster ${this.#topology.id}`,
+      ...(runIds.includes(null) && { anonymous: true }),
       incarnation: createHash('sha1').update(runIds.join(' ')).digest('hex'),
       ...(first && { serverTimeMs: first.serverTimeMs }),
       version: [...versions].sort().join(', '),

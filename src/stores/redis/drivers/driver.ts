@@ -6,6 +6,7 @@
 import { isIP } from 'node:net'
 import type { Clock } from '../../../runtime/environment.js'
 import type { Finding } from '../../../store.js'
+import type { Address } from '../../../util/address.js'
 
 /** Reports the database that the application's client has selected: at once, later, or never if it is unknown. */
 export type ReadSelectedDatabase = (report: (selected: number) => void, now: number) => void
@@ -24,6 +25,8 @@ export interface DriverConnection {
   unsubscribe(channel: string): Promise<unknown>
   /** Bypasses the driver for later commands. The connection must be idle and must not be used for Pub/Sub. */
   useDirectSocket?(): void
+  /** Returns the server's address while a TLS handshake is incomplete, otherwise `null`. */
+  pendingTlsAddress?(): Address | null
   /** Calls `ref()` or `unref()` on the socket. */
   keepProcessAlive(enabled: boolean): void
   /** Closes the socket without waiting for pending replies. */

@@ -17,7 +17,7 @@ export interface Ioredis {
     readonly port?: number
     readonly path?: string | null
     readonly db?: number
-    tls?: { readonly host?: string; readonly servername?: string }
+    tls?: { readonly host?: string; readonly port?: number; readonly servername?: string }
     readonly role?: unknown
     readonly sentinels?: readonly { readonly host?: string; readonly port?: number }[] | null
   }
@@ -99,7 +99,7 @@ export function ioredis(client: Ioredis, database?: number): RedisClient {
 
 /** Connects a client that was duplicated with `OVERRIDES`. */
 export function openIoredis(redis: Ioredis, events: DriverEvents): OpeningConnection {
-  const { tls, host } = redis.options
+  const { tls, host, port, path } = redis.options
   if (tls) redis.options.tls = { ...serverNameOption(tls.host ?? host), ...tls }
   // The 'error' event carries the cause; `connect()` rejects only with a generic error.
   let failure: unknown
@@ -139,6 +139,10 @@ export function openIoredis(redis: Ioredis, events: DriverEvents): OpeningConnec
     },
     subscribe: (channel) => (isSharded(channel) ? subscribeSharded(channel) : redis.subscribe(channel)),
     unsubscribe: (channel) => (isSharded(channel) ? redis.sunsubscribe(channel) : redis.unsubscribe(channel)),
+    pendingTlsAddress: () =>
+      tls && !path && host && port && redis.status === 'connecting'
+        ? { host: tls.host ?? host, port: tls.port ?? port }
+        : null,
     keepProcessAlive: (enabled) => (enabled ? redis.stream?.ref?.() : redis.stream?.unref?.()),
     destroy() {
       const { stream } = redis

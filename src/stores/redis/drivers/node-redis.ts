@@ -99,7 +99,9 @@ function selectedDatabaseReader(source: NodeRedis): ReadSelectedDatabase {
 /** Connects a duplicate of `template`, with `options` and the store's own overrides. */
 export function openNodeRedis(
   template: NodeRedis,
-  options: { readonly socket: { readonly host?: string; readonly tls?: boolean } },
+  options: {
+    readonly socket: { readonly host?: string; readonly port?: number; readonly path?: string; readonly tls?: boolean }
+  },
   events: DriverEvents,
 ): OpeningConnection {
   const connecting = new AbortController()
@@ -140,6 +142,10 @@ export function openNodeRedis(
       return sharded || redis.subscribe(channel, onMessage)
     },
     unsubscribe: (channel) => (isSharded(channel) && redis.sUnsubscribe?.(channel)) || redis.unsubscribe(channel),
+    pendingTlsAddress() {
+      const { tls, path, host = 'localhost', port = 6379 } = options.socket
+      return tls && !path && !hasSocket ? { host, port } : null
+    },
     keepProcessAlive: (enabled) => (enabled ? redis.ref() : redis.unref()),
     destroy() {
       if (hasSocket) return kill()

@@ -2,12 +2,6 @@
  * The Lua scripts, one for each operation. A script handles a batch of requests atomically; one request can fail
  * without affecting the others.
  *
- * Scripts detect restarts and failovers that a proxy hides. Each script embeds the server's `run_id`, so another server
- * process returns NOSCRIPT for its hash. That alone is not enough, because another client behind the proxy may already
- * have loaded the outdated script. Each call therefore also carries an incarnation marker: the address of a Lua table,
- * which is free to read and changes at restart unless address randomization is disabled. If the marker differs, the
- * script checks the `run_id` with INFO before doing anything else.
- *
  * Fencing tokens stay strings, because Lua numbers are exact only up to 2^53 and print in exponent notation. The common
  * path runs as few Redis commands as possible: they dominate its cost, unlike Lua calls and patterns.
  *
@@ -90,15 +84,16 @@ for i = 1, n do
       -- Reserve tokens for the rest of the batch before writing the lease, so that none is issued twice.
       if not counter or greater(fence, reserved) then
         reserved = i < n and plus(fence, n - i) or fence
-        local last = call('SET', KEYS[1], reserved, 'GET')
+        local last = call('SET', KEYS[1], reserved, 'KEEPTTL', 'GET')
         if last then
           if last.err then
             result = string.find(last.err, 'WRONGTYPE', 1, true) and 'c' or 'e SET ' .. last.err
           elseif not string.find(last, '^[1-9]%d*$') then
-            call('SET', KEYS[1], last)
+            call('SET', KEYS[1], last, 'KEEPTTL')
             result = 'c'
-          elseif not counter and not greater(fence, last) then
-            fence = plus(last, 1)
+          elseif counter or not greater(fence, last) or fence ~= now then
+            -- This write also removes any TTL: a counter that is ahead of the clock must not expire.
+            if not counter and not greater(fence, last) then fence = plus(last, 1) end
             reserved = plus(fence, n - i)
             last = call('SET', KEYS[1], reserved)
             if last.err then result = 'e SET ' .. last.err end
@@ -281,27 +276,27 @@ end
 return table.concat(results, '\\n')
 `
 
-const BODIES = { acquire: ACQUIRE, renew: RENEW, release: RELEASE, overdue: OVERDUE, revoke: REVOKE, inspect: INSPECT }
+/** Runs only the restart check, which starts the grace period of a Cluster bucket. Reply: `y`. */
+const TOUCH = `return results[1] .. string.rep('\\ny', n)`
+
+const BODIES = {
+  acquire: ACQUIRE,
+  renew: RENEW,
+  release: RELEASE,
+  overdue: OVERDUE,
+  revoke: REVOKE,
+  inspect: INSPECT,
+  touch: TOUCH,
+}
 
 export type Operation = keyof typeof BODIES
 
-/**
- * Builds the script for one operation and one server process. Its last argument is the incarnation marker. The status
- * line is `ok`; `ok <marker>` if the marker differed but the `run_id` matched; or `? <run_id>` if the server is a
- * different process, in which case nothing was executed.
- */
+/** Builds the script for one operation. `restartCheck` is from `restart-checks.ts`, and reads the last argument. */
 export const buildScript = (
   operation: Operation,
-  runId: string,
+  restartCheck: string,
   publish: 'PUBLISH' | 'SPUBLISH',
 ): string => `-- holdfast 1
-local PUBLISH, RUN_ID = '${publish}', '${runId}'
-local call, results, n, marker = redis.pcall, { 'ok' }, #ARGV - 1, tostring(redis)
-if ARGV[n + 1] ~= marker then
-  local info = call('INFO', 'server')
-  if type(info) == 'table' then return 'e INFO ' .. info.err end
-  local id = string.match(info, 'run_id:(%x+)')
-  if id ~= RUN_ID then return '? ' .. tostring(id) end
-  results[1] = 'ok ' .. marker
-end
+local PUBLISH, call, results, n = '${publish}', redis.pcall, { 'ok' }, #ARGV - 1
+${restartCheck}
 ${BODIES[operation]}`

@@ -1,0 +1,50 @@
+/**
+ * The part of each script that detects restarts and failovers hidden by a proxy. Both checks use an incarnation marker:
+ * the address of a Lua table, which is free to read and changes at restart unless address randomization is disabled.
+ */
+
+/** `run-id` needs INFO inside scripts. `record` is the fallback, and `none` is for `serverChecks: false`. */
+export type RestartCheck = 'run-id' | 'record' | 'none'
+
+/**
+ * The last argument is the marker that the client knows. If it differs, the script checks the `run_id` before doing
+ * anything else. The status line is then `ok <marker>`, or `? <run_id>` if the server is a different process.
+ */
+export const checkRunId = (runId: string): string => `
+local marker = tostring(redis)
+if ARGV[n + 1] ~= marker then
+  local info = call('INFO', 'server')
+  if type(info) == 'table' then return 'e INFO ' .. tostring(info.err) end
+  local id = string.match(info, 'run_id:(%x+)')
+  if id ~= '${runId}' then return '? ' .. tostring(id) end
+  results[1] = 'ok ' .. marker
+end
+`
+
+/**
+ * The last key records when the current marker was first seen, and the last argument is the grace period in ms. Data
+ * loss removes the record, and a snapshot or a replica has another process's marker. This does not depend on INFO,
+ * which a proxy may answer with the age of the whole database.
+ * Replies, for every request: `s <remaining ms>` in the grace period, `i` the key contains foreign data.
+ */
+export const CHECK_RECORD = `
+do
+  local key, marker = table.remove(KEYS), tostring(redis)
+  local function reply_to_all(result) return 'ok' .. string.rep('\\n' .. result, n) end
+  local time, record = call('TIME'), call('GET', key)
+  if time.err then return 'e TIME ' .. time.err end
+  if record and record.err then
+    return string.find(record.err, 'WRONGTYPE', 1, true) and reply_to_all('i') or 'e GET ' .. record.err
+  end
+  local now = time[1] * 1000 + math.floor(time[2] / 1000)
+  local since, recorded = string.match(record or '', '^hf1 (%d+) (.+)$')
+  if record and not since then return reply_to_all('i') end
+  if recorded ~= marker or tonumber(since) > now then
+    since = now
+    local reply = call('SET', key, string.format('hf1 %.0f %s', now, marker))
+    if reply.err then return 'e SET ' .. reply.err end
+  end
+  local remaining = since + ARGV[n + 1] - now
+  if remaining > 0 then return reply_to_all(string.format('s %.0f', remaining)) end
+end
+`

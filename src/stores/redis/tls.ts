@@ -1,0 +1,32 @@
+/** Explains failed TLS handshakes. */
+import { connect } from 'node:net'
+import type { Address } from '../../util/address.js'
+import { forAudience } from '../../util/message-style.js'
+
+const PLAIN_PORT = "this port does not use TLS. Use redis:// instead of rediss://, or connect to the server's TLS port"
+const UNTRUSTED = /self[- ]signed certificate|unable to (?:verify the first|get (?:local )?issuer) certificate/
+
+/** Adds the remedy to a TLS error. Returns `null` for any other error. */
+export function describeTlsError(message: string): string | null {
+  if (/wrong version number|packet length too long/.test(message)) return PLAIN_PORT
+  if (!UNTRUSTED.test(message)) return null
+  return (
+    `${message}. Trust the server's CA with the URL parameter ca=FILE, or encrypt without verifying the server with ` +
+    `tls-verify=no${forAudience({ library: " (in a client's TLS options: ca, or rejectUnauthorized: false)", cli: '' })}`
+  )
+}
+
+/**
+ * Redis takes a TLS handshake on its plain port for an incomplete command and stays silent. This tells that apart from
+ * a slow server by sending PING, and nothing else, without TLS. Returns a function that cancels the check.
+ */
+export function detectPlainPort({ host, port }: Address, onDetected: (error: Error) => void): () => void {
+  const socket = connect(port, host).unref()
+  socket.on('error', () => {})
+  socket.once('data', (reply) => {
+    socket.destroy()
+    if (/^(?:\+PONG|-NOAUTH|-NOPERM|-DENIED)/.test(String(reply))) onDetected(new Error(PLAIN_PORT))
+  })
+  socket.write('PING\r\n')
+  return () => void socket.destroy()
+}
