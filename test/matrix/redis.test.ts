@@ -6,8 +6,8 @@ import { CLIENTS } from '../support/servers/redis-clients.js'
 import { cliSmokeTest } from './checks.js'
 
 const ENTRIES = [
-  { toolchain: 'redis8', version: /^redis_version:8\./m, driver: 'node-redis 6' },
-  { toolchain: 'valkey9', version: /^valkey_version:9\./m, driver: 'ioredis 6' },
+  { toolchain: 'redis8', version: /^8\.[\d.]+$/, driver: 'node-redis 6' },
+  { toolchain: 'valkey9', version: /^9\.[\d.]+ \(Valkey\)$/, driver: 'ioredis 6' },
 ] as const
 
 for (const { toolchain, version, driver } of ENTRIES) {
@@ -16,8 +16,13 @@ for (const { toolchain, version, driver } of ENTRIES) {
     after(() => server.end())
     const library = CLIENTS.find(({ name }) => name === driver)
     assert.ok(library)
-    test('server version', async () => assert.match(String(await server.send('INFO', 'server')), version))
-    await conformanceOf([{ ...(await redisHarness(toolchain, server, library)), ttlMs: 400 }])
+    const harness = await redisHarness(toolchain, server, library)
+    test('server version', async (t) => {
+      const store = await harness.open()
+      t.after(() => store.close())
+      assert.match((await store.probe(t)).version ?? '', version)
+    })
+    await conformanceOf([{ ...harness, ttlMs: 400 }])
     cliSmokeTest(toolchain, server.url())
   })
 }

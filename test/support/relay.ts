@@ -8,7 +8,11 @@ export interface Relay {
 }
 
 /** Starts the proxy. `onResponse` receives each chunk from the server and decides what to write to the client. */
-export async function relay(port: number, onResponse: (chunk: Buffer, client: Socket) => void): Promise<Relay> {
+export async function relay(
+  port: number,
+  onResponse: (chunk: Buffer, client: Socket) => void,
+  onRequest: (chunk: Buffer, upstream: Socket) => void = (chunk, upstream) => upstream.write(chunk),
+): Promise<Relay> {
   const sockets = new Set<Socket>()
   const server = createServer((client) => {
     const upstream = connect(port, '127.0.0.1')
@@ -16,7 +20,7 @@ export async function relay(port: number, onResponse: (chunk: Buffer, client: So
       sockets.add(socket)
       socket.setNoDelay(true).on('error', () => {})
     }
-    client.on('data', (chunk) => upstream.write(chunk)).on('close', () => upstream.destroy())
+    client.on('data', (chunk) => onRequest(chunk, upstream)).on('close', () => upstream.destroy())
     upstream.on('data', (chunk) => onResponse(chunk, client)).on('close', () => client.destroy())
   }).listen(0, '127.0.0.1')
   await once(server, 'listening')

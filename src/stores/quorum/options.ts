@@ -3,6 +3,7 @@
 import type { Environment } from '../../runtime/environment.js'
 import type { Store, StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
+import { commonTtlLimits } from '../shared/options.js'
 
 export interface QuorumOptions {
   /**
@@ -109,7 +110,7 @@ export function combineTraits(members: readonly Store[], isFenced: boolean): Sto
     detachable: every(({ detachable }) => detachable),
     listsNames: every(({ listsNames }) => listsNames),
     ttlMinMs: Math.max(TTL_MIN_MS, ...all.map(({ ttlMinMs }) => ttlMinMs)),
-    ttlMaxMs: Math.min(...all.map(({ ttlMaxMs }) => ttlMaxMs)),
+    ...commonTtlLimits(all),
     ttlGranularityMs: Math.max(...all.map(({ ttlGranularityMs }) => ttlGranularityMs)),
   }
 }

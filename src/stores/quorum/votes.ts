@@ -137,7 +137,12 @@ export function explainDefeat(
     const unavailable = votes.filter(([member, vote]) => (vote ? !isReady(vote) : member.isUnresponsive))
     const details = formatReports(unavailable.map(reportVote))
     const why = `too few members are ready (${majority} of ${votes.length} are needed): ${details}`
-    return { kind: 'not-ready', why, retryAfterMs: delays[missing - 1] ?? 0 }
+    return {
+      kind: 'not-ready',
+      ...(notReady.some((vote) => vote.restartGrace) && { restartGrace: true }),
+      why,
+      retryAfterMs: delays[missing - 1] ?? 0,
+    }
   }
   // An attempt can lose despite a majority of grants, for example if the fencing token write-back times out.
   const summary = granted.length >= majority ? 'no majority in time' : undefined

@@ -142,6 +142,11 @@ export class Connection {
   }
 
   set server(server: ServerInfo) {
+    // After a hidden restart, a pending acquire must not be resent with the new run_id: it would skip the grace period.
+    if (this.#server && this.#server.runId !== server.runId) {
+      this.retire()
+      return
+    }
     this.#server = server
     this.#inspectedAt = this.#clock.now()
     this.#driver.useDirectSocket?.()

@@ -2,7 +2,7 @@ import { type Environment, systemEnvironment } from '../../runtime/environment.j
 import type { StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
-import { MAX_TTL_MS } from '../shared/options.js'
+import { MAX_TTL_MS, type TtlLimits, ttlLimits } from '../shared/options.js'
 
 /** Options of `redisStore()`. */
 export interface RedisOptions {
@@ -13,7 +13,8 @@ export interface RedisOptions {
   readonly prefix?: string
   /**
    * The maximum TTL plus lock delay, in ms. **Use the same value in every process**, because it also determines the
-   * restart grace period. Default 30,000; from 1,000 to 86,400,000.
+   * restart grace period. Default 30,000; from 1,000 to 86,400,000. If it is not set, a lease with a heartbeat can
+   * have a longer TTL.
    */
   readonly maxTtlMs?: number
   /**
@@ -55,6 +56,7 @@ export interface RedisOptions {
 export interface Settings {
   readonly prefix: string
   readonly maxTtlMs: number
+  readonly ttlLimits: TtlLimits
   readonly trustRestart: boolean
   readonly allowEviction: boolean
   readonly serverChecks: boolean
@@ -109,6 +111,7 @@ export function validateOptions(options: RedisOptions): Settings {
   return {
     prefix,
     maxTtlMs,
+    ttlLimits: ttlLimits(options.maxTtlMs),
     trustRestart,
     allowEviction,
     serverChecks,
@@ -131,7 +134,7 @@ function checkPrefix(prefix: unknown): void {
   }
 }
 
-export const createTraits = ({ maxTtlMs }: { readonly maxTtlMs: number }): StoreTraits => ({
+export const createTraits = (settings: Pick<Settings, 'ttlLimits'>): StoreTraits => ({
   fencing: 'volatile',
   fenceFloor: true,
   expiry: 'server-clock',
@@ -143,9 +146,9 @@ export const createTraits = ({ maxTtlMs }: { readonly maxTtlMs: number }): Store
   detachable: true,
   listsNames: true,
   ttlMinMs: 50,
-  ttlMaxMs: maxTtlMs,
+  ...settings.ttlLimits,
   ttlGranularityMs: 1,
 })
 
 /** The capabilities of a Redis store with default options. */
-export const redisTraits: StoreTraits = createTraits({ maxTtlMs: MAX_TTL_MS.default })
+export const redisTraits: StoreTraits = createTraits({ ttlLimits: ttlLimits() })

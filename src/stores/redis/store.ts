@@ -222,7 +222,7 @@ export class RedisStore implements Store {
       this.#touched.add(connection)
       this.touch()
     }
-    return { kind: 'not-ready', why, retryAfterMs: Math.ceil(readyAt - now) }
+    return { kind: 'not-ready', restartGrace: true, why, retryAfterMs: Math.ceil(readyAt - now) }
   }
 
   #acquire(connection: Connection, claim: Claim, signal: Cancellation, attempts: number): Promise<AcquireOutcome> {
@@ -242,7 +242,12 @@ export class RedisStore implements Store {
       if (reply.kind === 'held') return reply.outcome
       if (reply.kind === 'grace-period') {
         this.onGracePeriod()
-        return { kind: 'not-ready', why: describeRecordedRestart(this.#settings), retryAfterMs: reply.remainingMs }
+        return {
+          kind: 'not-ready',
+          restartGrace: true,
+          why: describeRecordedRestart(this.#settings),
+          retryAfterMs: reply.remainingMs,
+        }
       }
       if (reply.kind === 'unusable') throw this.#unusableError(reply, lease)
       // After a fast round trip, "too late" means that the server's clock jumped: correct the offset and retry once.

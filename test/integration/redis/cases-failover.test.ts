@@ -33,7 +33,7 @@ const renewalsAfter = (events: readonly LeaseEvent[], lease: Lease) =>
 describe('server data loss', { concurrency: true }, () => {
   for (const policy of ['allkeys-random', 'volatile-ttl']) {
     test(`B062: an evicted lease (${policy}) is lost at the next renewal and is not recreated`, async (t) => {
-      const redis = await redisContext(t, { args: ['--maxmemory-policy', policy] })
+      const redis = await redisContext(t, { args: ['--maxmemory', '100mb', '--maxmemory-policy', policy] })
       const refused = await redis.leases({}, FREQUENT_HEARTBEATS)
       await assert.rejects(refused.tryAcquire('k'), { code: 'ERR_LEASE_UNSAFE', message: /maxmemory_policy/ })
       const { leases, events } = await redis.contender({ store: { allowEviction: true } }, FREQUENT_HEARTBEATS)

@@ -52,7 +52,7 @@ describe('unsafe servers', () => {
   })
 
   test('probe() warns about allowEviction', async () => {
-    const server = await redisServer({ args: ['--maxmemory-policy', 'allkeys-lfu'] })
+    const server = await redisServer({ args: ['--maxmemory', '100mb', '--maxmemory-policy', 'allkeys-lfu'] })
     const client = await DRIVER.open({ port: server.port, connect: false })
     const store = redisStore(client, { allowEviction: true, trustRestart: true })
     try {
@@ -191,8 +191,8 @@ test('TLS mismatches and untrusted certificates are reported', async () => {
     for (const library of CLIENTS) {
       const toTls = await captureAcquireError(library, { port: server.tlsPort ?? 0, password: SECRET })
       assert.match(toTls.message, CLOSED_EARLY, library.name)
-      const toPlain = await captureAcquireError(library, { port: server.port, host: 'localhost', tls }, BRIEF)
-      assert.match(toPlain.message, NO_RESPONSE, library.name)
+      const toPlain = await captureAcquireError(library, { port: server.port, host: 'localhost', tls })
+      assert.match(toPlain.message, /this port does not use TLS. Use redis:/, library.name)
       const untrusted = await captureAcquireError(library, {
         port: server.tlsPort ?? 0,
         host: 'localhost',
@@ -200,7 +200,7 @@ test('TLS mismatches and untrusted certificates are reported', async () => {
       })
       assert.match(
         untrusted.message,
-        /could not acquire "k": self-signed certificate in certificate chain$/,
+        /could not acquire "k": self-signed certificate in certificate chain.* ca=.*tls-verify=no/,
         library.name,
       )
       for (const error of [toTls, toPlain, untrusted]) assert.ok(error instanceof StoreUnavailableError, `${error}`)

@@ -125,8 +125,6 @@ describe('foreign data in the fence counter', async () => {
   const server = await redisServer()
   after(() => server.end())
   for (const [description, put] of Object.entries(FOREIGN_VALUES)) {
-    // The script restores a foreign string, but not its TTL.
-    if (description === 'a text with a TTL') continue
     test(description, async () => {
       const [fixture, fresh] = [await redisFixture(server, DRIVER), await redisFixture(server, DRIVER)]
       try {

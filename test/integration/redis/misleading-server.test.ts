@@ -143,7 +143,7 @@ describe('misleading server information', { concurrency: 4 }, () => {
           const acquires = Array.from({ length: 200 }, (_, i) => store.acquire(claim(`k${i}`), call()))
           await Promise.all([store.probe(call()), ...acquires, store.probe(call())])
           await sleep(300)
-          await server.send('CONFIG', 'SET', 'maxmemory-policy', 'allkeys-lru')
+          await server.send('CONFIG', 'SET', 'maxmemory', '100mb', 'maxmemory-policy', 'allkeys-lru')
           const later = await store.probe(call())
           assert.ok((later.serverTimeMs ?? 0) - serverTimeMs >= 300)
           assert.ok(later.findings.some(({ level }) => level === 'unsafe'))

@@ -33,7 +33,7 @@ type Operation =
 const NEEDED: Readonly<Record<string, { readonly fail: readonly Operation[] | 'all'; readonly expected: RegExp }>> = {
   '+info': {
     fail: 'all',
-    expected: /permission denied for INFO \(.*info/,
+    expected: /does not permit INFO \(.*info.*ACL \+info.*serverChecks: false/,
   },
   '+time': {
     fail: 'all',
@@ -104,7 +104,8 @@ describe('missing ACL permissions', async () => {
       } catch (error) {
         assert.ok(error instanceof StoreError, `${error}`)
         assert.equal(error.effect, 'none', `${name}: ${error.message}`)
-        assert.match(error.message, new RegExp(`^redis at 127.0.0.1:${user.port}: permission denied .*redis\\.md$`))
+        const reason = '(permission denied .*redis\\.md$|the server does not permit INFO)'
+        assert.match(error.message, new RegExp(`^redis at 127.0.0.1:${user.port}: ${reason}`))
         failures.set(name, error.message)
         return undefined
       }

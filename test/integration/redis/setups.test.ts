@@ -247,7 +247,7 @@ describe('slow and failed connections', { concurrency: true }, () => {
   }
 
   test('an unsafe server is reported as unsafe even if connecting takes more than a second', async (t) => {
-    const redis = await redisContext(t, { args: ['--maxmemory-policy', 'allkeys-lru'] })
+    const redis = await redisContext(t, { args: ['--maxmemory', '100mb', '--maxmemory-policy', 'allkeys-lru'] })
     const credentials = () => sleep(1_100, { username: 'default', password: 'any' })
     const also = { credentialsProvider: { type: 'async-credentials-provider', credentials } }
     const leases = await redis.leases({ library: NODE_REDIS, client: { also } })

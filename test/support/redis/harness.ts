@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import { conformance, type Harness, type LossyLink } from '../../../src/conformance/index.js'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import type { Claim } from '../../../src/store.js'
-import { redisStore } from '../../../src/stores/redis.js'
+import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { firstOutput } from '../child.js'
 import type { RedisServer } from '../servers/redis.js'
 import type { ClientLibrary, ClientOptions, TestClient } from '../servers/redis-clients.js'
@@ -59,6 +59,7 @@ export async function redisHarness(
   server: RedisServer,
   library: ClientLibrary,
   access: Partial<ClientOptions> = {},
+  storeOptions: RedisOptions = {},
 ): Promise<Omit<Harness, 'test'>> {
   const options = { port: server.port, connect: false, ...access }
   const client = await library.open(options)
@@ -66,14 +67,14 @@ export async function redisHarness(
   return {
     name,
     ttlMs: 1_000,
-    open: async () => redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000 }),
+    open: async () => redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000, ...storeOptions }),
     wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     truth: (key) => rawLease(server, key),
     kill: (claim) => killedHolder(library.name, { port: server.port, connect: false }, claim),
     lostReply: async () => {
       const proxy = await tcpProxy({ port: options.port })
       const proxied = await library.open({ ...options, port: proxy.port })
-      return lossyLink(proxied, [proxy], () => library.close(proxied))
+      return lossyLink(proxied, [proxy], () => library.close(proxied), storeOptions)
     },
   }
 }
@@ -83,12 +84,13 @@ export async function lossyLink(
   client: TestClient,
   proxies: readonly TcpProxy[],
   close: () => void,
+  storeOptions: RedisOptions = {},
 ): Promise<LossyLink> {
   links.push(async () => {
     close()
     await Promise.all(proxies.map((proxy) => proxy.close()))
   })
-  const store = redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000 })
+  const store = redisStore(client, { trustRestart: true, connectTimeoutMs: 10_000, ...storeOptions })
   // Connect first, so that the dropped reply is not part of the handshake.
   await store.probe({ signal: new AbortController().signal })
   return {

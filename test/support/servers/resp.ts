@@ -90,7 +90,7 @@ class RespConnection implements RawConnection {
 }
 
 /** Returns `null` if the reply is incomplete. */
-function parse(bytes: Buffer, from: number): { reply: Reply; end: number } | null {
+export function parse(bytes: Buffer, from: number): { reply: Reply; end: number } | null {
   const lineEnd = bytes.indexOf('\r\n', from)
   if (lineEnd < 0) return null
   const text = bytes.toString('utf8', from + 1, lineEnd)

@@ -1,0 +1,48 @@
+/** A proxy that gives a real Redis server the restrictions of hosted services that its configuration cannot express. */
+import { crc16, SLOTS } from '../../../src/stores/redis/cluster/slots.js'
+import { type Relay, relay } from '../relay.js'
+import { parse } from '../servers/resp.js'
+
+export interface Restrictions {
+  /** Fields to remove from INFO. */
+  readonly hides?: readonly string[]
+  readonly forbidsInfoInScripts?: boolean
+  /** Rejects scripts whose keys are in different slots. */
+  readonly sharded?: boolean
+  /** Answers INFO with a constant `run_id` and the age of an old database, whatever happens to the server. */
+  readonly describesDatabase?: boolean
+}
+
+const CROSS_SLOT = ['EVAL', `return redis.error_reply("CROSSSLOT Keys in request don't hash to the same slot")`, '0']
+const slotOf = (key: string): number => crc16(/\{([^}]+)\}/.exec(key)?.[1] ?? key) % SLOTS
+
+function restrict(command: string[], restrictions: Restrictions): string[] {
+  const [name = '', script = '', keyCount, ...rest] = command
+  if (/^info$/i.test(name)) {
+    const edits = (restrictions.hides ?? []).map((field) => `:gsub('\\n${field}:[^\\n]*', '')`)
+    if (restrictions.describesDatabase)
+      edits.push(`:gsub('run_id:%x+', 'run_id:abc'):gsub('uptime_in_seconds:%d+', 'uptime_in_seconds:9999999')`)
+    return ['EVAL', `return (redis.call('INFO')${edits.join('')})`, '0']
+  }
+  if (!name.startsWith('EVAL')) return command
+  if (restrictions.sharded && new Set(rest.slice(0, Number(keyCount)).map(slotOf)).size > 1) return CROSS_SLOT
+  // Redis forbids SUBSCRIBE in scripts, so the script gets the server's own error.
+  return restrictions.forbidsInfoInScripts ? command.with(1, script.replace("('INFO'", "('SUBSCRIBE'")) : command
+}
+
+export function hostedProxy(port: number, restrictions: Restrictions): Promise<Relay> {
+  const incomplete = new WeakMap<object, Buffer>()
+  return relay(
+    port,
+    (chunk, client) => client.write(chunk),
+    (chunk, upstream) => {
+      let bytes = Buffer.concat([incomplete.get(upstream) ?? Buffer.alloc(0), chunk])
+      for (let parsed = parse(bytes, 0); parsed; parsed = parse(bytes, 0)) {
+        bytes = bytes.subarray(parsed.end)
+        const args = restrict(parsed.reply as string[], restrictions)
+        upstream.write(`*${args.length}\r\n${args.map((arg) => `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`).join('')}`)
+      }
+      incomplete.set(upstream, bytes)
+    },
+  )
+}
