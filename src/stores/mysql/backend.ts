@@ -4,7 +4,7 @@ import { type MysqlConnect, open } from './driver.js'
 import { describeError, ERRNO, errnoOf } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
 import { lockOperations } from './queries.js'
-import { inspectServer } from './server-info.js'
+import { inspectServer, requireNamedLocks } from './server-info.js'
 
 /** Overrides the server's defaults. A setting that the server does not support is skipped. */
 const SETTINGS = [
@@ -30,6 +30,7 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
 
   async begin(session, connection) {
     await connection.connect()
+    await requireNamedLocks(session)
     for (const setting of SETTINGS)
       await session.run({ text: `SET SESSION ${setting}` }).catch((error) => {
         if (errnoOf(error.cause) !== ERRNO.unknownVariable) throw error

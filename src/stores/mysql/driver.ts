@@ -3,6 +3,7 @@ import { StoreUnsafeError } from '../../errors.js'
 import { formatAddress } from '../../util/address.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
+import { useTableStore } from '../sql-session/remedies.js'
 
 /** A connection from `mysql2` or `mysql2/promise`, version 3 or later. */
 export interface MysqlConnectionLike {
@@ -44,13 +45,14 @@ interface Connection {
 }
 
 const EXPECTED = 'mysqlStore: connect must be a function that returns a new connection from mysql.createConnection()'
-const POOL = 'a pool, whose users would share connections and therefore locks'
+const poolRemedy = (): string => `To use a pool, ${useTableStore('mysql')}`
+const describePool = (): string => `a pool, whose users would share connections and therefore locks. ${poolRemedy()}`
 
 /** @throws TypeError if `connect` is not a function. */
 export function validateConnect(connect: unknown): MysqlConnect {
   if (typeof connect === 'function') return connect as MysqlConnect
   const isPool = typeof connect === 'object' && connect !== null && 'getConnection' in connect
-  const got = isPool ? POOL : connect === null ? 'null' : `a value of type ${typeof connect}`
+  const got = isPool ? describePool() : connect === null ? 'null' : `a value of type ${typeof connect}`
   throw new TypeError(`${EXPECTED}, but got ${got}`)
 }
 
@@ -92,12 +94,12 @@ function requireUnused(given: unknown): Connection {
   const candidate = given as (Connection & { readonly connection?: Connection }) | undefined
   if (typeof candidate !== 'object' || candidate === null || typeof candidate.query !== 'function')
     throw refuse('did not return a connection')
-  if ('getConnection' in candidate) throw refuse(`returned ${POOL}`)
+  if ('getConnection' in candidate) throw refuse(`returned ${describePool()}`)
   // A promise-style connection wraps a callback-style one, which has release() only if it belongs to a pool.
   const connection = candidate.connection ?? candidate
   if (typeof connection.release === 'function') {
     connection.release()
-    throw refuse('returned a pooled connection, which loses its locks when the pool resets it')
+    throw refuse(`returned a pooled connection, which loses its locks when the pool resets it. ${poolRemedy()}`)
   }
   if (used.has(connection)) throw refuse('returned the same connection twice')
   used.add(connection)

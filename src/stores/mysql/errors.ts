@@ -1,4 +1,6 @@
 import { errorMessage } from '../../util/error-message.js'
+import { forAudience } from '../../util/message-style.js'
+import { describeCertificateError } from '../sql-session/remedies.js'
 
 /** Server error numbers. */
 export const ERRNO = {
@@ -73,7 +75,17 @@ export function describeError(error: unknown): string {
   const message = errorMessage(error)
   const explanation = EXPLANATIONS[errnoOf(error) ?? 0]
   if (explanation) return `${explanation} (${message})`
-  return (error as DriverError | null)?.code === 'HANDSHAKE_NO_SSL_SUPPORT'
-    ? `${message}; enable TLS on the server, or remove ssl`
-    : message
+  if ((error as DriverError | null)?.code === 'HANDSHAKE_NO_SSL_SUPPORT')
+    return `${message}; enable TLS on the server, or remove ssl`
+  if (/needs the server's RSA public key/.test(message))
+    return (
+      'authentication failed: the password is wrong, or the server has not cached it and needs a secure connection ' +
+      `to check it (caching_sha2_password). Enable TLS with ${forAudience({
+        library:
+          "the driver's ssl: { ca }, or with ssl: { rejectUnauthorized: false } if the server need not be verified; " +
+          'without TLS, set serverPublicKey',
+        cli: 'ssl-ca=FILE, or with ssl=encrypt if the server need not be verified',
+      })}`
+    )
+  return describeCertificateError(error, { ca: 'ssl-ca=FILE', unverified: 'ssl=encrypt' }) ?? message
 }

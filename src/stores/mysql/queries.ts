@@ -73,11 +73,17 @@ interface Holder {
   readonly label: string
 }
 
+/**
+ * Matches the process states of a statement that waits for a table or server-wide lock. Healthy commits pass through
+ * similar states, such as "waiting for handler commit" and "Waiting for semi-sync ACK".
+ */
+const IS_BLOCKED = "state REGEXP '^Waiting for (table|global read lock|backup lock|commit lock|.*metadata lock)'"
+
 /** Finds the holder in the process list. Without the PROCESS privilege, another user's connection shows only its ID. */
 export async function describeHolder(session: Executor, id: string): Promise<Holder> {
   const { rows } = await session.query({
     text: `SELECT
-        IF(info LIKE 'UPDATE ${TABLE}%${id}%', IF(state LIKE 'Waiting for%', 'blocked', 'acquiring'), 'held') AS a,
+        IF(info LIKE 'UPDATE ${TABLE}%${id}%', IF(${IS_BLOCKED}, 'blocked', 'acquiring'), 'held') AS a,
         CONCAT('connection ', id, ' of ', user, '@', host) AS b
       FROM information_schema.processlist WHERE id = IS_USED_LOCK('${id}')`,
   })

@@ -5,6 +5,7 @@ import type { Finding } from '../../store.js'
 import { optionName } from '../../util/message-style.js'
 import type { Executor } from '../sql-session/operations.js'
 import type { SessionSettings } from '../sql-session/options.js'
+import { useTableStore } from '../sql-session/remedies.js'
 import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-session/server-info.js'
 import { ERRNO, errnoOf } from './errors.js'
 import { SESSION_LOCK } from './keys.js'
@@ -29,6 +30,20 @@ export const VARIABLES = [
   'group_replication_single_primary_mode',
   'innodb_flush_log_at_trx_commit',
 ]
+
+/**
+ * Runs before any other statement, because these products reject some of the session settings and server checks.
+ * @throws StoreUnsafeError on TiDB and Vitess.
+ */
+export async function requireNamedLocks(session: Executor): Promise<void> {
+  const version = await session.run({ text: 'SELECT @@version AS a' })
+  const [product] = /TiDB|Vitess|PlanetScale/i.exec(version) ?? []
+  if (product)
+    throw new StoreUnsafeError(
+      `${session.location} is ${product}, which does not implement named locks (GET_LOCK) as MySQL does; ` +
+        useTableStore('mysql'),
+    )
+}
 
 /** Reads the server's identity and checks its configuration. `announcedId` is the handshake's connection ID. */
 export async function inspectServer(
@@ -131,7 +146,7 @@ const detectProxy = (pid: number, announcedId: number | undefined, location: str
     ? null
     : new StoreUnsafeError(
         `${location}: a proxy was detected (connection ${announcedId} was announced, but ${pid} responded). ` +
-          'It may share locks between clients; connect to the server directly',
+          `It may share locks between clients; connect to the server directly, or ${useTableStore('mysql')}`,
       )
 
 export const isOn = (value: string | undefined): boolean => value !== undefined && !['off', '0', ''].includes(value)

@@ -37,7 +37,7 @@ export class PostgresAdmin implements Admin {
     const lock = lockOf(key)
     const { holderPid: pid, waiters } = await session.submit(inspectLock, lock)
     if (pid === null) return null
-    const replies = await this.#send(session, pid, { what: 'show', about: lock.id })
+    const replies = await this.#requestHoldings(session, pid, { what: 'show', about: lock.id })
     const [reply] = replies ?? [
       {
         namespace: key.namespace,
@@ -70,7 +70,7 @@ export class PostgresAdmin implements Admin {
     const lists = await Promise.all(
       rows.map(async (row) => {
         const pid = Number(row[0])
-        const replies = await this.#send(session, pid, request)
+        const replies = await this.#requestHoldings(session, pid, request)
         if (!replies) return this.#listUnresponsive(session, pid)
         const matching = replies.map(decodeHolding).filter(({ key }) => key.startsWith(prefix))
         return Promise.all(matching.map((holding) => this.#withWaiters(session, holding)))
@@ -98,6 +98,12 @@ export class PostgresAdmin implements Admin {
       await sleep(this.#clock, POLL_MS, { keepAlive: true })
     }
     return { kind: 'freed', ...(others.length > 0 && { alsoFreed: others.map(placeholderKey) }) }
+  }
+
+  /** A malformed reply counts as no reply. */
+  async #requestHoldings(session: Session, pid: number, request: PeerRequest): Promise<readonly unknown[] | null> {
+    const replies = await this.#send(session, pid, request)
+    return replies?.every(isEncodedHolding) ? replies : null
   }
 
   #send(session: Session, pid: number, request: PeerRequest): Promise<readonly unknown[] | null> {
@@ -139,6 +145,10 @@ const placeholderKey = (id: string): string => `(lock ${id})`
 const encodeHolding = (held: HeldLock, now: number): unknown => {
   const { fence, label, ...holding } = held.holding(now)
   return { ...holding, fence: String(fence), ...(label !== undefined && { label: label.slice(0, 256) }) }
+}
+const isEncodedHolding = (reply: unknown): boolean => {
+  const { namespace, key, fence } = (reply ?? {}) as Record<string, unknown>
+  return typeof namespace === 'string' && typeof key === 'string' && typeof fence === 'string' && /^\d+$/.test(fence)
 }
 const decodeHolding = (reply: unknown): Holding => {
   const { fence, ...holding } = reply as Omit<Holding, 'fence'> & { readonly fence: string }

@@ -4,6 +4,7 @@ import { describeError, sqlStateOf } from './errors.js'
 import { isFenceTableUnavailable } from './fences.js'
 import { SESSIONS } from './keys.js'
 import type { Settings } from './options.js'
+import { describeSharedSession, isPreparedStatementError } from './poolers.js'
 import { lockOperations } from './queries.js'
 import { inspectServer, prepareToGrant, SERVER_TIME } from './server-info.js'
 
@@ -13,14 +14,15 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isServerError: (error) => sqlStateOf(error) !== null,
-  describeError,
+  describeError: (error) =>
+    isPreparedStatementError(error) ? describeSharedSession(describeError(error)) : describeError(error),
   isFenceTableUnavailable,
   time: SERVER_TIME,
 
   async begin(session, connection) {
     await connection.connect()
-    let server = await inspectServer(session, connection.pid, settings)
-    session.begin(server, lockOperations(server.timeline, settings.isFenced), async () => {
+    let server = await inspectServer(session, connection, settings)
+    session.begin(server, lockOperations(server, settings), async () => {
       server = await prepareToGrant(session, server, settings)
       return server
     })

@@ -2,6 +2,7 @@
 import { StoreUnsafeError } from '../../errors.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
+import { useTableStore } from '../sql-session/remedies.js'
 
 /** An unconnected `Client` from `pg` 8 or later. */
 export interface PgClientLike {
@@ -40,19 +41,25 @@ interface Client extends PgClientLike {
 const noop = (): void => {}
 
 const EXPECTED = 'postgresStore: connect must be a function that returns a new pg.Client'
-const POOL = 'a Pool, whose users would share connections and therefore locks'
+
+/** Names a pool or a postgres.js client and says what to use instead. Returns `null` for any other value. */
+function describePool(given: unknown): string | null {
+  const remedy = `${useTableStore('postgres')}, which accepts it`
+  if (typeof given === 'function' && 'begin' in given && 'unsafe' in given)
+    return `a client of the "postgres" package; use the "pg" package, or ${remedy}`
+  if (typeof given !== 'object' || given === null || !('totalCount' in given)) return null
+  return (
+    'a Pool, whose users would share connections and therefore locks. ' +
+    `Pass () => new pg.Client(pool.options), or ${remedy}`
+  )
+}
 
 /** @throws TypeError if `connect` is not a function. */
 export function validateConnect(connect: unknown): Connect {
-  if (typeof connect === 'function') {
-    // A client of the `postgres` package is also a function.
-    if ('begin' in connect && 'unsafe' in connect)
-      throw new TypeError(`${EXPECTED}, but got a client of the "postgres" package; use the "pg" package`)
-    return connect as Connect
-  }
-  const isPool = typeof connect === 'object' && connect !== null && 'totalCount' in connect
+  const pool = describePool(connect)
+  if (typeof connect === 'function' && !pool) return connect as Connect
   throw new TypeError(
-    `${EXPECTED}, but got ${isPool ? POOL : connect === null ? 'null' : `a value of type ${typeof connect}`}`,
+    `${EXPECTED}, but got ${pool ?? (connect === null ? 'null' : `a value of type ${typeof connect}`)}`,
   )
 }
 
@@ -66,6 +73,8 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
   let last: Promise<unknown> = Promise.resolve()
   return {
     location: formatLocation(client),
+    host: client.host,
+    port: client.port,
     // The original socket still carries the connection after a TLS upgrade.
     get descriptor() {
       return socket?._handle?.fd ?? null
@@ -93,13 +102,14 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
 function requireUnused(given: unknown): Client {
   const client = given as Client | undefined
   const refuse = (what: string) => markPermanent(new StoreUnsafeError(`${EXPECTED}, but it ${what}`))
+  const pool = describePool(given)
+  if (pool) throw refuse(`returned ${pool}`)
   if (typeof client !== 'object' || client === null || typeof client.query !== 'function')
     throw refuse('did not return a client')
-  if ('totalCount' in client) throw refuse(`returned ${POOL}`)
   if (!client.processID) return client
   // Return a pooled client, so that the pool is not exhausted.
   client.release?.(false)
-  throw refuse('returned a client that is already connected')
+  throw refuse(`returned a client that is already connected. To use a pool, ${useTableStore('postgres')}`)
 }
 
 function formatLocation({ host, port, database }: Client): string {

@@ -1,13 +1,17 @@
 import { errorMessage } from '../../util/error-message.js'
+import { describeCertificateError } from '../sql-session/remedies.js'
 
 export const SQLSTATE = {
   featureNotSupported: '0A000',
+  unknownPreparedStatement: '26000',
   invalidSchemaName: '3F000',
   insufficientPrivilege: '42501',
   undefinedColumn: '42703',
   undefinedObject: '42704',
   undefinedFunction: '42883',
   undefinedTable: '42P01',
+  duplicatePreparedStatement: '42P05',
+  notInPrerequisiteState: '55000',
 }
 
 /** Returns the SQLSTATE of a server error, or `null` for a connection or driver error. */
@@ -41,5 +45,5 @@ export function describeError(error: unknown): string {
   if (/^received (?:unexpected .* from backend|invalid response)/i.test(message))
     return `the address is not a PostgreSQL server (${message})`
   if (/does not support SSL/.test(message)) return `${message}; enable TLS on the server, or remove ssl (sslmode)`
-  return message
+  return describeCertificateError(error, { ca: 'sslrootcert=FILE', unverified: 'sslmode=no-verify' }) ?? message
 }

@@ -4,46 +4,62 @@ import { type StoreError, StoreUnsafeError } from '../../errors.js'
 import { forAudience } from '../../util/message-style.js'
 import type { Executor } from '../sql-session/operations.js'
 import { SQLSTATE, sqlStateOf } from './errors.js'
+import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
+
+export const fenceTable = (schema: string): string => `${quoteSchema(schema)}.fences`
 
 /**
  * Buckets 0 to 63 store the highest fencing token of their keys. A negative bucket stores when that server timeline was
  * first seen, in µs.
  */
-const CREATE = [
-  'create schema if not exists holdfast',
-  'create table if not exists holdfast.fences ' +
-    '(bucket smallint primary key, step integer not null, fence bigint not null) with (fillfactor = 50)',
-]
-/** Like advisory locks, the table is open to every role. This also lets the database owner dump it. */
-const GRANT = ['grant usage on schema holdfast to public', 'grant select, insert, update on holdfast.fences to public']
+const createTable = (schema: string): string =>
+  `create table if not exists ${fenceTable(schema)} ` +
+  '(bucket smallint primary key, step integer not null, fence bigint not null) with (fillfactor = 50)'
 
-const CHECK_PRIVILEGES = `select coalesce((
+const CHECK_ACCESS = `select coalesce((
   select (has_schema_privilege(n.oid, 'usage') and has_table_privilege(c.oid, 'select')
     and has_table_privilege(c.oid, 'insert') and has_table_privilege(c.oid, 'update'))::text
   from pg_class c join pg_namespace n on n.oid = c.relnamespace
-  where n.nspname = 'holdfast' and c.relname = 'fences'), 'missing')`
+  where n.nspname = $1 and c.relname = 'fences'), 'missing'),
+  exists(select from pg_namespace where nspname = $1)::text, quote_ident(current_user)`
+
+async function readAccess(session: Executor, schema: string) {
+  const { rows } = await session.query({ text: CHECK_ACCESS, values: [schema] })
+  const [access, hasSchema, role = ''] = rows[0] ?? []
+  return { access, hasSchema: hasSchema === 'true', role }
+}
 
 /**
  * Creates the table if it is missing.
  * @throws StoreUnsafeError if permission is denied. The message contains the statements that fix it.
  */
-export async function ensureFenceTable(session: Executor): Promise<void> {
-  const access = await session.run({ text: CHECK_PRIVILEGES })
+export async function ensureFenceTable(session: Executor, schema: string): Promise<void> {
+  const { access, hasSchema, role } = await readAccess(session, schema)
   if (access === 'true') return
+  const table = fenceTable(schema)
+  // Like advisory locks, the default schema is open to every role, which also lets the database owner dump it.
+  // Another schema may contain the application's data or be served by an API, so it is never opened.
+  const isPublic = schema === DEFAULT_SCHEMA
+  const grant = [`usage on schema ${quoteSchema(schema)}`, `select, insert, update on ${table}`].map(
+    (privileges) => `grant ${privileges} to ${isPublic ? 'public' : role}`,
+  )
+  // Even with "if not exists", creating a schema needs a privilege on the database.
+  const create = [...(hasSchema ? [] : [`create schema if not exists ${quoteSchema(schema)}`]), createTable(schema)]
   const permissionError = (statements: readonly string[], what: string, cause?: unknown) =>
     new StoreUnsafeError(
       `${session.location}: ${what}. Ask an administrator to run: ${statements.join('; ')}; ` +
-        `(or disable fencing tokens with ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
+        `(or name a schema that you own with ${forAudience({ library: 'schema', cli: '?holdfast-schema=' })}, ` +
+        `or disable fencing tokens with ${forAudience({ library: "fencing: 'none'", cli: '?fencing=none' })})`,
       { cause },
     )
-  if (access !== 'missing') throw permissionError(GRANT, 'permission denied for table holdfast.fences')
+  if (access !== 'missing') throw permissionError(grant, `permission denied for table ${table}`)
   try {
-    await session.run({ text: [...CREATE, ...GRANT].join('; ') })
+    await session.run({ text: [...create, ...(isPublic ? grant : [])].join('; ') })
   } catch (error) {
     // Another client may have created the table concurrently.
-    if ((await session.run({ text: CHECK_PRIVILEGES })) === 'true') return
+    if ((await readAccess(session, schema)).access === 'true') return
     if (sqlStateOf((error as StoreError).cause) !== SQLSTATE.insufficientPrivilege) throw error
-    throw permissionError([...CREATE, ...GRANT], 'permission denied to create table holdfast.fences', error)
+    throw permissionError([...create, ...grant], `permission denied to create table ${table}`, error)
   }
 }
 
@@ -57,12 +73,13 @@ export const isFenceTableUnavailable = (error: unknown): boolean =>
  * Records the timeline and returns when it was first seen, in ms, or `null` if no other timeline is recorded. Uptime
  * cannot reveal a promotion: the standby has been running all along, but has none of the primary's locks.
  */
-export async function readPromotionTime(session: Executor, timeline: number): Promise<number | null> {
+export async function readPromotionTime(session: Executor, schema: string, timeline: number): Promise<number | null> {
+  const table = fenceTable(schema)
   const bucket = -Math.min(timeline, 32_767)
   const read = async () => {
     const { rows } = await session.query({
-      text: `select (select fence from holdfast.fences where bucket = ${bucket})::text,
-        exists(select from holdfast.fences where bucket < 0 and bucket <> ${bucket})::text`,
+      text: `select (select fence from ${table} where bucket = ${bucket})::text,
+        exists(select from ${table} where bucket < 0 and bucket <> ${bucket})::text`,
     })
     const [firstSeenUs, hasOthers] = rows[0] ?? []
     return { firstSeenUs, isPromoted: hasOthers === 'true' }
@@ -71,7 +88,7 @@ export async function readPromotionTime(session: Executor, timeline: number): Pr
   if (!record.firstSeenUs) {
     const now = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'
     await session.run({
-      text: `insert into holdfast.fences (bucket, step, fence) values (${bucket}, 0, ${now}) on conflict do nothing`,
+      text: `insert into ${table} (bucket, step, fence) values (${bucket}, 0, ${now}) on conflict do nothing`,
     })
     record = await read()
   }

@@ -2,12 +2,14 @@ import type { Clock } from '../../runtime/environment.js'
 import type { Session } from '../sql-session/session.js'
 import { ASYNC_COMMIT } from './queries.js'
 
+const REQUEST_KINDS = ['show', 'revoke', 'free', 'list'] as const
+
 /**
  * A request to a lease holder. The server knows only lock numbers; names, fencing tokens and labels stay with the
  * holder. The field names of these messages are a wire format.
  */
 export interface PeerRequest {
-  readonly what: 'show' | 'revoke' | 'free' | 'list'
+  readonly what: (typeof REQUEST_KINDS)[number]
   /** The lock ID or, for `list`, the hash of the namespace. */
   readonly about: string
 }
@@ -66,15 +68,11 @@ export class Peers {
 
   /** Dispatches a request or a reply. Other notifications are ignored. */
   handleNotification(text: string, session: Session): void {
-    let message: Partial<RequestMessage & ReplyMessage>
-    try {
-      message = JSON.parse(text) as Partial<RequestMessage & ReplyMessage>
-    } catch {
-      return
-    }
-    const { what, about, number = 0, replyTo, answers } = message
-    if (answers) return this.#waiting.get(number)?.({ number, answers, isLast: message.isLast === true })
-    if (what && about !== undefined && replyTo)
+    const { what: kind, about, number, replyTo, answers, isLast } = parseFields(text)
+    if (typeof number !== 'number') return
+    if (Array.isArray(answers)) return this.#waiting.get(number)?.({ number, answers, isLast: isLast === true })
+    const what = REQUEST_KINDS.find((known) => known === kind)
+    if (what && typeof about === 'string' && typeof replyTo === 'number')
       void this.#reply(session, { what, about, number, replyTo }).catch(() => {})
   }
 
@@ -89,6 +87,15 @@ export class Peers {
       part.push(item)
     }
     await notify(session, replyTo, { number, answers: part, isLast: true })
+  }
+}
+
+/** Any session can notify the channel, so a payload may have any shape. */
+function parseFields(text: string): Readonly<Record<string, unknown>> {
+  try {
+    return JSON.parse(text) ?? {}
+  } catch {
+    return {}
   }
 }
 

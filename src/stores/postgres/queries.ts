@@ -8,12 +8,17 @@ import { StoreError } from '../../errors.js'
 import type {
   AcquireRequest,
   AcquireResult,
+  Executor,
   FenceRequest,
   Lock,
   LockOperations,
   Operation,
   ReleaseRequest,
 } from '../sql-session/operations.js'
+import { fenceTable } from './fences.js'
+import type { Settings } from './options.js'
+import { describeSharedSession, isPreparedStatementError, sharedSessionError } from './poolers.js'
+import type { PostgresServerInfo } from './server-info.js'
 
 /** A queue ticket: the server's time in milliseconds, truncated to 31 bits. */
 const TICKET = '((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647)'
@@ -58,24 +63,40 @@ interface BatchStatement<Request, Result> {
   readonly undo?: string
 }
 
-function defineOperation<Request, Result>(statement: BatchStatement<Request, Result>): Operation<Request, Result> {
+/** With `backendPid`, the statement does nothing if a pooler routes it to another backend, and the session ends. */
+function defineOperation<Request, Result>(
+  statement: BatchStatement<Request, Result>,
+  backendPid?: number,
+): Operation<Request, Result> {
   const { name, columns, sql, decode, undo } = statement
   const arrays = columns.map(([, type], index) => `$${index + 1}::${type}[]`).join(', ')
-  const text = sql(`unnest(${arrays}) with ordinality as t (${columns.map(([field]) => field).join(', ')}, i)`)
+  const rows = `unnest(${arrays}) with ordinality as t (${columns.map(([field]) => field).join(', ')}, i)`
+  const isPinned = backendPid !== undefined
+  // The ID is a parameter, because on another backend the statement may have been prepared by another client.
+  const text = sql(isPinned ? `(select * from ${rows} where pg_backend_pid() = $${columns.length + 1}::int) t` : rows)
   return async (session, requests) => {
     const values = columns.map(([field]) => `{${requests.map((request) => request[field]).join(',')}}`)
+    if (isPinned) values.push(String(backendPid))
     try {
       const reply = await session.run({ name: `holdfast ${name}`, text, values })
+      if (isPinned && reply === '') throw endSharedSession(session)
       const lines = reply.split('\n')
       if (lines.length !== requests.length) throw invalidResponseError(session.location, reply)
       return lines.map(decode)
     } catch (error) {
+      if (isPreparedStatementError((error as Error).cause)) throw endSharedSession(session)
       // Session-level locks survive the rollback of the statement that took them.
       if (undo && !session.hasEnded)
         await session.run({ text: undo, values: values.slice(0, 1) }).catch((cause) => session.end(cause))
       throw error
     }
   }
+}
+
+function endSharedSession(session: Executor): Error {
+  const evidence = 'a statement reached another backend'
+  session.end(new Error(describeSharedSession(evidence)))
+  return sharedSessionError(session.location, evidence)
 }
 
 const invalidResponseError = (location: string, reply: string): StoreError =>
@@ -94,23 +115,26 @@ const FLOOR = ['floor', 'bigint'] as const
  * The same transaction durably raises the token to `max(stored + 1, clock, floor)`. Rows are locked in order, so
  * concurrent batches cannot deadlock.
  */
-const defineAcquire = (timeline: number, isFenced: boolean) =>
-  defineOperation<AcquireRequest, AcquireResult>({
-    name: 'acquire',
-    columns: [ID, FLOOR, ['hasReservation', 'boolean']],
-    sql(requests) {
-      const offset = BigInt(timeline) << TIMELINE_BITS
-      const attempts = `${LOCKS}, attempts as materialized (
+const acquire = (
+  table: string,
+  timeline: number,
+  isFenced: boolean,
+): BatchStatement<AcquireRequest, AcquireResult> => ({
+  name: 'acquire',
+  columns: [ID, FLOOR, ['hasReservation', 'boolean']],
+  sql(requests) {
+    const offset = BigInt(timeline) << TIMELINE_BITS
+    const attempts = `${LOCKS}, attempts as materialized (
         select i, id, floor, case when hasReservation or pg_try_advisory_xact_lock(id | 1)
           then pg_try_advisory_lock(id) else false end as got
         from ${requests}
       )`
-      const holder = `'h ' || coalesce((select application_name from pg_stat_activity where pid = ${HOLDER}::int), '')`
-      if (!isFenced)
-        return `with ${attempts}
+    const holder = `'h ' || coalesce((select application_name from pg_stat_activity where pid = ${HOLDER}::int), '')`
+    if (!isFenced)
+      return `with ${attempts}
           select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i) from attempts`
-      return `with ${attempts}, raised as (
-        insert into holdfast.fences as f (bucket, step, fence)
+    return `with ${attempts}, raised as (
+        insert into ${table} as f (bucket, step, fence)
         select bucket, count(*), greatest(${MICROSECONDS} + ${offset}, max(floor) - 1) + count(*)
         from (select ${BUCKET} as bucket, floor from attempts where got) wanted group by bucket order by bucket
         on conflict (bucket) do update
@@ -122,16 +146,14 @@ const defineAcquire = (timeline: number, isFenced: boolean) =>
         select i, id, got, row_number() over (partition by ${BUCKET}, got order by i) as number from attempts
       ) numbered
       left join raised on got and bucket = ${BUCKET}`
-    },
-    decode: (line) =>
-      line.startsWith('g ')
-        ? { kind: 'granted', fence: BigInt(line.slice(2)) }
-        : { kind: 'held', holder: line.slice(2) },
-    undo: 'select count(pg_advisory_unlock(id)) from unnest($1::bigint[]) as t (id)',
-  })
+  },
+  decode: (line) =>
+    line.startsWith('g ') ? { kind: 'granted', fence: BigInt(line.slice(2)) } : { kind: 'held', holder: line.slice(2) },
+  undo: 'select count(pg_advisory_unlock(id)) from unnest($1::bigint[]) as t (id)',
+})
 
 /** Releases each lock and notifies its first waiter, if any. */
-const release = defineOperation<ReleaseRequest, boolean>({
+const release: BatchStatement<ReleaseRequest, boolean> = {
   name: 'release',
   columns: [ID, QUEUE_ID, ['hasLocalWaiters', 'boolean']],
   sql: (requests) => `with ${LOCKS}, ${ENTRIES}, freed as materialized (
@@ -148,9 +170,9 @@ const release = defineOperation<ReleaseRequest, boolean>({
       ) first), '') else '' end, E'\\n' order by i)
     from freed`,
   decode: (line) => line.startsWith('y'),
-})
+}
 
-const check = defineOperation<Lock, boolean>({
+const check: BatchStatement<Lock, boolean> = {
   name: 'check',
   columns: [ID],
   sql: (requests) => `with mine as materialized (
@@ -160,13 +182,13 @@ const check = defineOperation<Lock, boolean>({
     select string_agg(case when id in (select held from mine) then 'y' else 'n' end, E'\\n' order by i)
     from ${requests}`,
   decode: (line) => line === 'y',
-})
+}
 
-const raiseFence = defineOperation<FenceRequest, void>({
+const raiseFence = (table: string): BatchStatement<FenceRequest, void> => ({
   name: 'raise',
   columns: [ID, FLOOR],
   sql: (requests) => `with raised as (
-      insert into holdfast.fences as f (bucket, step, fence)
+      insert into ${table} as f (bucket, step, fence)
       select ${BUCKET} as bucket, 0, max(floor) from ${requests} group by 1 order by 1
       on conflict (bucket) do update set fence = greatest(f.fence, excluded.fence)
     )
@@ -174,13 +196,20 @@ const raiseFence = defineOperation<FenceRequest, void>({
   decode: () => {},
 })
 
-/** Creates the operations for a session on the given WAL timeline. */
-export const lockOperations = (timeline: number, isFenced: boolean): LockOperations => ({
-  acquire: defineAcquire(timeline, isFenced),
-  check,
-  release,
-  raiseFence,
-})
+/** Creates the operations for a session. An unknown timeline counts as the first. */
+export function lockOperations(
+  { pid, timeline }: PostgresServerInfo,
+  { isFenced, schema, pooler }: Settings,
+): LockOperations {
+  const table = fenceTable(schema)
+  const backendPid = pooler ? pid : undefined
+  return {
+    acquire: defineOperation(acquire(table, timeline ?? 1, isFenced), backendPid),
+    check: defineOperation(check, backendPid),
+    release: defineOperation(release, backendPid),
+    raiseFence: defineOperation(raiseFence(table)),
+  }
+}
 
 /** Adds an entry to the end of a wait queue, and reports whether the key has become free. */
 export const joinQueue = defineOperation<Lock, { readonly ticket: number; readonly isFree: boolean }>({

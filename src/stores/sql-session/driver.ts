@@ -30,6 +30,9 @@ export interface ConnectionEvents {
 /** A database connection. Statements run one at a time, in order. */
 export interface DriverConnection {
   readonly location: string
+  /** The address that the driver connects to, if the backend checks it. */
+  readonly host?: string | undefined
+  readonly port?: number | undefined
   /** The session ID that the server, or a pooler, announced during the handshake. */
   readonly pid: number | undefined
   /** The socket's file descriptor, which a child process can inherit to keep the session open. */
