@@ -11,9 +11,9 @@ import { MysqlWaitQueue } from './mysql/wait-queue.js'
 import {
   DEFAULTS,
   resolveSessionOptions,
-  type SessionSettings,
   type SessionStoreOptions,
   sessionTraits,
+  type TraitSettings,
 } from './sql-session/options.js'
 import { SessionStore } from './sql-session/store.js'
 import { resolveTableOptions, type TableStoreOptions } from './sql-table/options.js'
@@ -34,7 +34,7 @@ export type MysqlOptions = SessionStoreOptions & {
 
 const MAX_CONNECTIONS = { default: 10, max: 100_000 }
 
-const traitsOf = (settings: Pick<SessionSettings, 'maxTtlMs' | 'isFenced'>): StoreTraits => ({
+const traitsOf = (settings: TraitSettings): StoreTraits => ({
   ...sessionTraits(settings),
   revoke: 'force-only',
   listsNames: false,

@@ -60,7 +60,8 @@ export class Acquirer {
     const session = await this.#getSession(signal)
     if (session.preparing) await unlessAborted(session.preparing, signal)
     const leftMs = session.server.readyAt - this.#clock.now()
-    if (leftMs > 0) return { kind: 'not-ready', why: session.server.why, retryAfterMs: Math.ceil(leftMs) }
+    if (leftMs > 0)
+      return { kind: 'not-ready', why: session.server.why, retryAfterMs: Math.ceil(leftMs), restartGrace: true }
     const lock = this.#lockOf(claim.key)
     const held = this.#heldLocks.at(lock)
     if (held?.owner === claim.owner) return this.#repeatAcquire(held, claim, signal)

@@ -3,12 +3,12 @@
 import { type Environment, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import * as check from '../../util/validate.js'
-import { MAX_TTL_MS } from '../shared/options.js'
+import { MAX_TTL_MS, ttlLimits } from '../shared/options.js'
 
 export interface SessionStoreOptions {
   /**
    * The maximum TTL in ms. **All clients of a server must use the same value**, because it also determines the restart
-   * grace period. Default 30,000; from 1,000 to 86,400,000.
+   * grace period. Default 30,000; from 1,000 to 86,400,000. If unset, a lease with a heartbeat may have a longer TTL.
    */
   readonly maxTtlMs?: number
   /**
@@ -34,6 +34,8 @@ export interface SessionStoreOptions {
 
 export interface SessionSettings {
   readonly maxTtlMs: number
+  /** Whether the user set `maxTtlMs`, which disables long TTLs. */
+  readonly isMaxTtlSet: boolean
   readonly trustRestart: boolean
   readonly connectTimeoutMs: number
   readonly isFenced: boolean
@@ -63,12 +65,22 @@ export function resolveSessionOptions(
     throw new TypeError(`location must be a non-empty string, but got ${check.describeValue(location)}`)
   const { environment = systemEnvironment(), connectTimeoutMs = CONNECT_TIMEOUT_MS.default } = options
   check.positiveDuration('connectTimeoutMs', connectTimeoutMs, CONNECT_TIMEOUT_MS.max)
-  return { maxTtlMs, trustRestart, isFenced: fencing === undefined, location, connectTimeoutMs, environment }
+  return {
+    maxTtlMs,
+    isMaxTtlSet: options.maxTtlMs !== undefined,
+    trustRestart,
+    isFenced: fencing === undefined,
+    location,
+    connectTimeoutMs,
+    environment,
+  }
 }
 
-export const DEFAULTS = { maxTtlMs: MAX_TTL_MS.default, isFenced: true }
+export type TraitSettings = Pick<SessionSettings, 'maxTtlMs' | 'isMaxTtlSet' | 'isFenced'>
 
-export const sessionTraits = ({ maxTtlMs, isFenced }: Pick<SessionSettings, 'maxTtlMs' | 'isFenced'>): StoreTraits => ({
+export const DEFAULTS: TraitSettings = { maxTtlMs: MAX_TTL_MS.default, isMaxTtlSet: false, isFenced: true }
+
+export const sessionTraits = ({ maxTtlMs, isMaxTtlSet, isFenced }: TraitSettings): StoreTraits => ({
   fencing: isFenced ? 'durable' : 'none',
   fenceFloor: isFenced,
   expiry: 'session',
@@ -80,6 +92,6 @@ export const sessionTraits = ({ maxTtlMs, isFenced }: Pick<SessionSettings, 'max
   detachable: false,
   listsNames: true,
   ttlMinMs: 100,
-  ttlMaxMs: maxTtlMs,
+  ...ttlLimits(isMaxTtlSet ? maxTtlMs : undefined),
   ttlGranularityMs: 1,
 })

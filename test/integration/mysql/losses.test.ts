@@ -165,7 +165,7 @@ describe('unsafe or unreachable servers', () => {
       const { connection: core } = connection as unknown as { connection: Core }
       core.threadId += 1
       return connection
-    }, /a proxy was detected \(connection \d+ was announced, but \d+ responded\)/))
+    }, /a proxy was detected \(connection \d+ was announced, but \d+ responded\).*mysqlTableStore/))
 
   test('pools, pooled connections and reused connections are refused', async (t) => {
     const pool = createPool(fixture.server.config)

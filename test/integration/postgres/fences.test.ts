@@ -57,7 +57,8 @@ describe('fencing tokens on PostgreSQL', () => {
         .acquire('k', { waitMs: 0 })
         .catch((reason) => reason)
       assert.ok(error instanceof StoreUnsafeError, `${error}`)
-      const [, sql = ''] = /to run: (.*;) \(or disable fencing tokens with fencing: 'none'\)$/.exec(error.message) ?? []
+      const [, sql = ''] =
+        /to run: (.*;) \(or .*disable fencing tokens with fencing: 'none'\)$/.exec(error.message) ?? []
       return sql.split(/(?<=;) /)
     }
     const statements = await refused('app')

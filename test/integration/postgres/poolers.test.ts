@@ -22,10 +22,7 @@ describe('a pooler', () => {
       const leases = fixture.leases(t, {}, {}, { port: pooler.port })
       await assert.rejects(leases.acquire('k', { waitMs: 10_000 }), (error) => {
         assert.ok(error instanceof StoreUnsafeError)
-        assert.match(
-          error.message,
-          /pooler was detected \(backend -?\d+ was announced, but \d+ responded\).*pooler: 'session'/,
-        )
+        assert.match(error.message, /pooler was detected.*pooler: 'session'.*postgresTableStore/)
         return true
       })
       const { findings } = await fixture.store(t, {}, { port: pooler.port }).probe(call)
@@ -33,6 +30,8 @@ describe('a pooler', () => {
         findings.map(({ level }) => level),
         ['unsafe', 'warning'],
       )
+      const timeout = await fixture.server.sql('show statement_timeout', { port: pooler.port })
+      assert.deepEqual(timeout, ['0'], 'the refused client left no setting on a pooled backend')
     })
   }
 
@@ -50,6 +49,42 @@ describe('a pooler', () => {
     await holder.kill()
     await (await waiting).release()
   })
+
+  const NOT_SESSION = { code: 'ERR_LEASE_UNSAFE', message: /not in session mode.*postgresTableStore/ }
+
+  test('transaction mode declared as session: a second client on the same backend is refused', async (t) => {
+    const { port, end } = await pgbouncer(fixture.server, 'transaction', 1)
+    const open = () => fixture.leases(t, {}, { pooler: 'session' }, { port })
+    const [holder, other] = [open(), open()]
+    t.after(end)
+    const lease = await holder.acquire('shared')
+    await assert.rejects(other.tryAcquire('shared'), NOT_SESSION)
+    const { findings } = await fixture.store(t, { pooler: 'session' }, { port }).probe(call)
+    assert.match(findings.find(({ level }) => level === 'unsafe')?.message ?? '', NOT_SESSION.message)
+    await lease.renew()
+  })
+
+  // Unnamed statements imitate a pooler that tracks prepared statements, such as PgBouncer 1.21.
+  for (const statements of ['prepared', 'unnamed'])
+    test(`transaction mode declared as session: ${statements} statements lock nothing on another backend`, async (t) => {
+      const { port, end } = await pgbouncer(fixture.server, 'transaction', 2)
+      const connect = () => {
+        const client = fixture.server.client({ port })
+        const send = client.query.bind(client)
+        const query = ({ name, ...request }: pg.QueryConfig) => send(request)
+        return statements === 'prepared' ? client : Object.assign(client, { query })
+      }
+      const leases = createLeases(postgresStore(connect, { ...TRUST_RESTART, pooler: 'session' }), { ttlMs: 30_000 })
+      t.after(() => leases.close().finally(end))
+      const lease = await leases.acquire(statements)
+      const application = fixture.server.client({ port })
+      await application.connect()
+      await application.query('begin')
+      await assert.rejects(leases.tryAcquire('moved'), NOT_SESSION)
+      await until('the earlier lease is lost', async () => !lease.held)
+      assert.equal(await fixture.leases(t).inspect('moved'), null)
+      await application.end()
+    })
 
   test('control: in transaction mode, two clients obtain the same advisory lock', async (t) => {
     const pooler = await pgbouncer(fixture.server, 'transaction', 1)
@@ -84,14 +119,20 @@ describe('the connect function', () => {
     for (let round = 0; round < 3; round++)
       await assert.rejects(
         acquire(() => pool.connect()),
-        { code: 'ERR_LEASE_UNSAFE', message: /already connected/ },
+        { code: 'ERR_LEASE_UNSAFE', message: /already connected.*postgresTableStore/ },
       )
     assert.equal((await pool.query('select 1')).rowCount, 1)
     await assert.rejects(
       acquire(() => pool as never),
-      { code: 'ERR_LEASE_UNSAFE', message: /returned a Pool/ },
+      { code: 'ERR_LEASE_UNSAFE', message: /returned a Pool.*postgresTableStore/ },
     )
     await pool.end()
+  })
+
+  test('a postgres.js client is named, even if a function returns it', async () => {
+    const sql = Object.assign(() => {}, { begin() {}, unsafe() {} }) as never
+    for (const connect of [sql, () => sql])
+      await assert.rejects(acquire(connect), /"postgres" package.*postgresTableStore/)
   })
 
   test('must be a function', () => {

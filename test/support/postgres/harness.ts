@@ -15,13 +15,14 @@ export function postgresHarness(
   server: PostgresServer,
   options: PostgresOptions = {},
   port = server.port,
+  login: { readonly user?: string; readonly database?: string } = {},
 ): Omit<Harness, 'test'> {
   const given = { ...TRUST_RESTART, ...options }
   const admin = server.client()
   const ready = admin.connect()
   return {
     name,
-    open: async () => postgresStore(() => server.client({ port }), given),
+    open: async () => postgresStore(() => server.client({ ...login, port }), given),
     wait: (ms) => sleep(ms),
     async truth(key) {
       await ready
@@ -33,7 +34,7 @@ export function postgresHarness(
     },
     async lostReply() {
       const proxy = await tcpProxy({ port })
-      const store = postgresStore(() => server.client({ port: proxy.port }), given)
+      const store = postgresStore(() => server.client({ ...login, port: proxy.port }), given)
       // Complete the setup queries first, so that the delayed reply is that of an acquisition.
       const call = { signal: new AbortController().signal }
       const claim = plainClaim('warm', { key: { namespace: 'warm', name: `${proxy.port}` } })

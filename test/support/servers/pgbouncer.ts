@@ -21,6 +21,8 @@ export async function pgbouncer(
   const settings = [
     '[databases]',
     `postgres = host=127.0.0.1 port=${server.port} user=postgres`,
+    // Other databases are reached as an ordinary role, which the test creates.
+    `* = host=127.0.0.1 port=${server.port} user=app`,
     '[pgbouncer]',
     'listen_addr = 127.0.0.1',
     `listen_port = ${port}`,

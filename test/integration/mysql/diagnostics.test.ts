@@ -1,0 +1,71 @@
+/** On MySQL 8.4, errors name the real cause and a remedy that works. */
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import type { ConnectionOptions } from 'mysql2/promise'
+import { mysqlStore } from '../../../src/stores/mysql.js'
+import { MysqlFixture } from '../../support/mysql/fixture.js'
+import { relay } from '../../support/relay.js'
+import { mysqlServer } from '../../support/servers/mariadb.js'
+import { until } from '../../support/until.js'
+
+const server = await mysqlServer('mysql8', ['log-bin=binlog'])
+after(() => server.end())
+const fixture = new MysqlFixture(server)
+
+test('each remedy for caching_sha2_password and an untrusted certificate logs in', async (t) => {
+  await server.sql("CREATE USER shop@'%' IDENTIFIED BY 'secret'", "GRANT ALL ON test.* TO shop@'%'")
+  const [directory = ''] = await server.sql('SELECT @@datadir')
+  const read = (name: string) => readFileSync(join(directory, name), 'utf8')
+  const run = async (config: ConnectionOptions) => {
+    await server.sql('FLUSH PRIVILEGES')
+    const lease = await fixture.leases(t, {}, {}, { user: 'shop', password: 'secret', ...config }).tryAcquire('k')
+    assert.ok(lease)
+    await lease.release()
+  }
+  await assert.rejects(run({}), /password is wrong, or .*caching_sha2_password.*ssl: \{ ca \}.*serverPublicKey/)
+  await assert.rejects(run({ ssl: {} }), /certificate is not trusted.*ssl\.ca.*rejectUnauthorized/)
+  await run({ ssl: { ca: read('ca.pem') } })
+  await run({ ssl: { rejectUnauthorized: false } })
+  await run({ serverPublicKey: read('public_key.pem') })
+})
+
+test('losing a race to a slow commit is not mistaken for a locked fence table', async (t) => {
+  const [winner, loser] = [fixture.leases(t), fixture.leases(t)]
+  for (const leases of [winner, loser]) await leases.run('warm', async () => {})
+  await server.sql('SET GLOBAL binlog_group_commit_sync_delay = 500000')
+  t.after(() => server.sql('SET GLOBAL binlog_group_commit_sync_delay = 0'))
+  let isCommitted = false
+  const winning = winner.acquire('race').finally(() => {
+    isCommitted = true
+  })
+  await until('the winner has the lock', async () => (await fixture.holderOf('race')) !== null)
+  await until('the winner has committed', async () => {
+    assert.equal(await loser.tryAcquire('race'), null)
+    return isCommitted
+  })
+  await winning
+  assert.ok(await loser.tryAcquire('free'))
+})
+
+test('a pool, TiDB and Vitess are referred to the table store', async (t) => {
+  const pool = server.pool()
+  t.after(() => pool.end())
+  assert.throws(() => mysqlStore(pool as never), /a pool.*mysqlTableStore/)
+  const [actual = ''] = await server.sql('SELECT @@version')
+  const rowOf = (text: string, sequence: string) =>
+    `${String.fromCharCode(text.length + 1, 0, 0)}${sequence}${String.fromCharCode(text.length)}${text}`
+  for (const version of ['8.0.11-TiDB-v8.5.0', '8.0.40-Vitess']) {
+    const { port, close } = await relay(server.port, (chunk, client) => {
+      const text = chunk.toString('latin1')
+      const sequence = text.charAt(text.indexOf(actual) - 2)
+      client.write(text.replace(rowOf(actual, sequence), rowOf(version, sequence)), 'latin1')
+    })
+    t.after(close)
+    await assert.rejects(fixture.leases(t, {}, {}, { port }).tryAcquire('k'), {
+      code: 'ERR_LEASE_UNSAFE',
+      message: /is (TiDB|Vitess), .*mysqlTableStore/,
+    })
+  }
+})
