@@ -12,7 +12,8 @@ export const summary =
 const RAW = 'postgres-raw'
 const OURS = 'postgres-holdfast'
 const TABLE = 'postgres-table'
-const PAIR: Compared = [RAW, OURS]
+const NAIVE = 'postgres-naive'
+const COMPARED: Compared = [RAW, OURS, TABLE]
 const PARTS = ['uncontended', 'handoff', 'contention']
 
 export async function run(args: readonly string[]): Promise<void> {
@@ -37,9 +38,9 @@ export async function run(args: readonly string[]): Promise<void> {
     console.log('Compare figures only within one run.\n')
     for (const { name, note } of Object.values(POSTGRES)) console.log(`- ${name}: ${note}`)
     if (parts.includes('uncontended'))
-      for (const inFlight of [1, 16, 256]) await uncontended(server, PAIR, inFlight, rounds, ms)
+      for (const inFlight of [1, 16, 256]) await uncontended(server, COMPARED, inFlight, rounds, ms)
     if (parts.includes('handoff'))
-      for (const waiters of values.quick ? [8] : [8, 64]) await handoff(server, PAIR, waiters, rounds, 2 * ms)
+      for (const waiters of values.quick ? [8] : [8, 64]) await handoff(server, COMPARED, waiters, rounds, 2 * ms)
     if (parts.includes('contention'))
       for (const keys of [1, 1_000])
         for (const clients of values.quick ? [8] : [1, 8, 32, 64]) await contention(server, clients, keys, rounds, ms)
@@ -56,7 +57,7 @@ async function contention(
   ms: number,
 ): Promise<void> {
   const what = `${clients} client${clients === 1 ? '' : 's'}, ${keys} key${keys === 1 ? '' : 's'}, immediate release`
-  const results = await inRounds(rounds, [RAW, OURS, TABLE], what, async (id) => {
+  const results = await inRounds(rounds, [...COMPARED, NAIVE], what, async (id) => {
     const before = await transactions(server)
     const [warm, storm] = await withWorker(server, id, async (worker) => [
       await worker.run('storm', { clients, keys, ms: ms / 2 }),

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import { createLeases } from '../../src/index.js'
-import { postgresStore } from '../../src/stores/postgres.js'
+import { postgresStore, postgresTableStore } from '../../src/stores/postgres.js'
 import type { Contestant, Entry, Setup } from './contestant.js'
 import { entry } from './database.js'
 
@@ -72,6 +72,13 @@ const leases = async (setup: Setup): Promise<Contestant> => {
   return { acquire, hold: acquire }
 }
 
+const tableLeases = async (setup: Setup): Promise<Contestant> => {
+  const store = postgresTableStore(new pg.Pool({ ...configOf(setup), max: POOL }))
+  const manager = createLeases(store, { ttlMs: setup.ttlMs })
+  const acquire = (key: string) => manager.acquire(key)
+  return { acquire, hold: acquire }
+}
+
 export const POSTGRES = {
   'postgres-raw': entry(
     'raw pg',
@@ -79,12 +86,17 @@ export const POSTGRES = {
     locks,
   ),
   'postgres-holdfast': entry(
-    'holdfast',
+    'holdfast advisory',
     'Default settings: fencing token, renewal and deadline, on one connection.',
     leases,
   ),
   'postgres-table': entry(
-    'lock table',
+    'holdfast table',
+    'Default settings: fencing token, renewal and deadline, on a pool.',
+    tableLeases,
+  ),
+  'postgres-naive': entry(
+    'naive table',
     'INSERT … ON CONFLICT with a heartbeat column and a sweeper; polls every 5 ms. No fencing token.',
     rows,
   ),

@@ -29,13 +29,13 @@ export async function contend(
 
   async function wait(waiter: string): Promise<void> {
     for (;;) {
-      await sleep(thinkMs * (0.5 + Math.random()))
+      if (thinkMs > 0) await sleep(thinkMs * (0.5 + Math.random()))
       const requested = hostNow()
       if (requested >= until) return
       const lease = await contestant.acquire(key)
       const held = hostNow()
       const isLate = held >= until
-      if (!isLate) await sleep(holdMs)
+      if (!isLate && holdMs > 0) await sleep(holdMs)
       const freed = hostNow()
       await lease.release()
       acquisitions.push(
