@@ -12,14 +12,16 @@ export interface QuorumMember {
   readonly name: string
 }
 
-/** Connects one kind of store to the CLI. `Description` is its parsed URL. Register adapters in `store-url.ts`. */
+/** Opens one kind of store from a URL. `Description` is its parsed URL. Register adapters in `store-url.ts`. */
 export interface StoreAdapter<Description> {
-  /** The parser for each URL scheme. Parsers throw usage errors that never contain a password. */
+  /** The parser for each URL scheme. Parsers throw input errors that never contain a password. */
   readonly schemes: Readonly<Record<string, (url: string) => Description>>
   /** Whether the store has a restart grace period, which `--trust-restart` skips. */
   readonly restartGrace: boolean
   /** Whether `revoke` requires `--force`. */
-  readonly forceRevokeOnly?: boolean
+  forceRevokeOnly?(description: Description): boolean
+  /** Whether `open` loads a third-party driver, which may write to the console. */
+  readonly usesDriver?: boolean
   /** The cost of raising the `max-ttl` URL parameter, and a sample value. Absent if there is no such parameter. */
   readonly maxTtl?: { readonly example: string; readonly caveat: string }
   /** Builds an equivalent URL. If `mask` is given, it replaces the credentials. */

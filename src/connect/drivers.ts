@@ -2,7 +2,7 @@
  * Finds database drivers. One that is installed beside holdfast takes precedence over the bundled copy. The working
  * directory is never searched: a job may run as root in a directory that other users can write to.
  */
-import { createRequire } from 'node:module'
+import { StoreError } from '../errors.js'
 import { loadOptionalModule } from '../runtime/optional-module.js'
 
 export const BUNDLED_DRIVERS = ['ioredis', 'pg', 'mysql2'] as const
@@ -14,7 +14,15 @@ export function installedDriver(name: string, minMajor: number, minMinor = 0): u
   return major > minMajor || (major === minMajor && minor >= minMinor) ? loadOptionalModule(name) : undefined
 }
 
-/** The path is relative to the CLI bundle; see `scripts/bundle.ts`. */
+/** The path is valid from `dist/src/runtime`, `dist/cjs/runtime` and the CLI bundle; see `scripts/bundle.ts`. */
 export function bundledDriver(name: (typeof BUNDLED_DRIVERS)[number]): unknown {
-  return createRequire(import.meta.url)(`./drivers/${name}.js`)
+  const manifest = loadOptionalModule('../../../package.json') as { name?: string } | undefined
+  // In an application's bundle, the same relative path would lead to an unrelated directory.
+  const driver = manifest?.name === 'holdfast' && loadOptionalModule(`../../bundle/cli/drivers/${name}.js`)
+  if (driver) return driver
+  throw new StoreError(
+    `cannot load ${name}: bundling holdfast does not include its drivers; ` +
+      `mark holdfast as external, or run "npm install ${name}@latest" beside the bundle`,
+    'none',
+  )
 }

@@ -1,4 +1,5 @@
 import { InputError } from './input-error.js'
+import { unquote } from './pasted.js'
 
 /** The longest delay that Node.js timers support, almost 25 days. Longer timers fire immediately. */
 const MAX_MS = 2 ** 31 - 1
@@ -8,6 +9,13 @@ const UNITS = [
   ['m', 60_000],
   ['s', 1_000],
   ['ms', 1],
+] as const
+const LONG_UNITS = [
+  ['d', /^days?$/],
+  ['h', /^(?:hr|hour)s?$/],
+  ['m', /^(?:min|minute)s?$/],
+  ['s', /^(?:sec|second)s?$/],
+  ['ms', /^(?:msec|millisecond)s?$/],
 ] as const
 const UNIT_NAMES = 'ms, s, m, h or d'
 const EXAMPLES = 'such as 500ms, 10s, 5m, 1h30m or 2d'
@@ -24,13 +32,14 @@ export function parseDuration(option: string, text: string): number {
 
 /** Like {@link parseDuration}, but also accepts `forever`. */
 export function parseDurationOrForever(option: string, text: string): number {
-  return text === 'forever' ? Number.POSITIVE_INFINITY : parse(option, text, ', or forever')
+  return unquote(text.trim()) === 'forever' ? Number.POSITIVE_INFINITY : parse(option, text, ', or forever')
 }
 
 function parse(option: string, text: string, alternative: string): number {
-  const ms = fromDecimal(text) ?? fromParts(text)
+  const compact = abbreviate(unquote(text.trim()))
+  const ms = fromDecimal(compact) ?? fromParts(compact)
   if (ms === null) {
-    const hint = /^\d+$/.test(text) ? ` (for seconds write ${text}s)` : ''
+    const hint = /^\d+$/.test(compact) ? ` (for seconds write ${compact}s, for milliseconds ${compact}ms)` : ''
     throw new InputError(
       `${option} must be a duration with a unit (${UNIT_NAMES}), ${EXAMPLES}${alternative}, ` +
         `but got ${JSON.stringify(text)}${hint}`,
@@ -45,6 +54,14 @@ function parse(option: string, text: string, alternative: string): number {
     )
   }
   return ms
+}
+
+/** Shortens units and removes the spaces around them: `1 hour 30min` becomes `1h30m`. */
+function abbreviate(text: string): string {
+  return text.replace(
+    /(?<=\d) ?([a-z]+) ?/g,
+    (_, unit: string) => LONG_UNITS.find(([, names]) => names.test(unit))?.[0] ?? unit,
+  )
 }
 
 function fromParts(text: string): number | null {

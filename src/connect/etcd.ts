@@ -1,50 +1,42 @@
 import type { EtcdOptions } from '../stores/etcd.js'
 import type { Address } from '../util/address.js'
 import { type StoreAdapter, serverId } from './adapter.js'
-import { readTlsFiles, TLS_FILES, type TlsFiles, validateClientCertificate } from './tls-files.js'
+import { withAdvice } from './extend-store.js'
+import { nonEmpty, type ParameterTable, readParameters, writeParameters } from './parameters.js'
 import {
-  type Credentials,
-  formatCredentials,
-  formatHosts,
-  formatQuery,
-  invalidUrl,
-  splitUrl,
-  unknownParameter,
-} from './url-parts.js'
+  readTlsFiles,
+  rejectTlsParameters,
+  TLS_ADVICE,
+  TLS_PARAMETERS,
+  type TlsParameters,
+  validateTls,
+} from './tls-files.js'
+import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 export interface EtcdDescription {
   readonly kind: 'etcd'
   readonly endpoints: readonly Address[]
   readonly credentials: Credentials | null
   readonly tls: boolean
-  readonly parameters: TlsFiles & { readonly prefix?: string }
+  readonly parameters: EtcdParameters
 }
 
-const PARAMETERS = {
-  prefix: (url: string, prefix: string) => {
-    if (prefix === '') throw invalidUrl(url, 'prefix must not be empty')
-    return { prefix }
-  },
-  ...TLS_FILES,
-}
+type EtcdParameters = TlsParameters & { readonly prefix?: string }
+
+const PARAMETERS: ParameterTable<EtcdParameters> = { prefix: nonEmpty('prefix'), ...TLS_PARAMETERS }
 
 function parseEtcdUrl(url: string, tls: boolean): EtcdDescription {
   const { endpoints, credentials, path, parameters: given } = splitUrl(url, 2_379)
   if (endpoints.length === 0) throw invalidUrl(url, 'missing host')
   if (path !== '') throw invalidUrl(url, 'a path is not allowed; to set a key prefix, use ?prefix=')
-  let parameters: EtcdDescription['parameters'] = {}
-  for (const [name, text] of given) {
-    if (!Object.hasOwn(PARAMETERS, name)) throw unknownParameter(url, name, Object.keys(PARAMETERS))
-    if (name !== 'prefix' && !tls) throw invalidUrl(url, `${name} requires TLS; use etcds://`)
-    parameters = { ...parameters, ...PARAMETERS[name as keyof typeof PARAMETERS](url, text) }
-  }
-  validateClientCertificate(url, parameters)
+  if (!tls) rejectTlsParameters(url, given, 'etcds')
+  const parameters = readParameters<EtcdParameters>(url, given, PARAMETERS)
+  validateTls(url, parameters)
   return { kind: 'etcd', endpoints, credentials, tls, parameters }
 }
 
 function formatEtcdUrl({ endpoints, credentials, tls, parameters }: EtcdDescription, mask?: string): string {
-  const { prefix, ca, cert, key } = parameters
-  const query = formatQuery({ prefix, ca, cert, key })
+  const query = formatQuery(writeParameters(parameters, PARAMETERS))
   return `etcd${tls ? 's' : ''}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${query}`
 }
 
@@ -67,7 +59,7 @@ export const etcdAdapter: StoreAdapter<EtcdDescription> = {
   describe,
   async open(description) {
     const { etcdStore } = await import('../stores/etcd.js')
-    return etcdStore(etcdOptions(description))
+    return withAdvice(etcdStore(etcdOptions(description)), TLS_ADVICE)
   },
   quorumMember: (store) => ({ serverId: serverId(store.kind, store.endpoints), name: describe(store) }),
 }

@@ -27,15 +27,21 @@ const IOREDIS: Library = {
   minMajor: 5,
   minMajorForCluster: 5,
   client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }) => {
-    const { host, port } = firstEndpoint(description)
     const tls = readTlsOptions(description)
-    return new Redis({ host, port, ...authOptions(description), db: database, ...(tls && { tls }), lazyConnect: true })
+    return new Redis({
+      ...addressOptions(description),
+      ...authOptions(description),
+      db: database,
+      ...(tls && { tls }),
+      lazyConnect: true,
+    })
   },
   sentinel: ({ default: Redis }: { readonly default: Ioredis }, description) => {
     const tls = readTlsOptions(description)
     const { username, password } = readSentinelAuth(description)
     return new Redis({
-      sentinels: description.endpoints,
+      sentinels: description.endpoints.map((endpoint) => ({ ...endpoint, ...familyOption(description) })),
+      ...familyOption(description),
       name: description.master,
       ...authOptions(description),
       db: description.database,
@@ -50,7 +56,7 @@ const IOREDIS: Library = {
     description,
   ) => {
     const tls = readTlsOptions(description)
-    const redisOptions = { ...authOptions(description), ...(tls && { tls }) }
+    const redisOptions = { ...familyOption(description), ...authOptions(description), ...(tls && { tls }) }
     return new Cluster([...description.endpoints], { redisOptions, lazyConnect: true })
   },
 }
@@ -61,22 +67,25 @@ const NODE_REDIS: Library = {
   minMajorForCluster: 5,
   client: ({ createClient }: NodeRedis, { database, ...description }) => {
     const tls = readTlsOptions(description)
-    const socket = { ...firstEndpoint(description), ...(tls && { ...tls, tls: true }) }
+    const socket = { ...addressOptions(description), ...(tls && { ...tls, tls: true }) }
     return createClient({ socket, ...authOptions(description), database })
   },
   sentinel: ({ createClient }: NodeRedis, description) => {
     const tls = readTlsOptions(description)
-    const socket = tls && { socket: { ...tls, tls: true } }
+    const socket = { ...familyOption(description), ...(tls && { ...tls, tls: true }) }
     return redisSentinel(createClient, {
       name: description.master,
       sentinelRootNodes: description.endpoints,
-      nodeClientOptions: { ...authOptions(description), database: description.database, ...socket },
-      sentinelClientOptions: { ...readSentinelAuth(description), ...socket },
+      nodeClientOptions: { ...authOptions(description), database: description.database, socket },
+      sentinelClientOptions: { ...readSentinelAuth(description), socket },
     })
   },
   cluster: ({ createCluster }: NodeRedis, description) => {
     const tls = readTlsOptions(description)
-    const defaults = { ...authOptions(description), ...(tls && { socket: { ...tls, tls: true } }) }
+    const defaults = {
+      ...authOptions(description),
+      socket: { ...familyOption(description), ...(tls && { ...tls, tls: true }) },
+    }
     return createCluster({ rootNodes: description.endpoints.map((socket) => ({ socket })), defaults })
   },
 }
@@ -103,10 +112,12 @@ function createDriverClient(
   return description.kind === 'redis' ? client(driver, description) : sentinel(driver, description)
 }
 
-function firstEndpoint({ endpoints }: Pick<RedisDescription, 'endpoints'>): { host: string; port: number } {
-  const [endpoint] = endpoints
-  if (!endpoint) throw new Error('internal error: the parsed Redis URL has no host')
-  return endpoint
+function addressOptions({ endpoints, parameters }: Pick<RedisDescription, 'endpoints' | 'parameters'>): object {
+  return parameters.socket ? { path: parameters.socket } : { ...endpoints[0], ...familyOption({ parameters }) }
+}
+
+function familyOption({ parameters: { family } }: Pick<RedisDescription, 'parameters'>): object {
+  return family === undefined ? {} : { family }
 }
 
 function authOptions({ credentials }: Pick<RedisDescription, 'credentials'>): { username?: string; password?: string } {
@@ -123,9 +134,6 @@ function readSentinelAuth({ parameters }: SentinelDescription): { username?: str
   return { ...(sentinelUser !== undefined && { username: sentinelUser }), password }
 }
 
-function readTlsOptions({
-  tls,
-  parameters,
-}: Pick<RedisDescription, 'tls' | 'parameters'>): Record<string, Buffer> | null {
+function readTlsOptions({ tls, parameters }: Pick<RedisDescription, 'tls' | 'parameters'>): object | null {
   return tls ? readTlsFiles(parameters) : null
 }

@@ -1,8 +1,24 @@
 /** Parses and formats URLs for standalone Redis, Redis Sentinel and Redis Cluster. */
 
 import type { Address } from '../util/address.js'
-import { formatExactDuration, parseDuration } from './duration.js'
-import { parseFileParameter, TLS_FILES, type TlsFiles, validateClientCertificate } from './tls-files.js'
+import {
+  type Aliases,
+  connectTimeoutIn,
+  duration,
+  file,
+  flag,
+  ignored,
+  integer,
+  mapped,
+  nonEmpty,
+  type ParameterTable,
+  readParameters,
+  refused,
+  renamed,
+  translate,
+  writeParameters,
+} from './parameters.js'
+import { rejectTlsParameters, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import {
   type Credentials,
   formatCredentials,
@@ -11,16 +27,20 @@ import {
   invalidUrl,
   splitUrl,
   type UrlParts,
-  unknownParameter,
 } from './url-parts.js'
 
 /** These settings are URL parameters rather than flags, so that nested calls inherit them. */
-interface RedisParameters extends TlsFiles {
+interface RedisParameters extends TlsParameters {
   readonly maxTtlMs?: number
   readonly connectTimeoutMs?: number
   readonly prefix?: string
   readonly allowEviction?: boolean
   readonly waitReplicas?: number
+  readonly trustRestart?: boolean
+  readonly serverChecks?: boolean
+  readonly hashTag?: boolean
+  readonly family?: number
+  readonly socket?: string
   readonly sentinelUser?: string
   /** An absolute path. */
   readonly sentinelPasswordFile?: string
@@ -35,7 +55,7 @@ interface BaseDescription {
 }
 
 export interface RedisDescription extends BaseDescription {
-  /** A standalone server, which has exactly one endpoint. */
+  /** A standalone server, which has one endpoint or a socket. */
   readonly kind: 'redis'
 }
 
@@ -52,136 +72,113 @@ export interface ClusterDescription extends BaseDescription {
 
 export type AnyRedis = RedisDescription | SentinelDescription | ClusterDescription
 
-type ParameterParser = (url: string, text: string) => RedisParameters
-
-const PARAMETERS: Record<string, ParameterParser> = {
-  'max-ttl': (_, text) => ({ maxTtlMs: parseDuration('max-ttl in the store URL', text) }),
-  prefix: (url, prefix) => {
-    if (prefix === '') throw invalidUrl(url, 'prefix must not be empty')
-    return { prefix }
-  },
-  'allow-eviction': (url, text) => {
-    if (text !== 'yes' && text !== 'no')
-      throw invalidUrl(url, `allow-eviction must be yes or no, but got ${JSON.stringify(text)}`)
-    return { allowEviction: text === 'yes' }
-  },
-  'wait-replicas': (url, text) => {
-    if (!/^(?:\d|10)$/.test(text))
-      throw invalidUrl(url, `wait-replicas must be a whole number from 0 to 10, but got ${JSON.stringify(text)}`)
-    return { waitReplicas: Number(text) }
-  },
-  'connect-timeout': (_, text) => ({
-    connectTimeoutMs: parseDuration('connect-timeout in the store URL', text),
-  }),
-  'sentinel-user': (url, sentinelUser) => {
-    if (sentinelUser === '') throw invalidUrl(url, 'sentinel-user must not be empty')
-    return { sentinelUser }
-  },
-  'sentinel-password-file': (url, path) => ({
-    sentinelPasswordFile: parseFileParameter(url, 'sentinel-password-file', path, 'a file'),
-  }),
-  ...TLS_FILES,
+export const PARAMETERS: ParameterTable<RedisParameters> = {
+  maxTtlMs: duration('max-ttl'),
+  prefix: nonEmpty('prefix'),
+  allowEviction: flag('allow-eviction'),
+  waitReplicas: integer('wait-replicas', /^(?:\d|10)$/, 'a whole number from 0 to 10'),
+  connectTimeoutMs: duration('connect-timeout'),
+  trustRestart: flag('trust-restart'),
+  serverChecks: flag('server-checks'),
+  hashTag: flag('hash-tag'),
+  family: integer('family', /^[046]$/, '4, 6, or 0 for both'),
+  socket: file('socket', 'a Unix socket'),
+  sentinelUser: nonEmpty('sentinel-user'),
+  sentinelPasswordFile: file('sentinel-password-file', 'a file'),
+  ...TLS_PARAMETERS,
 }
-const TLS_PARAMETERS = Object.keys(TLS_FILES)
-const SENTINEL_PARAMETERS = ['sentinel-user', 'sentinel-password-file']
+const DATABASE = integer('database', /^\d{1,6}$/, 'a database number')
+
+const VERIFY = { 'tls-verify': 'yes' }
+const NO_VERIFY = { 'tls-verify': 'no' }
+const ALIASES: Aliases = {
+  // The store manages its own connections and retries.
+  ...ignored(`maxRetriesPerRequest enableReadyCheck enableOfflineQueue lazyConnect keepAlive noDelay connectionName
+    protocol decode_responses health_check_interval socket_timeout`),
+  db: renamed('database'),
+  path: renamed('socket'),
+  ssl: renamed('tls'),
+  ssl_ca_certs: renamed('ca'),
+  ssl_cert_reqs: mapped({ required: VERIFY, cert_required: VERIFY, none: NO_VERIFY, cert_none: NO_VERIFY }),
+  connectTimeout: connectTimeoutIn('ms'),
+  keyPrefix: refused('use prefix, with the same value in every process'),
+}
 
 /** Parses `redis://user:password@host:6379/0`. */
 export function parseRedisUrl(url: string, tls: boolean): RedisDescription {
-  const { endpoints, credentials, path, parameters } = splitRedisUrl(url, 6_379)
-  if (endpoints.length > 1)
+  const parts = splitUrl(url, 6_379)
+  if (parts.endpoints.length > 1)
     throw invalidUrl(
       url,
       'only one host is allowed; for several, use redis+sentinel://h1,h2/master or redis+cluster://h1,h2',
     )
-  if (!/^\d{0,6}$/.test(path)) throw invalidUrl(url, 'the path must be a database number, as in redis://host/0')
-  return {
-    kind: 'redis',
-    endpoints,
-    credentials,
-    tls,
-    database: Number(path),
-    parameters: parseParameters(url, parameters, tls, []),
-  }
+  if (/^\d{0,6}$/.test(parts.path)) return describe('redis', url, parts, tls, parts.path)
+  if (parts.endpoints.length === 0) return parseSocketUrl(url, tls)
+  throw invalidUrl(url, 'the path must be a database number, as in redis://host/0')
+}
+
+/** Parses `redis+unix://user:password@/run/redis.sock?db=0`. */
+export function parseSocketUrl(url: string, tls = false): RedisDescription {
+  const parts = splitUrl(url, 6_379)
+  if (parts.endpoints.length > 0 || parts.path === '' || parts.parameters.has('socket'))
+    throw invalidUrl(url, 'expected one absolute socket path and no host, as in redis+unix:///run/redis.sock')
+  const parameters = new Map(parts.parameters).set('socket', `/${parts.path}`)
+  return describe('redis', url, { ...parts, parameters }, tls, '')
 }
 
 /** Parses `redis+sentinel://user:password@h1,h2,h3/mymaster/0`. */
 export function parseSentinelUrl(url: string, tls: boolean): SentinelDescription {
-  const { endpoints, credentials, path, parameters } = splitRedisUrl(url, 26_379)
-  const [, master, database] = /^([^/]+?)(?:\/(\d{0,6}))?$/.exec(path) ?? []
+  const parts = splitUrl(url, 26_379)
+  const [, master, database = ''] = /^([^/]+?)(?:\/(\d{0,6}))?$/.exec(parts.path) ?? []
   if (master === undefined)
     throw invalidUrl(
       url,
       'the path must be the master name and an optional database number, as in redis+sentinel://h1,h2/mymaster/0',
     )
-  return {
-    kind: 'redis-sentinel',
-    endpoints,
-    credentials,
-    tls,
-    master,
-    database: Number(database ?? 0),
-    parameters: parseParameters(url, parameters, tls, SENTINEL_PARAMETERS),
-  }
+  return { ...describe('redis-sentinel', url, parts, tls, database), master }
 }
 
 /** Parses `redis+cluster://user:password@h1,h2:6380`. */
 export function parseClusterUrl(url: string, tls: boolean): ClusterDescription {
-  const { endpoints, credentials, path, parameters } = splitRedisUrl(url, 6_379)
-  if (path !== '') throw invalidUrl(url, 'a path is not allowed, because Redis Cluster has only one database')
-  return {
-    kind: 'redis-cluster',
-    endpoints,
-    credentials,
-    tls,
-    database: 0,
-    parameters: parseParameters(url, parameters, tls, []),
-  }
+  const parts = splitUrl(url, 6_379)
+  if (!/^0?$/.test(parts.path))
+    throw invalidUrl(url, 'a path is not allowed, because Redis Cluster has only one database')
+  const description = describe('redis-cluster', url, parts, tls, '')
+  if (description.database !== 0) throw invalidUrl(url, 'Redis Cluster has only database 0; remove the parameter')
+  return description
 }
 
-function splitRedisUrl(url: string, port: number): UrlParts {
-  const parts = splitUrl(url, port)
-  if (parts.endpoints.length === 0) throw invalidUrl(url, 'missing host')
-  return parts
-}
-
-function parseParameters(
+function describe<Kind extends AnyRedis['kind']>(
+  kind: Kind,
   url: string,
-  given: ReadonlyMap<string, string>,
-  tls: boolean,
-  extraNames: readonly string[],
-): RedisParameters {
-  let parameters: RedisParameters = {}
-  const known = Object.keys(PARAMETERS).filter(
-    (name) => !SENTINEL_PARAMETERS.includes(name) || extraNames.includes(name),
-  )
-  for (const [name, text] of given) {
-    const read = known.includes(name) ? PARAMETERS[name] : undefined
-    if (!read) throw unknownParameter(url, name, known)
-    if (TLS_PARAMETERS.includes(name) && !tls) throw invalidUrl(url, `${name} requires TLS; use rediss://`)
-    parameters = { ...parameters, ...read(url, text) }
-  }
-  validateClientCertificate(url, parameters)
-  if (parameters.sentinelUser !== undefined && parameters.sentinelPasswordFile === undefined)
+  { endpoints, credentials, parameters: given }: UrlParts,
+  hasTlsScheme: boolean,
+  pathDatabase: string,
+): BaseDescription & { readonly kind: Kind } {
+  const query = translate(url, given, ALIASES)
+  const parameters = readParameters<RedisParameters>(url, query, PARAMETERS, ['database', 'tls'])
+  const tls = flag('tls').parse(url, query.get('tls') ?? String(hasTlsScheme))
+  if (hasTlsScheme && !tls) throw invalidUrl(url, 'the scheme enables TLS, but a parameter disables it; remove it')
+  if (!tls) rejectTlsParameters(url, query, 'rediss')
+  validateTls(url, parameters)
+  const { socket, sentinelUser, sentinelPasswordFile } = parameters
+  if (socket && (kind !== 'redis' || tls))
+    throw invalidUrl(url, 'a Unix socket cannot be used with TLS, Sentinel or Cluster; specify a host')
+  if (!socket && endpoints.length === 0) throw invalidUrl(url, 'missing host')
+  if ((sentinelUser || sentinelPasswordFile) && kind !== 'redis-sentinel')
+    throw invalidUrl(url, 'Sentinel credentials require a redis+sentinel:// URL')
+  if (sentinelUser && !sentinelPasswordFile)
     throw invalidUrl(url, 'sentinel-user requires sentinel-password-file=/path')
-  return parameters
+  const database = DATABASE.parse(url, query.get('database') ?? (pathDatabase || '0'))
+  if (pathDatabase !== '' && Number(pathDatabase) !== database)
+    throw invalidUrl(url, 'the path and a parameter select different databases; remove one')
+  return { kind, endpoints, credentials, tls, database, parameters }
 }
 
 /** Builds an equivalent URL with absolute file paths. If `mask` is given, it replaces the credentials. */
 export function formatRedisUrl(description: AnyRedis, mask?: string): string {
   const { endpoints, credentials, tls, database, parameters } = description
-  const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs, ca, cert, key } = parameters
-  const query = formatQuery({
-    'max-ttl': maxTtlMs === undefined ? undefined : formatExactDuration(maxTtlMs),
-    prefix,
-    'allow-eviction': allowEviction === undefined ? undefined : allowEviction ? 'yes' : 'no',
-    'wait-replicas': waitReplicas === undefined ? undefined : String(waitReplicas),
-    'connect-timeout': connectTimeoutMs === undefined ? undefined : formatExactDuration(connectTimeoutMs),
-    'sentinel-user': parameters.sentinelUser,
-    'sentinel-password-file': parameters.sentinelPasswordFile,
-    ca,
-    cert,
-    key,
-  })
+  const query = formatQuery(writeParameters(parameters, PARAMETERS))
   const master = description.kind === 'redis-sentinel' ? `/${encodeURIComponent(description.master)}` : ''
   const path = database === 0 ? master : `${master}/${database}`
   const scheme = `redis${tls ? 's' : ''}${description.kind.slice('redis'.length).replace('-', '+')}`

@@ -1,9 +1,23 @@
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
-import { type AnyRedis, formatRedisUrl, parseClusterUrl, parseRedisUrl, parseSentinelUrl } from './redis-url.js'
+import { type Advice, withAdvice, withTlsTimeoutWarning } from './extend-store.js'
+import {
+  type AnyRedis,
+  formatRedisUrl,
+  parseClusterUrl,
+  parseRedisUrl,
+  parseSentinelUrl,
+  parseSocketUrl,
+} from './redis-url.js'
+import { TLS_ADVICE } from './tls-files.js'
 import { formatHosts } from './url-parts.js'
 
+const MISSING_COLON: Advice = {
+  pattern: /NOAUTH|WRONGPASS/,
+  remedy: 'the store URL has a user name but no password; a password follows a colon, as in redis://:password@host',
+}
+
 function describe(store: AnyRedis): string {
-  const hosts = formatHosts(store.endpoints)
+  const hosts = store.parameters.socket ?? formatHosts(store.endpoints)
   if (store.kind === 'redis-cluster') return `redis cluster at ${hosts}`
   const database = store.database !== 0 ? `, database ${store.database}` : ''
   if (store.kind === 'redis') return `redis at ${hosts}${database}`
@@ -18,28 +32,27 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
     'rediss+sentinel': (url) => parseSentinelUrl(url, true),
     'redis+cluster': (url) => parseClusterUrl(url, false),
     'rediss+cluster': (url) => parseClusterUrl(url, true),
+    'redis+unix': parseSocketUrl,
+    unix: parseSocketUrl,
+    valkey: (url) => parseRedisUrl(url, false),
+    valkeys: (url) => parseRedisUrl(url, true),
   },
   restartGrace: true,
+  usesDriver: true,
   maxTtl: RESTART_GRACE_MAX_TTL,
   format: formatRedisUrl,
   describe,
   async open(description, { trustRestart }) {
     const { createRedisClient } = await import('./redis-client.js')
     const { redisStore } = await import('../stores/redis.js')
-    const { maxTtlMs, prefix, allowEviction, waitReplicas, connectTimeoutMs } = description.parameters
-    const options = {
-      ...(maxTtlMs !== undefined && { maxTtlMs }),
-      ...(prefix !== undefined && { prefix }),
-      ...(allowEviction !== undefined && { allowEviction }),
-      ...(waitReplicas !== undefined && { waitReplicas }),
-      ...(connectTimeoutMs !== undefined && { connectTimeoutMs }),
-      trustRestart,
-    }
-    const client = createRedisClient(description)
-    return redisStore(client, options)
+    const { family, socket, sentinelUser, sentinelPasswordFile, ca, cert, key, verify, ...options } =
+      description.parameters
+    const store = redisStore(createRedisClient(description), { ...options, ...(trustRestart && { trustRestart }) })
+    if (description.credentials?.password === '') withAdvice(store, MISSING_COLON)
+    return description.tls ? withTlsTimeoutWarning(withAdvice(store, TLS_ADVICE)) : store
   },
   quorumMember: (store) => ({
-    serverId: serverId(store.kind, store.endpoints, 'master' in store ? store.master : ''),
+    serverId: store.parameters.socket ?? serverId(store.kind, store.endpoints, 'master' in store ? store.master : ''),
     name: describe({ ...store, database: 0 }),
   }),
 }

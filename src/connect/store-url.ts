@@ -1,11 +1,15 @@
 /** The table of store adapters, and URL parsing by scheme. */
 
+import { forAudience } from '../util/message-style.js'
 import { nearest } from '../util/nearest.js'
 import type { StoreAdapter } from './adapter.js'
 import { type EtcdDescription, etcdAdapter } from './etcd.js'
 import { InputError } from './input-error.js'
-import { type MysqlDescription, mysqlAdapter } from './mysql.js'
-import { type PostgresDescription, postgresAdapter } from './postgres.js'
+import { mysqlAdapter } from './mysql.js'
+import type { MysqlDescription } from './mysql-url.js'
+import { unwrapUrl } from './pasted.js'
+import { postgresAdapter } from './postgres.js'
+import type { PostgresDescription } from './postgres-url.js'
 import { redactUrl } from './redact.js'
 import { redisAdapter } from './redis.js'
 import type { AnyRedis } from './redis-url.js'
@@ -43,19 +47,41 @@ export const KNOWN_SCHEMES = [...PARSERS.keys()]
 export const adapterFor = ({ kind }: StoreDescription): StoreAdapter<StoreDescription> => ADAPTERS[kind]
 
 /** @throws InputError if the URL is invalid. The message never contains the password. */
-export function parseStoreUrl(url: string): ParsedStoreUrl {
+export function parseStoreUrl(text: string): ParsedStoreUrl {
+  const url = unwrapUrl(text)
+  if (!url.isWellFormed()) throw new InputError('the store URL is not well-formed Unicode; percent-encode it as UTF-8')
+  if (/^["'`“‘]/.test(url)) throw new InputError('the store URL has unmatched or typographic quotes; remove them')
   const scheme = /^([a-z][a-z0-9+.-]*):/i.exec(url)?.[1]?.toLowerCase()
   const valid = `valid schemes: ${KNOWN_SCHEMES.join(', ')}`
   if (scheme === undefined) {
-    throw new InputError(`store ${JSON.stringify(redactUrl(url))} is not a URL; for a file, use sqlite:path (${valid})`)
+    throw new InputError(
+      `store ${JSON.stringify(redactUrl(url))} is not a URL: it must begin with a scheme; ` +
+        `for a file, use sqlite:path (${valid})`,
+    )
   }
-  const parse = scheme === 'refuse' ? (): ParsedStoreUrl => ({ kind: 'refuse' }) : PARSERS.get(scheme)
-  if (!parse) {
-    const match = nearest(scheme, KNOWN_SCHEMES)
-    throw new InputError(`unknown store URL scheme "${scheme}"${match ? `; did you mean ${match}?` : ''} (${valid})`)
+  if (scheme === 'refuse') return { kind: 'refuse' }
+  const parse = PARSERS.get(scheme)
+  if (!parse) throw new InputError(`unknown store URL scheme "${scheme}"${schemeAdvice(scheme)} (${valid})`)
+  if (/^etcds?:\/\/(?:.*[@,])?https?:\/\//i.test(url))
+    throw invalidUrl(url, 'leave out http:// and https://; write etcd://host, or etcds://host for TLS')
+  if ((url.match(/:\/\//g) ?? []).length > 1) throw invalidUrl(url, `found several URLs; ${listAdvice()}`)
+  try {
+    return parse(url)
+  } catch (error) {
+    throw url.endsWith(',') ? invalidUrl(url, `remove the trailing comma; for several URLs, ${listAdvice()}`) : error
   }
-  if ((url.match(/:\/\//g) ?? []).length > 1) {
-    throw invalidUrl(url, 'found several URLs; repeat --store, or separate them with spaces in HOLDFAST_STORE')
-  }
-  return parse(url)
+}
+
+const listAdvice = (): string =>
+  forAudience({ cli: 'repeat --store, or separate them with spaces in HOLDFAST_STORE', library: 'pass an array' })
+
+function schemeAdvice(scheme: string): string {
+  if (scheme === 'jdbc') return '; remove jdbc:, and put user:password@ before the host'
+  if (scheme === 'file') return '; for a lease file, write sqlite:path'
+  if (/^https?$/.test(scheme))
+    return "; for etcd write etcd:// or etcds://, and for Redis use the service's rediss:// URL"
+  if (scheme.startsWith('prisma')) return "; use the database's direct postgres:// or mysql:// URL"
+  const match =
+    nearest(scheme.replace('valkey', 'redis'), KNOWN_SCHEMES) ?? nearest(scheme.replace(/\+.*/, ''), KNOWN_SCHEMES)
+  return match ? `; did you mean ${match}?` : ''
 }

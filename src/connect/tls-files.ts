@@ -1,39 +1,48 @@
 /** TLS and password files that a store URL refers to by path, so that the URL's parameters contain no secrets. */
 import { readFileSync } from 'node:fs'
+import type { ConnectionOptions } from 'node:tls'
+import { certificateAdvice } from './extend-store.js'
 import { InputError } from './input-error.js'
-import { resolvePath } from './paths.js'
+import { file, flag, namesOf, type ParameterTable, type Query } from './parameters.js'
 import { invalidUrl } from './url-parts.js'
 
-/** Absolute paths of PEM files. */
-export interface TlsFiles {
+/** The files are absolute paths of PEM files. */
+export interface TlsParameters {
   /** The certificate authority to trust. */
   readonly ca?: string
   readonly cert?: string
   readonly key?: string
+  readonly verify?: boolean
 }
 
-export const TLS_FILES: Readonly<Record<keyof TlsFiles, (url: string, path: string) => TlsFiles>> = {
-  ca: (url, path) => ({ ca: parseFileParameter(url, 'ca', path) }),
-  cert: (url, path) => ({ cert: parseFileParameter(url, 'cert', path) }),
-  key: (url, path) => ({ key: parseFileParameter(url, 'key', path) }),
+export const TLS_PARAMETERS: ParameterTable<TlsParameters> = {
+  ca: file('ca'),
+  cert: file('cert'),
+  key: file('key'),
+  verify: flag('tls-verify'),
 }
 
-export function parseFileParameter(url: string, name: string, path: string, expected = 'a PEM file'): string {
-  if (path === '' || path.includes('\0')) throw invalidUrl(url, `${name} must be the path of ${expected}`)
-  return resolvePath(path)
+export const TLS_ADVICE = certificateAdvice('ca', 'tls-verify=no')
+
+/** Rejects TLS parameters in a URL whose scheme does not use TLS. */
+export function rejectTlsParameters(url: string, query: Query, tlsScheme: string): void {
+  const name = namesOf(TLS_PARAMETERS).find((each) => query.has(each))
+  if (name) throw invalidUrl(url, `${name} requires TLS; use ${tlsScheme}://`)
 }
 
-export function validateClientCertificate(url: string, { cert, key }: TlsFiles): void {
+export function validateTls(url: string, { ca, cert, key, verify }: TlsParameters): void {
   if ((cert === undefined) !== (key === undefined))
     throw invalidUrl(url, 'a client certificate requires both cert=/path.pem and key=/path.pem')
+  if (ca !== undefined && verify === false)
+    throw invalidUrl(url, 'tls-verify=no would ignore ca; remove one of the two')
 }
 
-export function readTlsFiles(paths: TlsFiles): Record<string, Buffer> {
+export function readTlsFiles(paths: TlsParameters): ConnectionOptions {
   const files = (['ca', 'cert', 'key'] as const).flatMap((name) => {
     const path = paths[name]
     return path === undefined ? [] : [[name, readParameterFile(name, path)] as const]
   })
-  return Object.fromEntries(files)
+  return { ...Object.fromEntries(files), ...(paths.verify !== undefined && { rejectUnauthorized: paths.verify }) }
 }
 
 /**

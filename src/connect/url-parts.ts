@@ -1,6 +1,5 @@
 /** Parses and formats the parts that all server URLs share. */
 import { type Address, formatAddress } from '../util/address.js'
-import { nearest } from '../util/nearest.js'
 import { InputError } from './input-error.js'
 import { redactUrl } from './redact.js'
 
@@ -33,6 +32,8 @@ export function splitUrl(url: string, defaultPort: number): UrlParts {
     throw invalidUrl(url, `expected scheme://host:port/…; ${hint}`)
   }
   const [, userinfo, hosts = '', path = '', query = ''] = match
+  // After a mistyped separator, the password would become part of a value that messages quote.
+  if (/[?&;,\s](?:password|pwd)=/i.test(`${hosts}/${path}?${query}`)) throw misplacedCredentials(url)
   return {
     endpoints: hosts === '' ? [] : hosts.split(',').map((host) => parseAddress(url, host, defaultPort)),
     credentials: userinfo === undefined ? null : parseCredentials(url, userinfo),
@@ -41,18 +42,8 @@ export function splitUrl(url: string, defaultPort: number): UrlParts {
   }
 }
 
-const CREDENTIAL_PARAMETERS = ['user', 'username', 'password', 'auth']
-
-export function unknownParameter(url: string, name: string, known: readonly string[]): Error {
-  if (CREDENTIAL_PARAMETERS.includes(name))
-    return invalidUrl(
-      url,
-      `put the user and password before the host: ${url.slice(0, url.indexOf(':'))}://user:password@host`,
-    )
-  const near = nearest(name, known)
-  const hint = near === null ? '' : `; did you mean ${near}?`
-  return invalidUrl(url, `unknown parameter ${JSON.stringify(name)}${hint} (valid parameters: ${known.join(', ')})`)
-}
+export const misplacedCredentials = (url: string): Error =>
+  invalidUrl(url, `put the user and password before the host: ${url.slice(0, url.indexOf(':'))}://user:password@host`)
 
 function parseQuery(url: string, query: string): ReadonlyMap<string, string> {
   const parameters = new Map<string, string>()

@@ -1,25 +1,25 @@
 import type { ZookeeperOptions } from '../stores/zookeeper.js'
 import type { Address } from '../util/address.js'
 import type { StoreAdapter } from './adapter.js'
-import { formatExactDuration, parseDuration } from './duration.js'
+import { withAdvice } from './extend-store.js'
 import { InputError } from './input-error.js'
-import { readTlsFiles } from './tls-files.js'
 import {
-  type Credentials,
-  formatCredentials,
-  formatHosts,
-  formatQuery,
-  invalidUrl,
-  splitUrl,
-  unknownParameter,
-} from './url-parts.js'
+  choice,
+  duration,
+  type ParameterTable,
+  readParameters,
+  renamed,
+  translate,
+  writeParameters,
+} from './parameters.js'
+import { readTlsFiles, TLS_ADVICE, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
+import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
-interface ZookeeperParameters {
+interface ZookeeperParameters extends TlsParameters {
   /** The session timeout, which is also the maximum TTL. */
   readonly maxTtlMs?: number
-  readonly tls?: true
-  /** The path of a PEM file with the certificate authority to trust. */
-  readonly ca?: string
+  /** Any other TLS parameter implies this one. */
+  readonly tls?: 'yes'
 }
 
 export interface ZookeeperDescription {
@@ -31,13 +31,10 @@ export interface ZookeeperDescription {
   readonly parameters: ZookeeperParameters
 }
 
-const PARAMETERS: Readonly<Record<string, (url: string, text: string) => ZookeeperParameters>> = {
-  'max-ttl': (_, text) => ({ maxTtlMs: parseDuration('max-ttl in the store URL', text) }),
-  tls: (url, text) => {
-    if (text === 'yes') return { tls: true }
-    throw invalidUrl(url, `tls must be yes or omitted, but got ${JSON.stringify(text)}`)
-  },
-  ca: (_, text) => ({ tls: true, ca: text }),
+const PARAMETERS: ParameterTable<ZookeeperParameters> = {
+  maxTtlMs: duration('max-ttl'),
+  tls: choice('tls', ['yes']),
+  ...TLS_PARAMETERS,
 }
 
 function parseZookeeperUrl(url: string): ZookeeperDescription {
@@ -45,12 +42,9 @@ function parseZookeeperUrl(url: string): ZookeeperDescription {
   if (endpoints.length === 0) throw invalidUrl(url, 'missing host')
   if (credentials && !(credentials.username && credentials.password))
     throw invalidUrl(url, 'credentials must include both a user and a password: zookeeper://user:password@host')
-  let parameters: ZookeeperParameters = {}
-  for (const [name, text] of given) {
-    const read = Object.hasOwn(PARAMETERS, name) ? PARAMETERS[name] : undefined
-    if (!read) throw unknownParameter(url, name, Object.keys(PARAMETERS))
-    parameters = { ...parameters, ...read(url, text) }
-  }
+  const query = translate(url, given, { 'session-timeout': renamed('max-ttl') })
+  const parameters = readParameters<ZookeeperParameters>(url, query, PARAMETERS)
+  validateTls(url, parameters)
   return { kind: 'zookeeper', endpoints, credentials, chroot: path === '' ? '' : `/${path}`, parameters }
 }
 
@@ -58,22 +52,17 @@ function formatZookeeperUrl(
   { endpoints, credentials, chroot, parameters }: ZookeeperDescription,
   mask?: string,
 ): string {
-  const { maxTtlMs, tls, ca } = parameters
   const path = chroot.split('/').map(encodeURIComponent).join('/')
-  const query = formatQuery({
-    'max-ttl': maxTtlMs === undefined ? undefined : formatExactDuration(maxTtlMs),
-    tls: tls && ca === undefined ? 'yes' : undefined,
-    ca,
-  })
+  const query = formatQuery(writeParameters(parameters, PARAMETERS))
   return `zookeeper://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${path}${query}`
 }
 
-/** @throws InputError if the `ca` file cannot be read. */
+/** @throws InputError if a TLS file cannot be read. */
 function zookeeperOptions({ endpoints, credentials, chroot, parameters }: ZookeeperDescription): ZookeeperOptions {
-  const { maxTtlMs, tls = false, ca } = parameters
+  const { maxTtlMs, ...tls } = parameters
   return {
     servers: `${formatHosts(endpoints)}${chroot}`,
-    tls: ca === undefined ? tls : readTlsFiles({ ca }),
+    tls: Object.keys(tls).length > 0 && readTlsFiles(tls),
     ...(credentials && { auth: { user: credentials.username, password: credentials.password } }),
     ...(maxTtlMs !== undefined && { sessionTimeoutMs: maxTtlMs }),
   }
@@ -90,7 +79,7 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   async open(description) {
     const { zookeeperStore } = await import('../stores/zookeeper.js')
     const options = zookeeperOptions(description)
-    return zookeeperStore(options)
+    return withAdvice(zookeeperStore(options), TLS_ADVICE)
   },
   quorumMember(store) {
     throw new InputError(

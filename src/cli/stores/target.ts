@@ -1,10 +1,12 @@
 /** Selects the store from the command line and the environment, and opens it. */
 
 import type { OpenOptions } from '../../connect/adapter.js'
+import { openMembers, validateQuorum } from '../../connect/open.js'
+import { splitUrlList, unwrapUrl } from '../../connect/pasted.js'
 import { redactUrl } from '../../connect/redact.js'
 import { adapterFor, parseStoreUrl, type StoreDescription } from '../../connect/store-url.js'
 import type { Store } from '../../store.js'
-import { asUsage, usageError } from '../exit.js'
+import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'
 import { shellLine } from '../output/shell.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
@@ -53,7 +55,7 @@ export function resolveTarget(parsed: Parsed): Target {
 function readStoreVariable(): readonly string[] {
   const text = process.env.HOLDFAST_STORE
   if (text === undefined) return []
-  const words = text.split(/\s+/).filter((word) => word !== '')
+  const words = splitUrlList(text, [ALLOW_FEWER])
   if (words.some((word) => word !== ALLOW_FEWER)) return words
   const problem = text === '' ? 'empty' : text.trim() === '' ? 'blank' : 'contains no URL'
   throw usageError(
@@ -71,50 +73,30 @@ function parseMember(url: string, fromFlag: boolean): StoreDescription {
   )
 }
 
-function validateQuorum(members: readonly StoreDescription[], allowFewer: boolean): void {
-  const seen = new Set<string>()
-  for (const { serverId, name } of members.map((member) => adapterFor(member).quorumMember(member))) {
-    if (seen.has(serverId)) {
-      throw usageError(`${name} was given twice and would have two votes; use a separate server for each quorum member`)
-    }
-    seen.add(serverId)
-  }
-  if (members.length < 3 && !allowFewer) {
-    throw usageError(
-      `a quorum of two stores is unavailable if either one fails; use one or three stores, or pass ${ALLOW_FEWER}`,
-    )
-  }
-}
-
 /**
  * Formats a URL for a suggested command. A file URL stays as the user typed it. A server URL loses its credentials but
  * keeps its parameters, which contain no secrets and are needed to reach the same store.
  */
 const displayUrl = (member: StoreDescription, typed: string): string =>
-  member.kind === 'sqlite' ? redactUrl(typed) : adapterFor(member).format(member, '***')
+  member.kind === 'sqlite' ? redactUrl(unwrapUrl(typed)) : adapterFor(member).format(member, '***')
 
 /** Opens the store, loading only the drivers that it needs. */
 export async function openStore({ members }: Target, options: OpenOptions = { trustRestart: false }): Promise<Store> {
-  const stores = await Promise.all(members.map((member) => openMember(member, options)))
-  const [only] = stores
-  if (only && stores.length === 1) return only
-  const { quorumStore } = await import('../../stores/quorum.js')
-  return asUsage(() => quorumStore(stores, { allowFewer: true }))
-}
-
-async function openMember(member: StoreDescription, options: OpenOptions): Promise<Store> {
-  const adapter = adapterFor(member)
-  if (options.trustRestart && !adapter.restartGrace) {
+  const durable = members.find((member) => !adapterFor(member).restartGrace)
+  if (options.trustRestart && durable) {
     throw usageError(
-      `--trust-restart does not apply to ${member.kind}, which keeps its leases across restarts; remove the option`,
+      `--trust-restart does not apply to ${durable.kind}, which keeps its leases across restarts; remove the option`,
     )
   }
-  if (adapter.restartGrace) muteLibraries()
-  return adapter.open(member, options).catch((error: unknown) => {
+  // Drivers log to the console: a warning about an unneeded password and, with DEBUG, every command including AUTH.
+  if (members.some((member) => adapterFor(member).usesDriver)) muteLibraries()
+  try {
+    return await openMembers(members, options, { allowFewer: true })
+  } catch (error) {
     throw error instanceof TypeError || error instanceof RangeError
       ? usageError(error.message, { cause: error })
       : error
-  })
+  }
 }
 
 /** Returns the path of the lease file, or `null` if the target is a server. */
@@ -140,7 +122,7 @@ export const forceRevokeAdvice = (target: Target, key: string): string =>
 
 /** Suggests how to take a key from its holder. Without `--force`, a majority of members must support revocation. */
 export function revokeAdvice(target: Target, key: string): string {
-  const forceOnly = target.members.filter((member) => adapterFor(member).forceRevokeOnly).length
+  const forceOnly = target.members.filter((member) => adapterFor(member).forceRevokeOnly?.(member)).length
   return forceOnly > (target.members.length - 1) / 2
     ? forceRevokeAdvice(target, key)
     : `revoke it: ${suggestCommand(target, 'revoke', key)}`

@@ -187,7 +187,7 @@ describe('a usage error exits with 64 before connecting', () => {
       /connect-timeout must be between 100ms and 1m/,
     ],
     ['a prefix with braces', [], `${NOWHERE}?prefix=%7Ba%7D`, /prefix must be .* without braces/],
-    ['an unknown parameter', [], `${NOWHERE}?tls=yes`, /unknown parameter "tls".*max-ttl, prefix,/],
+    ['an unknown parameter', [], `${NOWHERE}?tick=1`, /unknown parameter "tick".*max-ttl, prefix,/],
     ['--trust-restart on a file', ['--trust-restart'], 'sqlite:leases.db', /--trust-restart does not apply to sqlite/],
   ]
   for (const [what, args, store, message] of cases) {

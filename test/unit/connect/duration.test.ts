@@ -12,6 +12,10 @@ const good: [string, number][] = [
   ['1h30m', 5_400_000],
   ['1m30s500ms', 90_500],
   ['0s', 0],
+  ['30sec', 30_000],
+  ['5min', 300_000],
+  ['1 hour 30 mins', 5_400_000],
+  [' "1.5 seconds" ', 1_500],
   ['2d', 172_800_000],
   ['1d1h', 90_000_000],
   ['1.5d', 129_600_000],
@@ -26,9 +30,9 @@ for (const [text, ms] of good) {
 }
 
 const bad = [
-  '', '10', '-5s', '1e3ms', '10s junk', '5M', ' 5s', '5 s', '5s ', '+5s', '0x10s', '1s1s', '30m1h', '1h1d', '1D',
+  '', '10', '-5s', '1e3ms', '10s junk', '5M', '5 5s', '5mo', '5m s', '+5s', '0x10s', '1s1s', '30m1h', '1h1d', '1D',
   'PT10S', '10S', '2147483648ms', '600h', '30d', '0.000000001d', '99999999999999999999s', '0.5ms', '0.0001s', '1.s',
-  '.5s', '1,5s', 'Infinity', 'NaN', 'forever', 's', '1.5h30m', '٣s', '10s\n',
+  '.5s', '1,5s', 'Infinity', 'NaN', 'forever', 's', '1.5h30m', '٣s',
 ] // biome-ignore format: a list
 for (const text of bad) {
   test(`rejects ${JSON.stringify(text)}`, () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatMysqlUrl, parseMysqlUrl } from '../../../src/connect/mysql.js'
-import { formatPostgresUrl, parsePostgresUrl } from '../../../src/connect/postgres.js'
+import { formatMysqlUrl, parseMysqlUrl } from '../../../src/connect/mysql-url.js'
+import { formatPostgresUrl, parsePostgresUrl } from '../../../src/connect/postgres-url.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 
 test('maxConnections and connectTimeoutMs are validated', () => {
@@ -24,6 +24,7 @@ test('ssl-ca checks the certificate chain, and with ssl=verify the host name too
     ['ssl=verify-ca', 'verify-ca'],
     ['ssl-ca=ca.pem', 'verify-ca'],
     ['ssl=encrypt&ssl-ca=ca.pem', 'verify-ca'],
+    ['ssl-ca=ca.pem&ssl=encrypt', 'verify-ca'],
     ['ssl=verify&ssl-ca=ca.pem', 'verify'],
     ['ssl-ca=ca.pem&ssl=verify', 'verify'],
   ]) {

@@ -1,0 +1,88 @@
+/** Adds to a store what only its URL adapter knows. The store is changed in place, so its other members stay intact. */
+import { StoreError } from '../errors.js'
+import type { CallOptions, Store } from '../store.js'
+import { errorMessage } from '../util/error-message.js'
+import { StoreWarnings } from '../util/warnings.js'
+
+/** Runs `cleanup` once, after the store has closed. */
+export function withCleanup(store: Store, cleanup: () => Promise<void>): Store {
+  const close = store.close.bind(store)
+  let closed: Promise<void> | undefined
+  store.close = () => (closed ??= close().finally(cleanup))
+  return store
+}
+
+export function withWarnings(store: Store, warnings: StoreWarnings): Store {
+  const subscribe = store.onWarning?.bind(store)
+  store.onWarning = (listener) => {
+    const subscriptions = [subscribe?.(listener), warnings.subscribe(listener)]
+    return () => {
+      for (const unsubscribe of subscriptions) unsubscribe?.()
+    }
+  }
+  return store
+}
+
+/** A remedy, in terms of URL parameters, for the store errors that match `pattern`. */
+export interface Advice {
+  readonly pattern: RegExp
+  readonly remedy: string
+}
+
+export const certificateAdvice = (caParameter: string, unverified: string): Advice => ({
+  pattern: /self.signed certificate|unable to (?:get|verify) [\w ]*certificate/,
+  remedy: `in the store URL, set ${caParameter}=/path/ca.pem to trust the server, or ${unverified} to skip verification`,
+})
+
+export function withAdvice(store: Store, { pattern, remedy }: Advice): Store {
+  return observeFirstCalls(store, (error) => {
+    // Concurrent calls can share one error.
+    if (error instanceof StoreError && pattern.test(error.message) && !error.message.includes(remedy))
+      error.message += `; ${remedy}`
+  })
+}
+
+/** A plain Redis port does not reply to a TLS handshake, so the caller sees only its own timeout. */
+export function withTlsTimeoutWarning(store: Store): Store {
+  const warnings = new StoreWarnings()
+  return observeFirstCalls(withWarnings(store, warnings), (error, { signal }) => {
+    if (!/timed out|no response/i.test(errorMessage(signal.reason ?? error))) return
+    warnings.warn(
+      'HOLDFAST_TLS_TIMEOUT',
+      `${store.location} has not responded over TLS; if this port does not use TLS, write redis:// instead of rediss://`,
+    )
+  })
+}
+
+/** Reports failures until one call has succeeded, which proves that the URL is right. */
+function observeFirstCalls(store: Store, onFailure: (error: unknown, call: CallOptions) => void): Store {
+  let hasSucceeded = false
+  for (const name of ['acquire', 'inspect', 'revoke', 'probe'] as const) {
+    const method = store[name]
+    if (!method) continue
+    Reflect.set(store, name, (...args: unknown[]) => {
+      const result: Promise<unknown> = Reflect.apply(method, store, args)
+      if (hasSucceeded) return result
+      // These handlers run before the caller's.
+      result.then(
+        () => {
+          hasSucceeded = true
+        },
+        (error) => onFailure(error, args.at(-1) as CallOptions),
+      )
+      return result
+    })
+  }
+  const list = store.list?.bind(store)
+  if (!list) return store
+  store.list = async function* (namespace, prefix, call) {
+    try {
+      yield* list(namespace, prefix, call)
+      hasSucceeded = true
+    } catch (error) {
+      if (!hasSucceeded) onFailure(error, call)
+      throw error
+    }
+  }
+  return store
+}

@@ -1,0 +1,48 @@
+/** The URL parameters that PostgreSQL and MySQL share. */
+import {
+  type Aliases,
+  choice,
+  connectTimeoutIn,
+  duration,
+  flag,
+  ignored,
+  integer,
+  nonEmpty,
+  type ParameterTable,
+  type Query,
+} from './parameters.js'
+import { invalidUrl } from './url-parts.js'
+
+export interface SqlParameters {
+  readonly locks?: 'session' | 'table'
+  readonly maxTtlMs?: number
+  readonly fencing?: 'none'
+  readonly maxConnections?: number
+  readonly connectTimeoutMs?: number
+  readonly trustRestart?: boolean
+  readonly location?: string
+}
+
+export const SQL_PARAMETERS: ParameterTable<SqlParameters> = {
+  locks: choice('locks', ['session', 'table']),
+  maxTtlMs: duration('max-ttl'),
+  fencing: choice('fencing', ['none']),
+  maxConnections: integer('max-connections', /^[1-9]\d{0,8}$/, 'a positive whole number'),
+  connectTimeoutMs: duration('connect-timeout'),
+  trustRestart: flag('trust-restart'),
+  location: nonEmpty('location'),
+}
+
+export const SQL_ALIASES: Aliases = {
+  connect_timeout: connectTimeoutIn('s'),
+  // Settings of Prisma, Rails, Doctrine and other ORMs. None affects encryption or selects a server.
+  ...ignored(`schema pgbouncer connection_limit pool_timeout socket_timeout statement_cache_size
+    max_connection_lifetime max_idle_connection_lifetime pool pool_size reconnect encoding prepared_statements
+    serverVersion charset timezone`),
+}
+
+export function validateLockKind(url: string, query: Query): void {
+  const sessionOnly = ['fencing', 'pooler'].find((name) => query.has(name))
+  if (sessionOnly && query.get('locks') === 'table')
+    throw invalidUrl(url, `${sessionOnly} applies only to session locks; remove it to use locks=table`)
+}
