@@ -1,0 +1,75 @@
+import assert from 'node:assert/strict'
+import { resolve } from 'node:path'
+import { test } from 'node:test'
+import { inspect } from 'node:util'
+import { connect } from '../../../src/connect/index.js'
+import { splitUrlList } from '../../../src/connect/pasted.js'
+import { parseStoreUrl } from '../../../src/connect/store-url.js'
+import { fuzzDurations, fuzzUrls } from '../../support/connect/fuzz.js'
+
+const here = encodeURIComponent(resolve('x'))
+
+for (const [pasted, canonical] of [
+  [' "redis://h"\r\n', 'redis://h'],
+  ['sqlite:a.db\r', 'sqlite:a.db'],
+  ['sqlite:a.db ', 'sqlite:a.db%20'],
+  ['redis://h?prefix=a ', 'redis://h?prefix=a%20'],
+  ['redis://h?db=2&maxRetriesPerRequest=3', 'redis://h/2'],
+  ['redis://h?ssl=true&ssl_cert_reqs=none', 'rediss://h?tls-verify=no'],
+  ['redis:///run/r.sock', 'redis://?socket=/run/r.sock'],
+  ['postgres://h/d?schema=x&pgbouncer=true&connection_limit=1&target_session_attrs=read-write', 'postgres://h/d'],
+  ['postgres://h/d?connect_timeout=9', 'postgres://h/d?connect-timeout=9s'],
+  ['postgres://h/d?channel_binding=require', 'postgres://h/d?channel_binding=require&sslmode=verify-full'],
+  ['postgres:///d?host=./x&sslrootcert=x', `postgres:///d?host=${here}&sslrootcert=${here}`],
+  ['mysql://h/d?ssl-mode=REQUIRED&charset=latin1', 'mysql://h/d?ssl=encrypt'],
+  ['mysql://h/d?sslaccept=strict', 'mysql://h/d?ssl=verify'],
+  ['mysql://h/d?ssl={"rejectUnauthorized":true}', 'mysql://h/d?ssl=verify'],
+  ['mysql:///d?socketPath=x&ssl-ca=x', `mysql:///d?socket=${here}&ssl-ca=${here}`],
+  ['zookeeper://h?ca=x&session-timeout=30sec', `zookeeper://h?ca=${here}&max-ttl=30s`],
+] as const) {
+  test(`accepts ${JSON.stringify(pasted)}`, () => assert.deepEqual(parseStoreUrl(pasted), parseStoreUrl(canonical)))
+}
+
+for (const [text, cause] of [
+  ['redis://:a b@h', /space in a password or path as %20/],
+  ['mysql://a/d, mysql://b/d, mysql://c/d', /commas between/],
+  ['"redis://h', /quotes/],
+  ['etcd://http://h', /leave out http/],
+  ['file:a.db', /write sqlite:/],
+  ['jdbc:mysql://h/d', /remove jdbc:/],
+  ['redis://h?maxTtlMs=1', /did you mean max-ttl/],
+  ['redis://h/1?db=2', /different databases/],
+  ['redis://h?tls-verify=no', /requires TLS/],
+  ['rediss://h?tls=no', /scheme enables TLS/],
+  ['rediss://h?ca=x&tls-verify=no', /would ignore ca/],
+  ['postgres://h?lock=table', /did you mean locks/],
+  ['postgres://h?locks=table&pooler=session', /only to session locks/],
+  ['postgres://h?sslaccept=strict', /sslmode=verify-full/],
+  ['mysql://h/d?ssl=verify&ssl-mode=DISABLED', /contradict/],
+  ['mysql://h/d?requireSSL=true', /unknown parameter/],
+] as const) {
+  test(`names the fault in ${text}`, () => assert.throws(() => splitUrlList(text).map(parseStoreUrl), cause))
+}
+
+test('quotes may surround a list or each URL', () => {
+  for (const text of ['"redis://a redis://b"', '"redis://a" "redis://b"'])
+    assert.deepEqual(splitUrlList(text).map(parseStoreUrl), ['redis://a', 'redis://b'].map(parseStoreUrl))
+})
+
+test('connect rejects bad arguments with a TypeError that has no password', async () => {
+  for (const url of [undefined, null, '', ' ', [], [undefined], 'refuse:', { password: 'zqzq' }, 'postgres://u:zqzq@'])
+    await assert.rejects(connect(url as never), (error) => error instanceof TypeError && !inspect(error).includes('zqzq'))
+  await assert.rejects(connect('redis://h', { maxTtlMs: 1 } as never), /set max-ttl= in the URL/)
+  await assert.rejects(connect(['redis://a', 'redis://b']), /allowFewer/)
+})
+
+test('quorum members are told apart by their socket, host and port parameters', async () => {
+  for (const start of ['postgres:///d?host=/s', 'postgres://h/d?port=', 'mysql:///d?socket=/s', 'unix:///s']) {
+    await (await connect([1, 2, 3].map((each) => start + each))).close()
+    await assert.rejects(connect([1, 2, 1].map((each) => start + each)), /given twice/)
+  }
+})
+
+test('random URLs round-trip or are rejected, and never show their password', () => assert.ok(fuzzUrls(1, 3_000).accepted > 100))
+
+test('random durations are exact or are rejected', () => fuzzDurations(1, 3_000))
