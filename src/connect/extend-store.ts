@@ -1,8 +1,7 @@
 /** Adds to a store what only its URL adapter knows. The store is changed in place, so its other members stay intact. */
 import { StoreError } from '../errors.js'
-import type { CallOptions, Store } from '../store.js'
-import { errorMessage } from '../util/error-message.js'
-import { StoreWarnings } from '../util/warnings.js'
+import type { Store } from '../store.js'
+import type { StoreWarnings } from '../util/warnings.js'
 
 /** Runs `cleanup` once, after the store has closed. */
 export function withCleanup(store: Store, cleanup: () => Promise<void>): Store {
@@ -42,20 +41,8 @@ export function withAdvice(store: Store, { pattern, remedy }: Advice): Store {
   })
 }
 
-/** A plain Redis port does not reply to a TLS handshake, so the caller sees only its own timeout. */
-export function withTlsTimeoutWarning(store: Store): Store {
-  const warnings = new StoreWarnings()
-  return observeFirstCalls(withWarnings(store, warnings), (error, { signal }) => {
-    if (!/timed out|no response/i.test(errorMessage(signal.reason ?? error))) return
-    warnings.warn(
-      'HOLDFAST_TLS_TIMEOUT',
-      `${store.location} has not responded over TLS; if this port does not use TLS, write redis:// instead of rediss://`,
-    )
-  })
-}
-
 /** Reports failures until one call has succeeded, which proves that the URL is right. */
-function observeFirstCalls(store: Store, onFailure: (error: unknown, call: CallOptions) => void): Store {
+function observeFirstCalls(store: Store, onFailure: (error: unknown) => void): Store {
   let hasSucceeded = false
   for (const name of ['acquire', 'inspect', 'revoke', 'probe'] as const) {
     const method = store[name]
@@ -64,12 +51,9 @@ function observeFirstCalls(store: Store, onFailure: (error: unknown, call: CallO
       const result: Promise<unknown> = Reflect.apply(method, store, args)
       if (hasSucceeded) return result
       // These handlers run before the caller's.
-      result.then(
-        () => {
-          hasSucceeded = true
-        },
-        (error) => onFailure(error, args.at(-1) as CallOptions),
-      )
+      result.then(() => {
+        hasSucceeded = true
+      }, onFailure)
       return result
     })
   }
@@ -80,7 +64,7 @@ function observeFirstCalls(store: Store, onFailure: (error: unknown, call: CallO
       yield* list(namespace, prefix, call)
       hasSucceeded = true
     } catch (error) {
-      if (!hasSucceeded) onFailure(error, call)
+      if (!hasSucceeded) onFailure(error)
       throw error
     }
   }

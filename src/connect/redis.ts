@@ -1,5 +1,5 @@
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
-import { type Advice, withAdvice, withTlsTimeoutWarning } from './extend-store.js'
+import { type Advice, withAdvice } from './extend-store.js'
 import {
   type AnyRedis,
   formatRedisUrl,
@@ -8,7 +8,6 @@ import {
   parseSentinelUrl,
   parseSocketUrl,
 } from './redis-url.js'
-import { TLS_ADVICE } from './tls-files.js'
 import { formatHosts } from './url-parts.js'
 
 const MISSING_COLON: Advice = {
@@ -48,8 +47,7 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
     const { family, socket, sentinelUser, sentinelPasswordFile, ca, cert, key, verify, ...options } =
       description.parameters
     const store = redisStore(createRedisClient(description), { ...options, ...(trustRestart && { trustRestart }) })
-    if (description.credentials?.password === '') withAdvice(store, MISSING_COLON)
-    return description.tls ? withTlsTimeoutWarning(withAdvice(store, TLS_ADVICE)) : store
+    return description.credentials?.password === '' ? withAdvice(store, MISSING_COLON) : store
   },
   quorumMember: (store) => ({
     serverId: store.parameters.socket ?? serverId(store.kind, store.endpoints, 'master' in store ? store.master : ''),

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { build } from 'esbuild'
 import { consumerTool, linkPackage, manifest, npm, pack, ROOT, run, writeFiles } from '../support/packaging.js'
+import { redisServer } from '../support/servers/redis.js'
 import { toolchainBin } from '../support/toolchains.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-package-'))
@@ -116,6 +117,24 @@ describe('import and require in one program', () => {
       `${forEachSubpath} assert.deepEqual(Object.keys(require(name)).sort(), Object.keys(await import(name)))`,
       TWO_COPIES,
     ))
+
+  test('connect() uses the bundled drivers in both builds', async (t) => {
+    const redis = await redisServer()
+    t.after(() => redis.end())
+    await check(
+      `
+      for (const { connect } of [require('holdfast/connect'), await import('holdfast/connect')]) {
+        for (const url of ['sqlite:leases.db', '${redis.url()}?trust-restart=yes']) {
+          const leases = await connect(url, { ttlMs: 30000 })
+          assert.ok(await leases.run('job', async (lease) => lease.held))
+          await leases.close()
+        }
+        for (const url of ['postgres://h/d', 'mysql://h/d']) await (await connect(url + '?locks=table')).close()
+      }
+      assert.equal(Object.keys(require.cache).filter((path) => path.includes('/bundle/cli/drivers/')).length, 3)`,
+      TWO_COPIES,
+    )
+  })
 
   test('instanceof works across the two builds and distinguishes subclasses', () =>
     check(

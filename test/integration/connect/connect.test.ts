@@ -52,7 +52,8 @@ test('Redis: sockets, Valkey URLs and unverified TLS, with the console left alon
 for (const locks of ['session', 'table']) {
   test(`PostgreSQL, ${locks} locks: certificates and channel binding are enforced`, async () => {
     await postgres.sql("DROP ROLE IF EXISTS bound; CREATE ROLE bound SUPERUSER LOGIN PASSWORD 'secret'")
-    const url = (user: string, query: string) => `postgres://${user}@127.0.0.1:${postgres.port}/postgres?locks=${locks}&${TRUST}&${query}`
+    const url = (user: string, query: string) =>
+      `postgres://${user}@127.0.0.1:${postgres.port}/postgres?locks=${locks}&${TRUST}&${query}`
     await assert.rejects(use(url('postgres', 'sslmode=require')), /certificate.*sslmode=no-verify/)
     await use(url('postgres', 'sslmode=require&uselibpqcompat=true&schema=x&pgbouncer=true'))
     const binding = `channel_binding=require&sslrootcert=${caFile}`

@@ -47,7 +47,9 @@ export function fuzzUrls(seed: number, count: number): { accepted: number } {
     const password = below(2) ? raw : encodeURIComponent(raw.toWellFormed())
     const query = Array.from({ length: below(3) }, () => mutate(pick(PARAMETERS))).join('&')
     const rest = `${mutate(pick(HOSTS))}${mutate(pick(PATHS))}${query && '?'}${query}`
-    const body = below(6) ? `${pick(['', 'u'])}:${password}@${rest}` : `h${rest}${pick([...'?&;,'])}password=${password}`
+    const body = below(6)
+      ? `${pick(['', 'u'])}:${password}@${rest}`
+      : `h${rest}${pick([...'?&;,'])}password=${password}`
     const wrapper = pick(['', '', '"', "'", ' ', '\r\n'])
     const url = `${wrapper}${pick(SCHEMES)}://${body}${wrapper}`
     const context = `seed ${seed}: ${JSON.stringify(url)}`

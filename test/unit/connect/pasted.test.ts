@@ -58,7 +58,10 @@ test('quotes may surround a list or each URL', () => {
 
 test('connect rejects bad arguments with a TypeError that has no password', async () => {
   for (const url of [undefined, null, '', ' ', [], [undefined], 'refuse:', { password: 'zqzq' }, 'postgres://u:zqzq@'])
-    await assert.rejects(connect(url as never), (error) => error instanceof TypeError && !inspect(error).includes('zqzq'))
+    await assert.rejects(
+      connect(url as never),
+      (error) => error instanceof TypeError && !inspect(error).includes('zqzq'),
+    )
   await assert.rejects(connect('redis://h', { maxTtlMs: 1 } as never), /set max-ttl= in the URL/)
   await assert.rejects(connect(['redis://a', 'redis://b']), /allowFewer/)
 })
@@ -70,6 +73,7 @@ test('quorum members are told apart by their socket, host and port parameters', 
   }
 })
 
-test('random URLs round-trip or are rejected, and never show their password', () => assert.ok(fuzzUrls(1, 3_000).accepted > 100))
+test('random URLs round-trip or are rejected, and never show their password', () =>
+  assert.ok(fuzzUrls(1, 3_000).accepted > 100))
 
 test('random durations are exact or are rejected', () => fuzzDurations(1, 3_000))
