@@ -59,7 +59,7 @@ function parse(option: string, text: string, alternative: string): number {
 /** Shortens units and removes the spaces around them: `1 hour 30min` becomes `1h30m`. */
 function abbreviate(text: string): string {
   return text.replace(
-    /(?<=\d) ?([a-z]+) ?/g,
+    /(?<=\d) ?([a-z]+)(?: (?=\d))?/g,
     (_, unit: string) => LONG_UNITS.find(([, names]) => names.test(unit))?.[0] ?? unit,
   )
 }

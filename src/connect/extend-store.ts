@@ -29,7 +29,8 @@ export interface Advice {
 }
 
 export const certificateAdvice = (caParameter: string, unverified: string): Advice => ({
-  pattern: /self.signed certificate|unable to (?:get|verify) [\w ]*certificate/,
+  // In the CLI, some stores already name the parameter.
+  pattern: new RegExp(`^(?!.*${caParameter}=).*(?:self.signed |unable to (?:get|verify) [a-z ]*)certificate`),
   remedy: `in the store URL, set ${caParameter}=/path/ca.pem to trust the server, or ${unverified} to skip verification`,
 })
 
