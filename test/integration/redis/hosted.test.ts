@@ -106,6 +106,7 @@ describe('restricted servers', { concurrency: true }, () => {
     await redis.server.send('CONFIG', 'SET', 'maxmemory', 1)
     await until('the lease is evicted', async () => (await leases.inspect('k')) === null)
     await assert.rejects(lease.renew(), { reason: 'missing' })
+    await lease.release()
     await until('the store warns', async () => codes.length > 0)
     assert.deepEqual(codes, ['HOLDFAST_REDIS_EVICTING'])
   })
