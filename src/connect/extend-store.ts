@@ -31,7 +31,7 @@ export interface Advice {
 export const certificateAdvice = (caParameter: string, unverified: string): Advice => ({
   // In the CLI, some stores already name the parameter.
   pattern: new RegExp(`^(?!.*${caParameter}=).*(?:self.signed |unable to (?:get|verify) [a-z ]*)certificate`),
-  remedy: `in the store URL, set ${caParameter}=/path/ca.pem to trust the server, or ${unverified} to skip verification`,
+  remedy: `in the store URL, set ${caParameter}=FILE to trust the server, or ${unverified} to skip verification`,
 })
 
 export function withAdvice(store: Store, { pattern, remedy }: Advice): Store {

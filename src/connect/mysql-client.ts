@@ -5,7 +5,7 @@ import type { MysqlConnect, MysqlConnectionLike } from '../stores/mysql.js'
 import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import type { MysqlDescription } from './mysql-url.js'
-import { PoolSockets, poolLimits, STALL_TIMEOUT_MS } from './pool.js'
+import { PoolSockets, poolLimits } from './pool.js'
 import { readParameterFile, setTlsHost } from './tls-files.js'
 
 type Connection = MysqlConnectionLike & EventEmitter & { readonly stream: Socket }
@@ -84,13 +84,10 @@ export function createPool(description: MysqlDescription, warn: Warn): { pool: P
   }
   const pool = mysql
     .createPool({ ...config, stream, connectionLimit: maxConnections, connectTimeout: connectTimeoutMs })
-    .on('connection', (connection: Connection) => {
-      // The pool discards a broken connection, and its query reports the error.
-      connection.on('error', () => {})
-      connection.stream.on('timeout', () => connection.stream.destroy(new Error('the query timed out')))
-    })
-    .on('acquire', (connection: Connection) => connection.stream.ref().setTimeout(STALL_TIMEOUT_MS))
-    .on('release', (connection: Connection) => connection.stream.unref().setTimeout(0))
+    // The pool discards a broken connection, and its query reports the error.
+    .on('connection', (connection: Connection) => connection.on('error', () => {}))
+    .on('acquire', (connection: Connection) => sockets.markBusy(connection.stream))
+    .on('release', (connection: Connection) => sockets.markIdle(connection.stream))
     .promise()
   return { pool, close: () => sockets.close(pool.end()) }
 }

@@ -1,5 +1,6 @@
 /** What the connection pools behind `locks=table` have in common. */
 import type { Socket } from 'node:net'
+import type { Timer } from '../runtime/clock.js'
 import { sleep, systemEnvironment } from '../runtime/environment.js'
 import * as check from '../util/validate.js'
 import type { SqlParameters } from './sql-parameters.js'
@@ -16,10 +17,27 @@ export function poolLimits({ maxConnections = 4, connectTimeoutMs = 10_000 }: Sq
 /** Tracks a pool's sockets, because the drivers wait forever to close a connection to an unresponsive server. */
 export class PoolSockets {
   readonly #open = new Set<Socket>()
+  readonly #stallTimers = new WeakMap<Socket, Timer>()
 
   add(socket: Socket): Socket {
     this.#open.add(socket)
     return socket.once('close', () => this.#open.delete(socket))
+  }
+
+  /** Keeps the process alive, and destroys the socket if it stops receiving data before it is idle again. */
+  markBusy(socket: Socket): void {
+    const { bytesRead } = socket.ref()
+    const checkProgress = () => {
+      if (socket.bytesRead === bytesRead) socket.destroy(new Error('the query timed out'))
+      else if (!socket.destroyed) this.markBusy(socket)
+    }
+    this.#stallTimers.get(socket)?.cancel()
+    this.#stallTimers.set(socket, systemEnvironment().clock.timer(STALL_TIMEOUT_MS, checkProgress, { afterIo: true }))
+  }
+
+  markIdle(socket: Socket): void {
+    this.#stallTimers.get(socket)?.cancel()
+    socket.unref()
   }
 
   /** Waits briefly for the pool to end, then destroys the sockets that remain. */

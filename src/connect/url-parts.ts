@@ -33,7 +33,7 @@ export function splitUrl(url: string, defaultPort: number): UrlParts {
   }
   const [, userinfo, hosts = '', path = '', query = ''] = match
   // After a mistyped separator, the password would become part of a value that messages quote.
-  if (/[?&;,\s](?:password|pwd)=/i.test(`${hosts}/${path}?${query}`)) throw misplacedCredentials(url)
+  if (/[?&;,\s](?:password|pwd)=/i.test(url)) throw misplacedCredentials(url)
   return {
     endpoints: hosts === '' ? [] : hosts.split(',').map((host) => parseAddress(url, host, defaultPort)),
     credentials: userinfo === undefined ? null : parseCredentials(url, userinfo),

@@ -2,9 +2,10 @@
 
 import type { OpenOptions } from '../../connect/adapter.js'
 import { openMembers, validateQuorum } from '../../connect/open.js'
-import { splitUrlList, unwrapUrl } from '../../connect/pasted.js'
+import { unwrapUrl } from '../../connect/pasted.js'
 import { redactUrl } from '../../connect/redact.js'
 import { adapterFor, parseStoreUrl, type StoreDescription } from '../../connect/store-url.js'
+import { splitUrlList } from '../../connect/url-list.js'
 import type { Store } from '../../store.js'
 import { usageError } from '../exit.js'
 import { muteLibraries } from '../output/output.js'

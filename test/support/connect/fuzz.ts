@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { formatExactDuration, parseDuration } from '../../../src/connect/duration.js'
 import { InputError } from '../../../src/connect/input-error.js'
-import { splitUrlList } from '../../../src/connect/pasted.js'
 import { redactUrl } from '../../../src/connect/redact.js'
 import { adapterFor, KNOWN_SCHEMES, parseStoreUrl } from '../../../src/connect/store-url.js'
+import { splitUrlList } from '../../../src/connect/url-list.js'
 import { SeededRandom } from '../../../src/simulation/random.js'
 
 const SECRETS = ['zqzq', '48193']

@@ -3,8 +3,8 @@ import { resolve } from 'node:path'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
 import { connect } from '../../../src/connect/index.js'
-import { splitUrlList } from '../../../src/connect/pasted.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
+import { splitUrlList } from '../../../src/connect/url-list.js'
 import { fuzzDurations, fuzzUrls } from '../../support/connect/fuzz.js'
 
 const here = encodeURIComponent(resolve('x'))
