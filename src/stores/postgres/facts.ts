@@ -1,7 +1,6 @@
 /** Reads a server's identity and state, doing without the functions that hosted services withhold. */
 import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { Executor } from '../sql-session/operations.js'
-import { useTableStore } from '../sql-session/remedies.js'
 import { SQLSTATE, sqlStateOf } from './errors.js'
 
 export interface Facts {
@@ -83,7 +82,7 @@ export async function readFacts(session: Executor): Promise<Facts> {
     )
   // These distributed databases claim a PostgreSQL version. "-YB-" is YugabyteDB.
   if (/CockroachDB|-YB-/.test(version))
-    throw unsupported(`it does not implement advisory locks as PostgreSQL does, so ${useTableStore('postgres')}`)
+    throw unsupported('its advisory locks are not compatible, so keep leases in PostgreSQL, Redis or another store')
   try {
     if (!(Number(await select(session, "current_setting('server_version_num')")) >= MIN_VERSION)) throw unsupported()
     const timeline = await firstAvailable(session, [TIMELINE])

@@ -45,8 +45,8 @@ test('losing a race to a slow commit is not mistaken for a locked fence table', 
     assert.equal(await loser.tryAcquire('race'), null)
     return isCommitted
   })
-  await winning
-  assert.ok(await loser.tryAcquire('free'))
+  await (await winning).release()
+  await (await loser.acquire('free', { waitMs: 0 })).release()
 })
 
 test('a pool, TiDB and Vitess are referred to the table store', async (t) => {

@@ -12,13 +12,16 @@ import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
-const fixture = await postgresFixture(['max_connections=400', 'fsync=off'])
+const [fixture, { server: neonServer }] = await Promise.all([
+  postgresFixture(['max_connections=200']),
+  postgresFixture(['max_connections=200', 'fsync=off']),
+])
 const { server } = fixture
-await server.sql('create role app login')
+for (const each of [server, neonServer]) await each.sql('create role app login')
 
-async function createDatabase(database: string, setup: string) {
-  await server.sql(`create database ${database} owner app`)
-  await server.sql(setup, { database })
+async function createDatabase(database: string, setup: string, on = server) {
+  await on.sql(`create database ${database} owner app`)
+  await on.sql(setup, { database })
   return { database, user: 'app' }
 }
 
@@ -33,14 +36,14 @@ const aurora = await createDatabase(
   create view pg_catalog.pg_stat_wal as select unsupported() as stats_reset;
   grant select on pg_stat_wal to public`,
 )
-const neon = await createDatabase('neon', "alter database neon set neon.timeline_id = 'a454c1a8'")
+const neon = await createDatabase('neon', "alter database neon set neon.timeline_id = 'a454c1a8'", neonServer)
 const supabase = await createDatabase('supabase', 'create schema private authorization app')
 
 const pooler = await pgbouncer(server, 'session', 120)
 after(() => pooler.end())
 /** Neon's proxy passes everything through, except the process ID in the BackendKeyData message. */
 const announced = new WeakSet<object>()
-const neonProxy = await relay(server.port, (chunk, client) => {
+const neonProxy = await relay(neonServer.port, (chunk, client) => {
   const at = announced.has(client) ? -1 : chunk.indexOf('K\0\0\0\x0c')
   if (at >= 0) {
     chunk.writeInt32BE(2_000_000_000, at + 5)
@@ -54,7 +57,7 @@ const checks = new Map<string, () => Promise<void>>()
 for (const harness of [
   postgresHarness('Aurora', server, {}, server.port, aurora),
   postgresHarness('RDS Proxy for Aurora', server, { pooler: 'session' }, pooler.port, aurora),
-  postgresHarness('Neon', server, { pooler: 'session' }, neonProxy.port, neon),
+  postgresHarness('Neon', neonServer, { pooler: 'session' }, neonProxy.port, neon),
   postgresHarness('Supabase', server, { pooler: 'session', schema: 'private' }, pooler.port, supabase),
 ])
   await conformance({ ...harness, ttlMs: 1_000, test: (name, run) => checks.set(name, run) })
@@ -62,7 +65,7 @@ for (const harness of [
 describe('conformance of lists', () => {
   for (const [name, run] of checks) if (name.includes(': list: ')) test(name, run)
 })
-describe('conformance', { concurrency: 12 }, () => {
+describe('conformance', { concurrency: 20 }, () => {
   for (const [name, run] of checks) if (!name.includes(': list: ')) test(name, run)
 })
 
@@ -90,7 +93,7 @@ test('the probe says which events are undetected, and other products are still r
   await assert.rejects(run(), { code: 'ERR_LEASE_UNSAFE', message: /use PostgreSQL 14 or later/ })
   await alter(`alter function version rename to hidden_version;
     create function pg_catalog.version() returns text return 'CockroachDB CCL v24.3.0'`)
-  await assert.rejects(run(), { code: 'ERR_LEASE_UNSAFE', message: /CockroachDB.*postgresTableStore/ })
+  await assert.rejects(run(), { code: 'ERR_LEASE_UNSAFE', message: /CockroachDB.*another store/ })
 })
 
 test("Neon's proxy and wake-ups are explained, and its fsync setting is accepted", async (t) => {
@@ -99,7 +102,7 @@ test("Neon's proxy and wake-ups are explained, and its fsync setting is accepted
   const findings = await findingsOf(t, config, { pooler: 'session' })
   assert.match(findings, /scale to zero/)
   assert.doesNotMatch(findings, /fsync/)
-  assert.match(await findingsOf(t, {}), /fsync/)
+  assert.match(await findingsOf(t, { port: neonServer.port }), /fsync/)
 })
 
 test('the transaction poolers of Neon and Supabase are refused even if declared as session', () => {

@@ -16,6 +16,7 @@ test('unexpected payloads are ignored', async (t) => {
   assert.equal((await fixture.leases(t).inspect('k'))?.state, 'held')
   await lease.renew()
   assert.ok(lease.held)
+  await lease.release()
 })
 
 test('a malformed reply counts as no reply', async (t) => {

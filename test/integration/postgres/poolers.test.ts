@@ -62,6 +62,7 @@ describe('a pooler', () => {
     const { findings } = await fixture.store(t, { pooler: 'session' }, { port }).probe(call)
     assert.match(findings.find(({ level }) => level === 'unsafe')?.message ?? '', NOT_SESSION.message)
     await lease.renew()
+    await lease.release()
   })
 
   // Unnamed statements imitate a pooler that tracks prepared statements, such as PgBouncer 1.21.
@@ -82,6 +83,7 @@ describe('a pooler', () => {
       await application.query('begin')
       await assert.rejects(leases.tryAcquire('moved'), NOT_SESSION)
       await until('the earlier lease is lost', async () => !lease.held)
+      await lease.release()
       assert.equal(await fixture.leases(t).inspect('moved'), null)
       await application.end()
     })
