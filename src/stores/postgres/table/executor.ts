@@ -112,7 +112,7 @@ export class TableExecutor {
   #resultError(): Error {
     return markPermanent(
       new StoreUnsafeError(
-        `${this.location}: query() returned an unexpected result; it must resolve with the rows as objects, or { rows }`,
+        `${this.location}: query() returned an unexpected result; it must resolve with row objects or { rows }`,
       ),
     )
   }

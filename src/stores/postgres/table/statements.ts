@@ -10,8 +10,8 @@ const bytes = (n: number) => `decode($${n}::text, 'hex')`
 const array = (n: number) => `string_to_array($${n}::text, ',')`
 
 /** Makes this commit durable whatever the session's default, without weakening a stricter setting. */
-const DURABLE = `case current_setting('synchronous_commit')
-  when 'off' then set_config('synchronous_commit', 'on', true) end`
+const DURABLE = `case when current_setting('synchronous_commit') in ('off', 'local')
+  then set_config('synchronous_commit', 'on', true) end`
 const XID = 'pg_current_xact_id()::text'
 
 /** If a crash undoes a release, the key stays locked until it expires. That is acceptable only for short leases. */
@@ -90,7 +90,8 @@ export function tableStatements(schema: string) {
   const fences = `${quoteSchema(schema)}.lease_fences`
   const owned = `id = ${bytes(1)} and owner = ${bytes(2)}`
   const isLive = `expires_at > ${NOW}`
-  const revocation = `where id = ${bytes(1)} and ${isLive} returning json_build_array(${XID}, ${DURABLE})::text as result`
+  const revocation = `where id = ${bytes(1)} and ${isLive}
+    returning json_build_array(${XID}, ${DURABLE})::text as result`
   return {
     acquire: acquire(leases, fences),
     renew: renew(leases),

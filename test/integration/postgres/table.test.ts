@@ -1,0 +1,281 @@
+/** The table store under stalled statements, restarts and unsuitable connections. */
+import assert from 'node:assert/strict'
+import { after, describe, type TestContext, test } from 'node:test'
+import type pg from 'pg'
+import { createLeases } from '../../../src/index.js'
+import type { Claim, HeldRef, Store } from '../../../src/store.js'
+import { postgresTableStore } from '../../../src/stores/postgres.js'
+import { quorumStore } from '../../../src/stores/quorum.js'
+import { deferred } from '../../../src/util/async.js'
+import { plainClaim } from '../../support/claims.js'
+import { openPool } from '../../support/postgres/table.js'
+import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
+import { until } from '../../support/until.js'
+
+const server = await postgresServer(['synchronous_commit=off', 'wal_writer_delay=10s'])
+after(() => server.end())
+const pool = openPool(server)
+const store = postgresTableStore(pool)
+const call = { signal: new AbortController().signal }
+/** Far above the clock, so that only the counter can keep later tokens in order. */
+const FLOOR = 2n ** 60n
+
+let owners = 0
+const claimOf = (name: string, overrides: Partial<Claim> = {}) =>
+  plainClaim(`owner ${owners++}`, { key: { namespace: 'default', name }, ttlMs: 30_000, ...overrides })
+
+async function grant(from: Store, claim: Claim): Promise<HeldRef> {
+  const outcome = await from.acquire(claim, call)
+  assert.equal(outcome.kind, 'granted')
+  return { ...claim, fence: outcome.fence, fenceFloor: 0n }
+}
+
+async function connect(t: TestContext): Promise<pg.Client> {
+  const client = server.client()
+  await client.connect()
+  t.after(() => client.end())
+  return client
+}
+
+const count = async (from: string) => Number((await pool.query(`select count(*) from ${from}`)).rows[0].count)
+const blocked = (n: number) => until(`${n} blocked`, async () => (await count('pg_locks where not granted')) === n)
+const expire = (name: string) =>
+  pool.query('update holdfast.leases set expires_at = now() where name = $1', [Buffer.from(name)])
+const unsafe = (message: RegExp) => ({ name: 'StoreUnsafeError', message })
+
+/** Makes the first grant of a new store, which prunes. */
+async function prune(name: string): Promise<void> {
+  await grant(postgresTableStore(pool), claimOf(`prunes ${name}`))
+  await until('pruned', async () => (await count(`holdfast.leases where name like '${name}%'`)) === 0)
+}
+
+await grant(store, claimOf('creates the tables'))
+await server.sql(`create function stall() returns trigger language plpgsql as $$ begin
+    if current_setting('application_name') = tg_table_name then perform pg_advisory_xact_lock_shared(1); end if;
+    return new;
+  end $$;
+  create trigger stall before insert on holdfast.leases for each row execute function stall();
+  create trigger stall before insert on holdfast.lease_fences for each row execute function stall()`)
+
+/** Returns a store whose grants stop inside the server, after their snapshot and before they write to `table`. */
+async function stalledBefore(t: TestContext, table: string, isolation = 'read committed') {
+  const gate = await connect(t)
+  await gate.query('select pg_advisory_lock(1)')
+  const options = `-c default_transaction_isolation=${isolation.replace(' ', '\\ ')}`
+  const stalled = postgresTableStore(openPool(server, { application_name: table, options }))
+  return { stalled, resume: () => gate.query('select pg_advisory_unlock(1)') }
+}
+
+for (const isolation of ['read committed', 'repeatable read', 'serializable']) {
+  test(`${isolation}: a stalled grant exceeds the token of a lease that was pruned meanwhile`, async (t) => {
+    const name = `pruned ${isolation}`
+    const { stalled, resume } = await stalledBefore(t, 'lease_fences', isolation)
+    const late = grant(stalled, claimOf(name))
+    await blocked(1)
+    const { fence } = await grant(store, claimOf(name, { fenceFloor: FLOOR }))
+    await expire(name)
+    await prune(name)
+    await resume()
+    assert.ok((await late).fence > fence)
+  })
+
+  test(`${isolation}: a stalled grant yields to a holder that its snapshot lacks`, async (t) => {
+    const { stalled, resume } = await stalledBefore(t, 'lease_fences', isolation)
+    const late = stalled.acquire(claimOf(isolation), call)
+    await blocked(1)
+    const held = await grant(store, claimOf(isolation))
+    await resume()
+    assert.equal((await late).kind, 'held')
+    assert.equal((await store.renew(held, call)).kind, 'renewed')
+  })
+}
+
+test('no grant overtakes one that has allocated its token', async (t) => {
+  const { stalled, resume } = await stalledBefore(t, 'leases')
+  const first = grant(stalled, claimOf('allocated'))
+  await blocked(1)
+  const second = store.acquire(claimOf('allocated'), call)
+  await blocked(2)
+  await resume()
+  await first
+  assert.equal((await second).kind, 'held')
+})
+
+test('an acquire that completes after its release leaves the key free', async () => {
+  const [sent, released] = [deferred(), deferred()]
+  const reordering = postgresTableStore({
+    async query(text, values) {
+      if (text.includes('insert')) {
+        sent.resolve()
+        await released.promise
+      }
+      const result = await pool.query(text, values)
+      if (text.startsWith('delete')) released.resolve()
+      return result
+    },
+  })
+  const claim = claimOf('late')
+  const late = assert.rejects(reordering.acquire(claim, call), { effect: 'released' })
+  await sent.promise
+  await Promise.all([reordering.release(claim, call), late])
+  assert.equal(await store.inspect(claim.key, call), null)
+})
+
+test('a renewal does not revive a lease that expired while it waited for the row', async (t) => {
+  const locker = await connect(t)
+  const held = await grant(store, claimOf('waits', { ttlMs: 500 }))
+  await locker.query("begin; select from holdfast.leases where name = 'waits' for update")
+  const renewal = store.renew({ ...held, ttlMs: 30_000 }, call)
+  await until('expired', async () => (await store.inspect(held.key, call)) === null)
+  await locker.query('rollback')
+  assert.deepEqual(await renewal, { kind: 'lost', reason: 'missing' })
+})
+
+test('the TTL of a grant starts after its wait for the counter', async (t) => {
+  const { stalled, resume } = await stalledBefore(t, 'lease_fences')
+  const late = grant(stalled, claimOf('full'))
+  await blocked(1)
+  const [earliest] = await server.sql("select (now() + '30 s')::text")
+  await resume()
+  await late
+  assert.equal(await count(`holdfast.leases where name = 'full' and expires_at > '${earliest}'`), 1)
+})
+
+test('a refused attempt writes and locks no row', async () => {
+  await grant(store, claimOf('busy'))
+  const versions = () =>
+    server.sql(`select (xmin, xmax)::text from holdfast.leases where name = 'busy'
+      union all select (xmin, xmax)::text from holdfast.lease_fences`)
+  const before = await versions()
+  assert.equal((await store.acquire(claimOf('busy'), call)).kind, 'held')
+  assert.deepEqual(await versions(), before)
+})
+
+test('simultaneous renewals share a statement and get their own outcomes', async (t) => {
+  const all = await Promise.all(['a', 'b', 'c', 'd'].map((name) => grant(store, claimOf(name))))
+  await store.revoke?.(claimOf('a').key, { force: false }, call)
+  await Promise.all([expire('b'), expire('d')])
+  await grant(store, claimOf('d'))
+  const query = t.mock.fn((text: string, values: string[]) => pool.query(text, values))
+  const counted = postgresTableStore({ query })
+  const outcomes = await Promise.all(all.map((held) => counted.renew(held, call)))
+  const reasons = outcomes.map((outcome) => (outcome.kind === 'lost' ? outcome.reason : outcome.kind))
+  assert.deepEqual(reasons, ['revoked', 'missing', 'renewed', 'taken'])
+  assert.equal(query.mock.callCount(), 2, 'the batch and its confirmation')
+})
+
+test('an exhausted pool causes a warning', async () => {
+  const single = openPool(server, { max: 1 })
+  const starved = postgresTableStore(single)
+  const codes: string[] = []
+  starved.onWarning?.(({ code }) => codes.push(code))
+  const held = await grant(starved, claimOf('starved'))
+  const borrowed = await single.connect()
+  const renewal = starved.renew({ ...held, ttlMs: 100 }, call)
+  await until('warned', async () => codes.includes('HOLDFAST_POOL_EXHAUSTED'))
+  borrowed.release()
+  assert.equal((await renewal).kind, 'renewed')
+})
+
+describe('refusals', () => {
+  test('a connection inside a transaction, without aborting it', async (t) => {
+    const client = await connect(t)
+    await client.query('begin')
+    const inside = postgresTableStore(client, { schema: 'absent' })
+    await assert.rejects(inside.acquire(claimOf('k'), call), unsafe(/inside a transaction/))
+    await client.query('select 1')
+  })
+
+  test('a transaction that begins after the server checks', async (t) => {
+    const client = await connect(t)
+    const shared = postgresTableStore(client)
+    const held = await grant(store, claimOf('before begin'))
+    await shared.inspect(held.key, call)
+    await client.query('begin')
+    await assert.rejects(shared.acquire(claimOf('after begin'), call), unsafe(/inside a transaction/))
+    await assert.rejects(shared.renew(held, call), unsafe(/inside a transaction/))
+    await client.query('commit')
+    await grant(shared, claimOf('after begin'))
+  })
+
+  test('a user without CREATE gets statements that work', async () => {
+    await server.sql('create role "Plain user" login')
+    for (const schema of ['My locks', 'public', 'holdfast']) {
+      const limited = postgresTableStore(openPool(server, { user: 'Plain user' }), { schema })
+      const message = await limited.acquire(claimOf('limited'), call).then(String, String)
+      assert.match(message, /^StoreUnsafeError.*permission denied/)
+      await server.sql(message.split('to run: ')[1] ?? '')
+      await grant(limited, claimOf('limited'))
+    }
+  })
+
+  test('an unlogged table', async () => {
+    await server.sql('create schema fast; create unlogged table fast.leases (like holdfast.leases)')
+    const unlogged = postgresTableStore(pool, { schema: 'fast' })
+    await assert.rejects(unlogged.acquire(claimOf('k'), call), unsafe(/alter table fast.leases set logged/))
+  })
+
+  test('invalid arguments', async () => {
+    for (const bad of [undefined, {}, () => pool, 'postgres://app:secret@localhost/shop'])
+      assert.throws(() => postgresTableStore(bad as never), /^TypeError(?!.*secret).*needs a pg.Pool/)
+    assert.throws(() => postgresTableStore(pool, { pooler: 'session' } as never), /unknown option "pooler"/)
+    for (const result of [undefined, [], [['array mode']]])
+      await assert.rejects(postgresTableStore({ query: async () => result }).probe(call), unsafe(/unexpected result/))
+  })
+
+  test('a standby, until it is promoted with the leases of its primary', async (t) => {
+    const held = await grant(store, claimOf('replicated'))
+    const standby = await postgresStandby(server)
+    t.after(() => standby.end())
+    const replica = postgresTableStore(openPool(standby))
+    await assert.rejects(replica.acquire(claimOf('k'), call), unsafe(/standby/))
+    await assert.rejects(replica.renew(held, call), unsafe(/standby/))
+    assert.equal((await replica.probe(call)).findings[0]?.level, 'unsafe')
+    await standby.promote()
+    assert.equal((await replica.acquire(claimOf('replicated'), call)).kind, 'held')
+    assert.equal((await replica.renew(held, call)).kind, 'renewed')
+  })
+})
+
+test('a quorum keeps exclusion and token order when it loses its member with the highest counter', async () => {
+  for (const name of ['second', 'third']) await server.sql(`create database ${name}`)
+  const pools = ['postgres', 'second', 'third'].map((database) => openPool(server, { database }))
+  const open = (unreachable: number) => {
+    const down = { query: () => Promise.reject(new Error('unreachable')) }
+    const members = pools.map((each, i) => postgresTableStore(i === unreachable ? down : each))
+    return createLeases(quorumStore(members), { ttlMs: 30_000 })
+  }
+  await store.release(await grant(store, claimOf('vote', { fenceFloor: FLOOR })), call)
+  await using first = open(2)
+  await using second = open(0)
+  const lease = await first.acquire('vote', { waitMs: 20_000 })
+  await assert.rejects(second.acquire('vote', { waitMs: 0 }))
+  await lease.release()
+  assert.ok(lease.fence > FLOOR)
+  assert.ok((await second.acquire('vote', { waitMs: 20_000 })).fence > lease.fence)
+})
+
+test('a lease survives kill -9 without a grace period, even if synchronous_commit is off', async () => {
+  await using leases = createLeases(postgresTableStore(pool), { ttlMs: 60_000 })
+  const lease = await leases.acquire('survives', { fenceFloor: 2n * FLOOR })
+  const held = await grant(store, claimOf('last commit'))
+  await server.kill()
+  await server.start()
+  const other = postgresTableStore(openPool(server))
+  assert.equal((await other.renew(held, call)).kind, 'renewed')
+  assert.equal((await other.acquire(claimOf('survives'), call)).kind, 'held')
+  lease.assertHeld()
+  await lease.release()
+  assert.ok((await grant(other, claimOf('survives'))).fence > lease.fence)
+})
+
+test('without fsync there is a grace period, which limits the TTL', async () => {
+  await server.sql('alter system set fsync = off')
+  await server.sql('select pg_reload_conf()')
+  await until('reloaded', async () => String(await server.sql('show fsync')) === 'off')
+  const fresh = openPool(server)
+  const volatile = postgresTableStore(fresh)
+  assert.equal((await volatile.acquire(claimOf('volatile'), call)).kind, 'not-ready')
+  await assert.rejects(volatile.acquire(claimOf('volatile', { ttlMs: 60_000 }), call), unsafe(/maxTtlMs to 60000/))
+  await grant(postgresTableStore(fresh, { trustRestart: true }), claimOf('volatile'))
+})
