@@ -8,8 +8,8 @@ import { resultWithin } from './within.js'
 
 /** How long waiters rely on another waiter's attempt before one of them makes its own. */
 const SHARE_MS = 100
-/** A pause counts against the TTL and the call timeout. */
-const MAX_PAUSE_TTL_SHARE = 0.1
+/** A pause must fit within the call timeout, which for a quorum member is a twentieth of the TTL. */
+const MAX_PAUSE_TTL_SHARE = 0.04
 
 const heldBy = (holder: string | undefined): TableGrant => ({ kind: 'held', ...(holder !== undefined && { holder }) })
 
@@ -69,7 +69,6 @@ export class LocalContention {
     const sentAt = this.#clock.now()
     const result = await send()
     if (result.kind === 'granted') this.#streaks.onGrant(id, sentAt)
-    else this.#streaks.onRefusal(id, sentAt)
     return result
   }
 }

@@ -8,7 +8,7 @@ const INTERVAL_MS = { min: 20, max: 250, perKey: 0.2, afterError: 1_000 }
 /** A poll on a dead connection may never return. */
 const POLL_TIMEOUT_MS = 5_000
 /** A waiter that has not won the key after this many hints moves to the back, so that it cannot block the others. */
-const HINTS_PER_WAITER = 4
+const HINTS_PER_WAITER = 12
 
 /** The longer a lease has been held, the less likely it is to end soon. */
 export const pollInterval = (heldForMs: number): number =>

@@ -2,11 +2,13 @@ import type { Clock } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import type { Warn } from '../../util/warnings.js'
 import type { TableDialect } from './dialect.js'
+import { resultWithin } from './within.js'
 
 const EVERY = { grants: 250, ms: 60_000 }
 /** More than `EVERY.grants`, so that rows are deleted faster than grants can add them. */
 const LIMIT = 1_000
 const FAILURES_BEFORE_WARNING = 3
+const FINISH_MS = 1_000
 
 /** Deletes expired rows as a side effect of grants, starting with the first, so that no timer or job is needed. */
 export class Pruner {
@@ -15,6 +17,7 @@ export class Pruner {
   readonly #warn: Warn
   #grants = 0
   #failures = 0
+  #latest = Promise.resolve()
   #dueAt = Number.NEGATIVE_INFINITY
 
   constructor(dialect: TableDialect, clock: Clock, warn: Warn) {
@@ -24,7 +27,12 @@ export class Pruner {
   }
 
   onGrant(): void {
-    if (++this.#grants >= EVERY.grants || this.#clock.now() >= this.#dueAt) void this.#prune()
+    if (++this.#grants >= EVERY.grants || this.#clock.now() >= this.#dueAt) this.#latest = this.#prune()
+  }
+
+  /** Waits briefly for a running deletion, which a short-lived process would otherwise cut off every time. */
+  finish(): Promise<void> {
+    return resultWithin(this.#clock, FINISH_MS, this.#latest)
   }
 
   async #prune(): Promise<void> {

@@ -72,9 +72,9 @@ export class TableStore implements Store {
         return this.#grants.acquire(claim)
       })
       if (result.kind === 'held') return { ...result, queued: false }
-      const restarted = this.#checks.needsGrace(server) ? await this.#undoIfRestarted(claim) : null
+      if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim)
       if (!this.#isClosed) this.#pruner.onGrant()
-      return restarted ?? { ...result, ttlMs: claim.ttlMs }
+      return { ...result, ttlMs: claim.ttlMs }
     })
   }
 
@@ -122,19 +122,19 @@ export class TableStore implements Store {
     this.#isClosed = true
     this.#poller.close()
     this.#renewals.close()
+    await this.#pruner.finish()
   }
 
-  /** Only a check that follows a grant can prove that the server had not just restarted and lost an earlier lease. */
-  async #undoIfRestarted(claim: Claim): Promise<AcquireOutcome | null> {
+  /**
+   * Only a check that follows a grant can prove that the server had not just restarted and lost an earlier lease. The
+   * caller releases a rejected grant: a release sent from here could arrive late and free the grant of a retry.
+   */
+  async #assertNotRestarted(claim: Claim): Promise<void> {
     const server = await this.#checks.fresh().catch((cause: unknown) => {
       throw new StoreError(errorMessage(cause), 'unknown', { cause })
     })
-    const notReady = this.#checks.notReady(server, claim)
-    if (notReady)
-      await this.#grants.release(claim, 0).catch((cause: unknown) => {
-        throw new StoreError(errorMessage(cause), 'released', { cause })
-      })
-    return notReady
+    if (this.#checks.notReady(server, claim))
+      throw new StoreError(`${this.location}: the server has just restarted and may have lost leases`, 'unknown')
   }
 
   #limitTtl<T extends Claim | HeldRef>(request: T): T {

@@ -4,7 +4,7 @@ import { pollInterval } from './poller.js'
 /** A pause must outlast the poll interval of other processes, and the attempt that follows their poll. */
 const PAUSE_IN_POLLS = 1.5
 /** The length of a streak, in pauses. It doubles after each pause that no other process used. */
-const STREAK_IN_PAUSES = { min: 8, max: 64 }
+const STREAK_IN_PAUSES = { min: 4, max: 64 }
 const MAX_KEYS = 1_024
 
 interface Streak {
@@ -37,18 +37,13 @@ export class Streaks {
   onGrant(id: string, sentAt: number): void {
     const last = this.#streaks.get(id)
     let [startedAt, limit] = [sentAt, STREAK_IN_PAUSES.min]
-    if (last?.mustPause) limit = Math.min(last.limit * 2, STREAK_IN_PAUSES.max)
+    if (last?.mustPause && sentAt < last.noticedAt + pollInterval(0))
+      limit = Math.min(last.limit * 2, STREAK_IN_PAUSES.max)
     else if (last && sentAt < last.noticedAt) ({ startedAt, limit } = last)
     this.#streaks.delete(id)
     this.#streaks.set(id, { startedAt, limit, grantedAt: sentAt, noticedAt: sentAt, mustPause: false })
     const [oldest = id] = this.#streaks.keys()
     if (this.#streaks.size > MAX_KEYS) this.#streaks.delete(oldest)
-  }
-
-  /** Ends the streak if another process has taken the key since the last local release. */
-  onRefusal(id: string, sentAt: number): void {
-    const streak = this.#streaks.get(id)
-    if (streak?.mustPause && sentAt >= streak.noticedAt) this.#streaks.delete(id)
   }
 
   onRelease(id: string): void {

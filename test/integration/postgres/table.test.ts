@@ -192,10 +192,12 @@ describe('refusals', () => {
     const held = await grant(store, claimOf('before begin'))
     await shared.inspect(held.key, call)
     await client.query('begin')
-    await assert.rejects(shared.acquire(claimOf('after begin'), call), unsafe(/inside a transaction/))
-    await assert.rejects(shared.renew(held, call), unsafe(/inside a transaction/))
+    const leases = createLeases(shared)
+    await assert.rejects(leases.acquire('after begin', { waitMs: 0 }), unsafe(/inside a transaction/))
+    await assert.rejects(shared.renew(held, call), /inside a transaction/)
+    await leases.close()
     await client.query('commit')
-    await grant(shared, claimOf('after begin'))
+    await grant(store, claimOf('after begin'))
   })
 
   test('a user without CREATE gets statements that work', async () => {
@@ -252,12 +254,12 @@ test('a quorum keeps exclusion and token order when it loses its member with the
   await assert.rejects(second.acquire('vote', { waitMs: 0 }))
   await lease.release()
   assert.ok(lease.fence > FLOOR)
-  assert.ok((await second.acquire('vote', { waitMs: 20_000 })).fence > lease.fence)
+  await second.run('vote', { waitMs: 20_000 }, ({ fence }) => assert.ok(fence > lease.fence))
 })
 
 test('a lease survives kill -9 without a grace period, even if synchronous_commit is off', async () => {
-  await using leases = createLeases(postgresTableStore(pool), { ttlMs: 60_000 })
-  const lease = await leases.acquire('survives', { fenceFloor: 2n * FLOOR })
+  await using leases = createLeases(postgresTableStore(pool), { ttlMs: 60_000, fenceFloor: 2n * FLOOR })
+  const lease = await leases.acquire('survives')
   const held = await grant(store, claimOf('last commit'))
   await server.kill()
   await server.start()
@@ -274,8 +276,11 @@ test('without fsync there is a grace period, which limits the TTL', async () => 
   await server.sql('select pg_reload_conf()')
   await until('reloaded', async () => String(await server.sql('show fsync')) === 'off')
   const fresh = openPool(server)
-  const volatile = postgresTableStore(fresh)
+  const volatile = postgresTableStore(fresh, { maxTtlMs: 600_000 })
   assert.equal((await volatile.acquire(claimOf('volatile'), call)).kind, 'not-ready')
-  await assert.rejects(volatile.acquire(claimOf('volatile', { ttlMs: 60_000 }), call), unsafe(/maxTtlMs to 60000/))
+  await assert.rejects(
+    postgresTableStore(fresh).acquire(claimOf('volatile', { ttlMs: 60_000 }), call),
+    unsafe(/maxTtlMs to 60000/),
+  )
   await grant(postgresTableStore(fresh, { trustRestart: true }), claimOf('volatile'))
 })

@@ -84,7 +84,7 @@ export class PostgresTableDialect implements TableDialect {
       return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
     }
     const [, fence, xid] = row
-    await this.#executor.confirm(xid, () => this.#executor.run(this.#sql.keep, [...identify(claim), 0]))
+    await this.#executor.confirm(xid)
     return { kind: 'granted', fence: BigInt(fence) }
   }
 

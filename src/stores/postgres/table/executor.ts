@@ -75,17 +75,16 @@ export class TableExecutor {
   /**
    * Proves that a write was committed. A statement cannot tell whether it runs in a transaction block, and the
    * application can open one on a shared connection at any time.
-   * @param undo Runs if the transaction is still open, in case the application commits it later.
+   * The effect of a failure is `unknown`, because the application may still commit.
    */
-  async confirm(xid: string, undo?: () => Promise<unknown>): Promise<void> {
+  async confirm(xid: string): Promise<void> {
     const text = 'select json_build_array(pg_xact_status($1::text::xid8))::text as result'
     const [status] = await this.one<[string | null]>(text, [xid]).catch((cause: Error) => {
       throw new StoreError(cause.message, 'unknown', { cause })
     })
     if (status === 'committed') return
     if (status !== 'in progress') throw new StoreError(`${this.location}: the write was rolled back`, 'unknown')
-    await undo?.().catch(() => {})
-    throw transactionError(this.location)
+    throw new StoreError(transactionError(this.location).message, 'unknown')
   }
 
   async #send(text: string, values: string[]): Promise<unknown> {

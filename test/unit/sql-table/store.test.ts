@@ -1,0 +1,106 @@
+/** The shared layer of the table stores in virtual time, on a dialect backed by the memory store. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { createLeases } from '../../../src/index.js'
+import { sleep } from '../../../src/runtime/environment.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import type { TableDialect, TableGrant } from '../../../src/stores/sql-table/dialect.js'
+import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
+import { TableStore } from '../../../src/stores/sql-table/store.js'
+
+function setUp(notDurable: string | null = null) {
+  const environment = virtualEnvironment(1)
+  const { clock } = environment
+  const table = memoryStore({ environment })
+  const call = { signal: new AbortController().signal }
+  const sent = { acquire: 0, renew: 0, release: 0, read: 0, prune: 0 }
+  const server = { startedAt: -1e6, canPrune: true }
+  const warnings: string[] = []
+  const send = async <T>(kind: keyof typeof sent, statement: () => Promise<T>) => {
+    sent[kind]++
+    await sleep(clock, 1)
+    const result = await statement()
+    await sleep(clock, 1)
+    return result
+  }
+  const facts = { id: 'db', incarnation: '1', version: '1', serverTimeMs: 0, notDurable, refusal: null, findings: [] }
+  const dialect: TableDialect = {
+    name: 'table',
+    location: 'db',
+    inspectServer: async () => ({ ...facts, uptimeMs: clock.now() - server.startedAt }),
+    acquire: (claim) => send('acquire', () => table.acquire(claim, call) as Promise<TableGrant>),
+    renew: (batch) => send('renew', () => Promise.all(batch.map((held) => table.renew(held, call)))),
+    release: (ref) => send('release', async () => (await table.release(ref, call)).kind === 'released'),
+    read: (keys) => send('read', () => Promise.all(keys.map((key) => table.inspect(key, call)))),
+    prune: () => send('prune', async () => (server.canPrune ? 0 : assert.fail('permission denied'))),
+    list: () => assert.fail('unexpected list'),
+    revoke: () => assert.fail('unexpected revoke'),
+    isPoolExhausted: () => false,
+  }
+  const open = () =>
+    createLeases(new TableStore(dialect, resolveTableOptions('test', { environment })), {
+      environment,
+      ttlMs: 10_000,
+      onWarning: ({ code }) => void warnings.push(code),
+    })
+  return { environment, clock, sent, server, warnings, open }
+}
+
+const times = <T>(length: number, create: (i: number) => T) => Array.from({ length }, (_, i) => create(i))
+const WAIT = { waitMs: 600_000 }
+
+for (const [clients, holdMs, durationMs] of [
+  [16, 1, 4_000],
+  [1, 50, 6_000],
+  [2, 2_000, 120_000],
+] as const) {
+  test(`4 processes with ${clients} clients that hold for ${holdMs} ms: none starves or stampedes`, async () => {
+    const { environment, clock, sent, open } = setUp()
+    const loops = times(4, open).flatMap((leases) =>
+      times(clients, async () => {
+        let grants = 0
+        for (; clock.now() < durationMs; grants++) await leases.run('k', WAIT, () => sleep(clock, holdMs))
+        return grants
+      }),
+    )
+    const grants = await environment.runUntil(Promise.all(loops), 600_000)
+    assert.ok(Math.min(...grants) >= sent.release / grants.length / 3, `grants: ${grants}`)
+    assert.ok(sent.acquire < 3 * sent.release, JSON.stringify(sent))
+  })
+}
+
+test('waiters share polls, the oldest is woken first, and no timer is left', async () => {
+  const { environment, clock, sent, open } = setUp()
+  const [holder, waiting] = [open(), open()]
+  const lease = await environment.runUntil(holder.acquire('k'))
+  const order: number[] = []
+  const all = Promise.all(times(200, (i) => waiting.run('k', WAIT, () => order.push(i))))
+  await environment.advance(5_000)
+  assert.ok(sent.acquire + sent.read < 100, JSON.stringify(sent))
+  await environment.runUntil(Promise.all([lease.release(), all]))
+  assert.equal(order[0], 0)
+  await environment.advance(1_000)
+  assert.equal(clock.pendingTimers, 0)
+})
+
+test('600 leases need few renewal statements, and repeated pruning failures cause a warning', async () => {
+  const { environment, sent, server, warnings, open } = setUp()
+  server.canPrune = false
+  const leases = open()
+  const held = await environment.runUntil(Promise.all(times(600, (i) => leases.acquire(`k${i}`))))
+  await environment.advance(11_000)
+  assert.ok(held.every((lease) => lease.held))
+  assert.ok(sent.renew < 300, JSON.stringify(sent))
+  assert.deepEqual(warnings, ['HOLDFAST_PRUNE_FAILED'])
+})
+
+test('a restart that the pool hides starts the grace period if commits are not durable', async () => {
+  const { environment, clock, server, warnings, open } = setUp('fsync is off')
+  const leases = open()
+  await environment.runUntil(leases.run('k', () => {}))
+  server.startedAt = clock.now()
+  await environment.runUntil(leases.acquire('k', WAIT), 60_000)
+  assert.ok(clock.now() > server.startedAt + 30_000)
+  assert.ok(warnings.includes('HOLDFAST_NOT_DURABLE'))
+})
