@@ -1,6 +1,6 @@
 /** The table store on MySQL 8.4. */
 import assert from 'node:assert/strict'
-import { after, describe, test } from 'node:test'
+import { after, test } from 'node:test'
 import { mysqlTableStore } from '../../src/stores/mysql.js'
 import { likePlanetScale } from '../support/mysql/hosted.js'
 import { call, claimOf, TableFixture, tableConformance } from '../support/mysql/table-fixture.js'
@@ -8,7 +8,7 @@ import { serverTests, stallTests } from '../support/mysql/table-scenarios.js'
 
 const fixture = await TableFixture.start('mysql8')
 after(() => fixture.end())
-const planetScale = likePlanetScale(fixture.pool({ connectionLimit: 1 }))
+const planetScale = likePlanetScale(fixture.pool())
 
 test('if DDL is disabled, the error contains the migration', async () => {
   const message = await mysqlTableStore(planetScale).acquire(claimOf('k', 'a'), call).then(String, String)
@@ -16,10 +16,7 @@ test('if DDL is disabled, the error contains the migration', async () => {
   await fixture.server.sql(...(message.match(/CREATE TABLE [^;]+/g) ?? []))
 })
 
-describe('conformance', { concurrency: true }, () => {
-  tableConformance('varied sessions', fixture.variedPools())
-  tableConformance('a pool of one with the restrictions of PlanetScale', [planetScale])
-})
+tableConformance('varied sessions with the restrictions of PlanetScale', fixture.variedPools().map(likePlanetScale))
 
 stallTests(fixture)
 serverTests(fixture)

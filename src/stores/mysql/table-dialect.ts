@@ -14,6 +14,9 @@ import { isMissingTable, TableExecutor } from './table-executor.js'
 import { TableServerInspector } from './table-server.js'
 import * as sql from './table-statements.js'
 
+/** MariaDB turns a list of 1,000 values into a join, which may lock the whole table. */
+const DELETE_BATCH = 500
+
 export class MysqlTableDialect implements TableDialect {
   readonly name = 'mysql-table'
   readonly location: string
@@ -132,7 +135,7 @@ export class MysqlTableDialect implements TableDialect {
     await this.#executor.write(sql.raisePrunedFence(highest))
     const [[committed = 0] = []] = await this.#executor.select(sql.READ_PRUNED_FENCE)
     const ids = ended.map(([id = '']) => id)
-    await this.#executor.write(sql.deleteEnded(ids, BigInt(committed)))
+    while (ids.length > 0) await this.#executor.write(sql.deleteEnded(ids.splice(0, DELETE_BATCH), BigInt(committed)))
     return ended.length
   }
 

@@ -1,6 +1,7 @@
 /** Stalls, refusals and crashes of the table store. They run on both MariaDB and MySQL. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { adaptClient } from '../../../src/stores/mysql/table-client.js'
 import { MysqlTableDialect } from '../../../src/stores/mysql/table-dialect.js'
 import { idOf } from '../../../src/stores/mysql/table-statements.js'
@@ -29,8 +30,10 @@ export function stallTests(fixture: TableFixture): void {
   const rowsOf = (name: string) => fixture.server.sql(`SELECT 1 FROM holdfast_leases ${where(name)}`)
   const lockWait = () =>
     until('a statement waits for a row lock', async () => {
-      const [rows] = await pool.query("SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'")
-      return (rows as { Value: string }[])[0]?.Value !== '0'
+      // The server refreshes this table only if it has not been read for 100 ms.
+      await sleep(110)
+      const waiting = "SELECT trx_query FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'"
+      return (await fixture.server.sql(waiting)).some((text) => text.startsWith('UPDATE'))
     })
 
   /** Holds back the first matching statement until `resume()`. */
