@@ -111,10 +111,12 @@ export function renew(batch: readonly Renewal[], version: string): string {
     return `CASE id ${batch.map(({ id }, index) => `WHEN x'${id}' THEN ${values[index]}`).join(' ')} END`
   }
   return (
-    `UPDATE ${BY_ID} SET expires_at = GREATEST(expires_at, ${perRow((held) => after(held.ttlMs + held.lockDelayMs))}), ` +
+    `UPDATE ${BY_ID} ` +
+    `SET expires_at = GREATEST(expires_at, ${perRow((held) => after(held.ttlMs + held.lockDelayMs))}), ` +
     `fence_floor = GREATEST(fence_floor, ${perRow((held) => BigInt(held.fenceFloor))}), version = x'${version}' ` +
     `WHERE ${idIn(batch.map(({ id }) => id))} AND state = ${HELD} AND expires_at > ${NOW} ` +
-    `AND owner = ${perRow((held) => `x'${ownerHash(held.owner)}'`)} AND fence = ${perRow((held) => BigInt(held.fence))}`
+    `AND owner = ${perRow((held) => `x'${ownerHash(held.owner)}'`)} ` +
+    `AND fence = ${perRow((held) => BigInt(held.fence))} LIMIT ${batch.length}`
   )
 }
 
