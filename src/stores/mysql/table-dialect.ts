@@ -9,13 +9,15 @@ import type { Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome }
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { TableDialect, TableGrant, TableServer } from '../sql-table/dialect.js'
 import type { TableSettings } from '../sql-table/options.js'
-import type { TableClient } from './table-client.js'
+import { serverErrno, type TableClient } from './table-client.js'
 import { isMissingTable, TableExecutor } from './table-executor.js'
 import { TableServerInspector } from './table-server.js'
 import * as sql from './table-statements.js'
 
 /** MariaDB turns a list of 1,000 values into a join, which may lock the whole table. */
 const DELETE_BATCH = 500
+/** Under `sql_safe_updates`, MariaDB can reject a deletion that has no limit. */
+const UNSAFE_UPDATE = 1175
 
 export class MysqlTableDialect implements TableDialect {
   readonly name = 'mysql-table'
@@ -135,7 +137,13 @@ export class MysqlTableDialect implements TableDialect {
     await this.#executor.write(sql.raisePrunedFence(highest))
     const [[committed = 0] = []] = await this.#executor.select(sql.READ_PRUNED_FENCE)
     const ids = ended.map(([id = '']) => id)
-    while (ids.length > 0) await this.#executor.write(sql.deleteEnded(ids.splice(0, DELETE_BATCH), BigInt(committed)))
+    while (ids.length > 0) {
+      const { hinted, limited } = sql.deleteEnded(ids.splice(0, DELETE_BATCH), BigInt(committed))
+      await this.#executor.write(hinted).catch((error: unknown) => {
+        if (serverErrno(error) !== UNSAFE_UPDATE) throw error
+        return this.#executor.write(limited)
+      })
+    }
     return ended.length
   }
 

@@ -147,7 +147,11 @@ export const raisePrunedFence = (fence: bigint): string =>
 
 export const READ_PRUNED_FENCE = `SELECT CONCAT(fence) AS a FROM ${PRUNED} WHERE id = 0 LIMIT 1 FOR UPDATE`
 
-/** Only the multiple-table syntax of `DELETE` accepts an index hint. */
-export const deleteEnded = (ids: readonly string[], prunedFence: bigint): string =>
-  `DELETE ${LEASES} FROM ${BY_ID} WHERE ${idIn(ids)} AND expires_at <= ${NOW} ` +
-  `AND GREATEST(fence, fence_floor) <= ${prunedFence}`
+/** Only the multiple-table syntax accepts an index hint, and only the single-table syntax accepts a limit. */
+export function deleteEnded(ids: readonly string[], prunedFence: bigint): Record<'hinted' | 'limited', string> {
+  const where = `WHERE ${idIn(ids)} AND expires_at <= ${NOW} AND GREATEST(fence, fence_floor) <= ${prunedFence}`
+  return {
+    hinted: `DELETE ${LEASES} FROM ${BY_ID} ${where}`,
+    limited: `DELETE FROM ${LEASES} ${where} ORDER BY id LIMIT ${ids.length}`,
+  }
+}

@@ -30,6 +30,17 @@ test('rows of released keys are pruned', async () => {
   await until('most rows are gone', async () => Number(await fixture.server.sql(count)) < 150)
 })
 
+test('a store that is used once prunes before it closes', async () => {
+  for (const name of ['cron:1', 'cron:2', 'cron:3', 'cron:4']) {
+    const pool = fixture.pool({ connectionLimit: 1 })
+    const store = mysqlTableStore(pool)
+    await store.release(await hold(store, claimOf(name, 'a')), call)
+    await store.close()
+    await pool.end()
+  }
+  assert.deepEqual(await fixture.server.sql("SELECT 1 FROM holdfast_leases WHERE name = 'cron:1'"), [])
+})
+
 test('a server that reports Galera is refused', async () => {
   const galera = rowsOnly(fixture.pool(), (text) => (text.includes('wsrep_on') ? "SELECT 'wsrep_on', 'ON'" : text))
   await assert.rejects(mysqlTableStore(galera).acquire(claimOf('k', 'a'), call), unsafe(/Galera/))

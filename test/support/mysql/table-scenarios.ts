@@ -82,6 +82,17 @@ export function stallTests(fixture: TableFixture): void {
     })
   }
 
+  test('pruning works under sql_safe_updates', async () => {
+    await fixture.server.sql('TRUNCATE holdfast_leases')
+    const dialect = dialectOn(fixture.pool({}, 'SET sql_safe_updates = 1'))
+    for (const name of ['s1', 's2', 's3']) {
+      await dialect.acquire(claimOf(name, 'a'))
+      await dialect.release(claimOf(name, 'a'), 0)
+    }
+    await dialect.prune(100)
+    assert.deepEqual(await fixture.server.sql('SELECT 1 FROM holdfast_leases'), [])
+  })
+
   test('a stalled deletion spares rows that were used again', async () => {
     await store.release(await hold(store, claimOf('live', 'a')), call)
     await useAhead('raised')
