@@ -1,6 +1,6 @@
 /**
  * The operations of the MySQL table store. MySQL has no `UPDATE … RETURNING` and some clients hide row counts, so every
- * write sets a random version, and a grant or renewal counts only if that version is read back.
+ * write sets a random version, and a grant or renewal counts only if its effect is read back.
  */
 
 import { StoreError } from '../../errors.js'
@@ -61,6 +61,7 @@ export class MysqlTableDialect implements TableDialect {
 
   async #acquire(id: string, claim: Claim, isWanted: () => boolean): Promise<TableGrant> {
     let [row] = await this.#rows(sql.read([id]))
+    let first = row
     for (let attempts = 1; ; attempts++) {
       const holding = row?.holding
       if (holding && (holding.state !== 'held' || row?.owner !== sql.ownerHash(claim.owner)))
@@ -73,7 +74,9 @@ export class MysqlTableDialect implements TableDialect {
         holding ? sql.renew([{ ...claim, id, fence: seen.fence }], version) : sql.grant(seen, claim, version),
       )
       row = (await this.#rows(sql.readCommitted([id])))[0]
-      if (row?.version === version) return { kind: 'granted', fence: row.fence }
+      first ??= row
+      if (row && (row.version === version || isRenewedSince(first, row, claim)))
+        return { kind: 'granted', fence: row.fence }
       await pauseAfterConflict(this.#environment.clock, attempts)
     }
   }
@@ -81,16 +84,18 @@ export class MysqlTableDialect implements TableDialect {
   async renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]> {
     const outcomes: RenewOutcome[] = []
     let pending = batch.map((held, index) => ({ ...held, index, id: sql.idOf(held.key) }))
+    let first: Map<string, sql.LeaseRow> | undefined
     for (let attempts = 0; pending.length > 0; attempts++) {
       await pauseAfterConflict(this.#environment.clock, attempts)
       const version = this.#newVersion()
       await this.#executor.write(sql.renew(pending, version)).catch(emptyIfMissing)
       const rows = await this.#rowsById(sql.readCommitted(pending.map(({ id }) => id)))
+      first ??= rows
       for (const held of pending) {
         const row = rows.get(held.id)
         const reason = lossReason(held, row)
         if (reason) outcomes[held.index] = { kind: 'lost', reason }
-        else if (row?.version === version)
+        else if (row && (row.version === version || isRenewedSince(first.get(held.id), row, held)))
           outcomes[held.index] = { kind: 'renewed', fence: held.fence, ttlMs: held.ttlMs }
       }
       // The others were last written by an overlapping renewal, whose expiry may be earlier than this one's.
@@ -163,6 +168,16 @@ export class MysqlTableDialect implements TableDialect {
 function emptyIfMissing(error: unknown): never[] {
   if (isMissingTable(error)) return []
   throw error
+}
+
+/**
+ * Returns whether the owner has a full TTL, counted from the first read of the current call. Without this test,
+ * overlapping calls of one owner could overwrite each other's versions indefinitely.
+ */
+function isRenewedSince(first: sql.LeaseRow | undefined, row: sql.LeaseRow, request: Claim | HeldRef): boolean {
+  if (!first || row.holding?.state !== 'held' || row.owner !== sql.ownerHash(request.owner)) return false
+  const hasFloor = row.fence >= request.fenceFloor || row.fenceFloor >= request.fenceFloor
+  return hasFloor && row.expiresAtUs >= first.readAtUs + (request.ttlMs + request.lockDelayMs) * 1_000
 }
 
 function lossReason(held: HeldRef, row: sql.LeaseRow | undefined): LossReason | null {

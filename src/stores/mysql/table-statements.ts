@@ -48,6 +48,10 @@ export interface LeaseRow {
   readonly version: string
   readonly owner: string
   readonly fence: bigint
+  readonly fenceFloor: bigint
+  readonly expiresAtUs: number
+  /** The server's time when it read the row. */
+  readonly readAtUs: number
   /** `null` if the key is free. */
   readonly holding: (Holding & { readonly remainingMs: number }) | null
 }
@@ -55,21 +59,22 @@ export interface LeaseRow {
 /** Numbers are selected as text, because drivers round large integers. */
 const SELECT_ROWS =
   'SELECT HEX(id) AS a, HEX(version) AS b, HEX(owner) AS c, HEX(namespace) AS d, HEX(name) AS e, HEX(label) AS f, ' +
-  `CONCAT_WS(' ', state, fence, ${NOW} - granted_at, expires_at - ${NOW}) AS g FROM`
+  `CONCAT_WS(' ', state, fence, fence_floor, granted_at, expires_at, ${NOW}) AS g FROM`
 
 export function parseRow(columns: readonly string[]): LeaseRow {
   const [id = '', version = '', owner = ''] = columns.slice(0, 3).map((hex) => hex.toLowerCase())
   const [namespace = '', key = '', label] = columns.slice(3, 6).map((hex) => Buffer.from(hex, 'hex').toString())
-  const [code, token = '', ageUs, remainingUs] = (columns[6] ?? '').split(' ')
+  const [code, token = '', floor = '', ...times] = (columns[6] ?? '').split(' ')
+  const [grantedAtUs = 0, expiresAtUs = 0, readAtUs = 0] = times.map(Number)
   const state = STATES[Number(code)] ?? 'kept'
   const fence = BigInt(token)
-  const heldForMs = Math.max(0, Math.floor(Number(ageUs) / 1_000))
-  const remainingMs = Math.ceil(Number(remainingUs) / 1_000)
+  const heldForMs = Math.max(0, Math.floor((readAtUs - grantedAtUs) / 1_000))
+  const remainingMs = Math.ceil((expiresAtUs - readAtUs) / 1_000)
   const holding =
     state === 'free' || remainingMs <= 0
       ? null
       : { namespace, key, fence, state, heldForMs, remainingMs, ...(label ? { label } : {}) }
-  return { id, version, owner, fence, holding }
+  return { id, version, owner, fence, fenceFloor: BigInt(floor), expiresAtUs, readAtUs, holding }
 }
 
 export const read = (ids: readonly string[]): string => `${SELECT_ROWS} ${BY_ID} WHERE ${idIn(ids)} LIMIT ${ids.length}`

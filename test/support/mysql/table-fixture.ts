@@ -81,7 +81,14 @@ export class TableFixture {
 export function tableConformance(name: string, clients: readonly MysqlQueryable[]): void {
   let opened = 0
   const open = async () => mysqlTableStore(clients[opened++ % clients.length] as MysqlQueryable)
-  describe(name, { concurrency: 16 }, async () => {
-    await conformance({ name, test, open, wait: sleep, ttlMs: 1_000 })
+  describe(name, { concurrency: 1 }, async () => {
+    const checks = new Map<string, () => Promise<void>>()
+    await conformance({ name, test: (title, run) => checks.set(title, run), open, wait: sleep, ttlMs: 1_000 })
+    // These have short timeouts, so they must not queue behind the others for a connection.
+    const runsAlone = (title: string) => title.includes(': ambiguity: ')
+    describe('concurrent', { concurrency: 16 }, () => {
+      for (const [title, run] of checks) if (!runsAlone(title)) test(title, run)
+    })
+    for (const [title, run] of checks) if (runsAlone(title)) test(title, run)
   })
 }

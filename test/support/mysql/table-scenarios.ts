@@ -119,6 +119,17 @@ export function stallTests(fixture: TableFixture): void {
     assert.equal((await store.renew(second, call)).kind, 'renewed')
   })
 
+  test('a renewal or retry finishes even if another renewal always overtakes it', async () => {
+    const claim = claimOf('overtaken', 'a')
+    const held = await hold(store, claim)
+    const overtaken = rowsOnly(pool, async (text) => {
+      if (text.endsWith('FOR UPDATE')) await store.renew(held, call)
+      return text
+    })
+    assert.equal((await dialectOn(overtaken).renew([held]))[0]?.kind, 'renewed')
+    assert.deepEqual(await dialectOn(overtaken).acquire(claim), { kind: 'granted', fence: held.fence })
+  })
+
   test('a renewal that waits for a row lock beyond its TTL is a loss', async (t) => {
     const held = await hold(store, claimOf('waits', 'a'))
     const blocker = await begin(t, fixture, `SELECT 1 FROM holdfast_leases ${where('waits')} FOR UPDATE`)
