@@ -49,6 +49,7 @@ export class TableServerInspector {
       )
     // TiDB's nodes share their data, so they must not count as distinct servers. It ignores the InnoDB settings.
     const id = isTidb ? 'tidb' : idOf(facts)
+    const notDurable = isTidb ? null : checkDurability(facts)
     const serverTimeMs = Math.floor(Number(nowUs) / 1_000)
     const uptimeS = Number(facts.get('uptime')) || 0
     const hasStartTime = facts.has('uptime') && !isTidb
@@ -59,7 +60,10 @@ export class TableServerInspector {
       serverTimeMs,
       // Uptime is a difference of whole seconds, so it can be up to a second too high.
       uptimeMs: Math.max(0, uptimeS - 1) * 1_000,
-      notDurable: isTidb ? null : checkDurability(facts),
+      notDurable:
+        notDurable && !facts.has('uptime')
+          ? `${notDurable}, and the restart grace period cannot end because the server hides its Uptime`
+          : notDurable,
       refusal: obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : uncommitted,
       findings,
     }
