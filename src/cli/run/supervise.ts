@@ -223,7 +223,10 @@ function lossAdvice(reason: unknown, renewalError: unknown): string {
   if (why === 'expired' && renewalError !== null && !isTimeout(renewalError))
     return 'check the store, then run the command again'
   if (why === 'expired')
-    return 'check the store and whether this host was paused or overloaded, then retry, possibly with a longer --ttl'
+    return (
+      'check the store and whether this host was paused or overloaded, then retry, ' +
+      'possibly with a longer --ttl (and max-ttl, if the store has one)'
+    )
   if (why === 'missing')
     return "check whether the lease was revoked with --force or the store's data was deleted or replaced, then retry"
   if (why === 'taken') return 'the lease may have been revoked with --force; check who holds it now, then retry'
