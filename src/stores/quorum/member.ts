@@ -7,7 +7,6 @@ import { CallContext, cancellationOf } from '../../util/cancellation.js'
 export interface ServerInfo extends Probe {
   /** The server's wall clock minus the local monotonic clock, in ms, or `null` if the server reports no time. */
   readonly aheadMs: number | null
-  readonly anonymous?: boolean
 }
 
 /** A member and its result, which is an error or a description of its reply. Used to build error messages. */
