@@ -10,9 +10,10 @@ const UNTRUSTED = /self[- ]signed certificate|unable to (?:verify the first|get 
 export function describeTlsError(message: string): string | null {
   if (/wrong version number|packet length too long/.test(message)) return PLAIN_PORT
   if (!UNTRUSTED.test(message)) return null
+  const inClient = forAudience({ library: " (in a client's TLS options: ca, or rejectUnauthorized: false)", cli: '' })
   return (
     `${message}. Trust the server's CA with the URL parameter ca=FILE, or encrypt without verifying the server with ` +
-    `tls-verify=no${forAudience({ library: " (in a client's TLS options: ca, or rejectUnauthorized: false)", cli: '' })}`
+    `tls-verify=no${inClient}`
   )
 }
 
