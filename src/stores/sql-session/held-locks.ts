@@ -215,7 +215,8 @@ export class LockManager {
     session.coverTtl(ttlMs)
     const isHeld = await awaitResponse(session.check(lock, signal), signal)
     if (!isHeld) this.#heldLocks.lose(held, 'missing')
-    if (this.#heldLocks.at(lock) !== held) return false
+    // If the lease expired during the check, its release is already queued behind the check.
+    if (this.#heldLocks.at(lock) !== held || held.releasing) return false
     this.#heldLocks.extend(held, now + ttlMs)
     return true
   }

@@ -115,6 +115,7 @@ export class SessionStore implements Store {
     const { session, fence } = held
     const raised = ref.fenceFloor > fence ? session.raiseFence({ id: lock.id, floor: ref.fenceFloor }, signal) : null
     const [isHeld] = await Promise.all([this.#locks.confirm(held, ref.ttlMs, signal), raised])
+    if (held.releasing && this.#clock.now() >= held.until) return { kind: 'lost', reason: 'expired' }
     if (!isHeld) return { kind: 'lost', reason: this.#heldLocks.reasonFor(ref, lock) }
     return { kind: 'renewed', fence, ttlMs: ref.ttlMs }
   }

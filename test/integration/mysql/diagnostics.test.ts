@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { ConnectionOptions } from 'mysql2/promise'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { MysqlFixture } from '../../support/mysql/fixture.js'
@@ -41,10 +42,7 @@ test('losing a race to a slow commit is not mistaken for a locked fence table', 
     isCommitted = true
   })
   await until('the winner has the lock', async () => (await fixture.holderOf('race')) !== null)
-  await until('the winner has committed', async () => {
-    assert.equal(await loser.tryAcquire('race'), null)
-    return isCommitted
-  })
+  for (; !isCommitted; await sleep(20)) assert.equal(await loser.tryAcquire('race'), null)
   await (await winning).release()
   await (await loser.acquire('free', { waitMs: 0 })).release()
 })

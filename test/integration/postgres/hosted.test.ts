@@ -65,7 +65,7 @@ for (const harness of [
 describe('conformance of lists', () => {
   for (const [name, run] of checks) if (name.includes(': list: ')) test(name, run)
 })
-describe('conformance', { concurrency: 20 }, () => {
+describe('conformance', { concurrency: 12 }, () => {
   for (const [name, run] of checks) if (!name.includes(': list: ')) test(name, run)
 })
 

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease, Leases } from '../../../src/index.js'
+import { plainClaim } from '../../support/claims.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { until } from '../../support/until.js'
 
@@ -168,4 +169,20 @@ describe('a lease on PostgreSQL', () => {
     assert.equal(await fixture.number(`select count(*) from pg_stat_activity where application_name = 'refused'`), 1)
     await lease.release()
   })
+})
+
+test('a renewal fails if the lease expires while the reply is in transit', async (t) => {
+  const proxy = await fixture.proxy(t)
+  const store = fixture.store(t, {}, { port: proxy.port })
+  const uncancelled = { signal: new AbortController().signal }
+  // A long lease keeps the session open if it stalls.
+  await store.acquire(
+    plainClaim('anchor', { key: { namespace: 'default', name: 'anchor' }, ttlMs: 30_000 }),
+    uncancelled,
+  )
+  const claim = plainClaim('late', { key: { namespace: 'default', name: 'late' }, ttlMs: 400 })
+  const granted = await store.acquire(claim, uncancelled)
+  assert.ok(granted.kind === 'granted')
+  proxy.delay({ replies: 700 })
+  assert.equal((await store.renew({ ...claim, fence: granted.fence, ttlMs: 30_000 }, uncancelled)).kind, 'lost')
 })

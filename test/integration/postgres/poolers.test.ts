@@ -67,7 +67,7 @@ describe('a pooler', () => {
 
   // Unnamed statements imitate a pooler that tracks prepared statements, such as PgBouncer 1.21.
   for (const statements of ['prepared', 'unnamed'])
-    test(`transaction mode declared as session: ${statements} statements lock nothing on another backend`, async (t) => {
+    test(`transaction mode declared as session: ${statements} statements lock no other backend`, async (t) => {
       const { port, end } = await pgbouncer(fixture.server, 'transaction', 2)
       const connect = () => {
         const client = fixture.server.client({ port })
