@@ -64,7 +64,9 @@ describe('a server that was restarted without its data', () => {
         env: env('30s'),
       })
       assert.equal(result.code, code, result.stderr)
-      assert.match(result.stderr, ONE_LINE)
+      // A quiet wait starts with a warning, because it prints no progress.
+      const warning = options[0] === '--wait' ? /^.*\[HOLDFAST_RESTART_GRACE\]\n/ : ''
+      assert.match(result.stderr.replace(warning, ''), ONE_LINE)
       assert.match(result.stderr, /is not ready to grant "k": restart grace period.*retry in \d+(\.\d)?s/)
       const last = readFileSync(join(cli.directory, 'short'), 'utf8').trim().split('\n').at(-1) ?? ''
       assert.equal((JSON.parse(last) as { outcome: string }).outcome, 'not-ready')
