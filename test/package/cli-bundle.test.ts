@@ -61,7 +61,7 @@ test('an internal error prints a readable stack trace', async () => {
   const env = { HOLDFAST_DEBUG: '1', XDG_STATE_HOME: '', NODE_OPTIONS: `--require ${breaking}` }
   const { code, stderr } = await at.run(['run', 'k', '--', 'true'], { env })
   assert.equal(code, 64)
-  assert.match(stderr, /\n.* at homeFolder \(.*\/bundle\/cli\/main\.js:\d+:\d+\)/)
+  assert.match(stderr, /\n.* at homeDirectory \(.*\/bundle\/cli\/main\.js:\d+:\d+\)/)
 })
 
 test('an event loop that empties before the command completes is an internal error', async () => {
@@ -72,5 +72,5 @@ test('an event loop that empties before the command completes is an internal err
   )
   const { code, stderr } = await at.run(['--version'], { env: { NODE_OPTIONS: `--require ${mute}` } })
   assert.equal(code, 70)
-  assert.match(stderr, /^holdfast: unexpected: [^\n]+\n$/)
+  assert.match(stderr, /^holdfast: unexpected error: [^\n]+\n$/)
 })
