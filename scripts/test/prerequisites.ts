@@ -1,5 +1,5 @@
 /** The servers and tools that the tiers beyond `npm test` need, and the commands that install them. */
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { isInstalled, TOOLCHAINS, TOOLS_DIRECTORY, type Toolchain } from '../../test/support/toolchains.js'
 
@@ -84,7 +84,8 @@ function condaSteps(): InstallStep[] {
 
 /** Jest, Vitest, webpack and the package linters. They are not devDependencies, to keep installation from git light. */
 function consumerSteps(): InstallStep[] {
-  if (existsSync('tools/consumers/node_modules')) return []
+  const { dependencies } = JSON.parse(readFileSync('tools/consumers/package.json', 'utf8'))
+  if (Object.keys(dependencies).every((name) => existsSync(join('tools/consumers/node_modules', name)))) return []
   return [
     { command: ['npm', 'ci', '--ignore-scripts', '--no-audit', '--prefix', 'tools/consumers'], obstacle: undefined },
   ]
