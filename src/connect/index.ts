@@ -58,7 +58,10 @@ function parseMember(url: unknown): StoreDescription {
 function validateOptions(options: unknown): void {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw new InputError('connect: options must be an object; for a quorum, pass the URLs in one array')
-  for (const [option, { name }] of Object.entries({ ...REDIS_PARAMETERS, ...POSTGRES_PARAMETERS })) {
-    if (option in options) throw new InputError(`connect: ${option} is a store option; set ${name}= in the URL instead`)
+  for (const [option, parameter] of Object.entries({ ...REDIS_PARAMETERS, ...POSTGRES_PARAMETERS })) {
+    if (!(option in options)) continue
+    const value: unknown = Reflect.get(options, option)
+    const text = typeof value === 'boolean' || Number.isInteger(value) ? parameter.format(value as never) : 'VALUE'
+    throw new InputError(`connect: ${option} is a store option; set ${parameter.name}=${text} in the URL instead`)
   }
 }

@@ -2,7 +2,7 @@
 import { nearest } from '../util/nearest.js'
 import { formatExactDuration, parseDuration } from './duration.js'
 import { resolvePath } from './paths.js'
-import { invalidUrl, misplacedCredentials } from './url-parts.js'
+import { invalidUrl, misplacedCredentials, wrongSeparator } from './url-parts.js'
 
 export interface Parameter<Value> {
   readonly name: string
@@ -120,6 +120,8 @@ export function translate(url: string, given: Query, aliases: Aliases): Map<stri
   const sources = new Map<string, string>()
   for (const [source, text] of given) {
     const alias = Object.hasOwn(aliases, source) ? aliases[source] : undefined
+    // An ignored parameter must not hide one that was appended with the wrong separator.
+    if (alias && /[?;][\w-]+=/.test(text)) throw wrongSeparator(url)
     for (const [name, value] of Object.entries(alias?.(url, text, source) ?? { [source]: text })) {
       if ((query.get(name) ?? value) !== value)
         throw invalidUrl(url, `${sources.get(name)} and ${source} contradict each other; remove one`)

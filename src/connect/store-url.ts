@@ -51,6 +51,8 @@ export function parseStoreUrl(text: string): ParsedStoreUrl {
   const url = unwrapUrl(text)
   if (!url.isWellFormed()) throw new InputError('the store URL is not well-formed Unicode; percent-encode it as UTF-8')
   if (/^["'`“‘]/.test(url)) throw new InputError('the store URL has unmatched or typographic quotes; remove them')
+  if (/^(?:export )?[A-Z_]+=/.test(url))
+    throw new InputError('the store URL begins with a variable assignment; pass only the part after the first =')
   const scheme = /^([a-z][a-z0-9+.-]*):/i.exec(url)?.[1]?.toLowerCase()
   const valid = `valid schemes: ${KNOWN_SCHEMES.join(', ')}`
   if (scheme === undefined) {

@@ -45,7 +45,12 @@ export function splitUrl(url: string, defaultPort: number): UrlParts {
 export const misplacedCredentials = (url: string): Error =>
   invalidUrl(url, `put the user and password before the host: ${url.slice(0, url.indexOf(':'))}://user:password@host`)
 
+export const wrongSeparator = (url: string): Error =>
+  invalidUrl(url, 'one parameter runs into the next; write ? before the first parameter and & before each other one')
+
 function parseQuery(url: string, query: string): ReadonlyMap<string, string> {
+  // These parameters select which locks are used. Swallowed by another value, they would silently allow two holders.
+  if (/[?;,\s](?:locks|holdfast-schema|hash-tag)=/.test(query)) throw wrongSeparator(url)
   const parameters = new Map<string, string>()
   for (const [name, value] of new URLSearchParams(query)) {
     if (parameters.has(name)) throw invalidUrl(url, `the parameter ${JSON.stringify(name)} is given twice`)

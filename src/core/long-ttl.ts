@@ -71,8 +71,9 @@ export function describeLongTtl(requestedMs: number, { ttlMs, extraTtlMs }: Spli
     (extraTtlMs > 0 ? ', while a crashed holder blocks the key for the whole TTL' : '') +
     '. The TTL need not cover the job, because the lease is renewed automatically. To survive longer pauses, ' +
     forAudience({
-      library: "set the store's maxTtlMs or use postgresTableStore or mysqlTableStore.",
-      cli: 'set max-ttl in the store URL or use PostgreSQL or MySQL with locks=table.',
-    })
+      library: "set the store's maxTtlMs or use postgresTableStore or mysqlTableStore",
+      cli: 'set max-ttl in the store URL or use PostgreSQL or MySQL with locks=table',
+    }) +
+    '. Make either change in all clients together.'
   )
 }

@@ -5,6 +5,8 @@
 import { forAudience, optionMs, optionName } from './message-style.js'
 
 export const describeValue = (value: unknown): string => {
+  // A connection string that was passed by mistake can contain a password.
+  if (typeof value === 'string' && /:\/\/|password=/i.test(value)) return 'a connection string'
   if (typeof value === 'string') return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}…` : value)
   if (typeof value === 'bigint') return `${value}n`
   return typeof value === 'object' && value !== null ? `an ${Array.isArray(value) ? 'array' : 'object'}` : String(value)
@@ -88,7 +90,10 @@ export function boolean(option: string, value: unknown): asserts value is boolea
 export function store(option: string, value: unknown): void {
   const members = ['traits', 'acquire', 'renew', 'release', 'inspect', 'close']
   if (typeof value !== 'object' || value === null || !members.every((member) => member in value)) {
-    throw typeError(option, `a store, such as sqliteStore(…) (an object with ${members.join(', ')})`, value)
+    throw new TypeError(
+      `${optionName(option)} must be a store, but got ${describeValue(value)}. Wrap a client in a store such as ` +
+        "redisStore(client) or postgresTableStore(pool), or pass a URL to connect() from 'holdfast/connect'",
+    )
   }
 }
 

@@ -5,7 +5,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import type { Finding, Probe, StoreTraits } from '../../store.js'
 import { EXIT } from '../exit.js'
 import { formatDuration } from '../output/duration.js'
-import { describeGuarantees } from '../output/guarantees.js'
+import { describeGuarantees, describeLockKind } from '../output/guarantees.js'
 import { print, printable } from '../output/output.js'
 import { clockTime } from '../output/wall-time.js'
 import { has, type Parsed } from '../parser/args.js'
@@ -91,8 +91,10 @@ async function collectTrialFindings(target: Target, { kind, message }: Trial): P
 }
 
 /** `run` cannot use a quorum of session-based stores, because its watchdog cannot keep several sessions open. */
-const listGuarantees = ({ members }: Target, traits: StoreTraits): string[] =>
-  describeGuarantees(traits, traits.detachable || members.length === 1)
+const listGuarantees = ({ members }: Target, traits: StoreTraits): string[] => [
+  ...describeGuarantees(traits, traits.detachable || members.length === 1),
+  ...describeLockKind(members),
+]
 
 const toJson = ({ target, probe: { traits, version }, trial: { kind, retryAfterMs }, findings }: Report) => ({
   store: target.location,

@@ -2,6 +2,7 @@ import type { Leases } from '../../core/leases.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import { EXIT, usageError } from '../exit.js'
+import { describeLockKind } from '../output/guarantees.js'
 import { formatHoldingTable, holdingIdentity, holdingToJson } from '../output/holdings.js'
 import { print, printable, say } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
@@ -21,7 +22,10 @@ export async function ls(parsed: Parsed): Promise<number> {
   const { clock } = systemEnvironment()
   const filter = prefix && ` with prefix ${JSON.stringify(prefix)}`
   const namespace = JSON.stringify(target.namespace ?? 'default')
-  const emptyMessage = `no keys${filter} are held in namespace ${namespace} of ${target.location}`
+  const emptyMessage = [
+    `no keys${filter} are held in namespace ${namespace} of ${target.location}`,
+    ...describeLockKind(target.members),
+  ].join('. ')
   const data = (holdings: readonly Holding[]) => holdings.map((each) => holdingToJson(each, clock.wall()))
   return withLeases(target, async (leases) => {
     if (intervalMs !== null) {

@@ -1,6 +1,7 @@
 /** Describes the guarantees that follow from a store's traits, for `holdfast doctor`. */
 
 import { formatExactDuration } from '../../connect/duration.js'
+import type { StoreDescription } from '../../connect/store-url.js'
 import type { StoreTraits } from '../../store.js'
 import { minRunTtlMs } from '../run/plan.js'
 
@@ -48,11 +49,22 @@ export function describeGuarantees(traits: StoreTraits, supportsRun: boolean): s
     ...(traits.longTtlMaxMs === undefined
       ? []
       : [
-          `With a heartbeat it can be up to ${formatExactDuration(traits.longTtlMaxMs)}, ` +
+          `A longer TTL, up to ${formatExactDuration(traits.longTtlMaxMs)}, is accepted with a heartbeat, ` +
             `but the lease is still lost after ${formatExactDuration(traits.ttlMaxMs)} without a renewal.`,
         ]),
     ...(supportsRun
       ? []
       : ['Only the library can use this store: holdfast run needs leases that outlive a killed process.']),
   ]
+}
+
+/** Names the kind of SQL locks in use, because a forgotten `locks=table` is otherwise invisible. */
+export function describeLockKind(members: readonly StoreDescription[]): string[] {
+  const notes = members.flatMap((member) => {
+    if (member.kind !== 'postgres' && member.kind !== 'mysql') return []
+    return member.parameters.locks === 'table'
+      ? 'This URL selects table leases, which are separate from the session locks of clients without locks=table.'
+      : 'This URL selects session locks, which are separate from the leases of clients with locks=table.'
+  })
+  return [...new Set(notes)]
 }

@@ -26,7 +26,8 @@ export function findCommand(word: string): CommandSpec {
   const names = COMMANDS.map(({ name }) => name)
   if (word.startsWith('-'))
     throw usageError(
-      `options come after the command: holdfast COMMAND ${shellWord(word)} … (except --help and --version)`,
+      `options come after the command: holdfast COMMAND ${shellWord(word)} … (except --help and --version); ` +
+        'to run a program under a lease, use holdfast run KEY -- PROGRAM',
     )
   const near = nearest(word, names)
   const hint = near ? `did you mean ${near}?` : `valid commands: ${names.join(', ')}; see holdfast --help`

@@ -87,5 +87,8 @@ export function describeError(error: unknown): string {
         cli: 'ssl-ca=FILE, or with ssl=encrypt if the server need not be verified',
       })}`
     )
-  return describeCertificateError(error, { ca: 'ssl-ca=FILE', unverified: 'ssl=encrypt' }) ?? message
+  return (
+    describeCertificateError(error, { ca: 'ssl-ca=FILE', unverified: 'ssl=encrypt', anyName: 'ssl=verify-ca' }) ??
+    message
+  )
 }

@@ -153,6 +153,11 @@ describe('MariaDB', () => {
   after(() => server.end())
   const store = (user: string) => server.database.url.replace('app@', `${user}@`)
 
+  test('doctor and ls name the kind of locks that the URL selects', async () => {
+    assert.match((await cli.run(['doctor', '--store', store('reader')])).stdout, /selects session locks/)
+    assert.match((await cli.run(['ls', '--store', `${store('app')}?locks=table`])).stderr, /selects table leases/)
+  })
+
   test('detects a missing fencing table that the user cannot create', async () => {
     assert.match(
       await assertAgreesWithRun(store('reader'), 78),

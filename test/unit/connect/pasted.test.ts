@@ -62,7 +62,7 @@ test('connect rejects bad arguments with a TypeError that has no password', asyn
       connect(url as never),
       (error) => error instanceof TypeError && !inspect(error).includes('zqzq'),
     )
-  await assert.rejects(connect('redis://h', { maxTtlMs: 1 } as never), /set max-ttl= in the URL/)
+  await assert.rejects(connect('redis://h', { maxTtlMs: 1 } as never), /set max-ttl=1ms in the URL/)
   await assert.rejects(connect(['redis://a', 'redis://b']), /allowFewer/)
 })
 

@@ -43,7 +43,7 @@ function queryFunction(pool: Members): TableClient['query'] {
   // The value is not quoted, because it may be a URL with a password.
   throw new TypeError(
     'postgresTableStore needs a pg.Pool, a postgres.js instance, a Prisma client or an object with ' +
-      "query(text, values). For a URL, add ?locks=table and use connect() from 'holdfast/connect'",
+      "query(text, values). For a URL, add the parameter locks=table and use connect() from 'holdfast/connect'",
   )
 }
 
