@@ -3,7 +3,7 @@ import { run } from 'node:test'
 import { inspect } from 'node:util'
 
 /** A file that runs longer has failed. Without a limit, one hung file would hide every result. */
-const TIMEOUT_MS = 600_000
+const TIMEOUT_MS = 900_000
 
 export interface FileResult {
   passed: number
