@@ -6,6 +6,7 @@ import { describe, test } from 'node:test'
 import { alive, cliFixture, eventually, PROCESS_TREE, pidsIn } from '../../support/cli/fixture.js'
 import { type Terminal, terminals } from '../../support/cli/terminal.js'
 import { needsCommands, WITHIN_MS } from '../../support/cli/tmux.js'
+import { openRaw } from '../../support/sqlite/raw.js'
 
 const cli = cliFixture()
 const terminal = terminals(cli)
@@ -155,13 +156,24 @@ describe('keys that send signals', withTmux, () => {
   })
 })
 
+/** Presses Ctrl-Z while holding the write lock. A job that is stopped inside a write would keep the file locked. */
+async function suspend(shell: Terminal): Promise<void> {
+  const database = openRaw(cli.db)
+  try {
+    database.exec('PRAGMA busy_timeout = 20000; BEGIN IMMEDIATE')
+    shell.press('C-z')
+    assert.equal(await shell.prompt(), 148)
+  } finally {
+    database.close()
+  }
+}
+
 describe('job control', withTmux, () => {
   test('Ctrl-Z stops the job, fg continues it: the lease is held, input works', async () => {
     const shell = await terminal()
     const log = await startCounter(shell, 'job')
     const pid = Number(/pid (\d+)/.exec(text(log))?.[1])
-    shell.press('C-z')
-    assert.equal(await shell.prompt(), 148)
+    await suspend(shell)
     await eventually('the command is stopped', () => stateOf(pid) === 'T')
     assert.equal(stateOf(holder(log)), 'T')
     assert.equal(await shell.run('jobs'), 0)
@@ -183,8 +195,7 @@ describe('job control', withTmux, () => {
     await other.waitForOutput(/up/)
     shell.line('holdfast run awaited -- echo ran')
     await shell.sees(/held by/)
-    shell.press('C-z')
-    assert.equal(await shell.prompt(), 148)
+    await suspend(shell)
     other.process.stdin?.end()
     assert.equal((await other.ended).code, 0)
     shell.line('fg')
@@ -195,8 +206,7 @@ describe('job control', withTmux, () => {
   test('bg continues it in the background, and wait gives its exit code', async () => {
     const shell = await terminal()
     const log = await startCounter(shell, 'bg', 'detached')
-    shell.press('C-z')
-    assert.equal(await shell.prompt(), 148)
+    await suspend(shell)
     assert.equal(await shell.run('bg'), 0)
     await waitForLog(log, 'CONT')
     writeFileSync(path(`${log}.stop`), '')
@@ -267,8 +277,7 @@ describe('job control', withTmux, () => {
       'the process tree has started',
       () => pidsIn(text('family.pids')).length === 3 && existsSync(path('family.tick')),
     )
-    shell.press('C-z')
-    assert.equal(await shell.prompt(), 148)
+    await suspend(shell)
     const next = await cli.run(['run', 'slept', '--', 'date', '+%s%N'])
     assert.equal(next.code, 0)
     assert.deepEqual(pidsIn(text('family.pids')).filter(alive), [])
@@ -338,8 +347,7 @@ describe('the terminal itself', withTmux, () => {
       const log = `keys-${what.replace(' ', '-')}.log`
       shell.line(`${before} holdfast run keys -- "$NODE" counter.mjs ${log} detached`)
       await eventually('the counter is up', () => text(log).includes('pid'), WITHIN_MS)
-      shell.press('C-z')
-      assert.equal(await shell.prompt(), 148)
+      await suspend(shell)
       shell.line('fg')
       await waitForLog(log, 'CONT')
       shell.press('C-c')
