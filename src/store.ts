@@ -232,12 +232,53 @@ export interface LeaseWarning {
 
 export type WarningListener = (warning: LeaseWarning) => void
 
+/** A value that the holder of a key stores for later holders. `once()` keeps its completed slots in it. */
+export interface KeyRecord {
+  /** At most 8,192 printable ASCII characters, which the store does not interpret. */
+  readonly value: string
+  /** How long the store keeps the value after this write. It may keep it longer, but must eventually delete it. */
+  readonly retainMs: number
+}
+
+type Lost = Extract<RenewOutcome, { kind: 'lost' }>
+
+/** `values` is empty if there is no record. A quorum returns the values of a majority, which the caller merges. */
+export type ReadRecordOutcome = { readonly kind: 'read'; readonly values: readonly string[] } | Lost
+
+export type WriteRecordOutcome = { readonly kind: 'written' } | Lost
+
+/** A request to take over a detached lease. The inherited `owner` and `fence` are those of the detached lease. */
+export interface Adoption extends HeldRef {
+  /** May equal `owner`, which lets another process renew or release the lease without invalidating its token. */
+  readonly newOwner: string
+  readonly label?: string
+  readonly life: Life
+  /** The result of `Store.detach`, or `''` if the store does not have that method. */
+  readonly state: string
+}
+
+/** Tells the core how much load to put on a store. These values affect speed, never safety. */
+export interface StoreTuning {
+  /** The limit on acquire requests in flight. It also applies to releases, and to other calls. Default 256. */
+  readonly maxCalls?: number
+  /** The limit on renewals in flight. Default 2,048. */
+  readonly maxRenewals?: number
+  /** How many waiters of one `Leases` may compete for a key at the store. Default 64, the minimum for `fifo`. */
+  readonly maxWaitersPerKey?: number
+  /**
+   * Set if a holder's `watch` also delivers a hint that arrived between the grant and the call. A busy core then starts
+   * the watch up to 50 ms late, so that short leases need none.
+   */
+  readonly replaysHints?: boolean
+}
+
 export interface Store {
   /** A human-readable name, such as `"redis"` or `"quorum(redis,redis,redis)"`. */
   readonly name: string
   /** A path, or a URL without its password, for use in messages. */
   readonly location?: string
   readonly traits: StoreTraits
+  readonly tuning?: StoreTuning
   /**
    * Atomically acquires the key if it is free. Repeating a granted request with the same owner token resets the TTL and
    * returns the same fencing token. An unsuccessful attempt does not affect the holder.
@@ -259,6 +300,23 @@ export interface Store {
    * when its lease may have been revoked or lost.
    */
   watch?(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch>
+  /** Reads the key's record if the caller holds the lease. The result includes every write by an earlier holder. */
+  readRecord?(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome>
+  /**
+   * Replaces the key's record, atomically with a check that the caller holds the lease. The record outlasts the lease.
+   * A holder writes only one value, but may repeat the request.
+   */
+  writeRecord?(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome>
+  /**
+   * Finishes background work on a lease and forgets it locally, so that neither `close()` nor other leases affect it.
+   * Returns the state that `adopt` needs. Only stores that keep local state about their leases need this method.
+   */
+  detach?(held: HeldRef, call: CallOptions): Promise<string>
+  /**
+   * Atomically replaces the owner token and resets the TTL, keeping the fencing token. Refuses an expired or revoked
+   * lease. Repeating the request with the same `newOwner` succeeds. Requires `traits.detachable`.
+   */
+  adopt?(adoption: Adoption, call: CallOptions): Promise<RenewOutcome>
   /** Queries the server for its identity and checks its configuration. */
   probe(call: CallOptions): Promise<Probe>
   /**
