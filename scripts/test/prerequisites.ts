@@ -39,7 +39,8 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   tini: ['tini'],
   systemd: ['systemd-analyze'],
   'python3-yaml': ['/usr/lib/python3/dist-packages/yaml'],
-  prometheus: ['promtool'],
+  chromium: ['chromium'],
+  prometheus: ['prometheus', 'promtool'],
   'prometheus-node-exporter': ['prometheus-node-exporter'],
 }
 

@@ -21,6 +21,9 @@ const DIRECTIONS: Record<string, { readonly values: readonly string[]; readonly 
   conformance: { values: ['base', 'core', 'stores', 'conformance'] },
   fencing: { values: ['base', 'fencing'], types: ['core'] },
   metrics: { values: ['base', 'metrics'], types: ['core'] },
+  opentelemetry: { values: ['base', 'core', 'metrics', 'opentelemetry'] },
+  testing: { values: ['base', 'core', 'stores', 'faults', 'simulation', 'testing'] },
+  'node-cron': { values: ['base', 'core', 'node-cron'] },
   connect: { values: ['base', 'core', 'stores', 'connect'] },
   cli: {
     values: ['base', 'core', 'stores', 'connect', 'faults', 'simulation', 'conformance', 'fencing', 'metrics', 'cli'],
