@@ -175,7 +175,9 @@ class Batch implements ReplyHandler {
     }
     this.restartCheck = this.#batcher.restartCheckFor(this)
     const command = this.#batcher.command(this, this.#sendSource)
-    const replicas = this.operation === 'acquire' || this.operation === 'renew' ? this.#batcher.waitReplicas : 0
+    const replicas = ['acquire', 'renew', 'adopt', 'writeRecord'].includes(this.operation)
+      ? this.#batcher.waitReplicas
+      : 0
     if (replicas === 0) this.connection.send(command, stallMs, this)
     else new ReplicatedCommand(this.connection, replicas, this).send(command, stallMs)
   }
@@ -287,7 +289,7 @@ export class ScriptBatcher {
     if (!this.#settings.serverChecks) return 'none'
     if (connection.scriptsSeeRunId) return 'run-id'
     // Only grants wait for the grace period. The other operations cannot create a lease.
-    return (operation === 'acquire' || operation === 'touch') && !this.#settings.trustRestart ? 'record' : 'none'
+    return ['acquire', 'touch', 'adopt'].includes(operation) && !this.#settings.trustRestart ? 'record' : 'none'
   }
 
   /** Whether INFO is forbidden in scripts, or the endpoint may have sent INFO and the script to different shards. */
@@ -305,7 +307,9 @@ export class ScriptBatcher {
     const command = [sendSource ? 'EVAL' : 'EVALSHA', sendSource ? text : sha, String(keys)]
     if (usesCounter) command.push(this.#keys.counter.value)
     for (const { key } of requests) command.push(key)
-    if (operation !== 'renew') for (const { key } of requests) command.push(this.#keys.queue(key))
+    if (operation !== 'renew')
+      for (const { key } of requests)
+        command.push(operation.endsWith('Record') ? this.#keys.record(key) : this.#keys.queue(key))
     if (usesRecord) command.push(this.#keys.incarnation)
     for (const { arg } of requests) command.push(arg)
     command.push(usesRecord ? String(gracePeriodMs(this.#settings)) : connection.marker)
@@ -349,7 +353,7 @@ function deliver({ connection, requests }: Batch, result: BatchReply, replicatio
     const request = requests[i] as PendingRequest
     const reply = result.replies[i] as Reply | CommandFailure
     if (reply.kind === 'command-failed') request.reject(handleCommandFailure(connection, reply))
-    else if (replicationError && (reply.kind === 'granted' || reply.kind === 'renewed'))
+    else if (replicationError && (reply.kind === 'granted' || reply.kind === 'renewed' || reply.kind === 'written'))
       request.reject(replicationError)
     else request.resolve(reply)
   }

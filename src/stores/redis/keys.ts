@@ -33,6 +33,7 @@ export class KeySpace {
   readonly revoked: string
   readonly #leasePrefix: string
   readonly #queuePrefix: string
+  readonly #recordPrefix: string
   readonly #handoffPrefix: string
 
   /** `tag` is a hash tag, which puts all keys of a script into one slot. */
@@ -43,6 +44,7 @@ export class KeySpace {
     this.revoked = `${prefix}:revoked`
     this.#leasePrefix = `${base}:lease:`
     this.#queuePrefix = `${base}:line:`
+    this.#recordPrefix = `${base}:record:`
     this.#handoffPrefix = `${base}:turns:`
   }
 
@@ -59,6 +61,11 @@ export class KeySpace {
   /** Returns the wait queue key for a lease key. */
   queue(lease: string): string {
     return this.#queuePrefix + lease.slice(this.#leasePrefix.length)
+  }
+
+  /** Returns the record key for a lease key. */
+  record(lease: string): string {
+    return this.#recordPrefix + lease.slice(this.#leasePrefix.length)
   }
 
   /** Returns a SCAN pattern that matches exactly the leases in `namespace` whose names start with `prefix`. */

@@ -1,6 +1,15 @@
 /** Encodes the arguments of the scripts in `lua/` and decodes their replies. */
 import { StoreError } from '../../errors.js'
-import type { AcquireOutcome, Claim, HeldRef, Holding } from '../../store.js'
+import type {
+  AcquireOutcome,
+  Adoption,
+  Claim,
+  HeldRef,
+  Holding,
+  KeyRecord,
+  ReadRecordOutcome,
+  WriteRecordOutcome,
+} from '../../store.js'
 import { invalidResponseError } from './errors.js'
 import { decodeLabel, encodeLabel, encodeOwner, type KeySpace } from './keys.js'
 import type { Operation } from './lua/scripts.js'
@@ -28,6 +37,12 @@ export const encodeRenew = ({ owner, fence, ttlMs, lockDelayMs, fenceFloor }: He
 export const encodeRelease = (owner: string, keepMs: number, channel: string): string =>
   `${encodeOwner(owner)} ${Math.max(0, Math.ceil(keepMs))} ${channel}`
 
+export const encodeAdopt = ({ owner, fence, ttlMs, lockDelayMs, newOwner, label }: Adoption): string =>
+  `${encodeOwner(owner)} ${fence} ${Math.ceil(ttlMs + lockDelayMs)} ${encodeOwner(newOwner)} ${encodeLabel(label)}`
+
+export const encodeRecord = ({ owner, fence }: HeldRef, record?: KeyRecord): string =>
+  `${encodeOwner(owner)} ${fence} ${record ? Math.max(1, Math.ceil(record.retainMs)) : 0} ${record?.value ?? ''}`
+
 export const encodeRevoke = (force: boolean, channel: string): string => `${force ? 1 : 0} ${channel}`
 
 /** Extracts the encoded owner token from an acquire or release argument. */
@@ -43,7 +58,7 @@ export interface CommandFailure {
 /** A key contains data that this version did not write, or the reply is malformed. */
 export interface UnusableReply {
   readonly kind: 'unusable'
-  readonly foreignKey: 'counter' | 'lease' | 'queue' | 'incarnation' | undefined
+  readonly foreignKey: 'counter' | 'lease' | 'queue' | 'record' | 'incarnation' | undefined
   readonly text: string
 }
 
@@ -59,6 +74,9 @@ interface Replies {
   readonly renew:
     | { readonly kind: 'renewed' }
     | { readonly kind: 'lost'; readonly reason: 'missing' | 'taken' | 'revoked' }
+  readonly adopt: Replies['renew'] | { readonly kind: 'grace-period'; readonly remainingMs: number }
+  readonly readRecord: ReadRecordOutcome
+  readonly writeRecord: WriteRecordOutcome
   readonly release:
     | { readonly kind: 'released' | 'absent' }
     // Released. The next waiter is in this process, so the server published nothing.
@@ -110,13 +128,14 @@ const DECODERS: { readonly [O in Operation]: (text: string) => Reply<O> } = {
     return decodeUnusable(text)
   },
   touch: () => ({ kind: 'touched' }),
-  renew(text) {
-    if (text === 'y') return { kind: 'renewed' }
-    if (text === 'm') return { kind: 'lost', reason: 'missing' }
-    if (text === 't') return { kind: 'lost', reason: 'taken' }
-    if (text === 'r') return { kind: 'lost', reason: 'revoked' }
-    return decodeUnusable(text)
+  renew: (text) => (text === 'y' ? { kind: 'renewed' } : decodeLost(text)),
+  adopt: (text) =>
+    /^s \d+$/.test(text) ? { kind: 'grace-period', remainingMs: Number(text.slice(2)) } : DECODERS.renew(text),
+  readRecord(text) {
+    if (text === 'n') return { kind: 'read', values: [] }
+    return text.startsWith('v ') ? { kind: 'read', values: [text.slice(2)] } : decodeLost(text)
   },
+  writeRecord: (text) => (text === 'y' ? { kind: 'written' } : decodeLost(text)),
   release(text) {
     if (text === 'y') return { kind: 'released' }
     if (text.startsWith('y ')) return { kind: 'local-handoff', owner: text.slice(2) }
@@ -138,6 +157,13 @@ const DECODERS: { readonly [O in Operation]: (text: string) => Reply<O> } = {
   },
 }
 
+function decodeLost(text: string): Exclude<Reply<'renew'>, { kind: 'renewed' }> {
+  if (text === 'm') return { kind: 'lost', reason: 'missing' }
+  if (text === 't') return { kind: 'lost', reason: 'taken' }
+  if (text === 'r') return { kind: 'lost', reason: 'revoked' }
+  return decodeUnusable(text)
+}
+
 function decodeFailure(text: string): CommandFailure {
   const [, command = '', message = ''] = /^e (\S+) (.*)$/s.exec(text) ?? []
   return { kind: 'command-failed', command, message }
@@ -146,6 +172,7 @@ function decodeFailure(text: string): CommandFailure {
 const FOREIGN_KEYS = new Map<string, UnusableReply['foreignKey']>([
   ['c', 'counter'],
   ['f', 'lease'],
+  ['o', 'record'],
   ['w', 'queue'],
   ['i', 'incarnation'],
 ])
@@ -189,6 +216,7 @@ export function unusableReplyError(reply: UnusableReply, lease: string, keys: Ke
   const [key, expected] = {
     counter: [keys.counter.value, 'fence counter'],
     incarnation: [keys.incarnation, 'incarnation record'],
+    record: [keys.record(lease), 'record'],
     lease: [lease, 'lease'],
     queue: [keys.queue(lease), 'wait queue'],
   }[reply.foreignKey]

@@ -1,6 +1,7 @@
 import { StoreError } from '../../errors.js'
 import type {
   AcquireOutcome,
+  Adoption,
   CallOptions,
   Cancellation,
   Claim,
@@ -8,7 +9,9 @@ import type {
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOptions,
   ReleaseOutcome,
   RenewOutcome,
@@ -16,6 +19,7 @@ import type {
   Store,
   StoreTraits,
   Watch,
+  WriteRecordOutcome,
 } from '../../store.js'
 import { cancellationOf, unlessAborted } from '../../util/cancellation.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
@@ -30,6 +34,8 @@ import type { Operation } from './lua/scripts.js'
 import { createTraits, type Settings } from './options.js'
 import {
   encodeAcquire,
+  encodeAdopt,
+  encodeRecord,
   encodeRelease,
   encodeRenew,
   encodeRevoke,
@@ -120,6 +126,39 @@ export class RedisStore implements Store {
       if (reply.kind === 'unusable') throw this.#unusableError(reply, lease)
       this.#waiters.onReleaseReply(lease, reply)
       return reply.kind === 'absent' ? ABSENT : RELEASED
+    })
+  }
+
+  adopt(adoption: Adoption, call: CallOptions): Promise<RenewOutcome> {
+    const { key, fence, ttlMs } = adoption
+    const lease = this.#keys.lease(key)
+    return this.#withConnection(call, async (connection, signal) => {
+      // A restart may have undone an earlier adoption, whose holder still considers the lease valid.
+      const { unsafeError, readyAt, why } = connection.server
+      if (unsafeError) throw connection.retireIfOutdated() ?? unsafeError
+      if (this.#settings.environment.clock.now() < readyAt) throw new StoreError(`${this.location}: ${why}`, 'none')
+      const options = { signal, stallMs: stallThresholdFor(ttlMs) }
+      const reply = await this.#batcher.request(connection, 'adopt', lease, encodeAdopt(adoption), options)
+      if (reply.kind === 'unusable') throw this.#unusableError(reply, lease)
+      if (reply.kind === 'grace-period')
+        throw new StoreError(`${this.location}: ${describeRecordedRestart(this.#settings)}`, 'none')
+      return reply.kind === 'renewed' ? { kind: 'renewed', fence, ttlMs } : reply
+    })
+  }
+
+  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+    const lease = this.#keys.lease(held.key)
+    return this.#request(call, 'readRecord', lease, encodeRecord(held), DEFAULT_REQUEST, (reply) => {
+      if (reply.kind === 'unusable') throw this.#unusableError(reply, lease)
+      return reply
+    })
+  }
+
+  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+    const lease = this.#keys.lease(held.key)
+    return this.#request(call, 'writeRecord', lease, encodeRecord(held, record), DEFAULT_REQUEST, (reply) => {
+      if (reply.kind === 'unusable') throw this.#unusableError(reply, lease)
+      return reply
     })
   }
 

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import type {
   AcquireOutcome,
+  Adoption,
   CallOptions,
   Claim,
   ClaimRef,
@@ -8,7 +9,9 @@ import type {
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOptions,
   ReleaseOutcome,
   RenewOutcome,
@@ -16,6 +19,7 @@ import type {
   Store,
   StoreTraits,
   Watch,
+  WriteRecordOutcome,
 } from '../../../store.js'
 import { formatAddress } from '../../../util/address.js'
 import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
@@ -79,6 +83,18 @@ export class ClusterStore implements Store {
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     return this.#bucketFor(ref.key).release(ref, call)
+  }
+
+  adopt(adoption: Adoption, call: CallOptions): Promise<RenewOutcome> {
+    return this.#bucketFor(adoption.key).adopt(adoption, call)
+  }
+
+  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+    return this.#bucketFor(held.key).readRecord(held, call)
+  }
+
+  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+    return this.#bucketFor(held.key).writeRecord(held, record, call)
   }
 
   revoke(key: Key, options: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {

@@ -9,6 +9,7 @@
  * <command> <message>`, or `f`, `c` or `w` if the lease, counter or queue key contains foreign data. Stored values are
  * described in docs/internals/formats/redis.md.
  */
+import { ADOPT, RECORD } from './holder.js'
 import { WAIT_QUEUE } from './wait-queue.js'
 
 /** Compares and increments decimal strings of any length that have no leading zeros. */
@@ -287,6 +288,9 @@ const BODIES = {
   revoke: REVOKE,
   inspect: INSPECT,
   touch: TOUCH,
+  adopt: UNREADABLE + ADOPT,
+  readRecord: UNREADABLE + RECORD,
+  writeRecord: UNREADABLE + RECORD,
 }
 
 export type Operation = keyof typeof BODIES
