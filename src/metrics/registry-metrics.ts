@@ -66,7 +66,7 @@ export class RegistryMetrics {
   }
 
   #addSample(sample: Sample, labels: Labels): void {
-    if ('seconds' in sample) this.#histograms[sample.metric].observe(labels, sample.seconds)
+    if ('value' in sample) this.#histograms[sample.metric].observe(labels, sample.value)
     else if (sample.metric === 'acquired') this.#counters.acquired.inc(labels, 1)
     else this.#counters[sample.metric].inc({ ...labels, [METRICS[sample.metric].label.name]: sample.label }, 1)
   }

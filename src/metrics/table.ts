@@ -81,7 +81,7 @@ export const METRICS = {
 export type Sample =
   | { readonly metric: 'acquired' }
   | { readonly metric: 'lost' | 'attempts'; readonly label: string }
-  | { readonly metric: 'heartbeat' | 'wait' | 'hold'; readonly seconds: number }
+  | { readonly metric: 'heartbeat' | 'wait' | 'hold'; readonly value: number }
 
 /** Converts an event to samples. Each lease contributes one acquisition and one hold time. */
 export function samplesOf(event: LeaseEvent): readonly Sample[] {
@@ -89,17 +89,17 @@ export function samplesOf(event: LeaseEvent): readonly Sample[] {
     case 'attempt':
       return [{ metric: 'attempts', label: event.outcome }]
     case 'acquired':
-      return [{ metric: 'acquired' }, { metric: 'wait', seconds: event.waitedMs / 1000 }]
+      return [{ metric: 'acquired' }, { metric: 'wait', value: event.waitedMs / 1000 }]
     case 'renewed':
-      return [{ metric: 'heartbeat', seconds: event.latencyMs / 1000 }]
+      return [{ metric: 'heartbeat', value: event.latencyMs / 1000 }]
     case 'lost':
       return [
         { metric: 'lost', label: event.reason },
-        { metric: 'hold', seconds: event.heldForMs / 1000 },
+        { metric: 'hold', value: event.heldForMs / 1000 },
       ]
     case 'released':
       // A lost lease is also released, but its `lost` event has already recorded the hold time.
-      return event.outcome === 'lost' ? [] : [{ metric: 'hold', seconds: event.heldForMs / 1000 }]
+      return event.outcome === 'lost' ? [] : [{ metric: 'hold', value: event.heldForMs / 1000 }]
     case 'at-risk':
       return []
   }

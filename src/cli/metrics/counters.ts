@@ -1,4 +1,4 @@
-import type { Metric } from '../../metrics/table.js'
+import { METRICS, type Metric, type Sample } from '../../metrics/table.js'
 import { type Family, formatSeries, type Labels, type Values } from './textfile.js'
 
 /** Accumulates counters and histograms, and adds them to the values from previous runs. */
@@ -10,14 +10,20 @@ export class Counters {
     this.#labels = labels
   }
 
+  add(sample: Sample): void {
+    const metric = METRICS[sample.metric]
+    if ('value' in sample) this.#measure(metric, sample.value)
+    else this.count(metric, 'label' in sample ? sample.label : undefined)
+  }
+
   count(metric: Metric, label?: string): void {
     this.#add(this.#series(metric, label), 1)
   }
 
-  measure(metric: Metric, seconds: number): void {
+  #measure(metric: Metric, value: number): void {
     const { buckets, sum, count } = this.#histogram(metric)
-    for (const [bound, series] of buckets) if (seconds <= bound) this.#add(series, 1)
-    this.#add(sum, seconds)
+    for (const [bound, series] of buckets) if (value <= bound) this.#add(series, 1)
+    this.#add(sum, value)
     this.#add(count, 1)
   }
 

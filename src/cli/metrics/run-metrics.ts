@@ -64,13 +64,11 @@ export class RunMetrics {
 
   observe(event: LeaseEvent): void {
     for (const sample of samplesOf(event)) {
-      const metric = METRICS[sample.metric]
-      if ('seconds' in sample) this.#counters.measure(metric, sample.seconds)
-      else this.#counters.count(metric, 'label' in sample ? sample.label : undefined)
+      this.#counters.add(sample)
       if (sample.metric === 'acquired') this.#acquired = true
-      if (sample.metric === 'wait') this.#waitSeconds = sample.seconds
-      if (sample.metric === 'hold') this.#holdSeconds = sample.seconds
-      if (sample.metric === 'heartbeat') this.#slowest = Math.max(this.#slowest ?? 0, sample.seconds)
+      if (sample.metric === 'wait') this.#waitSeconds = sample.value
+      if (sample.metric === 'hold') this.#holdSeconds = sample.value
+      if (sample.metric === 'heartbeat') this.#slowest = Math.max(this.#slowest ?? 0, sample.value)
     }
   }
 

@@ -1,4 +1,4 @@
-/** The subset of the Prometheus text format that `--metrics-file` uses. */
+/** The subset of the Prometheus text format that the CLI uses. */
 
 /** Values by series, which is the formatted metric name with its labels. */
 export type Values = ReadonlyMap<string, number>

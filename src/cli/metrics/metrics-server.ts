@@ -1,0 +1,85 @@
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { redactUrl } from '../../connect/redact.js'
+import type { Observe } from '../../core/events.js'
+import { METRICS, samplesOf } from '../../metrics/table.js'
+import { type Address, formatAddress } from '../../util/address.js'
+import { usageError } from '../exit.js'
+import { say } from '../output/output.js'
+import { Counters } from './counters.js'
+import { formatSeries, formatTextfile } from './textfile.js'
+
+/** Idle clients must not use up the file descriptors that the lease depends on. */
+const MAX_CONNECTIONS = 64
+const IDLE_TIMEOUT_MS = 10_000
+
+const REMEDIES: Record<string, string> = {
+  EADDRINUSE: 'the port is in use; give each process its own',
+  EACCES: 'permission denied; use a port above 1023',
+}
+
+export interface MetricsServer {
+  readonly observe: Observe
+  close(): void
+}
+
+/**
+ * Serves the lease metrics for `--metrics-listen`, labelled with `key`. It does not keep the process running.
+ * @throws CliError (exit 64) if the address is invalid or cannot be bound.
+ */
+export async function openMetricsServer(given: string, key: string): Promise<MetricsServer> {
+  const address = parseListenAddress(given)
+  const { observe, render } = liveMetrics(key)
+  const server = createServer((request, response) => respond(request, response, render))
+  server.maxConnections = MAX_CONNECTIONS
+  server.timeout = IDLE_TIMEOUT_MS
+  server.on('connection', (socket) => socket.unref())
+  try {
+    await once(server.listen(address), 'listening')
+  } catch (cause) {
+    const { code = 'unknown error' } = cause as NodeJS.ErrnoException
+    const remedy = REMEDIES[code] ?? 'the host must be an address of this machine'
+    throw usageError(`--metrics-listen could not listen on ${formatAddress(address)} (${code}): ${remedy}`, { cause })
+  }
+  // A failure to accept a connection must not stop the command.
+  server.on('error', () => {}).unref()
+  const { port } = server.address() as AddressInfo
+  if (address.port === 0) say(`serving metrics at http://${formatAddress({ ...address, port })}/metrics`)
+  return { observe, close: () => server.close().closeAllConnections() }
+}
+
+export function parseListenAddress(text: string): Address {
+  const [, ipv6, name, port] = /^(?:(?:\[([\w:.%]+)\]|([\w.-]+))?:)?(\d{1,5})$/.exec(text) ?? []
+  if (port !== undefined && Number(port) <= 65_535) return { host: ipv6 ?? name ?? '127.0.0.1', port: Number(port) }
+  throw usageError(
+    '--metrics-listen must be PORT or HOST:PORT, such as 9464, 0.0.0.0:9464 or [::1]:9464, ' +
+      `but got ${JSON.stringify(redactUrl(text))}`,
+  )
+}
+
+function liveMetrics(key: string): { observe: Observe; render: () => string } {
+  const counters = new Counters({ key })
+  const { held, ...counted } = METRICS
+  let heldCount = 0
+  return {
+    observe(event) {
+      for (const sample of samplesOf(event)) {
+        counters.add(sample)
+        if (sample.metric === 'acquired') heldCount++
+        if (sample.metric === 'hold') heldCount--
+      }
+    },
+    render: () =>
+      formatTextfile([
+        { metric: held, values: new Map([[formatSeries(held.name, { key }), heldCount]]) },
+        ...Object.values(counted).map((metric) => counters.family(metric, new Map())),
+      ]),
+  }
+}
+
+function respond({ method, url = '' }: IncomingMessage, response: ServerResponse, render: () => string): void {
+  if (url.split('?')[0] !== '/metrics') response.writeHead(404).end('Not found. Metrics are at /metrics.\n')
+  else if (method !== 'GET' && method !== 'HEAD') response.writeHead(405, { allow: 'GET, HEAD' }).end()
+  else response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' }).end(render())
+}
