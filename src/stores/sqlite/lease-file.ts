@@ -10,6 +10,7 @@ import { closedError } from '../shared/outcomes.js'
 import type { Driver } from './driver.js'
 import { isBusy, LockedError, RETRY_BUDGET, sqliteCode, translateSqliteError } from './errors.js'
 import { loadDriver } from './load-driver.js'
+import type { Records } from './records.js'
 import type { Rows } from './rows.js'
 import { newerSchemaError, SCHEMA_VERSION } from './schema.js'
 import { type Durability, Session } from './session.js'
@@ -17,6 +18,7 @@ import { type Durability, Session } from './session.js'
 /** The context passed to the body of a write transaction. */
 export interface Transaction {
   readonly rows: Rows
+  readonly records: Records
   /** The fence counter of the file. */
   readonly counter: bigint
 }
@@ -107,7 +109,7 @@ export class LeaseFile {
       if (!session.isCurrent()) return this.#reopen(replaced)
       const meta = session.rows.meta()
       if (meta.schema > SCHEMA_VERSION) throw newerSchemaError(this.path, meta.schema)
-      const value = work({ rows: session.rows, counter: meta.fence })
+      const value = work({ rows: session.rows, records: session.records, counter: meta.fence })
       try {
         session.commit()
       } catch (error) {

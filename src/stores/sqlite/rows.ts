@@ -49,6 +49,7 @@ export class Rows {
   readonly #selectAfter: Statement
   readonly #put: Statement
   readonly #renew: Statement
+  readonly #setOwner: Statement
   readonly #revoke: Statement
   readonly #remove: Statement
   readonly #deleteObservations: Statement
@@ -78,6 +79,9 @@ export class Rows {
     this.#renew = connection.prepare(
       'UPDATE holdfast_leases SET renewals = renewals + 1, clock = ?, expires = ?, term = ?, granted = ?, ' +
         'life = ? WHERE namespace = ? AND name = ?',
+    )
+    this.#setOwner = connection.prepare(
+      'UPDATE holdfast_leases SET owner = ?, label = coalesce(?, label) WHERE namespace = ? AND name = ?',
     )
     this.#revoke = connection.prepare("UPDATE holdfast_leases SET state = 'revoked' WHERE namespace = ? AND name = ?")
     this.#remove = connection.prepare('DELETE FROM holdfast_leases WHERE namespace = ? AND name = ?')
@@ -128,6 +132,11 @@ export class Rows {
     { clock, expires, term, granted, life }: Pick<LeaseRow, 'clock' | 'expires' | 'term' | 'granted' | 'life'>,
   ): void {
     this.#renew.run(clock, expires, term, granted, life, namespace, name)
+  }
+
+  /** Keeps the label if `label` is null. */
+  setOwner({ namespace, name }: Key, owner: string, label: string | null): void {
+    this.#setOwner.run(owner, label, namespace, name)
   }
 
   revoke({ namespace, name }: Key): void {

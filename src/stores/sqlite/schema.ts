@@ -29,6 +29,13 @@ const TABLES: Record<string, { columns: string; constraint: string }> = {
   },
 }
 
+/** This table is optional, so it is not part of the schema version. Releases without records ignore it. */
+export const CREATE_RECORDS = [
+  'CREATE TABLE holdfast_records (namespace TEXT NOT NULL, name TEXT NOT NULL, wall_expires REAL NOT NULL, ' +
+    'clock TEXT NOT NULL, expires REAL NOT NULL, value TEXT NOT NULL, PRIMARY KEY (namespace, name)) STRICT',
+  'CREATE INDEX holdfast_records_expiry ON holdfast_records (wall_expires)',
+]
+
 /** `fresh`: no tables. `foreign`: only another application's tables. `ready`: the store's tables exist. */
 export type Contents = 'fresh' | 'foreign' | 'ready'
 

@@ -6,6 +6,7 @@ import type { Connection, Driver, Statement } from './driver.js'
 import { isBusy } from './errors.js'
 import { locate } from './file/file.js'
 import { type FileIdentity, idAt, isSameFile, readIdentity } from './file/identity.js'
+import { Records } from './records.js'
 import { Rows } from './rows.js'
 import { createTables, inspectContents } from './schema.js'
 
@@ -37,6 +38,7 @@ export class Session {
   /** The path with symbolic links resolved. The sidecar files are beside it. */
   readonly real: string
   readonly rows: Rows
+  readonly records: Records
   readonly journalMode: string
   readonly identity: FileIdentity
   readonly sqliteVersion: string
@@ -65,7 +67,7 @@ export class Session {
       connection.exec('PRAGMA synchronous = FULL')
       assertOpenedFile(connection, before, path)
       if (prepareTables(connection, options)) {
-        session = new Session(path, real, connection, options.observer)
+        session = new Session(real, connection, options)
         if (session.identity.main !== before?.main) throw replacedError(path)
         session.isCurrent()
       }
@@ -78,11 +80,12 @@ export class Session {
     }
   }
 
-  private constructor(path: string, real: string, connection: Connection, observer: string) {
+  private constructor(real: string, connection: Connection, { path, environment, observer }: OpenOptions) {
     this.path = path
     this.real = real
     this.#connection = connection
     this.rows = new Rows(connection, observer)
+    this.records = new Records(connection, environment, observer)
     this.#begin = connection.prepare('BEGIN IMMEDIATE')
     this.#commit = connection.prepare('COMMIT')
     this.#rollback = connection.prepare('ROLLBACK')

@@ -1,11 +1,11 @@
 import type { Environment } from '../../runtime/environment.js'
 import type {
   AcquireOutcome,
+  CallOptions,
   Claim,
   Holding,
   Key,
   ReleaseOutcome,
-  RenewOutcome,
   RevokeOutcome,
   Store,
 } from '../../store.js'
@@ -24,7 +24,13 @@ const LOCKED_RETRY_MS = 50
 
 /** The outcomes if the file does not exist. Only an acquisition creates it. */
 const absent = () => ABSENT
-const missing = (): RenewOutcome => ({ kind: 'lost', reason: 'missing' })
+const missing = () => ({ kind: 'lost', reason: 'missing' }) as const
+const LOST_WITH_FILE = { absent: missing, replaced: missing }
+
+const leaseCall = ({ ttlMs }: { ttlMs: number }, { signal }: CallOptions): FileCall => ({
+  signal,
+  retryBudgetMs: retryBudgetFor(ttlMs),
+})
 
 export class SqliteStore implements Store {
   readonly name = 'sqlite'
@@ -64,8 +70,24 @@ export class SqliteStore implements Store {
       { signal, retryBudgetMs: retryBudgetFor(held.ttlMs), isRenewal: true },
       durability,
       (transaction) => transactions.renew(transaction, this.#observer, held),
-      { absent: missing, replaced: missing },
+      LOST_WITH_FILE,
     )
+  }
+
+  /** An adoption is flushed, so that a power failure cannot make its token valid again. */
+  adopt: NonNullable<Store['adopt']> = async (adoption, call) => {
+    const work = (transaction: Transaction) => transactions.adopt(transaction, this.#observer, adoption)
+    const outcome = await this.#file.write(leaseCall(adoption, call), 'full', work, LOST_WITH_FILE)
+    this.#watchers.touch(adoption.key)
+    return outcome
+  }
+
+  readRecord: NonNullable<Store['readRecord']> = (held, call) =>
+    this.#file.read(leaseCall(held, call), (session) => transactions.readRecord(session, this.#observer, held), missing)
+
+  writeRecord: NonNullable<Store['writeRecord']> = (held, record, call) => {
+    const work = (transaction: Transaction) => transactions.writeRecord(transaction, this.#observer, held, record)
+    return this.#file.write(leaseCall(held, call), 'full', work, LOST_WITH_FILE)
   }
 
   release: Store['release'] = async ({ key, owner }, call) => {

@@ -1,6 +1,18 @@
-/** The lease operations. Each runs inside one write transaction. */
+/** The lease operations. Each runs inside one write transaction, except `readRecord`. */
 import { StoreError } from '../../errors.js'
-import type { AcquireOutcome, Claim, HeldRef, Key, ReleaseOutcome, RenewOutcome, RevokeOutcome } from '../../store.js'
+import type {
+  AcquireOutcome,
+  Adoption,
+  Claim,
+  HeldRef,
+  Key,
+  KeyRecord,
+  ReadRecordOutcome,
+  ReleaseOutcome,
+  RenewOutcome,
+  RevokeOutcome,
+  WriteRecordOutcome,
+} from '../../store.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import type { Observer, Snapshot } from './expiry.js'
 import { sameVersion } from './expiry.js'
@@ -58,13 +70,21 @@ export function heldOutcome({ row, status }: Snapshot): AcquireOutcome {
   return { kind: 'held', queued: false, retryAfterMs: status.remainingMs, ...holder }
 }
 
-export function renew({ rows, counter }: Transaction, observer: Observer, held: HeldRef): RenewOutcome {
-  const snapshot = observer.read(rows, held.key)
+type Lost = Extract<RenewOutcome, { kind: 'lost' }>
+
+/** Returns the snapshot if it shows the caller's lease, or else the reason for the loss. */
+function verifyHolder(snapshot: Snapshot | null, { owner, fence }: HeldRef): Snapshot | Lost {
   // The row was deleted, has expired or is a tombstone, so there is no other holder.
   if (!snapshot || snapshot.status.expired || snapshot.row.owner === null) return { kind: 'lost', reason: 'missing' }
-  const { row, status } = snapshot
-  if (row.owner !== held.owner || row.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
-  if (row.state === 'revoked') return { kind: 'lost', reason: 'revoked' }
+  const { row } = snapshot
+  if (row.owner !== owner || row.fence !== fence) return { kind: 'lost', reason: 'taken' }
+  return row.state === 'revoked' ? { kind: 'lost', reason: 'revoked' } : snapshot
+}
+
+export function renew({ rows, counter }: Transaction, observer: Observer, held: HeldRef): RenewOutcome {
+  const found = verifyHolder(observer.read(rows, held.key), held)
+  if ('reason' in found) return found
+  const { row, status } = found
   const now = observer.now()
   const left = Math.max(status.remainingMs, held.ttlMs + held.lockDelayMs)
   rows.renew(held.key, {
@@ -76,6 +96,38 @@ export function renew({ rows, counter }: Transaction, observer: Observer, held: 
   })
   if (held.fenceFloor > counter) rows.setFence(validateFence(held.fenceFloor))
   return { kind: 'renewed', fence: row.fence, ttlMs: held.ttlMs }
+}
+
+/** Renews the lease and replaces its owner. If the row already has the new owner, the request is a retry. */
+export function adopt(transaction: Transaction, observer: Observer, adoption: Adoption): RenewOutcome {
+  const { key, newOwner, label = null } = adoption
+  const owner = transaction.rows.read(key)?.owner === newOwner ? newOwner : adoption.owner
+  const outcome = renew(transaction, observer, { ...adoption, owner })
+  if (outcome.kind === 'renewed') transaction.rows.setOwner(key, newOwner, label)
+  return outcome
+}
+
+/** Needs no transaction: the writes of earlier holders were committed before the caller's grant. */
+export function readRecord(
+  { rows, records }: Pick<Transaction, 'rows' | 'records'>,
+  observer: Observer,
+  held: HeldRef,
+): ReadRecordOutcome {
+  const values = records.read(held.key)
+  const found = verifyHolder(observer.read(rows, held.key), held)
+  return 'reason' in found ? found : { kind: 'read', values }
+}
+
+export function writeRecord(
+  { rows, records }: Transaction,
+  observer: Observer,
+  held: HeldRef,
+  record: KeyRecord,
+): WriteRecordOutcome {
+  const found = verifyHolder(observer.read(rows, held.key), held)
+  if ('reason' in found) return found
+  records.write(held.key, record)
+  return { kind: 'written' }
 }
 
 export function release(
