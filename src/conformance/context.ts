@@ -83,9 +83,9 @@ export class CheckContext {
   }
 
   /** Runs assertions that only hold until `deadline`. A failure before it is final; a later one is inconclusive. */
-  async before(deadline: number, assertions: () => Promise<void>): Promise<void> {
+  async before<T>(deadline: number, assertions: () => Promise<T>): Promise<T> {
     try {
-      await assertions()
+      return await assertions()
     } catch (error) {
       const lateByMs = this.environment.clock.now() - deadline
       throw lateByMs >= 0 && error instanceof Error ? new InconclusiveError(lateByMs, error) : error
@@ -93,7 +93,7 @@ export class CheckContext {
   }
 
   /** Runs assertions that hold until the TTL of the key's lease ends. */
-  whileValid(key: Key, assertions: () => Promise<void>): Promise<void> {
+  whileValid<T>(key: Key, assertions: () => Promise<T>): Promise<T> {
     return this.before(this.#validUntil.get(key) ?? Number.POSITIVE_INFINITY, assertions)
   }
 

@@ -1,6 +1,7 @@
 import type { StoreTraits } from '../store.js'
 import type { Check } from './check.js'
 import { acquireChecks } from './checks/acquire.js'
+import { adoptionChecks } from './checks/adoption.js'
 import { ambiguityChecks } from './checks/ambiguity.js'
 import { cancellationChecks } from './checks/cancellation.js'
 import { contentionChecks } from './checks/contention.js'
@@ -11,6 +12,7 @@ import { isolationChecks } from './checks/isolation.js'
 import { listingChecks } from './checks/listing.js'
 import { namesChecks } from './checks/names.js'
 import { orderChecks } from './checks/order.js'
+import { recordChecks } from './checks/records.js'
 import { releaseChecks } from './checks/release.js'
 import { renewChecks } from './checks/renew.js'
 import { revokeChecks } from './checks/revoke.js'
@@ -36,6 +38,8 @@ const checks: readonly Check[] = [
   ...listingChecks,
   ...watchChecks,
   ...orderChecks,
+  ...recordChecks,
+  ...adoptionChecks,
   ...deathChecks,
   ...traitsChecks,
 ]

@@ -7,8 +7,19 @@ import { breakOff, delayReply, delayRequest, type Fault, hang, loseReply, loseRe
 /** An operation that a fault can affect. `hint` is the delivery of a notification to a watcher. */
 export type Operation = 'acquire' | 'renew' | 'release' | 'inspect' | 'list' | 'revoke' | 'watch' | 'hint' | 'probe'
 
-/** Chooses the fault for the `nth` call of an operation, counted from 1. */
-export type FaultPlan = (operation: Operation, nth: number, key: Key | undefined, owner: string | undefined) => Fault
+type Method = 'readRecord' | 'writeRecord' | 'adopt'
+
+/**
+ * Chooses the fault for the `nth` call of an operation, counted from 1. `method` is set for `readRecord`, which counts
+ * as `inspect`, and for `writeRecord` and `adopt`, which count as `renew`.
+ */
+export type FaultPlan = (
+  operation: Operation,
+  nth: number,
+  key: Key | undefined,
+  owner: string | undefined,
+  method?: Method,
+) => Fault
 
 export interface FaultOptions {
   /** The clock used for delays. Default: the system clock. */
@@ -40,8 +51,8 @@ const neverAborted = new AbortController().signal
 setMaxListeners(0, neverAborted)
 
 /**
- * Wraps a store so that tests can delay, drop or fail its calls. The wrapper has `list`, `revoke`, `watch` and
- * `onWarning` only if the wrapped store does.
+ * Wraps a store so that tests can delay, drop or fail its calls. The wrapper has the optional methods of the
+ * wrapped store, except `carrier`.
  * @example
  * ```ts
  * import { faultyStore } from 'holdfast/faults'
@@ -59,10 +70,10 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
   let hung: (() => void)[] = []
   let open = 0
 
-  const faultFor = (operation: Operation, key?: Key, owner?: string): Fault => {
+  const faultFor = (operation: Operation, key?: Key, owner?: string, method?: Method): Fault => {
     const nth = (counts.get(operation) ?? 0) + 1
     counts.set(operation, nth)
-    return plan(operation, nth, key, owner)
+    return method ? plan(operation, nth, key, owner, method) : plan(operation, nth, key, owner)
   }
   const schedule = (ms: number, run: () => void) => void clock.timer(ms, run, { keepAlive: true })
 
@@ -71,9 +82,10 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
     ref: Key | ClaimRef | undefined,
     call: C,
     execute: (call: C) => Promise<T>,
+    method?: Method,
   ): Promise<T> => {
     const key = ref && 'key' in ref ? ref.key : ref
-    const fault = faultFor(operation, key, ref && 'owner' in ref ? ref.owner : undefined)
+    const fault = faultFor(operation, key, ref && 'owner' in ref ? ref.owner : undefined, method)
     // As on a real network, a request in flight still arrives after the caller cancels.
     const uncancellable = { ...call, signal: neverAborted }
     open++
@@ -127,6 +139,7 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
   const faulty: FaultyStore = {
     name: `faulty(${store.name})`,
     ...(store.location !== undefined && { location: store.location }),
+    ...(store.tuning && { tuning: store.tuning }),
     get traits() {
       return store.traits
     },
@@ -157,7 +170,7 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
       return open
     },
   }
-  const { list, onWarning, revoke, watch } = store
+  const { adopt, detach, list, onWarning, readRecord, revoke, watch, writeRecord } = store
   if (onWarning) faulty.onWarning = (listener) => onWarning.call(store, listener)
   if (revoke)
     faulty.revoke = (key, forwarded, call) =>
@@ -168,6 +181,16 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
       return intercept('watch', ref, call, (forwarded) => watch.call(store, ref, hint, forwarded))
     }
   }
+  if (readRecord)
+    faulty.readRecord = (held, call) =>
+      intercept('inspect', held, call, (sent) => readRecord.call(store, held, sent), 'readRecord')
+  if (writeRecord)
+    faulty.writeRecord = (held, record, call) =>
+      intercept('renew', held, call, (sent) => writeRecord.call(store, held, record, sent), 'writeRecord')
+  if (adopt)
+    faulty.adopt = (held, call) => intercept('renew', held, call, (sent) => adopt.call(store, held, sent), 'adopt')
+  // Detaching changes the client's state and is not a request to the server.
+  if (detach) faulty.detach = (held, call) => detach.call(store, held, call)
   if (list) {
     faulty.list = async function* (namespace, prefix, call) {
       await intercept('list', undefined, call, async () => {})

@@ -1,20 +1,26 @@
 import { type Clock, type Environment, systemEnvironment } from '../runtime/environment.js'
 import type {
   AcquireOutcome,
+  Adoption,
   CallOptions,
   Claim,
   ClaimRef,
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOutcome,
   RenewOutcome,
   RevokeOutcome,
   Store,
   StoreTraits,
+  StoreTuning,
+  WriteRecordOutcome,
 } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
+import * as check from '../util/validate.js'
 import { keyId } from './shared/key-id.js'
 import { closedError } from './shared/outcomes.js'
 
@@ -27,6 +33,11 @@ export interface MemoryOptions {
    * server object survives restarts.
    */
   readonly fencing?: StoreTraits['fencing']
+  /**
+   * The `detachable` trait to declare. Set it to use `detach()` and `adopt()` in tests, where clients of one server
+   * stand for processes. Default `false`.
+   */
+  readonly detachable?: boolean
 }
 
 /** An in-memory lease table that several stores in one process can share. */
@@ -67,9 +78,10 @@ export function memoryStore(options: MemoryOptions = {}): Store {
  * ```
  */
 export function memoryServer(options: MemoryOptions = {}): MemoryServer {
-  const { environment = systemEnvironment(), fencing = memoryTraits.fencing } = options
+  const { environment = systemEnvironment(), fencing = memoryTraits.fencing, detachable = false } = options
+  check.boolean('detachable', detachable)
   const table = new LeaseTable(environment.clock)
-  const traits: StoreTraits = { ...memoryTraits, fencing }
+  const traits: StoreTraits = { ...memoryTraits, fencing, detachable }
   const id = environment.random.id()
   const probe = (): Probe => {
     return { id: `memory ${id}`, incarnation: id, serverTimeMs: environment.clock.wall(), traits, findings: [] }
@@ -99,11 +111,14 @@ const memoryTraits: StoreTraits = {
   ttlGranularityMs: 1,
 }
 
+/** A release wakes every waiter, so only a few should compete at a time. */
+const tuning: StoreTuning = { maxWaitersPerKey: 4, replaysHints: true }
+
 interface Row {
   readonly key: Key
   /** `null` marks a tombstone: the lease was released with `keepMs`, and no owner token matches it. */
   owner: string | null
-  readonly label: string | undefined
+  label: string | undefined
   readonly fence: bigint
   readonly grantedAt: number
   expiresAt: number
@@ -116,6 +131,7 @@ const SWEEP_THRESHOLD = 1_024
 class LeaseTable {
   readonly #clock: Clock
   readonly #rows = new Map<string, Row>()
+  readonly #records = new Map<string, { readonly value: string; readonly expiresAt: number }>()
   readonly #listeners = new Map<string, Set<() => void>>()
   /** The highest fencing token or floor so far. All keys share it, so a released key needs no row. */
   #counter: bigint
@@ -158,6 +174,37 @@ class LeaseTable {
     return { kind: 'renewed', fence: row.fence, ttlMs: held.ttlMs }
   }
 
+  adopt(adoption: Adoption): RenewOutcome {
+    const { key, owner, newOwner, label } = adoption
+    const row = this.row(key)
+    // The row already has the new owner if this is a retry after a lost response.
+    const outcome = this.renew({ ...adoption, owner: row?.owner === newOwner ? newOwner : owner })
+    if (row && outcome.kind === 'renewed') {
+      row.owner = newOwner
+      row.label = label ?? row.label
+    }
+    return outcome
+  }
+
+  readRecord(held: HeldRef): ReadRecordOutcome {
+    const outcome = this.#verify(held)
+    if (outcome.kind === 'lost') return outcome
+    const record = this.#records.get(keyId(held.key))
+    return { kind: 'read', values: record && record.expiresAt > this.#clock.now() ? [record.value] : [] }
+  }
+
+  writeRecord(held: HeldRef, { value, retainMs }: KeyRecord): WriteRecordOutcome {
+    const outcome = this.#verify(held)
+    if (outcome.kind === 'lost') return outcome
+    this.#records.set(keyId(held.key), { value, expiresAt: this.#clock.now() + retainMs })
+    return { kind: 'written' }
+  }
+
+  /** Checks ownership. A renewal for no time changes nothing, because renewals never shorten a lease. */
+  #verify(held: HeldRef): RenewOutcome {
+    return this.renew({ ...held, ttlMs: 0, lockDelayMs: 0, fenceFloor: 0n })
+  }
+
   /**
    * Keeps the key locked for `keepMs` only, regardless of `minHoldMs`, which covers a holder that never releases. The
    * core passes the rest of the minimum hold as `keepMs`, or 0 if the lease was never used.
@@ -194,12 +241,16 @@ class LeaseTable {
 
   /**
    * Calls `onHint` when a lease on the key is released, revoked or found to have expired. Expiry is detected lazily.
+   * A holder that has already lost its lease gets a hint immediately.
    */
-  subscribe(key: Key, onHint: () => void): () => void {
-    const id = keyId(key)
+  subscribe(ref: ClaimRef | HeldRef, onHint: () => void): () => void {
+    const id = keyId(ref.key)
+    const row = 'fence' in ref ? this.row(ref.key) : undefined
+    const isLost = 'fence' in ref && (!row || row.revoked || row.owner !== ref.owner)
     const listeners = this.#listeners.get(id) ?? new Set()
     const listener = () => onHint() // Keeps two watches with the same callback independent.
     this.#listeners.set(id, listeners.add(listener))
+    if (isLost) queueMicrotask(() => listeners.has(listener) && listener())
     return () => {
       if (listeners.delete(listener) && listeners.size === 0) this.#listeners.delete(id)
     }
@@ -215,13 +266,15 @@ class LeaseTable {
   }
 
   get size(): number {
-    return this.#rows.size + this.#listeners.size
+    return this.#rows.size + this.#records.size + this.#listeners.size
   }
 
   #sweep(): void {
-    if (this.#rows.size < this.#sweepAt) return
+    if (this.#rows.size + this.#records.size < this.#sweepAt) return
     for (const row of [...this.#rows.values()]) this.row(row.key)
-    this.#sweepAt = Math.max(SWEEP_THRESHOLD, this.#rows.size * 2)
+    const now = this.#clock.now()
+    for (const [id, record] of this.#records) if (record.expiresAt <= now) this.#records.delete(id)
+    this.#sweepAt = Math.max(SWEEP_THRESHOLD, (this.#rows.size + this.#records.size) * 2)
   }
 
   #notify(key: Key): void {
@@ -257,6 +310,7 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
   return {
     name: 'memory',
     traits,
+    tuning,
     acquire: (claim, call) => execute(call, () => table.acquire(claim)),
     renew: (held, call) => execute(call, () => table.renew(held)),
     release: (ref, call) => execute(call, () => table.release(ref, call.keepMs ?? 0)),
@@ -267,10 +321,13 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
     revoke: (key, { force }, call) => execute(call, () => table.revoke(key, force)),
     watch: (ref, onHint, call) =>
       execute(call, () => {
-        const stop = table.subscribe(ref.key, onHint)
+        const stop = table.subscribe(ref, onHint)
         subscriptions.add(stop)
         return { close: () => void (subscriptions.delete(stop) && stop()) }
       }),
+    readRecord: (held, call) => execute(call, () => table.readRecord(held)),
+    writeRecord: (held, record, call) => execute(call, () => table.writeRecord(held, record)),
+    adopt: (adoption, call) => execute(call, () => table.adopt(adoption)),
     probe: (call) => execute(call, probe),
     async close() {
       open = false

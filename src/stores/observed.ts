@@ -5,6 +5,8 @@ import type { Key, Store } from '../store.js'
 /** A completed store call. Never includes the owner token. */
 export interface StoreCall {
   readonly operation: 'acquire' | 'renew' | 'release' | 'inspect' | 'list' | 'revoke' | 'watch' | 'probe' | 'close'
+  /** Set if the method differs from `operation`: `readRecord` is reported as `inspect`, and the others as `renew`. */
+  readonly method?: 'readRecord' | 'writeRecord' | 'detach' | 'adopt'
   /** Absent for `list`, `probe` and `close`. */
   readonly key?: Key
   readonly durationMs: number
@@ -36,11 +38,12 @@ export function observedStore(
   if (typeof store?.acquire !== 'function') throw new TypeError('observedStore: the first argument must be a store')
   if (typeof observe !== 'function') throw new TypeError('observedStore: the second argument must be a function')
   const { clock } = options.environment ?? systemEnvironment()
-  const begin = (operation: StoreCall['operation'], key?: Key) => {
+  const begin = (operation: StoreCall['operation'], key?: Key, method?: StoreCall['method']) => {
     const startedAt = clock.now()
     return (result: Pick<StoreCall, 'outcome' | 'effect' | 'error'>) => {
       try {
-        const call = { operation, ...(key && { key }), durationMs: clock.now() - startedAt, ...result }
+        const durationMs = clock.now() - startedAt
+        const call = { operation, ...(method && { method }), ...(key && { key }), durationMs, ...result }
         const pending: unknown = observe(call)
         if (pending instanceof Promise) pending.catch(() => {})
       } catch {
@@ -53,8 +56,9 @@ export function observedStore(
     key: Key | undefined,
     invoke: () => Promise<T>,
     describe: (result: T) => string,
+    method?: StoreCall['method'],
   ) => {
-    const end = begin(call, key)
+    const end = begin(call, key, method)
     try {
       const result = await invoke()
       end({ outcome: describe(result) })
@@ -70,6 +74,7 @@ export function observedStore(
   const observed: Store = {
     name: store.name,
     ...(store.location !== undefined && { location: store.location }),
+    ...(store.tuning && { tuning: store.tuning }),
     // A getter, because a store may update its traits when it connects.
     get traits() {
       return store.traits
@@ -87,13 +92,23 @@ export function observedStore(
     probe: (call) => report('probe', undefined, () => store.probe(call), done),
     close: () => report('close', undefined, () => store.close(), done),
   }
-  const { carrier, list, onWarning, revoke, watch } = store
+  const { adopt, carrier, detach, list, onWarning, readRecord, revoke, watch, writeRecord } = store
   if (onWarning) observed.onWarning = (listener) => onWarning.call(store, listener)
   if (carrier) observed.carrier = (ref) => carrier.call(store, ref)
   if (revoke)
     observed.revoke = (key, how, call) => report('revoke', key, () => revoke.call(store, key, how, call), kind)
   if (watch)
     observed.watch = (ref, onHint, call) => report('watch', ref.key, () => watch.call(store, ref, onHint, call), done)
+  if (readRecord)
+    observed.readRecord = (held, call) =>
+      report('inspect', held.key, () => readRecord.call(store, held, call), kind, 'readRecord')
+  if (writeRecord)
+    observed.writeRecord = (held, record, call) =>
+      report('renew', held.key, () => writeRecord.call(store, held, record, call), kind, 'writeRecord')
+  if (detach)
+    observed.detach = (held, call) => report('renew', held.key, () => detach.call(store, held, call), done, 'detach')
+  if (adopt)
+    observed.adopt = (held, call) => report('renew', held.key, () => adopt.call(store, held, call), kind, 'adopt')
   if (list) {
     observed.list = async function* (namespace, prefix, call) {
       const end = begin('list')

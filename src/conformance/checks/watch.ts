@@ -35,6 +35,19 @@ export const watchChecks: readonly Check[] = [
     },
   },
   {
+    name: 'watch: with replaysHints, reports a revocation that came before the watch',
+    applies: (store) => notifies(store) && store.revoke !== undefined && store.tuning?.replaysHints === true,
+    async run(context) {
+      const [store, admin] = [await context.open(), await context.open()]
+      const hold = await context.hold(store, context.key())
+      await admin.revoke?.(hold.key, { force: context.traits.revoke === 'force-only' }, context.call)
+      let hints = 0
+      const watch = await store.watch?.(hold, () => hints++, context.call)
+      assert.ok(await context.eventually(() => hints > 0, context.asyncLimitMs), 'the watch missed the revocation')
+      watch?.close()
+    },
+  },
+  {
     name: 'watch: is silent once closed, and does not hold up its client',
     applies: (store) => store.watch !== undefined,
     async run(context) {

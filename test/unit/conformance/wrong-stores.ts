@@ -7,7 +7,9 @@ export const wrong = (change: (right: Store, memo: Memo) => Partial<Store>): Cli
     const memo: Memo = new Map()
     return () => {
       const right = server.connect()
-      return { ...right, ...change(right, memo) }
+      // The optional methods would bypass the overrides. They have their own faulty stores.
+      const { readRecord: _read, writeRecord: _write, adopt: _adopt, ...basic } = right
+      return { ...basic, ...change(right, memo) }
     }
   }
 }

@@ -7,7 +7,7 @@ import { memoryServer, memoryStore } from '../../../src/stores/memory.js'
 import { plainClaim } from '../../support/claims.js'
 
 const environment = virtualEnvironment(1)
-const server = memoryServer({ environment })
+const server = memoryServer({ environment, detachable: true })
 
 await conformance({
   name: 'memory',
@@ -71,11 +71,13 @@ test('fencing tokens increase across restarts, and the fencing option changes on
   assert.deepEqual([first.traits.fencing, next.traits.fencing], ['volatile', 'durable'])
 })
 
-test('10,000 expired leases and closed watches do not accumulate', async () => {
+test('10,000 expired leases and closed watches, and their records, do not accumulate', async () => {
   const own = memoryServer({ environment })
   const store = own.connect()
   for (let i = 0; i < 10_000; i++) {
-    await store.acquire(claim(`lost ${i}`, 'a'), call)
+    const granted = await store.acquire(claim(`lost ${i}`, 'a'), call)
+    assert.ok(granted.kind === 'granted')
+    await store.writeRecord?.({ ...claim(`lost ${i}`, 'a'), ...granted }, { value: 'done', retainMs: 50 }, call)
     const watch = await store.watch?.(claim(`lost ${i}`, 'b'), () => {}, call)
     watch?.close()
     if (i % 100 === 0) await environment.advance(100)

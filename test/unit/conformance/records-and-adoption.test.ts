@@ -1,0 +1,81 @@
+/** Shows that the checks of records and adoption detect faulty stores. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { conformance } from '../../../src/conformance/index.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import type { HeldRef, Store } from '../../../src/store.js'
+import { memoryServer } from '../../../src/stores/memory.js'
+
+/** `asHolder` replaces the owner token and fence with the stored ones, which defeats the ownership check. */
+type Change = (right: Required<Store>, asHolder: <T extends HeldRef>(held: T) => T) => Partial<Store>
+
+const FAULTS: readonly (readonly [fault: string, check: string, change: Change])[] = [
+  [
+    'truncates a record',
+    'records: the next holder',
+    (right) => ({
+      writeRecord: (held, record, call) =>
+        right.writeRecord(held, { ...record, value: record.value.slice(0, 255) }, call),
+    }),
+  ],
+  [
+    'does not retain a record',
+    'records: the next holder',
+    (right) => ({
+      writeRecord: (held, record, call) => right.writeRecord(held, { ...record, retainMs: 0 }, call),
+    }),
+  ],
+  [
+    'lets any caller read',
+    'records: only',
+    (right, asHolder) => ({ readRecord: (held, call) => right.readRecord(asHolder(held), call) }),
+  ],
+  [
+    'writes before it checks the owner',
+    'records: only',
+    (right, asHolder) => ({
+      writeRecord: (held, record, call) =>
+        right.writeRecord(asHolder(held), record, call).then(() => right.writeRecord(held, record, call)),
+    }),
+  ],
+  ['keeps the old owner', 'adopt: succeeds for at most one', (right) => ({ adopt: right.renew })],
+  [
+    'adopts without an owner check',
+    'adopt: refuses',
+    (right, asHolder) => ({ adopt: (held, call) => right.adopt(asHolder(held), call) }),
+  ],
+  [
+    'refuses a repeated adoption',
+    'adopt: moves',
+    (right) => ({
+      adopt: (held, call) =>
+        right.renew(held, call).then((outcome) => (outcome.kind === 'lost' ? outcome : right.adopt(held, call))),
+    }),
+  ],
+  [
+    'adopts without restoring the TTL',
+    'adopt: restores',
+    (right) => ({ adopt: (held, call) => right.adopt({ ...held, ttlMs: 1 }, call) }),
+  ],
+]
+
+for (const [fault, check, change] of FAULTS) {
+  test(`the suite detects a store that ${fault}`, async () => {
+    const environment = virtualEnvironment(1)
+    const server = memoryServer({ environment, detachable: true })
+    let run = async () => {}
+    await conformance({
+      name: 'faulty',
+      test(name, body) {
+        if (name.includes(check)) run = body
+      },
+      async open() {
+        const right = server.connect() as Required<Store>
+        return { ...right, ...change(right, (held) => ({ ...held, ...server.truth(held.key) })) }
+      },
+      wait: environment.advance,
+      environment,
+    })
+    await assert.rejects(run, assert.AssertionError)
+  })
+}
