@@ -1,3 +1,4 @@
+export type { AdoptOptions } from './core/adopt.js'
 export type { LeaseEvent, LeaseEventType, Observe } from './core/events.js'
 export type { Lease, ReleaseResult } from './core/lease.js'
 export { createLeases, type Leases } from './core/leases.js'

@@ -1,44 +1,70 @@
-import { AsyncResource } from 'node:async_hooks'
-import type { LeaseLostError } from '../errors.js'
+import type { AsyncResource } from 'node:async_hooks'
+import { LeaseError, type LeaseLostError } from '../errors.js'
 import type { Timer } from '../runtime/environment.js'
-import type { Life, LossReason, ReleaseOutcome, Store, Watch } from '../store.js'
+import type {
+  HeldRef,
+  KeyRecord,
+  Life,
+  LossReason,
+  ReadRecordOutcome,
+  ReleaseOutcome,
+  Store,
+  Watch,
+  WriteRecordOutcome,
+} from '../store.js'
 import { type Deferred, deferred } from '../util/async.js'
-import { LazyAbortController } from '../util/cancellation.js'
+import { type CallContext, LazyAbortController } from '../util/cancellation.js'
+import type { ListNode } from '../util/linked-list.js'
 import type { Grant, Owner } from './attempt.js'
+import { checkDetachable, createToken } from './detach.js'
 import { emit } from './events.js'
+import { subscribeToHints } from './hints.js'
 import type { LeaseCore, ReleaseResult } from './lease.js'
+import type { LocalKey } from './local-key.js'
 import { lostError, releasedError, unavailableError } from './messages.js'
 import { type ResolvedAcquireOptions, resolveLife } from './options.js'
+import type { Registry } from './registry.js'
+import { Release, type ReleaseListener, type UnconfirmedRelease } from './release.js'
 import { LeaseRenewer, type RenewerEvents } from './renewer.js'
-import { releaseWithRetry, subscribeToHints, type UnconfirmedRelease } from './store-call.js'
+import { callStore } from './store-call.js'
+import { invalidResponseError } from './store-errors.js'
+import type { BatchedTimer, TimerTarget } from './timer-batches.js'
 
-/** What a lease needs from its `Leases`. */
-export interface LeaseRegistry {
-  /** Stops tracking the lease. Idempotent. */
-  remove(lease: ActiveLease): void
-  /** Makes `close()` wait for `work`, which must not reject. */
-  track(work: Promise<unknown>): void
-  /** True once `close()` no longer waits for anything. */
-  isClosed(): boolean
+/** While grants follow each other within this time, watches start this late, so that short leases need none. */
+const WATCH_DELAY_MS = 40
+
+type RecordOutcome = ReadRecordOutcome | WriteRecordOutcome
+
+/** The acquisition or adoption that creates a lease. */
+export interface LeaseOrigin {
+  readonly registry: Registry<ActiveLease>
+  readonly options: ResolvedAcquireOptions
+  /** The lease takes over this reference. */
+  readonly localKey: LocalKey
+  /** Whether the lease keeps the process running. */
+  readonly keepAlive: boolean
+  /** The caller's async context. Abort listeners and observers run in it, whatever triggered them. */
+  readonly context: AsyncResource
 }
 
 /** The state machine behind a `Lease`, from the grant through loss or release to cleanup. */
-export class ActiveLease implements LeaseCore, RenewerEvents {
+export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   readonly key: string
   readonly owner: string
   readonly fence: bigint
   readonly scope: string
   readonly ttlMs: number
-  readonly #store: Store
   readonly #options: ResolvedAcquireOptions
   readonly #owner: Owner
   readonly #grant: Grant
   readonly #renewer: LeaseRenewer
   /** Created on the first access to `signal`. */
   #abortController: LazyAbortController | undefined
-  readonly #registry: LeaseRegistry
-  /** The acquirer's async context. Abort listeners and observers run in it, whatever triggered them. */
-  readonly #context = new AsyncResource('HoldfastLease')
+  readonly #registry: Registry<ActiveLease>
+  readonly #registration: ListNode<ActiveLease>
+  readonly #localKey: LocalKey
+  readonly #context: AsyncResource
+  readonly #held: HeldRef
   #state: 'held' | 'lost' | 'releasing' = 'held'
   #lost: LeaseLostError | null = null
   #lastError: unknown
@@ -51,42 +77,53 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   #maxHoldAt: number | undefined
   #maxHoldTimer: Timer | undefined
   #cleanupTimer: Timer | undefined
-  readonly #watch: Watch | undefined
+  #watchTimer: BatchedTimer | undefined
+  #watch: Watch | undefined
 
-  constructor(
-    store: Store,
-    options: ResolvedAcquireOptions,
-    owner: Owner,
-    grant: Grant,
-    keepAlive: boolean,
-    registry: LeaseRegistry,
-  ) {
+  constructor({ registry, options, localKey, keepAlive, context }: LeaseOrigin, owner: Owner, grant: Grant) {
     this.key = owner.key.name
     this.owner = owner.owner
     this.fence = grant.fence
     this.scope = options.fenceScope
     this.ttlMs = grant.ttlMs + options.extraTtlMs
-    this.#store = store
     this.#options = options
     this.#owner = owner
     this.#grant = grant
     this.#registry = registry
+    this.#registration = registry.leases.push(this)
+    this.#localKey = localKey
+    this.#context = context
+    localKey.holder = this
     const { clock } = options.environment
     const { ttlMs, fenceFloor } = options
     const lockDelayMs = options.lockDelayMs + options.extraTtlMs
-    const held = { key: owner.key, owner: owner.owner, ttlMs, lockDelayMs, fence: grant.fence, fenceFloor }
-    this.#renewer = new LeaseRenewer(store, clock, held, options, grant, this, keepAlive)
+    this.#held = { key: owner.key, owner: owner.owner, ttlMs, lockDelayMs, fence: grant.fence, fenceFloor }
+    this.#renewer = new LeaseRenewer(registry, this.#held, options, grant, this, keepAlive)
     if (options.maxHoldMs !== undefined) {
       this.#maxHoldAt = grant.sentAt + options.maxHoldMs
       const delayMs = Math.max(this.#maxHoldAt - clock.now(), 0)
       this.#maxHoldTimer = clock.timer(delayMs, () => this.checkExpiry(), { keepAlive, prompt: true })
     }
-    if (options.heartbeat)
-      this.#watch = subscribeToHints(store, held, () => this.#context.runInAsyncScope(() => this.#renewer.onHint()))
-    emit(options.observers, 'acquired', () => {
+    if (options.heartbeat) this.#scheduleWatch(grant.receivedAt)
+    emit(options.observers, this.#context, 'acquired', () => {
       const { waitedMs, attempts } = grant
       return { type: 'acquired', ...this.#eventFields(), waitedMs, attempts }
     })
+  }
+
+  #scheduleWatch(now: number): void {
+    const registry = this.#registry
+    const isBusy = now - registry.lastGrantAt < WATCH_DELAY_MS
+    registry.lastGrantAt = now
+    if (isBusy && this.#store.tuning?.replaysHints)
+      this.#watchTimer = registry.backgroundTimers.add(this, now + WATCH_DELAY_MS, WATCH_DELAY_MS / 4)
+    else this.onTimer()
+  }
+
+  /** Starts the watch. */
+  onTimer(): void {
+    this.#watchTimer = undefined
+    this.#watch = subscribeToHints(this.#store, this.#held, () => this.#renewer.onHint())
   }
 
   get signal(): AbortSignal {
@@ -123,32 +160,77 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
 
   /** Reads the clock, but unlike `checkExpiry()` runs no listeners. */
   get isHeld(): boolean {
-    return this.remainingMs() > 0 && !this.#isPastMaxHold()
+    return this.remainingMs() > 0 && !this.#isPastMaxHold(this.#now())
   }
 
-  #isPastMaxHold(): boolean {
-    return this.#maxHoldAt !== undefined && this.#now() >= this.#maxHoldAt
+  #isPastMaxHold(now: number): boolean {
+    return this.#maxHoldAt !== undefined && now >= this.#maxHoldAt
   }
 
-  checkExpiry(): void {
-    if (this.#state === 'held') this.#renewer.checkExpiry()
-    if (this.#isPastMaxHold()) this.end('max-hold')
+  checkExpiry(now = this.#now()): void {
+    if (this.#state === 'held') this.#renewer.checkExpiry(now)
+    if (this.#isPastMaxHold(now)) this.end('max-hold')
+  }
+
+  #assertHeld(): void {
+    this.checkExpiry()
+    if (this.#state !== 'held') throw this.#lost ?? releasedError(this)
   }
 
   async renew(): Promise<void> {
-    this.checkExpiry()
-    if (this.#state === 'held') {
-      const error = await this.#context.runInAsyncScope(() => this.#renewer.renew())
-      this.checkExpiry()
-      if (error !== null && this.#state === 'held')
-        throw unavailableError(this.#store, `renew ${JSON.stringify(this.key)}`, error)
-    }
-    if (this.#state !== 'held') throw this.#lost ?? releasedError(this)
+    this.#assertHeld()
+    const error = await this.#renewer.renew()
+    this.#assertHeld()
+    if (error !== null) throw unavailableError(this.#store, `renew ${JSON.stringify(this.key)}`, error)
   }
 
   setLife(life: Life): Promise<void> {
     this.#renewer.setLife(resolveLife(this.#store, this.#options, life))
     return this.renew()
+  }
+
+  async readRecord(): Promise<readonly string[]> {
+    const read = this.#store.readRecord?.bind(this.#store, this.#held)
+    return (await this.#accessRecord('read', 'read', read)).values
+  }
+
+  async writeRecord(record: KeyRecord): Promise<void> {
+    await this.#accessRecord('write', 'written', this.#store.writeRecord?.bind(this.#store, this.#held, record))
+  }
+
+  /** Resolves only if the store confirmed the operation and the lease is still valid afterwards. */
+  async #accessRecord<K extends 'read' | 'written'>(
+    verb: string,
+    success: K,
+    send: ((call: CallContext) => Promise<RecordOutcome>) | undefined,
+  ): Promise<Extract<RecordOutcome, { kind: K }>> {
+    if (!send) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot keep the records of once()`)
+    this.#assertHeld()
+    const action = `${verb} the record of ${JSON.stringify(this.key)}`
+    const timeoutMs = this.#options.callTimeoutMs
+    const outcome = await callStore(this.#registry.dispatcher, { action, timeoutMs, retries: 2, send })
+    if (outcome?.kind === 'lost') this.end(outcome.reason)
+    this.#assertHeld()
+    if (outcome?.kind === success) return outcome as Extract<RecordOutcome, { kind: K }>
+    throw unavailableError(this.#store, action, invalidResponseError(`${verb}Record`, outcome))
+  }
+
+  /** Ends the lease locally, as a release would, but leaves it in the store. */
+  async detach(): Promise<string> {
+    checkDetachable(this.#store, this.#options)
+    await this.setLife('outlives-process')
+    this.#assertHeld()
+    this.#stopHolding(this.#now())
+    const token = Promise.resolve(this.#renewer.waitForRenewal()).then(() =>
+      createToken(this.#registry.dispatcher, this.#held, this.#options.callTimeoutMs),
+    )
+    this.#release = token.then(
+      () => this.#onReleased({ kind: 'released' }),
+      // Nobody can adopt the lease without a token.
+      () => this.#startRelease(this.#now()),
+    )
+    await this.#release
+    return token
   }
 
   /** Creates the error for a loss that was detected only when the release found no lease in the store. */
@@ -165,7 +247,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
 
   /** Releases the lease, or retries a release that ended as `unknown`. */
   release(): Promise<ReleaseResult> {
-    if (this.#unconfirmed && !this.#lost && !this.#retry && !this.#registry.isClosed()) {
+    if (this.#unconfirmed && !this.#lost && !this.#retry && !this.#registry.isClosed) {
       this.#retry = this.#retryRelease(this.#unconfirmed)
       this.#registry.track(this.#retry)
     }
@@ -174,21 +256,25 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
 
   /** Returns the result of the first release, starting it if necessary. */
   releaseOnce(): Promise<ReleaseResult> {
+    const now = this.#now()
     // Before the check below: this can run an abort listener, which may itself release the lease.
-    this.checkExpiry()
-    this.#release ??= this.#context.runInAsyncScope(() => this.#doRelease())
+    this.checkExpiry(now)
+    this.#release ??= this.#startRelease(now)
     return this.#release
   }
 
   /** Releases a lease whose loss is already being reported. `close()` waits for this, but ignores a failure. */
   releaseInBackground(): void {
     this.#registry.track(this.releaseOnce())
-    this.#registry.remove(this)
+    this.#unregister()
   }
 
   /** Emits no event: observers count on one `released` event for each `acquired` event. */
   async #retryRelease(previous: UnconfirmedRelease): Promise<ReleaseResult> {
-    const result = await this.#sendRelease(this.#now(), true)
+    const now = this.#now()
+    const result = await new Promise<ReleaseOutcome | UnconfirmedRelease>((resolve) =>
+      this.#createRelease(now, resolve).submit(now),
+    )
     if (result.kind === 'unknown') {
       this.#unconfirmed = { ...result, mayHaveExecuted: result.mayHaveExecuted || previous.mayHaveExecuted }
       this.#retry = null
@@ -198,51 +284,65 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
     return previous.mayHaveExecuted ? 'released' : toReleaseResult(result)
   }
 
-  #sendRelease(startedAt: number, wasHeld: boolean): Promise<ReleaseOutcome | UnconfirmedRelease> {
-    const { clock } = this.#options.environment
-    const deadline = startedAt + 2 * this.#options.callTimeoutMs
-    return releaseWithRetry(this.#store, clock, this.#owner, deadline, this.#options, () => this.#keepMs(wasHeld))
+  /** The key stays locked for the rest of the minimum hold and, after a loss, of the lock delay. */
+  #createRelease(startedAt: number, onDone: ReleaseListener): Release {
+    const { callTimeoutMs, minHoldMs, lockDelayMs } = this.#options
+    let keepUntil = this.#grant.receivedAt + minHoldMs
+    if (this.#lost && lockDelayMs > 0) keepUntil = Math.max(keepUntil, this.#endedAt + lockDelayMs)
+    return new Release(this.#registry.dispatcher, this.#owner, { callTimeoutMs, startedAt, keepUntil }, onDone)
   }
 
-  async #doRelease(): Promise<ReleaseResult> {
-    const wasHeld = this.#state === 'held'
-    const now = this.#now()
-    if (wasHeld) {
+  #startRelease(now: number): Promise<ReleaseResult> {
+    this.#stopHolding(now)
+    this.#owner.retired = true
+    return new Promise((resolve) => {
+      const release = this.#createRelease(now, (result) => resolve(this.#onReleased(result)))
+      // Waiting for a renewal in flight, the release and its retries share a budget of two call timeouts.
+      const renewal = this.#renewer.waitForRenewal()
+      if (renewal) void renewal.then(() => release.submit(this.#now()))
+      // An abort listener may have run since the clock was read.
+      else release.submit(this.#lost ? this.#now() : now)
+    })
+  }
+
+  #stopHolding(now: number): void {
+    if (this.#state === 'held') {
       this.#state = 'releasing'
       this.#endedAt = now
     }
     this.#renewer.stop()
-    this.#maxHoldTimer?.cancel()
+    this.#stopMonitoring()
     this.#cleanupTimer?.cancel()
-    this.#watch?.close()
-    this.#owner.retired = true
     this.#releaseStarted?.resolve()
-    // Waiting for a renewal in flight, the release and its retries share a budget of two call timeouts.
-    const renewal = this.#renewer.waitForRenewal()
-    if (renewal) await renewal
-    const result = await this.#sendRelease(now, wasHeld)
+  }
+
+  #stopMonitoring(): void {
+    this.#maxHoldTimer?.cancel()
+    this.#watchTimer?.remove()
+    this.#watch?.close()
+  }
+
+  #onReleased(result: ReleaseOutcome | UnconfirmedRelease): ReleaseResult {
     if (result.kind === 'unknown') this.#unconfirmed = result
-    const outcome = wasHeld ? toReleaseResult(result) : 'lost'
+    const outcome = this.#lost ? 'lost' : toReleaseResult(result)
     this.#renewer.dispose()
     // The store no longer had the lease, and no renewal had detected that.
-    if (wasHeld && outcome === 'lost') this.#emitLost('missing', 0)
-    emit(this.#options.observers, 'released', () => ({
+    if (!this.#lost && outcome === 'lost') this.#emitLost('missing', 0)
+    emit(this.#options.observers, this.#context, 'released', () => ({
       type: 'released',
       ...this.#eventFields(),
       outcome,
       heldForMs: this.#heldForMs(),
       ...(result.kind === 'unknown' && { error: result.error }),
     }))
-    this.#registry.remove(this)
+    this.#unregister()
     return outcome
   }
 
-  /** Returns how long the key must stay locked: the rest of the minimum hold or, after a loss, of the lock delay. */
-  #keepMs(wasHeld: boolean): number {
-    const now = this.#now()
-    const minHold = this.#grant.receivedAt + this.#options.minHoldMs - now
-    const lockDelay = wasHeld ? 0 : this.#endedAt + this.#options.lockDelayMs - now
-    return Math.max(0, Math.ceil(minHold), Math.ceil(lockDelay))
+  #unregister(): void {
+    if (!this.#registration.remove()) return
+    if (this.#localKey.holder === this) this.#localKey.holder = undefined
+    this.#registry.unreference(this.#localKey)
   }
 
   onLost(reason: LossReason): void {
@@ -251,8 +351,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
     this.#endedAt = reason === 'expired' ? this.#renewer.deadline : now
     const lateByMs = Math.max(now - this.#renewer.deadline, 0)
     this.#lost = lostError(this.#lossDetails(reason, lateByMs), this.#lastError)
-    this.#maxHoldTimer?.cancel()
-    this.#watch?.close()
+    this.#stopMonitoring()
     this.#context.runInAsyncScope(() => {
       this.#scheduleCleanup()
       this.#emitLost(reason, lateByMs)
@@ -261,7 +360,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
   }
 
   #emitLost(reason: LossReason, lateByMs: number): void {
-    emit(this.#options.observers, 'lost', () => ({
+    emit(this.#options.observers, this.#context, 'lost', () => ({
       type: 'lost',
       ...this.#eventFields(),
       ...this.#lossDetails(reason, lateByMs),
@@ -285,17 +384,25 @@ export class ActiveLease implements LeaseCore, RenewerEvents {
 
   onRenewed(latencyMs: number): void {
     this.#lastError = undefined
-    emit(this.#options.observers, 'renewed', () => ({ type: 'renewed', ...this.#eventFields(), latencyMs }))
+    emit(this.#options.observers, this.#context, 'renewed', () => ({
+      type: 'renewed',
+      ...this.#eventFields(),
+      latencyMs,
+    }))
   }
 
   onAtRisk(error: unknown): void {
     this.#lastError = error
-    emit(this.#options.observers, 'at-risk', () => ({
+    emit(this.#options.observers, this.#context, 'at-risk', () => ({
       type: 'at-risk',
       ...this.#eventFields(),
       remainingMs: this.remainingMs(),
       error,
     }))
+  }
+
+  get #store(): Store {
+    return this.#registry.dispatcher.store
   }
 
   #now(): number {

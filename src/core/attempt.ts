@@ -1,7 +1,8 @@
-import type { Clock, Timer } from '../runtime/environment.js'
-import type { AcquireOutcome, Cancellation, Claim, ClaimRef, Key, Store } from '../store.js'
+import type { Timer } from '../runtime/environment.js'
+import type { AcquireOutcome, Claim, ClaimRef, Key } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
-import { CALL_TIMER, CallTimeoutError, callStore, effectOf, invalidResponseError, isValidGrant } from './store-call.js'
+import type { Call, Dispatcher, Lane, StoreRequest } from './dispatcher.js'
+import { effectOf, invalidResponseError, isValidGrant } from './store-errors.js'
 
 /**
  * An owner token and its state. A token is never used again once a release has been sent for it (invariant I4), because
@@ -36,122 +37,115 @@ export type AttemptResult =
   /** The attempt failed. With `needsRelease`, the store may have executed it, so the token must be released. */
   | { readonly kind: 'unavailable'; readonly error: unknown; readonly needsRelease: boolean }
 
-export interface AttemptOptions {
-  readonly store: Store
-  readonly clock: Clock
-  readonly claim: Claim
-  readonly owner: Owner
-  readonly callTimeoutMs: number
-  /** The time limit for the whole attempt, including its retry. */
-  readonly budgetMs: number
-  readonly signal: Cancellation
+/** The reason why an attempt did not yield a lease. */
+export type Failure =
+  | Exclude<AcquireOutcome, { kind: 'granted' }>
+  | { readonly kind: 'unavailable'; readonly error: unknown }
+
+export interface AttemptListener {
+  /** Called when the first request is sent. Returns the time limit for the whole attempt, including its retry. */
+  onAttemptSent(sentAt: number): number
+  onAttemptEnded(result: AttemptResult): void
   /** Called if a grant or queue entry arrives after the owner token was retired. Must release it. */
-  readonly onLateGrant: () => void
+  onLateGrant(owner: Owner): void
 }
 
 /**
  * Sends an acquire request and, if its outcome is unknown, retries once with the same owner token. A late grant for the
  * first request is still accepted, with its TTL counted from when that request was sent (invariant I1).
  */
-export function attemptAcquire(options: AttemptOptions): Promise<AttemptResult> {
-  return new Promise((resolve) => new AcquireAttempt(options, resolve).start())
-}
-
-class AcquireAttempt {
-  readonly #options: AttemptOptions
-  readonly #resolve: (result: AttemptResult) => void
-  readonly #call = new CallContext()
-  readonly #cancel = () => {
-    this.#fail(this.#options.signal.reason, true)
-    this.#call.abort()
-  }
-  #deadline = 0
-  #done = false
-  /** The number of requests sent. Only the latest decides the result, unless an earlier one returns a grant. */
-  #sent = 0
+export class Attempt implements StoreRequest<AcquireOutcome> {
+  readonly keepAlive = true
+  readonly #dispatcher: Dispatcher
+  readonly #claim: Claim
+  readonly #owner: Owner
+  readonly #listener: AttemptListener
+  #context: CallContext | undefined
+  /** The latest call. It decides the result, unless an earlier one returns a grant. */
+  #call: Call | undefined
+  #budgetMs = Number.NaN
+  #isRetry = false
+  #isDone = false
   #pending = 0
-  #timer: Timer | undefined
   #abortTimer: Timer | undefined
 
-  constructor(options: AttemptOptions, resolve: (result: AttemptResult) => void) {
-    this.#options = options
-    this.#resolve = resolve
+  constructor(dispatcher: Dispatcher, claim: Claim, owner: Owner, listener: AttemptListener) {
+    this.#dispatcher = dispatcher
+    this.#claim = claim
+    this.#owner = owner
+    this.#listener = listener
   }
 
-  start(): void {
-    const { budgetMs, signal } = this.#options
-    if (signal.aborted) return this.#cancel()
-    signal.addEventListener('abort', this.#cancel)
-    const now = this.#options.clock.now()
-    this.#deadline = now + budgetMs
-    this.#send(now)
+  get wasSent(): boolean {
+    return this.#context !== undefined
   }
 
-  #send(sentAt: number): void {
-    const request = ++this.#sent
-    const timeoutMs = Math.min(this.#options.callTimeoutMs, Math.max(this.#deadline - sentAt, 0))
+  submit(lane: Lane, timeoutMs: number, now: number): void {
+    this.#call = this.#dispatcher.submit(lane, this, timeoutMs, now)
+  }
+
+  /** Ends the attempt without calling the listener. */
+  cancel(): void {
+    if (this.wasSent) this.#owner.needsRelease = true
+    this.#end()
+    this.#context?.abort()
+  }
+
+  send(call: Call): Promise<AcquireOutcome> {
+    if (!this.#context) {
+      this.#context = new CallContext()
+      this.#budgetMs = this.#listener.onAttemptSent(call.sentAt)
+    }
+    this.#call = call
+    call.timeoutMs = Math.min(call.timeoutMs, this.#budgetMs)
     this.#pending++
-    callStore(() => this.#options.store.acquire(this.#options.claim, this.#call)).then(
-      (outcome) => this.#onResponse(request, sentAt, outcome),
-      (error) => {
-        this.#onSettled()
-        if (this.#isCurrent(request)) this.#onFailure(error)
-      },
-    )
-    // The timer is set after sending, so that its cost overlaps with the round trip.
-    const onTimeout = () => this.#onFailure(new CallTimeoutError(timeoutMs))
-    this.#timer = this.#options.clock.timer(timeoutMs, onTimeout, CALL_TIMER)
+    return this.#dispatcher.store.acquire(this.#claim, this.#context)
   }
 
-  #onResponse(request: number, sentAt: number, outcome: AcquireOutcome): void {
+  onResponse(outcome: AcquireOutcome, call: Call): void {
+    if (!isAcquireOutcome(outcome)) return this.onError(invalidResponseError('acquire', outcome), call)
     this.#onSettled()
-    const isCurrent = this.#isCurrent(request)
-    if (!isAcquireOutcome(outcome))
-      return isCurrent ? this.#onFailure(invalidResponseError('acquire', outcome)) : undefined
     const isGranted = outcome.kind === 'granted'
-    if (isCurrent || (!this.#done && isGranted)) return this.#finish({ kind: 'response', sentAt, outcome })
+    if (!this.#isDone && (isGranted || call === this.#call))
+      return this.#finish({ kind: 'response', sentAt: call.sentAt, outcome })
     if (!isGranted && !(outcome.kind === 'held' && outcome.queued)) return
     // This late response reports a lease or queue entry, which must be released when the token is retired.
-    this.#options.owner.needsRelease = true
-    if (this.#options.owner.retired) this.#options.onLateGrant()
+    this.#owner.needsRelease = true
+    if (this.#owner.retired) this.#listener.onLateGrant(this.#owner)
   }
 
-  #onFailure(error: unknown): void {
-    this.#timer?.cancel()
-    const isRetry = this.#sent > 1
-    const effect = effectOf(error)
-    if (effect === 'none') return this.#fail(error, isRetry)
-    this.#options.owner.needsRelease = true
+  onError(error: unknown, call: Call): void {
+    if (call.state === 'settled') this.#onSettled()
+    if (this.#isDone || call !== this.#call) return
+    const effect = call.state === 'dropped' ? 'none' : effectOf(error)
+    if (effect === 'none') return this.#finish({ kind: 'unavailable', error, needsRelease: this.#isRetry })
+    this.#owner.needsRelease = true
+    const now = this.#dispatcher.clock.now()
+    // A shared timeout can fire slightly early.
+    this.#budgetMs -= Math.max(now - call.sentAt, call.state === 'unanswered' ? call.timeoutMs : 0)
     // The store's own release may have been lost like the request, so the caller must release the token again.
-    if (effect === 'released') return this.#fail(error, true)
-    const now = this.#options.clock.now()
-    if (!isRetry && now < this.#deadline) return this.#send(now)
-    this.#fail(error, true)
-  }
-
-  #fail(error: unknown, needsRelease: boolean): void {
-    this.#finish({ kind: 'unavailable', error, needsRelease })
+    if (effect === 'released' || this.#isRetry || this.#budgetMs <= 0)
+      return this.#finish({ kind: 'unavailable', error, needsRelease: true })
+    this.#isRetry = true
+    this.submit(this.#dispatcher.others, call.timeoutMs, now)
   }
 
   #finish(result: AttemptResult): void {
-    this.#done = true
-    this.#timer?.cancel()
-    this.#options.signal.removeEventListener('abort', this.#cancel)
+    this.#end()
+    this.#listener.onAttemptEnded(result)
+  }
+
+  #end(): void {
+    this.#isDone = true
+    if (this.#call) this.#dispatcher.abandon(this.#call)
+    if (this.#pending === 0) return
     // A pending request may still return a grant that needs releasing. Wait for as long as that lease would last.
-    if (this.#pending > 0) {
-      const { ttlMs, lockDelayMs, minHoldMs } = this.#options.claim
-      this.#abortTimer = this.#options.clock.timer(ttlMs + lockDelayMs + minHoldMs, () => this.#call.abort())
-    }
-    this.#resolve(result)
+    const { ttlMs, lockDelayMs, minHoldMs } = this.#claim
+    this.#abortTimer = this.#dispatcher.clock.timer(ttlMs + lockDelayMs + minHoldMs, () => this.#context?.abort())
   }
 
   #onSettled(): void {
-    this.#pending--
-    if (this.#pending === 0) this.#abortTimer?.cancel()
-  }
-
-  #isCurrent(request: number): boolean {
-    return !this.#done && request === this.#sent
+    if (--this.#pending === 0) this.#abortTimer?.cancel()
   }
 }
 

@@ -1,3 +1,4 @@
+import type { AsyncResource } from 'node:async_hooks'
 import { channel } from 'node:diagnostics_channel'
 import type { LossReason } from '../store.js'
 import { errorMessage } from '../util/error-message.js'
@@ -64,18 +65,21 @@ const channels = {
 } as const satisfies Record<LeaseEventType, unknown>
 
 /**
- * Publishes an event. `createEvent` is called only if there is a listener. An error in an observer becomes a process
- * warning and does not affect the lease.
+ * Publishes an event in the acquirer's async context. `createEvent` is called only if there is a listener. An error in
+ * an observer becomes a process warning and does not affect the lease.
  */
 export function emit<T extends LeaseEventType>(
   observers: Observers,
+  context: AsyncResource,
   type: T,
   createEvent: () => LeaseEvent & { readonly type: T },
 ): void {
-  const eventChannel = channels[type]
-  if (observers.size === 0 && !eventChannel.hasSubscribers) return
-  const event = createEvent()
-  eventChannel.publish(event)
+  if (observers.size > 0 || channels[type].hasSubscribers)
+    context.runInAsyncScope(publish, null, observers, createEvent())
+}
+
+function publish(observers: Observers, event: LeaseEvent): void {
+  channels[event.type].publish(event)
   // Iterate over a copy, so that adding or removing an observer takes effect with the next event.
   for (const observe of [...observers]) {
     try {

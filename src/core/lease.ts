@@ -17,6 +17,7 @@ export interface LeaseCore {
   readonly lost: LeaseLostError | null
   renew(): Promise<void>
   setLife(life: Life): Promise<void>
+  detach(): Promise<string>
   release(): Promise<ReleaseResult>
 }
 
@@ -103,8 +104,17 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Releases the lease and resolves within two call timeouts. Idempotent, and does not throw if the lease was lost. If
-   * the result was `unknown`, another call sends the release again.
+   * Renews the lease once more and returns a secret token, with which another process can `adopt` it within one TTL.
+   * This handle then behaves as if it had been released, but the key stays locked.
+   * @throws The same errors as {@link renew}, and `ERR_LEASE_UNSUPPORTED` if the store's leases end with their session.
+   */
+  detach(): Promise<string> {
+    return this.#core.detach()
+  }
+
+  /**
+   * Releases the lease and resolves within two call timeouts of sending the request. Idempotent, and does not throw if
+   * the lease was lost. If the result was `unknown`, another call sends the release again.
    */
   release(): Promise<ReleaseResult> {
     return this.#core.release()

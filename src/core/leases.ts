@@ -1,35 +1,29 @@
-import { AcquireTimeoutError, LeaseError, StoreUnsafeError } from '../errors.js'
+import { LeaseError } from '../errors.js'
 import { inRootContext } from '../runtime/async-context.js'
 import { sleep } from '../runtime/environment.js'
 import type { Holding, Key, RevokeOutcome, Store } from '../store.js'
-import { CallContext, LazyAbortController, onAbort } from '../util/cancellation.js'
+import { CallContext, LazyAbortController } from '../util/cancellation.js'
 import * as check from '../util/validate.js'
-import { type Acquirer, Acquisition } from './acquisition.js'
-import { ActiveLease, type LeaseRegistry } from './active-lease.js'
-import type { Owner } from './attempt.js'
+import { Acquisition, type Refusal } from './acquisition.js'
+import { ActiveLease } from './active-lease.js'
+import { type AdoptOptions, adopt } from './adopt.js'
 import type { Observe } from './events.js'
-import { Lease, type ReleaseResult } from './lease.js'
-import {
-  listUnsupportedError,
-  lostWithResult,
-  unavailableError,
-  unconfirmedReleaseError,
-  unreleasedKeysError,
-} from './messages.js'
+import { Lease } from './lease.js'
+import { listUnsupportedError, overloadedError, unreleasedKeysError } from './messages.js'
 import {
   type AcquireMode,
   type AcquireOptions,
   type LeasesOptions,
   OptionsResolver,
-  type ResolvedAcquireOptions,
   resolveSettings,
   type Settings,
   type TryAcquireOptions,
 } from './options.js'
-import { callWithTimeout, releaseWithRetry } from './store-call.js'
+import { Registry } from './registry.js'
+import { runWithLease, type Work } from './run.js'
+import { callStore } from './store-call.js'
 
-/** The function that `run()` executes while it holds the lease. It should stop when `lease.signal` aborts. */
-export type Work<T> = (lease: Lease) => T | PromiseLike<T>
+const MAX_PENDING_ACQUISITIONS = 1_000_000
 
 /** The number of open `Leases` instances for each store. The last one to close also closes the store. */
 const storeRefCounts = new WeakMap<Store, number>()
@@ -60,30 +54,9 @@ export class Leases implements AsyncDisposable {
   readonly #settings: Settings
   readonly #optionsResolver: OptionsResolver
   readonly #observers = new Set<Observe>()
-  readonly #active = new Set<ActiveLease>()
-  /** The most recently granted lease of each key in `#active`. */
-  readonly #latestByKey = new Map<string, ActiveLease>()
-  readonly #waiting = new Map<Acquisition, Promise<unknown>>()
-  readonly #background = new Set<Promise<unknown>>()
-  readonly #acquirer: Acquirer = {
-    retire: (owner, options) => this.#retire(owner, options),
-    holds: (name) => this.#latestByKey.get(name)?.isHeld ?? false,
-    storeHasResponded: false,
-  }
-  readonly #registry: LeaseRegistry = {
-    remove: (lease) => {
-      this.#active.delete(lease)
-      if (this.#latestByKey.get(lease.key) === lease) this.#latestByKey.delete(lease.key)
-    },
-    track: (work) => {
-      this.#background.add(work)
-      void work.then(() => this.#background.delete(work))
-    },
-    isClosed: () => this.#drained,
-  }
+  readonly #registry: Registry<ActiveLease>
   readonly #unsubscribeWarnings: (() => void) | undefined
   #closedError: LeaseError | null = null
-  #drained = false
   #closed: Promise<void> | null = null
 
   /** Use {@link createLeases}. */
@@ -91,6 +64,7 @@ export class Leases implements AsyncDisposable {
     this.#store = store
     this.#settings = resolveSettings(store, options, this.#observers)
     this.#optionsResolver = new OptionsResolver(store, this.#settings, options)
+    this.#registry = new Registry(store, this.#settings.environment.clock)
     if (options.observe) this.observe(options.observe)
     this.#unsubscribeWarnings = store.onWarning?.(({ code, message }) => this.#settings.warn(code, message, message))
     storeRefCounts.set(store, (storeRefCounts.get(store) ?? 0) + 1)
@@ -109,8 +83,9 @@ export class Leases implements AsyncDisposable {
    * console.log(lease ? 'acquired' : 'already running')
    * ```
    */
-  tryAcquire(key: string, options?: TryAcquireOptions): Promise<Lease | null> {
-    return this.#acquire(key, options, 'try').then(asLease, nullWhenHeld)
+  async tryAcquire(key: string, options?: TryAcquireOptions): Promise<Lease | null> {
+    const result = await this.#acquire(key, options, 'try')
+    return !(result instanceof ActiveLease) && result.isBusy ? null : new Lease(leaseOrThrow(result))
   }
 
   /**
@@ -130,8 +105,8 @@ export class Leases implements AsyncDisposable {
    * lease.assertHeld()
    * ```
    */
-  acquire(key: string, options?: AcquireOptions): Promise<Lease> {
-    return this.#acquire(key, options, 'wait').then(asLease)
+  async acquire(key: string, options?: AcquireOptions): Promise<Lease> {
+    return new Lease(leaseOrThrow(await this.#acquire(key, options, 'wait')))
   }
 
   /**
@@ -160,7 +135,28 @@ export class Leases implements AsyncDisposable {
         'run() ignores arguments after the work function. Pass the options first: run(key, options, work).',
       )
     }
-    return runWithLease(await this.#acquire(key, options, 'wait', true), work as Work<T>)
+    return await runWithLease(leaseOrThrow(await this.#acquire(key, options, 'wait', true)), work as Work<T>)
+  }
+
+  /**
+   * Takes over a lease from the token that `lease.detach()` returned. The lease keeps its fencing token and starts a
+   * new TTL. A token can be adopted only once.
+   * @throws {LeaseLostError} if the lease has expired, was revoked or was already adopted.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { sqliteStore } from 'holdfast/sqlite'
+   *
+   * await using leases = createLeases(sqliteStore({ path: 'leases.db' }))
+   * const token = await (await leases.acquire('export')).detach()
+   * await using lease = await leases.adopt(token)
+   * ```
+   */
+  async adopt(token: string, options: AdoptOptions = {}): Promise<Lease> {
+    this.#assertOpen()
+    const adoption = adopt(this.#registry, this.#optionsResolver, token, options)
+    this.#registry.track(adoption)
+    return new Lease(await adoption)
   }
 
   /** Returns the current lease on the key, or `null`. For display only: the result may already be out of date. */
@@ -217,7 +213,7 @@ export class Leases implements AsyncDisposable {
 
   /** Returns the keys on which this instance holds an unexpired lease. */
   heldKeys(): string[] {
-    return [...this.#active].flatMap((lease) => (lease.isHeld ? [lease.key] : []))
+    return this.#registry.leases.toArray().flatMap((lease) => (lease.isHeld ? [lease.key] : []))
   }
 
   /**
@@ -239,12 +235,13 @@ export class Leases implements AsyncDisposable {
       'ERR_LEASE_CLOSED',
       'this Leases instance was closed; create a new one with createLeases()',
     )
-    for (const acquisition of [...this.#waiting.keys()]) acquisition.cancel(this.#closedError)
-    await Promise.allSettled(this.#waiting.values())
+    for (const acquisition of this.#registry.acquisitions.toArray()) acquisition.cancel(this.#closedError)
+    // An abort listener may call `close()` again, so `#closed` must be set first.
+    await Promise.resolve()
     const unreleased: string[] = []
     const { clock } = this.#settings.environment
     await Promise.all(
-      [...this.#active].map(async (lease) => {
+      this.#registry.leases.toArray().map(async (lease) => {
         lease.end('closed')
         const releaseStarted = new LazyAbortController()
         void lease.releaseStarted.then(() => releaseStarted.abort())
@@ -253,8 +250,7 @@ export class Leases implements AsyncDisposable {
         if (lease.unconfirmed) unreleased.push(lease.key)
       }),
     )
-    while (this.#background.size > 0) await Promise.all(this.#background)
-    this.#drained = true
+    await this.#registry.close()
     this.#unsubscribeWarnings?.()
     const refCount = (storeRefCounts.get(this.#store) ?? 1) - 1
     storeRefCounts.set(this.#store, refCount)
@@ -262,41 +258,19 @@ export class Leases implements AsyncDisposable {
     if (unreleased.length > 0) throw unreleasedKeysError(unreleased)
   }
 
-  async #acquire(
+  /** Throws synchronously if the arguments are invalid. The promise never rejects. */
+  #acquire(
     name: string,
-    overrides: AcquireOptions | undefined,
+    options: AcquireOptions | undefined,
     mode: AcquireMode,
     keepAlive = false,
-  ): Promise<ActiveLease> {
-    const options = this.#optionsResolver.resolve(overrides, mode)
+  ): Promise<ActiveLease | Refusal> {
+    const request = this.#optionsResolver.resolve(mode, options)
     const key = this.#resolveKey(name)
-    options.signal?.throwIfAborted()
-    const acquisition = new Acquisition(this.#store, options, key, this.#acquirer)
-    const stop = options.signal && onAbort(options.signal, () => acquisition.cancel(options.signal?.reason))
-    const acquired = acquisition.run()
-    this.#waiting.set(acquisition, acquired)
-    try {
-      const { owner, grant } = await acquired
-      // The acquisition may have been cancelled after the grant, but before this function resumed.
-      if (acquisition.cancelled.aborted) {
-        this.#retire(owner, options)
-        throw acquisition.cancelled.reason
-      }
-      const active = new ActiveLease(this.#store, options, owner, grant, keepAlive, this.#registry)
-      this.#active.add(active)
-      this.#latestByKey.set(name, active)
-      return active
-    } finally {
-      this.#waiting.delete(acquisition)
-      stop?.()
-    }
-  }
-
-  /** Marks the owner token as retired and releases it in the background. */
-  #retire(owner: Owner, options: ResolvedAcquireOptions): void {
-    owner.retired = true
-    const { clock } = this.#settings.environment
-    this.#registry.track(releaseWithRetry(this.#store, clock, owner, clock.now() + 2 * options.callTimeoutMs, options))
+    request.signal?.throwIfAborted()
+    if (this.#registry.acquisitions.size >= MAX_PENDING_ACQUISITIONS)
+      throw overloadedError(name, MAX_PENDING_ACQUISITIONS)
+    return new Promise((resolve) => new Acquisition(this.#registry, key, request, keepAlive, resolve).start())
   }
 
   #resolveKey(name: string): Key {
@@ -309,50 +283,13 @@ export class Leases implements AsyncDisposable {
     if (this.#closedError) throw this.#closedError
   }
 
-  async #call<T>(action: string, operation: (call: CallContext) => Promise<T>): Promise<T> {
-    const { environment, callTimeoutMs } = this.#settings
-    const result = await callWithTimeout(environment.clock, callTimeoutMs, operation)
-    if ('value' in result) return result.value
-    throw result.error instanceof StoreUnsafeError ? result.error : unavailableError(this.#store, action, result.error)
+  #call<T>(action: string, send: (call: CallContext) => Promise<T>): Promise<T> {
+    return callStore(this.#registry.dispatcher, { action, timeoutMs: this.#settings.callTimeoutMs, send })
   }
 }
 
-const asLease = (active: ActiveLease): Lease => new Lease(active)
-
-function nullWhenHeld(error: unknown): null {
-  if (error instanceof AcquireTimeoutError) return null
-  throw error
-}
-
-/** Runs the work and releases the lease. Never reports success if the lease was lost meanwhile (invariant I13). */
-async function runWithLease<T>(active: ActiveLease, work: Work<T>): Promise<T> {
-  let result: T
-  try {
-    result = await work(new Lease(active))
-  } catch (error) {
-    attachReleaseError(error, await releaseAfterWork(active), active)
-    throw error
-  }
-  const outcome = await releaseAfterWork(active)
-  if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missingError(), result)
-  return result
-}
-
-/** The store's reply cannot change the result for a lease that is already lost, so the caller does not wait for it. */
-function releaseAfterWork(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
-  active.checkExpiry()
-  if (!active.lost) return active.releaseOnce()
-  active.releaseInBackground()
-  return 'lost'
-}
-
-/** Records a lost lease or failed release on the work's error, which the caller must receive unreplaced. */
-function attachReleaseError(error: unknown, outcome: ReleaseResult, lease: ActiveLease): void {
-  if (outcome === 'released' || typeof error !== 'object' || error === null || !Object.isExtensible(error)) return
-  const releaseError =
-    outcome === 'lost'
-      ? (lease.lost ?? lease.missingError())
-      : unconfirmedReleaseError(lease.key, lease.unconfirmed?.error)
-  if (error === releaseError || 'releaseError' in error) return
-  Object.defineProperty(error, 'releaseError', { value: releaseError, configurable: true, writable: true })
+/** Returns the lease, or throws the error that explains the refusal. */
+function leaseOrThrow(result: ActiveLease | Refusal): ActiveLease {
+  if (result instanceof ActiveLease) return result
+  throw result.toError()
 }

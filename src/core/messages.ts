@@ -35,22 +35,48 @@ export function notReadyError(store: Store, key: string, { why, retryAfterMs }: 
   return new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })
 }
 
-export function heldError(
-  details: {
-    readonly key: string
-    readonly holder: string | undefined
-    readonly waitedMs: number
-    readonly attempts: number
-  },
-  isHeldByCaller: boolean,
-): AcquireTimeoutError {
+interface WaitDetails {
+  readonly key: string
+  readonly holder: string | undefined
+  readonly waitedMs: number
+  readonly attempts: number
+}
+
+export function heldError(details: WaitDetails, isHeldByCaller: boolean): AcquireTimeoutError {
   const { key, holder, waitedMs, attempts } = details
   const by = holder === undefined ? '' : ` by ${holder}`
   const effort = `waited ${formatMs(waitedMs)}, ${attempts} ${attempts === 1 ? 'attempt' : 'attempts'}`
-  const note = isHeldByCaller ? '; this process already holds the lease, and leases are not reentrant' : ''
+  const note = isHeldByCaller ? '; this process already holds the lease, and leases are not reentrant by default' : ''
   const message = `could not acquire ${JSON.stringify(key)}: the lease is held${by} (${effort})${note}`
   return new AcquireTimeoutError(message, details)
 }
+
+/** Creates the error for a wait that ended before its first request could be sent. */
+export function backlogError(store: Store, details: WaitDetails, isResponding: boolean): LeaseError {
+  const action = `acquire ${JSON.stringify(details.key)}`
+  const waited = formatMs(details.waitedMs)
+  if (!isResponding) return unavailableError(store, action, new Error(`no response to earlier requests in ${waited}`))
+  return new AcquireTimeoutError(
+    `could not ${action}: after ${waited}, the request was still queued behind others in this process. ` +
+      `Increase ${optionName('waitMs')} or start fewer acquisitions at once`,
+    details,
+  )
+}
+
+export const overloadedError = (key: string, limit: number): LeaseError =>
+  new LeaseError(
+    'ERR_LEASE_OVERLOADED',
+    `could not acquire ${JSON.stringify(key)}: this Leases instance has reached its limit of ${limit} pending ` +
+      'acquisitions. Set waitMs or start fewer acquisitions at once',
+  )
+
+export const lateResponseError = (): Error =>
+  new Error('the lease expired before the response arrived; check the latency of the store or increase the TTL')
+
+export const describeSelfDeadlock = (key: string, waitedMs: number): string =>
+  `Possible self-deadlock: an acquisition has waited ${formatMs(waitedMs)} for ${JSON.stringify(key)}, which the ` +
+  'same Leases instance holds. If the call is nested in the work that holds the key, pass the lease down or set ' +
+  'reentrant: true in createLeases().'
 
 export const listUnsupportedError = (store: Store): LeaseError =>
   new LeaseError(

@@ -154,18 +154,28 @@ export interface Settings {
   readonly environment: Environment
 }
 
-/** The settings of a `Leases`, combined with the options of one acquisition. A long TTL has been split. */
+/** The settings of a `Leases`, combined with the options that shape one lease. A long TTL has been split. */
 export interface ResolvedAcquireOptions extends Settings, SplitTtl {
-  readonly waitMs: number
-  readonly signal: AbortSignal | undefined
+  /** The TTL before it was split. */
+  readonly requestedTtlMs: number
   readonly heartbeat: boolean
   readonly minHoldMs: number
   readonly maxHoldMs: number | undefined
   readonly life: Life
 }
 
+/** The validated options of one acquisition. `options` is shared between acquisitions; the rest tends to vary. */
+export interface AcquireRequest {
+  readonly options: ResolvedAcquireOptions
+  readonly waitMs: number
+  readonly signal: AbortSignal | undefined
+  readonly label: string
+}
+
 export function resolveSettings(store: Store, options: LeasesOptions, observers: Observers): Settings {
   check.store('store', store)
+  for (const name of ['maxCalls', 'maxRenewals', 'maxWaitersPerKey'] as const)
+    check.integer(`store.tuning.${name}`, store.tuning?.[name] ?? 1, [1, Number.MAX_SAFE_INTEGER])
   rejectStoreOptions(options)
   check.knownOptions('createLeases', options, LEASES_OPTIONS)
   const ttlMs = orDefault(options.ttlMs, DEFAULTS.ttlMs)
@@ -215,12 +225,19 @@ function rejectStoreOptions(options: LeasesOptions): void {
 /** `try` is used by `tryAcquire()`, and `wait` by `acquire()` and `run()`. */
 export type AcquireMode = 'try' | 'wait'
 
-/** Resolves the options of each acquisition. The result for calls without options, the common case, is cached. */
+type LeaseShape = {
+  readonly [name in 'ttlMs' | 'heartbeat' | 'minHoldMs' | 'maxHoldMs' | 'life']: AcquireOptions[name]
+}
+
+const MAX_CACHED_SHAPES = 16
+const NO_OPTIONS: AcquireOptions = {}
+
+/** Validates the options of each acquisition, and caches the expensive part for recent combinations. */
 export class OptionsResolver {
   readonly #store: Store
   readonly #settings: Settings
   readonly #base: LeasesOptions
-  readonly #defaults: { [mode in AcquireMode]?: ResolvedAcquireOptions } = {}
+  readonly #cache: { readonly shape: LeaseShape; readonly resolved: ResolvedAcquireOptions }[] = []
 
   constructor(store: Store, settings: Settings, base: LeasesOptions) {
     this.#store = store
@@ -228,39 +245,49 @@ export class OptionsResolver {
     this.#base = { ...base }
   }
 
-  resolve(options: AcquireOptions | undefined, mode: AcquireMode): ResolvedAcquireOptions {
-    if (options !== undefined) return resolveAcquireOptions(this.#store, this.#settings, options, this.#base, mode)
-    this.#defaults[mode] ??= this.resolve({}, mode)
-    return this.#defaults[mode]
+  resolve(mode: AcquireMode, given = NO_OPTIONS): AcquireRequest {
+    const waits = mode === 'wait'
+    if (given !== NO_OPTIONS)
+      check.knownOptions(waits ? 'acquire' : 'tryAcquire', given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
+    const { signal, label } = given
+    const waitMs = waits ? orDefault(given.waitMs, Number.POSITIVE_INFINITY) : 0
+    if (label !== undefined) check.text('label', label, 255)
+    if (waitMs !== Number.POSITIVE_INFINITY) check.duration('waitMs', waitMs, MAX_MS, 0, ', or Infinity')
+    if (signal !== undefined) check.abortSignal('signal', signal)
+    return { options: this.#resolveShape(given), waitMs, signal, label: label ?? this.#settings.label }
+  }
+
+  #resolveShape({ ttlMs, heartbeat, minHoldMs, maxHoldMs, life }: AcquireOptions): ResolvedAcquireOptions {
+    for (const { shape, resolved } of this.#cache) {
+      const hasSameTimes = shape.ttlMs === ttlMs && shape.minHoldMs === minHoldMs && shape.maxHoldMs === maxHoldMs
+      if (hasSameTimes && shape.heartbeat === heartbeat && shape.life === life) return resolved
+    }
+    const shape = { ttlMs, heartbeat, minHoldMs, maxHoldMs, life }
+    const resolved = resolveAcquireOptions(this.#store, this.#settings, shape, this.#base)
+    // The caller can modify a list of process IDs, so it is validated every time.
+    if (typeof life !== 'object') this.#cache.push({ shape, resolved })
+    if (this.#cache.length > MAX_CACHED_SHAPES) this.#cache.shift()
+    return resolved
   }
 }
 
 function resolveAcquireOptions(
   store: Store,
   settings: Settings,
-  options: AcquireOptions,
+  options: LeaseShape,
   base: LeasesOptions,
-  mode: AcquireMode,
 ): ResolvedAcquireOptions {
-  const waits = mode === 'wait'
-  check.knownOptions(waits ? 'acquire' : 'tryAcquire', options, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
   const ttlMs = orDefault(options.ttlMs, settings.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
   const resolved = {
     ...settings,
     ttlMs,
-    label: orDefault(options.label, settings.label),
-    waitMs: waits ? orDefault(options.waitMs, Number.POSITIVE_INFINITY) : 0,
-    signal: options.signal,
+    requestedTtlMs: ttlMs,
     heartbeat: orDefault(options.heartbeat, true),
     minHoldMs: orDefault(options.minHoldMs, 0),
     maxHoldMs: options.maxHoldMs,
     life: orDefault(options.life, THIS_PROCESS),
   }
-  check.text('label', resolved.label, 255)
-  if (resolved.waitMs !== Number.POSITIVE_INFINITY)
-    check.duration('waitMs', resolved.waitMs, MAX_MS, 0, ', or Infinity')
-  if (resolved.signal !== undefined) check.abortSignal('signal', resolved.signal)
   check.boolean('heartbeat', resolved.heartbeat)
   check.duration('minHoldMs', resolved.minHoldMs, MAX_MS)
   if (resolved.maxHoldMs !== undefined) check.positiveDuration('maxHoldMs', resolved.maxHoldMs, MAX_MS)

@@ -1,18 +1,16 @@
-import type { Clock, Timer, TimerOptions } from '../runtime/environment.js'
-import type { HeldRef, Life, LossReason, RenewOutcome, Store } from '../store.js'
+import type { HeldRef, Life, LossReason, RenewOutcome } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
 import { deadlineOf, type Validity } from './deadline.js'
+import { type Call, type Dispatcher, keepProcessAlive, type StoreRequest } from './dispatcher.js'
 import { HintLimiter } from './hint-limiter.js'
-import { MAX_MS } from './options.js'
-import { CallTimeoutError, callStore, invalidResponseError, isValidGrant } from './store-call.js'
+import type { Registry } from './registry.js'
+import { invalidResponseError, isValidGrant } from './store-errors.js'
+import { type BatchedTimer, type TimerBatches, type TimerTarget, toleranceOf } from './timer-batches.js'
 
 /** The minimum gap between renewals that are triggered by hints. */
 const HINT_GAP_MS = 100
 /** The gap when hints keep arriving. */
 const SUSTAINED_HINT_GAP_MS = 1_000
-
-const PROMPT: TimerOptions = { prompt: true }
-const PROMPT_AND_ALIVE: TimerOptions = { prompt: true, keepAlive: true }
 
 /** The renewal schedule of a lease, as times on the local clock. */
 export interface RenewalState {
@@ -66,62 +64,62 @@ export interface RenewerEvents {
  * Renews one lease and ends it at its deadline. Expiry is driven by a timer, so a hung renewal cannot delay it. A
  * stopped renewer cannot be restarted.
  */
-export class LeaseRenewer {
-  readonly #store: Store
-  readonly #clock: Clock
+export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
+  readonly keepAlive: boolean
+  readonly #dispatcher: Dispatcher
+  readonly #timers: TimerBatches
   readonly #held: HeldRef
   readonly #policy: RenewalPolicy
   readonly #events: RenewerEvents
-  readonly #timerOptions: TimerOptions
   /** Shared by all renewals, and created for the first. */
-  #call: CallContext | undefined
+  #context: CallContext | undefined
   #state: RenewalState
-  #life: Life | null = null
+  /** A change of `life` that the store has not confirmed, and the latest call that carried it. */
+  #lifeChange: { readonly life: Life; call?: Call } | undefined
   #stopped = false
-  #renewing: Promise<void> | null = null
-  #timer: Timer | undefined
+  #renewing: Call | null = null
+  #onRenewalEnded: ((error: unknown) => void)[] | undefined
+  #timer: BatchedTimer | undefined
   #hintPending = false
   #hintedAt: number | undefined
   #hintLimiter: HintLimiter | undefined
 
   constructor(
-    store: Store,
-    clock: Clock,
+    registry: Registry<unknown>,
     held: HeldRef,
     policy: RenewalPolicy,
-    grant: { readonly sentAt: number; readonly ttlMs: number },
+    grant: { readonly sentAt: number; readonly receivedAt: number; readonly ttlMs: number },
     events: RenewerEvents,
     keepAlive: boolean,
   ) {
-    this.#store = store
-    this.#clock = clock
+    this.keepAlive = keepAlive
+    this.#dispatcher = registry.dispatcher
+    this.#timers = keepAlive ? registry.keepAliveTimers : registry.backgroundTimers
     this.#held = held
     this.#policy = policy
     this.#events = events
-    this.#timerOptions = keepAlive ? PROMPT_AND_ALIVE : PROMPT
     this.#state = stateAfterGrant(null, grant.sentAt, grant.ttlMs, policy)
-    this.#schedule()
+    this.#schedule(grant.receivedAt)
   }
 
   get deadline(): number {
     return this.#state.deadline
   }
 
-  /** The renewal in flight, if any; settles within the call timeout, and keeps the process running until then. */
-  waitForRenewal(): Promise<void> | null {
+  /** Returns `null` unless a renewal is pending. Resolves with its error or `null`. */
+  waitForRenewal(): Promise<unknown> | null {
     if (!this.#renewing) return null
-    const keepAlive = this.#keepAlive()
-    return this.#renewing.then(() => keepAlive.cancel())
-  }
-
-  /** A heartbeat does not keep the process running, but a caller that awaits a renewal must get its result. */
-  #keepAlive(): Timer {
-    return this.#clock.timer(MAX_MS, () => {}, { keepAlive: true })
+    // A heartbeat does not keep the process running, but a caller that awaits a renewal must get its result.
+    const keepAlive = keepProcessAlive(this.#dispatcher.clock)
+    return new Promise((resolve) => {
+      this.#onRenewalEnded ??= []
+      this.#onRenewalEnded.push(() => keepAlive.cancel(), resolve)
+    })
   }
 
   /** Ends the lease if its deadline has passed. Works even if a blocked event loop has kept the timer from firing. */
-  checkExpiry(): void {
-    if (!this.#stopped && nextAction(this.#state, this.#clock.now(), true) === 'expire') this.#end('expired')
+  checkExpiry(now: number): void {
+    if (!this.#stopped && nextAction(this.#state, now, true) === 'expire') this.#end('expired')
   }
 
   /** Brings the next renewal forward, subject to rate limits, because the lease may have been revoked or lost. */
@@ -131,125 +129,125 @@ export class LeaseRenewer {
     this.#hintPending = this.#renewing !== null
     if (this.#hintPending) return
     const gap = Math.min(HINT_GAP_MS, this.#policy.renewEveryMs / 4)
-    const now = this.#clock.now()
+    const now = this.#now()
     this.#hintLimiter ??= new HintLimiter(Math.min(SUSTAINED_HINT_GAP_MS, this.#policy.renewEveryMs / 4))
     const renewAt =
       this.#hintedAt === undefined ? now : Math.max(now, this.#hintedAt + gap, this.#hintLimiter.allowedAt)
     if (renewAt >= this.#state.renewAt) return
     this.#hintedAt = renewAt
     this.#hintLimiter.record(renewAt)
-    this.#state = { ...this.#state, renewAt: renewAt }
-    this.#schedule()
+    this.#state = { ...this.#state, renewAt }
+    this.#schedule(now)
   }
 
   stop(): void {
     this.#stopped = true
-    this.#timer?.cancel()
+    this.#timer?.remove()
+    if (this.#renewing?.state !== 'queued') return
+    this.#dispatcher.abandon(this.#renewing)
+    this.#endRenewal(null)
   }
 
   /** Stops renewing and cancels calls in flight. */
   dispose(): void {
     this.stop()
-    this.#call?.abort()
+    this.#context?.abort()
   }
 
   /** Sends `life` with every renewal until one succeeds. */
   setLife(life: Life): void {
-    this.#life = life
+    this.#lifeChange = { life }
   }
 
   /** Renews after any renewal in flight. Resolves with the error if the store call failed, otherwise with `null`. */
   async renew(): Promise<unknown> {
-    const keepAlive = this.#keepAlive()
-    while (this.#renewing) await this.#renewing
-    const error = this.#stopped ? null : await this.#start()
-    keepAlive.cancel()
-    return error
+    while (this.#renewing) await this.waitForRenewal()
+    if (!this.#stopped) this.#start(this.#now())
+    return this.waitForRenewal()
   }
 
-  #start(): Promise<unknown> {
-    const renewal = this.#send()
-    this.#renewing = renewal.then(() => {
-      this.#renewing = null
-      this.#schedule()
-      if (this.#hintPending) this.onHint()
-    })
-    this.#schedule()
-    return renewal
+  onTimer(): void {
+    const now = this.#now()
+    // Leases that share a timer renew together, even if some are not quite due.
+    const isNearlyDue = !this.#renewing && now + this.#toleranceMs >= this.#state.renewAt
+    const action = nextAction(this.#state, now, this.#renewing !== null)
+    if (action === 'expire') this.#end('expired')
+    else if (action === 'renew' || isNearlyDue) this.#start(now)
+    else this.#schedule(now)
   }
 
-  #send(): Promise<unknown> {
-    const sentAt = this.#clock.now()
-    const life = this.#life
-    const held = life ? { ...this.#held, life } : this.#held
-    this.#call ??= new CallContext()
-    const call = this.#call
-    return new Promise((resolve) => {
-      const onFailure = (error: unknown) => {
-        if (!this.#stopped) {
-          this.#state = stateAfterFailure(this.#state, this.#clock.now(), this.#policy)
-          this.#events.onAtRisk(error)
-        }
-        resolve(error)
-      }
-      let timedOut = false
-      const timer = this.#clock.timer(
-        this.#policy.callTimeoutMs,
-        () => {
-          timedOut = true
-          onFailure(new CallTimeoutError(this.#policy.callTimeoutMs))
-        },
-        { keepAlive: this.#timerOptions === PROMPT_AND_ALIVE, afterIo: true },
-      )
-      callStore(() => this.#store.renew(held, call)).then(
-        // A response that arrives after the timeout but before the deadline still extends the lease from `sentAt`.
-        (outcome) => {
-          timer.cancel()
-          if (outcome?.kind !== 'lost' && !(outcome?.kind === 'renewed' && isValidGrant(outcome))) {
-            return timedOut || onFailure(invalidResponseError('renew', outcome))
-          }
-          this.#onResponse(sentAt, life, outcome)
-          resolve(null)
-        },
-        (error) => {
-          timer.cancel()
-          if (!timedOut) onFailure(error)
-        },
-      )
-    })
+  #start(now: number): void {
+    this.#renewing = this.#dispatcher.submit(this.#dispatcher.renewals, this, this.#policy.callTimeoutMs, now)
+    this.#schedule(now)
   }
 
-  #onResponse(sentAt: number, life: Life | null, outcome: RenewOutcome): void {
-    this.checkExpiry()
-    if (this.#stopped) return
+  send(call: Call): Promise<RenewOutcome> {
+    const change = this.#lifeChange
+    if (change) change.call = call
+    this.#context ??= new CallContext()
+    return this.#dispatcher.store.renew(change ? { ...this.#held, life: change.life } : this.#held, this.#context)
+  }
+
+  /** A response that arrives after the timeout but before the deadline still extends the lease from `sentAt`. */
+  onResponse(outcome: RenewOutcome, call: Call): void {
+    if (outcome?.kind !== 'lost' && !(outcome?.kind === 'renewed' && isValidGrant(outcome)))
+      return this.onError(invalidResponseError('renew', outcome), call)
+    const now = this.#now()
+    this.checkExpiry(now)
+    if (!this.#stopped) this.#apply(outcome, call, now)
+    if (call === this.#renewing) this.#endRenewal(null)
+    this.#schedule(now)
+  }
+
+  #apply(outcome: RenewOutcome, call: Call, now: number): void {
     if (outcome.kind === 'lost') return this.#end(outcome.reason)
     // A different fencing token means a different grant, so another holder may have come between (invariant I5).
     if (outcome.fence !== this.#held.fence) return this.#end('taken')
-    if (life === this.#life) this.#life = null
-    this.#state = stateAfterGrant(this.#state, sentAt, outcome.ttlMs, this.#policy)
-    this.#events.onRenewed(this.#clock.now() - sentAt)
-    this.#schedule()
+    if (call === this.#lifeChange?.call) this.#lifeChange = undefined
+    this.#state = stateAfterGrant(this.#state, call.sentAt, outcome.ttlMs, this.#policy)
+    this.#events.onRenewed(now - call.sentAt)
   }
 
-  #onTimer(): void {
-    const now = this.#clock.now()
-    const action = this.#stopped ? 'wait' : nextAction(this.#state, now, this.#renewing !== null)
-    if (action === 'expire') return this.#end('expired')
-    if (action === 'wait') return this.#schedule()
-    void this.#start()
+  onError(error: unknown, call: Call): void {
+    if (call !== this.#renewing) return
+    const now = this.#now()
+    if (!this.#stopped) {
+      this.#state = stateAfterFailure(this.#state, now, this.#policy)
+      this.#events.onAtRisk(error)
+    }
+    this.#endRenewal(error)
+    this.#schedule(now)
+  }
+
+  #endRenewal(error: unknown): void {
+    this.#renewing = null
+    if (this.#onRenewalEnded) for (const listener of this.#onRenewalEnded.splice(0)) listener(error)
+    if (this.#hintPending) this.onHint()
   }
 
   /** Sets the timer for the next renewal or the deadline. During a renewal, only the deadline applies. */
-  #schedule(): void {
-    this.#timer?.cancel()
+  #schedule(now: number): void {
+    this.#timer?.remove()
     if (this.#stopped) return
     const { deadline, renewAt } = this.#state
-    const at = this.#renewing ? deadline : Math.min(renewAt, deadline)
-    this.#timer = this.#clock.timer(Math.max(at - this.#clock.now(), 0), () => this.#onTimer(), this.#timerOptions)
+    if (!this.#renewing && renewAt < deadline) this.#timer = this.#timers.add(this, renewAt, this.#toleranceMs)
+    else {
+      // If a shared timer fires before the deadline, an exact one follows.
+      const toleranceMs = toleranceOf(this.#held.ttlMs)
+      this.#timer = this.#timers.add(this, deadline, deadline - now > 2 * toleranceMs ? toleranceMs : 0)
+    }
   }
 
   #end(reason: LossReason): void {
     this.stop()
     this.#events.onLost(reason)
+  }
+
+  get #toleranceMs(): number {
+    return toleranceOf(this.#policy.renewEveryMs)
+  }
+
+  #now(): number {
+    return this.#dispatcher.clock.now()
   }
 }

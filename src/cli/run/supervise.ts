@@ -1,5 +1,5 @@
 import type { Lease, ReleaseResult } from '../../core/lease.js'
-import { CallTimeoutError } from '../../core/store-call.js'
+import { CallTimeoutError } from '../../core/store-errors.js'
 import { LeaseLostError } from '../../errors.js'
 import { type Environment, nextEventLoopTurn, sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'

@@ -38,12 +38,8 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'validity is counted from the reply instead of the request',
     check: 'exclusion',
     edits: [
-      edit('core/acquisition.js', 'grant: { sentAt, receivedAt', 'grant: { sentAt: receivedAt, receivedAt'),
-      edit(
-        'core/renewer.js',
-        'stateAfterGrant(this.#state, sentAt,',
-        'stateAfterGrant(this.#state, this.#clock.now(),',
-      ),
+      edit('core/acquisition.js', 'return { sentAt, receivedAt', 'return { sentAt: receivedAt, receivedAt'),
+      edit('core/renewer.js', 'stateAfterGrant(this.#state, call.sentAt,', 'stateAfterGrant(this.#state, now,'),
     ],
   },
   {
@@ -119,8 +115,8 @@ export const MUTANTS: readonly Mutant[] = [
     edits: [
       edit(
         'core/acquisition.js',
-        'new Owner(this.#key, this.#options.environment.random.id())',
-        'new Owner(this.#key, this.#owner?.owner ?? this.#options.environment.random.id())',
+        'new Owner(this.#key, this.options.environment.random.id())',
+        'new Owner(this.#key, this.#owner?.owner ?? this.options.environment.random.id())',
       ),
     ],
   },
@@ -128,11 +124,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: 'an owner token is reused after a not-ready quorum released it',
     check: 'exclusion',
     edits: [
-      edit(
-        'core/acquisition.js',
-        'else if (this.#owner.needsRelease || !this.#queued)',
-        'else if (this.#owner.needsRelease)',
-      ),
+      edit('core/acquisition.js', 'else if (owner.needsRelease || !this.#queued)', 'else if (owner.needsRelease)'),
     ],
     bias: addFaults(
       { at: 600, what: { kind: 'crash', server: 0, forMs: 10 } },

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type AttemptResult, attemptAcquire, Owner } from '../../../src/core/attempt.js'
-import { type AcquireOutcome, type Claim, type Store, StoreError, StoreUnsafeError } from '../../../src/index.js'
+import { Attempt, type AttemptResult, Owner } from '../../../src/core/attempt.js'
+import { Dispatcher } from '../../../src/core/dispatcher.js'
+import { type AcquireOutcome, type Store, StoreError, StoreUnsafeError } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { plainClaim } from '../../support/claims.js'
 
@@ -22,7 +23,7 @@ const RESPONSES = {
 } as const
 type Name = keyof typeof RESPONSES
 /** The response to one request and its delay in milliseconds. */
-type Reply = readonly [Name, number] | 'never'
+type Reply = readonly [Name, number] | 'never' | 'throws'
 
 interface Run {
   readonly result: AttemptResult
@@ -37,6 +38,7 @@ async function runAttempt(replies: readonly Reply[], cancelAt = Number.NaN, budg
   const acquire = () => {
     sends.push(env.clock.now())
     const reply = replies[sends.length - 1] ?? 'never'
+    if (reply === 'throws') throw RESPONSES.foreign
     return new Promise<AcquireOutcome>((resolve, reject) => {
       if (reply === 'never') return
       const response = RESPONSES[reply[0]]
@@ -45,18 +47,18 @@ async function runAttempt(replies: readonly Reply[], cancelAt = Number.NaN, budg
   }
   const owner = new Owner(KEY, env.random.id())
   const claim = plainClaim(owner.owner, { key: KEY, life: { pids: [1] } })
-  const cancel = new AbortController()
-  if (!Number.isNaN(cancelAt)) env.clock.timer(cancelAt, () => cancel.abort(new Error('cancelled')))
+  const dispatcher = new Dispatcher({ acquire } as Partial<Store> as Store, env.clock)
   let lateGrants = 0
-  const limits = { callTimeoutMs: CALL_MS, budgetMs, signal: cancel.signal }
   const result = await env.runUntil(
-    attemptAcquire({
-      store: { acquire } as Partial<Store> as Store,
-      clock: env.clock,
-      claim,
-      owner,
-      ...limits,
-      onLateGrant: () => lateGrants++,
+    new Promise<AttemptResult>((resolve) => {
+      const cancel = () => {
+        attempt.cancel()
+        resolve({ kind: 'unavailable', error: 'cancelled', needsRelease: owner.needsRelease })
+      }
+      if (!Number.isNaN(cancelAt)) env.clock.timer(cancelAt, cancel)
+      const listener = { onAttemptSent: () => budgetMs, onAttemptEnded: resolve, onLateGrant: () => lateGrants++ }
+      const attempt = new Attempt(dispatcher, claim, owner, listener)
+      attempt.submit(dispatcher.acquisitions, CALL_MS, 0)
     }),
   )
   const settledAt = env.clock.now()
@@ -94,20 +96,8 @@ test('treats an error other than StoreError as an unknown outcome', async () => 
 })
 
 test('treats a synchronous throw as a rejection', async () => {
-  const env = virtualEnvironment(1)
-  const store = { acquire: () => assert.fail('thrown') } as Partial<Store> as Store
-  const limits = { callTimeoutMs: CALL_MS, budgetMs: 0, signal: new AbortController().signal }
-  const result = await env.runUntil(
-    attemptAcquire({
-      store,
-      clock: env.clock,
-      claim: {} as Claim,
-      owner: new Owner(KEY, 'o'),
-      ...limits,
-      onLateGrant() {},
-    }),
-  )
-  assert.equal(result.kind, 'unavailable')
+  const { result } = await runAttempt(['throws', 'throws'])
+  assert.deepEqual(result, { kind: 'unavailable', error: RESPONSES.foreign, needsRelease: true })
 })
 
 test('I1: a late grant for the first request counts from when that request was sent', async () => {
@@ -127,25 +117,6 @@ test('does not retry an unknown outcome once the time budget is spent, and requi
   const { result, sends, settledAt } = await runAttempt(['never'], Number.NaN, 30)
   assert.deepEqual([sends, settledAt], [[0], 30])
   assert.ok(result.kind === 'unavailable' && result.needsRelease)
-})
-
-test('does not call the store if already cancelled', async () => {
-  const env = virtualEnvironment(1)
-  const cancel = new AbortController()
-  cancel.abort('why')
-  const store = { acquire: () => assert.fail('the store was called') } as Partial<Store> as Store
-  const limits = { callTimeoutMs: CALL_MS, budgetMs: 100, signal: cancel.signal }
-  const result = await env.runUntil(
-    attemptAcquire({
-      store,
-      clock: env.clock,
-      claim: {} as Claim,
-      owner: new Owner(KEY, 'o'),
-      ...limits,
-      onLateGrant() {},
-    }),
-  )
-  assert.ok(result.kind === 'unavailable' && result.error === 'why')
 })
 
 test('I1 I4: holds for every interleaving of two responses, two timeouts and a cancellation', async () => {
@@ -176,7 +147,7 @@ function check(replies: readonly Reply[], cancelAt: number, { result, sends, set
   assert.ok(settledAt <= 2 * CALL_MS, `settled late: ${scenario}`)
   const arrivals = sends.map((sentAt, i) => {
     const reply = replies[i]
-    return reply === undefined || reply === 'never' ? null : { sentAt, name: reply[0], at: sentAt + reply[1] }
+    return typeof reply !== 'object' ? null : { sentAt, name: reply[0], at: sentAt + reply[1] }
   })
   if (result.kind === 'response') {
     const source = arrivals.find((each) => each && each.sentAt === result.sentAt && each.at === settledAt)

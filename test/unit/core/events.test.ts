@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { AsyncResource } from 'node:async_hooks'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import test from 'node:test'
 import { createLeases, type LeaseEvent } from '../../../src/index.js'
@@ -103,7 +104,7 @@ test('an observer that throws causes a warning and does not affect the lease', a
 
 test('no event is created without a listener', async () => {
   const { emit } = await import('../../../src/core/events.js')
-  emit(new Set(), 'renewed', () => assert.fail('an event was created'))
+  emit(new Set(), new AsyncResource('test'), 'renewed', () => assert.fail('an event was created'))
 })
 
 test('an observer that rejects causes a warning and does not affect the lease', async () => {

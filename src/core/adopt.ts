@@ -1,0 +1,90 @@
+import { AsyncResource } from 'node:async_hooks'
+import { LeaseLostError } from '../errors.js'
+import type { CallOptions, LossReason, RenewOutcome } from '../store.js'
+import * as check from '../util/validate.js'
+import { ActiveLease } from './active-lease.js'
+import { Owner } from './attempt.js'
+import { deadlineOf } from './deadline.js'
+import { requireAdoption } from './detach.js'
+import { type DetachedLease, decodeToken } from './handoff-token.js'
+import { lateResponseError, unavailableError } from './messages.js'
+import type { AcquireRequest, OptionsResolver, TryAcquireOptions } from './options.js'
+import type { Registry } from './registry.js'
+import { callStore } from './store-call.js'
+import { invalidResponseError, isValidGrant } from './store-errors.js'
+
+const ADOPT_OPTIONS = ['label', 'heartbeat', 'maxHoldMs', 'life'] as const
+
+/** The options of `adopt()`. The TTL is that of the detached lease. */
+export type AdoptOptions = Pick<TryAcquireOptions, (typeof ADOPT_OPTIONS)[number]>
+
+/** Takes over a detached lease under a new owner token. */
+export async function adopt(
+  registry: Registry<ActiveLease>,
+  resolver: OptionsResolver,
+  token: string,
+  given: AdoptOptions,
+): Promise<ActiveLease> {
+  const { dispatcher } = registry
+  const { clock } = dispatcher
+  const store: typeof dispatcher.store = dispatcher.store
+  const detached = decodeToken(token)
+  requireAdoption(store)
+  const { options, label } = resolveRequest(resolver, detached, given)
+  const { life, fenceFloor, callTimeoutMs } = options
+  const owner = new Owner(detached.key, options.environment.random.id())
+  const action = `adopt ${JSON.stringify(detached.key.name)}`
+  let attempts = 0
+  let sentAt = 0
+  const send = (call: CallOptions): Promise<RenewOutcome> => {
+    // Any of the requests may have been the one that set the TTL.
+    if (attempts++ === 0) sentAt = clock.now()
+    return store.adopt({ ...detached, newOwner: owner.owner, label, life, fenceFloor }, call)
+  }
+  let cancellation: { readonly reason: unknown } | undefined
+  const registration = registry.acquisitions.push({
+    cancel(reason) {
+      cancellation = { reason }
+    },
+  })
+  try {
+    const outcome = await callStore(dispatcher, { action, timeoutMs: callTimeoutMs, retries: 2, send })
+    if (cancellation) throw cancellation.reason
+    if (outcome?.kind === 'lost') throw refusedError(detached, outcome.reason)
+    if (outcome?.kind !== 'renewed' || !isValidGrant(outcome) || outcome.fence !== detached.fence)
+      throw unavailableError(store, action, invalidResponseError('adopt', outcome))
+    const { ttlMs, fence } = outcome
+    const receivedAt = clock.now()
+    if (receivedAt >= deadlineOf(sentAt, ttlMs, options)) throw unavailableError(store, action, lateResponseError())
+    const localKey = registry.reference(detached.key.name)
+    const origin = { registry, options, localKey, keepAlive: false, context: new AsyncResource('HoldfastLease') }
+    return new ActiveLease(origin, owner, { sentAt, receivedAt, ttlMs, fence, waitedMs: 0, attempts })
+  } catch (error) {
+    registry.retire(owner, callTimeoutMs)
+    throw error
+  } finally {
+    registration.remove()
+  }
+}
+
+function resolveRequest(resolver: OptionsResolver, detached: DetachedLease, given: AdoptOptions): AcquireRequest {
+  check.knownOptions('adopt', given, ADOPT_OPTIONS)
+  check.key(detached.key.name)
+  // Resolving without a heartbeat rejects a TTL that this store would have to split.
+  const { options } = resolver.resolve('try', { ttlMs: detached.ttlMs, heartbeat: false })
+  const original = { namespace: detached.key.namespace, lockDelayMs: detached.lockDelayMs }
+  for (const name of ['namespace', 'lockDelayMs'] as const) {
+    if (options[name] === original[name]) continue
+    throw new RangeError(
+      `cannot adopt ${JSON.stringify(detached.key.name)}: it was acquired with ${name} ` +
+        `${JSON.stringify(original[name])}, but this Leases instance uses ${JSON.stringify(options[name])}`,
+    )
+  }
+  return resolver.resolve('try', { ...given, ttlMs: detached.ttlMs })
+}
+
+function refusedError({ key, fence }: DetachedLease, reason: LossReason): LeaseLostError {
+  const cause = reason === 'revoked' ? 'it was revoked' : 'it was already adopted, has expired or is in another store'
+  const message = `could not adopt the lease on ${JSON.stringify(key.name)} (fence ${fence}): ${cause}`
+  return new LeaseLostError(message, { key: key.name, fence, reason, heldForMs: 0, lateByMs: 0 })
+}

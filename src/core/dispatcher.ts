@@ -1,0 +1,229 @@
+/**
+ * Sends calls to a store, limits how many are in flight and enforces their timeouts. Without the limit, a burst would
+ * queue inside the driver or the server, where timeouts keep running and renewals cannot overtake acquisitions.
+ */
+import { inRootContext } from '../runtime/async-context.js'
+import type { Clock, Timer } from '../runtime/environment.js'
+import type { Store } from '../store.js'
+import { LinkedList, type ListNode } from '../util/linked-list.js'
+import { MAX_MS } from './options.js'
+import { CallTimeoutError } from './store-errors.js'
+import { type BatchedTimer, TimerBatches, type TimerTarget, toleranceOf } from './timer-batches.js'
+
+const DEFAULT_MAX_CALLS = 256
+const DEFAULT_MAX_RENEWALS = 2_048
+/** A synchronous store never yields to the event loop, so acquisitions pause if no timer has run for this long. */
+const MAX_TURN_MS = 20
+const CALLS_PER_TURN_CHECK = 128
+
+/** An operation that makes one or more calls. Its result methods are never called from within `submit`. */
+export interface StoreRequest<T = unknown> {
+  /** Whether the process must keep running until the call ends. */
+  readonly keepAlive: boolean
+  /** Calls the store. May shorten `call.timeoutMs`. */
+  send(call: Call): Promise<T>
+  /** Also receives a response that arrives after the call has timed out or was abandoned. */
+  onResponse(response: T, call: Call): void
+  /** Called when the call times out, is dropped or is rejected. A rejection can follow a timeout. */
+  onError(error: unknown, call: Call): void
+}
+
+/** The calls of one kind. Each lane has its own limit, so that one kind cannot use up the capacity of another. */
+export class Lane {
+  readonly limit: number
+  readonly queue = new LinkedList<Call>()
+  inFlight = 0
+
+  constructor(limit: number) {
+    this.limit = limit
+  }
+}
+
+export class Call implements TimerTarget {
+  readonly request: StoreRequest
+  readonly lane: Lane
+  /** `dropped` means never sent. `unanswered` means timed out or abandoned; the call may still settle. */
+  state: 'queued' | 'dropped' | 'sent' | 'unanswered' | 'settled' = 'queued'
+  timeoutMs: number
+  /** A clock reading from before the store was called. */
+  sentAt = Number.NaN
+  /** The position in the lane's queue or, after sending, the timeout. */
+  node: ListNode<Call> | BatchedTimer | undefined
+  readonly #dispatcher: Dispatcher
+
+  constructor(dispatcher: Dispatcher, lane: Lane, request: StoreRequest, timeoutMs: number) {
+    this.#dispatcher = dispatcher
+    this.lane = lane
+    this.request = request
+    this.timeoutMs = timeoutMs
+  }
+
+  onTimer(): void {
+    this.#dispatcher.onTimeout(this)
+  }
+}
+
+const dispatchers = new WeakMap<Store, WeakMap<Clock, Dispatcher>>()
+
+/** Returns the dispatcher that all `Leases` instances with this store and clock share. */
+export function dispatcherFor(store: Store, clock: Clock): Dispatcher {
+  const byClock = dispatchers.get(store) ?? new WeakMap<Clock, Dispatcher>()
+  const dispatcher = byClock.get(clock) ?? new Dispatcher(store, clock)
+  dispatchers.set(store, byClock.set(clock, dispatcher))
+  return dispatcher
+}
+
+export class Dispatcher {
+  readonly store: Store
+  readonly clock: Clock
+  readonly renewals: Lane
+  readonly releases: Lane
+  /** Calls that must not wait behind a burst: inspection, records, and retries of waiters in the store's queue. */
+  readonly others: Lane
+  /** Sent only while no renewal or release is queued. */
+  readonly acquisitions: Lane
+  /** The number of responses so far. A change shows that the store is working. */
+  responses = 0
+  readonly #lanes: readonly Lane[]
+  readonly #timeouts: TimerBatches
+  readonly #backgroundTimeouts: TimerBatches
+  /** Present while calls are queued. `progressAt` is when the backlog began or the store last responded. */
+  #backlog: { progressAt: number; readonly keepAlive: Timer } | undefined
+  #isDrainScheduled = false
+  #sentSinceTurnCheck = 0
+  #turnStartedAt: number | undefined
+  #isYielding = false
+
+  constructor(store: Store, clock: Clock) {
+    const { maxCalls = DEFAULT_MAX_CALLS, maxRenewals = DEFAULT_MAX_RENEWALS } = store.tuning ?? {}
+    this.store = store
+    this.clock = clock
+    this.renewals = new Lane(maxRenewals)
+    this.releases = new Lane(maxCalls)
+    this.others = new Lane(maxCalls)
+    this.acquisitions = new Lane(maxCalls)
+    this.#lanes = [this.renewals, this.releases, this.others, this.acquisitions]
+    this.#timeouts = new TimerBatches(clock, { afterIo: true, keepAlive: true })
+    this.#backgroundTimeouts = new TimerBatches(clock, { afterIo: true })
+  }
+
+  /** Sends the request immediately if the lane has room, and otherwise queues it. `now` is a recent clock reading. */
+  submit<T>(lane: Lane, request: StoreRequest<T>, timeoutMs: number, now: number): Call {
+    const call = new Call(this, lane, request, timeoutMs)
+    if (lane.queue.size === 0 && this.#hasRoom(lane)) inRootContext(() => this.#send(call, now))
+    else {
+      call.node = lane.queue.push(call)
+      this.#backlog ??= { progressAt: now, keepAlive: keepProcessAlive(this.clock) }
+    }
+    return call
+  }
+
+  /** Drops a queued call, or stops waiting for one in flight. Does nothing if the call has ended. */
+  abandon(call: Call): void {
+    call.node?.remove()
+    if (call.state === 'queued') call.state = 'dropped'
+    if (call.state === 'sent') {
+      call.state = 'unanswered'
+      call.lane.inFlight--
+    }
+    if (this.#backlog) this.#scheduleDrain()
+  }
+
+  onTimeout(call: Call): void {
+    this.abandon(call)
+    // If one shard hangs, its calls fill the lane. The leases on other shards must not expire in the queue.
+    if (call.lane === this.renewals) while (this.renewals.queue.size > 0) this.#sendNext(this.renewals)
+    this.#fail(call, new CallTimeoutError(call.timeoutMs))
+  }
+
+  #hasRoom(lane: Lane): boolean {
+    if (lane.inFlight >= lane.limit) return false
+    if (lane !== this.acquisitions) return true
+    return !this.#isYielding && this.renewals.queue.size === 0 && this.releases.queue.size === 0
+  }
+
+  #sendNext(lane: Lane): void {
+    this.#send(lane.queue.shift() as Call, this.clock.now())
+  }
+
+  /** Must run in the root async context. */
+  #send(call: Call, now: number): void {
+    const { request } = call
+    call.state = 'sent'
+    call.sentAt = now
+    call.lane.inFlight++
+    let response: Promise<unknown>
+    try {
+      response = Promise.resolve(request.send(call))
+    } catch (error) {
+      response = Promise.reject(error)
+    }
+    response.then(
+      (value) => {
+        this.#settle(call)
+        this.responses++
+        if (this.#backlog) this.#backlog.progressAt = this.clock.now()
+        request.onResponse(value, call)
+      },
+      (error) => {
+        this.#settle(call)
+        this.#fail(call, error)
+      },
+    )
+    // The timeout is set after sending, so that its cost overlaps with the round trip.
+    const timeouts = request.keepAlive ? this.#timeouts : this.#backgroundTimeouts
+    if (call.state === 'sent') call.node = timeouts.add(call, now + call.timeoutMs, toleranceOf(call.timeoutMs))
+    if (++this.#sentSinceTurnCheck === CALLS_PER_TURN_CHECK) this.#checkTurn(now)
+  }
+
+  #settle(call: Call): void {
+    this.abandon(call)
+    call.state = 'settled'
+  }
+
+  /** If the store has stopped responding, the queued calls fail too, rather than time out one batch after another. */
+  #fail(call: Call, error: unknown): void {
+    const failed = [call]
+    const silentMs = this.#backlog ? this.clock.now() - this.#backlog.progressAt : 0
+    for (const { queue } of [this.releases, this.others, this.acquisitions]) {
+      for (let next = queue.first; next && silentMs >= next.timeoutMs / 2; next = queue.first) {
+        this.abandon(next)
+        failed.push(next)
+      }
+    }
+    if (failed.length > 1 && this.#backlog) this.#backlog.progressAt = this.clock.now()
+    for (const each of failed) each.request.onError(error, each)
+  }
+
+  /** Deferred, so that one drain follows a whole batch of responses or cancellations. */
+  #scheduleDrain(): void {
+    if (this.#isDrainScheduled) return
+    this.#isDrainScheduled = true
+    void Promise.resolve().then(() => inRootContext(() => this.#drain()))
+  }
+
+  #drain(): void {
+    this.#isDrainScheduled = false
+    for (const lane of this.#lanes) while (lane.queue.size > 0 && this.#hasRoom(lane)) this.#sendNext(lane)
+    if (this.#lanes.some((lane) => lane.queue.size > 0)) return
+    this.#backlog?.keepAlive.cancel()
+    this.#backlog = undefined
+  }
+
+  #checkTurn(now: number): void {
+    this.#sentSinceTurnCheck = 0
+    if (this.#turnStartedAt !== undefined) {
+      this.#isYielding = now - this.#turnStartedAt > MAX_TURN_MS
+      return
+    }
+    this.#turnStartedAt = now
+    this.clock.timer(MAX_TURN_MS / 2, () => {
+      this.#turnStartedAt = undefined
+      this.#isYielding = false
+      this.#scheduleDrain()
+    })
+  }
+}
+
+/** Keeps the process running until the timer is cancelled. */
+export const keepProcessAlive = (clock: Clock): Timer => clock.timer(MAX_MS, () => {}, { keepAlive: true })

@@ -1,0 +1,55 @@
+import { LinkedList, type ListNode } from '../util/linked-list.js'
+import type { Failure } from './attempt.js'
+
+export interface LocalWaiter {
+  /** Called when the waiter may compete at the store. It must eventually call `LocalKey.leave`. */
+  onAdmitted(): void
+  /** Ends the wait. */
+  fail(failure: Failure): void
+}
+
+/** The state of one key within a `Leases` instance. It limits how many waiters compete at the store. */
+export class LocalKey {
+  readonly name: string
+  /** The number of acquisitions and leases that refer to this object. */
+  references = 0
+  /** The most recently granted lease, until it is released. */
+  holder: { readonly isHeld: boolean } | undefined
+  /** The latest failure of any waiter. It explains the timeout of a waiter that never reached the store. */
+  lastFailure: Failure | undefined
+  #vacancies: number
+  #queue: LinkedList<LocalWaiter> | undefined
+
+  constructor(name: string, maxWaiters: number) {
+    this.name = name
+    this.#vacancies = maxWaiters
+  }
+
+  /** Admits the waiter immediately, or queues it and returns its position. */
+  enter(waiter: LocalWaiter): ListNode<LocalWaiter> | undefined {
+    if (this.#vacancies > 0 && !this.#queue?.size) {
+      this.#vacancies--
+      return undefined
+    }
+    this.#queue ??= new LinkedList()
+    return this.#queue.push(waiter)
+  }
+
+  leave(): void {
+    this.#vacancies++
+    // Deferred, because the same signal may be about to cancel the queued waiters too.
+    if (this.#queue?.size) void Promise.resolve().then(() => this.#admit())
+  }
+
+  /** Ends every queued wait with a failure that each waiter would otherwise have to discover in turn. */
+  failQueued(failure: Failure): void {
+    for (const waiter of this.#queue?.toArray() ?? []) waiter.fail(failure)
+  }
+
+  #admit(): void {
+    while (this.#vacancies > 0 && this.#queue?.size) {
+      this.#vacancies--
+      this.#queue.shift()?.onAdmitted()
+    }
+  }
+}

@@ -1,0 +1,74 @@
+import type { Clock } from '../runtime/environment.js'
+import type { Store } from '../store.js'
+import { LinkedList } from '../util/linked-list.js'
+import type { Owner } from './attempt.js'
+import { type Dispatcher, dispatcherFor } from './dispatcher.js'
+import { LocalKey } from './local-key.js'
+import { Release } from './release.js'
+import { TimerBatches } from './timer-batches.js'
+
+const DEFAULT_MAX_WAITERS_PER_KEY = 64
+
+/** The state that the acquisitions and leases of one `Leases` instance share. `L` is the type of a lease. */
+export class Registry<L> {
+  readonly dispatcher: Dispatcher
+  readonly acquisitions = new LinkedList<{ cancel(reason: unknown): void }>()
+  readonly leases = new LinkedList<L>()
+  /** The timers of leases that keep the process running, and of those that do not. */
+  readonly keepAliveTimers: TimerBatches
+  readonly backgroundTimers: TimerBatches
+  /** Whether the store has ever responded to an acquisition. If so, waiters keep retrying during an outage. */
+  storeHasResponded = false
+  lastGrantAt = Number.NEGATIVE_INFINITY
+  readonly #maxWaitersPerKey: number
+  readonly #keys = new Map<string, LocalKey>()
+  readonly #background = new Set<Promise<unknown>>()
+  #isClosed = false
+
+  constructor(store: Store, clock: Clock) {
+    this.dispatcher = dispatcherFor(store, clock)
+    this.keepAliveTimers = new TimerBatches(clock, { prompt: true, keepAlive: true })
+    this.backgroundTimers = new TimerBatches(clock, { prompt: true })
+    this.#maxWaitersPerKey = store.tuning?.maxWaitersPerKey ?? DEFAULT_MAX_WAITERS_PER_KEY
+  }
+
+  /** True once `close()` no longer waits for anything. */
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /** Returns the key's state, which is kept until the caller passes it to `unreference`. */
+  reference(name: string): LocalKey {
+    let key = this.#keys.get(name)
+    if (!key) {
+      key = new LocalKey(name, this.#maxWaitersPerKey)
+      this.#keys.set(name, key)
+    }
+    key.references++
+    return key
+  }
+
+  unreference(key: LocalKey): void {
+    if (--key.references === 0) this.#keys.delete(key.name)
+  }
+
+  /** Marks the owner token as retired and releases it in the background. */
+  retire(owner: Owner, callTimeoutMs: number): void {
+    owner.retired = true
+    const now = this.dispatcher.clock.now()
+    const timing = { callTimeoutMs, startedAt: now, keepUntil: now }
+    this.track(new Promise((resolve) => new Release(this.dispatcher, owner, timing, resolve).submit(now)))
+  }
+
+  /** Makes `close()` wait until `work` has settled. */
+  track(work: Promise<unknown>): void {
+    const forget = () => this.#background.delete(work)
+    this.#background.add(work)
+    work.then(forget, forget)
+  }
+
+  async close(): Promise<void> {
+    while (this.#background.size > 0) await Promise.allSettled(this.#background)
+    this.#isClosed = true
+  }
+}

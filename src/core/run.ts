@@ -1,0 +1,39 @@
+import type { ActiveLease } from './active-lease.js'
+import { Lease, type ReleaseResult } from './lease.js'
+import { lostWithResult, unconfirmedReleaseError } from './messages.js'
+
+/** The function that `run()` executes while it holds the lease. It should stop when `lease.signal` aborts. */
+export type Work<T> = (lease: Lease) => T | PromiseLike<T>
+
+/** Runs the work and releases the lease. Never reports success if the lease was lost meanwhile (invariant I13). */
+export async function runWithLease<T>(active: ActiveLease, work: Work<T>): Promise<T> {
+  let result: T
+  try {
+    result = await work(new Lease(active))
+  } catch (error) {
+    attachReleaseError(error, await releaseAfterWork(active), active)
+    throw error
+  }
+  const outcome = await releaseAfterWork(active)
+  if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missingError(), result)
+  return result
+}
+
+/** The store's reply cannot change the result for a lease that is already lost, so the caller does not wait for it. */
+function releaseAfterWork(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
+  active.checkExpiry()
+  if (!active.lost) return active.releaseOnce()
+  active.releaseInBackground()
+  return 'lost'
+}
+
+/** Records a lost lease or failed release on the work's error, which the caller must receive unreplaced. */
+function attachReleaseError(error: unknown, outcome: ReleaseResult, lease: ActiveLease): void {
+  if (outcome === 'released' || typeof error !== 'object' || error === null || !Object.isExtensible(error)) return
+  const releaseError =
+    outcome === 'lost'
+      ? (lease.lost ?? lease.missingError())
+      : unconfirmedReleaseError(lease.key, lease.unconfirmed?.error)
+  if (error === releaseError || 'releaseError' in error) return
+  Object.defineProperty(error, 'releaseError', { value: releaseError, configurable: true, writable: true })
+}
