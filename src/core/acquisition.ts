@@ -219,7 +219,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
    * itself be too busy to connect.
    */
   #isRetryable(error: unknown): boolean {
-    if (error instanceof StoreUnsafeError) return this.registry.storeHasResponded && !isPermanent(error)
+    if (isPermanent(error)) return false
+    if (error instanceof StoreUnsafeError) return this.registry.storeHasResponded
     return (
       this.registry.storeHasResponded ||
       this.options.waitForStore ||

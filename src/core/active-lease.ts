@@ -15,6 +15,7 @@ import type {
 import { type Deferred, deferred } from '../util/async.js'
 import { type CallContext, LazyAbortController } from '../util/cancellation.js'
 import type { ListNode } from '../util/linked-list.js'
+import type { BatchedTimer, TimerTarget } from '../util/timer-batches.js'
 import type { Grant, Owner } from './attempt.js'
 import { checkDetachable, createToken } from './detach.js'
 import { emit } from './events.js'
@@ -28,7 +29,6 @@ import { Release, type ReleaseListener, type UnconfirmedRelease } from './releas
 import { LeaseRenewer, type RenewerEvents } from './renewer.js'
 import { callStore } from './store-call.js'
 import { invalidResponseError } from './store-errors.js'
-import type { BatchedTimer, TimerTarget } from './timer-batches.js'
 
 /** While grants follow each other within this time, watches start this late, so that short leases need none. */
 const WATCH_DELAY_MS = 40

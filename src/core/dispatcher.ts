@@ -6,9 +6,9 @@ import { inRootContext } from '../runtime/async-context.js'
 import type { Clock, Timer } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { LinkedList, type ListNode } from '../util/linked-list.js'
+import { type BatchedTimer, TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
 import { MAX_MS } from './options.js'
 import { CallTimeoutError } from './store-errors.js'
-import { type BatchedTimer, TimerBatches, type TimerTarget, toleranceOf } from './timer-batches.js'
 
 const DEFAULT_MAX_CALLS = 256
 const DEFAULT_MAX_RENEWALS = 2_048

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util'
 import type { LeaseLostError } from '../errors.js'
-import type { Life } from '../store.js'
+import type { KeyRecord, Life } from '../store.js'
 import { releasedError } from './messages.js'
 
 /** The internal state behind a `Lease`, implemented by `ActiveLease`. */
@@ -18,6 +18,8 @@ export interface LeaseCore {
   renew(): Promise<void>
   setLife(life: Life): Promise<void>
   detach(): Promise<string>
+  readRecord(): Promise<readonly string[]>
+  writeRecord(record: KeyRecord): Promise<void>
   release(): Promise<ReleaseResult>
 }
 
@@ -29,6 +31,9 @@ export interface LeaseCore {
  * - `unknown`: the store did not confirm the release, so the key may stay locked until its TTL expires.
  */
 export type ReleaseResult = 'released' | 'lost' | 'unknown'
+
+/** Internal. Returns the state behind a lease. */
+export let coreOf: (lease: Lease) => LeaseCore
 
 /**
  * A granted lease. The protected work must stop when `signal` aborts. It should also check `held` or call
@@ -47,6 +52,10 @@ export class Lease implements AsyncDisposable {
   /** The TTL that the store granted, in ms. With a long TTL, the deadline is much earlier: see `remainingMs`. */
   readonly ttlMs: number
   readonly #core: LeaseCore
+
+  static {
+    coreOf = (lease) => lease.#core
+  }
 
   constructor(core: LeaseCore) {
     this.key = core.key

@@ -1,11 +1,11 @@
 import type { Clock } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { LinkedList } from '../util/linked-list.js'
+import { TimerBatches } from '../util/timer-batches.js'
 import type { Owner } from './attempt.js'
 import { type Dispatcher, dispatcherFor } from './dispatcher.js'
 import { LocalKey } from './local-key.js'
 import { Release } from './release.js'
-import { TimerBatches } from './timer-batches.js'
 
 const DEFAULT_MAX_WAITERS_PER_KEY = 64
 

@@ -1,11 +1,11 @@
 import type { HeldRef, Life, LossReason, RenewOutcome } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
+import { type BatchedTimer, type TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
 import { deadlineOf, type Validity } from './deadline.js'
 import { type Call, type Dispatcher, keepProcessAlive, type StoreRequest } from './dispatcher.js'
 import { HintLimiter } from './hint-limiter.js'
 import type { Registry } from './registry.js'
 import { invalidResponseError, isValidGrant } from './store-errors.js'
-import { type BatchedTimer, type TimerBatches, type TimerTarget, toleranceOf } from './timer-batches.js'
 
 /** The minimum gap between renewals that are triggered by hints. */
 const HINT_GAP_MS = 100

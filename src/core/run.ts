@@ -6,21 +6,21 @@ import { lostWithResult, unconfirmedReleaseError } from './messages.js'
 export type Work<T> = (lease: Lease) => T | PromiseLike<T>
 
 /** Runs the work and releases the lease. Never reports success if the lease was lost meanwhile (invariant I13). */
-export async function runWithLease<T>(active: ActiveLease, work: Work<T>): Promise<T> {
+export async function runWithLease<T>(active: ActiveLease, work: Work<T>, release = releaseAfterWork): Promise<T> {
   let result: T
   try {
     result = await work(new Lease(active))
   } catch (error) {
-    attachReleaseError(error, await releaseAfterWork(active), active)
+    attachReleaseError(error, await release(active), active)
     throw error
   }
-  const outcome = await releaseAfterWork(active)
+  const outcome = await release(active)
   if (outcome === 'lost') throw lostWithResult(active.lost ?? active.missingError(), result)
   return result
 }
 
 /** The store's reply cannot change the result for a lease that is already lost, so the caller does not wait for it. */
-function releaseAfterWork(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
+export function releaseAfterWork(active: ActiveLease): ReleaseResult | Promise<ReleaseResult> {
   active.checkExpiry()
   if (!active.lost) return active.releaseOnce()
   active.releaseInBackground()
@@ -28,7 +28,7 @@ function releaseAfterWork(active: ActiveLease): ReleaseResult | Promise<ReleaseR
 }
 
 /** Records a lost lease or failed release on the work's error, which the caller must receive unreplaced. */
-function attachReleaseError(error: unknown, outcome: ReleaseResult, lease: ActiveLease): void {
+export function attachReleaseError(error: unknown, outcome: ReleaseResult, lease: ActiveLease): void {
   if (outcome === 'released' || typeof error !== 'object' || error === null || !Object.isExtensible(error)) return
   const releaseError =
     outcome === 'lost'

@@ -1,10 +1,7 @@
-import type { StoreUnsafeError } from '../errors.js'
-
 /** A registered symbol, because the store and the core may come from different copies of this package. */
 const PERMANENT = Symbol.for('holdfast.permanent')
 
-/** Marks an unsafe condition that lasts until the program is changed or restarted. It ends every wait immediately. */
-export const markPermanent = (error: StoreUnsafeError): StoreUnsafeError =>
-  Object.defineProperty(error, PERMANENT, { value: true })
+/** Marks a failure that retrying will not fix. It ends the wait immediately. */
+export const markPermanent = <E extends Error>(error: E): E => Object.defineProperty(error, PERMANENT, { value: true })
 
-export const isPermanent = (error: StoreUnsafeError): boolean => PERMANENT in error
+export const isPermanent = (error: unknown): boolean => error instanceof Error && PERMANENT in error

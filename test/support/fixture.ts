@@ -25,9 +25,9 @@ export interface Fixture {
 }
 
 /** Creates a fixture. The default TTL of 1 s gives a 333 ms heartbeat, a 166 ms call timeout and 988 ms of validity. */
-export function fixture(options: LeasesOptions = {}, seed: string | number = 1): Fixture {
+export function fixture(options: LeasesOptions = {}, seed: string | number = 1, detachable = false): Fixture {
   const env = virtualEnvironment(seed)
-  const server = memoryServer({ environment: env })
+  const server = memoryServer({ environment: env, detachable })
   const store = faultyStore(server.connect(), { clock: env.clock })
   const events: LeaseEvent[] = []
   const observe = (event: LeaseEvent) => void events.push(event)

@@ -1,6 +1,6 @@
 import { inRootContext } from '../runtime/async-context.js'
 import type { Clock, TimerOptions } from '../runtime/environment.js'
-import { LinkedList, type ListNode } from '../util/linked-list.js'
+import { LinkedList, type ListNode } from './linked-list.js'
 
 export interface TimerTarget {
   onTimer(): void
