@@ -4,6 +4,7 @@ import { type MysqlConnect, open } from './driver.js'
 import { describeError, ERRNO, errnoOf } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
 import { lockOperations } from './queries.js'
+import { isLockConflict, sessionRecords } from './records.js'
 import { inspectServer, requireNamedLocks } from './server-info.js'
 
 /** Overrides the server's defaults. A setting that the server does not support is skipped. */
@@ -26,6 +27,8 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
   isServerError: (error) => errnoOf(error) !== null,
   describeError,
   isFenceTableUnavailable,
+  isLockConflict,
+  records: sessionRecords,
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },
 
   async begin(session, connection) {

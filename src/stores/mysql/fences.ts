@@ -7,6 +7,7 @@ import type { QueryResult } from '../sql-session/driver.js'
 import type { Executor, FenceRequest } from '../sql-session/operations.js'
 import { ERRNO, errnoOf } from './errors.js'
 import { BUCKETS, bucketOf, TABLE } from './keys.js'
+import { formatGrant, quote, SELECT_GRANTEE } from './privileges.js'
 
 const COLUMNS = 'bucket SMALLINT NOT NULL PRIMARY KEY, fence BIGINT NOT NULL'
 const CREATE = `CREATE TABLE IF NOT EXISTS ${TABLE} (${COLUMNS}) ENGINE = InnoDB`
@@ -179,16 +180,8 @@ async function describeUnavailable(session: Executor, error: unknown): Promise<s
 const describeDenied = async (session: Executor): Promise<string> =>
   `permission denied for table ${TABLE}. Ask an administrator to run: ${await buildGrant(session)}`
 
-const quote = (text: string): string => `'${text.replaceAll("'", "''")}'`
-
-/** Builds the GRANT statement for the session's user. */
-async function buildGrant(session: Executor): Promise<string> {
-  const { rows } = await session.query({ text: 'SELECT DATABASE(), CURRENT_USER()' })
-  const [database = '', user = ''] = rows[0] ?? []
-  const at = user.lastIndexOf('@')
-  const table = `\`${database.replaceAll('`', '``')}\`.${TABLE}`
-  return `GRANT SELECT, INSERT, UPDATE ON ${table} TO ${quote(user.slice(0, at))}@${quote(user.slice(at + 1))};`
-}
+const buildGrant = async (session: Executor): Promise<string> =>
+  formatGrant('SELECT, INSERT, UPDATE', TABLE, (await session.query({ text: SELECT_GRANTEE })).rows)
 
 /** Returns repair instructions, or `null` if the table is intact or missing. A repair must never lower a token. */
 async function describeDamage(session: Executor): Promise<string | null> {

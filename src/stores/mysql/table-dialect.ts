@@ -5,10 +5,12 @@
 
 import { StoreError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
-import type { Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../store.js'
+import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../store.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
+import type { RecordTable } from '../shared/record-table.js'
 import type { TableDialect, TableGrant, TableServer } from '../sql-table/dialect.js'
 import type { TableSettings } from '../sql-table/options.js'
+import { tableRecords } from './records.js'
 import { serverErrno, type TableClient } from './table-client.js'
 import { isMissingTable, TableExecutor } from './table-executor.js'
 import { TableServerInspector } from './table-server.js'
@@ -23,6 +25,7 @@ export class MysqlTableDialect implements TableDialect {
   readonly name = 'mysql-table'
   readonly location: string
   readonly isPoolExhausted: () => boolean | undefined
+  readonly records: RecordTable
   readonly #executor: TableExecutor
   readonly #inspector: TableServerInspector
   readonly #environment: Environment
@@ -34,6 +37,7 @@ export class MysqlTableDialect implements TableDialect {
     this.isPoolExhausted = client.isPoolExhausted
     this.#environment = environment
     this.#executor = new TableExecutor(client, location, environment.clock)
+    this.records = tableRecords(this.#executor)
     this.#inspector = new TableServerInspector(this.#executor)
   }
 
@@ -102,6 +106,15 @@ export class MysqlTableDialect implements TableDialect {
       pending = pending.filter(({ index }) => !outcomes[index])
     }
     return outcomes
+  }
+
+  async check(batch: readonly HeldRef[]): Promise<(LossReason | null)[]> {
+    const rows = await this.#rowsById(sql.readCommitted(batch.map(({ key }) => sql.idOf(key))))
+    return batch.map((held) => lossReason(held, rows.get(sql.idOf(held.key))))
+  }
+
+  async transfer(adoption: Adoption): Promise<void> {
+    await this.#executor.write(sql.transfer(adoption, this.#newVersion())).catch(emptyIfMissing)
   }
 
   async release({ key, owner }: ClaimRef, keepMs: number): Promise<boolean> {

@@ -8,7 +8,7 @@ import { serverErrno, type TableClient, type TableReply } from './table-client.j
 import { CREATE_TABLES, LEASES, PRUNED } from './table-statements.js'
 
 /** A deadlock, MariaDB's snapshot conflict, and TiDB's write and schema conflicts. The statement was rolled back. */
-const CONFLICTS = [1213, 1020, 8002, 8022, 8028, 9007]
+const CONFLICTS = [ERRNO.deadlock, 1020, 8002, 8022, 8028, 9007]
 const READ_ONLY = [ERRNO.optionPreventsStatement, ERRNO.readOnlyTransaction, ERRNO.readOnlyMode]
 const DENIED = [ERRNO.tableAccessDenied, ERRNO.columnAccessDenied]
 const TRANSACTION_IN_PROGRESS = 1568
@@ -47,12 +47,16 @@ export class TableExecutor {
     return this.#checkCommitted(await this.#run('DO 0'))
   }
 
-  async createTables(): Promise<void> {
+  async create(statements: readonly string[]): Promise<void> {
     // CREATE TABLE would commit the application's transaction.
     const refusal = await this.checkAutocommit()
     if (refusal) throw refusal
+    for (const text of statements) await this.#run(text)
+  }
+
+  async createTables(): Promise<void> {
     try {
-      for (const text of CREATE_TABLES) await this.#run(text)
+      await this.create(CREATE_TABLES)
     } catch (error) {
       if (!(error instanceof StoreError) || serverErrno(error) === 0) throw error
       throw this.#unsafe(`could not create the lease tables (${describeError(error.cause)}). ${SETUP}`, error.cause)

@@ -6,7 +6,7 @@
  */
 
 import { createHash } from 'node:crypto'
-import type { Claim, HeldRef, Holding, Key } from '../../store.js'
+import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key } from '../../store.js'
 
 export const LEASES = 'holdfast_leases'
 export const PRUNED = 'holdfast_pruned_fence'
@@ -27,16 +27,29 @@ const [FREE, HELD, REVOKED, KEPT] = STATES.keys()
 export const NOW = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01 00:00:00', UTC_TIMESTAMP(6))"
 const IS_LIVE = `(state <> ${FREE} AND expires_at > ${NOW})`
 /** A scan, or a search by expiry, would lock the rows of other keys. */
-const BY_ID = `${LEASES} FORCE INDEX (PRIMARY)`
+export const BY_ID = `${LEASES} FORCE INDEX (PRIMARY)`
 /** How long a new row is protected from pruning while it awaits its first grant. */
 const NEW_ROW_MS = 60_000
 /** Overrides `sql_select_limit`. */
 const ALL_ROWS = 'LIMIT 2147483647'
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
-const bytes = (text: string): string => `x'${Buffer.from(text).toString('hex')}'`
-const after = (ms: number): string => `${NOW} + ${BigInt(Math.ceil(ms * 1_000))}`
-const idIn = (ids: readonly string[]): string => `id IN (${ids.map((id) => `x'${id}'`).join(', ')})`
+export const bytes = (text: string): string => `x'${Buffer.from(text).toString('hex')}'`
+export const after = (ms: number): string => `${NOW} + ${BigInt(Math.ceil(ms * 1_000))}`
+export const idIn = (ids: readonly string[]): string => `id IN (${ids.map((id) => `x'${id}'`).join(', ')})`
+
+type Identified<T = unknown> = T & { readonly id: string }
+
+/** Builds an expression that has a value of its own for each row of a batch. */
+export function perRow<T extends Identified>(batch: readonly T[], valueFor: (item: T) => string | bigint): string {
+  const values = batch.map(valueFor)
+  if (new Set(values).size === 1) return String(values[0])
+  return `CASE id ${batch.map(({ id }, index) => `WHEN x'${id}' THEN ${values[index]}`).join(' ')} END`
+}
+
+const inBatch = (batch: readonly Identified[]): string => idIn(batch.map(({ id }) => id))
+const owners = (batch: readonly Identified<ClaimRef>[]): string =>
+  perRow(batch, ({ owner }) => `x'${ownerHash(owner)}'`)
 
 export const idOf = ({ namespace, name }: Key): string => sha256(`${Buffer.byteLength(namespace)}:${namespace}${name}`)
 /** Owner tokens are stored as hashes, so that query logs and driver errors do not reveal them. */
@@ -107,23 +120,21 @@ export function grant(seen: Pick<LeaseRow, 'id' | 'version' | 'fence'>, claim: C
   )
 }
 
-export type Renewal = HeldRef & { readonly id: string }
+/** Matches the rows of the leases that are still held. */
+export const isOwned = (batch: readonly Identified<HeldRef>[]): string =>
+  `${inBatch(batch)} AND state = ${HELD} AND expires_at > ${NOW} ` +
+  `AND owner = ${owners(batch)} AND fence = ${perRow(batch, (held) => BigInt(held.fence))}`
 
-export function renew(batch: readonly Renewal[], version: string): string {
-  const perRow = (valueFor: (held: Renewal) => string | bigint) => {
-    const values = batch.map(valueFor)
-    if (new Set(values).size === 1) return values[0]
-    return `CASE id ${batch.map(({ id }, index) => `WHEN x'${id}' THEN ${values[index]}`).join(' ')} END`
-  }
-  return (
-    `UPDATE ${BY_ID} ` +
-    `SET expires_at = GREATEST(expires_at, ${perRow((held) => after(held.ttlMs + held.lockDelayMs))}), ` +
-    `fence_floor = GREATEST(fence_floor, ${perRow((held) => BigInt(held.fenceFloor))}), version = x'${version}' ` +
-    `WHERE ${idIn(batch.map(({ id }) => id))} AND state = ${HELD} AND expires_at > ${NOW} ` +
-    `AND owner = ${perRow((held) => `x'${ownerHash(held.owner)}'`)} ` +
-    `AND fence = ${perRow((held) => BigInt(held.fence))} LIMIT ${batch.length}`
-  )
-}
+export const renew = (batch: readonly Identified<HeldRef>[], version: string): string =>
+  `UPDATE ${BY_ID} ` +
+  `SET expires_at = GREATEST(expires_at, ${perRow(batch, (held) => after(held.ttlMs + held.lockDelayMs))}), ` +
+  `fence_floor = GREATEST(fence_floor, ${perRow(batch, (held) => BigInt(held.fenceFloor))}), ` +
+  `version = x'${version}' WHERE ${isOwned(batch)} LIMIT ${batch.length}`
+
+export const transfer = ({ newOwner, label, ...held }: Adoption, version: string): string =>
+  `UPDATE ${BY_ID} SET owner = x'${ownerHash(newOwner)}', label = ${label ? bytes(label) : 'label'}, ` +
+  `expires_at = GREATEST(expires_at, ${after(held.ttlMs + held.lockDelayMs)}), version = x'${version}' ` +
+  `WHERE ${isOwned([{ ...held, id: idOf(held.key) }])} LIMIT 1`
 
 const setFree = (id: string, version: string): string =>
   `UPDATE ${BY_ID} SET state = ${FREE}, owner = NULL, version = x'${version}', expires_at = ${NOW} WHERE id = x'${id}'`

@@ -1,11 +1,13 @@
 import { type Backend, INITIAL_TTL_MS } from '../sql-session/backend.js'
 import { type Connect, open } from './driver.js'
-import { describeError, sqlStateOf } from './errors.js'
+import { describeError, SQLSTATE, sqlStateOf } from './errors.js'
+import { LOCK_TIMEOUT } from './facts.js'
 import { isFenceTableUnavailable } from './fences.js'
 import { SESSIONS } from './keys.js'
 import type { Settings } from './options.js'
 import { describeSharedSession, isPreparedStatementError } from './poolers.js'
 import { lockOperations } from './queries.js'
+import { sessionRecords } from './records.js'
 import { inspectServer, prepareToGrant, SERVER_TIME } from './server-info.js'
 
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
@@ -17,6 +19,8 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   describeError: (error) =>
     isPreparedStatementError(error) ? describeSharedSession(describeError(error)) : describeError(error),
   isFenceTableUnavailable,
+  isLockConflict: (error) => sqlStateOf((error as Error).cause) === SQLSTATE.lockNotAvailable,
+  records: (session) => sessionRecords(session, settings.schema),
   time: SERVER_TIME,
 
   async begin(session, connection) {
@@ -54,7 +58,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
  * because planning a batch takes about three times as long as executing it.
  */
 const sessionSetup = (pid: number): string => `
-  set client_min_messages = error; set lock_timeout = 1000; set idle_in_transaction_session_timeout = 0;
+  set client_min_messages = error; set ${LOCK_TIMEOUT}; set idle_in_transaction_session_timeout = 0;
   set plan_cache_mode = force_generic_plan; set jit = off;
   set default_transaction_isolation = 'read committed'; set default_transaction_read_only = off;
   select set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local')

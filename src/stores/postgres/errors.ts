@@ -12,6 +12,7 @@ export const SQLSTATE = {
   undefinedTable: '42P01',
   duplicatePreparedStatement: '42P05',
   notInPrerequisiteState: '55000',
+  lockNotAvailable: '55P03',
 }
 
 /** Returns the SQLSTATE of a server error, or `null` for a connection or driver error. */

@@ -22,6 +22,7 @@ export interface Facts {
 
 /** Overrides the role's or database's timeout, which may be too short. */
 export const STATEMENT_TIMEOUT = 'statement_timeout = 2000'
+export const LOCK_TIMEOUT = 'lock_timeout = 1000'
 const MIN_VERSION = 140_000
 
 const TIMELINE = `case when not pg_is_in_recovery()

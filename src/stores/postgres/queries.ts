@@ -172,13 +172,13 @@ const release: BatchStatement<ReleaseRequest, boolean> = {
   decode: (line) => line.startsWith('y'),
 }
 
+export const OWN_LOCKS = `select ${LOCK_ID} as held from pg_locks
+  where locktype = 'advisory' and objsubid = 1 and granted and pid = pg_backend_pid()`
+
 const check: BatchStatement<Lock, boolean> = {
   name: 'check',
   columns: [ID],
-  sql: (requests) => `with mine as materialized (
-      select ${LOCK_ID} as held from pg_locks
-      where locktype = 'advisory' and objsubid = 1 and granted and pid = pg_backend_pid()
-    )
+  sql: (requests) => `with mine as materialized (${OWN_LOCKS})
     select string_agg(case when id in (select held from mine) then 'y' else 'n' end, E'\\n' order by i)
     from ${requests}`,
   decode: (line) => line === 'y',

@@ -1,12 +1,17 @@
 /** What a database implements in order to be used by `SessionStore`. */
+
 import { StoreError } from '../../errors.js'
 import type { Cancellation, Claim, ClaimRef, Holding, Key, RevokeOutcome } from '../../store.js'
+import type { RecordTable } from '../shared/record-table.js'
 import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './driver.js'
-import type { Lock } from './operations.js'
+import type { Executor, Lock } from './operations.js'
 import type { Session } from './session.js'
 
 /** The TTL that a new session's idle timeout covers, until a lease needs a longer one. */
 export const INITIAL_TTL_MS = 1_000
+
+/** A record statement delays the session's renewals, so it waits only briefly for another session's lock. */
+export const RECORD_WAIT = { lockMs: 100, stallMs: 2_000 }
 
 export interface Backend extends Dialect {
   /** The store name, such as `postgres`. */
@@ -21,6 +26,9 @@ export interface Backend extends Dialect {
   begin(session: Session, connection: DriverConnection): Promise<void>
   /** Returns whether an error means that the fence table is missing or access to it was denied. */
   isFenceTableUnavailable(error: unknown): boolean
+  /** Returns whether a statement was rolled back because another session has locked a table or row. */
+  isLockConflict(error: unknown): boolean
+  records(session: Executor): RecordTable
 }
 
 /** Another session has locked the fence table, so even a free key cannot be granted. */

@@ -18,9 +18,11 @@ interface QueuedRequest<Request, Result> {
 export class Batcher<Request, Result> {
   readonly #execute: (requests: readonly Request[]) => BatchResults<Result>
   readonly #queued = new Set<QueuedRequest<Request, Result>>()
+  readonly #maxSize: number
   #isBusy = false
 
-  constructor(execute: (requests: readonly Request[]) => BatchResults<Result>) {
+  constructor(execute: (requests: readonly Request[]) => BatchResults<Result>, maxSize = MAX_BATCH_SIZE) {
+    this.#maxSize = maxSize
     this.#execute = execute
   }
 
@@ -50,7 +52,7 @@ export class Batcher<Request, Result> {
     const batch: QueuedRequest<Request, Result>[] = []
     for (const item of this.#queued) {
       this.#queued.delete(item)
-      if (batch.push(item) === MAX_BATCH_SIZE) break
+      if (batch.push(item) === this.#maxSize) break
     }
     this.#isBusy = true
     for (const item of batch) item.detachSignal()

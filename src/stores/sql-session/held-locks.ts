@@ -12,7 +12,7 @@ export class HeldLock {
   readonly lock: Lock
   readonly session: Session
   readonly label: string | undefined
-  /** Resolves when the acquire request has completed or failed. Never rejects. */
+  /** Resolves when the acquire request and any record writes have completed or failed. Never rejects. */
   settled: Promise<unknown> = Promise.resolve()
   /** The error with which the acquire request failed. */
   error: unknown = null

@@ -200,10 +200,11 @@ export class Session implements Executor {
     operation: Operation<Request, Result>,
     request: Request,
     signal?: Cancellation,
+    maxBatchSize?: number,
   ): Promise<Result> {
     let batcher = this.#batchers.get(operation) as Batcher<Request, Result> | undefined
     if (!batcher) {
-      batcher = new Batcher((requests) => operation(this, requests))
+      batcher = new Batcher((requests) => operation(this, requests), maxBatchSize)
       this.#batchers.set(operation, batcher)
     }
     return batcher.submit(request, signal)

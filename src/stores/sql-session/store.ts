@@ -1,3 +1,4 @@
+import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type {
   AcquireOutcome,
@@ -8,23 +9,30 @@ import type {
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOutcome,
   RenewOutcome,
   RevokeOutcome,
   Store,
   StoreTraits,
   Watch,
+  WriteRecordOutcome,
 } from '../../store.js'
 import { awaitResponse, cancellationOf, cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
+import { StoreWarnings } from '../../util/warnings.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import { Acquirer } from './acquire.js'
 import type { Admin, Backend, WaitQueue } from './backend.js'
 import type { Statement } from './driver.js'
 import { type HeldLock, HeldLocks, LockManager } from './held-locks.js'
 import type { LockOf } from './operations.js'
+import { SessionRecords } from './records.js'
 import type { Session } from './session.js'
 import { SessionManager } from './session-manager.js'
+
+type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 
 /** The database-specific parts of a `SessionStore`. */
 export interface SessionStoreParts {
@@ -44,6 +52,7 @@ export class SessionStore implements Store {
   readonly name: string
   readonly traits: StoreTraits
   readonly list?: NonNullable<Store['list']>
+  readonly onWarning: StoreWarnings['subscribe']
   readonly #location: string
   readonly #clock: Clock
   readonly #lockOf: LockOf
@@ -54,8 +63,12 @@ export class SessionStore implements Store {
   readonly #acquirer: Acquirer
   readonly #queue: WaitQueue
   readonly #admin: Admin
+  readonly #records: SessionRecords
 
   constructor({ backend, traits, location, clock, lockOf, createQueue, createAdmin }: SessionStoreParts) {
+    const { warn, subscribe } = new StoreWarnings()
+    this.onWarning = subscribe
+    this.#records = new SessionRecords(backend, clock, warn)
     this.name = backend.name
     this.traits = traits
     this.#location = location ?? backend.name
@@ -102,8 +115,8 @@ export class SessionStore implements Store {
     return this.#acquirer.acquire(claim, cancellationOf(call))
   }
 
-  async renew(ref: HeldRef, call: CallOptions): Promise<RenewOutcome> {
-    const signal = cancellationOf(call)
+  /** Returns the lock of a lease that is valid as far as this process knows. */
+  #findHeld(ref: HeldRef, signal: Cancellation): HeldLock | Lost {
     if (signal.aborted) throw cancelledError(signal)
     this.#sessions.assertOpen()
     const lock = this.#lockOf(ref.key)
@@ -112,12 +125,48 @@ export class SessionStore implements Store {
     if (this.#clock.now() >= held.until) return { kind: 'lost', reason: 'expired' }
     if (held.isRevoked) return { kind: 'lost', reason: 'revoked' }
     if (held.fence !== ref.fence) return { kind: 'lost', reason: 'taken' }
-    const { session, fence } = held
+    return held
+  }
+
+  async renew(ref: HeldRef, call: CallOptions): Promise<RenewOutcome> {
+    const signal = cancellationOf(call)
+    const held = this.#findHeld(ref, signal)
+    if ('reason' in held) return held
+    const { session, lock } = held
+    const { fence } = ref
     const raised = ref.fenceFloor > fence ? session.raiseFence({ id: lock.id, floor: ref.fenceFloor }, signal) : null
     const [isHeld] = await Promise.all([this.#locks.confirm(held, ref.ttlMs, signal), raised])
     if (held.releasing && this.#clock.now() >= held.until) return { kind: 'lost', reason: 'expired' }
     if (!isHeld) return { kind: 'lost', reason: this.#heldLocks.reasonFor(ref, lock) }
     return { kind: 'renewed', fence, ttlMs: ref.ttlMs }
+  }
+
+  async readRecord(ref: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+    const signal = cancellationOf(call)
+    const held = this.#findHeld(ref, signal)
+    if ('reason' in held) return held
+    const values = await awaitResponse(this.#records.read(held, signal), signal)
+    return (await this.#detectLoss(held, signal)) ?? { kind: 'read', values }
+  }
+
+  async writeRecord(ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+    const signal = cancellationOf(call)
+    const held = this.#findHeld(ref, signal)
+    if ('reason' in held) return held
+    try {
+      const isStored = await awaitResponse(this.#records.write(held, { ...ref, ...record }, signal), signal)
+      if (!isStored) return { kind: 'lost', reason: 'missing' }
+      return (await this.#detectLoss(held, signal)) ?? { kind: 'written' }
+    } catch (cause) {
+      // The statement that failed may have followed the write.
+      throw cause instanceof StoreError ? new StoreError(cause.message, 'unknown', { cause }) : cause
+    }
+  }
+
+  /** Asks the server whether the lock is still held, without extending the lease. */
+  async #detectLoss(held: HeldLock, signal: Cancellation): Promise<Lost | null> {
+    if (await this.#locks.confirm(held, 0, signal)) return null
+    return { kind: 'lost', reason: this.#heldLocks.reasonFor(held, held.lock) }
   }
 
   async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {
@@ -171,6 +220,7 @@ export class SessionStore implements Store {
   }
 
   async close(): Promise<void> {
+    await this.#records.finish()
     this.#queue.close()
     this.#sessions.close()
   }

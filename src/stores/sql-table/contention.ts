@@ -1,10 +1,10 @@
 import { type Clock, sleep } from '../../runtime/environment.js'
 import type { Claim, Key } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
+import { resultWithin } from '../shared/within.js'
 import type { TableGrant } from './dialect.js'
 import type { Poller } from './poller.js'
 import { Streaks } from './streaks.js'
-import { resultWithin } from './within.js'
 
 /** How long waiters rely on another waiter's attempt before one of them makes its own. */
 const SHARE_MS = 100

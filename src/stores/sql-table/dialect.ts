@@ -1,7 +1,18 @@
 /** The statements that a table store needs from its database. See `docs/internals/formats/sql-table.md`. */
 
 import type { StoreUnsafeError } from '../../errors.js'
-import type { Claim, ClaimRef, Finding, HeldRef, Holding, Key, RenewOutcome } from '../../store.js'
+import type {
+  Adoption,
+  Claim,
+  ClaimRef,
+  Finding,
+  HeldRef,
+  Holding,
+  Key,
+  LossReason,
+  RenewOutcome,
+} from '../../store.js'
+import type { RecordTable } from '../shared/record-table.js'
 
 export interface TableServer {
   /** Stores with the same `id` use the same server and database. */
@@ -31,12 +42,17 @@ export interface TableDialect {
   /** The store's name, such as `postgres-table`. */
   readonly name: string
   readonly location: string
+  readonly records: RecordTable
   /** Runs before the first grant, after errors and periodically. Must work without the tables. */
   inspectServer(): Promise<TableServer>
   /** As `Store.acquire`. Writes and locks nothing if another owner holds the key. */
   acquire(claim: Claim): Promise<TableGrant>
   /** As `Store.renew`, for up to 500 leases with distinct keys. Returns the outcomes in the same order. */
   renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]>
+  /** Returns why each lease is lost, or `null` if it is held. Changes nothing. */
+  check(batch: readonly HeldRef[]): Promise<(LossReason | null)[]>
+  /** Replaces the owner and extends the lease, if the old owner holds it. */
+  transfer(adoption: Adoption): Promise<void>
   /** Returns whether the owner held the key. */
   release(ref: ClaimRef, keepMs: number): Promise<boolean>
   /** Returns the leases on up to 500 distinct keys in the same order, without locking. */

@@ -3,8 +3,8 @@ import type { Clock } from '../../runtime/environment.js'
 import type { Claim, ClaimRef } from '../../store.js'
 import { deferred } from '../../util/async.js'
 import { keyId } from '../shared/key-id.js'
+import { resultWithin } from '../shared/within.js'
 import type { TableDialect, TableGrant } from './dialect.js'
-import { resultWithin } from './within.js'
 
 /** How long a release waits for an acquire statement that it has overtaken. */
 const OVERTAKEN_WAIT_MS = 2_000

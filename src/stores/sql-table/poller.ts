@@ -1,8 +1,8 @@
 import type { Environment, Timer } from '../../runtime/environment.js'
 import type { Holding, Key, Watch } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
+import { resultWithin } from '../shared/within.js'
 import { MAX_BATCH, type TableDialect } from './dialect.js'
-import { resultWithin } from './within.js'
 
 const INTERVAL_MS = { min: 20, max: 250, perKey: 0.2, afterError: 1_000 }
 /** A poll on a dead connection may never return. */

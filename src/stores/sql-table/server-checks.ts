@@ -8,6 +8,8 @@ import { restartGrace, restartGraceFinding } from '../sql-session/server-info.js
 import type { TableDialect, TableServer } from './dialect.js'
 import { type TableSettings, tableTraits } from './options.js'
 
+type NotReady = Extract<AcquireOutcome, { kind: 'not-ready' }>
+
 const RECHECK_MS = 30_000
 /** How long callers join a check in flight. Its connection may be dead. */
 const JOIN_MS = 1_000
@@ -61,7 +63,7 @@ export class ServerChecks {
    * Returns `not-ready` during the restart grace period, and otherwise `null`.
    * @throws StoreUnsafeError if the lease could outlast that period.
    */
-  notReady(server: TableServer, { ttlMs }: Claim): AcquireOutcome | null {
+  notReady(server: TableServer, { ttlMs }: Pick<Claim, 'ttlMs'>): NotReady | null {
     if (!this.needsGrace(server)) return null
     if (ttlMs > this.#maxVolatileTtlMs)
       throw markPermanent(

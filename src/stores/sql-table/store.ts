@@ -1,6 +1,7 @@
 import { StoreError } from '../../errors.js'
 import type {
   AcquireOutcome,
+  Adoption,
   CallOptions,
   Cancellation,
   Claim,
@@ -8,7 +9,9 @@ import type {
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOptions,
   ReleaseOutcome,
   RenewOutcome,
@@ -16,18 +19,22 @@ import type {
   Store,
   StoreTraits,
   Watch,
+  WriteRecordOutcome,
 } from '../../store.js'
 import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
+import { Pruner } from '../shared/pruner.js'
+import type { RecordWrite } from '../shared/record-table.js'
+import type { PoolBatcher } from './batcher.js'
 import { LocalContention } from './contention.js'
 import type { TableDialect } from './dialect.js'
 import { Grants } from './grants.js'
 import { type TableSettings, tableTraits } from './options.js'
 import { Poller } from './poller.js'
-import { Pruner } from './pruner.js'
-import { RenewalBatcher } from './renewals.js'
+import { recordReader, recordWriter } from './records.js'
+import { renewalBatcher } from './renewals.js'
 import { ServerChecks } from './server-checks.js'
 
 /** A store that keeps each lease in a table row, and nothing in a session. */
@@ -39,7 +46,10 @@ export class TableStore implements Store {
   readonly #dialect: TableDialect
   readonly #checks: ServerChecks
   readonly #grants: Grants
-  readonly #renewals: RenewalBatcher
+  readonly #renewals: PoolBatcher<HeldRef, RenewOutcome>
+  readonly #recordReads: PoolBatcher<HeldRef, ReadRecordOutcome>
+  readonly #recordWrites: PoolBatcher<RecordWrite, WriteRecordOutcome>
+  readonly #recordPruner: Pruner
   readonly #poller: Poller
   readonly #contention: LocalContention
   readonly #pruner: Pruner
@@ -55,10 +65,13 @@ export class TableStore implements Store {
     this.#dialect = dialect
     this.#checks = new ServerChecks(dialect, settings, warn)
     this.#grants = new Grants(dialect, clock)
-    this.#renewals = new RenewalBatcher(dialect, clock, warn)
+    this.#renewals = renewalBatcher(dialect, clock, warn)
+    this.#recordReads = recordReader(dialect, clock)
+    this.#recordWrites = recordWriter(dialect, clock)
+    this.#recordPruner = new Pruner('records', clock, warn)
     this.#poller = new Poller(dialect, settings.environment)
     this.#contention = new LocalContention(clock, this.#poller)
-    this.#pruner = new Pruner(dialect, clock, warn)
+    this.#pruner = new Pruner('leases', clock, warn)
   }
 
   acquire(requested: Claim, call: CallOptions): Promise<AcquireOutcome> {
@@ -73,13 +86,47 @@ export class TableStore implements Store {
       })
       if (result.kind === 'held') return { ...result, queued: false }
       if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim)
-      if (!this.#isClosed) this.#pruner.onGrant()
+      if (!this.#isClosed) this.#pruner.onWrite((limit) => this.#dialect.prune(limit))
       return { ...result, ttlMs: claim.ttlMs }
     })
   }
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
-    return this.#run(call, (signal) => this.#renewals.renew(this.#limitTtl(held), signal))
+    return this.#submit(this.#renewals, this.#limitTtl(held), call)
+  }
+
+  adopt(requested: Adoption, call: CallOptions): Promise<RenewOutcome> {
+    return this.#run(call, async (signal) => {
+      const adoption = this.#limitTtl(requested)
+      const server = await this.#checks.recent()
+      // A crash may have undone an earlier adoption whose holder is still running.
+      const notReady = this.#checks.notReady(server, adoption)
+      if (notReady) throw new StoreError(`${this.location}: ${notReady.why}`, 'none')
+      this.#assertWanted(signal)
+      await this.#dialect.transfer(adoption)
+      return this.#confirmAdoption(adoption, this.#checks.needsGrace(server)).catch((cause: unknown) => {
+        throw new StoreError(errorMessage(cause), 'unknown', { cause })
+      })
+    })
+  }
+
+  /** A renewal by the new owner succeeds whether this request or an earlier copy of it made the transfer. */
+  async #confirmAdoption(adoption: Adoption, needsGrace: boolean): Promise<RenewOutcome> {
+    const outcome = await this.#renewals.submit({ ...adoption, owner: adoption.newOwner })
+    if (outcome.kind === 'lost')
+      return (await this.#dialect.check([adoption]))[0] === 'revoked' ? { kind: 'lost', reason: 'revoked' } : outcome
+    if (needsGrace) await this.#assertNotRestarted(adoption)
+    return outcome
+  }
+
+  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+    return this.#submit(this.#recordReads, held, call)
+  }
+
+  async writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+    const outcome = await this.#submit(this.#recordWrites, { ...held, ...record }, call)
+    if (!this.#isClosed) this.#recordPruner.onWrite((limit) => this.#dialect.records.prune(limit))
+    return outcome
   }
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
@@ -121,15 +168,14 @@ export class TableStore implements Store {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#poller.close()
-    this.#renewals.close()
-    await this.#pruner.finish()
+    await Promise.all([this.#pruner.finish(), this.#recordPruner.finish()])
   }
 
   /**
    * Only a check that follows a grant can prove that the server had not just restarted and lost an earlier lease. The
    * caller releases a rejected grant: a release sent from here could arrive late and free the grant of a retry.
    */
-  async #assertNotRestarted(claim: Claim): Promise<void> {
+  async #assertNotRestarted(claim: Claim | Adoption): Promise<void> {
     const server = await this.#checks.fresh().catch((cause: unknown) => {
       throw new StoreError(errorMessage(cause), 'unknown', { cause })
     })
@@ -151,6 +197,14 @@ export class TableStore implements Store {
       if (!signal.aborted) this.#checks.invalidate()
       throw error
     }
+  }
+
+  #submit<Request, Result>(
+    batcher: PoolBatcher<Request, Result>,
+    request: Request,
+    call: CallOptions,
+  ): Promise<Result> {
+    return this.#run(call, (signal) => batcher.submit(request, () => this.#assertWanted(signal)))
   }
 
   #runChecked<T>(call: CallOptions, operation: () => Promise<T>): Promise<T> {

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import type { Harness } from '../../../src/conformance/index.js'
-import { rowId } from '../../../src/stores/postgres/table/dialect.js'
+import { rowId } from '../../../src/stores/postgres/table/encoding.js'
 import { postgresTableStore } from '../../../src/stores/postgres.js'
 import type { PostgresServer } from '../servers/postgres.js'
 

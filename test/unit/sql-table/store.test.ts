@@ -9,6 +9,8 @@ import type { TableDialect, TableGrant } from '../../../src/stores/sql-table/dia
 import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { TableStore } from '../../../src/stores/sql-table/store.js'
 
+const unexpected = () => assert.fail('unexpected statement')
+
 function setUp(notDurable: string | null = null) {
   const environment = virtualEnvironment(1)
   const { clock } = environment
@@ -34,8 +36,11 @@ function setUp(notDurable: string | null = null) {
     release: (ref) => send('release', async () => (await table.release(ref, call)).kind === 'released'),
     read: (keys) => send('read', () => Promise.all(keys.map((key) => table.inspect(key, call)))),
     prune: () => send('prune', async () => (server.canPrune ? 0 : assert.fail('permission denied'))),
-    list: () => assert.fail('unexpected list'),
-    revoke: () => assert.fail('unexpected revoke'),
+    list: unexpected,
+    revoke: unexpected,
+    check: unexpected,
+    transfer: unexpected,
+    records: { read: unexpected, write: unexpected, prune: unexpected },
     isPoolExhausted: () => false,
   }
   const open = () =>

@@ -1,30 +1,17 @@
-import { createHash } from 'node:crypto'
-import type { Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import type { RecordTable } from '../../shared/record-table.js'
 import type { TableDialect, TableGrant, TableServer } from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
+import { PostgresRecords } from '../records.js'
 import type { TableClient } from './client.js'
+import { fromHex, identify, rowId, sha256, toColumns, toHex, type Values } from './encoding.js'
 import { TableExecutor } from './executor.js'
 import { ServerInspector } from './server-info.js'
 import { tableStatements } from './statements.js'
-import { createTables, isPermissionDenied, isTableMissing, permissionError } from './tables.js'
-
-const toHex = (text: string) => Buffer.from(text).toString('hex')
-const fromHex = (hex: string) => Buffer.from(hex, 'hex').toString()
-const sha256 = (text: string) => createHash('sha256').update(text).digest('hex')
-
-/** The primary key of a lease, in hexadecimal. All clients must agree on this mapping. */
-export const rowId = ({ namespace, name }: Key): string => sha256(`${Buffer.byteLength(namespace)}:${namespace}${name}`)
-
-/** The owner token is hashed, so that it appears neither in the table nor in statement logs. */
-const identify = ({ key, owner }: ClaimRef) => [rowId(key), sha256(owner)]
-
-type Values = readonly (string | number | bigint)[]
-
-/** Turns rows into one comma-separated list per column. */
-const toColumns = (rows: readonly Values[]) => (rows[0] ?? []).map((_, i) => rows.map((row) => row[i]).join())
+import { LEASE_TABLES, RECORD_TABLES, Tables } from './tables.js'
 
 type AcquireRow = ['granted', fence: string, xid: string] | ['held', label: string | null, remainingMs: number]
-type RenewRow = [position: number, outcome: 'renewed' | LossReason, xid: string]
+type RenewRow = [position: number, outcome: 'held' | LossReason, xid: string]
 
 interface HoldingRow {
   readonly id: string
@@ -51,7 +38,8 @@ export class PostgresTableDialect implements TableDialect {
   readonly name = 'postgres-table'
   readonly location: string
   readonly isPoolExhausted: () => boolean | undefined
-  readonly #schema: string
+  readonly records: RecordTable
+  readonly #tables: Tables
   readonly #executor: TableExecutor
   readonly #inspector: ServerInspector
   readonly #sql: ReturnType<typeof tableStatements>
@@ -59,10 +47,16 @@ export class PostgresTableDialect implements TableDialect {
   constructor(client: TableClient, schema: string, settings: TableSettings) {
     this.location = settings.location ?? client.location
     this.isPoolExhausted = client.isPoolExhausted
-    this.#schema = schema
     this.#executor = new TableExecutor(client, this.location, settings.environment)
     this.#inspector = new ServerInspector(this.#executor, schema)
     this.#sql = tableStatements(schema)
+    this.#tables = new Tables(this.#executor, schema, LEASE_TABLES)
+    this.records = new PostgresRecords(new Tables(this.#executor, schema, RECORD_TABLES), {
+      columns: ['owner', 'fence'],
+      valuesOf: ({ owner, fence }) => [sha256(owner), fence],
+      filter: this.#sql.lockOwned,
+      confirm: (xid) => this.#executor.confirm(xid),
+    })
   }
 
   inspectServer(): Promise<TableServer> {
@@ -73,10 +67,7 @@ export class PostgresTableDialect implements TableDialect {
     const { key, label = '', fenceFloor } = claim
     const ms = Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
     const values = [...identify(claim), ms, fenceFloor, ...[key.namespace, key.name, label].map(toHex)]
-    const [row] = await this.#run<AcquireRow>(this.#sql.acquire, values, async () => {
-      await createTables(this.#executor, this.#schema)
-      return this.#executor.run(this.#sql.acquire, values)
-    })
+    const [row] = await this.#tables.runOrCreate<AcquireRow>(this.#sql.acquire, values)
     // Another owner won the key after the statement took its snapshot.
     if (!row) return { kind: 'held' }
     if (row[0] === 'held') {
@@ -94,30 +85,41 @@ export class PostgresTableDialect implements TableDialect {
     if (floors.length > 0)
       await this.#write(this.#sql.raiseFloors, toColumns(floors.map((held) => [...identify(held), held.fenceFloor])))
     const values = toColumns(batch.map((held) => [...identify(held), held.fence, held.ttlMs + held.lockDelayMs]))
-    const rows = await this.#run<RenewRow>(this.#sql.renew, values)
+    const rows = await this.#tables.run<RenewRow>(this.#sql.renew, values)
     if (rows[0]) await this.#executor.confirm(rows[0][2])
     const outcomes = new Map(rows.map(([position, outcome]) => [position - 1, outcome]))
     return batch.map(({ fence, ttlMs }, i) => {
       const outcome = outcomes.get(i) ?? 'missing'
-      return outcome === 'renewed' ? { kind: 'renewed', fence, ttlMs } : { kind: 'lost', reason: outcome }
+      return outcome === 'held' ? { kind: 'renewed', fence, ttlMs } : { kind: 'lost', reason: outcome }
     })
+  }
+
+  async check(batch: readonly HeldRef[]): Promise<(LossReason | null)[]> {
+    const values = toColumns(batch.map((held) => [...identify(held), held.fence]))
+    const outcomes = new Map(await this.#tables.run<[position: number, 'held' | LossReason]>(this.#sql.check, values))
+    return batch.map((_, i) => outcomes.get(i + 1) ?? 'missing').map((outcome) => (outcome === 'held' ? null : outcome))
+  }
+
+  async transfer({ newOwner, label = '', ...held }: Adoption): Promise<void> {
+    const values = [...identify(held), held.fence, held.ttlMs + held.lockDelayMs, sha256(newOwner), toHex(label)]
+    await this.#write(this.#sql.transfer, values)
   }
 
   async release(ref: ClaimRef, keepMs: number): Promise<boolean> {
     const [text, values] = keepMs > 0 ? [this.#sql.keep, [keepMs]] : [this.#sql.release, []]
-    const [row] = await this.#run<[wasLive: boolean]>(text, [...identify(ref), ...values])
+    const [row] = await this.#tables.run<[wasLive: boolean]>(text, [...identify(ref), ...values])
     return row?.[0] ?? false
   }
 
   async read(keys: readonly Key[]): Promise<(Holding | null)[]> {
     const ids = keys.map(rowId)
-    const rows = await this.#run<HoldingRow>(this.#sql.read, [ids.join()])
+    const rows = await this.#tables.run<HoldingRow>(this.#sql.read, [ids.join()])
     const holdings = new Map(rows.map((row) => [row.id, toHolding(row)]))
     return ids.map((id) => holdings.get(id) ?? null)
   }
 
   async list(namespace: string, prefix: string): Promise<Holding[]> {
-    return (await this.#run<HoldingRow>(this.#sql.list, [namespace, prefix].map(toHex))).map(toHolding)
+    return (await this.#tables.run<HoldingRow>(this.#sql.list, [namespace, prefix].map(toHex))).map(toHolding)
   }
 
   revoke(key: Key, force: boolean): Promise<boolean> {
@@ -125,22 +127,13 @@ export class PostgresTableDialect implements TableDialect {
   }
 
   async prune(limit: number): Promise<number> {
-    return (await this.#run(this.#sql.prune, [limit])).length
+    return (await this.#tables.run(this.#sql.prune, [limit])).length
   }
 
   /** Returns whether the statement changed a row, after confirming its commit. */
   async #write(text: string, values: Values): Promise<boolean> {
-    const [row] = await this.#run<[xid: string]>(text, values)
+    const [row] = await this.#tables.run<[xid: string]>(text, values)
     if (row) await this.#executor.confirm(row[0])
     return row !== undefined
-  }
-
-  #run<Row>(text: string, values: Values, ifTableMissing = async (): Promise<Row[]> => []): Promise<Row[]> {
-    return this.#executor
-      .run<Row>(text, values)
-      .catch((error: Error) => (isTableMissing(error) ? ifTableMissing() : Promise.reject(error)))
-      .catch(async (error: Error) => {
-        throw isPermissionDenied(error) ? await permissionError(this.#executor, this.#schema, error) : error
-      })
   }
 }

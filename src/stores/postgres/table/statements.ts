@@ -3,16 +3,47 @@
 import { quoteSchema } from '../schema.js'
 
 /** Unlike `now()`, this advances while a statement waits for a lock. */
-const NOW = 'clock_timestamp()'
-const fromNow = (ms: string) => `${NOW} + ${ms}::float8 * interval '1 millisecond'`
+export const NOW = 'clock_timestamp()'
+export const fromNow = (ms: string) => `${NOW} + ${ms}::float8 * interval '1 millisecond'`
 const msBetween = (from: string, to: string) => `ceil(date_part('epoch', ${to} - ${from}) * 1000)`
 const bytes = (n: number) => `decode($${n}::text, 'hex')`
 const array = (n: number) => `string_to_array($${n}::text, ',')`
 
+export const ID_LIST = `array(select decode(unnest(${array(1)}), 'hex'))`
+
+/**
+ * A FROM item `r` with one row per request, in the order in which rows are locked. The parameters are lists: the IDs,
+ * and then one for each text column. `i` is the position in the lists.
+ */
+export const requests = (...columns: string[]) => `(select decode(id, 'hex') as id, ${columns.join(', ')}, i
+  from unnest(${['id', ...columns].map((_, n) => array(n + 1)).join(', ')})
+  with ordinality t(id, ${columns.join(', ')}, i) order by 1) r`
+
+/**
+ * Finds the row `l` of each request. After a quiet period the planner believes that the table is empty, and a plain
+ * join would compare every lease with every request.
+ */
+const lookUp = (leases: string, lock = '') => `lateral (select * from ${leases} where id = r.id offset 0 ${lock}) l`
+
+const OUTCOME = `case when l.owner is null then 'missing'
+  when l.owner <> decode(r.owner, 'hex') or l.fence::text <> r.fence then 'taken'
+  when l.revoked then 'revoked' else 'held' end`
+
+/**
+ * Locks the rows of the requests, and returns those that have not expired. A plain UPDATE would read the clock before
+ * waiting for a lock, and could revive a lease that expired during the wait.
+ */
+const lockLive = (leases: string, from: string) => `with locked as materialized (
+  select r.*, l.expires_at, ${OUTCOME} as outcome from ${from}, ${lookUp(leases, 'for update')}
+) select * from locked where expires_at > ${NOW}`
+
+/** The end of the duration that `from` has for the row being updated. Like `lookUp`, this avoids a join. */
+const requestedEnd = (from: string) => fromNow(`((select jsonb_object_agg(id::text, ms) from ${from}) ->> id::text)`)
+
 /** Makes this commit durable whatever the session's default, without weakening a stricter setting. */
-const DURABLE = `case when current_setting('synchronous_commit') in ('off', 'local')
+export const DURABLE = `case when current_setting('synchronous_commit') in ('off', 'local')
   then set_config('synchronous_commit', 'on', true) end`
-const XID = 'pg_current_xact_id()::text'
+export const XID = 'pg_current_xact_id()::text'
 
 /** If a crash undoes a release, the key stays locked until it expires. That is acceptable only for short leases. */
 const RELEASE_COMMIT = `case when expires_at < ${NOW} + interval '1 minute'
@@ -53,34 +84,24 @@ const acquire = (leases: string, fences: string) => `with holder as (
 select result from granted union all
 select json_build_array('held', encode(label, 'hex'), ${msBetween(NOW, 'expires_at')})::text from holder`
 
-/**
- * Locks the rows first and in a fixed order. A plain UPDATE would read the clock before waiting for a lock, and could
- * revive a lease that expired during the wait.
- *
- * Parameters: lists of IDs, owners, fencing tokens and durations.
- */
-const renew = (leases: string) => `with locked as materialized (
-  select l.id, l.expires_at, r.ms, r.i, case
-    when l.owner is null then 'missing'
-    when l.owner <> decode(r.owner, 'hex') or l.fence::text <> r.fence then 'taken'
-    when l.revoked then 'revoked' else 'renewed' end as outcome
-  from unnest(${[1, 2, 3, 4].map(array).join(', ')}) with ordinality r(id, owner, fence, ms, i)
-  join ${leases} l on l.id = decode(r.id, 'hex')
-  order by l.id for update of l
-), live as materialized (
-  select * from locked where expires_at > ${NOW}
+const renew = (leases: string) => `with live as materialized (
+  ${lockLive(leases, requests('owner', 'fence', 'ms'))}
 ), renewed as (
-  update ${leases} l set expires_at = greatest(l.expires_at, ${fromNow('live.ms')})
-  from live where l.id = live.id and outcome = 'renewed' returning i, outcome
+  update ${leases} set expires_at = greatest(expires_at, ${requestedEnd('live')})
+  where id = any(array(select id from live where outcome = 'held')) returning id
 )
 select json_build_array(i, outcome, ${XID}, ${DURABLE})::text as result
-from (select * from renewed union all select i, outcome from live where outcome <> 'renewed') outcomes`
+from live where outcome <> 'held' or id in (select id from renewed)`
 
-/** Parameters: lists of IDs, owners and floors. */
+const transfer = (leases: string) => `update ${leases} l set owner = decode(r.new_owner, 'hex'),
+  label = coalesce(decode(r.label, 'hex'), l.label), expires_at = greatest(l.expires_at, ${fromNow('r.ms')})
+from (${lockLive(leases, requests('owner', 'fence', 'ms', 'new_owner', 'label'))}) r
+where l.id = ${bytes(1)} and outcome = 'held' returning json_build_array(${XID}, ${DURABLE})::text as result`
+
 const raiseFloors = (leases: string, fences: string) => `insert into ${fences} as f (bucket, fence)
-select get_byte(l.id, 0), max(r.floor::bigint) from unnest(${[1, 2, 3].map(array).join(', ')}) r(id, owner, floor)
-join ${leases} l on l.id = decode(r.id, 'hex') and l.owner = decode(r.owner, 'hex')
-where not exists (select from ${fences} where bucket = get_byte(l.id, 0) and fence >= r.floor::bigint)
+select get_byte(l.id, 0), max(r.floor::bigint) from ${requests('owner', 'floor')}, ${lookUp(leases)}
+where l.owner = decode(r.owner, 'hex')
+  and not exists (select from ${fences} where bucket = get_byte(l.id, 0) and fence >= r.floor::bigint)
 group by 1 order by 1
 on conflict (bucket) do update set fence = greatest(f.fence, excluded.fence)
 returning json_build_array(${XID}, ${DURABLE})::text as result`
@@ -95,12 +116,16 @@ export function tableStatements(schema: string) {
   return {
     acquire: acquire(leases, fences),
     renew: renew(leases),
+    transfer: transfer(leases),
+    lockOwned: (from: string) => `select * from (${lockLive(leases, from)}) live where outcome = 'held'`,
+    check: `select json_build_array(i, ${OUTCOME})::text as result
+      from ${requests('owner', 'fence')}, ${lookUp(leases)} where ${isLive}`,
     raiseFloors: raiseFloors(leases, fences),
     release: `delete from ${leases} where ${owned}
       returning json_build_array(${isLive}, ${RELEASE_COMMIT})::text as result`,
     keep: `update ${leases} set owner = null, expires_at = ${fromNow('$3::text')} where ${owned} and ${isLive}
       returning json_build_array(true, ${DURABLE})::text as result`,
-    read: `select ${HOLDING} from unnest(${array(1)}) hex join ${leases} on id = decode(hex, 'hex') where ${isLive}`,
+    read: `select ${HOLDING} from ${leases} where id = any(${ID_LIST}) and ${isLive}`,
     list: `select ${HOLDING} from ${leases}
       where namespace = ${bytes(1)} and substr(name, 1, length(${bytes(2)})) = ${bytes(2)} and ${isLive}`,
     revoke: `update ${leases} set revoked = true ${revocation}`,

@@ -1,15 +1,16 @@
-/** The tables of the store. They are created by the first acquisition, never by inspection. */
+/** Creates tables when a lease or record first needs them, never for inspection. */
 
 import { StoreUnsafeError } from '../../../errors.js'
 import { SQLSTATE } from '../errors.js'
 import { quoteSchema } from '../schema.js'
+import type { Values } from './encoding.js'
 import { codeOf, type TableExecutor } from './executor.js'
 
 /** The errors with which a CREATE loses a race: duplicate schema, table, type or catalog row. */
 const DUPLICATE = ['42P06', '42P07', '42710', '23505']
 
 /** The spare room in each page, and the lack of an index on `expires_at`, let updates avoid index writes. */
-const DEFINITIONS = {
+export const LEASE_TABLES = {
   lease_fences: '(bucket smallint primary key, fence bigint not null) with (fillfactor = 20)',
   leases:
     '(id bytea primary key, namespace bytea not null, name bytea not null, owner bytea, label bytea, ' +
@@ -17,45 +18,86 @@ const DEFINITIONS = {
     'expires_at timestamptz not null) with (fillfactor = 50, vacuum_truncate = false)',
 }
 
+/** The constraint provides the index for pruning in the same statement. */
+export const RECORD_TABLES = {
+  lease_records:
+    '(id bytea primary key, value bytea not null, expires_at timestamptz not null, unique (expires_at, id))',
+}
+
 const EXISTING = `select json_build_object(
   'user', quote_ident(current_user),
   'hasSchema', exists(select from pg_namespace where nspname = $1::text),
   'tables', array(select relname from pg_class c join pg_namespace n on n.oid = relnamespace
-    where nspname = $1::text and relname in ('leases', 'lease_fences'))
+    where nspname = $1::text and relname = any(string_to_array($2::text, ',')))
 )::text as result`
 
-export const isTableMissing = (error: unknown): boolean =>
+const isTableMissing = (error: unknown): boolean =>
   [SQLSTATE.undefinedTable, SQLSTATE.invalidSchemaName].includes(codeOf(error))
 
-export const isPermissionDenied = (error: unknown): boolean => codeOf(error) === SQLSTATE.insufficientPrivilege
+export type StatementRunner = Pick<TableExecutor, 'run'>
 
-/** `if not exists` is avoided: it needs the CREATE privilege regardless, and some clients print its notice. */
-async function setupStatements(executor: TableExecutor, schema: string) {
-  const existing = await executor.one<{ user: string; hasSchema: boolean; tables: string[] }>(EXISTING, [schema])
-  const quoted = quoteSchema(schema)
-  const tables = Object.entries(DEFINITIONS)
-    .filter(([name]) => !existing.tables.includes(name))
-    .map(([name, definition]) => `create table ${quoted}.${name} ${definition}`)
-  return {
-    create: existing.hasSchema ? tables : [`create schema ${quoted}`, ...tables],
-    grant: [
-      `grant usage on schema ${quoted} to ${existing.user}`,
-      `grant select, insert, update, delete on ${quoted}.leases, ${quoted}.lease_fences to ${existing.user}`,
-    ],
-  }
+interface Existing {
+  readonly user: string
+  readonly hasSchema: boolean
+  readonly tables: readonly string[]
 }
 
-export async function createTables(executor: TableExecutor, schema: string): Promise<void> {
-  for (const statement of (await setupStatements(executor, schema)).create) {
-    await executor.run(statement).catch((error: unknown) => {
-      if (!DUPLICATE.includes(codeOf(error))) throw error
-    })
-  }
-}
+/** Runs statements on a group of tables. A permission error contains the statements that fix it. */
+export class Tables {
+  readonly schema: string
+  readonly #runner: StatementRunner
+  readonly #definitions: Readonly<Record<string, string>>
+  readonly #isPublic: boolean
 
-/** Adds the statements that fix it to a permission error. */
-export async function permissionError(executor: TableExecutor, schema: string, cause: Error): Promise<Error> {
-  const { create, grant } = await setupStatements(executor, schema)
-  const statements = [...create, ...grant].join('; ')
-  return new StoreUnsafeError(`${cause.message}. Ask an administrator to run: ${statements};`, { cause })
+  /** `isPublic` opens new tables to every role. The runner must then accept several statements in one text. */
+  constructor(runner: StatementRunner, schema: string, definitions: Record<string, string>, { isPublic = false } = {}) {
+    this.schema = schema
+    this.#runner = runner
+    this.#definitions = definitions
+    this.#isPublic = isPublic
+  }
+
+  /** Treats a missing table as empty by default. */
+  run<Row>(text: string, values: Values, ifMissing = async (): Promise<Row[]> => []): Promise<Row[]> {
+    return this.#runner
+      .run<Row>(text, values)
+      .catch((error: Error) => (isTableMissing(error) ? ifMissing() : Promise.reject(error)))
+      .catch(async (cause: Error) => {
+        if (codeOf(cause) !== SQLSTATE.insufficientPrivilege) throw cause
+        const statements = (await this.#setup()).flatMap(({ create, grant }) => (create ? [create, grant] : [grant]))
+        throw new StoreUnsafeError(`${cause.message}. Ask an administrator to run: ${statements.join('; ')};`, {
+          cause,
+        })
+      })
+  }
+
+  runOrCreate<Row>(text: string, values: Values): Promise<Row[]> {
+    return this.run(text, values, () => this.#create().then(() => this.#runner.run<Row>(text, values)))
+  }
+
+  async #create(): Promise<void> {
+    for (const { create, grant } of await this.#setup()) {
+      if (!create) continue
+      await this.#runner.run(this.#isPublic ? `${create}; ${grant}` : create).catch((error: unknown) => {
+        if (!DUPLICATE.includes(codeOf(error))) throw error
+      })
+    }
+  }
+
+  /** `if not exists` is avoided: it needs the CREATE privilege regardless, and some clients print its notice. */
+  async #setup(): Promise<{ create: string | null; grant: string }[]> {
+    const [existing] = await this.#runner.run<Existing>(EXISTING, [this.schema, Object.keys(this.#definitions).join()])
+    const schema = quoteSchema(this.schema)
+    const role = this.#isPublic ? 'public' : existing?.user
+    return [
+      {
+        create: existing?.hasSchema ? null : `create schema ${schema}`,
+        grant: `grant usage on schema ${schema} to ${role}`,
+      },
+      ...Object.entries(this.#definitions).map(([name, definition]) => ({
+        create: existing?.tables.includes(name) ? null : `create table ${schema}.${name} ${definition}`,
+        grant: `grant select, insert, update, delete on ${schema}.${name} to ${role}`,
+      })),
+    ]
+  }
 }

@@ -1,0 +1,140 @@
+/** The record table, for both kinds of lease. As in the lease table, values are hexadecimal literals or integers. */
+
+import { StoreUnsafeError } from '../../errors.js'
+import type { Key } from '../../store.js'
+import type { RecordTable, RecordWrite } from '../shared/record-table.js'
+import { RECORD_WAIT } from '../sql-session/backend.js'
+import type { QueryResult } from '../sql-session/driver.js'
+import type { Executor } from '../sql-session/operations.js'
+import { describeError, ERRNO } from './errors.js'
+import { lockOf } from './keys.js'
+import { formatGrant, SELECT_GRANTEE } from './privileges.js'
+import { serverErrno } from './table-client.js'
+import { isMissingTable, type TableExecutor } from './table-executor.js'
+import { after, BY_ID, bytes, idIn, idOf, isOwned, NOW, perRow } from './table-statements.js'
+
+const TABLE = 'holdfast_lease_records'
+const CREATE =
+  `CREATE TABLE IF NOT EXISTS ${TABLE} (id BINARY(32) NOT NULL PRIMARY KEY, value BLOB NOT NULL, ` +
+  'expires_at BIGINT NOT NULL, KEY expiry (expires_at)) ENGINE = InnoDB'
+const DENIED = [ERRNO.tableAccessDenied, ERRNO.columnAccessDenied, ERRNO.databaseAccessDenied]
+const LOCK_CONFLICTS = [ERRNO.lockWaitTimeout, ERRNO.deadlock, ERRNO.statementTimeout, ERRNO.statementTimeoutMariadb]
+
+export const isLockConflict = (error: unknown): boolean => LOCK_CONFLICTS.includes(serverErrno(error))
+
+/** Sees only committed rows, and is sent to the primary by proxies that split reads. */
+const selectLocked = (columns: string, ids: readonly string[]): string =>
+  `SELECT ${columns} FROM ${TABLE} FORCE INDEX (PRIMARY) WHERE ${idIn(ids)} LIMIT ${ids.length} FOR UPDATE`
+
+interface RecordConnection {
+  readonly location: string
+  select(text: string): Promise<QueryResult['rows']>
+  /** Changes the rows `ids`. */
+  write(text: string, ids: readonly string[]): Promise<unknown>
+  create(text: string): Promise<unknown>
+  /** Builds the clauses from FROM onwards that select the `id` of each lease that is held. */
+  fromOwned(batch: readonly (RecordWrite & { readonly id: string })[]): string
+}
+
+class MysqlRecords implements RecordTable {
+  readonly #connection: RecordConnection
+
+  constructor(connection: RecordConnection) {
+    this.#connection = connection
+  }
+
+  async read(keys: readonly Key[]): Promise<string[][]> {
+    const rows = await this.#withTable(() => this.#rows(keys.map(idOf)))
+    return rows.map((row) => (row?.isLive ? [row.value] : []))
+  }
+
+  async write(requests: readonly RecordWrite[]): Promise<boolean[]> {
+    const batch = requests.map((request) => ({ ...request, id: idOf(request.key) }))
+    const ids = batch.map(({ id }) => id)
+    const text =
+      `INSERT INTO ${TABLE} (id, value, expires_at) SELECT id, ${perRow(batch, ({ value }) => bytes(value))}, ` +
+      `${perRow(batch, ({ retainMs }) => after(retainMs))} ${this.#connection.fromOwned(batch)} ` +
+      `ON DUPLICATE KEY UPDATE value = VALUES(value), ${TABLE}.expires_at = VALUES(${TABLE}.expires_at)`
+    await this.#withTable(() => this.#connection.write(text, ids))
+    return (await this.#rows(ids)).map((row, i) => row?.value === batch[i]?.value)
+  }
+
+  async prune(limit: number): Promise<number> {
+    const { select, write } = this.#connection
+    const isExpired = `expires_at <= ${NOW}`
+    const rows = await select(`SELECT HEX(id) AS a FROM ${TABLE} WHERE ${isExpired} ORDER BY expires_at LIMIT ${limit}`)
+    const ids = rows.flat()
+    if (ids.length > 0)
+      await write(`DELETE FROM ${TABLE} WHERE ${idIn(ids)} AND ${isExpired} ORDER BY id LIMIT ${ids.length}`, ids)
+    return ids.length
+  }
+
+  async #rows(ids: readonly string[]) {
+    const columns = `LOWER(HEX(id)) AS a, HEX(value) AS b, CONCAT(expires_at > ${NOW}) AS c`
+    const rows = await this.#connection.select(selectLocked(columns, ids))
+    const byId = new Map(
+      rows.map(([id, hex = '', live]) => [id, { value: Buffer.from(hex, 'hex').toString(), isLive: live === '1' }]),
+    )
+    return ids.map((id) => byId.get(id))
+  }
+
+  async #withTable<T>(use: () => Promise<T>): Promise<T> {
+    try {
+      return await use()
+    } catch (error) {
+      if (DENIED.includes(serverErrno(error))) throw await this.#setupError('permission denied for', error)
+      if (serverErrno(error) === ERRNO.noDatabaseSelected)
+        throw new StoreUnsafeError(
+          `${this.#connection.location}: no database is selected for table ${TABLE}; add one to the connection settings`,
+        )
+      if (!isMissingTable(error)) throw error
+    }
+    await this.#connection.create(CREATE).catch(async (error: unknown) => {
+      throw serverErrno(error) === 0 || isLockConflict(error)
+        ? error
+        : await this.#setupError('could not create', error)
+    })
+    return use()
+  }
+
+  async #setupError(problem: string, error: unknown): Promise<Error> {
+    const { location, select } = this.#connection
+    const { cause } = error as Error
+    const grant = formatGrant('SELECT, INSERT, UPDATE, DELETE', TABLE, await select(SELECT_GRANTEE))
+    return new StoreUnsafeError(
+      `${location}: ${problem} table ${TABLE} (${describeError(cause)}). ` +
+        `Ask an administrator to run: ${CREATE}; ${grant}`,
+      { cause },
+    )
+  }
+}
+
+export const tableRecords = (executor: TableExecutor): RecordTable =>
+  new MysqlRecords({
+    location: executor.location,
+    select: (text) => executor.select(text),
+    write: (text) => executor.write(text),
+    create: (text) => executor.create([text]),
+    fromOwned: (batch) => `FROM ${BY_ID} WHERE ${isOwned(batch)} FOR UPDATE`,
+  })
+
+/** MariaDB executes the first comment, and MySQL the second. */
+const BRIEF_SELECT =
+  `/*M! SET STATEMENT max_statement_time = ${RECORD_WAIT.lockMs / 1_000} FOR */ ` +
+  `SELECT /*+ MAX_EXECUTION_TIME(${RECORD_WAIT.lockMs}) */`
+
+export function sessionRecords(session: Executor): RecordTable {
+  const run = async (text: string) => (await session.query({ text }, RECORD_WAIT.stallMs)).rows
+  const select = (text: string) => run(text.replace('SELECT', BRIEF_SELECT))
+  return new MysqlRecords({
+    location: session.location,
+    select,
+    // MySQL cannot limit a write's lock wait to less than a second, so a read tries the same locks first.
+    write: (text, ids) => select(selectLocked('1 AS a', ids)).then(() => run(text)),
+    create: run,
+    fromOwned(batch) {
+      const rows = batch.map(({ id, key }) => `SELECT x'${id}' AS id, IS_USED_LOCK('${lockOf(key).id}') AS holder`)
+      return `FROM (${rows.join(' UNION ALL ')}) AS locks WHERE holder = CONNECTION_ID()`
+    },
+  })
+}

@@ -1,0 +1,90 @@
+/** The record table, for both kinds of lease. */
+import type { Key } from '../../store.js'
+import type { RecordTable, RecordWrite } from '../shared/record-table.js'
+import { RECORD_WAIT } from '../sql-session/backend.js'
+import type { Executor } from '../sql-session/operations.js'
+import { LOCK_TIMEOUT } from './facts.js'
+import { lockOf } from './keys.js'
+import { OWN_LOCKS } from './queries.js'
+import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
+import { fromHex, rowId, toColumns, toHex, type Values } from './table/encoding.js'
+import { DURABLE, fromNow, ID_LIST, NOW, requests, XID } from './table/statements.js'
+import { RECORD_TABLES, type StatementRunner, Tables } from './table/tables.js'
+
+/** How a write proves that its lease is held. */
+export interface Ownership {
+  /** The names of the values that `valuesOf` returns. */
+  readonly columns: readonly string[]
+  valuesOf(request: RecordWrite): Values
+  /** Builds a query for the rows of the FROM item `requests` whose leases are held. */
+  filter(requests: string): string
+  /** Proves the commit, if the connection may be inside a transaction. */
+  confirm?(xid: string): Promise<void>
+}
+
+export class PostgresRecords implements RecordTable {
+  readonly #tables: Tables
+  readonly #name: string
+  readonly #ownership: Ownership
+
+  constructor(tables: Tables, ownership: Ownership) {
+    this.#tables = tables
+    this.#name = `${quoteSchema(tables.schema)}.lease_records`
+    this.#ownership = ownership
+  }
+
+  async read(keys: readonly Key[]): Promise<string[][]> {
+    const ids = keys.map(rowId)
+    const rows = await this.#tables.runOrCreate<[id: string, value: string]>(
+      `select json_build_array(encode(id, 'hex'), encode(value, 'hex'))::text as result
+      from ${this.#name} where id = any(${ID_LIST}) and expires_at > ${NOW}`,
+      [ids.join()],
+    )
+    const values = new Map(rows.map(([id, value]) => [id, [fromHex(value)]]))
+    return ids.map((id) => values.get(id) ?? [])
+  }
+
+  async write(batch: readonly RecordWrite[]): Promise<boolean[]> {
+    const { columns, valuesOf, filter, confirm } = this.#ownership
+    const rows = await this.#tables.runOrCreate<[id: string, xid: string]>(
+      `insert into ${this.#name} (id, value, expires_at)
+      select id, decode(coalesce(value, ''), 'hex'), ${fromNow('ms')}
+      from (${filter(requests('value', 'ms', ...columns))}) owned
+      on conflict (id) do update set value = excluded.value, expires_at = excluded.expires_at
+      returning json_build_array(encode(id, 'hex'), ${XID}, ${DURABLE})::text as result`,
+      toColumns(batch.map((each) => [rowId(each.key), toHex(each.value), each.retainMs, ...valuesOf(each)])),
+    )
+    if (rows[0]) await confirm?.(rows[0][1])
+    const written = new Set(rows.map(([id]) => id))
+    return batch.map(({ key }) => written.has(rowId(key)))
+  }
+
+  async prune(limit: number): Promise<number> {
+    const text = `delete from ${this.#name} where id = any(array(
+        select id from ${this.#name} where expires_at <= now()
+        order by expires_at limit $1::text::int for update skip locked))
+      returning 'true'::text as result`
+    return (await this.#tables.run(text, [limit])).length
+  }
+}
+
+/** A statement that a pooler routes to another backend finds no lock there, and writes nothing. */
+const SESSION_OWNERSHIP: Ownership = {
+  columns: ['lock_id'],
+  valuesOf: ({ key }) => [lockOf(key).id],
+  filter: (from) => `select * from ${from} where (lock_id::bigint in (${OWN_LOCKS})) is true`,
+}
+
+export function sessionRecords(session: Executor, schema: string): RecordTable {
+  const runner: StatementRunner = {
+    async run(text, values = []) {
+      // These are queued together, so the short timeout applies to no other statement.
+      const shortened = session.run({ text: `set lock_timeout = ${RECORD_WAIT.lockMs}` })
+      const result = session.query({ text, values: values.map(String) }, RECORD_WAIT.stallMs)
+      await Promise.allSettled([shortened, result, session.run({ text: `set ${LOCK_TIMEOUT}` })])
+      return (await result).rows.map(([json = '']) => JSON.parse(json))
+    },
+  }
+  const tables = new Tables(runner, schema, RECORD_TABLES, { isPublic: schema === DEFAULT_SCHEMA })
+  return new PostgresRecords(tables, SESSION_OWNERSHIP)
+}
