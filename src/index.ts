@@ -3,6 +3,13 @@ export type { LeaseEvent, LeaseEventType, Observe } from './core/events.js'
 export type { Lease, ReleaseResult } from './core/lease.js'
 export { createLeases, type Leases } from './core/leases.js'
 export { type AcquireOptions, DEFAULTS, type LeasesOptions, type TryAcquireOptions } from './core/options.js'
+export type { CloseOptions } from './core/patterns/drain.js'
+export type { Election, ElectOptions } from './core/patterns/election.js'
+export type { LeaseGroup } from './core/patterns/group.js'
+export type { Leader, LeadersOptions } from './core/patterns/leaders.js'
+export type { OnceOptions, OnceResult } from './core/patterns/once.js'
+export type { Semaphore, SemaphoreOptions } from './core/patterns/semaphore.js'
+export type { TryRunResult } from './core/patterns/try-run.js'
 export {
   AcquireTimeoutError,
   FenceScopeError,

@@ -1,26 +1,43 @@
 import { LeaseError } from '../errors.js'
 import { inRootContext } from '../runtime/async-context.js'
-import { sleep } from '../runtime/environment.js'
 import type { Holding, Key, RevokeOutcome, Store } from '../store.js'
-import { CallContext, LazyAbortController } from '../util/cancellation.js'
+import { CallContext } from '../util/cancellation.js'
 import * as check from '../util/validate.js'
-import { Acquisition, type Refusal } from './acquisition.js'
-import { ActiveLease } from './active-lease.js'
+import { Acquisition } from './acquisition.js'
+import type { ActiveLease } from './active-lease.js'
 import { type AdoptOptions, adopt } from './adopt.js'
 import type { Observe } from './events.js'
 import { Lease } from './lease.js'
 import { listUnsupportedError, overloadedError, unreleasedKeysError } from './messages.js'
 import {
-  type AcquireMode,
+  ACQUIRE_OPTIONS,
   type AcquireOptions,
+  type AcquireRequest,
   type LeasesOptions,
   OptionsResolver,
   resolveSettings,
   type Settings,
+  TRY_OPTIONS,
   type TryAcquireOptions,
 } from './options.js'
+import { type CloseOptions, drain, drainMsOf } from './patterns/drain.js'
+import { ELECT_OPTIONS, Election, type ElectOptions } from './patterns/election.js'
+import { acquireAll, type GroupWork, type LeaseGroup, runAll } from './patterns/group.js'
+import {
+  type AcquireResult,
+  acquire,
+  leaseOrNull,
+  leaseOrThrow,
+  optionsAndWork,
+  type PatternHost,
+} from './patterns/host.js'
+import { type Leader, type LeadersOptions, leaders } from './patterns/leaders.js'
+import { type OnceOptions, type OnceResult, once } from './patterns/once.js'
+import { EXCLUSIVE_RUNNER, ReentrantRunner } from './patterns/reentrancy.js'
+import { Semaphore, type SemaphoreOptions } from './patterns/semaphore.js'
+import { type TryRunResult, tryRun } from './patterns/try-run.js'
 import { Registry } from './registry.js'
-import { runWithLease, type Work } from './run.js'
+import type { Work } from './run.js'
 import { callStore } from './store-call.js'
 
 const MAX_PENDING_ACQUISITIONS = 1_000_000
@@ -55,6 +72,7 @@ export class Leases implements AsyncDisposable {
   readonly #optionsResolver: OptionsResolver
   readonly #observers = new Set<Observe>()
   readonly #registry: Registry<ActiveLease>
+  readonly #host: PatternHost
   readonly #unsubscribeWarnings: (() => void) | undefined
   #closedError: LeaseError | null = null
   #closed: Promise<void> | null = null
@@ -65,6 +83,15 @@ export class Leases implements AsyncDisposable {
     this.#settings = resolveSettings(store, options, this.#observers)
     this.#optionsResolver = new OptionsResolver(store, this.#settings, options)
     this.#registry = new Registry(store, this.#settings.environment.clock)
+    this.#host = {
+      settings: this.#settings,
+      traits: store.traits,
+      options: this.#optionsResolver,
+      runner: options.reentrant ? new ReentrantRunner() : EXCLUSIVE_RUNNER,
+      assertOpen: () => this.#assertOpen(),
+      start: this.#start.bind(this),
+      cancelOnClose: (task) => this.#registry.acquisitions.push(task),
+    }
     if (options.observe) this.observe(options.observe)
     this.#unsubscribeWarnings = store.onWarning?.(({ code, message }) => this.#settings.warn(code, message, message))
     storeRefCounts.set(store, (storeRefCounts.get(store) ?? 0) + 1)
@@ -84,8 +111,8 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   async tryAcquire(key: string, options?: TryAcquireOptions): Promise<Lease | null> {
-    const result = await this.#acquire(key, options, 'try')
-    return !(result instanceof ActiveLease) && result.isBusy ? null : new Lease(leaseOrThrow(result))
+    const lease = leaseOrNull(await acquire(this.#host, key, this.#optionsResolver.resolve('try', options), false))
+    return lease && new Lease(lease)
   }
 
   /**
@@ -106,7 +133,8 @@ export class Leases implements AsyncDisposable {
    * ```
    */
   async acquire(key: string, options?: AcquireOptions): Promise<Lease> {
-    return new Lease(leaseOrThrow(await this.#acquire(key, options, 'wait')))
+    const request = this.#optionsResolver.resolve('wait', options)
+    return new Lease(leaseOrThrow(await acquire(this.#host, key, request, false)))
   }
 
   /**
@@ -135,7 +163,122 @@ export class Leases implements AsyncDisposable {
         'run() ignores arguments after the work function. Pass the options first: run(key, options, work).',
       )
     }
-    return await runWithLease(leaseOrThrow(await this.#acquire(key, options, 'wait', true)), work as Work<T>)
+    const { runner } = this.#host
+    const request = this.#optionsResolver.resolve('wait', options)
+    const lease = runner.join(key, request) ?? leaseOrThrow(await acquire(this.#host, key, request, true))
+    return await runner.run(lease, work as Work<T>)
+  }
+
+  /**
+   * Like `run()`, but makes one attempt, and skips the work if the key is held. A store error is always thrown.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * const result = await leases.tryRun('report', () => 'sent')
+   * console.log(result.ran ? result.value : 'already running')
+   * ```
+   */
+  tryRun<T>(key: string, work: Work<T>): Promise<TryRunResult<T>>
+  tryRun<T>(key: string, options: TryAcquireOptions | undefined, work: Work<T>): Promise<TryRunResult<T>>
+  async tryRun<T>(key: string, first?: TryAcquireOptions | Work<T>, second?: Work<T>): Promise<TryRunResult<T>> {
+    const [options, work] = optionsAndWork<TryAcquireOptions, Work<T>>('tryRun', TRY_OPTIONS, first, second)
+    return await tryRun(this.#host, key, options, work)
+  }
+
+  /**
+   * Like `tryRun()`, but runs the work at most once for each slot, even if the callers arrive at different times.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.once('report', { everyMs: 3_600_000 }, () => console.log('once in this hour'))
+   * ```
+   */
+  once<T>(key: string, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>> {
+    return once(this.#host, key, options, work)
+  }
+
+  /**
+   * Campaigns for the key until stopped, and calls `lead` for each term as leader. The term ends when `lead` returns,
+   * which it must do when `lease.signal` aborts.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * const election = leases.elect('scheduler', ({ signal }) => {
+   *   console.log('leading')
+   *   return new Promise((resolve) => signal.addEventListener('abort', resolve))
+   * })
+   * await election.stop()
+   * ```
+   */
+  elect(key: string, lead: Work<unknown>): Election
+  elect(key: string, options: ElectOptions | undefined, lead: Work<unknown>): Election
+  elect(key: string, first?: ElectOptions | Work<unknown>, second?: Work<unknown>): Election {
+    const [options, lead] = optionsAndWork<ElectOptions, Work<unknown>>('elect', ELECT_OPTIONS, first, second)
+    return new Election(this.#host, key, options, lead)
+  }
+
+  /**
+   * Yields the key's holder or `null`, and then each change, until `signal` aborts or this instance closes. It may skip
+   * short terms. For display and routing only.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * for await (const leader of leases.leaders('scheduler', { signal: AbortSignal.timeout(100) })) console.log(leader)
+   * ```
+   */
+  leaders(key: string, options: LeadersOptions = {}): AsyncGenerator<Leader | null, void, undefined> {
+    return leaders(this.#host, key, options, () => this.inspect(key))
+  }
+
+  /**
+   * Like `run()`, for several keys. They are acquired in sorted order, so that two calls cannot deadlock, and within
+   * one `waitMs`. If that fails, the keys that were acquired are released.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.runAll(['account:2', 'account:1'], (group) => console.log(group.get('account:1').fence))
+   * ```
+   */
+  runAll<T>(keys: readonly string[], work: GroupWork<T>): Promise<T>
+  runAll<T>(keys: readonly string[], options: AcquireOptions | undefined, work: GroupWork<T>): Promise<T>
+  async runAll<T>(keys: readonly string[], first?: AcquireOptions | GroupWork<T>, second?: GroupWork<T>): Promise<T> {
+    const [options, work] = optionsAndWork<AcquireOptions, GroupWork<T>>('runAll', ACQUIRE_OPTIONS, first, second)
+    return await runAll(this.#host, keys, options, work)
+  }
+
+  /** Acquires several keys as {@link runAll} does. The caller must release the group. */
+  acquireAll(keys: readonly string[], options?: AcquireOptions): Promise<LeaseGroup> {
+    return acquireAll(this.#host, keys, options)
+  }
+
+  /**
+   * Returns a semaphore that admits up to `limit` holders across all processes.
+   * @example
+   * ```ts
+   * import { createLeases } from 'holdfast'
+   * import { memoryStore } from 'holdfast/memory'
+   *
+   * await using leases = createLeases(memoryStore())
+   * await leases.semaphore('exports', { limit: 5 }).run((permit) => console.log(permit.key))
+   * ```
+   */
+  semaphore(key: string, options: SemaphoreOptions): Semaphore {
+    return new Semaphore(this.#host, key, options)
   }
 
   /**
@@ -219,10 +362,27 @@ export class Leases implements AsyncDisposable {
   /**
    * Cancels pending acquisitions and aborts the signal of every held lease with reason `closed`. Waits for each lease
    * to be released or to reach its deadline, releases the remaining ones, and closes the store. Idempotent.
+   *
+   * With `drainMs`, held leases are first renewed until they are released or that time has passed. New acquisitions
+   * are refused and elections stop immediately in either case.
    * @throws {StoreUnavailableError} if some leases could not be released. They may stay locked until their TTL expires.
    */
-  close(): Promise<void> {
-    this.#closed ??= this.#doClose()
+  close(options: CloseOptions | undefined): Promise<void>
+  /** Closes without a drain period. Idempotent. */
+  close(): Promise<void>
+  close(options?: CloseOptions): Promise<void> {
+    if (this.#closed) return this.#closed
+    try {
+      // Cancelling runs abort listeners, which may call `close()` again, so `#closed` must be set first.
+      this.#closed = Promise.resolve(drainMsOf(options)).then((drainMs) => this.#doClose(drainMs))
+    } catch (error) {
+      return Promise.reject(error)
+    }
+    this.#closedError = new LeaseError(
+      'ERR_LEASE_CLOSED',
+      'this Leases instance was closed; create a new one with createLeases()',
+    )
+    for (const acquisition of this.#registry.acquisitions.toArray()) acquisition.cancel(this.#closedError)
     return this.#closed
   }
 
@@ -230,27 +390,20 @@ export class Leases implements AsyncDisposable {
     await this.close()
   }
 
-  async #doClose(): Promise<void> {
-    this.#closedError = new LeaseError(
-      'ERR_LEASE_CLOSED',
-      'this Leases instance was closed; create a new one with createLeases()',
-    )
-    for (const acquisition of this.#registry.acquisitions.toArray()) acquisition.cancel(this.#closedError)
-    // An abort listener may call `close()` again, so `#closed` must be set first.
-    await Promise.resolve()
+  async #doClose(drainMs: number): Promise<void> {
     const unreleased: string[] = []
     const { clock } = this.#settings.environment
+    if (drainMs > 0) await drain(clock, this.#registry.leases.toArray(), drainMs)
     await Promise.all(
       this.#registry.leases.toArray().map(async (lease) => {
         lease.end('closed')
-        const releaseStarted = new LazyAbortController()
-        void lease.releaseStarted.then(() => releaseStarted.abort())
-        await sleep(clock, lease.deadline - clock.now(), { signal: releaseStarted, keepAlive: true })
+        await drain(clock, [lease], lease.deadline - clock.now())
         await lease.releaseOnce()
         if (lease.unconfirmed) unreleased.push(lease.key)
       }),
     )
     await this.#registry.close()
+    this.#host.runner.close()
     this.#unsubscribeWarnings?.()
     const refCount = (storeRefCounts.get(this.#store) ?? 1) - 1
     storeRefCounts.set(this.#store, refCount)
@@ -259,18 +412,14 @@ export class Leases implements AsyncDisposable {
   }
 
   /** Throws synchronously if the arguments are invalid. The promise never rejects. */
-  #acquire(
-    name: string,
-    options: AcquireOptions | undefined,
-    mode: AcquireMode,
-    keepAlive = false,
-  ): Promise<ActiveLease | Refusal> {
-    const request = this.#optionsResolver.resolve(mode, options)
+  #start(name: string, request: AcquireRequest, keepAlive: boolean, onResult: (result: AcquireResult) => void) {
     const key = this.#resolveKey(name)
     request.signal?.throwIfAborted()
     if (this.#registry.acquisitions.size >= MAX_PENDING_ACQUISITIONS)
       throw overloadedError(name, MAX_PENDING_ACQUISITIONS)
-    return new Promise((resolve) => new Acquisition(this.#registry, key, request, keepAlive, resolve).start())
+    const acquisition = new Acquisition(this.#registry, key, request, keepAlive, onResult)
+    acquisition.start()
+    return acquisition
   }
 
   #resolveKey(name: string): Key {
@@ -289,7 +438,3 @@ export class Leases implements AsyncDisposable {
 }
 
 /** Returns the lease, or throws the error that explains the refusal. */
-function leaseOrThrow(result: ActiveLease | Refusal): ActiveLease {
-  if (result instanceof ActiveLease) return result
-  throw result.toError()
-}

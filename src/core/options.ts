@@ -38,6 +38,8 @@ export interface LeasesOptions {
   readonly label?: string
   /** Makes `waitMs` also cover a store that has never been reachable, as during startup. Default `false`. */
   readonly waitForStore?: boolean
+  /** Lets `run`, `tryRun` and `runAll` join a lease that the calling work already holds. Default `false`. */
+  readonly reentrant?: boolean
   /** Receives every lease event. Use `Leases.observe` to add more observers. */
   readonly observe?: Observe
   /** Receives warnings, once per store and cause. By default they go to `process.emitWarning`. */
@@ -108,6 +110,7 @@ const LEASES_OPTIONS = [
   'fenceScope',
   'label',
   'waitForStore',
+  'reentrant',
   'observe',
   'onWarning',
   'environment',
@@ -132,8 +135,8 @@ const STORE_OPTIONS = [
   'allowFewer',
   'path',
 ]
-const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
-const ACQUIRE_OPTIONS = [...TRY_OPTIONS, 'waitMs']
+export const TRY_OPTIONS = ['ttlMs', 'signal', 'label', 'heartbeat', 'minHoldMs', 'maxHoldMs', 'life']
+export const ACQUIRE_OPTIONS = [...TRY_OPTIONS, 'waitMs']
 const THIS_PROCESS: Life = { pids: [process.pid] }
 
 /** Validated {@link LeasesOptions} with the defaults applied. */
@@ -200,6 +203,7 @@ export function resolveSettings(store: Store, options: LeasesOptions, observers:
   check.text('namespace', settings.namespace, 255)
   check.text('label', settings.label, 255)
   check.boolean('waitForStore', settings.waitForStore)
+  if (options.reentrant !== undefined) check.boolean('reentrant', options.reentrant)
   check.ratio('driftRatio', settings.driftRatio)
   check.duration('marginMs', settings.marginMs, MAX_MS)
   check.duration('lockDelayMs', settings.lockDelayMs, MAX_MS)

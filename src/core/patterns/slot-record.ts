@@ -1,0 +1,75 @@
+/** The record in which `once()` remembers slots. See `docs/internals/formats/once.md`. */
+import { createHash } from 'node:crypto'
+import { LeaseError } from '../../errors.js'
+
+/** A name, or a time in milliseconds since the Unix epoch. */
+export type Slot = string | number
+
+const VERSION = 1
+/** How many slots of each kind are remembered. */
+const CAPACITY = 64
+
+interface StoredRecord {
+  readonly v: typeof VERSION
+  readonly floor: number | null
+  readonly times: readonly number[]
+  readonly names: readonly (readonly [digest: string, order: number])[]
+}
+
+export class SlotRecord {
+  /** The greatest time that was evicted. */
+  #floor = Number.NEGATIVE_INFINITY
+  readonly #times = new Set<number>()
+  /** The digest of each name, with a number that orders the names by age. */
+  readonly #names = new Map<string, number>()
+
+  /** Merges the stored values, of which a quorum has one for each member. */
+  constructor(key: string, values: readonly string[]) {
+    for (const value of values) {
+      const { floor, times, names } = parse(key, value)
+      if (floor !== null) this.#floor = Math.max(this.#floor, floor)
+      for (const time of times) this.#times.add(time)
+      for (const [name, order] of names) this.#names.set(name, Math.max(order, this.#names.get(name) ?? order))
+    }
+  }
+
+  has(slot: Slot): boolean {
+    return typeof slot === 'string' ? this.#names.has(digest(slot)) : slot <= this.#floor || this.#times.has(slot)
+  }
+
+  add(slot: Slot, wallMs: number): void {
+    if (typeof slot === 'number') this.#times.add(slot)
+    // A plain counter would restart when the record expires, and rank below a copy that one member has kept.
+    else this.#names.set(digest(slot), Math.max(Math.floor(wallMs), ...this.#names.values()) + 1)
+  }
+
+  /** Evicts the earliest times, not the oldest entries, so that one slot far in the future cannot block the others. */
+  encode(): string {
+    const times = [...this.#times].filter((time) => time > this.#floor).sort((a, b) => a - b)
+    const floor = times.at(-CAPACITY - 1) ?? (Number.isFinite(this.#floor) ? this.#floor : null)
+    const names = [...this.#names].sort(([, a], [, b]) => a - b)
+    const stored: StoredRecord = { v: VERSION, floor, times: times.slice(-CAPACITY), names: names.slice(-CAPACITY) }
+    return JSON.stringify(stored)
+  }
+}
+
+const digest = (name: string): string => createHash('sha256').update(name).digest('base64url').slice(0, 22)
+
+/** Treating an unreadable record as empty could repeat a slot, so it is an error. */
+function parse(key: string, value: string): StoredRecord {
+  let cause = 'it is damaged; delete it from the store or use another key'
+  try {
+    const stored = JSON.parse(value) as StoredRecord
+    if (stored.v > VERSION) cause = 'a newer version of holdfast wrote it; upgrade this process'
+    else if (isValid(stored)) return stored
+  } catch {
+    // The value is not JSON or has the wrong shape.
+  }
+  throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the record of slots for ${JSON.stringify(key)}: ${cause}`)
+}
+
+const isValid = ({ v, floor, times, names }: StoredRecord): boolean =>
+  v === VERSION &&
+  (floor === null || Number.isSafeInteger(floor)) &&
+  times.every(Number.isSafeInteger) &&
+  names.every(([name, order]) => typeof name === 'string' && Number.isSafeInteger(order))
