@@ -250,7 +250,7 @@ class LeaseTable {
     const listeners = this.#listeners.get(id) ?? new Set()
     const listener = () => onHint() // Keeps two watches with the same callback independent.
     this.#listeners.set(id, listeners.add(listener))
-    if (isLost) queueMicrotask(() => listeners.has(listener) && listener())
+    if (isLost) void Promise.resolve().then(() => listeners.has(listener) && listener())
     return () => {
       if (listeners.delete(listener) && listeners.size === 0) this.#listeners.delete(id)
     }
@@ -280,8 +280,8 @@ class LeaseTable {
   #notify(key: Key): void {
     const listeners = this.#listeners.get(keyId(key))
     for (const listener of listeners ?? []) {
-      // Deliver the hint asynchronously, and only if the watch is still open.
-      queueMicrotask(() => listeners?.has(listener) && listener())
+      // Deliver the hint asynchronously, and only if the watch is still open. Fake timers replace queueMicrotask.
+      void Promise.resolve().then(() => listeners?.has(listener) && listener())
     }
   }
 

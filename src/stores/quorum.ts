@@ -3,9 +3,11 @@ import type { CallOptions, Store } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { QuorumAcquire } from './quorum/acquire.js'
 import { inspect, list, probe, revoke } from './quorum/admin.js'
+import { adopt, detach } from './quorum/adoption.js'
 import { QuorumContext } from './quorum/context.js'
 import { Members } from './quorum/members.js'
-import { combineTraits, type QuorumOptions, validateOptions } from './quorum/options.js'
+import { combineTraits, combineTuning, type QuorumOptions, validateOptions } from './quorum/options.js'
+import { readRecord, writeRecord } from './quorum/records.js'
 import { release } from './quorum/release.js'
 import { renew } from './quorum/renew.js'
 import { watch } from './quorum/watch.js'
@@ -48,19 +50,22 @@ export function quorumStore(members: readonly Store[], options: QuorumOptions = 
     if (cancellation.aborted) return cancelledError(cancellation)
     return context.members.duplicateError
   }
-  const run = <T>(call: CallOptions, operation: () => Promise<T>, ttlMs?: number): Promise<T> => {
+  const run = <T>(call: CallOptions, operation: (now: number) => Promise<T>, ttlMs?: number): Promise<T> => {
     const error = preconditionError(call)
     if (error) return Promise.reject(error)
-    return context.members.ensureProbed(context.timeoutMs(ttlMs) / 2)?.then(operation) ?? operation()
+    const now = environment.clock.now()
+    const probing = context.members.ensureProbed(context.timeoutMs(ttlMs) / 2, now)
+    return probing ? probing.then(() => operation(environment.clock.now())) : operation(now)
   }
 
   const store: Store = {
     name,
     location: `the quorum of ${members.map((member) => member.location ?? member.name).join(', ')}`,
     traits,
-    acquire: (claim, call) => run(call, () => new QuorumAcquire(context, claim, call).run(), claim.ttlMs),
+    tuning: combineTuning(members),
+    acquire: (claim, call) => run(call, (now) => new QuorumAcquire(context, claim, call, now).run(), claim.ttlMs),
     renew: (held, call) => run(call, () => renew(context, held, call), held.ttlMs),
-    release: (ref, call) => run(call, () => release(context, ref, call)),
+    release: (ref, call) => run(call, (now) => release(context, ref, call, now)),
     inspect: (key, call) => run(call, () => inspect(context, key, call)),
     probe: (call) => run(call, () => probe(context, traits)),
     onWarning(listener) {
@@ -73,13 +78,21 @@ export function quorumStore(members: readonly Store[], options: QuorumOptions = 
       if (isClosed) return
       isClosed = true
       // Finish pending releases first, or their grants would block other callers until they expire.
-      await context.drain()
+      await context.background.drain(environment.clock, context.timeoutMs())
       await Promise.all(members.map((member) => member.close()))
     },
   }
-  const allSupport = (method: 'list' | 'revoke' | 'watch') => members.every((member) => member[method] !== undefined)
+  const allSupport = (method: keyof Store) => members.every((member) => member[method] !== undefined)
   if (allSupport('revoke')) store.revoke = (key, mode, call) => run(call, () => revoke(context, key, mode, call))
   if (allSupport('watch')) store.watch = (ref, onHint, call) => run(call, () => watch(context, ref, onHint, call))
+  if (allSupport('readRecord') && allSupport('writeRecord')) {
+    store.readRecord = (held, call) => run(call, () => readRecord(context, held, call), held.ttlMs)
+    store.writeRecord = (held, record, call) => run(call, () => writeRecord(context, held, record, call), held.ttlMs)
+  }
+  if (allSupport('adopt')) {
+    store.detach = (held, call) => run(call, () => detach(context, held, call), held.ttlMs)
+    store.adopt = (adoption, call) => run(call, () => adopt(context, adoption, call), adoption.ttlMs)
+  }
   if (allSupport('list')) {
     store.list = async function* (namespace, prefix, call) {
       yield* await run(call, async () => list(context, namespace, prefix, call))

@@ -1,17 +1,17 @@
 import { StoreError } from '../../errors.js'
 import type { Timer } from '../../runtime/environment.js'
-import type { AcquireOutcome, CallOptions, Cancellation, Claim } from '../../store.js'
-import { CallContext, cancellationOf } from '../../util/cancellation.js'
-import type { QuorumContext, QuorumLeaseState } from './context.js'
+import type { AcquireOutcome, CallOptions, Claim } from '../../store.js'
+import type { BatchedTimer, TimerTarget } from '../../util/timer-batches.js'
+import type { QuorumContext } from './context.js'
 import { fanOut } from './fan-out.js'
-import { type Member, mayHaveTakenEffect } from './member.js'
+import { max, type QuorumLeaseState } from './lease-state.js'
+import type { Member } from './member.js'
+import { type VoteListener, VoteRequests } from './vote-requests.js'
 import { type AttemptState, discountGrant, explainDefeat, nextAction, type Vote, Votes } from './votes.js'
 
 /** Once a majority has granted, the arbiter gets `ms` plus `roundTrips` times the time that the majority took. */
 const ARBITER_GRACE = { roundTrips: 20, ms: 10 }
 const MAX_RETRY_DELAY_MS = 32
-/** A shared abort reason: creating an exception costs more than the rest of a failed attempt. */
-const ABANDONED = new DOMException('the acquire attempt was abandoned', 'AbortError')
 
 /**
  * One acquire attempt. It collects the members' votes, finishes as soon as the result is certain, and releases any
@@ -21,47 +21,50 @@ const ABANDONED = new DOMException('the acquire attempt was abandoned', 'AbortEr
  * highest fencing token is written back to a majority before it is returned, and one member, the arbiter, breaks ties
  * between concurrent contenders. See `docs/internals/quorum-algorithm.md`.
  */
-export class QuorumAcquire {
+export class QuorumAcquire implements VoteListener, TimerTarget {
   readonly #context: QuorumContext
   readonly #claim: Claim
   readonly #requests: VoteRequests
   readonly #state: QuorumLeaseState
   readonly #wantsQueue: boolean
-  readonly #votes = new Votes()
+  readonly #votes: Votes
+  readonly #attempt: number
+  readonly #startedAt: number
   #arbiter: Member
   #arbiterLease: AttemptState['arbiterLease']
-  #arbiterDeadline: number | undefined
-  #startedAt = 0
+  #isArbiterLate = false
+  #isExtended = false
   #retries = 0
   #isTimedOut = false
   #isSplit = false
   /** A majority has granted, and only the write-back of the fencing token remains. */
   #isWritingBack = false
   #isDone = false
-  #timeoutTimer: Timer | undefined
+  #timeoutTimer: BatchedTimer | undefined
   #retryTimer: Timer | undefined
-  #arbiterTimer: Timer | undefined
-  #resolve: (outcome: AcquireOutcome) => void = () => {}
-  #reject: (error: unknown) => void = () => {}
+  #arbiterTimer: BatchedTimer | undefined
+  #expiryTimer: Timer | undefined
+  #resolve!: (outcome: AcquireOutcome) => void
+  #reject!: (error: unknown) => void
 
-  constructor(context: QuorumContext, claim: Claim, call: CallOptions) {
+  constructor(context: QuorumContext, claim: Claim, call: CallOptions, now: number) {
     this.#context = context
     this.#state = context.begin(claim)
+    this.#attempt = ++this.#state.attempts
+    this.#startedAt = now
+    this.#votes = new Votes(context.members.all.length)
     this.#arbiter = this.#state.queuedAt ?? context.members.arbiterFor(claim.key)
-    const floor = context.isFenced ? context.members.proposeFence() : 0n
+    const floor = context.isFenced ? context.members.proposeFence(now) : 0n
     this.#wantsQueue = claim.queue
     this.#claim = { ...claim, queue: false, fenceFloor: max(claim.fenceFloor, floor) }
-    const onVote = (member: Member, vote: Vote) => this.#onVote(member, vote)
-    this.#requests = new VoteRequests(context, this.#state, this.#claim, call, onVote)
+    this.#requests = new VoteRequests(context, this.#state, this.#claim, call, this)
   }
 
   run(): Promise<AcquireOutcome> {
-    this.#state.latestAttempt = this
-    this.#startedAt = this.#now()
     return new Promise((resolve, reject) => {
       this.#resolve = resolve
       this.#reject = reject
-      this.#startTimeout()
+      this.#startTimeout(false, this.#startedAt)
       // A waiter contacts only the arbiter until it is granted there. This avoids a thundering herd and split votes.
       const isWaiter = this.#state.queuedAt !== null || (this.#wantsQueue && this.#context.hasWaiters(this.#claim))
       if (isWaiter) this.#request(this.#arbiter, this.#wantsQueue)
@@ -78,7 +81,7 @@ export class QuorumAcquire {
     this.#requests.send(member, queue)
   }
 
-  #onVote(member: Member, vote: Vote): void {
+  onVote(member: Member, vote: Vote): void {
     if (this.#isDone) return
     this.#votes.set(member, member.exclusionReason === null ? vote : discountGrant(vote, member.exclusionReason))
     this.#advance()
@@ -123,8 +126,8 @@ export class QuorumAcquire {
   #extendOnSplitVote(): boolean {
     const { members } = this.#context
     const votes = this.#votes
-    if (this.#isSplit || votes.count(null) === 0) return false
-    if (votes.count('granted') + votes.count('held') < members.majority) return false
+    if (this.#isSplit || votes.pending === 0) return false
+    if (votes.granted + votes.count('held') < members.majority) return false
     const arbiter = votes.get(this.#arbiter) === null ? members.arbiterFor(this.#claim.key) : this.#arbiter
     if (votes.get(arbiter)?.kind !== 'granted') return false
     this.#arbiter = arbiter
@@ -165,31 +168,50 @@ export class QuorumAcquire {
 
   /** Starts the arbiter's grace period on the first call. Returns whether it is still running. */
   #waitForArbiter(): boolean {
-    const now = this.#now()
-    if (this.#arbiterDeadline === undefined) {
+    if (!this.#arbiterTimer) {
+      const now = this.#now()
       const ms = ARBITER_GRACE.ms + ARBITER_GRACE.roundTrips * (now - this.#startedAt)
-      this.#arbiterDeadline = now + Math.min(ms, this.#timeoutMs() / 2)
-      this.#arbiterTimer = this.#replyTimer(this.#arbiterDeadline - now, () => {
+      const onTimer = () => {
+        this.#isArbiterLate = true
         this.#arbiter.isUnresponsive ||= this.#votes.get(this.#arbiter) === null
         this.#advance()
-      })
+      }
+      this.#arbiterTimer = this.#context.members.timers.grace(
+        { onTimer },
+        now + ms,
+        Math.ceil(now + this.#timeoutMs() / 2),
+      )
     }
-    return !this.#isTimedOut && now < this.#arbiterDeadline
+    return !this.#isTimedOut && !this.#isArbiterLate
   }
 
   /** Selects the highest granted fencing token. A majority must store it before the caller receives it. */
   #commit(): void {
-    const { all, majority } = this.#context.members
-    const grantors = all.filter((member) => this.#votes.get(member)?.kind === 'granted')
-    const fenceAt = (member: Member) => this.#state.fenceAt(member) ?? 0n
-    this.#state.fence ??= this.#context.isFenced ? grantors.map(fenceAt).reduce(max) : 0n
-    const { fence } = this.#state
-    const lagging = grantors.filter((member) => fenceAt(member) < fence)
-    const missing = majority - (grantors.length - lagging.length)
-    if (missing <= 0) return this.#win(fence, grantors)
+    const { members, isFenced } = this.#context
+    const state = this.#state
+    let grantors = 0
+    let highest = 0n
+    let ttlMs = Number.POSITIVE_INFINITY
+    for (const member of members.all) {
+      const vote = this.#votes.get(member)
+      if (vote?.kind !== 'granted') continue
+      grantors |= member.bit
+      highest = max(highest, state.fenceAt(member) ?? 0n)
+      if (vote.ttlMs < ttlMs) ttlMs = vote.ttlMs
+    }
+    state.fence ??= isFenced ? highest : 0n
+    const { fence } = state
+    let lagging = 0
+    let missing = members.majority
+    for (const member of members.all) {
+      if (!(grantors & member.bit)) continue
+      if ((state.fenceAt(member) ?? 0n) < fence) lagging |= member.bit
+      else missing--
+    }
+    if (missing <= 0) return this.#win(fence, ttlMs)
     this.#isWritingBack = true
-    void this.#writeBack(fence, lagging, missing).then((isStored) => {
-      if (isStored) this.#win(fence, grantors)
+    void this.#writeBack(fence, members.select(lagging), missing).then((isStored) => {
+      if (isStored) this.#win(fence, ttlMs)
       else this.#lose()
     })
   }
@@ -214,12 +236,7 @@ export class QuorumAcquire {
     })
   }
 
-  #win(fence: bigint, grantors: readonly Member[]): void {
-    let ttlMs = Number.POSITIVE_INFINITY
-    for (const member of grantors) {
-      const vote = this.#votes.get(member)
-      if (vote?.kind === 'granted' && vote.ttlMs < ttlMs) ttlMs = vote.ttlMs
-    }
+  #win(fence: bigint, ttlMs: number): void {
     const now = this.#now()
     // Check the clock last: the grants may have expired during the attempt.
     if (now - this.#startedAt >= ttlMs) return this.#lose()
@@ -238,8 +255,8 @@ export class QuorumAcquire {
       return this.#resolve(arbiterVote)
     }
     // Keep the grants if another attempt with the same owner token has won or may still win.
-    const shouldRelease = this.#state.latestAttempt === this && !this.#state.isAcquired
-    const hadClaims = this.#state.mayHaveClaims
+    const shouldRelease = this.#state.attempts === this.#attempt && !this.#state.isAcquired
+    const hadClaims = this.#state.claimed !== 0
     if (shouldRelease) {
       this.#context.releaseEverywhere(this.#state)
       this.#requests.abandon()
@@ -258,30 +275,31 @@ export class QuorumAcquire {
   #finish(): void {
     this.#isDone = true
     this.#requests.detachCaller()
-    this.#timeoutTimer?.cancel()
+    this.#timeoutTimer?.remove()
+    this.#expiryTimer?.cancel()
     this.#retryTimer?.cancel()
-    this.#arbiterTimer?.cancel()
+    this.#arbiterTimer?.remove()
   }
 
   /** Restarts the member timeout. It is extended once if no majority has responded, as this process may be slow. */
-  #startTimeout(isExtension = false): void {
-    const { members, environment } = this.#context
+  #startTimeout(isExtension = false, now = this.#now()): void {
     this.#isTimedOut = false
-    this.#timeoutTimer?.cancel()
-    this.#timeoutTimer = this.#replyTimer(this.#timeoutMs(), () => {
-      // If this process was paused, unread replies may be waiting. Process them first.
-      this.#timeoutTimer = environment.clock.timer(1, () => {
-        const responses = this.#votes.requested - this.#votes.count(null)
-        if (!isExtension && responses < members.majority) return this.#startTimeout(true)
-        this.#isTimedOut = true
-        for (const member of members.all) member.isUnresponsive ||= this.#votes.get(member) === null
-        this.#advance()
-      })
-    })
+    this.#isExtended = isExtension
+    this.#timeoutTimer?.remove()
+    this.#expiryTimer?.cancel()
+    this.#timeoutTimer = this.#context.members.timers.timeout(this, now, this.#timeoutMs())
   }
 
-  #replyTimer(ms: number, callback: () => void): Timer {
-    return this.#context.environment.clock.timer(ms, callback, { afterIo: true })
+  onTimer(): void {
+    const { members, environment } = this.#context
+    // If this process was paused, unread replies may be waiting. Process them first.
+    this.#expiryTimer = environment.clock.timer(1, () => {
+      const responses = this.#votes.requested - this.#votes.pending
+      if (!this.#isExtended && responses < members.majority) return this.#startTimeout(true)
+      this.#isTimedOut = true
+      for (const member of members.all) member.isUnresponsive ||= this.#votes.get(member) === null
+      this.#advance()
+    })
   }
 
   #timeoutMs(): number {
@@ -292,82 +310,3 @@ export class QuorumAcquire {
     return this.#context.environment.clock.now()
   }
 }
-
-/** Sends an attempt's requests to the members and records each reply, even after the attempt has finished. */
-class VoteRequests {
-  readonly call = new CallContext()
-  readonly #context: QuorumContext
-  readonly #state: QuorumLeaseState
-  readonly #claim: Claim
-  readonly #caller: Cancellation
-  readonly #onVote: (member: Member, vote: Vote) => void
-  readonly #cancel = () => this.call.abort(this.#caller.reason)
-  /** The owner already held the key when this attempt began, so the attempt is an idempotent retry. */
-  readonly #wasAcquired: boolean
-  #pending = 0
-  #onDrained: (() => void) | undefined
-
-  constructor(
-    context: QuorumContext,
-    state: QuorumLeaseState,
-    claim: Claim,
-    caller: CallOptions,
-    onVote: (member: Member, vote: Vote) => void,
-  ) {
-    this.#context = context
-    this.#state = state
-    this.#wasAcquired = state.isAcquired
-    this.#claim = claim
-    this.#onVote = onVote
-    this.#caller = cancellationOf(caller)
-    this.#caller.addEventListener('abort', this.#cancel)
-  }
-
-  send(member: Member, queue = false): void {
-    this.#pending++
-    this.#state.recordRequest(member)
-    const claim = queue ? { ...this.#claim, queue } : this.#claim
-    const onReply = (vote: Vote) => this.#onReply(member, vote)
-    const onError = (error: unknown) => onReply({ kind: 'failed', error })
-    const dispatch = () => {
-      // Once this attempt or a later one has won, another request could recreate a lease that was revoked since.
-      if (this.#state.isAcquired && !this.#wasAcquired)
-        return queueMicrotask(() => onError(new StoreError('request not sent: the lease is already acquired', 'none')))
-      member.call(this.call, (store) => store.acquire(claim, this.call), onReply, onError)
-    }
-    if (member.server) dispatch()
-    else this.#context.members.admit(member).then(dispatch, onError)
-  }
-
-  /** Stops forwarding the caller's cancellation to the requests. */
-  detachCaller(): void {
-    this.#caller.removeEventListener('abort', this.#cancel)
-  }
-
-  /**
-   * Cancels unsent requests. A request in flight can be overtaken by its release, so closing the store waits for the
-   * reply and for the second release that a late grant triggers.
-   */
-  abandon(): void {
-    this.call.abort(ABANDONED)
-    if (this.#pending === 0) return
-    const drained = new Promise<void>((resolve) => {
-      this.#onDrained = resolve
-    })
-    this.#context.track(drained)
-  }
-
-  #onReply(member: Member, vote: Vote): void {
-    this.#pending--
-    if (vote.kind === 'granted') {
-      if (this.#state.isReleased) this.#context.releaseAt(member, this.#state)
-      else this.#state.recordGrant(member, vote.fence)
-    } else if (vote.kind === 'failed') {
-      if (!mayHaveTakenEffect(vote.error)) this.#state.recordNoEffect(member)
-    } else if (vote.kind !== 'held' || !vote.queued) this.#state.recordRefusal(member)
-    if (this.#pending === 0) this.#onDrained?.()
-    this.#onVote(member, vote)
-  }
-}
-
-const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)

@@ -4,7 +4,7 @@ import type { CallOptions, Finding, Holding, Key, Probe, RevokeOutcome, StoreTra
 import { errorMessage } from '../../util/error-message.js'
 import type { QuorumContext } from './context.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
-import type { Member } from './member.js'
+import { type Member, unsupported } from './member.js'
 import { noMajorityError } from './votes.js'
 
 export function inspect(context: QuorumContext, key: Key, call: CallOptions): Promise<Holding | null> {
@@ -96,10 +96,7 @@ export function revoke(
 ): Promise<RevokeOutcome> {
   const { all } = context.members
   const revokeMember = (member: Member) =>
-    context.requestTracked(member, call, async (store) => {
-      if (!store.revoke) throw new Error('this member does not support revoke')
-      return store.revoke(key, mode, call)
-    })
+    context.requestTracked(member, call, (store) => store.revoke?.(key, mode, call) ?? unsupported('revoke'))
   const decide = (replies: Replies<RevokeOutcome>) => {
     if (!replies.isFinal) return undefined
     const kinds = replies.values.map(({ kind }) => kind)

@@ -1,9 +1,10 @@
-import { type Environment, sleep } from '../../runtime/environment.js'
-import type { CallOptions, Claim, ClaimRef, HeldRef, Store } from '../../store.js'
-import { LazyAbortController } from '../../util/cancellation.js'
+import type { Environment } from '../../runtime/environment.js'
+import type { CallOptions, Claim, ClaimRef, Store } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
+import { QuorumLeaseState } from './lease-state.js'
 import type { Member } from './member.js'
 import type { Members } from './members.js'
+import { PendingWork } from './pending-work.js'
 
 /** The member timeout is the TTL divided by this, so that three rounds fit within the core's call timeout. */
 const TIMEOUTS_PER_TTL = 20
@@ -17,10 +18,14 @@ export class QuorumContext {
   readonly environment: Environment
   readonly isFenced: boolean
   readonly #memberTimeoutMs: number | undefined
+  /** The work that closing the store waits for. */
+  readonly background = new PendingWork()
+  /** Lease states by owner token. The core uses each token for one key. */
   readonly #states = new Map<string, QuorumLeaseState>()
+  /** The states of further keys under the same token, by `stateId`, which is slower to compute. */
+  readonly #furtherStates = new Map<string, QuorumLeaseState>()
   /** The number of local waiters for each key. */
   readonly #waiters = new Map<string, number>()
-  readonly #background = new Set<Promise<unknown>>()
   #sweepAt = MIN_SWEEP_SIZE
   #latestTtlMs = Number.POSITIVE_INFINITY
 
@@ -44,7 +49,9 @@ export class QuorumContext {
   }
 
   findState(ref: ClaimRef): QuorumLeaseState | undefined {
-    return this.#states.get(stateId(ref))
+    const state = this.#states.get(ref.owner)
+    if (state?.key.name === ref.key.name && state.key.namespace === ref.key.namespace) return state
+    return this.#furtherStates.size > 0 ? this.#furtherStates.get(stateId(ref)) : undefined
   }
 
   /** Returns the state for an acquire request, creating it if the owner token is new. */
@@ -55,55 +62,45 @@ export class QuorumContext {
       existing.claim = claim
       return existing
     }
-    const state = new QuorumLeaseState(claim)
+    const state = new QuorumLeaseState(claim, this.members.all.length)
     this.register(state)
     return state
   }
 
   register(state: QuorumLeaseState): void {
     this.#sweep()
-    this.#states.set(stateId(state), state)
+    if (this.#states.has(state.owner)) this.#furtherStates.set(stateId(state), state)
+    else this.#states.set(state.owner, state)
+  }
+
+  forget(state: QuorumLeaseState): void {
+    if (this.#states.get(state.owner) === state) this.#states.delete(state.owner)
+    else if (this.findState(state) === state) this.#furtherStates.delete(stateId(state))
   }
 
   /** Retires an owner token. Any grant that arrives for it later is released. */
   retire(state: QuorumLeaseState): void {
     state.isReleased = true
-    if (this.findState(state) === state) this.#states.delete(stateId(state))
+    this.forget(state)
   }
 
   /** Retires an owner token and releases it, in the background, at every member that may have a claim. */
   releaseEverywhere(state: QuorumLeaseState): void {
     this.retire(state)
-    for (const member of this.members.all) if (state.mayHaveClaimAt(member)) this.releaseAt(member, state)
+    for (const member of this.members.select(state.claimed)) this.background.track(member.releaseQuietly(state))
   }
 
-  releaseAt(member: Member, ref: ClaimRef): void {
-    this.track(member.releaseQuietly(ref))
+  /** Records a member's grant, or releases it if the owner token has been retired. */
+  acceptGrant(member: Member, state: QuorumLeaseState, fence: bigint): void {
+    if (state.isReleased) this.background.track(member.releaseQuietly(state))
+    else state.recordGrant(member, fence)
   }
 
-  /** Sends a release or revocation. Closing the store waits for the reply, unless the member is unresponsive. */
+  /** Sends a request. Closing the store waits for the reply, unless the member is unresponsive. */
   requestTracked<T>(member: Member, call: CallOptions, operation: (store: Store) => Promise<T>): Promise<T> {
     const reply = member.request(call, operation)
-    if (!member.isUnresponsive) this.track(reply)
+    if (!member.isUnresponsive) this.background.track(reply)
     return reply
-  }
-
-  /** Registers background work for `drain` to wait for. Errors are ignored. */
-  track(work: Promise<unknown>): void {
-    const untrack = () => void this.#background.delete(work)
-    this.#background.add(work)
-    work.then(untrack, untrack)
-  }
-
-  /** Waits up to one member timeout for background work, including any that starts in the meantime. */
-  async drain(): Promise<void> {
-    const { clock } = this.environment
-    const deadline = clock.now() + this.timeoutMs()
-    while (this.#background.size > 0 && clock.now() < deadline) {
-      const signal = new LazyAbortController()
-      void Promise.allSettled(this.#background).then(() => signal.abort())
-      await sleep(clock, deadline - clock.now(), { signal, keepAlive: true })
-    }
   }
 
   /** Registers a local waiter for the key. Returns a function that removes it. */
@@ -126,90 +123,12 @@ export class QuorumContext {
 
   /** Drops the state of leases that expired without a release, which would otherwise leak. */
   #sweep(): void {
-    if (this.#states.size < this.#sweepAt) return
+    if (this.#states.size + this.#furtherStates.size < this.#sweepAt) return
     const now = this.environment.clock.now()
-    for (const [id, state] of this.#states) if (now >= state.expiresAt) this.#states.delete(id)
-    this.#sweepAt = Math.max(MIN_SWEEP_SIZE, this.#states.size * 2)
+    for (const states of [this.#states, this.#furtherStates])
+      for (const [id, state] of states) if (now >= state.expiresAt) states.delete(id)
+    this.#sweepAt = Math.max(MIN_SWEEP_SIZE, (this.#states.size + this.#furtherStates.size) * 2)
   }
-}
-
-/**
- * What this process knows about one owner token at each member. Every lease allocates an instance, so per-member data
- * is kept in arrays indexed by `Member.index` instead of maps.
- */
-export class QuorumLeaseState implements ClaimRef {
-  readonly key: Claim['key']
-  readonly owner: string
-  /** The latest acquire request. It is reused to extend the lease to members that lack it. */
-  claim: Claim
-  readonly #fences: (bigint | undefined)[] = []
-  /** For each member, the number of acquire requests that may have taken effect. */
-  readonly #possibleClaims: number[] = []
-  /** A bit set of the members with a repair request in flight. */
-  repairing = 0
-  /** For each member that lost the lease, the earliest time at which it may be acquired there again. */
-  repairAfter: Map<Member, number> | undefined
-  /** The fencing token of the lease, once selected. */
-  fence: bigint | null = null
-  /** The grant has been returned to the caller. */
-  isAcquired = false
-  /** A release was sent. The owner token is never reused (invariant I4), and late grants are released. */
-  isReleased = false
-  /** The member whose wait queue contains this owner. */
-  queuedAt: Member | null = null
-  /** The local time by which the members' grants have expired. */
-  expiresAt = Number.POSITIVE_INFINITY
-  /** The newest attempt with this owner token. Older attempts must not release grants that it may need. */
-  latestAttempt: unknown
-
-  constructor(claim: Claim) {
-    this.key = claim.key
-    this.owner = claim.owner
-    this.claim = claim
-  }
-
-  /** Returns whether the member has a grant, a queue entry or an unconfirmed request from this owner. */
-  mayHaveClaimAt(member: Member): boolean {
-    return (this.#possibleClaims[member.index] ?? 0) > 0
-  }
-
-  get mayHaveClaims(): boolean {
-    return this.#possibleClaims.some((count) => count > 0)
-  }
-
-  /** Returns the fencing token of the member's own grant, if it has one. */
-  fenceAt(member: Member): bigint | undefined {
-    return this.#fences[member.index]
-  }
-
-  recordRequest(member: Member): void {
-    this.#possibleClaims[member.index] = (this.#possibleClaims[member.index] ?? 0) + 1
-  }
-
-  /** Records that one request had no effect. Earlier requests whose replies were lost still count. */
-  recordNoEffect(member: Member): void {
-    this.#possibleClaims[member.index] = Math.max(0, (this.#possibleClaims[member.index] ?? 0) - 1)
-  }
-
-  /** Records a refusal. The member then needs no release, unless it granted the lease earlier. */
-  recordRefusal(member: Member): void {
-    if (this.fenceAt(member) === undefined && !this.repairAfter?.has(member)) this.#possibleClaims[member.index] = 0
-  }
-
-  recordGrant(member: Member, fence: bigint): void {
-    this.#fences[member.index] = fence
-  }
-
-  recordLoss(member: Member, repairAfter: number): void {
-    this.#fences[member.index] = undefined
-    this.repairAfter ??= new Map()
-    this.repairAfter.set(member, repairAfter)
-  }
-}
-
-/** Converts a reference to the quorum's lease into a reference to one member's grant, which has its own token. */
-export function toMemberRef(held: HeldRef, fence: bigint, fenceFloor: bigint): HeldRef {
-  return { ...held, fence, fenceFloor: held.fenceFloor > fenceFloor ? held.fenceFloor : fenceFloor }
 }
 
 const stateId = (ref: ClaimRef): string => `${ref.owner} ${keyId(ref.key)}`

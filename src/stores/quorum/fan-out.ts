@@ -1,111 +1,176 @@
-import type { Environment, Timer } from '../../runtime/environment.js'
+import type { BatchedTimer, TimerTarget } from '../../util/timer-batches.js'
 import type { Member, MemberReport } from './member.js'
+import type { ReplyTimers } from './reply-timers.js'
 
-type Reply<T> = { readonly value: T } | { readonly error: unknown }
+/** Once there are enough replies, the remaining members get `ms` plus `times` the time elapsed so far. */
+export const STRAGGLER_GRACE = { ms: 50, times: 2 }
 
-/** The replies received so far. */
-export class Replies<T> {
+interface Quorum {
+  readonly majority: number
+  readonly timers: ReplyTimers
+}
+
+/** Sends one request to several members in parallel, and collects replies of type `T` until it has a result `R`. */
+export abstract class Round<T, R> implements TimerTarget {
   readonly members: readonly Member[]
   readonly majority: number
-  readonly values: T[] = []
   /** No more replies are awaited, so a result is required now. */
   isFinal = false
-  readonly #all: (Reply<T> | undefined)[] = []
+  readonly #timers: ReplyTimers
+  /** Each member's reply or error. The two bit sets say which it is. */
+  readonly #results: unknown[]
+  #succeeded = 0
+  #failed = 0
+  #pending: number
+  #startedAt = 0
+  #timeoutMs = 0
+  #timer: BatchedTimer | undefined
+  #isShortened = false
+  #isSettled = false
+  #resolve!: (result: R) => void
+  #reject!: (error: unknown) => void
 
-  constructor(members: readonly Member[], majority: number) {
+  constructor({ majority, timers }: Quorum, members: readonly Member[]) {
     this.members = members
     this.majority = majority
+    this.#timers = timers
+    this.#results = new Array(members.length)
+    this.#pending = members.length
   }
 
-  add(member: Member, reply: Reply<T>): void {
-    this.#all[member.index] = reply
-    if ('value' in reply) this.values.push(reply.value)
+  /** Contacts a member, and passes the result to `onReply` or `onError`. */
+  protected abstract request(member: Member): void
+
+  /** Returns the result, or `undefined` to keep waiting. When `isFinal` is set it must return a result or throw. */
+  protected abstract decide(): R | undefined
+
+  /** Once this returns true, the timeout is shortened to the stragglers' grace period. */
+  protected abstract isEnough(): boolean
+
+  run(timeoutMs: number, now = this.#timers.clock.now()): Promise<R> {
+    const result = new Promise<R>((resolve, reject) => {
+      this.#resolve = resolve
+      this.#reject = reject
+    })
+    this.#startedAt = now
+    this.#timeoutMs = timeoutMs
+    this.#timer = this.#timers.timeout(this, now, timeoutMs)
+    for (const member of this.members) this.request(member)
+    if (this.members.length === 0) this.#evaluate(true)
+    return result
   }
 
-  /** Returns `undefined` if the member has not replied. */
-  get(member: Member): Reply<T> | undefined {
-    return this.#all[member.index]
+  /** The successful replies. */
+  get values(): T[] {
+    return this.members.filter(({ bit }) => this.#succeeded & bit).map(({ index }) => this.#results[index] as T)
+  }
+
+  valueAt(member: Member): T | undefined {
+    return this.#succeeded & member.bit ? (this.#results[member.index] as T) : undefined
+  }
+
+  hasResponded(member: Member): boolean {
+    return ((this.#succeeded | this.#failed) & member.bit) !== 0
   }
 
   /** Returns each member's result for an error message. `text` describes a successful reply. */
   reports(text: (value: T) => string): MemberReport[] {
     return this.members.map((member) => {
-      const reply = this.get(member)
-      if (!reply) return [member, 'no response'] as const
-      return [member, 'error' in reply ? reply.error : text(reply.value)] as const
+      if (!this.hasResponded(member)) return [member, 'no response']
+      const result = this.#results[member.index]
+      return [member, this.#failed & member.bit ? result : text(result as T)]
     })
+  }
+
+  onReply(member: Member, value: T): void {
+    // Late replies must not change the data that the result was based on.
+    if (this.#isSettled) return
+    this.#succeeded |= member.bit
+    this.#add(member, value)
+  }
+
+  onError(member: Member, error: unknown): void {
+    if (this.#isSettled) return
+    this.#failed |= member.bit
+    this.#add(member, error)
+  }
+
+  onTimer(): void {
+    for (const member of this.members) member.isUnresponsive ||= !this.hasResponded(member)
+    this.#evaluate(true)
+  }
+
+  #add(member: Member, result: unknown): void {
+    this.#results[member.index] = result
+    this.#evaluate(--this.#pending === 0)
+    if (this.#isSettled || this.#isShortened || !this.isEnough()) return
+    this.#isShortened = true
+    const now = this.#timers.clock.now()
+    const graceMs = STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * (now - this.#startedAt)
+    this.#timer?.remove()
+    this.#timer = this.#timers.grace(this, now + graceMs, this.#startedAt + this.#timeoutMs)
+  }
+
+  #evaluate(isFinal: boolean): void {
+    this.isFinal = isFinal
+    try {
+      const result = this.decide()
+      if (result === undefined) return
+      this.#resolve(result)
+    } catch (error) {
+      this.#reject(error)
+    }
+    this.#isSettled = true
+    this.#timer?.remove()
   }
 }
 
-/** Once there are enough replies, the remaining members get `ms` plus `times` the time elapsed so far. */
-const STRAGGLER_GRACE = { ms: 50, times: 2 }
+/** The replies that a round has received so far. */
+export type Replies<T> = Pick<Round<T, unknown>, 'members' | 'majority' | 'isFinal' | 'values' | 'valueAt' | 'reports'>
 
 /** Options for a request that needs a majority of replies but benefits from having all of them. */
 export const untilMajority = {
   isEnough: ({ values, majority }: Replies<unknown>): boolean => values.length >= majority,
 }
 
-/**
- * Sends a request to several members in parallel. `decide` is called after each reply and returns the result, or
- * `undefined` to keep waiting. When `isFinal` is set it must return a result or throw. Once `isEnough` returns true,
- * the timeout is shortened.
- */
+interface Callbacks<T, R> {
+  send(member: Member): Promise<T>
+  decide(replies: Replies<T>): R | undefined
+  isEnough?(replies: Replies<T>): boolean
+}
+
+class CallbackRound<T, R> extends Round<T, R> {
+  readonly #callbacks: Callbacks<T, R>
+
+  constructor(quorum: Quorum, members: readonly Member[], callbacks: Callbacks<T, R>) {
+    super(quorum, members)
+    this.#callbacks = callbacks
+  }
+
+  protected request(member: Member): void {
+    this.#callbacks.send(member).then(
+      (value) => this.onReply(member, value),
+      (error) => this.onError(member, error),
+    )
+  }
+
+  protected decide(): R | undefined {
+    return this.#callbacks.decide(this)
+  }
+
+  protected isEnough(): boolean {
+    return this.#callbacks.isEnough?.(this) ?? false
+  }
+}
+
+/** Runs a {@link Round} whose methods are given as functions. For operations that are not part of every lease. */
 export function fanOut<T, R>(
-  context: { readonly environment: Environment; readonly members: { readonly majority: number } },
+  context: { readonly members: Quorum },
   members: readonly Member[],
   timeoutMs: number,
-  send: (member: Member) => Promise<T>,
-  decide: (replies: Replies<T>) => R | undefined,
-  { isEnough }: { isEnough?(replies: Replies<T>): boolean } = {},
+  send: Callbacks<T, R>['send'],
+  decide: Callbacks<T, R>['decide'],
+  options: Pick<Callbacks<T, R>, 'isEnough'> = {},
 ): Promise<R> {
-  const { clock } = context.environment
-  const replies = new Replies<T>(members, context.members.majority)
-  return new Promise((resolve, reject) => {
-    const deadline = clock.now() + timeoutMs
-    let pending = members.length
-    let isSettled = false
-    let isShortened = false
-    let timer: Timer | undefined
-    const evaluate = (isFinal: boolean) => {
-      if (isSettled) return
-      replies.isFinal = isFinal
-      try {
-        const result = decide(replies)
-        if (result === undefined) return
-        resolve(result)
-      } catch (error) {
-        reject(error)
-      }
-      isSettled = true
-      timer?.cancel()
-    }
-    const expire = () => {
-      for (const member of members) member.isUnresponsive ||= replies.get(member) === undefined
-      evaluate(true)
-    }
-    const startTimeout = (ms: number) => {
-      timer?.cancel()
-      timer = clock.timer(ms, expire, { afterIo: true })
-    }
-    const onReply = (member: Member, reply: Reply<T>) => {
-      // Late replies must not change the data that the result was based on.
-      if (isSettled) return
-      replies.add(member, reply)
-      pending--
-      if (!isShortened && isEnough?.(replies)) {
-        isShortened = true
-        const leftMs = deadline - clock.now()
-        startTimeout(Math.min(STRAGGLER_GRACE.ms + STRAGGLER_GRACE.times * (timeoutMs - leftMs), leftMs))
-      }
-      evaluate(pending === 0)
-    }
-    startTimeout(timeoutMs)
-    for (const member of members) {
-      send(member).then(
-        (value) => onReply(member, { value }),
-        (error) => onReply(member, { error }),
-      )
-    }
-    if (pending === 0) evaluate(true)
-  })
+  return new CallbackRound(context.members, members, { send, decide, ...options }).run(timeoutMs)
 }

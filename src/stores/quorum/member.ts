@@ -12,6 +12,14 @@ export interface ServerInfo extends Probe {
 /** A member and its result, which is an error or a description of its reply. Used to build error messages. */
 export type MemberReport = readonly [member: Member, result: unknown]
 
+/** A request that can be sent to several members. Each sending calls exactly one of `onReply` and `onError`. */
+export interface MemberRequest<T> {
+  readonly call: CallOptions
+  execute(member: Member): Promise<T>
+  onReply(member: Member, value: T): void
+  onError(member: Member, error: unknown): void
+}
+
 /** One store in a quorum, with the identity and health of its server. */
 export class Member {
   readonly store: Store
@@ -56,34 +64,37 @@ export class Member {
     return this.server
   }
 
-  /** Runs an operation on the store and updates the member's health. It never throws synchronously. */
+  /** The promise form of `send`. */
   request<T>(call: CallOptions, operation: (store: Store) => Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => this.call(call, operation, resolve, reject))
+    return new Promise((resolve, reject) =>
+      this.send<T>({
+        call,
+        execute: ({ store }) => operation(store),
+        onReply: (_, value) => resolve(value),
+        onError: (_, error) => reject(error),
+      }),
+    )
   }
 
-  /** The callback form of `request`. Exactly one of the callbacks is called. */
-  call<T>(
-    call: CallOptions,
-    operation: (store: Store) => Promise<T>,
-    onReply: (value: T) => void,
-    onError: (error: unknown) => void,
-  ): void {
+  /** Executes a request and updates the member's health. It never throws or reports a result synchronously. */
+  send<T>(request: MemberRequest<T>): void {
     const fail = (error: unknown) => {
       // A request that the caller cancelled does not indicate a failed member.
-      if (!cancellationOf(call).aborted) {
+      if (!cancellationOf(request.call).aborted) {
         this.isUnresponsive = true
         this.error = error
       }
-      onError(error)
+      request.onError(this, error)
     }
     try {
-      operation(this.store).then((value) => {
+      request.execute(this).then((value) => {
+        if (value === undefined) return fail(new StoreError('the store returned no result', 'unknown'))
         this.isUnresponsive = false
         this.error = null
-        onReply(value)
+        request.onReply(this, value)
       }, fail)
     } catch (error) {
-      fail(error)
+      Promise.reject(error).catch(fail)
     }
   }
 
@@ -94,6 +105,9 @@ export class Member {
     return this.request(call, (store) => store.release({ key, owner }, call)).catch(() => {})
   }
 }
+
+export const unsupported = (method: keyof Store): Promise<never> =>
+  Promise.reject(new StoreError(`this member does not support ${method}`, 'none'))
 
 /** Returns whether a request that failed with `error` may still have changed the server's state. */
 export const mayHaveTakenEffect = (error: unknown): boolean =>

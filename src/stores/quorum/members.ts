@@ -5,6 +5,7 @@ import { forAudience } from '../../util/message-style.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { fanOut, untilMajority } from './fan-out.js'
 import { Member } from './member.js'
+import { ReplyTimers } from './reply-timers.js'
 
 /** How often the members' identities and clocks are checked while the store is in use. */
 const PROBE_INTERVAL_MS = 10_000
@@ -21,6 +22,9 @@ export class Members {
   readonly all: readonly Member[]
   /** The number of votes required. Any two majorities share a member. */
   readonly majority: number
+  /** The bit set of all members. */
+  readonly allBits: number
+  readonly timers: ReplyTimers
   readonly #environment: Environment
   #initialProbes: ReadonlyMap<Member, Promise<void>> | null = null
   #isInitialized = false
@@ -28,14 +32,21 @@ export class Members {
   /** The members sorted by server ID, so that all processes agree regardless of the configured order. */
   #ranked: readonly Member[]
   #aheadMs: number | null = null
-  #proposed = 0n
+  #proposed = 0
   #duplicateMessage: string | null = null
 
   constructor(stores: readonly Store[], environment: Environment) {
     this.all = stores.map((store, index) => new Member(store, index, environment.clock))
     this.majority = Math.floor(stores.length / 2) + 1
     this.#environment = environment
+    this.allBits = (1 << stores.length) - 1
+    this.timers = new ReplyTimers(environment.clock)
     this.#ranked = this.all
+  }
+
+  /** Returns the members in a bit set. */
+  select(bits: number): readonly Member[] {
+    return bits === this.allBits ? this.all : this.all.filter(({ bit }) => bits & bit)
   }
 
   /**
@@ -43,8 +54,7 @@ export class Members {
    * after a majority has, or `timeoutMs`. A member that misses it is probed again before it votes. Returns `null` once
    * the first round is over.
    */
-  ensureProbed(timeoutMs: number): Promise<void> | null {
-    const now = this.#environment.clock.now()
+  ensureProbed(timeoutMs: number, now: number): Promise<void> | null {
     if (now >= this.#nextProbeAt) {
       this.#nextProbeAt = now + PROBE_INTERVAL_MS
       const probes = new Map(this.all.map((member) => [member, this.refresh(member)]))
@@ -53,7 +63,7 @@ export class Members {
     }
     const probes = this.#initialProbes
     if (this.#isInitialized || !probes) return null
-    const context = { environment: this.#environment, members: this }
+    const context = { members: this }
     const known = (member: Member) => probes.get(member) ?? Promise.resolve()
     return fanOut(context, this.all, timeoutMs, known, ({ isFinal }) => isFinal || undefined, untilMajority).then(
       () => {
@@ -101,21 +111,18 @@ export class Members {
   arbiterFor({ name }: Key): Member {
     const count = this.#ranked.length
     const start = hash(name) % count
-    const from = (offset: number) => this.#ranked[(start + offset) % count] as Member
     for (let offset = 0; offset < count; offset++) {
-      const member = from(offset)
+      const member = this.#ranked[(start + offset) % count] as Member
       if (member.server && !member.isUnresponsive && member.exclusionReason === null) return member
     }
-    return from(0)
+    return this.#ranked[start] as Member
   }
 
   /** Returns a fencing token that should exceed every member's clock-based counter, or `0n` if no clock is known. */
-  proposeFence(): bigint {
+  proposeFence(now: number): bigint {
     if (this.#aheadMs === null) return 0n
-    const now = this.#environment.clock.now() + this.#aheadMs + PROPOSED_AHEAD_MS
-    const fence = BigInt(Math.round(now * 1000))
-    this.#proposed = fence > this.#proposed ? fence : this.#proposed + 1n
-    return this.#proposed
+    this.#proposed = Math.max(Math.round((now + this.#aheadMs + PROPOSED_AHEAD_MS) * 1000), this.#proposed + 1)
+    return BigInt(this.#proposed)
   }
 
   #rank(): void {

@@ -1,7 +1,7 @@
-/** Validates the arguments of `quorumStore` and derives the quorum's traits from its members. */
+/** Validates the arguments of `quorumStore` and derives the quorum's traits and tuning from its members. */
 
 import type { Environment } from '../../runtime/environment.js'
-import type { Store, StoreTraits } from '../../store.js'
+import type { Store, StoreTraits, StoreTuning } from '../../store.js'
 import * as check from '../../util/validate.js'
 import { commonTtlLimits } from '../shared/options.js'
 
@@ -75,6 +75,18 @@ function validateMembers(members: readonly Store[], allowFewer: boolean): void {
           ? '; fewer than 3 tolerate no failure (set allowFewer to accept this)'
           : ''),
     )
+  }
+}
+
+/** Returns the lowest of each limit among the members, since every call goes to all of them. */
+export function combineTuning(members: readonly Store[]): StoreTuning {
+  const lowest = (limit: Exclude<keyof StoreTuning, 'replaysHints'>, byDefault: number) =>
+    Math.min(...members.map(({ tuning }) => tuning?.[limit] ?? byDefault))
+  return {
+    maxCalls: lowest('maxCalls', 256),
+    maxRenewals: lowest('maxRenewals', 2_048),
+    maxWaitersPerKey: lowest('maxWaitersPerKey', 64),
+    replaysHints: members.every(({ tuning }) => tuning?.replaysHints),
   }
 }
 

@@ -1,8 +1,9 @@
 import type { ClaimRef, ReleaseOptions, ReleaseOutcome } from '../../store.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import type { QuorumContext } from './context.js'
-import { fanOut, type Replies } from './fan-out.js'
-import type { Member } from './member.js'
+import { Round } from './fan-out.js'
+import type { QuorumLeaseState } from './lease-state.js'
+import type { Member, MemberRequest } from './member.js'
 import { noMajorityError } from './votes.js'
 
 /**
@@ -10,38 +11,88 @@ import { noMajorityError } from './votes.js'
  * or, with `keepMs`, once a majority has confirmed. It waits slightly longer for the arbiter, which would otherwise
  * refuse the next caller.
  */
-export function release(context: QuorumContext, ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
-  const { all, majority } = context.members
+export function release(
+  context: QuorumContext,
+  ref: ClaimRef,
+  call: ReleaseOptions,
+  now: number,
+): Promise<ReleaseOutcome> {
   const state = context.findState(ref)
   if (state) context.retire(state)
-  const targets = state ? all.filter((member) => state.mayHaveClaimAt(member)) : all
-  const keeps = (call.keepMs ?? 0) > 0
-  const { key, owner } = ref
-  const releaseMember = (member: Member) =>
-    context.requestTracked(member, call, (store) => store.release({ key, owner }, call))
-  const arbiter = context.members.arbiterFor(key)
   // Allow two member timeouts, as a renewal does. Without local state the TTL is unknown, so use the default.
   const timeoutMs = state ? 2 * context.timeoutMs(state.claim.ttlMs) : context.timeoutMs()
-  // Without local state this may be a repeated release, and a single member may merely have missed the first one.
-  const enough = state ? 1 : majority
-  const count = ({ values }: Replies<ReleaseOutcome>) => {
-    let released = 0
-    for (const { kind } of values) if (kind === 'released') released++
-    const cleared = all.length - targets.length + values.length
-    return { released, cleared, mayHave: released + targets.length - values.length }
+  return new ReleaseRound(context, state, ref, call).run(timeoutMs, now)
+}
+
+class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements MemberRequest<ReleaseOutcome> {
+  readonly call: ReleaseOptions
+  readonly #context: QuorumContext
+  readonly #ref: ClaimRef
+  readonly #arbiter: Member
+  /** How many members must have had the lease for the outcome to be `released`. */
+  readonly #enough: number
+  /** A bit set of the members whose reply `close()` waits for. */
+  #tracked = 0
+  #released = 0
+  #unconfirmed = this.members.length
+
+  constructor(context: QuorumContext, state: QuorumLeaseState | undefined, ref: ClaimRef, call: ReleaseOptions) {
+    super(context.members, state ? context.members.select(state.claimed) : context.members.all)
+    this.call = call
+    this.#context = context
+    this.#ref = { key: ref.key, owner: ref.owner }
+    this.#arbiter = context.members.arbiterFor(ref.key)
+    // Without local state this may be a repeated release, and a single member may merely have missed the first one.
+    this.#enough = state ? 1 : this.majority
   }
-  const isEnough = (replies: Replies<ReleaseOutcome>) => {
-    const { released, cleared, mayHave } = count(replies)
-    const isCertain = released >= enough || mayHave < enough
-    return cleared >= majority && isCertain && (!keeps || released >= majority)
+
+  protected request(member: Member): void {
+    if (!member.isUnresponsive) {
+      this.#tracked |= member.bit
+      this.#context.background.begin()
+    }
+    member.send(this)
   }
-  const decide = (replies: Replies<ReleaseOutcome>) => {
-    const isAwaited = targets.includes(arbiter) && !arbiter.isUnresponsive && !replies.get(arbiter)
-    if (!replies.isFinal && (isAwaited || !isEnough(replies))) return undefined
-    const { released, cleared, mayHave } = count(replies)
-    if (cleared >= majority) return released > 0 && mayHave >= enough ? RELEASED : ABSENT
-    const reports = replies.reports(({ kind }) => kind)
-    throw noMajorityError(reports, majority, 'unknown')
+
+  execute({ store }: Member): Promise<ReleaseOutcome> {
+    return store.release(this.#ref, this.call)
   }
-  return fanOut(context, targets, timeoutMs, releaseMember, decide, { isEnough })
+
+  override onReply(member: Member, outcome: ReleaseOutcome): void {
+    if (this.#tracked & member.bit) this.#context.background.end()
+    if (outcome.kind === 'released') this.#released++
+    this.#unconfirmed--
+    super.onReply(member, outcome)
+  }
+
+  override onError(member: Member, error: unknown): void {
+    if (this.#tracked & member.bit) this.#context.background.end()
+    super.onError(member, error)
+  }
+
+  protected isEnough(): boolean {
+    const isCertain = this.#released >= this.#enough || !this.#mayHaveBeenHeld()
+    const keeps = (this.call.keepMs ?? 0) > 0
+    return this.#isCleared() && isCertain && (!keeps || this.#released >= this.majority)
+  }
+
+  protected decide(): ReleaseOutcome | undefined {
+    if (!this.isFinal && (!this.isEnough() || this.#awaitsArbiter())) return undefined
+    if (this.#isCleared()) return this.#released > 0 && this.#mayHaveBeenHeld() ? RELEASED : ABSENT
+    const reports = this.reports(({ kind }) => kind)
+    throw noMajorityError(reports, this.majority, 'unknown')
+  }
+
+  #isCleared(): boolean {
+    return this.#context.members.all.length - this.#unconfirmed >= this.majority
+  }
+
+  #mayHaveBeenHeld(): boolean {
+    return this.#released + this.#unconfirmed >= this.#enough
+  }
+
+  #awaitsArbiter(): boolean {
+    const arbiter = this.#arbiter
+    return !this.hasResponded(arbiter) && !arbiter.isUnresponsive && this.members.includes(arbiter)
+  }
 }

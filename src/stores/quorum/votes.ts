@@ -13,9 +13,15 @@ type VoteEntry = readonly [Member, Vote | null]
 
 /** The votes of one attempt. `null` stands for a pending request. */
 export class Votes {
-  readonly #votes: (Vote | null)[] = []
+  readonly #votes: (Vote | null | undefined)[]
   /** The number of members contacted. */
   requested = 0
+  granted = 0
+  pending = 0
+
+  constructor(memberCount: number) {
+    this.#votes = new Array(memberCount)
+  }
 
   /** Returns `undefined` if the member has not been contacted. */
   get(member: Member): Vote | null | undefined {
@@ -23,13 +29,18 @@ export class Votes {
   }
 
   set(member: Member, vote: Vote | null): void {
-    if (this.#votes[member.index] === undefined) this.requested++
+    const previous = this.#votes[member.index]
+    if (previous === undefined) this.requested++
+    else if (previous === null) this.pending--
+    else if (previous.kind === 'granted') this.granted--
+    if (vote === null) this.pending++
+    else if (vote.kind === 'granted') this.granted++
     this.#votes[member.index] = vote
   }
 
-  count(kind: Vote['kind'] | null): number {
+  count(kind: 'held' | 'failed'): number {
     let count = 0
-    for (const vote of this.#votes) if (vote !== undefined && (vote?.kind ?? null) === kind) count++
+    for (const vote of this.#votes) if (vote?.kind === kind) count++
     return count
   }
 
@@ -82,7 +93,7 @@ export function nextAction({ members, votes, arbiter, isTimedOut, isSplit, arbit
   const { all, majority } = members
   const arbiterVote = votes.get(arbiter)
   const areAllRequested = votes.requested === all.length
-  const [granted, pending] = [votes.count('granted'), votes.count(null)]
+  const { granted, pending } = votes
 
   if (arbiterVote?.kind === 'held' && arbiterLease !== 'stale') {
     const mayWin = areAllRequested && granted + votes.countExpected(all) >= majority && arbiterLease !== 'live'

@@ -1,6 +1,6 @@
-import { StoreError } from '../../errors.js'
-import type { CallOptions, ClaimRef, HeldRef, Store, Watch } from '../../store.js'
-import { type QuorumContext, toMemberRef } from './context.js'
+import type { CallOptions, ClaimRef, HeldRef, Watch } from '../../store.js'
+import type { QuorumContext } from './context.js'
+import { type MemberRequest, unsupported } from './member.js'
 
 /** Subscribes a waiter at the member that holds the wait queue, and a holder at all members, as any can revoke. */
 export async function watch(
@@ -14,7 +14,7 @@ export async function watch(
   const removeWaiter = context.addWaiter(ref)
   const member = context.findState(ref)?.queuedAt ?? context.members.arbiterFor(ref.key)
   try {
-    const inner = await member.request(call, subscribe(ref, onHint, call))
+    const inner = await member.request(call, (store) => store.watch?.(ref, onHint, call) ?? unsupported('watch'))
     return {
       ...(inner.sinceAsked !== undefined && { sinceAsked: inner.sinceAsked }),
       close() {
@@ -42,22 +42,19 @@ function watchAll(context: QuorumContext, held: HeldRef, onHint: () => void, cal
   }
   return new Promise((resolve, reject) => {
     let failures = 0
-    const onActive = (inner: Watch) => {
-      if (isClosed) return inner.close()
-      open.push(inner)
-      resolve(watch)
+    const request: MemberRequest<Watch> = {
+      call,
+      execute: (member) =>
+        member.store.watch?.(state?.refAt(member, held) ?? held, onHint, call) ?? unsupported('watch'),
+      onReply(_, inner) {
+        if (isClosed) return inner.close()
+        open.push(inner)
+        resolve(watch)
+      },
+      onError(_, error) {
+        if (++failures === all.length) reject(error)
+      },
     }
-    const onError = (error: unknown) => {
-      if (++failures === all.length) reject(error)
-    }
-    for (const member of all) {
-      const memberFence = state?.fenceAt(member) ?? held.fence
-      member.call(call, subscribe(toMemberRef(held, memberFence, held.fenceFloor), onHint, call), onActive, onError)
-    }
+    for (const member of all) member.send(request)
   })
 }
-
-const subscribe =
-  (ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions) =>
-  (store: Store): Promise<Watch> =>
-    store.watch?.(ref, onHint, call) ?? Promise.reject(new StoreError('this member does not support watch', 'none'))

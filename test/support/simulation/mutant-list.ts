@@ -145,7 +145,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'an attempt keeps sending requests after a later attempt has won',
     check: 'revoked',
-    edits: [edit('stores/quorum/acquire.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false')],
+    edits: [edit('stores/quorum/vote-requests.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false')],
     // Combine heavy message loss, pauses that make waiters retry, and frequent forced revocations.
     bias: (schedule) => ({
       ...schedule,
@@ -168,7 +168,7 @@ export const MUTANTS: readonly Mutant[] = [
     check: 'revoked',
     edits: [
       edit('stores/memory.js', ' || row.fence !== held.fence', ''),
-      edit('stores/quorum/renew.js', ' || result.fence !== memberFence', ''),
+      edit('stores/quorum/renew.js', 'fence !== sentFences[member.index]', 'false'),
     ],
     // A duplicated request recreates the lease if it was revoked between the two deliveries.
     bias: (schedule) => ({

@@ -8,7 +8,9 @@ import { quorumStore } from '../../../src/stores/quorum.js'
 
 const environment = virtualEnvironment(1)
 const servers = (count: number, name: string) =>
-  Array.from({ length: count }, (_, i) => memoryServer({ environment: environment.machine(`${name} ${i}`) }))
+  Array.from({ length: count }, (_, i) =>
+    memoryServer({ environment: environment.machine(`${name} ${i}`), detachable: true }),
+  )
 const quorum = (members: readonly Store[]) => quorumStore(members, { allowLocalMembers: true, environment })
 
 /** Returns the key's owner if a majority of the servers has a lease. */

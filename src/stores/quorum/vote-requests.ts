@@ -1,0 +1,100 @@
+import { StoreError } from '../../errors.js'
+import type { AcquireOutcome, CallOptions, Cancellation, Claim } from '../../store.js'
+import { CallContext, cancellationOf } from '../../util/cancellation.js'
+import type { QuorumContext } from './context.js'
+import type { QuorumLeaseState } from './lease-state.js'
+import { type Member, type MemberRequest, mayHaveTakenEffect } from './member.js'
+import type { Vote } from './votes.js'
+
+/** A shared abort reason: creating an exception costs more than the rest of a failed attempt. */
+const ABANDONED = new DOMException('the acquire attempt was abandoned', 'AbortError')
+
+export interface VoteListener {
+  onVote(member: Member, vote: Vote): void
+}
+
+/** Sends an attempt's requests to the members and records each reply, even after the attempt has finished. */
+export class VoteRequests implements MemberRequest<AcquireOutcome> {
+  readonly call = new CallContext()
+  readonly #context: QuorumContext
+  readonly #state: QuorumLeaseState
+  readonly #claim: Claim
+  readonly #caller: Cancellation
+  readonly #listener: VoteListener
+  readonly #cancel = () => this.call.abort(this.#caller.reason)
+  /** The owner already held the key when this attempt began, so the attempt is an idempotent retry. */
+  readonly #wasAcquired: boolean
+  /** The member whose pending request joins its wait queue. */
+  #queueAt: Member | undefined
+
+  constructor(
+    context: QuorumContext,
+    state: QuorumLeaseState,
+    claim: Claim,
+    caller: CallOptions,
+    listener: VoteListener,
+  ) {
+    this.#context = context
+    this.#state = state
+    this.#wasAcquired = state.isAcquired
+    this.#claim = claim
+    this.#listener = listener
+    this.#caller = cancellationOf(caller)
+    this.#caller.addEventListener('abort', this.#cancel)
+  }
+
+  send(member: Member, queue = false): void {
+    if (queue) this.#queueAt = member
+    this.#state.requests.begin()
+    this.#state.recordRequest(member)
+    if (member.server) this.#dispatch(member)
+    else this.#admit(member)
+  }
+
+  #admit(member: Member): void {
+    this.#context.members.admit(member).then(
+      () => this.#dispatch(member),
+      (error) => this.onError(member, error),
+    )
+  }
+
+  #dispatch(member: Member): void {
+    // Once this attempt or a later one has won, another request could recreate a lease that was revoked since.
+    if (this.#state.isAcquired && !this.#wasAcquired) {
+      const error = new StoreError('request not sent: the lease is already acquired', 'none')
+      queueMicrotask(this.onError.bind(this, member, error))
+    } else member.send(this)
+  }
+
+  execute(member: Member): Promise<AcquireOutcome> {
+    return member.store.acquire(member === this.#queueAt ? { ...this.#claim, queue: true } : this.#claim, this.call)
+  }
+
+  /** Stops forwarding the caller's cancellation to the requests. */
+  detachCaller(): void {
+    this.#caller.removeEventListener('abort', this.#cancel)
+  }
+
+  /**
+   * Cancels unsent requests. A request in flight can be overtaken by its release, so closing the store waits for the
+   * reply and for the second release that a late grant triggers.
+   */
+  abandon(): void {
+    this.call.abort(ABANDONED)
+    this.#context.background.track(this.#state.requests.whenIdle())
+  }
+
+  onError(member: Member, error: unknown): void {
+    this.onReply(member, { kind: 'failed', error })
+  }
+
+  onReply(member: Member, vote: Vote): void {
+    if (member === this.#queueAt) this.#queueAt = undefined
+    if (vote.kind === 'granted') this.#context.acceptGrant(member, this.#state, vote.fence)
+    else if (vote.kind === 'failed') {
+      if (!mayHaveTakenEffect(vote.error)) this.#state.recordNoEffect(member)
+    } else if (vote.kind !== 'held' || !vote.queued) this.#state.recordRefusal(member)
+    this.#state.requests.end()
+    this.#listener.onVote(member, vote)
+  }
+}
