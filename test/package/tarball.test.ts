@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { build } from 'esbuild'
 import { consumerTool, linkPackage, manifest, npm, pack, ROOT, run, writeFiles } from '../support/packaging.js'
+import { codeBlocks } from '../support/repository/markdown.js'
 import { redisServer } from '../support/servers/redis.js'
 import { toolchainBin } from '../support/toolchains.js'
 
@@ -42,7 +43,8 @@ import { prometheus } from 'holdfast/metrics'
 import { sqliteStore } from 'holdfast/sqlite'
 import { register } from 'prom-client'
 `
-const REQUIRES = IMPORTS.replace(/import (.+) from (.+)/g, 'const $1 = require($2)')
+const toRequire = (code: string) => code.replace(/import (.+) from (.+)/g, 'const $1 = require($2)')
+const REQUIRES = toRequire(IMPORTS)
 const SCENARIO = `
 async function scenario() {
   const open = () => createLeases(sqliteStore({ path: 'leases.db' }), { ttlMs: 60000 })
@@ -175,6 +177,10 @@ describe('import and require in one program', () => {
 
 describe('test runners with their default configuration', () => {
   const spec = `${SCENARIO}\ntest('leases', async () => expect(await scenario()).toBe('${EXPECTED}'), 60000)\n`
+  const guide = codeBlocks('testing.md', readFileSync(join(ROOT, 'docs/guides/testing.md'), 'utf8'))
+    .map(({ code }) => code)
+    .join('\n')
+  const guideTests = guide.match(/^test\(/gm)?.length ?? assert.fail('the guide has no tests')
 
   test('Jest, on this version of Node.js and on 24', async () => {
     // In Jest, errors from native code are not instances of the test's Error class.
@@ -186,17 +192,27 @@ describe('test runners with their default configuration', () => {
         await leases.close()
       }, 60000)`
     const everySubpath = specifiers.map((specifier) => `require('${specifier}')\n`).join('')
-    const cwd = project({ 'leases.test.js': REQUIRES + everySubpath + spec + nativeError })
+    const jestGuide = toRequire(guide.replace(/.*'vitest'/, '')).replace(/\bvi\./g, 'jest.')
+    const cwd = project({
+      'leases.test.js': `${REQUIRES}${everySubpath}${spec}${nativeError}\n${jestGuide}`,
+      'fake-timers.test.js': `jest.useFakeTimers(); beforeEach(() => void jest.useFakeTimers())\n${jestGuide}`,
+    })
     for (const program of [process.execPath, join(toolchainBin('node24'), 'node')]) {
-      const { stdout } = await run(program, [consumerTool('.bin/jest'), '--json'], cwd, { TMPDIR: directory })
-      assert.equal(JSON.parse(stdout).numPassedTests, 2)
+      const { stdout } = await run(program, [consumerTool('.bin/jest'), '--json', '-i'], cwd, { TMPDIR: directory })
+      assert.equal(JSON.parse(stdout).numPassedTests, 2 + 2 * guideTests)
     }
   })
 
   test('Vitest', async () => {
-    const cwd = project({ 'leases.test.js': `import { expect, test } from 'vitest'${IMPORTS}${spec}` })
+    const cwd = project({
+      'leases.test.js': `${IMPORTS}${spec}${guide}`,
+      'fake-timers.test.js': `${guide}
+        import { beforeEach } from 'vitest'
+        vi.hoisted(() => vi.useFakeTimers())
+        beforeEach(() => void vi.useFakeTimers())`,
+    })
     const { stdout } = await run(consumerTool('.bin/vitest'), ['run', '--reporter=json'], cwd)
-    assert.equal(JSON.parse(stdout).numPassedTests, 1)
+    assert.equal(JSON.parse(stdout).numPassedTests, 1 + 2 * guideTests)
   })
 })
 

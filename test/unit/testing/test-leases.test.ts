@@ -1,0 +1,78 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { testLeases } from '../../../src/testing/index.js'
+
+test('a key held by the other process is renewed, and passes to a waiter on release', async () => {
+  const { leases, hold, advance, runUntil } = testLeases({ namespace: 'app' })
+  const held = await hold('k')
+  await assert.rejects(hold('k'), { code: 'ERR_LEASE_HELD' })
+  await assert.rejects(runUntil(leases.acquire('k', { waitMs: 60_000 })), { holder: 'other', waitedMs: 60_000 })
+  const waiter = leases.acquire('k')
+  await advance(1_000)
+  assert.equal(await held.release(), 'released')
+  assert.ok((await waiter).fence > held.fence)
+})
+
+test('concurrent runs on one key take turns', async () => {
+  const { leases, runUntil } = testLeases()
+  const fences = await runUntil(Promise.all(Array.from({ length: 50 }, () => leases.run('k', ({ fence }) => fence))))
+  assert.equal(new Set(fences).size, 50)
+})
+
+test('lose() works from inside the work, without a heartbeat and while disconnected', async () => {
+  const { leases, lose, disconnect, runUntil } = testLeases()
+  await assert.rejects(
+    leases.run('k', () => lose('k')),
+    { reason: 'missing' },
+  )
+  await assert.rejects(runUntil(leases.run('k', () => lose('k'))), { reason: 'missing' })
+  const manual = await leases.acquire('manual', { heartbeat: false })
+  await lose('manual')
+  const lease = await leases.acquire('k')
+  disconnect()
+  await lose('k')
+  assert.deepEqual([manual.signal.reason.reason, lease.signal.reason.reason], ['expired', 'expired'])
+})
+
+test('a lease survives a short outage, and a long one moves the leadership', async () => {
+  await using kit = testLeases()
+  const first = kit.leases.elect('k', { onError: () => {} }, ({ signal }) => once(signal, 'abort'))
+  await kit.advance(0)
+  const second = kit.other.elect('k', ({ signal }) => once(signal, 'abort'))
+  for (const [outageMs, leaders] of [
+    [5_000, [true, false]],
+    [20_000, [false, true]],
+  ] as const) {
+    kit.disconnect()
+    await kit.advance(outageMs)
+    kit.reconnect()
+    await kit.advance(20_000)
+    assert.deepEqual([first.isLeader, second.isLeader], leaders)
+  }
+})
+
+test('once() follows the test clock', async () => {
+  const { leases, advance } = testLeases({ now: new Date('2031-05-05T10:59:00Z') })
+  const ran = async () => (await leases.once('k', { everyMs: 3_600_000 }, () => {})).ran
+  assert.deepEqual([await ran(), await ran()], [true, false])
+  await advance(60_000)
+  assert.equal(await ran(), true)
+})
+
+test('a lease can be handed to the other process, and close() ends it', async () => {
+  const { leases, other, close } = testLeases()
+  const lease = await other.adopt(await (await leases.acquire('k')).detach())
+  await close()
+  assert.equal(lease.signal.reason.reason, 'closed')
+})
+
+test('mistakes are reported', async () => {
+  const { advance, lose, runUntil } = testLeases()
+  await assert.rejects(advance(-1), RangeError)
+  await assert.rejects(lose('k'), /"k": it is not held/)
+  await assert.rejects(runUntil(new Promise(() => {})), /still pending/)
+  await assert.rejects(runUntil((() => {}) as never), /needs a promise/)
+  assert.throws(() => testLeases({ now: new Date('never') }), /now must be a valid Date/)
+  assert.throws(() => testLeases({ ttl: 1 } as never), /unknown option "ttl"/)
+})
