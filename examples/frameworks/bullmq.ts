@@ -1,0 +1,35 @@
+/** Keeps an account locked from the moment that its export is queued until a BullMQ worker has finished it. */
+import { type ConnectionOptions, type Queue, UnrecoverableError, Worker } from 'bullmq'
+import { type Lease, LeaseLostError, type Leases } from 'holdfast'
+
+interface ExportJob {
+  readonly account: string
+  /** A secret: any process that can read it and reach the store can take the lease. */
+  readonly token: string
+}
+
+/** Returns false if an export of the account is already queued or running. */
+export async function enqueueExport(leases: Leases, queue: Queue<ExportJob>, account: string): Promise<boolean> {
+  // The TTL must cover the time in the queue. On Redis, more than 30 s needs the store's maxTtlMs.
+  await using lease = await leases.tryAcquire(`export:${account}`, { ttlMs: 30_000 })
+  if (!lease) return false
+  // If add() fails, the job may still have been queued. Otherwise the lease expires.
+  await queue.add('export', { account, token: await lease.detach() })
+  return true
+}
+
+export function exportWorker(
+  leases: Leases,
+  connection: ConnectionOptions,
+  exportAccount: (account: string, lease: Lease) => Promise<void>,
+): Worker<ExportJob> {
+  const processJob = async ({ data }: { data: ExportJob }) => {
+    await using lease = await leases.adopt(data.token).catch((error) => {
+      // The lease has expired, or this is a second delivery. A retry could not adopt it either.
+      throw error instanceof LeaseLostError ? new UnrecoverableError(error.message) : error
+    })
+    await exportAccount(data.account, lease)
+    lease.assertHeld()
+  }
+  return new Worker<ExportJob>('exports', processJob, { connection })
+}

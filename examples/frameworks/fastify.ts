@@ -1,0 +1,23 @@
+/** A Fastify route that handles one checkout per user at a time, across all replicas. */
+import Fastify from 'fastify'
+import { type Lease, LeaseError, type Leases } from 'holdfast'
+
+const schema = { params: { type: 'object', properties: { user: { type: 'string', pattern: '^[\\w-]{1,64}$' } } } }
+
+export function buildApp(leases: Leases, checkout: (user: string, lease: Lease) => Promise<object>) {
+  const app = Fastify()
+  app.addHook('onClose', () => leases.close({ drainMs: 25_000 }))
+
+  app.post<{ Params: { user: string } }>('/checkout/:user', { schema }, async ({ params: { user }, log }, reply) => {
+    try {
+      const result = await leases.tryRun(`checkout:${user}`, (lease) => checkout(user, lease))
+      return result.ran ? result.value : reply.code(409).send({ error: 'a checkout is in progress' })
+    } catch (error) {
+      if (!(error instanceof LeaseError)) throw error
+      // The message contains host names, so the client gets only the code.
+      log.warn(error)
+      return reply.code(503).header('Retry-After', '1').send({ error: error.code })
+    }
+  })
+  return app
+}

@@ -1,0 +1,18 @@
+/** A node-cron task that runs once per scheduled time across all replicas. */
+import type { Lease, Leases } from 'holdfast'
+import { runCoordinator } from 'holdfast/node-cron'
+import cron from 'node-cron'
+
+/** Returns a function to call on shutdown. */
+export function scheduleReport(leases: Leases, schedule: string, report: (time: Date, lease: Lease) => Promise<void>) {
+  const coordinator = runCoordinator(leases)
+  const task = cron.schedule(schedule, (context) => report(context.date, coordinator.leaseFor(context)), {
+    name: 'report',
+    distributed: true,
+    runCoordinator: coordinator,
+  })
+  return async () => {
+    await task.stop()
+    await leases.close({ drainMs: 25_000 })
+  }
+}

@@ -1,0 +1,114 @@
+/** Type-checks `examples/frameworks` and runs the examples on the real packages. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { cpSync, symlinkSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import knex from 'knex'
+import { connect } from '../../src/connect/index.js'
+import type { Lease } from '../../src/index.js'
+import { testLeases } from '../../src/testing/index.js'
+import { deferred } from '../../src/util/async.js'
+import { cliFixture, eventually } from '../support/cli/fixture.js'
+import { consumerTool, linkPackage, ROOT, run, writeFiles } from '../support/packaging.js'
+import { establishedRedis } from '../support/servers/redis.js'
+
+const cli = cliFixture()
+const app = writeFiles(cli.directory, { 'package.json': '{ "type": "module" }' })
+const example = (name: string) => import(join(app, `${name}.js`))
+const redis = await establishedRedis()
+const replicas = () => Promise.all([connect(redis.url()), connect(redis.url())])
+
+before(async () => {
+  cpSync(join(ROOT, 'examples/frameworks'), app, { recursive: true })
+  for (const name of ['@types/node', 'fastify', 'knex']) linkPackage(app, name)
+  for (const name of ['@nestjs', 'bullmq', 'node-cron'])
+    symlinkSync(consumerTool(name), join(app, 'node_modules', name))
+  symlinkSync(ROOT, join(app, 'node_modules/holdfast'))
+  await run(process.execPath, [join(ROOT, 'node_modules/typescript/bin/tsc')], app)
+})
+after(() => redis.end())
+
+test('node-cron: two replicas run each scheduled time once', async () => {
+  const { scheduleReport } = await example('node-cron')
+  const runs: { time: number; key: string; held: boolean }[] = []
+  const report = async (time: Date, { key, held }: Lease) => runs.push({ time: time.getTime(), key, held })
+  const stops = (await replicas()).map((leases) => scheduleReport(leases, '* * * * * *', report))
+  await eventually('two runs', () => runs.length >= 2).finally(() => Promise.all(stops.map((stop) => stop())))
+  assert.equal(new Set(runs.map(({ time }) => time)).size, runs.length)
+  assert.ok(runs.every(({ key, held }) => key === 'cron:report' && held))
+})
+
+test('NestJS: a job finishes after SIGTERM, and the next replica continues', async () => {
+  const start = () => cli.spawn(process.execPath, ['nestjs.js'], { env: { LOCK_URL: redis.url() } })
+  const fences = await Promise.all(
+    [start(), start()].map(async (replica) => {
+      const [, fence] = await replica.waitForOutput(/start (\d+)/)
+      replica.process.kill('SIGTERM')
+      const { stdout, stderr } = await replica.ended
+      assert.match(stdout, /^ready\n(?:start (\d+)\nend \1\n)+$/)
+      assert.equal(stderr, '')
+      return fence
+    }),
+  )
+  assert.notEqual(fences[0], fences[1])
+  await using leases = await connect(redis.url())
+  assert.equal(await leases.inspect('report'), null)
+})
+
+test('BullMQ: the key stays held in the queue, and a second delivery is refused', async (t) => {
+  const { enqueueExport, exportWorker } = await example('bullmq')
+  const { Queue } = createRequire(join(app, 'package.json'))('bullmq')
+  const connection = { host: '127.0.0.1', port: redis.port }
+  const queue = new Queue('exports', { connection })
+  const [producer, consumer] = await replicas()
+  t.after(() => Promise.all([queue.close(), consumer.close()]))
+  assert.equal(await enqueueExport(producer, queue, '42'), true)
+  await producer.close()
+  assert.equal(await enqueueExport(consumer, queue, '42'), false)
+  const queued = await consumer.inspect('export:42')
+  await queue.add('export', (await queue.getWaiting())[0].data)
+
+  const fences: bigint[] = []
+  const worker = exportWorker(consumer, connection, async (_: string, { fence }: Lease) => fences.push(fence))
+  t.after(() => worker.close())
+  const [[, error]] = await Promise.all([once(worker, 'failed'), once(worker, 'completed')])
+  assert.equal(error.name, 'UnrecoverableError')
+  assert.deepEqual(fences, [queued?.fence])
+  assert.equal(await consumer.inspect('export:42'), null)
+})
+
+test('Fastify: one checkout per user, and 503 without the store', async () => {
+  const { buildApp } = await example('fastify')
+  const { leases, disconnect } = testLeases()
+  const [started, finish] = [deferred(), deferred()]
+  const server = buildApp(leases, async (user: string) => {
+    started.resolve()
+    if (user === 'ann') await finish.promise
+    return { user }
+  })
+  const post = async (user: string) => (await server.inject({ method: 'POST', url: `/checkout/${user}` })).statusCode
+  const first = post('ann')
+  await started.promise
+  assert.deepEqual([await post('ann'), await post('bob'), await post('a%20b')], [409, 200, 400])
+  finish.resolve()
+  assert.deepEqual([await first, await post('ann')], [200, 200])
+  disconnect()
+  assert.equal(await post('ann'), 503)
+  await server.close()
+})
+
+test('Knex: replicas that start together apply each migration once', async (t) => {
+  const { migrate } = await example('knex')
+  const migration = (table: string) =>
+    `exports.up = (db) => db.schema.createTable('${table}', (table) => table.increments()); exports.down = () => {}`
+  const directory = writeFiles(join(app, 'migrations'), { '1.cjs': migration('a'), '2.cjs': migration('b') })
+  const connection = { filename: join(app, 'app.db') }
+  const applied = (await replicas()).map((leases) => {
+    const db = knex({ client: 'better-sqlite3', connection, useNullAsDefault: true, migrations: { directory } })
+    t.after(() => Promise.all([db.destroy(), leases.close()]))
+    return migrate(leases, db)
+  })
+  assert.deepEqual((await Promise.all(applied)).sort(), [[], ['1.cjs', '2.cjs']])
+})
