@@ -31,6 +31,9 @@ spec:
               # The image must contain tini. As PID 1 it reaps orphaned processes, which holdfast cannot do.
               command: [tini, --, holdfast, run]
               args:
+                # Skip a duplicate Job even if the first has finished. Must match the schedule. A manual Job counts too,
+                # and a pod that takes five minutes to start counts as the next run.
+                - --once-per=5m
                 # Wait briefly in case the previous run is finishing, then skip this run without failing.
                 - --wait=5s
                 - --conflict-exit-code=0

@@ -61,7 +61,7 @@ export async function watch<T>(source: WatchSource<T>, intervalMs: number, json:
  * Resolves with the exit code for the first signal. Node.js cannot exit while a write is blocked on a full pipe, so
  * during a write the signal is raised again with its default action.
  */
-function untilSignal(isWriting: () => boolean): Promise<number> {
+export function untilSignal(isWriting: () => boolean): Promise<number> {
   return new Promise((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const) {
       process.once(signal, async () => {

@@ -47,7 +47,7 @@ export class Signals {
     if (!this.#terminal) process.on('SIGTSTP', () => this.#suspend())
   }
 
-  /** Aborts with an {@link InterruptedError} when a signal ends the wait. */
+  /** Aborts with an {@link InterruptedError} on the first terminating signal, even if that is forwarded. */
   get interrupted(): AbortSignal {
     return this.#abort.signal
   }
@@ -65,8 +65,8 @@ export class Signals {
   }
 
   #interruptOrForward(signal: NodeJS.Signals): void {
-    if (!this.#tree) this.#abort.abort(new InterruptedError(signal))
-    else if (!this.#reachedCommand(signal)) this.#tree.signal(signal)
+    this.#abort.abort(new InterruptedError(signal))
+    if (this.#tree && !this.#reachedCommand(signal)) this.#tree.signal(signal)
   }
 
   /**

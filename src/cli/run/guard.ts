@@ -22,8 +22,8 @@ export interface GuardEvents extends TerminationEvents {
 /**
  * Terminates the command and its descendants before another process can acquire the lease.
  *
- * If the deadline approaches without a renewal, it sends TERM and then KILL. It does the same after a revocation, since
- * the key stays held while the command cleans up. After any other loss it sends KILL immediately.
+ * If the deadline approaches without a renewal, it sends TERM and then KILL. It does the same after a revocation or the
+ * maximum hold time, since the key stays held while the command cleans up. After any other loss it sends KILL at once.
  */
 export class Guard {
   readonly #lease: GuardedLease
@@ -100,6 +100,13 @@ export class Guard {
     return true
   }
 
+  /** Terminates the processes that are left after {@link commandEnded} has returned true. */
+  terminateLeftovers(): Promise<readonly ProcessInfo[]> {
+    this.#terminate(this.#endOfGrace())
+    if (this.#lease.signal.aborted) this.#handleLoss()
+    return this.terminated
+  }
+
   /** Completes a termination that the watchdog began, without sending TERM again. */
   finish(): void {
     this.#wasTermSent = true
@@ -113,12 +120,14 @@ export class Guard {
     this.#lease.signal.removeEventListener('abort', this.#onAbort)
   }
 
+  #endOfGrace(): number {
+    return Math.min(this.#clock.now() + this.#plan.graceMs, this.#deadline - this.#plan.marginMs)
+  }
+
   #handleLoss(): void {
     const reason: unknown = this.#lease.signal.reason
-    const now = this.#clock.now()
-    const isRevoked = reason instanceof LeaseLostError && reason.reason === 'revoked'
-    const latest = this.#deadline - this.#plan.marginMs
-    const killAt = isRevoked ? Math.min(now + this.#plan.graceMs, latest) : now
+    const isStillLocked = reason instanceof LeaseLostError && ['revoked', 'max-hold'].includes(reason.reason)
+    const killAt = isStillLocked ? this.#endOfGrace() : this.#clock.now()
     if (this.#state === 'watching') this.#terminate(killAt)
     else this.#killAt = Math.min(this.#killAt, killAt)
   }

@@ -18,6 +18,7 @@ export interface ProgressOptions {
   readonly quiet: boolean
   /** 0 for a single attempt. */
   readonly waitMs: number
+  readonly limit: number
 }
 
 /** Names the store in a message. A file path comes with the host name, which mail from cron may not show. */
@@ -70,10 +71,11 @@ export class Progress {
   }
 
   /** Reports that a signal cancelled the wait. */
-  interrupted(signal: string): void {
+  interrupted(signal: string, hasCommand: boolean): void {
     if (this.#options.quiet) return
     const waited = formatDuration(this.#clock.now() - this.#startedAt)
-    say(`${signal} interrupted the wait for ${this.#name} after ${waited}; the command was not started`)
+    const effect = hasCommand ? '; the command was not started' : ''
+    say(`${signal} interrupted the wait for ${this.#name} after ${waited}${effect}`)
   }
 
   #onAttempt(event: AttemptEvent): void {
@@ -111,6 +113,11 @@ export class Progress {
   }
 
   async #reportHolder(held: Obstacle & { readonly kind: 'held' }, waiting: string): Promise<void> {
+    const { limit } = this.#options
+    if (limit > 1)
+      return say(
+        `all ${limit} permits of ${this.#name} are taken; ${waiting}${this.#upTo} (${formatStore(this.#target)})`,
+      )
     const { holder } = held
     const holding = await this.#inspect().catch(() => null)
     // Skip the message if the wait ended or the holder changed during the lookup.

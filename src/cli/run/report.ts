@@ -23,6 +23,9 @@ export type Outcome =
   | 'usage'
   | 'fault'
 
+/** With `--once-per`: the command has already run in the current period. */
+export class SlotDoneError extends Error {}
+
 /** The lease that the run is for. Fields are `null` until the options have been validated. */
 export interface RunSubject {
   readonly namespace: string | null
@@ -42,7 +45,7 @@ export class Report {
   readonly #onExit = (exitCode: number) => this.#log?.writeNow(this.#outcomeRecord('fault', exitCode))
   #subject: RunSubject
   #waits = false
-  #outcome: Outcome = 'completed'
+  #outcome: Outcome | 'done' = 'completed'
   #message: string | null = null
   #reason: LossReason | null = null
   #fence: bigint | null = null
@@ -95,8 +98,9 @@ export class Report {
     }
   }
 
+  /** Only the log distinguishes a period that is done from other conflicts. */
   get outcome(): Outcome {
-    return this.#outcome
+    return this.#outcome === 'done' ? 'held' : this.#outcome
   }
 
   warning({ code, message }: LeaseWarning): void {
@@ -149,17 +153,17 @@ export class Report {
     this.#message = errorMessage(error)
     const cause = error instanceof Error ? (error.cause ?? error) : error
     if (cause instanceof AcquireTimeoutError) this.#outcome = 'held'
+    else if (cause instanceof SlotDoneError) this.#outcome = 'done'
     else if (cause instanceof StoreUnavailableError && cause.why !== undefined) this.#outcome = 'not-ready'
     else this.#outcome = BY_EXIT_CODE[exitCode ?? EXIT.software] ?? 'fault'
   }
 
-  /** Writes the outcome and closes the log. */
-  async conclude(exitCode: number): Promise<void> {
+  /** Writes the outcome. Later events are not logged. */
+  conclude(exitCode: number): void {
     if (!this.#log) return
     this.#isConcluded = true
     process.off('exit', this.#onExit)
     this.#log.write(this.#outcomeRecord(this.#outcome, exitCode))
-    await this.#log.close()
   }
 
   #recordLoss(reason: LossReason, fields: Readonly<Record<string, unknown>>): void {
@@ -172,7 +176,7 @@ export class Report {
     if (!this.#isConcluded) this.#log?.write({ ...this.#commonFields(event), ...fields })
   }
 
-  #outcomeRecord(outcome: Outcome, exitCode: number): Record<string, unknown> {
+  #outcomeRecord(outcome: Outcome | 'done', exitCode: number): Record<string, unknown> {
     const waitedMs = this.#waitedMs ?? (this.#subject.store !== null ? this.#clock.now() - this.#startedAt : null)
     return {
       ...this.#commonFields('outcome'),

@@ -1,7 +1,8 @@
-/** Validates the options of `holdfast run`. */
+/** Validates the options of `run`, `elect` and `acquire`. */
 
 import { parseDuration, parseDurationOrForever } from '../../connect/duration.js'
 import { DEFAULTS, MAX_FENCE_FLOOR } from '../../core/options.js'
+import { MAX_LIMIT } from '../../core/patterns/semaphore.js'
 import { parseKey } from '../commands/common.js'
 import { EXIT, usageError } from '../exit.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
@@ -10,7 +11,13 @@ import { createPlan, type Durations } from './plan.js'
 
 export interface Request {
   readonly key: string
+  /** Empty for `acquire`. */
+  readonly command: readonly string[]
   readonly target: Target
+  readonly limit: number
+  readonly oncePerMs: number | undefined
+  readonly maxHoldMs: number | undefined
+  readonly cgroup: boolean
   readonly durations: Durations
   readonly fenceFloor: bigint
   readonly label: string | undefined
@@ -37,10 +44,15 @@ export function parseRequest(parsed: Parsed): Request {
   }
   const target = resolveTarget(parsed)
   // Reject a TTL that is too short for the grace period before the store is opened.
-  createPlan(durations.ttlMs, durations.graceMs)
+  if (parsed.command.length > 0) createPlan(durations.ttlMs, durations.graceMs)
   return {
     key,
+    command: parsed.command,
     target,
+    limit: parseLimit(parsed),
+    oncePerMs: positiveDurationOption(parsed, 'once-per'),
+    maxHoldMs: positiveDurationOption(parsed, 'max-hold'),
+    cgroup: has(parsed, 'cgroup'),
     durations,
     fenceFloor: parseFenceFloor(getOption(parsed, 'fence-floor')),
     label: getOption(parsed, 'label'),
@@ -52,6 +64,22 @@ export function parseRequest(parsed: Parsed): Request {
     quiet: has(parsed, 'quiet'),
     trustRestart: has(parsed, 'trust-restart'),
   }
+}
+
+export function positiveDurationOption(parsed: Parsed, name: string): number | undefined {
+  const text = getOption(parsed, name)
+  const ms = text === undefined ? undefined : parseDuration(`--${name}`, text)
+  if (ms === 0) throw usageError(`--${name} must be longer than 0s; give a duration such as 5m, or omit the option`)
+  return ms
+}
+
+function parseLimit(parsed: Parsed): number {
+  const text = getOption(parsed, 'limit')
+  if (text === undefined) return 1
+  const other = ['once-per', 'exclusive'].find((name) => has(parsed, name))
+  if (other) throw usageError(`--limit and --${other} cannot be used together`)
+  if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_LIMIT) return Number(text)
+  throw usageError(`--limit must be an integer from 1 to ${MAX_LIMIT}, but got ${JSON.stringify(text)}`)
 }
 
 function parseWait(parsed: Parsed): number {

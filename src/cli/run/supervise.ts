@@ -20,7 +20,11 @@ import type { Plan } from './plan.js'
 import type { Progress } from './progress.js'
 import type { Report } from './report.js'
 
+/** `elect` continues afterwards, so it keeps the store open and terminates the processes that the command leaves. */
+export type RunMode = 'run' | 'elect'
+
 export interface RunContext {
+  readonly mode: RunMode
   readonly lease: Lease
   readonly command: readonly string[]
   readonly env: Readonly<Record<string, string>>
@@ -101,10 +105,11 @@ async function guardCommand(
   tree: ProcessTree,
   watchdog: WatchdogLink,
 ): Promise<number> {
-  const { lease, plan, signals, progress, report, environment } = context
+  const { mode, lease, plan, signals, progress, report, environment } = context
   watchdog.attach(tree)
   report.started(tree.root.pid)
   const name = JSON.stringify(lease.key)
+  let hasLeftovers = false
   const guard = new Guard(
     lease,
     environment.clock,
@@ -115,10 +120,12 @@ async function guardCommand(
       terminating: (killInMs) => {
         watchdog.announceTermination(killInMs)
         report.terminating(killInMs)
+        const next = `SIGKILL follows in ${formatDuration(killInMs)}`
+        if (hasLeftovers) return say(`sent SIGTERM to the processes that the command left running, ${next}`)
         const why = lease.signal.aborted
           ? ''
           : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}; `
-        say(`${why}sent SIGTERM to the command, SIGKILL follows in ${formatDuration(killInMs)}`)
+        say(`${why}sent SIGTERM to the command, ${next}`)
       },
       killing: () => {
         watchdog.announceTermination(0)
@@ -145,12 +152,14 @@ async function guardCommand(
   // Do not wait forever for a command that cannot be killed; report it along with the loss.
   const end = await Promise.race([exited, guard.terminated.then(() => null)])
   if (isCrashing) return new Promise(() => {})
+  hasLeftovers = mode === 'elect' && end?.wasProtected === true && !tree.scan().isGone
+  if (hasLeftovers) await guard.terminateLeftovers()
   const survivors = end?.wasProtected ? tree.leftBehind() : await guard.terminated
   signals.stop()
   running.delete(tree)
   const watchdogStopped = watchdog.stop()
   const outcome = await lease.release()
-  await Promise.all([watchdogStopped, context.close()])
+  await Promise.all([watchdogStopped, mode === 'run' && context.close()])
   if (!end?.wasProtected) return reportLoss(context, end?.ended ?? null, survivors, outcome)
 
   if (survivors.length > 0)
@@ -195,7 +204,7 @@ async function reportNotStarted(
 }
 
 function reportLoss(
-  { lease, progress, report }: RunContext,
+  { mode, lease, progress, report }: RunContext,
   ended: CommandResult | null,
   survivors: readonly ProcessInfo[],
   outcome: ReleaseResult,
@@ -210,7 +219,8 @@ function reportLoss(
         : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}`
   const how = ended?.kind === 'ended' ? `; the command ${ended.description}` : ''
   report.lost(reason instanceof LeaseLostError ? reason.reason : outcome === 'lost' ? 'missing' : 'expired', what)
-  say(`${what}${how}; exit ${EXIT.lost}: ${lossAdvice(reason, progress.renewalError)}`)
+  const advice = mode === 'run' ? `; exit ${EXIT.lost}: ${lossAdvice(reason, progress.renewalError)}` : ''
+  say(`${what}${how}${advice}`)
   reportSurvivors(survivors)
   return EXIT.lost
 }
@@ -219,6 +229,7 @@ const isTimeout = (error: unknown): boolean => error instanceof CallTimeoutError
 
 function lossAdvice(reason: unknown, renewalError: unknown): string {
   const why = reason instanceof LeaseLostError ? reason.reason : 'expired'
+  if (why === 'max-hold') return 'find out why the command took so long, or raise --max-hold'
   if (why === 'revoked') return 'find out who revoked the lease before you run the command again'
   if (why === 'expired' && renewalError !== null && !isTimeout(renewalError))
     return 'check the store, then run the command again'

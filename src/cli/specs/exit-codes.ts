@@ -10,50 +10,85 @@ export interface ExitCode {
 
 /** Exit codes for `--help` and the manual page. A test compares docs/reference/cli.md with this table. */
 export const EXIT_CODES: readonly ExitCode[] = [
-  { code: "the command's own", commands: ['run'], meaning: 'the command exited while the lease was still held' },
+  {
+    code: "the command's own",
+    commands: ['run', 'elect'],
+    meaning: 'the command exited while the lease was still held',
+  },
   {
     code: '128 + n',
-    commands: ['run', 'ls', 'show', 'revoke', 'doctor', 'simulate'],
+    commands: ['run', 'leader', 'acquire', 'ls', 'show', 'revoke', 'doctor', 'simulate'],
     meaning: 'signal n ended the command, wait, watch, prompt or simulation (129: HUP, 130: INT, 137: KILL, 143: TERM)',
   },
   {
     code: `${EXIT.ok}`,
-    commands: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
+    commands: [
+      'elect',
+      'leader',
+      'acquire',
+      'renew',
+      'release',
+      'ls',
+      'show',
+      'revoke',
+      'doctor',
+      'fence',
+      'simulate',
+      'completion',
+      'help',
+    ],
     meaning: 'success',
   },
   {
     code: `${EXIT.no}`,
-    commands: ['show', 'revoke', 'simulate'],
+    commands: ['leader', 'show', 'revoke', 'simulate'],
     meaning: 'the key is not held, `revoke --force` was not confirmed, or `simulate` found a violation',
   },
   { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },
   {
     code: `${EXIT.unavailable}`,
-    commands: ['run', 'ls', 'show', 'revoke', 'doctor'],
+    commands: ['run', 'leader', 'acquire', 'renew', 'release', 'ls', 'show', 'revoke', 'doctor'],
     meaning: 'the store is unavailable, so the state of the key is unknown',
   },
   { code: `${EXIT.software}`, meaning: 'internal error; set `HOLDFAST_DEBUG=1` for a stack trace' },
   {
     code: `${EXIT.output}`,
-    commands: ['ls', 'show', 'revoke', 'doctor', 'fence', 'simulate', 'completion', 'help'],
+    commands: [
+      'leader',
+      'acquire',
+      'renew',
+      'release',
+      'ls',
+      'show',
+      'revoke',
+      'doctor',
+      'fence',
+      'simulate',
+      'completion',
+      'help',
+    ],
     meaning: 'writing to stdout failed, so the output is incomplete; a closed pipe is not an error',
   },
   {
     code: `${EXIT.held}`,
-    commands: ['run'],
-    meaning: 'the key was held or the store was not ready when the wait ended (see `-E` and `--not-ready-exit-code`)',
+    commands: ['run', 'acquire'],
+    meaning: 'the key was held or the store was not ready when the wait ended, or `run --once-per` has already run',
   },
-  { code: `${EXIT.lost}`, commands: ['run'], meaning: 'the lease was lost while the command ran' },
+  {
+    code: `${EXIT.lost}`,
+    commands: ['run', 'elect', 'renew', 'release'],
+    meaning: 'the lease was lost while the command ran, or before `renew` or `release`',
+  },
   {
     code: `${EXIT.unsafe}`,
-    commands: ['run', 'ls', 'show', 'revoke', 'doctor'],
+    commands: ['run', 'elect', 'leader', 'acquire', 'renew', 'release', 'ls', 'show', 'revoke', 'doctor'],
     meaning:
       'the store is unsafe: for example, a corrupt or foreign file, a network file system, a replica, ' +
       'Redis with eviction, or a connection pooler',
   },
   {
     code: `${EXIT.notExecutable}, ${EXIT.notFound}`,
-    commands: ['run'],
+    commands: ['run', 'elect'],
     meaning: 'the command is not executable (126) or was not found (127)',
   },
 ]

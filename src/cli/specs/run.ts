@@ -1,4 +1,5 @@
-import { type CommandSpec, HELP, STORE } from './spec.js'
+import { METRICS_LISTEN } from './metrics.js'
+import { type CommandSpec, HELP, type OptionSpec, STORE } from './spec.js'
 
 export const RUN: CommandSpec = {
   name: 'run',
@@ -19,6 +20,7 @@ export const RUN: CommandSpec = {
     { name: 'wait-for-store', help: 'also wait for a store that is not reachable yet, instead of exiting with 69' },
     { name: 'no-wait', short: 'n', help: 'try once, and exit with 75 if the key is held' },
     { name: 'nonblock', help: 'the same as --no-wait, as in flock' },
+    { name: 'exclusive', short: 'x', help: 'take an exclusive lock, as in flock; this is the default' },
     { name: 'command', short: 'c', value: 'TEXT', help: 'run TEXT with /bin/sh -c, instead of a command after --' },
     {
       name: 'conflict-exit-code',
@@ -36,6 +38,13 @@ export const RUN: CommandSpec = {
       value: 'DURATION',
       help: 'time from TERM to KILL (default: the smaller of 5s and a fifth of the TTL)',
     },
+    {
+      name: 'once-per',
+      value: 'DURATION',
+      help: 'run at most once in each period of this length, counted in UTC; a repeat exits with 75 (see -E)',
+    },
+    { name: 'limit', value: 'N', help: 'let up to N commands run at the same time (default: 1)' },
+    { name: 'max-hold', value: 'DURATION', help: 'terminate the command after this long, as if the lease were lost' },
     {
       name: 'min-hold',
       value: 'DURATION',
@@ -66,6 +75,7 @@ export const RUN: CommandSpec = {
       choice: 'file',
       help: "write metrics to FILE (*.prom) for node_exporter's textfile collector",
     },
+    METRICS_LISTEN,
     { name: 'quiet', short: 'q', help: 'print only errors and warnings' },
     {
       name: 'json-log',
@@ -92,6 +102,11 @@ export const RUN: CommandSpec = {
     ],
     ['holdfast run k -- sh -c \'echo "$HOLDFAST_FENCE"\'', 'print the fencing token, which increases with each holder'],
     ['holdfast run --store redis://cache:6379 nightly -- ./backup.sh', 'run one backup at a time across all hosts'],
+    ['holdfast run -n --once-per 1h report -- ./report.sh', 'run once an hour, however many hosts try'],
+    ['holdfast run --limit 5 exports -- ./export.sh', 'run up to five exports at a time'],
     ['holdfast run --ttl 30s --grace 10s k -- ./worker', 'allow ten seconds for cleanup if renewal fails'],
   ],
 }
+
+/** Selects options of `run` for a command in which they have the same meaning. */
+export const runOptions = (...names: string[]): OptionSpec[] => RUN.options.filter(({ name }) => names.includes(name))

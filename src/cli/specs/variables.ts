@@ -15,12 +15,14 @@ export const INPUT_VARIABLES: readonly Variable[] = [
     name: 'XDG_STATE_HOME',
     meaning: 'the base directory of the default lease file, `holdfast/leases.db` (default: `~/.local/state`)',
   },
+  { name: 'HOLDFAST_OWNER', meaning: 'for `renew` and `release`: the secret token that `acquire` printed' },
+  { name: 'HOLDFAST_FENCE', meaning: 'for `renew` and `release`: if set, it must match `HOLDFAST_OWNER`' },
   { name: 'HOLDFAST_DEBUG', meaning: 'if `1`, print stack traces and Node.js warnings' },
 ]
 
 /** Variables that `run` sets for its command. */
 export const CHILD_VARIABLES: readonly Variable[] = [
-  { name: 'HOLDFAST_KEY', meaning: 'the key that is held' },
+  { name: 'HOLDFAST_KEY', meaning: 'the key that is held; with `--limit`, the key of the permit' },
   {
     name: 'HOLDFAST_FENCE',
     meaning: 'the fencing token, which is greater than that of every earlier holder of the key',

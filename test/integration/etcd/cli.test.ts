@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
-import { exerciseCommands } from '../../support/cli/store-scenarios.js'
+import { exerciseCommands, exerciseDetachedLease } from '../../support/cli/store-scenarios.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 
 const cli = cliFixture()
@@ -17,6 +17,8 @@ describe('etcds://', () => {
     assert.match(doctor, /^etcd at localhost:\d+, version 3\./)
     assert.match(doctor, /3\.4\.31/, 'the Debian release has known bugs')
   })
+
+  test('acquire, renew and release', () => exerciseDetachedLease(cli, env))
 
   test('reports errors in one line without the password', async () => {
     for (const [url, code, expected] of [

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
+import { exerciseDetachedLease } from '../../support/cli/store-scenarios.js'
 import { establishedServers } from '../../support/redis/quorum.js'
 import type { RedisServer } from '../../support/servers/redis.js'
 import { until } from '../../support/until.js'
@@ -57,6 +58,8 @@ describe('three Redis servers', () => {
   })
   after(() => Promise.all(servers.map((server) => server.end())))
   const location = () => `the quorum of ${servers.map(({ port }) => `redis at 127.0.0.1:${port}`).join(', ')}`
+
+  test('acquire, renew and release', () => exerciseDetachedLease(cli, env))
 
   test('run, ls, show and revoke name every server and redact passwords', async () => {
     const holder = cli.start(['run', ...storeArgs(urls), 'k', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })

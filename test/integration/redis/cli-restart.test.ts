@@ -28,6 +28,23 @@ describe('a server that was restarted without its data', () => {
     await server.start({ empty: true })
   }
 
+  test('elect starts without the server, stops its command in an outage, and leads again', async () => {
+    await server.kill()
+    const command = `trap 'echo stopped; exit' TERM; echo "term $HOLDFAST_FENCE"; sleep 300 & wait`
+    const options = ['--ttl', '5s', '--grace', '1.5s', '--restart-delay', '10ms', '--trust-restart']
+    const leader = cli.start(['elect', ...options, 'elected', '-c', command], { env: env('30s') })
+    await leader.waitForOutput(/is unavailable .*still trying/)
+    await server.start({ empty: true })
+    await leader.waitForOutput(/^term/)
+    await server.kill()
+    await leader.waitForOutput(/campaigning/)
+    await server.start({ empty: true })
+    const [, first = '', second = ''] = await leader.waitForOutput(/^term (\d+)\nstopped\nterm (\d+)\n/)
+    assert.ok(BigInt(second) > BigInt(first))
+    leader.process.kill('SIGTERM')
+    assert.equal((await leader.ended).code, 0)
+  })
+
   test('run reports the grace period, waits and acquires the key', async () => {
     const restartedAt = performance.now()
     await restart()

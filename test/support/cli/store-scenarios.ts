@@ -55,3 +55,19 @@ export async function assertKillStopsCommand(cli: CliFixture, env: Env, options:
   assert.equal((await next.ended).stdout, 'done\n')
   await holder.ended
 }
+
+/** Acquires, renews and releases a lease in separate processes, with the same variables throughout. */
+export async function exerciseDetachedLease(cli: CliFixture, storeEnv: NodeJS.ProcessEnv): Promise<void> {
+  let env = storeEnv
+  const json = async (expected: number, ...args: string[]) => {
+    const { code, stdout, stderr } = await cli.run([...args, '--json', 'detached'], { env })
+    assert.equal(code, expected, `${args[0]}: ${stderr}`)
+    return JSON.parse(stdout)
+  }
+  const { owner, fence } = await json(0, 'acquire', '--ttl', '20s', '--label', 'deploy')
+  env = { ...env, HOLDFAST_OWNER: owner, HOLDFAST_FENCE: fence }
+  for (let i = 0; i < 2; i++) assert.equal((await json(0, 'renew')).outcome, 'renewed')
+  assert.deepEqual(await json(0, 'leader'), { label: 'deploy', fence })
+  assert.equal((await json(0, 'release')).outcome, 'released')
+  assert.equal(await json(1, 'leader'), null)
+}

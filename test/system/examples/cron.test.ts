@@ -29,6 +29,7 @@ function cron(host: ExampleHost, crontab: string): Running {
   const mailer = `#!/bin/sh\ncat >> "${host.directory}/mail"\n`
   writeFileSync(host.path('sbin/sendmail'), mailer, { mode: 0o755 })
   for (const each of ['empty', 'spool']) mkdirSync(host.path(each))
+  host.command('send-digest', 'true')
   host.write('crontab', crontab)
   return host.start(`
     mount -t tmpfs tmpfs /run
@@ -47,6 +48,19 @@ const lines = (host: ExampleHost, start: string) =>
     .text('log')
     .split('\n')
     .filter((line) => line.startsWith(start))
+
+test('the hourly line of the crontab skips a repeat silently', withFaketime, async () => {
+  const [, args = ''] = /^0 .* holdfast (.*) -- /m.exec(exampleText('crontab')) ?? []
+  const runAt = async (time: string) => {
+    const env = { LD_PRELOAD: faketime, FAKETIME: `@2026-12-01 ${time}`, FAKETIME_DONT_FAKE_MONOTONIC: '1', TZ: 'UTC' }
+    const { code, stdout, stderr } = await cli.run([...args.split(' '), '--', 'printf', 'ran'], { env })
+    return `${code} ${stdout}${stderr}`
+  }
+  assert.deepEqual(
+    [await runAt('03:00:00'), await runAt('03:58:00'), await runAt('04:00:00')],
+    ['0 ran', '0 ', '0 ran'],
+  )
+})
 
 describe('the crontab', { concurrency: true }, () => {
   test('a slow job never overlaps, skipped runs send no mail, and the nightly job runs', options, async () => {

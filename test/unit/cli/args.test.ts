@@ -78,7 +78,7 @@ describe('usage errors', () => {
     ['run', ['--tll', '5s', 'k', '--', 'x'], /unknown option "--tll".*; did you mean --ttl\?/],
     ['run', ['--nowait', 'k', '--', 'x'], /did you mean --no-wait\?/],
     ['run', ['--frobnicate', 'k', '--', 'x'], /unknown option "--frobnicate".*; see holdfast run --help/],
-    ['run', ['-x', 'k', '--', 'x'], /unknown option "-x"/],
+    ['run', ['-z', 'k', '--', 'x'], /unknown option "-z"/],
     ['run', ['k', '--ttl', '--', 'x'], /--ttl needs a value/],
     ['run', ['--ttl', '--quiet', 'k', '--', 'x'], /--ttl needs a value/],
     ['run', ['--quiet=yes', 'k', '--', 'x'], /--quiet takes no value/],

@@ -1,0 +1,46 @@
+import { decodeToken } from '../../core/handoff-token.js'
+import { systemEnvironment } from '../../runtime/environment.js'
+import { assertDetachable, releaseDetached } from '../detached-lease.js'
+import { CliError, EXIT } from '../exit.js'
+import { formatDuration } from '../output/duration.js'
+import { print, say } from '../output/output.js'
+import { shellWord } from '../output/shell.js'
+import { has, type Parsed } from '../parser/args.js'
+import { assertUtf8Arguments } from '../process/child.js'
+import { acquireLease } from '../run/acquire.js'
+import { Report } from '../run/report.js'
+import { parseRequest } from '../run/request.js'
+import { openSession } from '../run/session.js'
+import { closeWithTimeout } from './common.js'
+
+/** `holdfast acquire`: detaches a lease and prints its token. Prints nothing to stdout on failure. */
+export async function acquire(parsed: Parsed): Promise<number> {
+  assertUtf8Arguments(process.argv)
+  const request = parseRequest(parsed)
+  const { key, durations, quiet } = request
+  const report = new Report(null, systemEnvironment().clock, key)
+  const session = await openSession(request, report, (store) => assertDetachable(store, durations))
+  try {
+    const lease = await acquireLease(session)
+    if (typeof lease === 'number') return lease
+    const { fence, ttlMs } = lease
+    let owner: string | undefined
+    try {
+      owner = await lease.detach()
+      const text = has(parsed, 'json')
+        ? JSON.stringify({ namespace: session.namespace, key, owner, fence: String(fence), ttlMs })
+        : `export HOLDFAST_OWNER=${shellWord(owner)}\nexport HOLDFAST_FENCE=${fence}`
+      if (!(await print(`${text}\n`)))
+        throw new CliError('could not print HOLDFAST_OWNER because stdout is closed', { exitCode: EXIT.output })
+    } catch (error) {
+      // The caller has no token with which to release the lease. If this fails too, the lease expires.
+      await (owner === undefined ? lease.release() : releaseDetached(session.store, decodeToken(owner))).catch(() => {})
+      throw error
+    }
+    if (!quiet && !has(parsed, 'ttl'))
+      say(`the lease on ${JSON.stringify(key)} expires in ${formatDuration(ttlMs)}; set --ttl, or use holdfast renew`)
+    return EXIT.ok
+  } finally {
+    await closeWithTimeout(session.leases)
+  }
+}

@@ -1,0 +1,115 @@
+/** Acquires the key of a request, and explains why if that is not possible. */
+import { formatExactDuration } from '../../connect/duration.js'
+import type { Lease } from '../../core/lease.js'
+import type { AcquireOptions } from '../../core/options.js'
+import { beginSlot, planSlot } from '../../core/patterns/once.js'
+import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
+import { systemEnvironment } from '../../runtime/environment.js'
+import { CliError, EXIT, exitCodeOf, signalExitCode, signalName } from '../exit.js'
+import { formatDuration } from '../output/duration.js'
+import { describeHolding } from '../output/holdings.js'
+import { isoTime } from '../output/wall-time.js'
+import { InterruptedError } from '../process/signals.js'
+import { forceRevokeAdvice, revokeAdvice } from '../stores/target.js'
+import { formatStore } from './progress.js'
+import { SlotDoneError } from './report.js'
+import type { Request } from './request.js'
+import type { Session } from './session.js'
+
+/** Returns the lease, or an exit code if the command ends without a further message. */
+export async function acquireLease(session: Session): Promise<Lease | number> {
+  const { request, signals, progress, report } = session
+  const interrupted = ({ number }: InterruptedError): number => {
+    const signal = signalName(number)
+    report.interrupted(signal)
+    progress.interrupted(signal, request.command.length > 0)
+    return signalExitCode(number)
+  }
+  try {
+    const lease = await requestLease(session)
+    await progress.endWait()
+    // Treat a signal that coincides with the grant as having cancelled the wait.
+    if (!signals.interrupted.aborted) return lease
+    await lease.release()
+    return interrupted(signals.interrupted.reason as InterruptedError)
+  } catch (error) {
+    await progress.endWait()
+    if (error instanceof InterruptedError) return interrupted(error)
+    if (error instanceof AcquireTimeoutError || error instanceof SlotDoneError) return reportConflict(error, session)
+    if (error instanceof LeaseLostError || exitCodeOf(error) !== EXIT.held) throw error
+    throw notReadyError(error as Error, request)
+  }
+}
+
+function requestLease(session: Session): Promise<Lease> {
+  const { leases, request, signals, store } = session
+  const { key, limit, oncePerMs, maxHoldMs, waitMs, durations } = request
+  const options: AcquireOptions = {
+    waitMs,
+    minHoldMs: durations.minHoldMs,
+    ...(maxHoldMs !== undefined && { maxHoldMs }),
+    // The lease must not be freed when holdfast alone dies. WatchdogLink later ties it to the command and watchdogs.
+    ...(store.traits.detachable && { life: 'outlives-process' }),
+    signal: signals.interrupted,
+  }
+  if (oncePerMs !== undefined) return acquireSlot(session, oncePerMs, options)
+  return limit > 1 ? leases.semaphore(key, { limit }).acquire(options) : leases.acquire(key, options)
+}
+
+/** Resolves with the lease once the period in which the wait began has been recorded. */
+async function acquireSlot({ leases, request }: Session, everyMs: number, options: AcquireOptions): Promise<Lease> {
+  const plan = planSlot({ everyMs }, systemEnvironment().clock.wall())
+  const lease = await leases.acquire(request.key, options)
+  try {
+    if (await beginSlot(lease, plan)) return lease
+    const period = `the ${formatExactDuration(everyMs)} period from ${isoTime(Number(plan.slot))}`
+    throw new SlotDoneError(
+      `${JSON.stringify(lease.key)} has already run in ${period} (${formatStore(request.target)})`,
+    )
+  } catch (error) {
+    await lease.release()
+    throw error
+  }
+}
+
+async function reportConflict(error: AcquireTimeoutError | SlotDoneError, session: Session): Promise<number> {
+  const { quiet, conflictExitCode } = session.request
+  // With `--quiet -E 0`, a conflict is expected. Any output would make cron send mail for every skipped run.
+  if (quiet && conflictExitCode === 0) {
+    session.report.failed(error, conflictExitCode)
+    return EXIT.ok
+  }
+  const message =
+    error instanceof AcquireTimeoutError
+      ? await describeConflict(error, session)
+      : `${error.message}; to run it again now, omit --once-per`
+  throw new CliError(message, { exitCode: conflictExitCode, cause: error })
+}
+
+const waitAdvice = (waitMs: number): string => (waitMs === 0 ? 'wait for it with --wait 5m' : 'wait longer with --wait')
+
+/** Unlike a conflict, this does not mean that another host runs the job, so `--quiet` never hides it. */
+function notReadyError(error: Error, { command, waitMs, conflictExitCode, notReadyExitCode }: Request): CliError {
+  const exitCode = notReadyExitCode ?? conflictExitCode
+  const flag =
+    notReadyExitCode === undefined
+      ? `as for a held key; use --not-ready-exit-code ${EXIT.unavailable} to distinguish the two`
+      : 'set by --not-ready-exit-code'
+  const effect = command.length > 0 ? `. The command did not run (exit ${exitCode}, ${flag})` : ''
+  const advice = `try again, or ${waitAdvice(waitMs)}${effect}`
+  return new CliError(`${error.message}; ${advice}`, { exitCode, cause: error })
+}
+
+async function describeConflict(error: AcquireTimeoutError, { leases, request }: Session): Promise<string> {
+  const { key, target, waitMs, limit } = request
+  const waited = waitMs > 0 ? `; waited ${formatDuration(error.waitedMs)}` : ''
+  const advice = `${waited} (${formatStore(target)}); ${waitAdvice(waitMs)}`
+  if (limit > 1) return `all ${limit} permits of ${JSON.stringify(key)} are taken${advice}, or raise --limit`
+  const holding = await leases.inspect(key).catch(() => null)
+  const by = error.holder === undefined ? '' : ` by ${error.holder}`
+  // The key may have changed hands since the last attempt. Report the holder that the attempt saw.
+  const status =
+    holding && holding.label === error.holder ? describeHolding(holding) : `${JSON.stringify(key)} was held${by}`
+  const revokeHint = holding?.state === 'kept' ? forceRevokeAdvice(target, key) : revokeAdvice(target, key)
+  return `${status}${advice}, or ${revokeHint}`
+}

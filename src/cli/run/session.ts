@@ -1,0 +1,105 @@
+import type { Observe } from '../../core/events.js'
+import { createLeases, type Leases } from '../../core/leases.js'
+import { DEFAULTS, type LeasesOptions } from '../../core/options.js'
+import { sleep, systemEnvironment } from '../../runtime/environment.js'
+import type { Store, WarningListener } from '../../store.js'
+import { asUsage } from '../exit.js'
+import { detachStderr, say } from '../output/output.js'
+import { Signals } from '../process/signals.js'
+import { openStore } from '../stores/target.js'
+import { checkNestedNamespace, describesWait, printWarning } from '../warnings.js'
+import { Progress } from './progress.js'
+import type { Report } from './report.js'
+import type { Request } from './request.js'
+
+const TRUST_RESTART_NOTICE =
+  '--trust-restart skips the restart grace period: if the server lost its leases in a restart, ' +
+  'a key can have two holders; for development only'
+const SHORT_TTL_MS = 6_000
+const PRECONNECT_TIMEOUT_MS = 2_000
+
+/** The open store, signal handlers and reporting of a command that acquires a key: `run`, `elect` or `acquire`. */
+export interface Session {
+  readonly request: Request
+  readonly namespace: string
+  readonly store: Store
+  readonly leases: Leases
+  readonly signals: Signals
+  readonly warn: WarningListener
+  /** The reporters of the current acquisition. */
+  readonly report: Report
+  readonly progress: Progress
+  /** Starts reporting another acquisition. */
+  restart(report: Report): void
+}
+
+/** Opens the store and calls `checkStore` before using it. The caller must close `leases`. */
+export async function openSession(
+  request: Request,
+  firstReport: Report,
+  checkStore: (store: Store) => void,
+): Promise<Session> {
+  const { key, target, durations, waitMs, quiet, limit, trustRestart } = request
+  const namespace = target.namespace ?? DEFAULTS.namespace
+  const startReporting = (report: Report) => {
+    report.setSubject({ namespace, key, store: target.location }, waitMs > 0)
+    return { report, progress: new Progress(target, key, () => leases.inspect(key), { quiet, waitMs, limit }) }
+  }
+  const current = startReporting(firstReport)
+  const signals = new Signals()
+  detachStderr()
+  const warn: WarningListener = (warning) => {
+    // Progress reports the wait unless it is quiet, and a single attempt ends with an error that gives the reason.
+    if (describesWait(warning) && (!quiet || waitMs === 0)) return
+    printWarning(warning)
+    current.report.warning(warning)
+  }
+  checkNestedNamespace(target.namespace, warn)
+  const store = await openStore(target, { trustRestart })
+  checkStore(store)
+  if (trustRestart && !quiet) say(TRUST_RESTART_NOTICE)
+  const observe = mergePermits(limit, (event) => {
+    current.report.observe(event)
+    current.progress.observe(event)
+  })
+  const leases: Leases = asUsage(() => createLeases(store, { ...leasesOptions(request), observe, onWarning: warn }))
+  await preconnect(store, durations.ttlMs, signals.interrupted)
+  const restart = (report: Report) => void Object.assign(current, startReporting(report))
+  return Object.assign(current, { request, namespace, store, leases, signals, warn, restart })
+}
+
+/** Reports a semaphore as one key without a named holder, which is held once all of its permits have been tried. */
+function mergePermits(limit: number, observe: Observe): Observe {
+  let refusals = 0
+  return (event) => {
+    if (limit === 1 || event.type !== 'attempt' || event.outcome !== 'held') return observe(event)
+    const { holder: _, ...anonymous } = event
+    if (++refusals >= limit) observe(anonymous)
+  }
+}
+
+/**
+ * Connects in advance if the TTL is short, because the call timeout is then too short to connect, authenticate and
+ * check the server as well. Errors are left for the first acquire attempt to report.
+ */
+async function preconnect(store: Store, ttlMs: number, signal: AbortSignal): Promise<void> {
+  if (store.traits.scope !== 'network' || ttlMs >= SHORT_TTL_MS) return
+  const { clock } = systemEnvironment()
+  await Promise.race([
+    store.probe({ signal }).catch(() => {}),
+    sleep(clock, PRECONNECT_TIMEOUT_MS, { signal, keepAlive: true }),
+  ])
+}
+
+function leasesOptions({ target, durations, label, fenceFloor, waitForStore }: Request): LeasesOptions {
+  const { ttlMs, lockDelayMs } = durations
+  const { namespace } = target
+  return {
+    ttlMs,
+    lockDelayMs,
+    fenceFloor,
+    waitForStore,
+    ...(namespace !== undefined && { namespace }),
+    ...(label !== undefined && { label }),
+  }
+}

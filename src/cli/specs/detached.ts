@@ -1,0 +1,62 @@
+/** The commands for a lease that no process supervises. */
+import { runOptions } from './run.js'
+import { type CommandSpec, HELP, JSON_OPTION, STORE } from './spec.js'
+
+const TAKES_KEY = { positionals: ['key'], required: 1, choice: 'key', wraps: false } as const
+const READS_VARIABLES = 'Reads HOLDFAST_OWNER and HOLDFAST_FENCE, as printed by holdfast acquire.'
+
+export const ACQUIRE: CommandSpec = {
+  name: 'acquire',
+  usage: 'holdfast acquire [options] <key>',
+  summary: 'take a lease that outlasts this call',
+  ...TAKES_KEY,
+  options: [
+    { name: 'ttl', value: 'DURATION', help: 'how long the lease lasts without holdfast renew (default: 10s)' },
+    ...runOptions('wait', 'timeout', 'wait-for-store', 'no-wait', 'nonblock'),
+    ...runOptions('lock-delay', 'trust-restart', 'fence-floor', 'label', 'quiet'),
+    JSON_OPTION,
+    ...STORE,
+    HELP,
+  ],
+  notes: [
+    'Prints shell commands that export HOLDFAST_OWNER, which is a secret, and HOLDFAST_FENCE. Check the exit code ' +
+      'before eval, which succeeds on empty input: lease=$(holdfast acquire KEY) || exit; eval "$lease"',
+    'The lease is not renewed automatically, and nothing stops the work when it expires. Prefer holdfast run if ' +
+      'the work is one command. PostgreSQL and MySQL need locks=table; ZooKeeper is not supported.',
+  ],
+  examples: [
+    ['holdfast acquire --ttl 10m deploy', 'wait for the key, and hold it for ten minutes'],
+    ['holdfast acquire -n --json deploy', 'try once, and print a JSON object'],
+  ],
+}
+
+export const RENEW: CommandSpec = {
+  name: 'renew',
+  usage: 'holdfast renew [options] <key>',
+  summary: 'extend a lease taken with acquire',
+  ...TAKES_KEY,
+  options: [
+    { name: 'ttl', value: 'DURATION', help: 'how long the lease lasts from now (default: as given to acquire)' },
+    JSON_OPTION,
+    ...STORE,
+    HELP,
+  ],
+  notes: [`${READS_VARIABLES} They stay valid. Stop the work if this command fails.`],
+  examples: [
+    ['holdfast renew deploy', 'restart the TTL'],
+    ['holdfast renew --ttl 30m deploy', 'make time for a long step'],
+  ],
+}
+
+export const RELEASE: CommandSpec = {
+  name: 'release',
+  usage: 'holdfast release [options] <key>',
+  summary: 'release a lease taken with acquire',
+  ...TAKES_KEY,
+  options: [JSON_OPTION, ...STORE, HELP],
+  notes: [`${READS_VARIABLES} It never affects a later holder, and exits with 76 if the lease had already ended.`],
+  examples: [
+    ['holdfast release deploy', 'free the key'],
+    ['holdfast release --json deploy', 'also print the outcome'],
+  ],
+}
