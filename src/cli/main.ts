@@ -18,6 +18,11 @@ const debug = process.env.HOLDFAST_DEBUG === '1'
 /** Commands are loaded on demand to keep startup fast. */
 const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>>> = {
   run: async () => (await import('./commands/run.js')).run,
+  elect: async () => (await import('./commands/elect.js')).elect,
+  leader: async () => (await import('./commands/leader.js')).leader,
+  acquire: async () => (await import('./commands/acquire.js')).acquire,
+  renew: async () => (await import('./commands/renew.js')).renew,
+  release: async () => (await import('./commands/release.js')).release,
   ls: async () => (await import('./commands/ls.js')).ls,
   show: async () => (await import('./commands/show.js')).show,
   revoke: async () => (await import('./commands/revoke.js')).revoke,

@@ -4,7 +4,9 @@ import { nearest } from '../../util/nearest.js'
 import { usageError } from '../exit.js'
 import { shellWord } from '../output/shell.js'
 import { COMPLETION } from '../specs/completion.js'
+import { ACQUIRE, RELEASE, RENEW } from '../specs/detached.js'
 import { DOCTOR } from '../specs/doctor.js'
+import { ELECT, LEADER } from '../specs/election.js'
 import { FENCE } from '../specs/fence.js'
 import { helpSpec } from '../specs/help.js'
 import { LS } from '../specs/ls.js'
@@ -16,7 +18,21 @@ import type { CommandSpec } from '../specs/spec.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'
 
-const MAIN_COMMANDS: readonly CommandSpec[] = [RUN, LS, SHOW, REVOKE, DOCTOR, FENCE, SIMULATE, COMPLETION]
+const MAIN_COMMANDS: readonly CommandSpec[] = [
+  RUN,
+  ELECT,
+  LEADER,
+  ACQUIRE,
+  RENEW,
+  RELEASE,
+  LS,
+  SHOW,
+  REVOKE,
+  DOCTOR,
+  FENCE,
+  SIMULATE,
+  COMPLETION,
+]
 
 export const COMMANDS: readonly CommandSpec[] = [...MAIN_COMMANDS, helpSpec(MAIN_COMMANDS.map(({ name }) => name))]
 
