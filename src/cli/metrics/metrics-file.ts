@@ -25,9 +25,13 @@ export interface MetricsFile {
 export function openMetricsFile(given: string, key: string): MetricsFile {
   const path = validatePath(given)
   const metrics = new RunMetrics({ file: basename(path, SUFFIX), key }, systemEnvironment().clock)
-  return {
+  // An uncaught exception exits without finishing the run.
+  const onExit = (exitCode: number) => file.write('fault', exitCode)
+  process.once('exit', onExit)
+  const file: MetricsFile = {
     observe: (event) => metrics.observe(event),
     write: (outcome, exitCode) => {
+      process.off('exit', onExit)
       // A usage error does not count as a run.
       if (outcome === 'usage') return
       const runOutcome = outcome === 'completed' && exitCode !== EXIT.ok ? 'failed' : outcome
@@ -38,6 +42,7 @@ export function openMetricsFile(given: string, key: string): MetricsFile {
       }
     },
   }
+  return file
 }
 
 /** Returns the absolute path, after checking that a file can be created in its directory. */
