@@ -77,6 +77,8 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
 }
 
 process.env.PATH = SEARCH_PATH
+// Tests use short TTLs on a busy machine, and many expect no warnings.
+process.env.HOLDFAST_TTL_WARNINGS = '0'
 if (tierList === 'all' && filters.length === 0 && reportMissingPrerequisites()) process.exit(1)
 
 const queue = selectFiles(tiers, filters)

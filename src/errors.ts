@@ -69,11 +69,21 @@ export class LeaseLostError extends LeaseError {
   readonly heldForMs: number
   /** How long after the deadline the loss was detected. A large value means that the process was blocked or paused. */
   readonly lateByMs: number
+  /** If the lease expired after a long block or pause of the process: its length so far, to within about 100 ms. */
+  declare readonly blockedMs?: number
   /** Set by `run()`: the return value of work that completed although its lease was lost. */
   readonly result: unknown
   constructor(
     message: string,
-    details: { key: string; fence: bigint; reason: LossReason; heldForMs: number; lateByMs: number; result?: unknown },
+    details: {
+      key: string
+      fence: bigint
+      reason: LossReason
+      heldForMs: number
+      lateByMs: number
+      blockedMs?: number
+      result?: unknown
+    },
     options?: ErrorOptions,
   ) {
     super('ERR_LEASE_LOST', message, options)
@@ -82,13 +92,24 @@ export class LeaseLostError extends LeaseError {
     this.reason = details.reason
     this.heldForMs = details.heldForMs
     this.lateByMs = details.lateByMs
+    if (details.blockedMs !== undefined) this.blockedMs = details.blockedMs
     this.result = details.result
   }
 
   /** Serializes the fencing token as a string, because JSON numbers lose precision above 2^53. */
   toJSON(): Record<string, unknown> {
-    const { name, code, message, key, fence, reason, heldForMs, lateByMs } = this
-    return { name, code, message, key, fence: String(fence), reason, heldForMs, lateByMs }
+    const { name, code, message, key, fence, reason, heldForMs, lateByMs, blockedMs } = this
+    return {
+      name,
+      code,
+      message,
+      key,
+      fence: String(fence),
+      reason,
+      heldForMs,
+      lateByMs,
+      ...(blockedMs && { blockedMs }),
+    }
   }
 }
 

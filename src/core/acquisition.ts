@@ -24,6 +24,7 @@ import type { AcquireRequest, ResolvedAcquireOptions } from './options.js'
 import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
 import { CallTimeoutError } from './store-errors.js'
+import type { WaitTrace } from './tracing.js'
 
 /** How long timeouts are retried if the store has never responded, regardless of `callTimeoutMs`. */
 const FIRST_RESPONSE_MS = 3_000
@@ -47,6 +48,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
   readonly #startedAt: number
   readonly #resolve: (result: ActiveLease | Refusal) => void
   readonly #registration: ListNode<unknown>
+  readonly #trace: WaitTrace | undefined
   #isDone = false
   #stopListening: (() => void) | undefined
   /** The position among the local waiters that may not compete at the store yet. */
@@ -76,6 +78,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     this.#request = request
     this.#key = key
     this.#resolve = resolve
+    this.#trace = registry.tracer?.startWait(key, this.#store.name)
     this.#registration = registry.acquisitions.push(this)
     this.#attemptedAt = this.#startedAt = this.#now()
   }
@@ -153,6 +156,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     const status = this.#handleResult(result, owner)
     if ('kind' in status) return this.#retryOrFail(status, owner)
     this.#end()
+    this.#trace?.end(this.#attempts)
     this.#resolve(new ActiveLease(this, owner, status))
   }
 
@@ -266,6 +270,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     const owner = this.#owner
     if (owner && !owner.retired && (this.#queued || owner.needsRelease)) this.#retire(owner)
     this.registry.unreference(this.localKey)
+    this.#trace?.end(this.#attempts, refusal)
     this.#resolve(refusal)
   }
 

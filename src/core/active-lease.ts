@@ -1,6 +1,7 @@
 import type { AsyncResource } from 'node:async_hooks'
 import { LeaseError, type LeaseLostError } from '../errors.js'
 import type { Timer } from '../runtime/environment.js'
+import { MIN_GAP_MS } from '../runtime/pause-log.js'
 import type {
   HeldRef,
   KeyRecord,
@@ -22,13 +23,15 @@ import { emit } from './events.js'
 import { subscribeToHints } from './hints.js'
 import type { LeaseCore, ReleaseResult } from './lease.js'
 import type { LocalKey } from './local-key.js'
-import { lostError, releasedError, unavailableError } from './messages.js'
+import { type LossDetails, lostError, releasedError, unavailableError } from './messages.js'
 import { type ResolvedAcquireOptions, resolveLife } from './options.js'
 import type { Registry } from './registry.js'
 import { Release, type ReleaseListener, type UnconfirmedRelease } from './release.js'
 import { LeaseRenewer, type RenewerEvents } from './renewer.js'
 import { callStore } from './store-call.js'
 import { invalidResponseError } from './store-errors.js'
+import type { HoldTrace } from './tracing.js'
+import { longPauseSince } from './ttl-monitor.js'
 
 /** While grants follow each other within this time, watches start this late, so that short leases need none. */
 const WATCH_DELAY_MS = 40
@@ -54,6 +57,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   readonly fence: bigint
   readonly scope: string
   readonly ttlMs: number
+  readonly trace: HoldTrace | undefined
   readonly #options: ResolvedAcquireOptions
   readonly #owner: Owner
   readonly #grant: Grant
@@ -69,6 +73,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   #lost: LeaseLostError | null = null
   #lastError: unknown
   #endedAt = 0
+  /** When the latest successful renewal was sent. */
+  #renewedAt: number | undefined
   #release: Promise<ReleaseResult> | null = null
   /** Created on the first access to `releaseStarted`. */
   #releaseStarted: Deferred | undefined
@@ -93,6 +99,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#registration = registry.leases.push(this)
     this.#localKey = localKey
     this.#context = context
+    const { tracer } = registry
+    this.trace = tracer && context.runInAsyncScope(tracer.startHold, tracer, owner.key, this.#store.name, grant)
     localKey.holder = this
     const { clock } = options.environment
     const { ttlMs, fenceFloor } = options
@@ -266,7 +274,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   /** Releases a lease whose loss is already being reported. `close()` waits for this, but ignores a failure. */
   releaseInBackground(): void {
     this.#registry.track(this.releaseOnce())
-    this.#unregister()
+    this.#unregister('lost')
   }
 
   /** Emits no event: observers count on one `released` event for each `acquired` event. */
@@ -327,7 +335,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     const outcome = this.#lost ? 'lost' : toReleaseResult(result)
     this.#renewer.dispose()
     // The store no longer had the lease, and no renewal had detected that.
-    if (!this.#lost && outcome === 'lost') this.#emitLost('missing', 0)
+    if (!this.#lost && outcome === 'lost') this.#emitLost(this.#lossDetails('missing', 0))
     emit(this.#options.observers, this.#context, 'released', () => ({
       type: 'released',
       ...this.#eventFields(),
@@ -335,14 +343,20 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
       heldForMs: this.#heldForMs(),
       ...(result.kind === 'unknown' && { error: result.error }),
     }))
-    this.#unregister()
+    this.#unregister(outcome)
     return outcome
   }
 
-  #unregister(): void {
+  #unregister(outcome: ReleaseResult): void {
     if (!this.#registration.remove()) return
     if (this.#localKey.holder === this) this.#localKey.holder = undefined
     this.#registry.unreference(this.#localKey)
+    this.trace?.end(outcome)
+    if (this.#endedAt - this.#grant.sentAt >= MIN_GAP_MS) this.#checkPauses()
+  }
+
+  #checkPauses(): void {
+    this.#registry.ttlMonitor.checkPauses(this.#options, this.#grant.ttlMs, this.#renewedAt ?? this.#grant.sentAt)
   }
 
   onLost(reason: LossReason): void {
@@ -350,20 +364,22 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     const now = this.#now()
     this.#endedAt = reason === 'expired' ? this.#renewer.deadline : now
     const lateByMs = Math.max(now - this.#renewer.deadline, 0)
-    this.#lost = lostError(this.#lossDetails(reason, lateByMs), this.#lastError)
+    const details = this.#lossDetails(reason, lateByMs)
+    this.#lost = lostError(details, this.#lastError)
     this.#stopMonitoring()
     this.#context.runInAsyncScope(() => {
       this.#scheduleCleanup()
-      this.#emitLost(reason, lateByMs)
+      this.#emitLost(details)
       this.#abortController?.abort(this.#lost)
     })
   }
 
-  #emitLost(reason: LossReason, lateByMs: number): void {
+  #emitLost(details: LossDetails): void {
+    this.trace?.lost(this.#lost ?? lostError(details))
     emit(this.#options.observers, this.#context, 'lost', () => ({
       type: 'lost',
       ...this.#eventFields(),
-      ...this.#lossDetails(reason, lateByMs),
+      ...details,
     }))
   }
 
@@ -382,17 +398,23 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#cleanupTimer = clock.timer(Math.max(freedAt - clock.now(), 0), () => void this.release(), { prompt: true })
   }
 
-  onRenewed(latencyMs: number): void {
+  onRenewed(latencyMs: number, now: number): void {
+    const { ttlMs } = this.#grant
     this.#lastError = undefined
     emit(this.#options.observers, this.#context, 'renewed', () => ({
       type: 'renewed',
       ...this.#eventFields(),
       latencyMs,
+      ttlMs,
     }))
+    this.#checkPauses()
+    this.#renewedAt = now - latencyMs
+    this.#registry.ttlMonitor.checkLatency(this.#options, ttlMs, latencyMs, now)
   }
 
   onAtRisk(error: unknown): void {
     this.#lastError = error
+    this.trace?.atRisk(error)
     emit(this.#options.observers, this.#context, 'at-risk', () => ({
       type: 'at-risk',
       ...this.#eventFields(),
@@ -413,8 +435,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     return (this.#endedAt || this.#now()) - this.#grant.sentAt
   }
 
-  #lossDetails(reason: LossReason, lateByMs: number) {
-    return { key: this.key, fence: this.fence, reason, heldForMs: this.#heldForMs(), lateByMs }
+  #lossDetails(reason: LossReason, lateByMs: number): LossDetails {
+    const { key, fence } = this
+    const { ttlMs, sentAt } = this.#grant
+    const blockedMs = reason === 'expired' && longPauseSince(this.#options, ttlMs, this.#renewedAt ?? sentAt)
+    return { key, fence, reason, heldForMs: this.#heldForMs(), lateByMs, ...(blockedMs && { blockedMs }) }
   }
 
   #eventFields() {

@@ -29,7 +29,13 @@ export type LeaseEvent = EventBase &
         readonly error?: unknown
       }
     | { readonly type: 'acquired'; readonly fence: bigint; readonly waitedMs: number; readonly attempts: number }
-    | { readonly type: 'renewed'; readonly fence: bigint; readonly latencyMs: number }
+    | {
+        readonly type: 'renewed'
+        readonly fence: bigint
+        readonly latencyMs: number
+        /** The TTL that the deadline derives from. holdfast always sets it. */
+        readonly ttlMs?: number
+      }
     /** A renewal failed or timed out. The lease is still valid for `remainingMs`. */
     | { readonly type: 'at-risk'; readonly fence: bigint; readonly remainingMs: number; readonly error: unknown }
     | {
@@ -39,6 +45,8 @@ export type LeaseEvent = EventBase &
         readonly heldForMs: number
         /** How long after the deadline the loss was detected, because the process was blocked, paused or suspended. */
         readonly lateByMs: number
+        /** The length of the block or pause, as in `LeaseLostError`. */
+        readonly blockedMs?: number
       }
     | {
         readonly type: 'released'

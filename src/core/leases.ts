@@ -39,6 +39,7 @@ import { type TryRunResult, tryRun } from './patterns/try-run.js'
 import { Registry } from './registry.js'
 import type { Work } from './run.js'
 import { callStore } from './store-call.js'
+import { type LeaseTracer, SET_TRACER } from './tracing.js'
 
 const MAX_PENDING_ACQUISITIONS = 1_000_000
 
@@ -352,6 +353,11 @@ export class Leases implements AsyncDisposable {
     const observer: Observe = (event) => listener(event)
     this.#observers.add(observer)
     return () => void this.#observers.delete(observer)
+  }
+
+  /** Internal. Use `holdfast/opentelemetry`. */
+  [SET_TRACER](tracer: LeaseTracer | undefined): void {
+    this.#registry.tracer = tracer
   }
 
   /** Returns the keys on which this instance holds an unexpired lease. */

@@ -21,7 +21,7 @@ export interface SplitTtl {
 }
 
 /** No store option raises the limit above this. */
-const MAX_CONFIGURABLE_MS = 86_400_000
+export const MAX_CONFIGURABLE_MS = 86_400_000
 
 /** Returns the longest TTL of a lease with a heartbeat. */
 export const longestTtlMs = (traits: StoreTraits): number => traits.longTtlMaxMs ?? traits.ttlMaxMs

@@ -108,26 +108,30 @@ const LOSS_DESCRIPTIONS: Record<LossReason, string> = {
   closed: 'its Leases instance was closed',
 }
 
-interface LossDetails {
+export interface LossDetails {
   readonly key: string
   readonly fence: bigint
   readonly reason: LossReason
   readonly heldForMs: number
   readonly lateByMs: number
+  readonly blockedMs?: number
 }
 
 /** Describes a lost lease. `lastError` is the error of the most recent renewal, if that renewal failed. */
 export function lostError(details: LossDetails, lastError?: unknown): LeaseLostError {
-  const { key, fence, reason, heldForMs, lateByMs } = details
-  const late =
-    lateByMs >= MIN_REPORTED_DELAY_MS
-      ? `; detected ${formatMs(lateByMs)} late because this process was blocked or paused`
-      : ''
+  const { key, fence, reason, heldForMs } = details
+  const late = describePause(details)
   const failed =
     reason === 'expired' && lastError !== undefined ? `; the last renewal failed: ${errorMessage(lastError)}` : ''
   const lease = `the lease on ${JSON.stringify(key)} (fence ${fence})`
   const message = `lost ${lease} after ${formatMs(heldForMs)}: ${LOSS_DESCRIPTIONS[reason]}${late}${failed}`
   return new LeaseLostError(message, details, lastError === undefined ? {} : { cause: lastError })
+}
+
+function describePause({ lateByMs, blockedMs }: LossDetails): string {
+  const pause = `this process was blocked or paused${blockedMs ? ` for about ${formatMs(blockedMs)}` : ''}`
+  if (lateByMs >= MIN_REPORTED_DELAY_MS) return `; detected ${formatMs(lateByMs)} late because ${pause}`
+  return blockedMs ? `; ${pause}` : ''
 }
 
 /** Creates the error for using a lease after `release()`. */

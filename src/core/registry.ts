@@ -6,6 +6,8 @@ import type { Owner } from './attempt.js'
 import { type Dispatcher, dispatcherFor } from './dispatcher.js'
 import { LocalKey } from './local-key.js'
 import { Release } from './release.js'
+import type { LeaseTracer } from './tracing.js'
+import { TtlMonitor } from './ttl-monitor.js'
 
 const DEFAULT_MAX_WAITERS_PER_KEY = 64
 
@@ -20,6 +22,8 @@ export class Registry<L> {
   /** Whether the store has ever responded to an acquisition. If so, waiters keep retrying during an outage. */
   storeHasResponded = false
   lastGrantAt = Number.NEGATIVE_INFINITY
+  readonly ttlMonitor: TtlMonitor
+  tracer: LeaseTracer | undefined
   readonly #maxWaitersPerKey: number
   readonly #keys = new Map<string, LocalKey>()
   readonly #background = new Set<Promise<unknown>>()
@@ -29,6 +33,7 @@ export class Registry<L> {
     this.dispatcher = dispatcherFor(store, clock)
     this.keepAliveTimers = new TimerBatches(clock, { prompt: true, keepAlive: true })
     this.backgroundTimers = new TimerBatches(clock, { prompt: true })
+    this.ttlMonitor = new TtlMonitor(store)
     this.#maxWaitersPerKey = store.tuning?.maxWaitersPerKey ?? DEFAULT_MAX_WAITERS_PER_KEY
   }
 

@@ -55,7 +55,7 @@ export function nextAction(state: RenewalState, now: number, renewing: boolean):
 }
 
 export interface RenewerEvents {
-  onRenewed(latencyMs: number): void
+  onRenewed(latencyMs: number, now: number): void
   onAtRisk(error: unknown): void
   onLost(reason: LossReason): void
 }
@@ -205,7 +205,7 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
     if (outcome.fence !== this.#held.fence) return this.#end('taken')
     if (call === this.#lifeChange?.call) this.#lifeChange = undefined
     this.#state = stateAfterGrant(this.#state, call.sentAt, outcome.ttlMs, this.#policy)
-    this.#events.onRenewed(now - call.sentAt)
+    this.#events.onRenewed(now - call.sentAt, now)
   }
 
   onError(error: unknown, call: Call): void {

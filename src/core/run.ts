@@ -9,7 +9,7 @@ export type Work<T> = (lease: Lease) => T | PromiseLike<T>
 export async function runWithLease<T>(active: ActiveLease, work: Work<T>, release = releaseAfterWork): Promise<T> {
   let result: T
   try {
-    result = await work(new Lease(active))
+    result = await (active.trace ? active.trace.run(work, new Lease(active)) : work(new Lease(active)))
   } catch (error) {
     attachReleaseError(error, await release(active), active)
     throw error

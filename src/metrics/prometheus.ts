@@ -5,7 +5,7 @@ import { RegistryMetrics } from './registry-metrics.js'
 export interface PrometheusOptions {
   /**
    * Adds a `key` label to every metric, with the value that this function returns. Map keys to a few groups, as in
-   * `(key) => key.split(':')[0]`: each distinct value creates about 60 time series that last until the process exits.
+   * `(key) => key.split(':')[0]`: each distinct value creates about 70 time series that last until the process exits.
    * By default there is no `key` label.
    */
   readonly keyLabel?: (key: string) => string

@@ -1,16 +1,15 @@
 import type { LeaseEvent } from '../core/events.js'
 import type { Leases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
+import { type KeyLabel, keyLabels } from './key-label.js'
 import type { Counter, Gauge, Histogram, Labels, PromClient, PrometheusRegistry } from './prom-client.js'
 import { METRICS, type Metric, type Sample, samplesOf } from './table.js'
-
-type KeyLabel = ((key: string) => string) | undefined
 
 /** The metrics of one registry, and the `Leases` that report to them. */
 export class RegistryMetrics {
   readonly hasKeyLabel: boolean
   readonly #counters: Readonly<Record<'acquired' | 'lost' | 'attempts', Counter>>
-  readonly #histograms: Readonly<Record<'heartbeat' | 'wait' | 'hold', Histogram>>
+  readonly #histograms: Readonly<Record<'heartbeat' | 'ttlRatio' | 'wait' | 'hold', Histogram>>
   readonly #held: Gauge
   /** Weak references, because a registry lasts as long as the process and must not retain discarded `Leases`. */
   readonly #attached = new Map<WeakRef<Leases>, KeyLabel>()
@@ -34,10 +33,15 @@ export class RegistryMetrics {
       return instance
     }
     const histogram = (metric: Metric) => new Histogram(settings(metric))
-    const { acquired, lost, attempts, heartbeat, wait, hold, held } = METRICS
+    const { acquired, lost, attempts, heartbeat, ttlRatio, wait, hold, held } = METRICS
     this.#counters = { acquired: counter(acquired), lost: counter(lost), attempts: counter(attempts) }
     this.#held = new Gauge({ ...settings(held), collect: () => this.#countHeld() })
-    this.#histograms = { heartbeat: histogram(heartbeat), wait: histogram(wait), hold: histogram(hold) }
+    this.#histograms = {
+      heartbeat: histogram(heartbeat),
+      ttlRatio: histogram(ttlRatio),
+      wait: histogram(wait),
+      hold: histogram(hold),
+    }
   }
 
   /** Returns false if the registry has been cleared since these metrics were created. */
@@ -79,17 +83,6 @@ export class RegistryMetrics {
       if (!leases) this.#attached.delete(ref)
       for (const key of leases?.heldKeys() ?? []) this.#held.inc(keyLabels(key, keyLabel), 1)
     }
-  }
-}
-
-/** Returns the `key` label. A failing `keyLabel` function must not lose the sample or break the scrape. */
-function keyLabels(key: string, keyLabel: KeyLabel): Labels {
-  if (!keyLabel) return {}
-  try {
-    return { key: String(keyLabel(key)) }
-  } catch (error) {
-    process.emitWarning(`keyLabel threw, so a lease is counted under an empty key: ${String(error)}`)
-    return { key: '' }
   }
 }
 

@@ -63,6 +63,13 @@ export const METRICS = {
     help: 'Time from a renewal to its answer, for renewals that succeeded.',
     buckets: [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5],
   },
+  // A ratio stays meaningful if leases have different TTLs. Its p99 should stay below 0.1.
+  ttlRatio: {
+    name: 'holdfast_heartbeat_ttl_ratio',
+    type: 'histogram',
+    help: 'Latency of successful renewals, as a fraction of the TTL.',
+    buckets: [0.001, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5],
+  },
   wait: {
     name: 'holdfast_acquire_wait_seconds',
     type: 'histogram',
@@ -81,7 +88,7 @@ export const METRICS = {
 export type Sample =
   | { readonly metric: 'acquired' }
   | { readonly metric: 'lost' | 'attempts'; readonly label: string }
-  | { readonly metric: 'heartbeat' | 'wait' | 'hold'; readonly value: number }
+  | { readonly metric: 'heartbeat' | 'ttlRatio' | 'wait' | 'hold'; readonly value: number }
 
 /** Converts an event to samples. Each lease contributes one acquisition and one hold time. */
 export function samplesOf(event: LeaseEvent): readonly Sample[] {
@@ -91,7 +98,10 @@ export function samplesOf(event: LeaseEvent): readonly Sample[] {
     case 'acquired':
       return [{ metric: 'acquired' }, { metric: 'wait', value: event.waitedMs / 1000 }]
     case 'renewed':
-      return [{ metric: 'heartbeat', value: event.latencyMs / 1000 }]
+      return [
+        { metric: 'heartbeat', value: event.latencyMs / 1000 },
+        ...(event.ttlMs ? [{ metric: 'ttlRatio', value: event.latencyMs / event.ttlMs } as const] : []),
+      ]
     case 'lost':
       return [
         { metric: 'lost', label: event.reason },

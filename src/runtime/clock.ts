@@ -8,6 +8,11 @@ export interface Clock {
   wall(): number
   /** Calls `callback` once, after `now()` has advanced by at least `ms`. */
   timer(ms: number, callback: () => void, options?: TimerOptions): Timer
+  /**
+   * Returns the longest time for which the process was blocked or paused since `now()` returned `since`, or 0. It is
+   * measured only while a `prompt` timer is pending, and used only in diagnostics.
+   */
+  longestPauseSince?(since: number): number
 }
 
 export interface Timer {

@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { performance as nodePerformance } from 'node:perf_hooks'
 import { inRootContext } from './async-context.js'
 import type { Clock, Timer, TimerOptions } from './clock.js'
+import { PAUSE_RESOLUTION_MS, PauseLog } from './pause-log.js'
 import { type Entry, TimerHeap } from './timer-heap.js'
 
 // Captured at load time, so that fake timers installed by the application's tests cannot affect lease deadlines.
@@ -19,8 +20,6 @@ const startTicker = (callback: () => void, ms: number) => inRootContext(() => re
 
 /** The longest delay of a Node.js timer. Longer timers fire immediately. */
 const MAX_TIMER_MS = 2 ** 31 - 1
-/** How often to check for a resume from system suspend, after which Node.js timers are late by the time suspended. */
-const RESUME_CHECK_MS = 100
 /** A larger change in the offset between the wall clock and the monotonic clock indicates a suspend or clock step. */
 const WALL_TOLERANCE_MS = 2
 /** The longest time for which a reading of the boot clock is reused. */
@@ -85,7 +84,9 @@ export class SystemClock implements Clock {
   /** The numbers of pending timers with the `keepAlive` and `prompt` options. */
   #keepAliveCount = 0
   #promptCount = 0
+  /** Detects pauses, and a resume from system suspend, after which Node.js timers are late by the time suspended. */
   #ticker: NodeJS.Timeout | undefined
+  readonly #pauses = new PauseLog()
   /** The total suspend time when the Node.js timer was set. */
   #suspendedWhenArmed = 0
   #lastWallAhead = 0
@@ -114,13 +115,20 @@ export class SystemClock implements Clock {
     return wall()
   }
 
+  longestPauseSince(since: number): number {
+    return this.#pauses.longest(since, this.now())
+  }
+
   timer(ms: number, callback: () => void, { keepAlive = false, prompt = false, afterIo }: TimerOptions = {}): Timer {
     if (afterIo) return this.#ioTimer(ms, callback, { keepAlive, prompt })
     // NaN is due immediately, as with setTimeout.
     const timer = new SystemTimer(this, this.now() + Math.max(ms || 0, 0), callback, keepAlive, prompt)
     this.#timers.add(timer)
     if (prompt) this.#promptCount++
-    if (prompt && this.#meter) this.#ticker ??= startTicker(() => this.#tick(), RESUME_CHECK_MS).unref()
+    if (prompt && !this.#ticker) {
+      this.#ticker = startTicker(() => this.#tick(), PAUSE_RESOLUTION_MS).unref()
+      this.#pauses.tick(this.now())
+    }
     if (keepAlive && this.#keepAliveCount++ === 0) this.#handle?.ref()
     // After a suspend, the Node.js timer will fire late. Reset it so that it does not delay the new timer.
     if (this.#armedFor === null || timer.due < this.#armedFor || this.#suspended !== this.#suspendedWhenArmed)
@@ -202,12 +210,13 @@ export class SystemClock implements Clock {
   }
 
   #tick(): void {
+    this.#pauses.tick(this.now())
     if (this.#promptCount === 0) {
+      this.#pauses.stop()
       stopTimer(this.#ticker)
       this.#ticker = undefined
       return
     }
-    this.now()
     // An earlier now() call may have detected the resume, so compare with the value from when the timer was set.
     if (this.#suspended !== this.#suspendedWhenArmed) this.#arm()
   }

@@ -53,7 +53,7 @@ export class CliFixture {
 
   env(more: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
     const { PATH } = process.env
-    return { PATH, HOME: this.directory, XDG_STATE_HOME: this.directory, ...more }
+    return { PATH, HOME: this.directory, XDG_STATE_HOME: this.directory, HOLDFAST_TTL_WARNINGS: '0', ...more }
   }
 
   start(args: readonly string[], options: Options = {}): Running {

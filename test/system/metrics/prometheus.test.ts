@@ -15,6 +15,7 @@ const CONTRACT = [
   ['holdfast_acquire_attempts_total', 'counter', 'outcome'],
   ['holdfast_acquire_wait_seconds', 'histogram', 'le'],
   ['holdfast_heartbeat_latency_seconds', 'histogram', 'le'],
+  ['holdfast_heartbeat_ttl_ratio', 'histogram', 'le'],
   ['holdfast_lease_acquired_total', 'counter', ''],
   ['holdfast_lease_hold_seconds', 'histogram', 'le'],
   ['holdfast_lease_lost_total', 'counter', 'reason'],
@@ -128,6 +129,7 @@ onFixture('durations are recorded in seconds, in the correct buckets', async (he
   assert.ok(hold >= 0.7 && hold < 0.8, `${hold}`)
   assert.equal(seen.get('holdfast_heartbeat_latency_seconds_bucket{le="0.01"}'), 0)
   assert.equal(seen.get('holdfast_heartbeat_latency_seconds_bucket{le="0.025"}'), 2)
+  assert.equal(seen.get('holdfast_heartbeat_ttl_ratio_sum')?.toFixed(3), '0.040')
 })
 
 describe('registries', () => {

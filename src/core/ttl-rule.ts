@@ -1,0 +1,43 @@
+/** The rule for choosing a TTL, shared by `holdfast tune` and the runtime warnings. */
+import { forAudience, optionMs } from '../util/message-style.js'
+import { deadlineOf, type Validity } from './deadline.js'
+
+/** The TTL should be at least this multiple of the p99 heartbeat latency. */
+export const LATENCY_FACTOR = 10
+export const MIN_P99_SAMPLES = 100
+
+export interface Measurements {
+  readonly p99Ms: number
+  readonly pauseMs: number
+}
+
+/** Returns the slack: the time from when a renewal is due until the deadline. */
+export const slackMs = (ttlMs: number, renewEveryMs: number, validity: Validity): number =>
+  deadlineOf(0, ttlMs, validity) - Math.min(renewEveryMs, ttlMs / 3)
+
+export const ceilToSecond = (ms: number): number => Math.max(Math.ceil(ms / 1_000), 1) * 1_000
+
+/** Returns the TTL whose slack is twice the pause: one pause can delay a renewal, and the next its response. */
+export const ttlForPause = (pauseMs: number, { driftRatio, marginMs }: Validity): number =>
+  ceilToSecond((2 * pauseMs + marginMs) / (2 / 3 - driftRatio))
+
+export const minimumTtl = ({ p99Ms, pauseMs }: Measurements, validity: Validity): number =>
+  Math.max(ceilToSecond(LATENCY_FACTOR * p99Ms), ttlForPause(pauseMs, validity))
+
+/** Leaves room for the latency to double, unless only that room would exceed the store's limit. */
+export function preferredTtl(measured: Measurements, validity: Validity, limitMs: number): number {
+  const preferredMs = minimumTtl({ ...measured, p99Ms: 2 * measured.p99Ms }, validity)
+  return minimumTtl(measured, validity) <= limitMs ? Math.min(preferredMs, limitMs) : preferredMs
+}
+
+/** Explains how to raise a store's limit. A TTL above it is refused, or survives no longer pause. */
+export function describeRaisingLimit(storeName: string, limitMs: number): string {
+  const isZooKeeper = storeName.includes('zookeeper')
+  const setting = forAudience({
+    library: `the store's ${isZooKeeper ? 'sessionTimeoutMs' : 'maxTtlMs'} to ${limitMs}`,
+    cli: `max-ttl=${optionMs(limitMs)} in the store URL`,
+  })
+  return isZooKeeper
+    ? `Also set ${setting}; the servers' maxSessionTimeout must allow that.`
+    : `Also set ${setting}, in all clients together; the restart grace period grows to match.`
+}

@@ -1,0 +1,12 @@
+export type KeyLabel = ((key: string) => string) | undefined
+
+/** Returns the `key` label. A failing `keyLabel` function must not lose the sample or break the scrape. */
+export function keyLabels(key: string, keyLabel: KeyLabel): Record<string, string> {
+  if (!keyLabel) return {}
+  try {
+    return { key: String(keyLabel(key)) }
+  } catch (error) {
+    process.emitWarning(`keyLabel threw, so a lease is counted under an empty key: ${String(error)}`)
+    return { key: '' }
+  }
+}
