@@ -5,11 +5,15 @@ import { lostWithResult, unconfirmedReleaseError } from './messages.js'
 /** The function that `run()` executes while it holds the lease. It should stop when `lease.signal` aborts. */
 export type Work<T> = (lease: Lease) => T | PromiseLike<T>
 
+/** Calls the user's function. If the lease is traced, spans that it starts are children of the hold span. */
+export const callWork = <A, T>(active: ActiveLease | undefined, work: (handle: A) => T, handle: A): T =>
+  active?.trace ? active.trace.run(work, handle) : work(handle)
+
 /** Runs the work and releases the lease. Never reports success if the lease was lost meanwhile (invariant I13). */
 export async function runWithLease<T>(active: ActiveLease, work: Work<T>, release = releaseAfterWork): Promise<T> {
   let result: T
   try {
-    result = await (active.trace ? active.trace.run(work, new Lease(active)) : work(new Lease(active)))
+    result = await callWork(active, work, new Lease(active))
   } catch (error) {
     attachReleaseError(error, await release(active), active)
     throw error

@@ -4,7 +4,7 @@ import type { ActiveLease } from '../active-lease.js'
 import { Lease, type ReleaseResult } from '../lease.js'
 import { lostWithResult } from '../messages.js'
 import { ACQUIRE_OPTIONS, type AcquireOptions } from '../options.js'
-import { attachReleaseError } from '../run.js'
+import { attachReleaseError, callWork } from '../run.js'
 import { acquire, leaseOrThrow, onCancel, type PatternHost } from './host.js'
 
 /** Leases on several keys, acquired by `runAll()` or `acquireAll()`. */
@@ -52,7 +52,7 @@ export async function runAll<T>(
   }
   let result: T
   try {
-    result = await host.runner.enter(leases, () => work(group))
+    result = await host.runner.enter(leases, () => callWork(leases.at(-1), work, group))
   } catch (error) {
     const { outcome, lease } = await finish()
     attachReleaseError(error, outcome, lease)

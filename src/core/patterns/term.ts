@@ -4,7 +4,7 @@ import { deferred } from '../../util/async.js'
 import { formatMs } from '../../util/message-style.js'
 import type { ActiveLease } from '../active-lease.js'
 import { Lease } from '../lease.js'
-import type { Work } from '../run.js'
+import { callWork, type Work } from '../run.js'
 import { CallMarker } from './call-marker.js'
 import type { PatternHost } from './host.js'
 
@@ -69,7 +69,7 @@ export class Term {
     const lease = this.#lease
     const handle = new LeaderLease(lease, this.#controller.signal)
     try {
-      if (handle.held) await runner.enter([lease], () => this.#marker.call(() => lead(handle)))
+      if (handle.held) await runner.enter([lease], () => this.#marker.call(() => callWork(lease, lead, handle)))
     } catch (error) {
       if (!this.#isAbortError(error)) onError(error)
     }
