@@ -1,0 +1,126 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { AcquireTimeoutError, sleep } from '../../../src/index.js'
+import { fixture, onFixture } from '../../support/fixture.js'
+
+const REENTRANT = { reentrant: true }
+
+onFixture('transfers in opposite directions both complete', async ({ leases, others, store, env }) => {
+  store.delayReplies(5)
+  let running = 0
+  const work = () => sleep(env.clock, ++running).then(() => running--)
+  const transfers = [leases.runAll(['a', 'b'], work), others.runAll(['b', 'a', 'b'], work)]
+  assert.deepEqual(await env.runUntil(Promise.all(transfers)), [1, 1])
+})
+
+onFixture('one waitMs covers all keys, and a failure releases them', async ({ leases, others, env, ownerOf }) => {
+  void others.run('a', () => sleep(env.clock, 300))
+  await others.acquire('b')
+  await assert.rejects(env.runUntil(leases.acquireAll(['b', 'a'], { waitMs: 500 })), { key: 'b' })
+  assert.deepEqual([Math.round(env.clock.now()), ownerOf('a')], [500, null])
+  const waiting = leases.acquireAll(['a', 'b'])
+  env.clock.timer(50, () => void others.revoke('a'))
+  await assert.rejects(env.runUntil(waiting), { key: 'a', reason: 'revoked' })
+})
+
+onFixture('losing one key aborts the group and keeps the others locked', async ({ leases, others, env, ownerOf }) => {
+  const run = leases.runAll(['a', 'b'], async (group) => {
+    assert.throws(() => group.get('c'), RangeError)
+    await others.revoke('b')
+    await sleep(env.clock, 5_000, { signal: group.signal })
+    assert.throws(() => group.assertHeld(), { key: 'b' })
+    return [group.signal.aborted, group.held, group.get('a').held]
+  })
+  await assert.rejects(env.runUntil(run), { key: 'b', result: [true, false, true] })
+  assert.equal(ownerOf('a'), null)
+})
+
+onFixture('invalid key lists are refused before any request', async ({ leases, store }) => {
+  for (const keys of [[], 'ab', ['a', ''], ['a', 1], undefined])
+    await assert.rejects(leases.acquireAll(keys as never), /keys? must/)
+  assert.equal(store.count('acquire'), 0)
+  assert.equal(await (await leases.acquireAll(['a', 'b'])).release(), 'released')
+  assert.deepEqual(leases.heldKeys(), [])
+})
+
+test('without reentrant, a nested run waits and warns', async () => {
+  const codes: string[] = []
+  const { leases, runUntil, end } = fixture({ onWarning: ({ code }) => codes.push(code) })
+  await assert.rejects(
+    runUntil(leases.run('k', () => leases.run('k', { waitMs: 2_000 }, () => {}))),
+    AcquireTimeoutError,
+  )
+  assert.deepEqual(codes, ['HOLDFAST_SELF_DEADLOCK'])
+  await end()
+})
+
+onFixture(
+  'nested calls join, and the last one releases',
+  async ({ leases, others, env, ownerOf }) => {
+    await leases.once('k', { slot: 'a' }, async ({ fence }) => {
+      const inner = await leases.runAll(['k', 'z'], () =>
+        leases.run('z', () => leases.tryRun('k', (lease) => lease.fence)),
+      )
+      assert.deepEqual([inner, ownerOf('z')], [{ ran: true, value: fence }, null])
+      await assert.rejects(
+        leases.run('k', () => Promise.reject(new Error('inner'))),
+        /inner/,
+      )
+      assert.equal((await others.tryRun('k', () => {})).ran, false)
+      void leases.run('k', () => sleep(env.clock, 3_000))
+    })
+    await env.advance(2_999)
+    assert.equal((await leases.tryRun('k', () => {})).ran, false)
+    await env.advance(1)
+    assert.equal(ownerOf('k'), null)
+  },
+  REENTRANT,
+)
+
+onFixture(
+  'an ended lease is not joined, and every use reports a loss',
+  async ({ leases, env }) => {
+    const { fence, later } = await leases.run('k', ({ fence }) => ({
+      fence,
+      later: sleep(env.clock, 10).then(() => leases.run('k', (lease) => lease.fence)),
+    }))
+    assert.ok((await env.runUntil(later)) > fence)
+    const outer = leases.run('k', () => leases.run('k', () => env.clock.block(2_000)).catch(({ reason }) => reason))
+    await assert.rejects(env.runUntil(outer), { reason: 'expired', result: 'expired' })
+  },
+  REENTRANT,
+)
+
+onFixture(
+  'with drainMs, the successor starts when the job ends',
+  async ({ leases, others, env }) => {
+    const job = leases.runAll(['a', 'b'], async () => {
+      await sleep(env.clock, 7_000)
+      await leases.run('a', () => sleep(env.clock, 7_000))
+    })
+    const slot = leases.once('c', { slot: 'a', retry: true }, () => sleep(env.clock, 5_000))
+    await env.advance(0)
+    const successor = others.run('a', () => env.clock.now())
+    const waiter = leases.acquire('b')
+    const closed = leases.close({ drainMs: 25_000 }).then(() => env.clock.now())
+    await assert.rejects(waiter, { code: 'ERR_LEASE_CLOSED' })
+    await assert.rejects(
+      leases.run('new', () => {}),
+      { code: 'ERR_LEASE_CLOSED' },
+    )
+    const times = await env.runUntil(Promise.all([successor, closed, job, slot]))
+    assert.deepEqual(times.slice(0, 2), [14_000, 14_000])
+  },
+  REENTRANT,
+)
+
+onFixture('work that outlasts drainMs is aborted', async ({ leases, others, env }) => {
+  await assert.rejects(leases.close({ drainMs: -1 }), RangeError)
+  await assert.rejects(leases.close({ drain: 1 } as never), TypeError)
+  const job = leases.run('k', ({ signal }) => sleep(env.clock, 60_000, { signal }).then(() => env.clock.now()))
+  await env.advance(0)
+  void leases.close({ drainMs: 3_000 })
+  await assert.rejects(env.runUntil(job), { reason: 'closed', result: 3_000 })
+  // A bound `close` that is used as a signal listener receives the signal's name.
+  await others.close('SIGTERM' as never)
+})

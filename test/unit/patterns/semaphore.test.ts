@@ -1,0 +1,102 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { permitKey } from '../../../src/core/patterns/permit-key.js'
+import { createLeases, type Leases, StoreUnavailableError, sleep } from '../../../src/index.js'
+import { onFixture, settling } from '../../support/fixture.js'
+
+const takeAll = (leases: Leases, limit: number) =>
+  Promise.all(Array.from({ length: limit }, () => leases.semaphore('k', { limit }).acquire({ ttlMs: 600_000 })))
+
+test('permit keys are stable and fit the key limit', () => {
+  assert.deepEqual([permitKey('k', 0), permitKey('k', 1)], ['k', 'k#holdfast-permit-1'])
+  const keys = [1_000, 1_001, 1_024].map((length) => permitKey('x'.repeat(length), 9_999))
+  assert.equal(new Set(keys.filter((key) => key.length <= 1_024)).size, 3)
+})
+
+onFixture('the largest limit bounds the holders', async ({ leases, others, runUntil }) => {
+  for (const limit of [0, 1.5, 10_001, '2', undefined])
+    assert.throws(() => leases.semaphore('k', { limit } as never), /limit must/)
+  await takeAll(others, 2)
+  const pool = leases.semaphore('k', { limit: 3 })
+  const permits = await Promise.all([pool.tryAcquire(), pool.tryAcquire()])
+  assert.deepEqual(
+    permits.map((permit) => permit?.key),
+    [permitKey('k', 2), undefined],
+  )
+  await assert.rejects(runUntil(pool.acquire({ waitMs: 100 })), { code: 'ERR_LEASE_HELD', key: 'k', waitedMs: 100 })
+  await permits[0]?.release()
+  for (let i = 0; i < 3; i++) assert.equal((await pool.tryRun(() => {})).ran, true)
+})
+
+onFixture('a waiter takes exactly one of the permits that become free', async ({ leases, others, advance, events }) => {
+  const permits = await takeAll(others, 5)
+  const waiter = settling(leases.semaphore('k', { limit: 5 }).acquire({ minHoldMs: 5_000 }))
+  await advance(2_000)
+  await Promise.all(permits.slice(2).map((permit) => permit.release()))
+  await advance(5)
+  assert.equal(waiter.state, 'resolved')
+  assert.equal(events.filter(({ type }) => type === 'acquired').length, 1)
+  for (let i = 0; i < 2; i++) assert.ok(await others.semaphore('k', { limit: 5 }).tryAcquire())
+})
+
+onFixture('10,000 waiters cost no more than one, and are served in order', async ({ leases, others, store, env }) => {
+  const permits = await takeAll(others, 3)
+  const order: number[] = []
+  const calls = Array.from({ length: 10_000 }, (_, n) => leases.semaphore('k', { limit: 3 }).run(() => order.push(n)))
+  await env.advance(5_000)
+  assert.ok(store.count('acquire') < 30)
+  await Promise.all(permits.map((permit) => permit.release()))
+  await env.runUntil(Promise.all(calls))
+  assert.ok(order.every((n, index) => n === index))
+  assert.ok(store.count('acquire') < 10_100)
+})
+
+onFixture(
+  '1,000 permits are scanned once and then polled at a bounded rate',
+  async ({ leases, others, store, env }) => {
+    const permits = await env.runUntil(takeAll(others, 1_000))
+    const pool = leases.semaphore('k', { limit: 1_000 })
+    const tries = await env.runUntil(Promise.all(Array.from({ length: 100 }, () => pool.tryAcquire())))
+    assert.deepEqual([tries.some(Boolean), store.count('acquire')], [false, 1_000])
+    const waiter = pool.acquire()
+    await env.advance(3_000)
+    assert.ok(store.count('acquire') < 4_000)
+    await permits[777]?.release()
+    assert.equal((await env.runUntil(waiter, 5_000)).key, permits[777]?.key)
+  },
+)
+
+onFixture('a loop does not starve a waiter on a store without a queue', async ({ server, env }) => {
+  const pool = () => {
+    const { watch, ...store } = server.connect()
+    const traits = { ...store.traits, scope: 'network', wakeup: 'poll' } as const
+    return createLeases({ ...store, traits }, { environment: env }).semaphore('k', { limit: 1 })
+  }
+  const greedy = pool()
+  let isServed = false
+  const loop = async () => {
+    while (!isServed) await greedy.run(() => sleep(env.clock, 50))
+  }
+  await env.runUntil(Promise.all([loop(), pool().run(() => (isServed = true))]), 3_000)
+})
+
+onFixture('queued waiters see outages, their signals and close', async ({ leases, others, store, env }) => {
+  const pool = leases.semaphore('k', { limit: 2 })
+  store.fail('none')
+  await env.runUntil(Promise.all([1, 2].map(() => assert.rejects(pool.acquire(), StoreUnavailableError))))
+  store.heal()
+  const [permit] = await takeAll(others, 2)
+  const controller = new AbortController()
+  const [first, second, third] = [pool.acquire({ signal: controller.signal }), pool.acquire(), pool.acquire()]
+  await env.advance(10)
+  store.fail('none')
+  await assert.rejects(env.runUntil(pool.acquire({ waitMs: 2_000 })), StoreUnavailableError)
+  controller.abort(new Error('cancelled'))
+  await assert.rejects(first, /cancelled/)
+  await env.advance(1_000)
+  store.heal()
+  await permit?.release()
+  await env.runUntil(second)
+  void leases.close()
+  await assert.rejects(third, { code: 'ERR_LEASE_CLOSED' })
+})
