@@ -122,4 +122,6 @@ function toTally(outcome: Outcome): Tally {
 
 /** Returns whether a write arrived while a different lease was valid. */
 const wroteDuringOtherLease = ({ history: { holds, writes } }: Outcome): boolean =>
-  writes.some(({ at, fence }) => holds.some((hold) => hold.fence !== fence && hold.from <= at && at < hold.until))
+  writes.some(({ at, fence }) =>
+    holds.some((hold) => !hold.key && hold.fence !== fence && hold.from <= at && at < hold.until),
+  )

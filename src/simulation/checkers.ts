@@ -1,5 +1,6 @@
 /** The safety and liveness properties that every schedule must satisfy. */
-import type { Hold } from './history.js'
+import type { History, Hold } from './history.js'
+import { PERMITS } from './workloads.js'
 import type { Outcome } from './world.js'
 
 /** The names and descriptions of the checks. The descriptions are literal types in the public API and cannot change. */
@@ -37,24 +38,17 @@ export function check(outcome: Outcome): Violation[] {
 }
 
 const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
-  exclusion: ({ history }) => {
-    // A forced revocation waives mutual exclusion for the rest of that lease.
-    const validUntil = (hold: Hold) => Math.min(hold.until, history.taken.get(hold.owner)?.freedAt ?? Infinity)
-    const holds = [...history.holds].sort((a, b) => a.from - b.from)
-    let last: Hold | undefined
-    for (const hold of holds) {
-      if (last && validUntil(last) > hold.from + ROUNDING_MS && validUntil(hold) > hold.from)
-        return `${name(last)} held the key until ${ms(validUntil(last))}, and ${name(hold)} from ${ms(hold.from)}`
-      if (!last || validUntil(hold) > validUntil(last)) last = hold
-    }
-    return null
-  },
+  exclusion: (outcome) => findOverlap(outcome.history) ?? findRepetition(outcome),
 
-  fences: ({ history: { holds } }) => {
+  fences: ({ history }) => {
+    // An adopted lease keeps its fencing token.
+    const holds = history.holds.filter((hold) => !hold.adoptedFrom)
     for (const later of holds) {
       const wrong = holds.find(
         (hold) =>
-          hold !== later && (hold.fence === later.fence || (hold.from <= later.askedAt && hold.fence > later.fence)),
+          hold !== later &&
+          hold.key === later.key &&
+          (hold.fence === later.fence || (hold.from <= later.askedAt && hold.fence > later.fence)),
       )
       if (!wrong) continue
       return `${name(later)} began acquiring at ${ms(later.askedAt)}, but ${name(wrong)} acquired at ${ms(wrong.from)}`
@@ -106,6 +100,34 @@ const checks: Record<CheckName, (outcome: Outcome) => string | null> = {
   'clean-up': ({ left }) => (left.length > 0 ? left.join('; ') : null),
 
   errors: ({ crash }) => (crash === null ? null : `${crash instanceof Error ? crash.stack : String(crash)}`),
+}
+
+/** Looks for two holders of one key, and for more holders than a semaphore has permits. */
+function findOverlap({ holds, taken }: History): string | null {
+  // A forced revocation waives mutual exclusion for the rest of that lease.
+  const freedAt = (owner = '') => taken.get(owner)?.freedAt ?? Infinity
+  const validUntil = (hold: Hold) => Math.min(hold.until, freedAt(hold.owner), freedAt(hold.adoptedFrom))
+  let valid: Hold[] = []
+  for (const hold of [...holds].sort((a, b) => a.from - b.from)) {
+    if (validUntil(hold) <= hold.from) continue
+    valid = valid.filter((earlier) => validUntil(earlier) > hold.from + ROUNDING_MS)
+    const last = valid.find(({ key }) => key === hold.key)
+    if (last) return `${name(last)} held the key until ${ms(validUntil(last))}, and ${name(hold)} from ${ms(hold.from)}`
+    valid.push(hold)
+    if (valid.length > PERMITS) return `${valid.map(name).join(', ')} shared ${PERMITS} permits at ${ms(hold.from)}`
+  }
+  return null
+}
+
+/** Looks for a slot that ran twice or a token that was adopted twice. */
+function findRepetition({ history: { uniqueActions, dataLosses }, schedule }: Outcome): string | null {
+  for (const [index, { at, who, action }] of uniqueActions.entries()) {
+    // A server that loses its data also loses its record of slots.
+    if (schedule.workload === 'once' && dataLosses.some((lostAt) => lostAt < at)) break
+    const first = uniqueActions.slice(0, index).find((earlier) => earlier.action === action)
+    if (first) return `${who} ${action} at ${ms(at)}, as ${first.who} did at ${ms(first.at)}`
+  }
+  return null
 }
 
 /** The tolerance for floating-point error when times are converted between clocks. */

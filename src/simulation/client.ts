@@ -1,7 +1,6 @@
 import type { LeaseEvent } from '../core/events.js'
 import type { Lease } from '../core/lease.js'
 import { createLeases, type Leases } from '../core/leases.js'
-import { LeaseError } from '../errors.js'
 import { sleep } from '../runtime/environment.js'
 import type { Store } from '../store.js'
 import { LazyAbortController } from '../util/cancellation.js'
@@ -9,13 +8,20 @@ import type { History, Hold } from './history.js'
 import type { Resource } from './resource.js'
 import type { Schedule } from './schedule.js'
 import type { VirtualEnvironment } from './virtual-environment.js'
-
-export const KEY = 'k'
+import { ignoreLeaseError, KEY, ROUNDS } from './workloads.js'
 
 /** The number that represents each event in the fingerprint. */
 const CODES = { attempt: 1, acquired: 2, renewed: 3, 'at-risk': 4, lost: 5, released: 6, write: 7, pause: 8 } as const
+const UNIQUE_ACTION_CODE = 9
 /** The probability that a client pauses between checking its lease and writing. */
 const PAUSE_PROBABILITY = 0.1
+
+/** The work under one lease. `lease` is cleared when the work ends. */
+interface Use {
+  readonly hold: Hold
+  readonly lost: LazyAbortController
+  lease: Lease | null
+}
 
 /**
  * A simulated application process. It repeatedly acquires the key, updates the resource and releases the key, using the
@@ -29,9 +35,7 @@ export class Client {
   readonly #schedule: Schedule
   readonly #profile: Schedule['clients'][number]
   readonly #resource: Resource
-  #hold: Hold | null = null
-  #lease: Lease | null = null
-  #lost: LazyAbortController | undefined
+  readonly #uses: Use[] = []
   #isEnding = false
   isDead = false
   #wake: (() => void) | undefined
@@ -52,12 +56,7 @@ export class Client {
     this.#history = history
     this.#resource = resource
     const observe = (event: LeaseEvent) => this.#onEvent(event)
-    this.#leases = createLeases(store, { ttlMs: schedule.ttlMs, environment, observe, label: name })
-  }
-
-  /** The client's current or most recent lease. */
-  get hold(): Hold | null {
-    return this.#hold
+    this.#leases = createLeases(store, { ttlMs: schedule.ttlMs, environment, observe, label: name, onWarning() {} })
   }
 
   /** Competes for the key until `end` is called. */
@@ -65,7 +64,7 @@ export class Client {
     const { clock, random } = this.environment
     await sleep(clock, random.next() * 100)
     while (!this.#isEnding) {
-      await this.#runOnce()
+      await this.#runRound()
       await Promise.race([sleep(clock, random.next() * 200), new Promise<void>((resolve) => (this.#wake = resolve))])
     }
     await this.#leases.close().catch(ignoreLeaseError)
@@ -85,37 +84,63 @@ export class Client {
   kill(): void {
     this.isDead = true
     this.environment.clock.stop()
-    if (this.#hold) this.#hold.until = Math.min(this.#hold.until, this.#now())
+    for (const { hold } of this.#uses) this.#endHold(hold)
   }
 
-  async #runOnce(): Promise<void> {
+  #runRound(): Promise<unknown> {
     const askedAt = this.#now()
+    const { workload, ttlMs } = this.#schedule
+    if (!workload) return this.#runPlainRound(askedAt)
+    return ROUNDS[workload]({
+      leases: this.#leases,
+      environment: this.environment,
+      profile: this.#profile,
+      waitMs: 2 * ttlMs,
+      handoffs: this.#history.handoffs,
+      use: async (lease, adoptedFrom) => this.#endHold(await this.#use(lease, askedAt, adoptedFrom)),
+      recordUnique: (action) => {
+        this.#history.uniqueActions.push({ at: this.#now(), who: this.name, action })
+        this.#history.note(this.#now(), this.name, UNIQUE_ACTION_CODE, () => action)
+      },
+    }).catch(ignoreLeaseError)
+  }
+
+  async #runPlainRound(askedAt: number): Promise<void> {
     const lease = await this.#acquire().catch(ignoreLeaseError)
     if (!lease) return
+    const hold = await this.#use(lease, askedAt)
+    // A client that never releases also has no heartbeat, so its lease stays valid until the deadline.
+    if (!this.#profile.releases) return
+    this.#endHold(hold)
+    await lease.release()
+  }
+
+  async #use(lease: Lease, askedAt: number, adoptedFrom?: string): Promise<Hold> {
     const hold: Hold = {
       who: this.name,
       owner: lease.owner,
+      ...(lease.key !== KEY && { key: lease.key }),
+      ...(adoptedFrom && { adoptedFrom }),
       fence: lease.fence,
       askedAt,
       from: this.#now(),
       until: 0,
       renewals: [],
     }
-    const lost = new LazyAbortController()
-    this.#lost = lost
-    this.#lease = lease
-    this.#hold = hold
-    this.#recordValidity()
+    const use: Use = { hold, lease, lost: new LazyAbortController() }
+    this.#uses.push(use)
+    this.#recordValidity(use)
     this.#history.holds.push(hold)
     this.#onHold?.(hold)
-    await this.#work(lease).catch(ignoreLeaseError)
-    await sleep(this.environment.clock, this.environment.random.next() * this.#profile.holdMs, { signal: lost })
-    this.#checkHeld()
-    this.#lease = null
-    // A client that never releases also has no heartbeat, so its lease stays valid until the deadline.
-    if (!this.#profile.releases) return
+    if (lease.key === KEY) await this.#work(lease, use).catch(ignoreLeaseError)
+    await sleep(this.environment.clock, this.environment.random.next() * this.#profile.holdMs, { signal: use.lost })
+    this.#checkHeld(use)
+    use.lease = null
+    return hold
+  }
+
+  #endHold(hold: Hold): void {
     hold.until = Math.min(hold.until, this.#now())
-    await lease.release()
   }
 
   #acquire(): Promise<Lease | null> {
@@ -125,14 +150,14 @@ export class Client {
   }
 
   /** Appends to the resource: advances its fencing token, reads it, and writes it back, with network delays. */
-  async #work(lease: Lease): Promise<void> {
+  async #work(lease: Lease, use: Use): Promise<void> {
     const { clock, random, scheduler } = this.environment
     const networkDelay = () => sleep(clock, 0.1 + random.next() * 5)
     await networkDelay()
     this.#resource.advance(lease.fence)
     const value = this.#resource.read()
     await networkDelay()
-    if (!this.#checkHeld()) return
+    if (!this.#checkHeld(use)) return
     // A real process can always be paused between the check and the write.
     const isLate = random.chance(this.#schedule.breaks === 'pause' ? 0.5 : PAUSE_PROBABILITY)
     if (isLate) this.#pause(this.#schedule.ttlMs * 1.6)
@@ -151,52 +176,45 @@ export class Client {
   }
 
   /** Returns `lease.held`. If it is true, records the lease as valid at this time. */
-  #checkHeld(): boolean {
-    const isHeld = this.#lease?.held ?? false
-    if (isHeld) this.#recordValidity()
+  #checkHeld(use: Use): boolean {
+    const isHeld = use.lease?.held ?? false
+    if (isHeld) this.#recordValidity(use)
     return isHeld
   }
 
   /** Extends the recorded validity period to the lease's current deadline. */
-  #recordValidity(): void {
-    const [lease, hold] = [this.#lease, this.#hold]
-    if (lease && hold) hold.until = Math.max(hold.until, this.#now() + lease.remainingMs / this.environment.clock.rate)
+  #recordValidity({ lease, hold }: Use): void {
+    if (lease) hold.until = Math.max(hold.until, this.#now() + lease.remainingMs / this.environment.clock.rate)
   }
 
   #onEvent(event: LeaseEvent): void {
     const now = this.#now()
-    this.#history.note(now, this.name, CODES[event.type], () => describeEvent(event))
-    if (event.type === 'renewed' && this.#hold?.fence === event.fence) {
-      this.#hold.renewals.push({ sentAt: now - event.latencyMs / this.environment.clock.rate, at: now })
-      this.#recordValidity()
-    }
-    if (event.type === 'lost') {
-      if (this.#hold?.fence === event.fence) {
-        this.#hold.until = Math.min(this.#hold.until, now)
-        this.#lost?.abort()
-      }
-      this.#onLoss?.(event.reason)
+    const prefix = event.key === KEY ? '' : '(second key) '
+    this.#history.note(now, this.name, CODES[event.type], () => prefix + describeEvent(event))
+    if (event.type !== 'renewed' && event.type !== 'lost') return
+    if (event.type === 'lost')
+      this.#history.losses.push({ at: now, who: this.name, reason: event.reason, fence: event.fence })
+    const use = this.#uses.findLast(({ hold }) => hold.fence === event.fence && (hold.key ?? KEY) === event.key)
+    if (!use) return
+    if (event.type === 'renewed') {
+      use.hold.renewals.push({ sentAt: now - event.latencyMs / this.environment.clock.rate, at: now })
+      this.#recordValidity(use)
+    } else {
+      this.#endHold(use.hold)
+      use.lost.abort()
     }
   }
 
   #onHold: ((hold: Hold) => void) | undefined
-  #onLoss: ((reason: string) => void) | undefined
 
-  /** Sets the listeners that are called synchronously when a lease is acquired or lost. */
-  watch(onHold: (hold: Hold) => void, onLoss: (reason: string) => void): void {
+  /** Sets the listener that is called synchronously when work under a lease begins. */
+  watch(onHold: (hold: Hold) => void): void {
     this.#onHold = onHold
-    this.#onLoss = onLoss
   }
 
   #now(): number {
     return this.environment.scheduler.now
   }
-}
-
-/** Ignores the library's documented errors. Any other error fails the `errors` check. */
-function ignoreLeaseError(error: unknown): null {
-  if (error instanceof LeaseError) return null
-  throw error
 }
 
 function describeEvent(event: LeaseEvent): string {

@@ -5,6 +5,10 @@ import type { Incident } from './incidents.js'
 export interface Hold {
   readonly who: string
   readonly owner: string
+  /** Set for keys other than the one that protects the resource. */
+  readonly key?: string
+  /** The previous owner token of an adopted lease. */
+  readonly adoptedFrom?: string
   readonly fence: bigint
   /** When the acquire call began. Every lease granted before then must have a lower fencing token. */
   readonly askedAt: number
@@ -46,6 +50,12 @@ export class History {
   readonly writes: Write[] = []
   /** The leases that were lost, with the reason reported to the holder. */
   readonly losses: { readonly at: number; readonly who: string; readonly reason: string; readonly fence: bigint }[] = []
+  /** The runs of slots and the adoptions, none of which may be repeated. */
+  readonly uniqueActions: { readonly at: number; readonly who: string; readonly action: string }[] = []
+  /** The times at which a server that keeps no data crashed. */
+  readonly dataLosses: number[] = []
+  /** The tokens of detached leases that no client has received yet. */
+  readonly handoffs: { readonly token: string; readonly owner: string }[] = []
   /** Revocations, by owner token. */
   readonly taken = new Map<string, Revocation>()
   /**

@@ -15,7 +15,7 @@ export { type Finding, SCENARIOS, type Scenario, type Tampering } from './scenar
 export { type Schedule, scheduleOf } from './schedule.js'
 export { type Scheduled, Scheduler } from './scheduler.js'
 export { SimulatedServer } from './server.js'
-export { ASSUMPTIONS, type Assumption, type Setting } from './setting.js'
+export { ASSUMPTIONS, type Assumption, type Setting, WORKLOADS, type Workload } from './setting.js'
 export { shrink } from './shrink.js'
 export { type VirtualEnvironment, virtualEnvironment } from './virtual-environment.js'
 export { type Outcome, play } from './world.js'

@@ -119,6 +119,7 @@ export class SimulatedServer {
   #createMemory(): MemoryServer {
     return memoryServer({
       environment: this.environment,
+      detachable: true,
       fencing: this.#options.memory === 'kept' ? 'durable' : 'volatile',
     })
   }

@@ -1,7 +1,7 @@
 import { createLeases } from '../core/leases.js'
 import type { Store } from '../store.js'
 import { quorumStore } from '../stores/quorum.js'
-import { Client, KEY } from './client.js'
+import { Client } from './client.js'
 import { History, type Hold } from './history.js'
 import { describeFault, type Incident, type What } from './incidents.js'
 import { connect, Link, type Weather } from './network.js'
@@ -9,12 +9,12 @@ import { Resource } from './resource.js'
 import type { Schedule } from './schedule.js'
 import { SimulatedServer } from './server.js'
 import { type VirtualEnvironment, virtualEnvironment } from './virtual-environment.js'
+import { BURST_TUNING, KEY, KEYS } from './workloads.js'
 
 const RELIABLE_NETWORK: Weather = { delayMs: [0.1, 1], loss: 0, duplicates: 0 }
 const SLOW_NETWORK: Weather = { delayMs: [1, 400], loss: 0, duplicates: 0 }
 /** The time limit for each phase that follows the end of the faults. */
 const PHASE_LIMIT_MS = 30_000
-const STORE_KEY = { namespace: 'default', name: KEY }
 /** The number that represents an injected fault in the fingerprint. */
 const FAULT_CODE = 20
 
@@ -83,10 +83,7 @@ class World {
       const environment = this.#root.machine(name, { rate: profile.rate })
       const store = this.#createQuorum(name, environment)
       const client = new Client(name, store, environment, schedule, profile, this.#history, this.#resource)
-      client.watch(
-        (hold) => this.#onHold(hold, client),
-        (reason) => this.#onLoss(client, reason),
-      )
+      client.watch((hold) => this.#onHold(hold, client))
       this.#clients.push(client)
     }
   }
@@ -126,20 +123,18 @@ class World {
     const client = new Client('Z', store, environment, schedule, profile, this.#history, this.#resource)
     const startedAt = this.#now()
     let heldAt: number | null = null
-    client.watch(
-      () => {
-        heldAt ??= this.#now()
-        client.end()
-      },
-      () => {},
-    )
+    client.watch(() => {
+      heldAt ??= this.#now()
+      client.end()
+    })
     await client.run()
     return (heldAt ?? Number.POSITIVE_INFINITY) - startedAt
   }
 
   #createLastMachine() {
     const environment = this.#root.machine('Z')
-    return { schedule: this.#schedule, environment, store: this.#createQuorum('Z', environment) }
+    const { workload, ...schedule } = this.#schedule
+    return { schedule, environment, store: this.#createQuorum('Z', environment) }
   }
 
   #createQuorum(name: string, environment: VirtualEnvironment, weather = this.#schedule.weather): Store {
@@ -149,7 +144,8 @@ class World {
       this.#links.set(`${name}${i}`, link)
       return connect(server, environment, link)
     })
-    return quorumStore(members, { allowLocalMembers: true, allowFewer: true, environment })
+    const quorum = quorumStore(members, { allowLocalMembers: true, allowFewer: true, environment })
+    return this.#schedule.workload === 'burst' ? { ...quorum, tuning: BURST_TUNING } : quorum
   }
 
   #scheduleFault(time: number, incident: Incident): void {
@@ -172,6 +168,7 @@ class World {
     switch (what.kind) {
       case 'crash':
         server?.crash()
+        if (this.#schedule.memory === 'lost') this.#history.dataLosses.push(this.#now())
         return void later(what.forMs, () => server?.restart())
       case 'hang':
         server?.hang()
@@ -227,12 +224,6 @@ class World {
     }
   }
 
-  /** Records a reported loss for the `false-loss` check. */
-  #onLoss(client: Client, reason: string): void {
-    const { fence = 0n } = client.hold ?? {}
-    this.#history.losses.push({ at: this.#now(), who: client.name, reason, fence })
-  }
-
   #heal(): void {
     this.#isHealed = true
     for (const link of this.#links.values()) {
@@ -249,7 +240,7 @@ class World {
 
   #findLeaks(): string[] {
     const rows = this.#servers.flatMap(({ name, memory }) =>
-      memory.truth(STORE_KEY) ? [`${name} still has the key`] : [],
+      KEYS.some((key) => memory.truth({ namespace: 'default', name: key })) ? [`${name} still has the key`] : [],
     )
     const timers = this.#clients.flatMap(({ name, environment }) =>
       environment.clock.pendingTimers > 0 ? [`${name} has ${environment.clock.pendingTimers} timers left`] : [],

@@ -1,6 +1,6 @@
 /** Parses and validates the options of `holdfast simulate`. */
 import { availableParallelism } from 'node:os'
-import { ASSUMPTIONS, type Setting } from '../../simulation/setting.js'
+import { ASSUMPTIONS, type Setting, WORKLOADS } from '../../simulation/setting.js'
 import { usageError } from '../exit.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
 import { MEMORIES } from '../specs/simulate.js'
@@ -15,8 +15,8 @@ const MAX_SEEDS = 1_000_000_000
 
 /** The options that each mode accepts. A mode is named after the option that selects it. */
 const MODE_OPTIONS = {
-  seeds: ['seeds', 'first', 'jobs', 'members', 'memory', 'break'],
-  seed: ['seed', 'only', 'svg', 'members', 'memory', 'break'],
+  seeds: ['seeds', 'first', 'jobs', 'members', 'memory', 'break', 'workload'],
+  seed: ['seed', 'only', 'svg', 'members', 'memory', 'break', 'workload'],
   scenario: ['scenario', 'timeline'],
 } as const
 export type Mode = keyof typeof MODE_OPTIONS
@@ -52,8 +52,14 @@ export function parseSettings(parsed: Parsed, memories: readonly Setting['memory
   const members = given.map((text) => parseInteger('--members', text, MAX_MEMBERS) ?? DEFAULT_MEMBERS)
   const memory = parseChoice('memory', MEMORIES, parsed)
   const breaks = parseChoice('break', ASSUMPTIONS, parsed)
+  const workload = parseChoice('workload', WORKLOADS, parsed)
   return [...new Set(members.length > 0 ? members : [DEFAULT_MEMBERS])].flatMap((members) =>
-    (memory ? [memory] : memories).map((memory) => ({ members, memory, ...(breaks && { breaks }) })),
+    (memory ? [memory] : memories).map((memory) => ({
+      members,
+      memory,
+      ...(breaks && { breaks }),
+      ...(workload && { workload }),
+    })),
   )
 }
 
@@ -72,11 +78,13 @@ function parseChoice<T extends string>(name: string, words: readonly T[], parsed
 
 /** Formats the command that replays a schedule. */
 export function replayCommand(
-  { members, memory, breaks }: Setting,
+  { members, memory, breaks, workload }: Setting,
   seed: number,
   filter: FaultFilter | null = null,
 ): string {
-  const breakOption = breaks ? ` --break ${breaks}` : ''
-  const onlyOption = filter ? ` --only ${formatFaultFilter(filter)}` : ''
-  return `holdfast simulate --seed ${seed} --members ${members} --memory ${memory}${breakOption}${onlyOption}`
+  const words = [`holdfast simulate --seed ${seed} --members ${members} --memory ${memory}`]
+  if (breaks) words.push(`--break ${breaks}`)
+  if (workload) words.push(`--workload ${workload}`)
+  if (filter) words.push(`--only ${formatFaultFilter(filter)}`)
+  return words.join(' ')
 }

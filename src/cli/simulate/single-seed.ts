@@ -67,13 +67,15 @@ function formatReplay(replay: Replay, filter: FaultFilter | null): string {
   ].join('\n')
 }
 
-function formatHeader({ seed, members, memory, breaks, weather }: Schedule, filter: FaultFilter | null): string[] {
+function formatHeader(schedule: Schedule, filter: FaultFilter | null): string[] {
+  const { seed, members, memory, breaks, workload, weather } = schedule
+  const feature = workload ? `, --workload ${workload}` : ''
   const percent = (value: number) => `${Math.round(value * 1_000) / 10}%`
   const assumption = breaks ? `, --break ${breaks}` : ''
   const subset = filter ? ', selected faults only' : ''
   const { delayMs, loss, duplicates } = weather
   return [
-    `Seed ${seed}, ${members} members, data ${memory} on restart${assumption}${subset}.`,
+    `Seed ${seed}, ${members} members, data ${memory} on restart${assumption}${feature}${subset}.`,
     `Network: delay up to ${delayMs[1]} ms, ${percent(loss)} loss, ${percent(duplicates)} duplicates.`,
     'Client Z starts after all faults have ended. Fencing tokens are renumbered from 1.',
     LEGEND,

@@ -72,7 +72,8 @@ function summarize(rows: readonly Row[], found: readonly ReportedViolation[]): s
   const fenced = found.some(({ check }) => check === 'resource')
     ? 'Fencing did not refuse every stale write.'
     : `Fencing refused every stale write (${total(({ tally }) => tally.refused)} in total).`
-  const clean = `No violation in ${schedules} schedules: one holder at a time, increasing fences, no lost writes.`
+  const exclusion = rows[0]?.setting.workload === 'semaphore' ? 'one holder per permit' : 'one holder at a time'
+  const clean = `No violation in ${schedules} schedules: ${exclusion}, increasing fences, no lost writes.`
   const all = found.flatMap(({ check, message, again }) => [
     `Violation (${check}): ${firstLine(message)}`,
     `  ${again}`,
@@ -89,6 +90,7 @@ export const rowJson = (row: Row) => {
     members: setting.members,
     memory: setting.memory,
     break: setting.breaks ?? null,
+    workload: setting.workload,
     first,
     schedules,
     leases,

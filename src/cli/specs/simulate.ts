@@ -1,4 +1,4 @@
-import { ASSUMPTIONS } from '../../simulation/setting.js'
+import { ASSUMPTIONS, WORKLOADS } from '../../simulation/setting.js'
 import { type CommandSpec, HELP, JSON_OPTION } from './spec.js'
 
 export const MEMORIES = ['kept', 'lost'] as const
@@ -38,6 +38,12 @@ export const SIMULATE: CommandSpec = {
       value: 'WHAT',
       choice: ASSUMPTIONS,
       help: `deliberately break a safety assumption: ${ASSUMPTIONS.join(', ')}`,
+    },
+    {
+      name: 'workload',
+      value: 'NAME',
+      choice: WORKLOADS,
+      help: `test a feature instead of plain leases: ${WORKLOADS.join(', ')}`,
     },
     { name: 'scenario', value: 'NAME', help: 'run a Redlock safety experiment, or "list" to list them' },
     { name: 'timeline', help: 'with --scenario: print the timeline even if it is long' },

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { replayCommand } from '../../../src/cli/simulate/options.js'
 import type { Setting, Tally } from '../../../src/simulation/index.js'
 import { runInWorker } from '../run-in-worker.js'
 
@@ -7,8 +8,7 @@ export async function simulate(setting: Setting, schedules: number): Promise<Tal
   const simulation = new URL('../../../src/simulation/index.js', import.meta.url)
   const tally = await runInWorker<Tally>(simulation, 'campaign', setting, 1, schedules)
   const [first] = tally.failures
-  const { members, memory, breaks } = setting
-  const flags = `--seed ${first?.seed} --members ${members} --memory ${memory}${breaks ? ` --break ${breaks}` : ''}`
-  assert.equal(first, undefined, `${JSON.stringify(first?.violations, null, 2)}\nholdfast simulate ${flags}`)
+  const command = replayCommand(setting, first?.seed ?? 1)
+  assert.equal(first, undefined, `${JSON.stringify(first?.violations, null, 2)}\n${command}`)
   return tally
 }
