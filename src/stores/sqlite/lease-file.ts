@@ -1,45 +1,20 @@
-/**
- * Runs reads and transactions on the lease file. Opens it lazily, and reopens it if it was deleted or replaced. While
- * the file is locked, calls wait here asynchronously, never inside SQLite.
- */
+/** Runs reads and transactions on the lease file. Opens it lazily, and reopens it if it was deleted or replaced. */
 
 import { StoreError } from '../../errors.js'
-import { type Environment, nextEventLoopTurn, sleep } from '../../runtime/environment.js'
-import type { CallOptions } from '../../store.js'
-import { closedError } from '../shared/outcomes.js'
+import type { Environment } from '../../runtime/environment.js'
+import { CallQueue, type FileCall, type Result } from './call-queue.js'
 import type { Driver } from './driver.js'
-import { isBusy, LockedError, RETRY_BUDGET, sqliteCode, translateSqliteError } from './errors.js'
+import { isBusy, sqliteCode, translateSqliteError } from './errors.js'
 import { loadDriver } from './load-driver.js'
 import type { Records } from './records.js'
 import type { Rows } from './rows.js'
 import { newerSchemaError, SCHEMA_VERSION } from './schema.js'
 import { type Durability, Session } from './session.js'
 
-/** The context passed to the body of a write transaction. */
+/** The context passed to the body of a write. Concurrent writes may share it. */
 export interface Transaction {
   readonly rows: Rows
   readonly records: Records
-  /** The fence counter of the file. */
-  readonly counter: bigint
-}
-
-/**
- * The pause between attempts on a locked file. A process that writes continuously leaves the file unlocked about a
- * tenth of the time, so frequent attempts succeed where rare ones would starve. An attempt costs about 10 µs.
- */
-const PAUSE = { minMs: 1, growsAfter: 50, growthMs: 0.25, maxMs: 4 }
-/** Yield to the event loop once the weights of the calls in one iteration reach `max` (about 5 ms of work). */
-const BURST = { max: 128, read: 1, write: 8 }
-export interface FileCall extends CallOptions {
-  /** How long to retry while the file is locked. Default: 4 s. */
-  readonly retryBudgetMs?: number
-  readonly isRenewal?: boolean
-}
-
-/** How long the file has been found locked. */
-interface LockWait {
-  readonly start: number
-  tries: number
 }
 
 /** The results of a call if the file is missing or was replaced. */
@@ -50,6 +25,12 @@ export interface Fallbacks<T> {
   readonly replaced?: () => T
 }
 
+interface Job extends Fallbacks<unknown> {
+  readonly isWrite: boolean
+  readonly durability?: Durability
+  work(session: Session, transaction: Transaction): unknown
+}
+
 export class LeaseFile {
   readonly path: string
   readonly #environment: Environment
@@ -57,24 +38,19 @@ export class LeaseFile {
   readonly #callerDriver: Driver | undefined
   #driver: Promise<Driver> | undefined
   #session: Session | undefined
-  #closed = false
+  readonly #queue: CallQueue<Job>
   /** The highest counter seen committed. */
   #counter = 0n
-  /** The pause before the next attempt on a locked file. Calls share it, so more calls do not mean more polling. */
-  #pause: Promise<void> | undefined
-  /**
-   * The wait of the oldest blocked renewal, by retry budget. Later ones count from its start, so that all give up
-   * together: a waiting call keeps the process alive, and overlapping heartbeats would do so until the leases expire.
-   */
-  readonly #renewalWaits = new Map<number, LockWait>()
-  #failures = 0
-  #burst = 0
 
   constructor(path: string, driver: Driver | undefined, environment: Environment, observer: string) {
     this.path = path
     this.#callerDriver = driver
     this.#environment = environment
     this.#observer = observer
+    this.#queue = new CallQueue(path, environment, async () => {
+      const loaded = await this.#getDriver()
+      return (jobs) => this.#run(loaded, jobs)
+    })
   }
 
   /** The open connection, if there is one. */
@@ -89,114 +65,73 @@ export class LeaseFile {
 
   /** Runs `work` without taking the write lock. Never creates the file. */
   read<T>(call: FileCall, work: (session: Session) => T, absent: () => T): Promise<T> {
-    return this.#withRetries(call, absent, false, (session) => {
-      if (session.isOutdated() || !session.isCurrent()) return this.#reopen()
-      this.#countCall(BURST.read)
-      return { value: work(session) }
-    })
+    return this.#queue.submit(call, { isWrite: false, work, absent }) as Promise<T>
   }
 
-  /** Runs `work` in a write transaction. */
+  /** Runs `body` in a write transaction. It runs again if that is rolled back. */
   write<T>(
     call: FileCall,
     durability: Durability,
-    work: (transaction: Transaction) => T,
-    { absent, replaced }: Fallbacks<T> = {},
+    body: (transaction: Transaction) => T,
+    fallbacks?: Fallbacks<T>,
   ): Promise<T> {
-    return this.#withRetries(call, absent, true, (session) => {
-      session.begin(durability)
-      if (session.isOutdated()) return this.#reopen()
-      if (!session.isCurrent()) return this.#reopen(replaced)
-      const meta = session.rows.meta()
-      if (meta.schema > SCHEMA_VERSION) throw newerSchemaError(this.path, meta.schema)
-      const value = work({ rows: session.rows, records: session.records, counter: meta.fence })
-      try {
-        session.commit()
-      } catch (error) {
-        throw isBusy(error) ? error : translateSqliteError(error, this.path, true)
-      }
-      this.#countCall(BURST.write)
-      if (meta.fence > this.#counter) this.#counter = meta.fence
-      // If the file was replaced during the commit, no other process will see the write.
-      return this.#isReplaced() ? this.#reopen(replaced) : { value }
-    })
+    const work: Job['work'] = (_session, transaction) => body(transaction)
+    return this.#queue.submit(call, { isWrite: true, durability, work, ...fallbacks }) as Promise<T>
   }
 
   async close(): Promise<void> {
-    this.#closed = true
+    this.#queue.close()
     this.#closeSession()
   }
 
-  async #withRetries<T>(
-    { signal, retryBudgetMs = RETRY_BUDGET.maxMs, isRenewal = false }: FileCall,
-    absent: (() => T) | undefined,
-    writes: boolean,
-    attempt: (session: Session) => { value: T } | 'retry',
-  ): Promise<T> {
-    const { clock } = this.#environment
-    const driver = await this.#getDriver()
-    const start = clock.now()
-    const wait: LockWait = { start, tries: 0, ...(isRenewal && this.#renewalWaits.get(retryBudgetMs)) }
-    for (let tries = 0; ; tries++) {
-      while (this.#burst >= BURST.max) await nextEventLoopTurn()
-      if (this.#closed) throw closedError(this.path)
-      if (signal.aborted) throw this.#cancelledError(tries, clock.now() - start, signal.reason)
-      // Calls resume in FIFO order. If the first finds the file still locked, later writes join the new pause.
-      const done = writes && this.#pause ? 'retry' : this.#try(driver, attempt, absent)
-      if (done !== 'retry') {
-        this.#failures = 0
-        return done.value
-      }
-      const waitedMs = clock.now() - wait.start
-      if (++wait.tries >= RETRY_BUDGET.minTries && waitedMs >= retryBudgetMs)
-        throw new LockedError(this.path, waitedMs, wait.tries)
-      if (isRenewal && !this.#renewalWaits.has(retryBudgetMs)) this.#renewalWaits.set(retryBudgetMs, wait)
-      this.#pause ??= this.#sleepBeforeRetry()
-      await this.#pause
-    }
-  }
-
-  async #sleepBeforeRetry(): Promise<void> {
-    const { clock, random } = this.#environment
-    const growth = PAUSE.growthMs * Math.max(this.#failures++ - PAUSE.growsAfter, 0)
-    const ms = Math.min(PAUSE.minMs + growth, PAUSE.maxMs)
-    await sleep(clock, ms * (0.5 + random.next()), { keepAlive: true })
-    this.#pause = undefined
-    this.#renewalWaits.clear()
-  }
-
-  /** Counts a call towards the burst limit, so that many simultaneous calls cannot starve the process's timers. */
-  #countCall(weight: number): void {
-    const first = this.#burst === 0
-    this.#burst += weight
-    if (!first) return
-    void nextEventLoopTurn().then(() => {
-      this.#burst = 0
-    })
-  }
-
-  #try<T>(
-    driver: Driver,
-    attempt: (session: Session) => { value: T } | 'retry',
-    absent: (() => T) | undefined,
-  ): { value: T } | 'retry' {
+  #run(driver: Driver, jobs: readonly Job[]): Result[] {
     try {
-      this.#session ??= this.#open(driver, absent === undefined)
-      if (this.#session) return attempt(this.#session)
-      return absent ? { value: absent() } : 'retry'
+      const create = jobs.some(({ absent }) => !absent)
+      this.#session ??= this.#open(driver, create)
+      if (!this.#session) return jobs.map(({ absent }) => (absent ? { value: absent() } : 'retry'))
+      return jobs[0]?.isWrite ? this.#writeAll(this.#session, jobs) : this.#readAll(this.#session, jobs)
     } catch (error) {
-      this.#session?.rollback()
-      if (isBusy(error)) return 'retry'
-      // A deleted file causes a variety of errors. Retry with the file that is now at the path.
-      const code = sqliteCode(error) ?? sqliteCode((error as Error).cause)
-      const unknown = error instanceof StoreError && error.effect === 'unknown'
-      if (code !== null && !unknown && this.#isReplaced()) return this.#reopen()
-      // The connection remains usable after a full disk. After any other SQLite error, open a new one.
-      if (code !== null && code !== 'FULL') this.#closeSession()
-      throw translateSqliteError(error, this.path, false)
-    } finally {
-      this.#session?.rollback()
+      const result = this.#recover(error)
+      if (result === 'retry' || jobs.length === 1 || isIndeterminate(error)) return jobs.map(() => result)
+      // Nothing was changed, and the error may concern only one of the calls.
+      return jobs.flatMap((job) => this.#run(driver, [job]))
     }
+  }
+
+  #readAll(session: Session, jobs: readonly Job[]): Result[] {
+    if (session.isOutdated() || !session.isCurrent()) return jobs.map(() => this.#reopen())
+    return jobs.map(({ work }) => ({ value: work(session, session) }))
+  }
+
+  #writeAll(session: Session, jobs: readonly Job[]): Result[] {
+    const onReplaced = () => jobs.map(({ replaced }) => this.#reopen(replaced))
+    session.begin(jobs.some(({ durability }) => durability === 'full') ? 'full' : 'normal')
+    if (session.isOutdated()) return jobs.map(() => this.#reopen())
+    if (!session.isCurrent()) return onReplaced()
+    const meta = session.rows.meta()
+    if (meta.schema > SCHEMA_VERSION) throw newerSchemaError(this.path, meta.schema)
+    const transaction = { rows: session.rows, records: session.records }
+    const results = jobs.map(({ work }) => ({ value: work(session, transaction) }))
+    try {
+      session.commit()
+    } catch (error) {
+      throw isBusy(error) ? error : translateSqliteError(error, this.path, true)
+    }
+    if (meta.fence > this.#counter) this.#counter = meta.fence
+    // If the file was replaced during the commit, no other process will see the writes.
+    return this.#isReplaced() ? onReplaced() : results
+  }
+
+  /** Rolls back after an error, and decides whether to retry. */
+  #recover(error: unknown): Result {
+    this.#session?.rollback()
+    if (isBusy(error)) return 'retry'
+    // A deleted file causes a variety of errors. Retry with the file that is now at the path.
+    const code = sqliteCode(error) ?? sqliteCode((error as Error).cause)
+    if (code !== null && !isIndeterminate(error) && this.#isReplaced()) return this.#reopen()
+    // The connection remains usable after a full disk. After any other SQLite error, open a new one.
+    if (code !== null && code !== 'FULL') this.#closeSession()
+    return { error: translateSqliteError(error, this.path, false) }
   }
 
   #open(driver: Driver, create: boolean): Session | undefined {
@@ -213,7 +148,7 @@ export class LeaseFile {
     }
   }
 
-  #reopen<T>(replaced?: () => T): { value: T } | 'retry' {
+  #reopen(replaced?: () => unknown): Result {
     this.#closeSession()
     return replaced ? { value: replaced() } : 'retry'
   }
@@ -235,9 +170,6 @@ export class LeaseFile {
     })
     return this.#driver
   }
-
-  #cancelledError(tries: number, waitedMs: number, cause?: unknown): StoreError {
-    if (tries === 0) return new StoreError('the call was cancelled before it began', 'none', { cause })
-    return new LockedError(this.path, waitedMs, tries, cause)
-  }
 }
+
+const isIndeterminate = (error: unknown): boolean => error instanceof StoreError && error.effect === 'unknown'

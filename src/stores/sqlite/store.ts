@@ -9,10 +9,12 @@ import type {
   RevokeOutcome,
   Store,
 } from '../../store.js'
+import { cancellationOf } from '../../util/cancellation.js'
 import { ABSENT } from '../shared/outcomes.js'
+import type { FileCall } from './call-queue.js'
 import { LockedError, retryBudgetFor } from './errors.js'
 import { Observer, type Snapshot } from './expiry.js'
-import { type FileCall, LeaseFile, type Transaction } from './lease-file.js'
+import { LeaseFile, type Transaction } from './lease-file.js'
 import { type ResolvedOptions, sqliteTraits } from './options.js'
 import { absentProbe, probe } from './probe.js'
 import type { Session } from './session.js'
@@ -27,15 +29,17 @@ const absent = () => ABSENT
 const missing = () => ({ kind: 'lost', reason: 'missing' }) as const
 const LOST_WITH_FILE = { absent: missing, replaced: missing }
 
-const leaseCall = ({ ttlMs }: { ttlMs: number }, { signal }: CallOptions): FileCall => ({
-  signal,
+const fileCall = (call: CallOptions, ttlMs = Number.POSITIVE_INFINITY, isRenewal = false): FileCall => ({
+  signal: cancellationOf(call),
   retryBudgetMs: retryBudgetFor(ttlMs),
+  isRenewal,
 })
 
 export class SqliteStore implements Store {
   readonly name = 'sqlite'
   readonly location: string
   readonly traits = sqliteTraits
+  readonly tuning = { maxCalls: 128, maxRenewals: 1_024, replaysHints: true }
   readonly #file: LeaseFile
   readonly #observer: Observer
   readonly #environment: Environment
@@ -50,12 +54,12 @@ export class SqliteStore implements Store {
     this.#watchers = new Watchers(this.#file, this.#observer, environment.clock)
   }
 
-  acquire: Store['acquire'] = async (claim, { signal }) => {
+  acquire: Store['acquire'] = async (claim, call) => {
     try {
-      return await this.#acquire(claim, { signal, retryBudgetMs: retryBudgetFor(claim.ttlMs) })
+      return await this.#acquire(claim, fileCall(call, claim.ttlMs))
     } catch (error) {
       // A locked file is a temporary condition, so a caller that is waiting for the key should keep waiting.
-      if (!(error instanceof LockedError) || signal.aborted) throw error
+      if (!(error instanceof LockedError) || cancellationOf(call).aborted) throw error
       return { kind: 'not-ready', why: 'the lease file is locked by another process', retryAfterMs: LOCKED_RETRY_MS }
     }
   }
@@ -64,10 +68,10 @@ export class SqliteStore implements Store {
    * A renewal is not flushed to disk, because a power failure that undoes it also kills the holder. The exception is a
    * renewal that raises the fence counter, on which later holders depend.
    */
-  renew: Store['renew'] = (held, { signal }) => {
+  renew: Store['renew'] = (held, call) => {
     const durability = this.#file.wouldRaise(held.fenceFloor) ? 'full' : 'normal'
     return this.#file.write(
-      { signal, retryBudgetMs: retryBudgetFor(held.ttlMs), isRenewal: true },
+      fileCall(call, held.ttlMs, true),
       durability,
       (transaction) => transactions.renew(transaction, this.#observer, held),
       LOST_WITH_FILE,
@@ -77,17 +81,21 @@ export class SqliteStore implements Store {
   /** An adoption is flushed, so that a power failure cannot make its token valid again. */
   adopt: NonNullable<Store['adopt']> = async (adoption, call) => {
     const work = (transaction: Transaction) => transactions.adopt(transaction, this.#observer, adoption)
-    const outcome = await this.#file.write(leaseCall(adoption, call), 'full', work, LOST_WITH_FILE)
+    const outcome = await this.#file.write(fileCall(call, adoption.ttlMs), 'full', work, LOST_WITH_FILE)
     this.#watchers.touch(adoption.key)
     return outcome
   }
 
   readRecord: NonNullable<Store['readRecord']> = (held, call) =>
-    this.#file.read(leaseCall(held, call), (session) => transactions.readRecord(session, this.#observer, held), missing)
+    this.#file.read(
+      fileCall(call, held.ttlMs),
+      (session) => transactions.readRecord(session, this.#observer, held),
+      missing,
+    )
 
   writeRecord: NonNullable<Store['writeRecord']> = (held, record, call) => {
     const work = (transaction: Transaction) => transactions.writeRecord(transaction, this.#observer, held, record)
-    return this.#file.write(leaseCall(held, call), 'full', work, LOST_WITH_FILE)
+    return this.#file.write(fileCall(call, held.ttlMs), 'full', work, LOST_WITH_FILE)
   }
 
   release: Store['release'] = async ({ key, owner }, call) => {
@@ -96,7 +104,7 @@ export class SqliteStore implements Store {
       this.#pruner.prune(transaction, this.#observer)
       return outcome
     }
-    const outcome = await this.#file.write(call, 'normal', work, { absent })
+    const outcome = await this.#file.write(fileCall(call), 'normal', work, { absent })
     this.#watchers.touch(key)
     return outcome
   }
@@ -104,22 +112,22 @@ export class SqliteStore implements Store {
   revoke: NonNullable<Store['revoke']> = async (key, { force }, call) => {
     const work = (transaction: Transaction): RevokeOutcome =>
       transactions.revoke(transaction, this.#observer, key, force)
-    const outcome = await this.#file.write(call, 'normal', work, { absent })
+    const outcome = await this.#file.write(fileCall(call), 'normal', work, { absent })
     this.#watchers.touch(key)
     return outcome
   }
 
   inspect: Store['inspect'] = async (key, call) => {
-    const snapshot = await this.#read(key, call)
+    const snapshot = await this.#read(key, fileCall(call))
     return snapshot && this.#toHolding(snapshot)
   }
 
-  async *list(namespace: string, prefix: string, call: { readonly signal: AbortSignal }): AsyncGenerator<Holding> {
+  async *list(namespace: string, prefix: string, call: CallOptions): AsyncGenerator<Holding> {
     const count = 100
     for (let from: Key | null = { namespace, name: prefix }; from !== null; ) {
       const start: Key = from
       const page = await this.#file.read(
-        call,
+        fileCall(call),
         ({ rows }) => rows.page(start, count + 1),
         () => [],
       )
@@ -134,13 +142,13 @@ export class SqliteStore implements Store {
   }
 
   watch: NonNullable<Store['watch']> = async (ref, onHint, call) => {
-    const snapshot = await this.#read(ref.key, call)
+    const snapshot = await this.#read(ref.key, fileCall(call))
     return this.#watchers.add(ref, onHint, snapshot)
   }
 
   probe: Store['probe'] = (call) =>
     this.#file.read(
-      call,
+      fileCall(call),
       (session) => probe(session, this.traits, this.#environment),
       () => absentProbe(this.location, this.traits, this.#environment),
     )

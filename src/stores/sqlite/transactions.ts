@@ -30,7 +30,7 @@ export interface Version {
  * over, because another process may have acquired the key since.
  */
 export function acquire(
-  { rows, counter }: Transaction,
+  { rows }: Transaction,
   observer: Observer,
   claim: Claim,
   deadVersion: Version | null,
@@ -48,7 +48,7 @@ export function acquire(
   const now = observer.now()
   const common = { owner, label, state: 'held', clock: observer.id, life: observer.encodeLife(claim) } as const
   if (free) {
-    const fence = validateFence(nextFence(counter, claim.fenceFloor, wallMs))
+    const fence = validateFence(nextFence(rows.meta().fence, claim.fenceFloor, wallMs))
     rows.setFence(fence)
     rows.put(key, { ...common, fence, renewals: 0, expires: now + term, term, granted: now })
     return { kind: 'granted', fence, ttlMs }
@@ -81,7 +81,7 @@ function verifyHolder(snapshot: Snapshot | null, { owner, fence }: HeldRef): Sna
   return row.state === 'revoked' ? { kind: 'lost', reason: 'revoked' } : snapshot
 }
 
-export function renew({ rows, counter }: Transaction, observer: Observer, held: HeldRef): RenewOutcome {
+export function renew({ rows }: Transaction, observer: Observer, held: HeldRef): RenewOutcome {
   const found = verifyHolder(observer.read(rows, held.key), held)
   if ('reason' in found) return found
   const { row, status } = found
@@ -94,7 +94,7 @@ export function renew({ rows, counter }: Transaction, observer: Observer, held: 
     granted: status.foreign ? now : row.granted,
     life: held.life === undefined ? row.life : observer.encodeLife({ ...held, life: held.life, minHoldMs: 0 }),
   })
-  if (held.fenceFloor > counter) rows.setFence(validateFence(held.fenceFloor))
+  if (held.fenceFloor > 0n && held.fenceFloor > rows.meta().fence) rows.setFence(validateFence(held.fenceFloor))
   return { kind: 'renewed', fence: row.fence, ttlMs: held.ttlMs }
 }
 
@@ -108,11 +108,7 @@ export function adopt(transaction: Transaction, observer: Observer, adoption: Ad
 }
 
 /** Needs no transaction: the writes of earlier holders were committed before the caller's grant. */
-export function readRecord(
-  { rows, records }: Pick<Transaction, 'rows' | 'records'>,
-  observer: Observer,
-  held: HeldRef,
-): ReadRecordOutcome {
+export function readRecord({ rows, records }: Transaction, observer: Observer, held: HeldRef): ReadRecordOutcome {
   const values = records.read(held.key)
   const found = verifyHolder(observer.read(rows, held.key), held)
   return 'reason' in found ? found : { kind: 'read', values }
@@ -178,18 +174,22 @@ function validateFence(fence: bigint): bigint {
   )
 }
 
-/** The rows examined per acquire or release. Further batches follow while at least half of them have expired. */
+/** The rows examined per transaction. Further batches follow while at least half of them have expired. */
 const PRUNE_ROWS = 8
 const MAX_PRUNE_ROWS = 256
 
 /**
- * Deletes expired rows, so that keys that are never used again do not accumulate. Each call examines a few rows,
- * continuing from the previous call and wrapping around at the end of the table.
+ * Deletes expired rows, so that keys that are never used again do not accumulate. Each transaction examines a few rows,
+ * continuing from the previous one and wrapping around at the end of the table.
  */
 export class Pruner {
   #after: Key = { namespace: '', name: '' }
+  #latest: Transaction | undefined
 
-  prune({ rows }: Transaction, observer: Observer): void {
+  prune(transaction: Transaction, observer: Observer): void {
+    if (transaction === this.#latest) return
+    this.#latest = transaction
+    const { rows } = transaction
     for (let seen = 0; seen < MAX_PRUNE_ROWS; seen += PRUNE_ROWS) {
       const page = rows.pageAfter(this.#after, PRUNE_ROWS)
       this.#after = page.length < PRUNE_ROWS ? { namespace: '', name: '' } : (page.at(-1)?.key ?? this.#after)

@@ -7,7 +7,7 @@
  */
 import { type FSWatcher, watch as watchFile } from 'node:fs'
 import type { Clock, Timer } from '../../runtime/environment.js'
-import type { ClaimRef, Key, Watch } from '../../store.js'
+import type { ClaimRef, HeldRef, Key, Watch } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
 import type { Observer, Snapshot } from './expiry.js'
 import type { LeaseFile } from './lease-file.js'
@@ -55,6 +55,7 @@ export class Watchers {
   #dataVersion = 0
   #replaced = false
   #timer: Timer | undefined
+  #dueAt = 0
   #log: FSWatcher | undefined
   /** After a write to the log, the file is read twice, but no earlier than `#notBefore`. */
   #readSoon = false
@@ -69,7 +70,8 @@ export class Watchers {
   }
 
   /** Starts a watch from a freshly read snapshot. If the key is already free, a waiter is notified immediately. */
-  add({ key, owner }: ClaimRef, onHint: () => void, snapshot: Snapshot | null): Watch {
+  add(ref: ClaimRef | HeldRef, onHint: () => void, snapshot: Snapshot | null): Watch {
+    const { key, owner } = ref
     const id = keyId(key)
     const watched: WatchedKey = this.#keys.get(id) ?? {
       key,
@@ -79,12 +81,12 @@ export class Watchers {
       unnotified: 0,
     }
     watched.snapshot = snapshot
-    const watcher: Watcher = { owner, onHint, isHolder: false, notified: false }
+    const watcher: Watcher = { owner, onHint, isHolder: 'fence' in ref, notified: false }
     watched.watchers.add(watcher)
     this.#keys.set(id, watched)
     if (this.#file.session) this.#useSession(this.#file.session)
     this.#evaluate(watched)
-    this.#schedule()
+    this.#schedule([watched])
     return {
       close: () => {
         watched.watchers.delete(watcher)
@@ -102,7 +104,7 @@ export class Watchers {
     const session = this.#file.session
     if (!watched || !session) return
     this.#ignoreErrors(() => this.#read(watched, session))
-    this.#schedule()
+    this.#schedule([watched])
   }
 
   close(): void {
@@ -112,6 +114,8 @@ export class Watchers {
   }
 
   #tick(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
     const start = this.#clock.now()
     const due = this.#readSoon || start - this.#readAt >= FILE_POLL_MS || !this.#log
     this.#readSoon = this.#readAgain
@@ -121,14 +125,14 @@ export class Watchers {
       this.#readAt = this.#clock.now()
       this.#notBefore = this.#readAt + (this.#readAt - start) / MAX_TIME_SHARE
     }
-    this.#schedule()
+    this.#schedule(this.#waitedKeys)
   }
 
   #logWritten(): void {
     this.#readSoon = true
     this.#readAgain = true
     if (this.#clock.now() >= this.#notBefore) this.#tick()
-    else this.#schedule()
+    else this.#schedule([])
   }
 
   #readFile(): void {
@@ -213,17 +217,19 @@ export class Watchers {
     queueMicrotask(() => watchers.has(watcher) && watcher.onHint())
   }
 
-  /** Schedules the next check for the earliest of: the poll interval, a lease's expiry, and a pending log write. */
-  #schedule(): void {
-    this.#timer?.cancel()
-    this.#timer = undefined
+  /** Brings the next check forward to the earliest of: the poll interval, these keys' expiry, and a log write. */
+  #schedule(keys: Iterable<WatchedKey>): void {
     if (this.#keys.size === 0) return
     let wait = this.#log ? FILE_POLL_MS : LIVENESS_POLL_MS
-    for (const { snapshot, pollsHolder, unnotified } of this.#waitedKeys) {
+    for (const { snapshot, pollsHolder, unnotified } of keys) {
       if (pollsHolder || unnotified > 0) wait = Math.min(wait, LIVENESS_POLL_MS)
       if (snapshot && !snapshot.status.expired) wait = Math.min(wait, snapshot.status.remainingMs)
     }
     if (this.#readSoon) wait = Math.min(wait, Math.max(COMMIT_MS, this.#notBefore - this.#clock.now()))
+    const dueAt = this.#clock.now() + wait
+    if (this.#timer && this.#dueAt <= dueAt) return
+    this.#timer?.cancel()
+    this.#dueAt = dueAt
     this.#timer = this.#clock.timer(Math.max(wait, 1), () => this.#tick())
   }
 

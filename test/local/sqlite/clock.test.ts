@@ -4,6 +4,7 @@ import { type Environment, systemEnvironment } from '../../../src/runtime/enviro
 import type { Claim, Store } from '../../../src/store.js'
 import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { claim, withSandbox } from '../../support/sqlite/actors.js'
+import { hold } from '../../support/sqlite/holds.js'
 import { count } from '../../support/sqlite/raw.js'
 
 const call = () => ({ signal: new AbortController().signal })
@@ -174,5 +175,27 @@ test("B188: the holder's TTL applies, on both shared and foreign clocks", async 
     here.at += 12_000
     there.at += 12_000
     for (const store of [neighbour, stranger]) assert.equal(await kind(store, longClaim({ ttlMs: 100 })), 'held')
+  })
+})
+
+test('a record survives a wall clock jump and a reboot, then expires and is pruned', async () => {
+  await withHosts(async (path, open) => {
+    let wall = Date.now()
+    const boot = (identity: string) => {
+      const { environment } = new Host(identity)
+      const { clock: real } = environment
+      const clock = { now: () => real.now(), timer: real.timer.bind(real), wall: () => wall }
+      return open({ at: 0, environment: { ...environment, clock } })
+    }
+    const record = { value: 'done', retainMs: 5_000 }
+    const [before, after] = [boot('first boot'), boot('second boot')]
+    const held = await hold(before)
+    await before.writeRecord?.(held, record, call())
+    assert.deepEqual(await after.readRecord?.(held, call()), { kind: 'read', values: ['done'] })
+    wall += record.retainMs
+    assert.deepEqual(await before.readRecord?.(held, call()), { kind: 'read', values: ['done'] })
+    assert.deepEqual(await after.readRecord?.(held, call()), { kind: 'read', values: [] })
+    await after.writeRecord?.(await hold(after, longClaim({ name: 'other' })), record, call())
+    assert.equal(count(path, 'holdfast_records'), 1)
   })
 })
