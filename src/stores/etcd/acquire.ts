@@ -108,7 +108,7 @@ class Attempt {
     this.#state.revision = outcome.revision
     if (outcome.succeeded) {
       fences.recordCommit(this.#keys, fence, outcome.revision)
-      if (!queueEntry) this.#state.entry = { key: ownKey, created: outcome.revision }
+      this.#state.entry = { key: ownKey, modified: outcome.revision }
       return this.#grant(outcome.revision + fence.offset, ms)
     }
     const conflict = decodeConflict(outcome, ownKey)
@@ -177,6 +177,7 @@ class Attempt {
     if (record.state === 'held') return this.#grant(fenceOf(ownEntry, record), ms)
     if (record.state !== 'waiting') return heldBy(ownEntry)
     state.queueEntry = ownEntry
+    state.isHeld = false
     const blocker = predecessor ?? tombstone
     if (!blocker || !endsAtOwnEntry) return null
     state.watch({ key: blocker.key }, true)

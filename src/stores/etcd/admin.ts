@@ -44,7 +44,8 @@ export class Admin {
 
   async *list(namespace: string, prefix: string, signal: Cancellation): AsyncIterable<Holding> {
     const byName = new Map<string, Entry[]>()
-    for (const entry of await this.#readAll(this.#space.leases(namespace, prefix), signal)) {
+    const reads = this.#space.leasesOnly(namespace, prefix).map((range) => this.#readAll(range, signal))
+    for (const entry of (await Promise.all(reads)).flat()) {
       const name = this.#space.parseName(namespace, entry.key)
       // Skip unreadable entries so that they do not break the whole listing.
       if (name === null || !isLease(entry)) continue

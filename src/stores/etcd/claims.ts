@@ -1,5 +1,6 @@
 import type { Clock, Environment, Random } from '../../runtime/environment.js'
 import type { Cancellation, ClaimRef } from '../../store.js'
+import { Batches } from './batches.js'
 import type { Client } from './client/client.js'
 import { isLeaseNotFound } from './client/errors.js'
 import type { Entry, Range } from './client/messages.js'
@@ -14,6 +15,7 @@ const SWEEP_THRESHOLD = 1_024
 /** Tracks this client's claims and holds the services that acquire, renew and release share. */
 export class ClaimRegistry {
   readonly client: Client
+  readonly batches: Batches
   readonly clock: Clock
   readonly space: KeySpace
   readonly leasePool: LeasePool
@@ -28,7 +30,8 @@ export class ClaimRegistry {
     this.client = client
     this.clock = clock
     this.space = space
-    this.leasePool = new LeasePool(client, clock)
+    this.batches = new Batches(client, () => this.#states.size)
+    this.leasePool = new LeasePool(client, this.batches, clock)
     this.fences = new Fences(client, clock)
     this.watches = new Watches(client, environment)
     this.names = new EntryNames(random)
@@ -53,6 +56,8 @@ export class ClaimRegistry {
   /** Drops a claim that has no entry and will not create one. Recycles its etcd lease if that is safe. */
   forget(ref: ClaimRef, state: ClaimState): void {
     state.unwatch()
+    // Concurrent releases must not pool the etcd lease twice, or two claims would share it.
+    if (this.get(ref) !== state) return
     if (!state.hasUnconfirmedWrites && state.etcdLease) this.leasePool.recycle(state.etcdLease)
     this.#drop(claimId(ref), state)
   }
@@ -95,13 +100,16 @@ const claimId = ({ key, owner }: ClaimRef): string => JSON.stringify([key.namesp
 /** Identifies a waiter's entry by the revisions at which it was created and last modified. */
 export type QueueEntry = Pick<Entry, 'created' | 'modified'>
 
+/** Identifies one version of an entry, and therefore its owner. */
+export type OwnEntry = Pick<Entry, 'key' | 'modified'>
+
 /** The client-side state of one claim, queued or held. */
 export class ClaimState {
   /** The name to use when the claim next creates an entry. */
   name: EntryName
   /** The claim's current entry, queued or held. */
-  entry: Pick<Entry, 'key' | 'created'> | null = null
-  /** The etcd lease that the entry is attached to. */
+  entry: OwnEntry | null = null
+  /** The etcd lease that the entry is attached to. Stays `null` if another client was granted it. */
   etcdLease: EtcdLease | null = null
   /** IDs of replaced etcd leases, which a request with an unknown outcome may still use. */
   readonly replacedLeaseIds: bigint[] = []
@@ -177,7 +185,7 @@ const NAME_PREFIXES = 256
 /**
  * Allocates entry names, the last segment of an entry's key. Names are reused, also across clients, because etcd
  * indexes every deleted key until compaction and scans them all on each range read. Safety does not depend on unique
- * names: an entry is identified by its creation revision, and is only created if its key is absent.
+ * names: an entry is identified by its revisions, and is only created if its key is absent.
  */
 class EntryNames {
   readonly #random: Random

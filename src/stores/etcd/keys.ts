@@ -35,6 +35,21 @@ export class KeySpace {
     }
   }
 
+  /** Returns the key of a lease's record. It is under the namespace, so it needs no further permission. */
+  record({ namespace, name }: Key): string {
+    return `${this.#prefix}/${escapeName(namespace)}/@record:${escapeName(name)}`
+  }
+
+  /** Like `leases`, but omits the records and the offset, whose names start with `@`. */
+  leasesOnly(namespace: string, prefix: string): Range[] {
+    const all = this.leases(namespace, prefix)
+    if (prefix !== '') return [all]
+    return [
+      { ...all, end: `${all.key}@` },
+      { ...all, key: `${all.key}A` },
+    ]
+  }
+
   /** Returns the range of all leases in a namespace whose names start with `prefix`. */
   leases(namespace: string, prefix: string): Range {
     return prefixRange(`${this.#prefix}/${escapeName(namespace)}/${escapeName(prefix)}`)

@@ -1,6 +1,8 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
+import type { Batches } from './batches.js'
 import type { Client } from './client/client.js'
+import { isLeaseNotFound } from './client/errors.js'
 import { decodeLease, leaseGrantRequest, leaseRequest } from './client/messages.js'
 import type { ProtoMessage } from './client/protobuf.js'
 
@@ -23,6 +25,10 @@ const CLOCK_RATE = 1.02
 /** Longer leases are not pooled, because they would linger on the server after the process exits. */
 const MAX_POOLED_TTL_SECONDS = 60
 const MAX_POOL_SIZE = 1_000
+/** A lease with less time left is refreshed on its own stream. */
+const MIN_BATCHED_LIFE_MS = 500
+/** The limit on background revocations in flight, so that those of a burst do not delay renewals. */
+const MAX_REVOCATIONS = 16
 
 /**
  * Provides one etcd lease per claim. A lease is reused if every write of its previous claim was confirmed, which saves
@@ -30,11 +36,15 @@ const MAX_POOL_SIZE = 1_000
  */
 export class LeasePool {
   readonly #client: Client
+  readonly #batches: Batches
   readonly #clock: Clock
   readonly #idle = new Map<number, EtcdLease[]>()
   #idleCount = 0
+  #unrevoked: bigint[] = []
+  #revocations = 0
 
-  constructor(client: Client, clock: Clock) {
+  constructor(client: Client, batches: Batches, clock: Clock) {
+    this.#batches = batches
     this.#client = client
     this.#clock = clock
   }
@@ -75,7 +85,13 @@ export class LeasePool {
     const age = refreshedAt - etcdLease.refreshedAt
     if (age * REFRESH_DIVISOR < etcdLease.seconds * 1000)
       return { etcdLease, ms: Math.floor(etcdLease.seconds * 1000 - age * CLOCK_RATE) }
-    return { etcdLease: { ...etcdLease, refreshedAt }, ms: 1000 * (await this.keepAlive(etcdLease.id, signal)) }
+    return { etcdLease: { ...etcdLease, refreshedAt }, ms: 1000 * (await this.extend(etcdLease, signal)) }
+  }
+
+  /** Like `keepAlive`, but shares a stream with other leases unless this one may be about to expire. */
+  extend({ id, seconds, refreshedAt }: EtcdLease, signal: Cancellation): Promise<number> {
+    const leftMs = refreshedAt + seconds * 1000 - this.#clock.now()
+    return leftMs < MIN_BATCHED_LIFE_MS ? this.keepAlive(id, signal) : this.#batches.keepAlives.send(id, signal)
   }
 
   /**
@@ -93,7 +109,18 @@ export class LeasePool {
 
   /** Revokes a lease without waiting. If the request is lost, the lease simply expires. */
   revokeInBackground(id: bigint): void {
-    this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id))
+    this.#unrevoked.push(id)
+    if (this.#revocations < MAX_REVOCATIONS) void this.#revokeQueued()
+  }
+
+  async #revokeQueued(): Promise<void> {
+    this.#revocations++
+    for (let id = this.#unrevoked.pop(); id !== undefined; id = this.#unrevoked.pop()) {
+      await this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id)).catch((error) => {
+        if (!isLeaseNotFound(error)) this.#unrevoked = []
+      })
+    }
+    this.#revocations--
   }
 
   /** Takes the most recently pooled lease, which is the least likely to have expired. */

@@ -1,85 +1,50 @@
 import type { Cancellation, ClaimRef, HeldRef, ReleaseOutcome, RenewOutcome } from '../../store.js'
-import type { ClaimRegistry } from './claims.js'
-import type { Client } from './client/client.js'
-import {
-  createdAt,
-  decodeRange,
-  decodeRevision,
-  decodeTransaction,
-  type Entry,
-  put,
-  type Range,
-  rangeRequest,
-  remove,
-  transaction,
-} from './client/messages.js'
-import { decodeRecord, encodeRecord, fenceOf, isLease } from './entries.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
+import type { ClaimRegistry, OwnEntry } from './claims.js'
+import { decodeTransaction, modifiedAt, type Operation, put, remove, transaction } from './client/messages.js'
+import { decodeRecord, encodeRecord } from './entries.js'
+import { findOwnEntries, readHeldEntry, reportLoss } from './holder.js'
 import { secondsFor } from './lease-pool.js'
 
-/** Refreshes the etcd lease and, in parallel, reads the entry, which an administrator may have revoked or deleted. */
+/** Refreshes the etcd lease and, in parallel, checks the entry. */
 export async function renew(claims: ClaimRegistry, held: HeldRef, signal: Cancellation): Promise<RenewOutcome> {
-  const { client, leasePool, fences, space } = claims
-  const keys = space.lease(held.key)
+  const { leasePool, fences, space, clock } = claims
   const state = claims.get(held)
-  const etcdLeaseId = state?.etcdLease?.id
-  const keepAlive = etcdLeaseId === undefined ? null : leasePool.keepAlive(etcdLeaseId, signal)
+  const etcdLease = state?.etcdLease
+  const refreshedAt = clock.now()
+  const keepAlive = etcdLease && leasePool.extend(etcdLease, signal)
   keepAlive?.catch(() => {})
-  const found = await client.send('KV/Range', rangeRequest(state?.entry ? { key: state.entry.key } : keys.all), signal)
-  // An unreadable value at the claim's own key throws: it proves neither loss nor renewal.
-  const [entry] = decodeRange(found).filter((each) => (state?.entry || isLease(each)) && belongsTo(each, held))
-  const reportLoss = async (): Promise<RenewOutcome> => {
-    claims.forgetLost(held)
-    const others = await client.send('KV/Range', rangeRequest({ ...keys.all, limit: 1 }), signal)
-    return { kind: 'lost', reason: decodeRange(others).length > 0 ? 'taken' : 'missing' }
-  }
-  if (!entry) return reportLoss()
-  const record = decodeRecord(entry)
-  if (record.state === 'revoked') return { kind: 'lost', reason: 'revoked' }
-  if (record.state !== 'held' || fenceOf(entry, record) !== held.fence) return { kind: 'lost', reason: 'taken' }
-  const seconds = await (keepAlive && entry.lease === etcdLeaseId
-    ? keepAlive
-    : leasePool.keepAlive(entry.lease, signal))
-  if (seconds <= 0) return reportLoss()
-  const revision = decodeRevision(found)
-  fences.observeRevision(revision)
-  if (held.fenceFloor > 0n) await fences.raise(keys, held.fenceFloor, signal)
-  state?.recordRenewal(revision, claims.clock.now())
+  const found = await readHeldEntry(claims, held, signal)
+  if (found.kind === 'lost') return found
+  const isAttached = keepAlive && found.entry.lease === etcdLease.id
+  const seconds = await (isAttached ? keepAlive : leasePool.keepAlive(found.entry.lease, signal))
+  if (seconds <= 0) return reportLoss(claims, held, signal)
+  if (isAttached && state.etcdLease === etcdLease) state.etcdLease = { ...etcdLease, refreshedAt }
+  if (held.fenceFloor > 0n) await fences.raise(space.lease(held.key), held.fenceFloor, signal)
+  state?.recordRenewal(found.revision, clock.now())
   return { kind: 'renewed', fence: held.fence, ttlMs: seconds * 1000 - held.lockDelayMs }
 }
 
-/** Returns whether the entry is this owner's claim. Tombstones do not count. */
-function belongsTo(entry: Entry, { owner }: ClaimRef): boolean {
-  const record = decodeRecord(entry)
-  return record.owner === owner && record.state !== 'kept'
-}
-
-/** Releases a lease or removes a queue entry. If `keepMs` is positive, leaves a tombstone for that long. */
+/** Releases a lease or removes a queue entry. If `keepMs` is positive, a holder leaves a tombstone for that long. */
 export async function release(
   claims: ClaimRegistry,
   ref: ClaimRef,
   keepMs: number,
   signal: Cancellation,
 ): Promise<ReleaseOutcome> {
-  const { client, leasePool, clock, fences, space } = claims
-  const { all, tombstoneKey } = space.lease(ref.key)
   const state = claims.get(ref)
   state?.unwatch()
   const hasUnconfirmedWrites = state?.hasUnconfirmedWrites ?? true
-  const entries = state?.entry && !hasUnconfirmedWrites ? [state.entry] : await findOwnEntries(client, ref, all, signal)
   let isReleased = false
-  if (entries.length > 0) {
-    const tombstoneLease = keepMs > 0 ? await leasePool.grant(secondsFor(keepMs), signal) : null
-    const tombstone = encodeRecord({ state: 'kept', owner: ref.owner, since: clock.wall(), ahead: 0n })
-    const request = transaction({
-      when: entries.map(createdAt),
-      operations: [
-        ...entries.map(remove),
-        tombstoneLease ? put(tombstoneKey, tombstone, tombstoneLease.id) : remove({ key: tombstoneKey }),
-      ],
-    })
-    const { succeeded, revision } = decodeTransaction(await client.send('KV/Txn', request, signal))
-    fences.observeRevision(revision)
-    isReleased = succeeded
+  if (state?.entry && !hasUnconfirmedWrites)
+    isReleased = await deleteEntries(claims, ref, [state.entry], state.isHeld ? keepMs : null, signal)
+  // An entry that has changed still belongs to this owner after a revocation, but not after an adoption.
+  for (let attempts = 1; !isReleased; attempts++) {
+    const entries = await findOwnEntries(claims, ref, signal)
+    if (entries.length === 0) break
+    const isHolder = entries.some((entry) => decodeRecord(entry).state !== 'waiting')
+    isReleased = await deleteEntries(claims, ref, entries, isHolder ? keepMs : null, signal)
+    if (!isReleased) await pauseAfterConflict(claims.clock, attempts)
   }
   // Block writes that are still in flight, and undo any that were applied after the read above.
   if (state && hasUnconfirmedWrites) await claims.revokeEtcdLeases(state, signal)
@@ -87,7 +52,29 @@ export async function release(
   return { kind: isReleased ? 'released' : 'absent' }
 }
 
-async function findOwnEntries(client: Client, ref: ClaimRef, all: Range, signal: Cancellation): Promise<Entry[]> {
-  const entries = decodeRange(await client.send('KV/Range', rangeRequest(all), signal))
-  return entries.filter((entry) => isLease(entry) && belongsTo(entry, ref))
+/**
+ * Deletes the entries unless one has changed, and returns whether it did.
+ * @param keepMs `null` for a waiter, which must leave the holder's tombstone alone.
+ */
+async function deleteEntries(
+  { client, batches, leasePool, clock, fences, space }: ClaimRegistry,
+  { key, owner }: ClaimRef,
+  entries: readonly OwnEntry[],
+  keepMs: number | null,
+  signal: Cancellation,
+): Promise<boolean> {
+  const { tombstoneKey } = space.lease(key)
+  const operations: Operation[] = entries.map(remove)
+  const tombstoneLease = keepMs ? await leasePool.grant(secondsFor(keepMs), signal) : null
+  if (tombstoneLease) {
+    const tombstone = encodeRecord({ state: 'kept', owner, since: clock.wall(), ahead: 0n })
+    operations.push(put(tombstoneKey, tombstone, tombstoneLease.id))
+  } else if (keepMs !== null) operations.push(remove({ key: tombstoneKey }))
+  const request = transaction({ when: entries.map((entry) => modifiedAt(entry.key, entry.modified)), operations })
+  const { succeeded, revision } = tombstoneLease
+    ? decodeTransaction(await client.send('KV/Txn', request, signal))
+    : await batches.deletions.send(request, signal)
+  if (tombstoneLease && !succeeded) leasePool.recycle(tombstoneLease)
+  fences.observeRevision(revision)
+  return succeeded
 }

@@ -1,6 +1,7 @@
 import type { Environment, Timer } from '../../runtime/environment.js'
 import type {
   AcquireOutcome,
+  Adoption,
   CallOptions,
   Cancellation,
   Claim,
@@ -8,23 +9,29 @@ import type {
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOptions,
   ReleaseOutcome,
   RenewOutcome,
   RevokeOutcome,
   Store,
   StoreTraits,
+  StoreTuning,
   Watch,
+  WriteRecordOutcome,
 } from '../../store.js'
 import { deferred } from '../../util/async.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { acquire } from './acquire.js'
 import { Admin } from './admin.js'
+import { adopt, detach } from './adopt.js'
 import { ClaimRegistry } from './claims.js'
 import type { Client } from './client/client.js'
 import type { KeySpace } from './keys.js'
 import { traits } from './options.js'
+import { readRecord, writeRecord } from './records.js'
 import { release, renew } from './renew-release.js'
 import { probe } from './server-info.js'
 
@@ -37,6 +44,8 @@ const WATCH_SETUP_MS = 30_000
 export class EtcdStore implements Store {
   readonly name = 'etcd'
   readonly traits: StoreTraits = traits
+  /** Acquisitions are not batched. More of them in flight would only wait in the server, ahead of the renewals. */
+  readonly tuning: StoreTuning = { maxCalls: 64, maxRenewals: 1_024, replaysHints: true }
   readonly #client: Client
   readonly #environment: Environment
   readonly #space: KeySpace
@@ -65,6 +74,22 @@ export class EtcdStore implements Store {
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     return release(this.#claims, ref, call.keepMs ?? 0, cancellationOf(call))
+  }
+
+  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+    return readRecord(this.#claims, held, cancellationOf(call))
+  }
+
+  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+    return writeRecord(this.#claims, held, record, cancellationOf(call))
+  }
+
+  async detach(held: HeldRef): Promise<string> {
+    return detach(this.#claims, held)
+  }
+
+  adopt(adoption: Adoption, call: CallOptions): Promise<RenewOutcome> {
+    return adopt(this.#claims, adoption, cancellationOf(call))
   }
 
   inspect(key: Key, call: CallOptions): Promise<Holding | null> {

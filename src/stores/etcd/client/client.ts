@@ -10,7 +10,7 @@ import type { Servers } from '../options.js'
 import { Authenticator } from './authenticator.js'
 import { Connection } from './connection.js'
 import { isLeaderless, isStopping, isTokenInvalid, toStoreError } from './errors.js'
-import type { Stream } from './grpc.js'
+import type { Responses, Stream } from './grpc.js'
 import type { ProtoMessage } from './protobuf.js'
 
 /** How long a request that has no caller may delay the exit of the process. */
@@ -57,17 +57,22 @@ export class Client {
   ): Promise<ProtoMessage> {
     const keepAlive = this.#keepAlive(KEEP_ALIVE_MS)
     try {
-      return await this.#sendWithFailover(method, message, signal, onLateResponse)
+      return (await this.#sendWithFailover(method, [message], signal, onLateResponse))[0]
     } finally {
       keepAlive.cancel()
     }
   }
 
-  /** Sends a cleanup request and ignores the result. */
-  sendInBackground(method: string, message: Buffer): void {
+  /** Like `send`, for several idempotent requests to a streaming method. */
+  sendMany(method: string, messages: readonly Buffer[], signal: Cancellation): Promise<Responses> {
+    const keepAlive = this.#keepAlive(KEEP_ALIVE_MS)
+    return this.#sendWithFailover(method, messages, signal).finally(() => keepAlive.cancel())
+  }
+
+  /** Sends a cleanup request, which keeps the process alive only briefly. */
+  sendInBackground(method: string, message: Buffer): Promise<unknown> {
     const keepAlive = this.#keepAlive(BACKGROUND_MS)
-    const done = () => keepAlive.cancel()
-    this.#sendWithFailover(method, message, NEVER_CANCELLED).then(done, done)
+    return this.#sendWithFailover(method, [message], NEVER_CANCELLED).finally(() => keepAlive.cancel())
   }
 
   /** Opens a bidirectional stream. `onEnd` is called once. */
@@ -91,14 +96,14 @@ export class Client {
 
   async #sendWithFailover(
     method: string,
-    message: Buffer,
+    messages: readonly Buffer[],
     signal: Cancellation,
     onLateResponse?: (response: ProtoMessage) => void,
-  ): Promise<ProtoMessage> {
+  ): Promise<Responses> {
     for (let left = this.#servers.addresses.length; ; left--) {
       const connection = await this.#getConnection(signal)
       try {
-        return await connection.send(method, message, signal, onLateResponse)
+        return await connection.send(method, messages, signal, onLateResponse)
       } catch (error) {
         // A retired connection does not log in again.
         const canResend = isLeaderless(error) ? left > 1 : left > 0 && isTokenInvalid(error) && !connection.isUsable

@@ -8,7 +8,7 @@ import { formatMs } from '../../../util/message-style.js'
 import type { Servers } from '../options.js'
 import type { Authenticator } from './authenticator.js'
 import { isDenied, isTokenInvalid, NO_HANDSHAKE, NO_TLS_HANDSHAKE } from './errors.js'
-import { Channel, GrpcError, type Headers, type Stream } from './grpc.js'
+import { Channel, GrpcError, type Headers, type Responses, type Stream } from './grpc.js'
 import { decodeClusterId } from './messages.js'
 import type { ProtoMessage } from './protobuf.js'
 
@@ -88,9 +88,9 @@ export class Connection {
   async ready(): Promise<void> {
     await this.handshake()
     this.#startLogin()
-    const response = await this.send('Maintenance/Status', EMPTY, NEVER_CANCELLED).catch((error) => {
+    const [response] = await this.send('Maintenance/Status', [EMPTY], NEVER_CANCELLED).catch((error) => {
       if (!isDenied(error)) throw error
-      return this.send(HEADER_ONLY, EMPTY, NEVER_CANCELLED)
+      return this.send(HEADER_ONLY, [EMPTY], NEVER_CANCELLED)
     })
     this.clusterId = decodeClusterId(response)
   }
@@ -98,7 +98,7 @@ export class Connection {
   #startLogin(): void {
     if (!this.#authenticator || this.#login) return
     this.#login = this.#authenticator
-      .login((request) => this.#sendOnce('Auth/Authenticate', ANONYMOUS, request, NEVER_CANCELLED))
+      .login(async (request) => (await this.#sendOnce('Auth/Authenticate', ANONYMOUS, [request], NEVER_CANCELLED))[0])
       .then((token) => {
         this.#token = token
         this.#generation++
@@ -109,21 +109,21 @@ export class Connection {
   }
 
   /**
-   * Sends a request, logging in again if the token has expired.
+   * Sends requests on one stream, logging in again if the token has expired.
    * @param onLateResponse If given, aborting `signal` leaves the request running, and its response is passed here.
    * @throws GrpcError if the server rejected the request, otherwise StoreError.
    */
   async send(
     method: string,
-    request: Buffer,
+    requests: readonly Buffer[],
     signal: Cancellation,
     onLateResponse?: (response: ProtoMessage) => void,
-  ): Promise<ProtoMessage> {
+  ): Promise<Responses> {
     for (let logins = 0; ; logins++) {
       if (this.#login) await unlessAborted(this.#login, signal)
       const generation = this.#generation
       try {
-        return await this.#sendOnce(method, this.#headers(), request, signal, onLateResponse)
+        return await this.#sendOnce(method, this.#headers(), requests, signal, onLateResponse)
       } catch (error) {
         if (!isTokenInvalid(error) || !this.#authenticator || this.#retired || logins === MAX_LOGINS_PER_REQUEST)
           throw error
@@ -135,21 +135,21 @@ export class Connection {
   #sendOnce(
     method: string,
     headers: Headers,
-    request: Buffer,
+    requests: readonly Buffer[],
     signal: Cancellation,
     onLateResponse?: (response: ProtoMessage) => void,
-  ): Promise<ProtoMessage> {
+  ): Promise<Responses> {
     return new Promise((resolve, reject) => {
       if (signal.aborted) return reject(cancelledError(signal))
       if (this.#failure) return reject(new StoreError(`${this.location}: ${this.#failure.message}`, 'none'))
       const sentAt = this.#clock.now()
       const receivedCount = this.#channel.receivedCount
       let isCancelled = false
-      const sent = this.#channel.send(pathOf(method), headers, request, (response, error) => {
+      const sent = this.#channel.send(pathOf(method), headers, requests, (responses, error) => {
         signal.removeEventListener('abort', giveUp)
         this.#pending--
         this.#endIfIdle()
-        if (response && !error) return isCancelled ? onLateResponse?.(response) : resolve(response)
+        if (responses && !error) return isCancelled ? onLateResponse?.(responses[0]) : resolve(responses)
         if (error instanceof GrpcError) return reject(error)
         const reason = (this.#failure ?? error)?.message
         reject(

@@ -61,6 +61,10 @@ export const isCompacted = (error: unknown): boolean => matches(error, OUT_OF_RA
 
 export const isLeaseNotFound = (error: unknown): boolean => matches(error, NOT_FOUND, /lease not found/)
 
+/** The server refused the request because of its size or content. */
+export const isRejected = (error: unknown): boolean =>
+  isDenied(error) || matches(error, INVALID_ARGUMENT, /too many operations|request is too large/)
+
 /** The storage quota is exceeded. etcd may apply the first write that exceeds it and still report this error. */
 const isFull = (error: unknown): boolean => matches(error, RESOURCE_EXHAUSTED, /space exceeded/)
 
@@ -98,6 +102,10 @@ function describeGrpcError({ status, message }: GrpcError): string {
   const text = message.replace(/^etcdserver: /, '')
   if (/space exceeded/.test(text))
     return `the database is full (${text}); compact and defragment it, then run etcdctl alarm disarm`
+  if (/too many requests/.test(text))
+    return `the server is overloaded (${text}): it has over 5,000 writes left to apply; reduce the load on the cluster`
+  if (/too many operations/.test(text)) return `${text}; raise etcd's --max-txn-ops`
+  if (/request is too large/.test(text)) return `${text}; raise etcd's --max-request-bytes`
   if (/authentication failed/.test(text)) return 'authentication failed: wrong user name or password'
   if (/user name is empty/.test(text)) return 'authentication required: provide a user name and password'
   if (status === PERMISSION_DENIED) return `${text}; grant the user read and write permission on the store's key prefix`

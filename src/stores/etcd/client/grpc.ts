@@ -19,8 +19,10 @@ export class InvalidResponseError extends Error {}
 
 export type Headers = Readonly<Record<string, string>>
 
+export type Responses = [ProtoMessage, ...ProtoMessage[]]
+
 export interface Stream {
-  send(message: Buffer): void
+  send(...messages: Buffer[]): void
   /** Closes the sending side. Responses are still delivered. */
   finish(): void
   cancel(): void
@@ -101,31 +103,26 @@ export class Channel {
     )
     stream.on('close', () => onEnd(failure ?? statusError(metadata)))
     return {
-      send: (message) => void stream.write(encodeFrame(message)),
+      send: (...messages) => void stream.write(Buffer.concat(messages.map(encodeFrame))),
       finish: () => void stream.end(),
       cancel: () => cancel(stream),
     }
   }
 
-  /** Makes a unary call. The returned stream can be used to cancel it. */
+  /** Sends the messages on a new stream and collects the responses. The returned stream can be used to cancel it. */
   send(
     path: string,
     headers: Headers,
-    message: Buffer,
-    done: (response: ProtoMessage | null, error: Error | null) => void,
+    messages: readonly Buffer[],
+    done: (responses: Responses | null, error: Error | null) => void,
   ): Stream {
-    let response: ProtoMessage | null = null
-    const stream = this.stream(
-      path,
-      headers,
-      (received) => {
-        response = received
-      },
-      (error) => {
-        done(response, error ?? (response ? null : new InvalidResponseError('the server sent an empty response')))
-      },
-    )
-    stream.send(message)
+    const responses: ProtoMessage[] = []
+    const onEnd = (error: Error | null) => {
+      if (responses.length > 0) done(responses as Responses, error)
+      else done(null, error ?? new InvalidResponseError('the server sent an empty response'))
+    }
+    const stream = this.stream(path, headers, (received) => responses.push(received), onEnd)
+    stream.send(...messages)
     stream.finish()
     return stream
   }

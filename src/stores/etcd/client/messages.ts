@@ -11,7 +11,6 @@ const KEY_VALUE = { key: 1, createRevision: 2, modRevision: 3, value: 5, lease: 
 const RANGE = { limit: 3, revision: 4, sortOrder: 5, sortTarget: 6, maxCreateRevision: 13 }
 const RANGE_RESPONSE = { kvs: 2 }
 const PUT = { key: 1, value: 2, lease: 3, ignoreLease: 6 }
-const DELETE = { prevKv: 3 }
 const OP = { range: 1, put: 2, delete: 3, txn: 4 }
 const COMPARE = { result: 1, target: 2, key: 3, createRevision: 5, modRevision: 6, rangeEnd: 64 }
 const TXN = { compare: 1, success: 2, failure: 3 }
@@ -93,8 +92,7 @@ export function put(key: string, value: string, lease: bigint | null): Operation
   return bytes(OP.put, message(bytes(PUT.key, key), bytes(PUT.value, value), leaseField))
 }
 
-export const remove = (range: Range): Operation =>
-  bytes(OP.delete, message(...rangeFields(range), int(DELETE.prevKv, 1)))
+export const remove = (range: Range): Operation => bytes(OP.delete, message(...rangeFields(range)))
 export const nested = (transaction: Buffer): Operation => bytes(OP.txn, transaction)
 
 export type Condition = Buffer
@@ -107,9 +105,6 @@ export const allNewerThan = (range: Range, revision: bigint): Condition =>
   condition(range, GREATER, CREATE, int(COMPARE.createRevision, revision))
 /** Requires an empty range. etcd treats a missing key as created at revision 0. */
 export const nothingAt = (range: Range): Condition => condition(range, EQUAL, CREATE)
-/** Requires that the entry has not been deleted or recreated. Its value may have changed. */
-export const createdAt = ({ key, created }: Pick<Entry, 'key' | 'created'>): Condition =>
-  condition({ key }, EQUAL, CREATE, int(COMPARE.createRevision, created))
 /** Requires that the key was last modified at `revision`, or is absent if `revision` is 0. */
 export const modifiedAt = (key: string, revision: bigint): Condition =>
   condition({ key }, EQUAL, MOD, int(COMPARE.modRevision, revision))
@@ -149,6 +144,9 @@ export const decodeTransaction = (response: ProtoMessage): TransactionResult => 
 /** Returns the entries found by a `read` operation. */
 export const decodeRead = (response: ProtoMessage | undefined): Entry[] =>
   response ? decodeRange(response.message(OP.range)) : []
+
+/** Returns the result of a `nested` operation, which has no revision of its own. */
+export const decodeNested = (response: ProtoMessage): TransactionResult => decodeTransaction(response.message(OP.txn))
 
 export const decodeRevision = (response: ProtoMessage): bigint => response.message(RESPONSE.header).int(HEADER.revision)
 export const decodeClusterId = (response: ProtoMessage): bigint =>

@@ -8,21 +8,26 @@ const FIXED_32 = 5
 /** Encodes an integer field. Zero is the default value and is omitted. */
 export function int(field: number, value: bigint | number): Buffer {
   if (value === 0 || value === 0n) return EMPTY
-  return Buffer.from([...varint(field << 3), ...varint(value)])
+  return Buffer.from(varint(value, varint(field << 3)))
 }
 
 /** Encodes a string, bytes or embedded message field. */
 export function bytes(field: number, value: string | Uint8Array): Buffer {
-  const content = typeof value === 'string' ? Buffer.from(value) : value
-  return Buffer.concat([Buffer.from([...varint((field << 3) | BYTES), ...varint(content.length)]), content])
+  const length = typeof value === 'string' ? Buffer.byteLength(value) : value.length
+  const header = varint(length, varint((field << 3) | BYTES))
+  const encoded = Buffer.allocUnsafe(header.length + length)
+  encoded.set(header)
+  if (typeof value === 'string') encoded.write(value, header.length)
+  else encoded.set(value, header.length)
+  return encoded
 }
 
 export const message = (...fields: readonly Uint8Array[]): Buffer => Buffer.concat(fields)
 
 const EMPTY = Buffer.alloc(0)
 
-function varint(value: bigint | number): number[] {
-  const octets: number[] = []
+/** Appends the encoded value to `octets`. */
+function varint(value: bigint | number, octets: number[] = []): number[] {
   if (typeof value === 'number' && value >= 0 && value < 2 ** 31) {
     let rest = value
     for (; rest > 0x7f; rest >>>= 7) octets.push((rest & 0x7f) | 0x80)
@@ -53,17 +58,19 @@ export class ProtoMessage {
       }
       throw new Error('invalid response: malformed protobuf integer')
     }
+    // Most tags and lengths fit in one byte, and need no bigint.
+    const readNumber = (): number => ((from[at] ?? 0x80) < 0x80 ? (from[at++] as number) : Number(readVarint()))
     const take = (length: number): Buffer => {
       if (at + length > from.length) throw new Error('invalid response: truncated protobuf message')
       at += length
       return from.subarray(at - length, at)
     }
     while (at < from.length) {
-      const tag = Number(readVarint())
+      const tag = readNumber()
       const [field, kind] = [tag >>> 3, tag & 7]
       if (kind === VARINT) this.#ints.set(field, readVarint())
       else if (kind === BYTES) {
-        const content = take(Number(readVarint()))
+        const content = take(readNumber())
         const predecessor = this.#contents.get(field)
         if (predecessor) predecessor.push(content)
         else this.#contents.set(field, [content])
