@@ -23,8 +23,19 @@ export function decode(name: string): string | null {
 export const keyPath = (root: string, { namespace, name }: Key): string =>
   `${root}/${encode(namespace)}/${encode(name)}`
 
+/** `encode` escapes `@`, so no namespace has a name with this prefix. */
+export const RECORDS_PREFIX = '@records:'
+
+export const recordsPath = (root: string, namespace: string): string => `${root}/${RECORDS_PREFIX}${encode(namespace)}`
+
+/** Returns the parent of a key's record. Keys are spread over 256 buckets, because children cannot be read in pages. */
+export const recordPath = (root: string, { namespace, name }: Key): string =>
+  `${recordsPath(root, namespace)}/${sha256(name).slice(0, 2)}/${encode(name)}`
+
+const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex')
+
 /** Hashes an owner token for use in a znode name. Other clients can read the name, and the token is secret. */
-export const hashOwner = (owner: string): string => createHash('sha256').update(owner).digest('hex').slice(0, 32)
+export const hashOwner = (owner: string): string => sha256(owner).slice(0, 32)
 
 const ENTRY_NAME = /^[0-9a-f]{32}-(-?\d+)$/
 

@@ -21,6 +21,11 @@ export interface ZookeeperOptions {
    * process keeps its keys. By default, servers clamp it to between 2 and 20 ticks (4 to 40 s). Default: 15,000.
    */
   readonly sessionTimeoutMs?: number
+  /**
+   * The limit on the total length of the session's znode paths. Keep it below twice the servers' `jute.maxbuffer`, or
+   * the end of the session can stop the ensemble. Default: 2,000,000, which allows about 25,000 short keys.
+   */
+  readonly maxSessionBytes?: number
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment
 }
@@ -32,11 +37,13 @@ export interface Settings {
   readonly tls: ConnectionOptions | null
   readonly credentials: string | null
   readonly sessionTimeoutMs: number
+  readonly maxSessionBytes: number
   readonly environment: Environment
 }
 
-const OPTION_NAMES = ['servers', 'tls', 'auth', 'sessionTimeoutMs', 'environment']
+const OPTION_NAMES = ['servers', 'tls', 'auth', 'sessionTimeoutMs', 'maxSessionBytes', 'environment']
 const SESSION_MS = { default: 15_000, min: 100, max: 86_400_000 }
+const SESSION_BYTES = { default: 2_000_000, min: 1_000, max: 2 ** 31 - 1 }
 const DEFAULT_PORT = 2_181
 /** The store's root znode, relative to the chroot. */
 export const ROOT_ZNODE = '/holdfast'
@@ -50,15 +57,18 @@ export function resolveOptions(options: ZookeeperOptions): Settings {
     tls = false,
     auth,
     sessionTimeoutMs = SESSION_MS.default,
+    maxSessionBytes = SESSION_BYTES.default,
     environment = systemEnvironment(),
   } = options
   check.duration('sessionTimeoutMs', sessionTimeoutMs, SESSION_MS.max, SESSION_MS.min)
+  check.integer('maxSessionBytes', maxSessionBytes, [SESSION_BYTES.min, SESSION_BYTES.max], 'a whole number')
   if (typeof tls !== 'object') check.boolean('tls', tls)
   return {
     ...parseConnectionString(servers),
     tls: tls === true ? {} : tls || null,
     credentials: auth === undefined ? null : parseCredentials(auth),
     sessionTimeoutMs,
+    maxSessionBytes,
     environment,
   }
 }

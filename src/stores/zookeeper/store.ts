@@ -9,13 +9,17 @@ import type {
   HeldRef,
   Holding,
   Key,
+  KeyRecord,
   Probe,
+  ReadRecordOutcome,
   ReleaseOutcome,
   RenewOutcome,
   RevokeOutcome,
   Store,
   StoreTraits,
+  StoreTuning,
   Watch,
+  WriteRecordOutcome,
 } from '../../store.js'
 import { formatAddress } from '../../util/address.js'
 import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancellation.js'
@@ -29,6 +33,7 @@ import { DisconnectedError, toStoreError } from './client/errors.js'
 import { getChildren } from './client/messages.js'
 import { decodeData } from './keys.js'
 import { ROOT_ZNODE, type Settings, traitsOf } from './options.js'
+import { Records } from './records.js'
 import { probe } from './server-info.js'
 import { Tree } from './tree.js'
 import type { QueueEntry } from './wait-queue.js'
@@ -46,12 +51,14 @@ export class ZookeeperStore implements Store {
   readonly name = 'zookeeper'
   readonly location: string
   readonly traits: StoreTraits
+  readonly tuning: StoreTuning = { maxCalls: 128, maxRenewals: 1_024 }
   readonly #clock: Clock
   readonly #settings: Settings
   readonly #client: Client
   readonly #tree: Tree
   readonly #queue: WaitQueue
   readonly #admin: Admin
+  readonly #records: Records
   readonly #watches = new Set<{ isOpen: boolean }>()
   #isClosed = false
 
@@ -68,7 +75,8 @@ export class ZookeeperStore implements Store {
     })
     const acl = credentials === null ? 'anyone' : 'creator'
     this.#tree = new Tree(this.#client, this.#clock, root, acl, () => environment.random.id())
-    this.#queue = new WaitQueue(this.#client, this.#tree, this.#clock)
+    this.#queue = new WaitQueue(this.#client, this.#tree, this.#clock, settings.maxSessionBytes)
+    this.#records = new Records(this.#client, this.#tree, this.#queue, acl, environment)
     this.#admin = new Admin(this.#client, this.#tree, this.#queue, this.#clock)
   }
 
@@ -79,15 +87,23 @@ export class ZookeeperStore implements Store {
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     const enteredAt = this.#clock.now()
-    return this.#withSession(call, async (_session, signal) => {
-      const entry = this.#queue.get(held)
-      if (!entry?.isHeld || entry.isReleased) return { kind: 'lost', reason: this.#queue.lossReason(held) }
-      if (entry.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
-      if (this.#clock.now() >= entry.expiresAt) return { kind: 'lost', reason: 'expired' }
-      if (!(await awaitResponse(this.#queue.confirm(entry), signal)))
-        return { kind: 'lost', reason: entry.isRevoked ? 'revoked' : this.#queue.lossReason(held) }
+    return this.#asHolder(held, call, async (entry, signal) => {
+      if (!(await awaitResponse(this.#queue.confirm(entry), signal))) return null
       return { kind: 'renewed', fence: entry.fence, ttlMs: this.#extend(entry, held.ttlMs, enteredAt) }
     })
+  }
+
+  readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
+    return this.#asHolder(held, call, async (entry, signal) => {
+      const values = await awaitResponse(this.#records.read(entry), signal)
+      return values && { kind: 'read', values }
+    })
+  }
+
+  writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
+    return this.#asHolder(held, call, async (entry, signal) =>
+      (await awaitResponse(this.#records.write(entry, record), signal)) ? { kind: 'written' } : null,
+    )
   }
 
   async release(ref: ClaimRef, call: CallOptions): Promise<ReleaseOutcome> {
@@ -219,6 +235,22 @@ export class ZookeeperStore implements Store {
       this.#watchKey(key, watch, hint).catch(() => {})
     }
     await this.#client.watch(getChildren(parentPath, true), 'children', parentPath, changed).catch(hint)
+  }
+
+  /** Runs `work` unless the lease is known to be lost. `work` returns `null` if the server reports the loss. */
+  #asHolder<const T>(
+    held: HeldRef,
+    call: CallOptions,
+    work: (entry: QueueEntry, signal: Cancellation) => Promise<T | null>,
+  ): Promise<T | Extract<RenewOutcome, { kind: 'lost' }>> {
+    return this.#withSession(call, async (_session, signal) => {
+      const entry = this.#queue.get(held)
+      if (!entry?.isHeld || entry.isReleased) return { kind: 'lost', reason: this.#queue.lossReason(held) }
+      if (entry.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
+      if (this.#clock.now() >= entry.expiresAt) return { kind: 'lost', reason: 'expired' }
+      const outcome = await work(entry, signal)
+      return outcome ?? { kind: 'lost', reason: entry.isRevoked ? 'revoked' : this.#queue.lossReason(held) }
+    })
   }
 
   /** Runs `work` with a connected session, and retries once if the connection is lost. `work` must be idempotent. */

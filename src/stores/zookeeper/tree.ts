@@ -82,7 +82,7 @@ export class Tree {
         if (codeOf(error) !== 'no-node' || tries === MAX_CREATE_ATTEMPTS) throw error
         this.#knownParents.delete(parentPath)
         await pauseAfterConflict(this.#clock, tries)
-        await this.#createPath(parentPath)
+        await this.createPath(parentPath)
       }
     }
   }
@@ -147,7 +147,7 @@ export class Tree {
   async id(): Promise<string> {
     const node = await this.node(this.root)
     if (node) return node.data.toString()
-    await this.#createPath(this.root)
+    await this.createPath(this.root)
     return (await this.node(this.root))?.data.toString() ?? ''
   }
 
@@ -165,7 +165,7 @@ export class Tree {
   }
 
   /** Creates a znode and any missing ancestors. */
-  async #createPath(path: string): Promise<void> {
+  async createPath(path: string): Promise<void> {
     const create = () =>
       this.#client.send(this.#createRequest(path)).catch((error) => {
         if (codeOf(error) !== 'node-exists') throw error
@@ -175,7 +175,7 @@ export class Tree {
     } catch (error) {
       const parent = path.slice(0, path.lastIndexOf('/'))
       if (codeOf(error) !== 'no-node' || parent === '') throw error
-      await this.#createPath(parent)
+      await this.createPath(parent)
       await create()
     }
   }

@@ -1,7 +1,10 @@
+import { StoreError } from '../../errors.js'
 import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
 import type { Claim, ClaimRef, Key, LossReason } from '../../store.js'
 import { backoff } from '../../util/backoff.js'
 import { NEVER_CANCELLED } from '../../util/cancellation.js'
+import { forAudience } from '../../util/message-style.js'
+import { markPermanent } from '../../util/permanent-error.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { queueEntryTtl } from '../shared/options.js'
 import type { Client, Session } from './client/client.js'
@@ -16,6 +19,8 @@ const RECHECK_MS = 30_000
 const RELEASE_RETRY = { baseMs: 500, capMs: 8_000 }
 /** Delay before a holder watches its own znode. A revocation is noticed at most this much later. */
 const HOLDER_WATCH_DELAY_MS = 50
+/** What an entry adds to its parent's path: a slash, its name and sequence number, and a length prefix. */
+const ENTRY_BYTES = 1 + 32 + 11 + 4
 const noop = (): void => {}
 
 /** Manages this store's entries in the wait queues of all keys. A held lease is the first entry of its queue. */
@@ -24,12 +29,16 @@ export class WaitQueue {
   readonly #tree: Tree
   readonly #clock: Clock
   readonly #entries = new Map<string, QueueEntry>()
+  readonly #byName = new Map<string, QueueEntry>()
+  /** The room for further paths in the transaction that ends the session, which lists them all (ZOOKEEPER-4306). */
+  #bytesLeft: number
   /** Waiter callbacks by owner token. They are kept outside the entries so that they survive rejoining the queue. */
   readonly #hints = new Map<string, () => void>()
   /** Loss reasons by owner token, kept for the holder's next renewal. */
   readonly #lost = new Map<string, LossReason>()
 
-  constructor(client: Client, tree: Tree, clock: Clock) {
+  constructor(client: Client, tree: Tree, clock: Clock, maxSessionBytes: number) {
+    this.#bytesLeft = maxSessionBytes
     this.#client = client
     this.#tree = tree
     this.#clock = clock
@@ -41,8 +50,8 @@ export class WaitQueue {
 
   /** Returns the local entry whose znode has this path. */
   findByPath(path: string): QueueEntry | undefined {
-    for (const entry of this.#entries.values()) if (entry.node?.path === path) return entry
-    return undefined
+    const entry = this.#byName.get(baseName(path).replace(/-.*/, ''))
+    return entry?.node?.path === path ? entry : undefined
   }
 
   lossReason({ owner }: ClaimRef): LossReason {
@@ -50,8 +59,12 @@ export class WaitQueue {
   }
 
   join(claim: Claim, session: Session): QueueEntry {
+    const bytes = this.#pathBytes(claim.key)
+    if (bytes > this.#bytesLeft) throw sessionFullError(this.#entries.size)
+    this.#bytesLeft -= bytes
     const entry = new QueueEntry(claim, session, this.#clock.now())
     this.#entries.set(entry.owner, entry)
+    this.#byName.set(entry.name, entry)
     this.#scheduleExpiry(entry)
     entry.trackUpdate(this.#createNode(entry))
     return entry
@@ -140,7 +153,12 @@ export class WaitQueue {
   close(): void {
     for (const entry of this.#entries.values()) entry.timer?.cancel()
     this.#entries.clear()
+    this.#byName.clear()
     this.#hints.clear()
+  }
+
+  #pathBytes(key: Key): number {
+    return Buffer.byteLength(this.#tree.parentPath(key)) + ENTRY_BYTES
   }
 
   async #createNode(entry: QueueEntry): Promise<void> {
@@ -231,6 +249,8 @@ export class WaitQueue {
   #remove(entry: QueueEntry): void {
     if (this.#entries.get(entry.owner) !== entry) return
     this.#entries.delete(entry.owner)
+    this.#byName.delete(entry.name)
+    this.#bytesLeft += this.#pathBytes(entry.key)
     entry.timer?.cancel()
     entry.unwatch()
   }
@@ -255,6 +275,16 @@ export class WaitQueue {
     })
   }
 }
+
+const sessionFullError = (count: number): StoreError =>
+  markPermanent(
+    new StoreError(
+      `zookeeper: the session is full: with more than its ${count} holders and waiters, ending it could exceed the ` +
+        "servers' jute.maxbuffer; use shorter keys or several stores, or raise jute.maxbuffer and " +
+        forAudience({ library: 'maxSessionBytes', cli: 'max-session-bytes in the store URL' }),
+      'none',
+    ),
+  )
 
 /** The client-side state of one znode in a key's wait queue. The first entry holds the key. */
 export class QueueEntry {

@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { after, describe, test } from 'node:test'
+import type { Store } from '../../../src/store.js'
 import { deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
-import { keyPath } from '../../../src/stores/zookeeper/keys.js'
+import { keyPath, recordPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
@@ -134,5 +135,40 @@ describe('ZooKeeper wait queue', () => {
     await until('the waiter is notified', async () => hints === 1)
     assert.equal((await two.acquire(waiter, call)).kind, 'granted')
     await Promise.all([one.close(), two.close()])
+  })
+})
+
+describe('ZooKeeper records and limits', () => {
+  async function hold(store: Store, namespace: string, name: string) {
+    const claim = plainClaim(`${namespace} ${name}`, { key: { namespace, name }, ttlMs: 60_000 })
+    const outcome = await store.acquire(claim, call)
+    assert.ok(outcome.kind === 'granted')
+    return { ...claim, fence: outcome.fence }
+  }
+
+  test('writes prune expired records, also in other namespaces, and a revoked holder cannot write', async (t) => {
+    const [store, admin] = [open(), await rawClient(server)]
+    t.after(() => Promise.all([store.close(), admin.close()]))
+    const record = { value: 'done', retainMs: 3e11 }
+    const [brief, lasting] = [await hold(store, 'unused', 'brief'), await hold(store, 'unused', 'lasting')]
+    await store.writeRecord?.(lasting, record, call)
+    await store.writeRecord?.(brief, { ...record, retainMs: 1 }, call)
+    const writer = await hold(store, 'used', 'writer')
+    await until('the record is pruned', async () => {
+      await store.writeRecord?.(writer, record, call)
+      return (await admin.children(recordPath('/holdfast', brief.key))).length === 0
+    })
+    assert.deepEqual(await store.readRecord?.(lasting, call), { kind: 'read', values: ['done'] })
+    await store.revoke?.(lasting.key, { force: false }, call)
+    assert.deepEqual(await store.writeRecord?.(lasting, record, call), { kind: 'lost', reason: 'revoked' })
+  })
+
+  test('a session that would exceed jute.maxbuffer refuses further keys until one is released', async (t) => {
+    const store = zookeeperStore({ servers: server.address, sessionTimeoutMs: 60_000, maxSessionBytes: 1_000 })
+    t.after(() => store.close())
+    const first = await hold(store, 'limit', 'a'.repeat(500))
+    await assert.rejects(hold(store, 'limit', 'b'.repeat(500)), /jute\.maxbuffer.*maxSessionBytes/)
+    assert.equal((await store.release(first, call)).kind, 'released')
+    await hold(store, 'limit', 'b'.repeat(500))
   })
 })

@@ -238,9 +238,15 @@ const multiOfOne = <T>(write: BatchableWrite<T>): Request<T> => {
   return { ...request, write, decode: (reader) => decode(reader)[0] as T }
 }
 
+const checkVersion = (path: string, version: number) => buildRequest(OPERATION.check, [text(path), int(version)], noop)
+
 /** Checks that a znode exists with this data version. It changes nothing, but a majority commits it like a write. */
 export const check = (path: string, version: number): Request<void> =>
-  multiOfOne({ operations: [buildRequest(OPERATION.check, [text(path), int(version)], noop)], decode: noop })
+  multiOfOne({ operations: [checkVersion(path, version)], decode: noop })
+
+/** Applies the writes atomically if the znode at `path` exists and was never rewritten. */
+export const ifUnchanged = (path: string, writes: readonly Request<unknown>[]): Request<unknown> =>
+  multi([{ operations: [checkVersion(path, 0), ...writes], decode: noop }])
 
 /** Atomically creates a container and its first queue entry. */
 export const createWithParent = (parentPath: string, name: string, data: Uint8Array, acl: Acl): Request<CreatedNode> =>

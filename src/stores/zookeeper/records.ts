@@ -1,0 +1,137 @@
+/**
+ * The records that holders leave for later holders. A record is a persistent znode that is named after its writer's
+ * fencing token. Names are never reused, so deleting an expired record cannot remove a newer one.
+ */
+import { StoreError } from '../../errors.js'
+import type { Environment } from '../../runtime/environment.js'
+import type { KeyRecord } from '../../store.js'
+import { pauseAfterConflict } from '../shared/conflict-retry.js'
+import type { Client } from './client/client.js'
+import { codeOf } from './client/errors.js'
+import { type Acl, createPersistent, deleteNode, ifUnchanged } from './client/messages.js'
+import { RECORDS_PREFIX, recordPath, recordsPath } from './keys.js'
+import type { Tree } from './tree.js'
+import type { QueueEntry, WaitQueue } from './wait-queue.js'
+
+/** Each write examines this many keys in each of this many buckets. They are random, as a process may write once. */
+const PRUNE_SAMPLE = 2
+/** The share of writes that prune a random namespace instead of their own, so that unused ones are emptied too. */
+const ANY_NAMESPACE_SHARE = 1 / 4
+const CONFLICTS = ['no-node', 'node-exists', 'bad-version']
+
+interface StoredRecord {
+  readonly path: string
+  readonly value: string
+  /** On the servers' wall clock. */
+  readonly expiresAt: number
+}
+
+export class Records {
+  readonly #client: Client
+  readonly #tree: Tree
+  readonly #queue: WaitQueue
+  readonly #acl: Acl
+  readonly #environment: Environment
+
+  constructor(client: Client, tree: Tree, queue: WaitQueue, acl: Acl, environment: Environment) {
+    this.#client = client
+    this.#tree = tree
+    this.#queue = queue
+    this.#acl = acl
+    this.#environment = environment
+  }
+
+  /** Returns `null` if the lease is lost. The confirmation also brings the connected server up to date. */
+  async read(entry: QueueEntry): Promise<string[] | null> {
+    if (!(await this.#queue.confirm(entry))) return null
+    const parentPath = recordPath(this.#tree.root, entry.key)
+    const records = await this.#readAll(parentPath).catch((error) => this.#explainDenial(entry, error))
+    // This read comes last: while the holder's znode exists, no successor can have replaced the record.
+    const now = await this.#serverTime(entry)
+    return now === null ? null : records.filter(({ expiresAt }) => expiresAt > now).map(({ value }) => value)
+  }
+
+  /** Returns `false` if the lease is lost. */
+  async write(entry: QueueEntry, record: KeyRecord): Promise<boolean> {
+    const [isWritten] = await Promise.all([
+      this.#replace(entry, record).catch((error) => this.#explainDenial(entry, error)),
+      this.#prune(entry).catch(() => {}),
+    ])
+    return isWritten
+  }
+
+  async #replace(entry: QueueEntry, { value, retainMs }: KeyRecord): Promise<boolean> {
+    const parentPath = recordPath(this.#tree.root, entry.key)
+    const create = createPersistent(`${parentPath}/${entry.fence}`, Buffer.from(`${retainMs} ${value}`), this.#acl)
+    for (let attempts = 1; entry.node; attempts++) {
+      try {
+        const previous = await this.#childPaths(parentPath)
+        if (previous.length === 0) await this.#tree.createPath(parentPath)
+        await this.#client.send(ifUnchanged(entry.node.path, [...previous.map(deleteNode), create]))
+        return true
+      } catch (error) {
+        if (!CONFLICTS.includes(codeOf(error) ?? '')) throw error
+      }
+      // The error does not say whether the lease was lost or a znode was pruned.
+      if (!(await this.#queue.confirm(entry))) break
+      await pauseAfterConflict(this.#environment.clock, attempts)
+    }
+    return false
+  }
+
+  /** Deletes some expired records. The server then removes their empty parents. */
+  async #prune(entry: QueueEntry): Promise<void> {
+    const [now, buckets] = await Promise.all([this.#serverTime(entry), this.#chooseBuckets(entry)])
+    if (now === null) return
+    const keys = await Promise.all(buckets.map(async (path) => this.#sample(await this.#childPaths(path))))
+    const records = await Promise.all(keys.flat().map((path) => this.#readAll(path)))
+    const expired = records.flat().filter(({ expiresAt }) => expiresAt <= now)
+    await Promise.all(expired.map(({ path }) => this.#tree.delete(path)))
+  }
+
+  async #chooseBuckets({ key }: QueueEntry): Promise<string[]> {
+    const { root } = this.#tree
+    const names = this.#environment.random.next() < ANY_NAMESPACE_SHARE ? await this.#tree.children(root) : []
+    const [other] = this.#sample(names.filter((name) => name.startsWith(RECORDS_PREFIX)))
+    return this.#sample(await this.#childPaths(other ? `${root}/${other}` : recordsPath(root, key.namespace)))
+  }
+
+  #sample(items: string[]): string[] {
+    const takeOne = () => items.splice(Math.floor(this.#environment.random.next() * items.length), 1)
+    return Array.from({ length: PRUNE_SAMPLE }, takeOne).flat()
+  }
+
+  async #readAll(parentPath: string): Promise<StoredRecord[]> {
+    const records: StoredRecord[] = []
+    for (const path of await this.#childPaths(parentPath)) {
+      const node = await this.#tree.node(path)
+      if (!node) continue
+      const [, retainMs, value = ''] = /^(\S+) (.*)$/s.exec(node.data.toString()) ?? []
+      const expiresAt = node.stat.ctimeMs + Number(retainMs)
+      if (Number.isNaN(expiresAt))
+        throw new StoreError(`zookeeper: ${path} is not a record; find out what wrote it, then delete it`, 'none')
+      records.push({ path, value, expiresAt })
+    }
+    return records
+  }
+
+  async #childPaths(path: string): Promise<string[]> {
+    return (await this.#tree.children(path)).map((name) => `${path}/${name}`)
+  }
+
+  /** Returns a lower bound of the servers' wall clock, or `null` if the holder's znode is gone. */
+  async #serverTime({ node, heldSince }: QueueEntry): Promise<number | null> {
+    const found = node && (await this.#tree.node(node.path))
+    return found && found.stat.ctimeMs + (this.#environment.clock.now() - heldSince)
+  }
+
+  #explainDenial({ key }: QueueEntry, cause: unknown): never {
+    if (codeOf(cause) !== 'denied') throw cause
+    throw new StoreError(
+      `zookeeper: permission denied for the records under ${recordsPath(this.#tree.root, key.namespace)}; ` +
+        'create that znode if it is missing, and grant this user the permissions cdr on it and its descendants',
+      'none',
+      { cause },
+    )
+  }
+}
