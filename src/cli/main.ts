@@ -27,6 +27,7 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
   show: async () => (await import('./commands/show.js')).show,
   revoke: async () => (await import('./commands/revoke.js')).revoke,
   doctor: async () => (await import('./commands/doctor.js')).doctor,
+  tune: async () => (await import('./commands/tune.js')).tune,
   fence: async () => (await import('./commands/fence.js')).fence,
   simulate: async () => (await import('./commands/simulate.js')).simulate,
   completion: async () => (await import('./commands/completion.js')).completion,

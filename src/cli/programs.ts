@@ -2,5 +2,6 @@
  * The locations of the CLI's other programs. This module must stay directly in `cli/`, beside them, so that the
  * relative URLs resolve both in the compiled tree and in the bundle.
  */
+export const PAUSE_PROBE_PROGRAM = new URL('./pause-probe-main.js', import.meta.url)
 export const WATCHDOG_PROGRAM = new URL('./watchdog-main.js', import.meta.url)
 export const SIMULATOR_PROGRAM = new URL('./simulate-main.js', import.meta.url)

@@ -41,7 +41,8 @@ export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
     if (token.kind === 'positional') {
       if (options.has('command') && positionals.length === 1) throw usageError(ONE_COMMAND)
       // Report the missing `--` first. Later options belong to the child command, so errors about them would mislead.
-      if (spec.wraps && end === -1 && positionals.length === 1) throw missingSeparatorError(spec, ownArgs, token.index)
+      if (spec.wraps && end === -1 && positionals.length === spec.required)
+        throw missingSeparatorError(spec, ownArgs, token.index)
       positionals.push(token.value)
       continue
     }
@@ -54,7 +55,9 @@ export function parse(spec: CommandSpec, argv: readonly string[]): Parsed {
   }
   if (unknown !== null) throw unknownOptionError(spec, unknown)
   if (!spec.wraps) positionals.push(...trailing)
-  const command = spec.wraps ? selectCommand(options.get('command')?.[0], extractCommand(positionals, trailing)) : []
+  const command = spec.wraps
+    ? selectCommand(options.get('command')?.[0], extractCommand(spec, positionals, trailing))
+    : []
   if (!options.has('help')) checkPositionals(spec, positionals, command, consumed)
   return { positionals, command, options }
 }
@@ -80,9 +83,9 @@ interface ConsumedValue {
  * Returns the child command, moving a leading key to `positionals`. The second `--` is optional only after a key that
  * begins with a dash: in `run -- make deploy` the user forgot the key, and `deploy` must not be executed.
  */
-function extractCommand(positionals: string[], trailing: readonly string[]): readonly string[] {
+function extractCommand(spec: CommandSpec, positionals: string[], trailing: readonly string[]): readonly string[] {
   const [key, next] = trailing
-  if (positionals.length > 0 || key === undefined) return trailing
+  if (positionals.length >= spec.required || key === undefined) return trailing
   if (next !== '--' && !key.startsWith('-')) return trailing
   positionals.push(key)
   return trailing.slice(next === '--' ? 2 : 1)
@@ -140,7 +143,7 @@ function checkPositionals(
     const detail = spec.wraps ? '' : ` (${spec.name} does not run a command)`
     throw usageError(`unexpected argument ${shellLine([redactUrl(extra)])}${detail}; usage: ${spec.usage}`)
   }
-  if (spec.wraps && command.length === 0)
+  if (spec.wraps && spec.required > 0 && command.length === 0)
     throw usageError(`${spec.name} needs -- and a command after the key; usage: ${spec.usage}`)
 }
 

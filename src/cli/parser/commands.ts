@@ -15,6 +15,7 @@ import { RUN } from '../specs/run.js'
 import { SHOW } from '../specs/show.js'
 import { SIMULATE } from '../specs/simulate.js'
 import type { CommandSpec } from '../specs/spec.js'
+import { TUNE } from '../specs/tune.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'
 
@@ -29,6 +30,7 @@ const MAIN_COMMANDS: readonly CommandSpec[] = [
   SHOW,
   REVOKE,
   DOCTOR,
+  TUNE,
   FENCE,
   SIMULATE,
   COMPLETION,

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { EXIT, signalExitCode, usageError } from '../exit.js'
@@ -27,14 +27,15 @@ export interface StartedCommand {
 }
 
 /**
- * Spawns the command without a shell, with inherited stdio. It gets its own process group, so that it can be signalled
- * as a whole, unless there is a controlling terminal, which it would then lose.
+ * Spawns the command without a shell, by default with inherited stdio. It gets its own process group, so that it can be
+ * signalled as a whole, unless there is a controlling terminal, which it would then lose.
  */
 export function startCommand(
   command: readonly string[],
   env: NodeJS.ProcessEnv,
   cookie: string,
   cgroup: Cgroup | null,
+  stdio: StdioOptions = 'inherit',
 ): StartedCommand {
   const [file = '', ...args] = command
   if (file === '') return notStarted(file, 'ENOENT')
@@ -43,7 +44,7 @@ export function startCommand(
   const marked = { ...env, [COOKIE]: outer ? `${outer} ${cookie}` : cookie }
   let child: ChildProcess
   try {
-    const spawnChild = () => spawn(file, args, { stdio: 'inherit', detached: ownGroup, env: marked })
+    const spawnChild = () => spawn(file, args, { stdio, detached: ownGroup, env: marked })
     child = cgroup ? cgroup.runInside(spawnChild) : spawnChild()
   } catch (error) {
     return notStarted(file, (error as NodeJS.ErrnoException).code)

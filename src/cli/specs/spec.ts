@@ -24,7 +24,7 @@ export interface CommandSpec {
   readonly required: number
   /** Completion candidates for the positional argument. */
   readonly choice?: Choice
-  /** Whether a child command follows `--`. */
+  /** Whether a child command follows `--`. It is optional if no key is required. */
   readonly wraps: boolean
   readonly options: readonly OptionSpec[]
   /** Short paragraphs shown below the options in help text. */

@@ -89,7 +89,15 @@ export class Process {
     const [only] = stores
     const store = only && stores.length === 1 ? only : quorumStore(stores, { allowLocalMembers: true, environment })
     const observe = (event: LeaseEvent) => this.#onEvent(event)
-    this.leases = createLeases(store, { ttlMs: TTL_MS, label: name, ...options, ...leases, environment, observe })
+    this.leases = createLeases(store, {
+      ttlMs: TTL_MS,
+      label: name,
+      onWarning() {},
+      ...options,
+      ...leases,
+      environment,
+      observe,
+    })
   }
 
   /** Cuts the links to all servers except those with the given numbers. */

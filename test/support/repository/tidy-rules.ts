@@ -66,7 +66,12 @@ function foreignImport(part: string, { specifier, kind }: Import): string | null
 // ---------------------------------------------------------------------------------------------- time and randomness
 
 /** The files that may use real clocks and randomness. */
-const TIME_FILES = ['src/runtime/environment.ts', 'src/runtime/system-clock.ts', 'src/runtime/random-bytes.ts']
+const TIME_FILES = [
+  'src/runtime/environment.ts',
+  'src/runtime/system-clock.ts',
+  'src/runtime/random-bytes.ts',
+  'src/runtime/pause-sampler.ts',
+]
 const CLOCK_MODULES = ['timers', 'timers/promises', 'perf_hooks']
 const CLOCK_WORDS = [
   /\bDate\.now\b/,

@@ -1,0 +1,30 @@
+import { type CommandSpec, HELP, JSON_OPTION, STORE } from './spec.js'
+
+export const TUNE: CommandSpec = {
+  name: 'tune',
+  usage: 'holdfast tune [options] [-- <command> [args…]]',
+  summary: 'measure renewals and pauses, and recommend a TTL',
+  positionals: [],
+  required: 0,
+  wraps: true,
+  options: [
+    { name: 'duration', value: 'DURATION', help: 'how long to measure (default: 10s)' },
+    { name: 'failover', value: 'DURATION', help: 'the longest time for which a failed holder may keep a key locked' },
+    { name: 'trust-restart', help: 'Redis, PostgreSQL, MySQL: skip the restart grace period (development only)' },
+    { ...JSON_OPTION, help: 'print JSON' },
+    ...STORE,
+    HELP,
+  ],
+  notes: [
+    'Renews a trial lease on a unique key, at most 100 times per second. Run it on the host and as the user of your ' +
+      'application: it creates the lease file or tables if they are missing.',
+    'With a command, also measures the event loop and GC pauses of its Node.js processes. Its output goes to ' +
+      'stderr. If it is still running at the end, it receives TERM, and KILL five seconds later.',
+    'Exits with 1 if --failover cannot be met. Ctrl-C prints the results so far.',
+  ],
+  examples: [
+    ['holdfast tune --store redis://cache:6379', 'recommend a TTL for a server'],
+    ['holdfast tune --duration 2s --failover 15s --json', 'check whether a failover can take 15 seconds or less'],
+    ['holdfast tune --duration 5m -- node app.js', "include the application's pauses"],
+  ],
+}

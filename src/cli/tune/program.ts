@@ -1,0 +1,135 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { sleep, systemEnvironment, type Timer } from '../../runtime/environment.js'
+import { REPORT_MS } from '../../runtime/pause-sampler.js'
+import { errorMessage } from '../../util/error-message.js'
+import { CliError, usageError } from '../exit.js'
+import { formatDuration } from '../output/duration.js'
+import { say } from '../output/output.js'
+import { type CommandResult, startCommand } from '../process/child.js'
+import { canSeeProcesses, readProcess } from '../process/processes.js'
+import { reportSurvivors, terminateTree } from '../process/terminate.js'
+import type { ProcessTree } from '../process/tree.js'
+import { PAUSE_PROBE_PROGRAM } from '../programs.js'
+import { readSamples, SAMPLE_DIRECTORY } from './sample-files.js'
+
+const POLL_MS = 250
+/** How long to wait for a pause that is in progress when the measurement ends. */
+const LAST_PAUSE_MS = 60_000
+const GRACE_MS = 5_000
+
+export interface Pauses {
+  /** The number of Node.js processes that were measured. */
+  readonly processes: number
+  readonly eventLoopMs: number
+  readonly gcMs: number
+  /** The end of the longest pause was not seen, so `eventLoopMs` is a lower bound. */
+  readonly unfinished: boolean
+}
+
+/** Runs the user's command, and measures the pauses of its Node.js processes. */
+export class MeasuredProgram {
+  /** Set once the command has ended. */
+  result: CommandResult | undefined
+  readonly #environment = systemEnvironment()
+  readonly #directory: string
+  readonly #tree: ProcessTree
+  /** The longest time for which a running process did not report. It covers a process that is killed while blocked. */
+  #silentMs = 0
+  #timer: Timer | undefined
+
+  /** @throws CliError (exit 126 or 127) if the command cannot be started. */
+  static async start(command: readonly string[]): Promise<MeasuredProgram> {
+    const directory = createDirectory()
+    const preload = `--require "${fileURLToPath(PAUSE_PROBE_PROGRAM).replace(/["\\]/g, '\\$&')}"`
+    const NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} ${preload}`.trim()
+    const env = { ...process.env, NODE_OPTIONS, [SAMPLE_DIRECTORY]: directory }
+    // stdout is reserved for the report.
+    const { tree, ended } = startCommand(command, env, systemEnvironment().random.id(), null, [0, 2, 2])
+    if (tree) return new MeasuredProgram(directory, tree, ended)
+    const failure = await ended
+    throw new CliError(failure.kind === 'not-started' ? failure.why : failure.description, failure)
+  }
+
+  private constructor(directory: string, tree: ProcessTree, ended: Promise<CommandResult>) {
+    this.#directory = directory
+    this.#tree = tree
+    void ended.then((result) => {
+      this.result = result
+    })
+    process.once('exit', () => this.result ?? tree.kill())
+    this.#poll()
+  }
+
+  /** Returns the pauses, after waiting for one that is in progress. */
+  async finish(signal: AbortSignal): Promise<Pauses> {
+    const { clock, host } = this.#environment
+    const endedAt = host.now()
+    for (let polls = 0; polls * POLL_MS < LAST_PAUSE_MS && !signal.aborted; polls++) {
+      if (this.#oldestReportAt() >= endedAt) break
+      if (polls === 4) say(`the command is blocked; waiting up to ${formatDuration(LAST_PAUSE_MS)} for it to resume`)
+      await sleep(clock, POLL_MS, { signal, keepAlive: true })
+    }
+    const samples = readSamples(this.#directory)
+    const reportedMs = Math.max(0, ...samples.map(({ eventLoopMs }) => eventLoopMs))
+    // A process that is exiting is also silent for a moment.
+    const unfinished = this.#silentMs > reportedMs + POLL_MS
+    return {
+      processes: samples.length,
+      eventLoopMs: unfinished ? this.#silentMs : reportedMs,
+      gcMs: Math.max(0, ...samples.map(({ gcMs }) => gcMs)),
+      unfinished,
+    }
+  }
+
+  /** Terminates the command and its descendants. */
+  async stop(): Promise<void> {
+    this.#timer?.cancel()
+    const { clock } = this.#environment
+    const killAt = clock.now() + GRACE_MS
+    const survivors = await terminateTree({
+      clock,
+      tree: this.#tree,
+      events: {
+        terminating: () => this.result ?? say('the measurement has ended; sending SIGTERM to the command'),
+        killing: () => say('the command is still running; sending SIGKILL'),
+      },
+      wasTermSent: () => false,
+      killAt: () => killAt,
+      hasCommandExited: () => this.result !== undefined,
+    })
+    reportSurvivors(survivors)
+  }
+
+  #poll(): void {
+    const { clock, host } = this.#environment
+    this.#silentMs = Math.max(this.#silentMs, host.now() - this.#oldestReportAt() - REPORT_MS)
+    this.#timer = clock.timer(POLL_MS, () => this.#poll())
+  }
+
+  /** Returns Infinity if no measured process is running. */
+  #oldestReportAt(): number {
+    return Math.min(...readSamples(this.#directory).flatMap(({ pid, at }) => (isRunning(pid) ? [at] : [])))
+  }
+}
+
+function createDirectory(): string {
+  try {
+    const directory = mkdtempSync(join(resolve(tmpdir()), 'holdfast-tune-'))
+    process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
+    return directory
+  } catch (cause) {
+    throw usageError(`could not create a temporary directory (${errorMessage(cause)}); set TMPDIR`, { cause })
+  }
+}
+
+function isRunning(pid: number): boolean {
+  if (canSeeProcesses()) return readProcess(pid)?.alive === true
+  try {
+    return process.kill(pid, 0)
+  } catch {
+    return false
+  }
+}

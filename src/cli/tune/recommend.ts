@@ -1,0 +1,70 @@
+import { DEFAULTS } from '../../core/options.js'
+import { ceilToSecond, type Measurements, minimumTtl, preferredTtl, slackMs, ttlForPause } from '../../core/ttl-rule.js'
+import type { StoreTraits } from '../../store.js'
+
+/** The default of ZooKeeper's `tickTime`. Sessions last at least two ticks, and expire up to one tick late. */
+const ZOOKEEPER_TICK_MS = 2_000
+/** With its default election timeout, etcd grants no shorter lease. */
+const ETCD_MIN_TTL_MS = 2_000
+
+export interface TunedStore {
+  readonly name: string
+  readonly traits: Pick<StoreTraits, 'expiry' | 'ttlMaxMs'>
+}
+
+export interface Recommendation {
+  readonly ttlMs: number
+  readonly renewEveryMs: number
+  /** What determined `ttlMs`. */
+  readonly limitedBy: 'default' | 'latency' | 'pause' | 'failover' | 'store'
+  /** The shortest TTL that the measurements allow. */
+  readonly minimumTtlMs: number
+  readonly toleratedPauseMs: number
+  /** The longest time for which a holder that hangs or loses its host keeps the key locked. */
+  readonly failoverMs: number
+  /** The value for the store's `max-ttl`, if it must change. */
+  readonly maxTtlMs: number | null
+}
+
+/** Chooses a TTL. A failover target can shorten it, but never below what the measurements allow. */
+export function recommend(
+  measured: Measurements,
+  store: TunedStore,
+  targetMs = Number.POSITIVE_INFINITY,
+): Recommendation {
+  const { ttlMaxMs } = store.traits
+  const minimumTtlMs = minimumTtl(measured, DEFAULTS)
+  const neededMs = preferredTtl(measured, DEFAULTS, ttlMaxMs)
+  let ttlMs = Math.max(neededMs, Math.min(DEFAULTS.ttlMs, ttlMaxMs))
+  let limitedBy: Recommendation['limitedBy'] = ttlMs === DEFAULTS.ttlMs ? 'default' : 'store'
+  const measuredLimit = () =>
+    measured.pauseMs > 0 && ttlForPause(measured.pauseMs, DEFAULTS) >= ttlMs ? 'pause' : 'latency'
+  if (ttlMs === neededMs) limitedBy = measuredLimit()
+
+  const reachableMs = Math.max(targetMs, failoverMs(minimumTtlMs, store))
+  while (failoverMs(ttlMs, store) > reachableMs) {
+    ttlMs = ceilToSecond(ttlMs) - 1_000
+    limitedBy = reachableMs > targetMs && ttlMs === minimumTtlMs ? measuredLimit() : 'failover'
+  }
+
+  // ZooKeeper frees a key after the session timeout, however short the TTL is.
+  const isZooKeeper = store.name === 'zookeeper'
+  const changesLimit = ttlMs > ttlMaxMs || (isZooKeeper && failoverMs(ttlMaxMs, store) > reachableMs)
+  const renewEveryMs = DEFAULTS.renewEveryMs(ttlMs)
+  return {
+    ttlMs,
+    renewEveryMs,
+    limitedBy,
+    minimumTtlMs,
+    toleratedPauseMs: Math.floor(slackMs(ttlMs, renewEveryMs, DEFAULTS) - measured.p99Ms),
+    failoverMs: failoverMs(isZooKeeper && !changesLimit ? ttlMaxMs : ttlMs, store),
+    maxTtlMs: changesLimit ? ttlMs : null,
+  }
+}
+
+/** These are the bounds under "Failure behaviour" in `docs/stores`. */
+function failoverMs(ttlMs: number, { name, traits }: TunedStore): number {
+  if (name === 'zookeeper') return Math.max(ttlMs, 2 * ZOOKEEPER_TICK_MS) + ZOOKEEPER_TICK_MS
+  if (name === 'etcd') return Math.max(ttlMs, ETCD_MIN_TTL_MS) + 1_000
+  return traits.expiry === 'session' ? ceilToSecond(ttlMs * 1.02 + 1_000) : ttlMs
+}
