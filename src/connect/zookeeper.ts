@@ -6,6 +6,7 @@ import { InputError } from './input-error.js'
 import {
   choice,
   duration,
+  integer,
   type ParameterTable,
   readParameters,
   renamed,
@@ -18,6 +19,7 @@ import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidU
 interface ZookeeperParameters extends TlsParameters {
   /** The session timeout, which is also the maximum TTL. */
   readonly maxTtlMs?: number
+  readonly maxSessionBytes?: number
   /** Any other TLS parameter implies this one. */
   readonly tls?: 'yes'
 }
@@ -33,6 +35,7 @@ export interface ZookeeperDescription {
 
 const PARAMETERS: ParameterTable<ZookeeperParameters> = {
   maxTtlMs: duration('max-ttl'),
+  maxSessionBytes: integer('max-session-bytes', /^[1-9]\d{3,8}$/, 'a whole number from 1000 to 999999999'),
   tls: choice('tls', ['yes']),
   ...TLS_PARAMETERS,
 }
@@ -59,12 +62,13 @@ function formatZookeeperUrl(
 
 /** @throws InputError if a TLS file cannot be read. */
 function zookeeperOptions({ endpoints, credentials, chroot, parameters }: ZookeeperDescription): ZookeeperOptions {
-  const { maxTtlMs, ...tls } = parameters
+  const { maxTtlMs, maxSessionBytes, ...tls } = parameters
   return {
     servers: `${formatHosts(endpoints)}${chroot}`,
     tls: Object.keys(tls).length > 0 && readTlsFiles(tls),
     ...(credentials && { auth: { user: credentials.username, password: credentials.password } }),
     ...(maxTtlMs !== undefined && { sessionTimeoutMs: maxTtlMs }),
+    ...(maxSessionBytes !== undefined && { maxSessionBytes }),
   }
 }
 
