@@ -2,6 +2,7 @@
 import type { CheckName, Incident, Schedule, Setting } from '../../../src/simulation/index.js'
 import { TTL_MS } from '../../../src/simulation/setting.js'
 import { type Edit, mutate } from './mutants.js'
+import { PATTERN_MUTANTS } from './pattern-mutants.js'
 
 export interface Mutant {
   readonly name: string
@@ -29,6 +30,7 @@ const NO_PROPOSALS: Edit = {
 const edit = (file: string, from: string, to: string): Edit => ({ file, from, to })
 
 export const MUTANTS: readonly Mutant[] = [
+  ...PATTERN_MUTANTS,
   {
     name: 'a server that lost its data skips the restart grace period',
     check: 'exclusion',
