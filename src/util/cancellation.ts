@@ -32,13 +32,16 @@ export class LazyAbortController implements Cancellation {
   }
 
   addEventListener(_type: 'abort', listener: () => void): void {
-    this.#listeners ??= []
-    this.#listeners.push(listener)
+    // Most calls have one listener, and pushing to an empty array would allocate room for 17.
+    if (this.#listeners) this.#listeners.push(listener)
+    else this.#listeners = [listener]
   }
 
   removeEventListener(_type: 'abort', listener: () => void): void {
     const index = this.#listeners?.indexOf(listener) ?? -1
-    if (index >= 0) this.#listeners?.splice(index, 1)
+    if (index < 0) return
+    if (this.#listeners?.length === 1) this.#listeners = undefined
+    else this.#listeners?.splice(index, 1)
   }
 
   abort(reason?: unknown): void {

@@ -18,7 +18,7 @@ const runDoctor = (...stores: readonly string[]): Promise<Result> =>
 /** Asserts that `doctor` and `run` both exit with `code`, and returns doctor's output. */
 async function assertAgreesWithRun(store: string, code: number): Promise<string> {
   const [job, { code: found, stdout, stderr }] = await Promise.all([
-    cli.run(['run', '-n', '--store', store, 'k', '--', 'true']),
+    cli.run(['run', '-n', '--ttl', '30s', '--store', store, 'k', '--', 'true']),
     runDoctor(store),
   ])
   assert.deepEqual([job.code, found], [code, code], job.stderr + stdout + stderr)
