@@ -33,6 +33,8 @@ class PendingCommand implements ReplyHandler {
   }
 }
 
+/** The stall threshold of requests that have no TTL to derive one from. */
+export const DEFAULT_STALL_MS = 1_000
 /** A caller can cancel at any time, so a cancellation sooner than this does not indicate a stalled connection. */
 const MIN_STALL_MS = 50
 /** How long a replaced connection stays open for late replies. */
@@ -230,10 +232,6 @@ export class Connection {
       oldest.stallsAt = Math.min(oldest.stallsAt, now)
       return this.#driver.keepProcessAlive(false)
     }
-  }
-
-  schedule(ms: number, callback: () => void): void {
-    this.#clock.timer(ms, callback)
   }
 
   end(error: unknown): void {

@@ -12,7 +12,14 @@ const percentEncode = (character: string): string =>
 const percentDecode = (text: string): string =>
   text.replace(/%([0-9A-F]{2})/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
 const SPECIAL = /[%{}]/
-const SPECIAL_IN_NAMESPACE = /[%{}:]/
+
+let lastNamespace = { text: '', escaped: ':' }
+
+/** Returns the escaped `<namespace>:<name>`. */
+export function keyPath({ namespace, name }: Key): string {
+  if (namespace !== lastNamespace.text) lastNamespace = { text: namespace, escaped: `${escapeNamespace(namespace)}:` }
+  return lastNamespace.escaped + (SPECIAL.test(name) ? escapeName(name) : name)
+}
 
 export interface Counter {
   readonly value: string
@@ -31,9 +38,8 @@ export class KeySpace {
   readonly incarnation: string
   /** The channel for revocations. The payload is the lease key. */
   readonly revoked: string
-  readonly #leasePrefix: string
-  readonly #queuePrefix: string
-  readonly #recordPrefix: string
+  /** The keys that belong to a lease consist of these prefixes and its `keyPath`. */
+  readonly prefixes: { readonly lease: string; readonly queue: string; readonly record: string }
   readonly #handoffPrefix: string
 
   /** `tag` is a hash tag, which puts all keys of a script into one slot. */
@@ -42,9 +48,7 @@ export class KeySpace {
     this.counter = { value: `${base}:fence`, durableSince: `${base}:born` }
     this.incarnation = `${base}:incarnation`
     this.revoked = `${prefix}:revoked`
-    this.#leasePrefix = `${base}:lease:`
-    this.#queuePrefix = `${base}:line:`
-    this.#recordPrefix = `${base}:record:`
+    this.prefixes = { lease: `${base}:lease:`, queue: `${base}:line:`, record: `${base}:record:` }
     this.#handoffPrefix = `${base}:turns:`
   }
 
@@ -54,18 +58,8 @@ export class KeySpace {
   }
 
   /** Returns the key of a lease. The same name is the channel that notifies waiters that are not queued. */
-  lease({ namespace, name }: Key): string {
-    return this.#namespacePrefix(namespace) + (SPECIAL.test(name) ? escapeName(name) : name)
-  }
-
-  /** Returns the wait queue key for a lease key. */
-  queue(lease: string): string {
-    return this.#queuePrefix + lease.slice(this.#leasePrefix.length)
-  }
-
-  /** Returns the record key for a lease key. */
-  record(lease: string): string {
-    return this.#recordPrefix + lease.slice(this.#leasePrefix.length)
+  lease(key: Key): string {
+    return this.prefixes.lease + keyPath(key)
   }
 
   /** Returns a SCAN pattern that matches exactly the leases in `namespace` whose names start with `prefix`. */
@@ -85,7 +79,7 @@ export class KeySpace {
   }
 
   #namespacePrefix(namespace: string): string {
-    return `${this.#leasePrefix}${SPECIAL_IN_NAMESPACE.test(namespace) ? escapeNamespace(namespace) : namespace}:`
+    return this.lease({ namespace, name: '' })
   }
 }
 

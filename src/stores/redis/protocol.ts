@@ -10,43 +10,52 @@ import type {
   ReadRecordOutcome,
   WriteRecordOutcome,
 } from '../../store.js'
+import { queueEntryTtl } from '../shared/options.js'
 import { invalidResponseError } from './errors.js'
 import { decodeLabel, encodeLabel, encodeOwner, type KeySpace } from './keys.js'
-import type { Operation } from './lua/scripts.js'
+import type { ScriptName } from './lua/scripts.js'
 
 /** The channel argument of a waiter that is not subscribed and therefore polls. */
 export const NO_CHANNEL = '-'
 
-export interface QueueRequest {
-  /** 0 if the caller does not want to join the wait queue. */
-  readonly queueEntryTtlMs: number
-  readonly channel: string
+export const encodeRequest = (owner: string, parameters: string, fence?: bigint): string =>
+  encodeOwner(owner) + (fence === undefined ? `  ${parameters}\n` : ` ${fence} ${parameters}\n`)
+
+export function encodeAcquire(claim: Claim, previous: Claim | undefined): string {
+  const { owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue, label } = claim
+  const floor = previous?.fenceFloor === fenceFloor ? undefined : fenceFloor
+  const isRepeated =
+    previous?.ttlMs === ttlMs &&
+    previous.lockDelayMs === lockDelayMs &&
+    previous.minHoldMs === minHoldMs &&
+    previous.queue === queue &&
+    previous.label === label
+  if (isRepeated) return encodeRequest(owner, '', floor)
+  const expiryMs = Math.ceil(Math.max(ttlMs + lockDelayMs, minHoldMs))
+  const entryTtlMs = queue ? queueEntryTtl(ttlMs) : 0
+  return encodeRequest(owner, `${Math.ceil(ttlMs)} ${expiryMs} ${entryTtlMs} ${encodeLabel(label)}`, floor)
 }
 
-/** The server rejects the request if it arrives after `notAfterUs` on the server's clock. */
-export function encodeAcquire(claim: Claim, notAfterUs: number, { queueEntryTtlMs, channel }: QueueRequest): string {
-  const expiryMs = Math.ceil(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs))
-  const owner = encodeOwner(claim.owner)
-  const label = encodeLabel(claim.label)
-  return `${owner} ${expiryMs} ${notAfterUs} ${claim.fenceFloor} ${queueEntryTtlMs} ${channel} ${label}`
+const expiryOf = ({ ttlMs, lockDelayMs }: HeldRef): number => Math.ceil(ttlMs + lockDelayMs)
+
+export function encodeRenew(held: HeldRef, previous: HeldRef | undefined): string {
+  const isRepeated = previous?.fenceFloor === held.fenceFloor && expiryOf(previous) === expiryOf(held)
+  const fence = previous?.fence === held.fence ? undefined : held.fence
+  return encodeRequest(held.owner, isRepeated ? '' : `${expiryOf(held)} ${held.fenceFloor}`, fence)
 }
 
-export const encodeRenew = ({ owner, fence, ttlMs, lockDelayMs, fenceFloor }: HeldRef): string =>
-  `${encodeOwner(owner)} ${fence} ${Math.ceil(ttlMs + lockDelayMs)} ${fenceFloor}`
+export function encodeAdopt(adoption: Adoption): string {
+  const { owner, fence, fenceFloor, newOwner, label } = adoption
+  return encodeRequest(
+    owner,
+    `${expiryOf(adoption)} ${fenceFloor} ${encodeOwner(newOwner)} ${encodeLabel(label)}`,
+    fence,
+  )
+}
 
-export const encodeRelease = (owner: string, keepMs: number, channel: string): string =>
-  `${encodeOwner(owner)} ${Math.max(0, Math.ceil(keepMs))} ${channel}`
-
-export const encodeAdopt = ({ owner, fence, ttlMs, lockDelayMs, newOwner, label }: Adoption): string =>
-  `${encodeOwner(owner)} ${fence} ${Math.ceil(ttlMs + lockDelayMs)} ${encodeOwner(newOwner)} ${encodeLabel(label)}`
-
+/** Encodes a write or, without `record`, a read. */
 export const encodeRecord = ({ owner, fence }: HeldRef, record?: KeyRecord): string =>
-  `${encodeOwner(owner)} ${fence} ${record ? Math.max(1, Math.ceil(record.retainMs)) : 0} ${record?.value ?? ''}`
-
-export const encodeRevoke = (force: boolean, channel: string): string => `${force ? 1 : 0} ${channel}`
-
-/** Extracts the encoded owner token from an acquire or release argument. */
-export const extractOwner = (arg: string): string => arg.slice(0, arg.indexOf(' '))
+  encodeRequest(owner, `${record ? Math.max(1, Math.ceil(record.retainMs)) : 0} ${encodeLabel(record?.value)}`, fence)
 
 /** Redis rejected a command that the script ran. */
 export interface CommandFailure {
@@ -64,17 +73,25 @@ export interface UnusableReply {
 
 type HeldOutcome = Extract<AcquireOutcome, { kind: 'held' }>
 
-interface Replies {
+interface GracePeriod {
+  readonly kind: 'grace-period'
+  readonly remainingMs: number
+  /** Absent if a script reported the grace period. */
+  readonly why?: string
+}
+
+export interface Replies {
   readonly acquire:
     | { readonly kind: 'granted'; readonly fence: bigint }
     | { readonly kind: 'held'; readonly outcome: HeldOutcome; readonly missedNotification: boolean }
     | { readonly kind: 'too-late'; readonly serverTimeUs: number }
-    | { readonly kind: 'grace-period'; readonly remainingMs: number }
+    | GracePeriod
   readonly touch: { readonly kind: 'touched' }
   readonly renew:
     | { readonly kind: 'renewed' }
     | { readonly kind: 'lost'; readonly reason: 'missing' | 'taken' | 'revoked' }
-  readonly adopt: Replies['renew'] | { readonly kind: 'grace-period'; readonly remainingMs: number }
+  readonly adopt: Replies['renew'] | GracePeriod
+  readonly check: { readonly kind: 'valid' | 'invalid' }
   readonly readRecord: ReadRecordOutcome
   readonly writeRecord: WriteRecordOutcome
   readonly release:
@@ -91,7 +108,7 @@ interface Replies {
 }
 
 /** The reply for one key. */
-export type Reply<O extends Operation = Operation> = Replies[O] | UnusableReply
+export type Reply<O extends ScriptName = ScriptName> = Replies[O] | UnusableReply
 
 export type BatchReply =
   // `marker` is present if the request did not carry the server's incarnation marker.
@@ -100,10 +117,10 @@ export type BatchReply =
   | CommandFailure
 
 /**
- * Decodes a script's reply: a status line, then one line for each of `count` requests.
+ * Decodes a script's reply: a status line, then one line for each of `count` requests or one line for all.
  * @throws StoreError if the reply does not have that form.
  */
-export function decodeBatch(operation: Operation, text: string, count: number): BatchReply {
+export function decodeBatch(script: ScriptName, text: string, count: number): BatchReply {
   const end = text.indexOf('\n')
   const status = end < 0 ? text : text.slice(0, end)
   if (status !== 'ok') {
@@ -111,14 +128,17 @@ export function decodeBatch(operation: Operation, text: string, count: number): 
     if (status.startsWith('e ')) return decodeFailure(status)
     if (!status.startsWith('ok ')) throw invalidResponseError(text)
   }
-  const lines = end < 0 ? [] : text.slice(end + 1).split('\n')
-  if (lines.length !== count) throw invalidResponseError(text)
-  const decode = DECODERS[operation]
+  if (end < 0) throw invalidResponseError(text)
+  const body = text.slice(end + 1)
+  const lines = body.includes('\n') ? body.split('\n') : [body]
+  if (lines.length !== count && lines.length !== 1) throw invalidResponseError(text)
+  if (lines.length === 1 && body.startsWith('e ')) return decodeFailure(body)
+  const decode = DECODERS[script]
   const replies = lines.map((line) => (line.startsWith('e ') ? decodeFailure(line) : decode(line)))
   return { kind: 'ok', marker: status === 'ok' ? undefined : status.slice(3), replies }
 }
 
-const DECODERS: { readonly [O in Operation]: (text: string) => Reply<O> } = {
+const DECODERS: { readonly [O in ScriptName]: (text: string) => Reply<O> } = {
   acquire(text) {
     if (/^g \d+$/.test(text)) return { kind: 'granted', fence: BigInt(text.slice(2)) }
     if (/^[hqd] /.test(text))
@@ -127,20 +147,22 @@ const DECODERS: { readonly [O in Operation]: (text: string) => Reply<O> } = {
     if (text.startsWith('l ')) return { kind: 'too-late', serverTimeUs: Number(text.slice(2)) }
     return decodeUnusable(text)
   },
+  check: (text) => ({ kind: text === 'y' ? 'valid' : 'invalid' }),
   touch: () => ({ kind: 'touched' }),
   renew: (text) => (text === 'y' ? { kind: 'renewed' } : decodeLost(text)),
   adopt: (text) =>
     /^s \d+$/.test(text) ? { kind: 'grace-period', remainingMs: Number(text.slice(2)) } : DECODERS.renew(text),
   readRecord(text) {
     if (text === 'n') return { kind: 'read', values: [] }
-    return text.startsWith('v ') ? { kind: 'read', values: [text.slice(2)] } : decodeLost(text)
+    return text.startsWith('v ') ? { kind: 'read', values: [decodeLabel(text.slice(2)) ?? ''] } : decodeLost(text)
   },
   writeRecord: (text) => (text === 'y' ? { kind: 'written' } : decodeLost(text)),
   release(text) {
     if (text === 'y') return { kind: 'released' }
     if (text.startsWith('y ')) return { kind: 'local-handoff', owner: text.slice(2) }
     if (text.startsWith('t ')) return { kind: 'remote-handoff', entry: text.slice(2) }
-    if (text === 'n') return { kind: 'absent' }
+    // A queue key with foreign data has no entry to remove.
+    if (text === 'n' || text === 'w') return { kind: 'absent' }
     return decodeUnusable(text)
   },
   overdue(text) {
@@ -195,32 +217,35 @@ function decodeHeld(text: string, queued: boolean): HeldOutcome {
 const STATES = { h: 'held', r: 'revoked', k: 'kept' } as const
 
 function decodeLease(text: string): Reply<'inspect'> {
-  const match = /^v (-?\d+) (\d+) hf1 \S+ (\d+) ([hrk]) (\d+) (.*)$/s.exec(text)
+  const match = /^v (-?\d+) (-?\d+) (\d+) ([hrk]) (.*)$/s.exec(text)
   if (!match) return { kind: 'unusable', foreignKey: 'lease', text }
-  const [, remainingMs, nowUs, fence = '', state, grantedUs, labels = ''] = match
+  const [, remainingMs, ageUs, fence = '', state, labels = ''] = match
   const [holder = '', ...waiters] = labels.split('%|')
   const label = decodeLabel(holder)
   const lease = {
     fence: BigInt(fence),
     state: STATES[state as keyof typeof STATES],
     ...(label !== undefined && { label }),
-    heldForMs: Math.max(0, (Number(nowUs) - Number(grantedUs)) / 1000),
+    heldForMs: Math.max(0, Number(ageUs) / 1000),
     ...(Number(remainingMs) >= 0 && { remainingMs: Number(remainingMs) }),
     waiters: waiters.map((waiter) => decodeLabel(waiter) ?? '?'),
   }
   return { kind: 'found', lease }
 }
 
-export function unusableReplyError(reply: UnusableReply, lease: string, keys: KeySpace, location: string): StoreError {
+/** A key contains data that this version did not write. */
+export class ForeignDataError extends StoreError {}
+
+export function unusableReplyError(reply: UnusableReply, path: string, keys: KeySpace, location: string): StoreError {
   if (!reply.foreignKey) return invalidResponseError(reply.text)
   const [key, expected] = {
     counter: [keys.counter.value, 'fence counter'],
     incarnation: [keys.incarnation, 'incarnation record'],
-    record: [keys.record(lease), 'record'],
-    lease: [lease, 'lease'],
-    queue: [keys.queue(lease), 'wait queue'],
+    record: [keys.prefixes.record + path, 'record'],
+    lease: [keys.prefixes.lease + path, 'lease'],
+    queue: [keys.prefixes.queue + path, 'wait queue'],
   }[reply.foreignKey]
-  return new StoreError(
+  return new ForeignDataError(
     `${location}: key ${JSON.stringify(key)} does not contain a valid ${expected} and was left unchanged. ` +
       'Another program or holdfast version may have written it. Use a different prefix, or delete the key',
     'none',

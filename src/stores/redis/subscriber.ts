@@ -25,42 +25,63 @@ export interface Subscription {
   readonly sinceAsked?: boolean
 }
 
-/** Wraps a callback, so that two watches with the same callback can be closed separately. */
-class Listener implements Watch {
-  readonly hint: () => void
-  readonly sinceAsked: boolean
-  readonly #group: Set<Listener>
-  readonly #onLast: () => void
+/** The listeners of one channel, by the payload that they wait for. */
+interface Channel {
+  readonly listeners: Map<string, readonly Listener[]>
+  onEmpty(): void
+}
 
-  constructor(hint: () => void, sinceAsked: boolean, group: Set<Listener>, onLast: () => void) {
-    this.hint = hint
+/** One watch. Every held lease has one, so it is kept small. */
+export class Listener implements Watch {
+  readonly sinceAsked: boolean
+  readonly #channel: Channel
+  readonly #message: string
+  #onHint: (() => void) | undefined
+
+  constructor(channel: Channel, { message, sinceAsked = false }: Subscription, onHint: () => void) {
     this.sinceAsked = sinceAsked
-    this.#group = group
-    this.#onLast = onLast
-    group.add(this)
+    this.#channel = channel
+    this.#message = message
+    this.#onHint = onHint
+    channel.listeners.set(message, channel.listeners.get(message)?.concat(this) ?? [this])
+  }
+
+  hint(): void {
+    this.#onHint?.()
   }
 
   close(): void {
-    if (this.#group.delete(this) && this.#group.size === 0) this.#onLast()
+    if (!this.#onHint) return
+    this.#onHint = undefined
+    const { listeners, onEmpty } = this.#channel
+    const others = listeners.get(this.#message)?.filter((listener) => listener !== this) ?? []
+    if (others.length > 0) listeners.set(this.#message, others)
+    else listeners.delete(this.#message)
+    if (listeners.size === 0) onEmpty()
   }
 }
 
 /** The notification interface that a single server and a Cluster bucket have in common. */
-export type Notifications = Pick<Subscriber, 'isSubscribed' | 'listen' | 'dispatch' | 'resubscribe' | 'close'>
+export interface Notifications extends Pick<Subscriber, 'isSubscribed' | 'dispatch' | 'resubscribe' | 'close'> {
+  /** Receives the messages that a Cluster sends to all nodes. */
+  readonly broadcasts: Subscriber
+  listen(subscription: Subscription, onHint: () => void, call: CallOptions): Promise<Watch>
+}
 
 /**
  * Receives Pub/Sub notifications on one dedicated connection. A failure here only slows waiters down and never affects
  * mutual exclusion. After reconnecting, all listeners are woken in case they missed a message.
  */
 export class Subscriber {
+  readonly broadcasts: Subscriber = this
   readonly #client: RedisClient
   readonly #settings: Settings
-  /** Listeners by channel, then by the payload that they wait for. */
-  readonly #listeners = new Map<string, Map<string, Set<Listener>>>()
+  /** The channels that have listeners. */
+  readonly #channels = new Map<string, Channel>()
   readonly #earlyMessages = new Set<string>()
   readonly #subscriptions = new Map<string, Promise<unknown>>()
-  /** Channels whose subscription the server has confirmed. */
-  readonly #confirmed = new Set<string>()
+  /** Channels whose subscription the server has confirmed, with the time of that or of their last message. */
+  readonly #confirmed = new Map<string, number>()
   /** Subscribed channels without listeners, oldest first. */
   readonly #idle = new Set<string>()
   /** Pending UNSUBSCRIBE commands. Until one completes, a driver may drop a new SUBSCRIBE as redundant. */
@@ -81,24 +102,19 @@ export class Subscriber {
     return this.#confirmed.has(channel)
   }
 
+  /** Returns the time since which the channel has been subscribed without receiving a message. */
+  silentSince(channel: string): number {
+    return this.#confirmed.get(channel) ?? Number.POSITIVE_INFINITY
+  }
+
   /** Calls `onHint` for each matching message. Resolves once the channel is subscribed. */
-  listen({ channel, message, sinceAsked }: Subscription, onHint: () => void, call: CallOptions): Promise<Watch> {
+  listen(subscription: Subscription, onHint: () => void, call: CallOptions): Promise<Listener> {
+    const { channel, message } = subscription
     if (this.#closed) return Promise.reject(closedError(this.#client.location))
     const signal = cancellationOf(call)
     if (signal.aborted) return Promise.reject(cancelledError(signal))
-    const messages = getOrCreate(this.#listeners, channel, () => new Map<string, Set<Listener>>())
-    const watch = new Listener(
-      onHint,
-      sinceAsked ?? false,
-      getOrCreate(messages, message, () => new Set<Listener>()),
-      () => {
-        messages.delete(message)
-        if (messages.size > 0) return
-        this.#listeners.delete(channel)
-        this.#markIdle(channel)
-      },
-    )
-    if (this.#earlyMessages.delete(`${channel} ${message}`)) queueMicrotask(onHint)
+    const watch = new Listener(this.#channels.get(channel) ?? this.#addChannel(channel), subscription, onHint)
+    if (this.#earlyMessages.size > 0 && this.#earlyMessages.delete(`${channel} ${message}`)) queueMicrotask(onHint)
     this.#idle.delete(channel)
     if (this.#confirmed.has(channel)) return Promise.resolve(watch)
     return unlessAborted(this.#ensureSubscribed(channel), signal).then(
@@ -121,8 +137,26 @@ export class Subscriber {
   close(): void {
     this.#closed = true
     this.#reopen?.cancel()
-    this.#listeners.clear()
     this.#connection?.end(new Error('the store is closed'))
+    for (const listener of this.#allListeners()) listener.close()
+  }
+
+  #addChannel(name: string): Channel {
+    const onEmpty = () => {
+      this.#channels.delete(name)
+      this.#markIdle(name)
+    }
+    const channel = { listeners: new Map(), onEmpty }
+    this.#channels.set(name, channel)
+    return channel
+  }
+
+  #allListeners(): Listener[] {
+    return [...this.#channels.values()].flatMap(({ listeners }) => [...listeners.values()].flat())
+  }
+
+  #markActive(channel: string): void {
+    this.#confirmed.set(channel, this.#settings.environment.clock.now())
   }
 
   #ensureSubscribed(channel: string): Promise<unknown> {
@@ -131,7 +165,7 @@ export class Subscriber {
     const subscribing = this.#use().then((connection) => this.#subscribe(connection, channel))
     this.#subscriptions.set(channel, subscribing)
     subscribing.then(
-      () => this.#subscriptions.get(channel) === subscribing && this.#confirmed.add(channel),
+      () => this.#subscriptions.get(channel) === subscribing && this.#markActive(channel),
       () => this.#subscriptions.get(channel) === subscribing && this.#subscriptions.delete(channel),
     )
     return subscribing
@@ -181,8 +215,9 @@ export class Subscriber {
 
   /** Delivers a message to its listeners or, if there are none, keeps it for one that registers shortly. */
   dispatch(channel: string, message: string): void {
-    const group = this.#listeners.get(channel)?.get(message)
-    for (const { hint } of group ?? []) hint()
+    const group = this.#channels.get(channel)?.listeners.get(message)
+    for (const listener of group ?? []) listener.hint()
+    if (this.#confirmed.has(channel)) this.#markActive(channel)
     if (group) return
     if (this.#earlyMessages.size >= MAX_EARLY_MESSAGES)
       this.#earlyMessages.delete(this.#earlyMessages.keys().next().value as string)
@@ -198,7 +233,7 @@ export class Subscriber {
     const { clock, random } = this.#settings.environment
     if (clock.now() >= this.#stableAt) this.#failures = 0
     this.#stableAt = Number.POSITIVE_INFINITY
-    if (this.#closed || this.#listeners.size === 0) return
+    if (this.#closed || this.#channels.size === 0) return
     const ms = backoff(this.#failures++, random.next(), REOPEN_MS)
     this.#reopen?.cancel()
     this.#reopen = clock.timer(ms, () => void this.#resume())
@@ -206,13 +241,12 @@ export class Subscriber {
 
   async #resume(): Promise<void> {
     try {
-      await Promise.all([...this.#listeners.keys()].map((channel) => this.#ensureSubscribed(channel)))
+      await Promise.all([...this.#channels.keys()].map((channel) => this.#ensureSubscribed(channel)))
     } catch {
       // If the connection closed again, `#onDisconnect` has scheduled the next attempt.
       return
     }
-    const groups = [...this.#listeners.values()].flatMap((messages) => [...messages.values()])
-    for (const { hint } of groups.flatMap((group) => [...group])) hint()
+    for (const listener of this.#allListeners()) listener.hint()
   }
 
   #markIdle(channel: string): void {
@@ -230,12 +264,4 @@ export class Subscriber {
       .finally(() => this.#unsubscribing.get(oldest) === unsubscribing && this.#unsubscribing.delete(oldest))
     this.#unsubscribing.set(oldest, unsubscribing)
   }
-}
-
-function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
-  const known = map.get(key)
-  if (known !== undefined) return known
-  const made = make()
-  map.set(key, made)
-  return made
 }

@@ -1,14 +1,13 @@
 /** The client side of the wait queue. The server side is in `lua/wait-queue.ts`. */
 import type { Clock, Environment, Timer } from '../../runtime/environment.js'
-import type { Claim, ClaimRef, HeldRef } from '../../store.js'
-import { queueEntryTtl } from '../shared/options.js'
+import type { ClaimRef } from '../../store.js'
 import { encodeOwner, type KeySpace } from './keys.js'
 import { RESERVATION_MS } from './lua/wait-queue.js'
-import { NO_CHANNEL, type QueueRequest, type Reply } from './protocol.js'
+import { NO_CHANNEL, type Reply } from './protocol.js'
 import type { Notifications, Subscription } from './subscriber.js'
 
 /** Makes the server skip a queue entry if its waiter has not acquired the key, and notify the next waiter. */
-type SkipEntry = (lease: string, entry: string) => Promise<Reply<'overdue'>>
+type SkipEntry = (path: string, entry: string) => Promise<Reply<'overdue'>>
 
 /** Tracks which of this store's callers are queued and how each is notified. */
 export class Waiters {
@@ -27,10 +26,9 @@ export class Waiters {
     this.#handoffs = new HandoffMonitor(clock, skipEntry)
   }
 
-  queueRequestFor({ queue, ttlMs }: Claim): QueueRequest {
-    if (!queue) return { queueEntryTtlMs: 0, channel: NO_CHANNEL }
-    const queueEntryTtlMs = queueEntryTtl(ttlMs)
-    return { queueEntryTtlMs, channel: this.#subscriber.isSubscribed(this.channel) ? this.channel : NO_CHANNEL }
+  /** The channel to put into queue entries. Until it is subscribed, waiters poll. */
+  get subscribedChannel(): string {
+    return this.#subscriber.isSubscribed(this.channel) ? this.channel : NO_CHANNEL
   }
 
   onAcquireReply(owner: string, channel: string, reply: Reply<'acquire'>): void {
@@ -40,24 +38,23 @@ export class Waiters {
   }
 
   leave(owner: string): void {
-    this.#queued.delete(owner)
+    // Hashing the token would be a measurable part of an uncontended call.
+    if (this.#queued.size > 0) this.#queued.delete(owner)
   }
 
-  onReleaseReply(lease: string, reply: Reply<'release'>): void {
+  onReleaseReply(path: string, reply: Reply<'release'>): void {
     if (reply.kind === 'local-handoff') this.#subscriber.dispatch(this.channel, reply.owner)
-    if (reply.kind === 'remote-handoff') this.#handoffs.track(lease, reply.entry)
+    if (reply.kind === 'remote-handoff') this.#handoffs.track(path, reply.entry)
   }
 
   close(): void {
     this.#handoffs.close()
   }
 
-  /** A holder subscribes to its revocation, a queued waiter to its handoff, and any other waiter to releases. */
-  subscriptionFor(ref: ClaimRef | HeldRef): Subscription {
-    const lease = this.#keys.lease(ref.key)
-    if ('fence' in ref) return { channel: this.#keys.revoked, message: lease }
+  /** A queued waiter subscribes to its handoff, and any other waiter to releases. */
+  subscriptionFor(ref: ClaimRef): Subscription {
     const sinceAsked = this.#queued.get(ref.owner)
-    if (sinceAsked === undefined) return { channel: lease, message: '' }
+    if (sinceAsked === undefined) return { channel: this.#keys.lease(ref.key), message: '' }
     return { channel: this.channel, message: encodeOwner(ref.owner), sinceAsked }
   }
 }
@@ -82,11 +79,11 @@ class HandoffMonitor {
     this.#skipEntry = skipEntry
   }
 
-  track(lease: string, entry: string): void {
+  track(path: string, entry: string): void {
     const notifiedAt = this.#clock.now()
-    const handoff = this.#pending.get(lease)
+    const handoff = this.#pending.get(path)
     if (handoff) Object.assign(handoff, { entry, notifiedAt })
-    else this.#pending.set(lease, { entry, notifiedAt, timer: this.#scheduleCheck(lease, RESERVATION_MS) })
+    else this.#pending.set(path, { entry, notifiedAt, timer: this.#scheduleCheck(path, RESERVATION_MS) })
   }
 
   close(): void {
@@ -94,21 +91,21 @@ class HandoffMonitor {
     this.#pending.clear()
   }
 
-  #scheduleCheck(lease: string, ms: number): Timer {
-    return this.#clock.timer(ms, () => this.#check(lease))
+  #scheduleCheck(path: string, ms: number): Timer {
+    return this.#clock.timer(ms, () => this.#check(path))
   }
 
-  #check(lease: string): void {
-    const handoff = this.#pending.get(lease)
+  #check(path: string): void {
+    const handoff = this.#pending.get(path)
     if (!handoff) return
     const remainingMs = handoff.notifiedAt + RESERVATION_MS - this.#clock.now()
     if (remainingMs > 0) {
-      handoff.timer = this.#scheduleCheck(lease, remainingMs)
+      handoff.timer = this.#scheduleCheck(path, remainingMs)
       return
     }
-    this.#pending.delete(lease)
-    this.#skipEntry(lease, handoff.entry).then(
-      (reply) => reply.kind === 'remote-handoff' && this.track(lease, reply.entry),
+    this.#pending.delete(path)
+    this.#skipEntry(path, handoff.entry).then(
+      (reply) => reply.kind === 'remote-handoff' && this.track(path, reply.entry),
       () => {},
     )
   }

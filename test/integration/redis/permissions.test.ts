@@ -55,7 +55,7 @@ const NEEDED: Readonly<Record<string, { readonly fail: readonly Operation[] | 'a
     fail: ['acquire several', 'leave'],
     expected: /permission denied for EXISTS /,
   },
-  '+hmget': { fail: ['acquire'], expected: /permission denied for HMGET / },
+  '+hmget': { fail: ['wait'], expected: /permission denied for HMGET / },
   '+hset': { fail: ['wait'], expected: /permission denied for HSET / },
   '+hdel': { fail: ['leave'], expected: /permission denied for HDEL / },
   '+pexpire': { fail: ['wait', 'renew'], expected: /permission denied for PEXPIRE / },

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Operation } from '../../../src/stores/redis/lua/scripts.js'
+import type { ScriptName } from '../../../src/stores/redis/lua/scripts.js'
 import { decodeBatch } from '../../../src/stores/redis/protocol.js'
 
-function decode(operation: Operation, ...lines: string[]) {
+function decode(operation: ScriptName, ...lines: string[]) {
   const batch = decodeBatch(operation, ['ok', ...lines].join('\n'), lines.length)
   assert.ok(batch.kind === 'ok')
   return batch.replies

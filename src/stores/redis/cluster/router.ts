@@ -5,7 +5,6 @@ import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
 import { BACKGROUND_CALL, type Connection, StaleConnectionError } from '../connection.js'
 import type { ConnectionProvider, RetryCounts } from '../connection-manager.js'
 import { isDemoted, serverErrorCode } from '../errors.js'
-import { isSharded } from '../keys.js'
 import type { Notifications, Subscriber, Subscription } from '../subscriber.js'
 import { BUCKET_SLOTS } from './slots.js'
 import type { ClusterNode, ClusterTopology } from './topology.js'
@@ -140,13 +139,15 @@ export class BucketSubscriber implements Notifications {
     this.#bucket = bucket
   }
 
+  get broadcasts(): Subscriber {
+    return this.#topology.subscriber
+  }
+
   isSubscribed(channel: string): boolean {
     return this.#followOwner()?.isSubscribed(channel) ?? false
   }
 
   async listen(subscription: Subscription, onHint: () => void, call: CallOptions): Promise<Watch> {
-    // Revocations are broadcast to the whole cluster.
-    if (!isSharded(subscription.channel)) return this.#topology.subscriber.listen(subscription, onHint, call)
     if (!this.#followOwner()) await unlessAborted(this.#topology.refresh(), cancellationOf(call))
     const subscriber = this.#followOwner()
     if (!subscriber)

@@ -15,10 +15,16 @@ const TABLE = Uint16Array.from({ length: 256 }, (_, byte) => {
   return crc
 })
 
-/** Computes CRC-16/XMODEM over the UTF-8 encoding of `text`. */
-export function crc16(text: string): number {
-  let crc = 0
-  for (const byte of Buffer.from(text)) crc = ((crc << 8) ^ (TABLE[(crc >> 8) ^ byte] as number)) & 0xff_ff
+const addByte = (crc: number, byte: number): number => ((crc << 8) ^ (TABLE[(crc >> 8) ^ byte] as number)) & 0xff_ff
+
+/** Computes CRC-16/XMODEM over the UTF-8 encoding of `text`. `initial` is the checksum of any preceding text. */
+export function crc16(text: string, initial = 0): number {
+  let crc = initial
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i)
+    if (code > 0x7f) return Buffer.from(text).reduce(addByte, initial)
+    crc = addByte(crc, code)
+  }
   return crc
 }
 
@@ -41,4 +47,4 @@ export const TAGS: readonly string[] = (() => {
 export const BUCKET_SLOTS: readonly number[] = TAGS.map((tag) => crc16(tag) % SLOTS)
 
 /** Returns the index of the bucket that stores a key. */
-export const bucketOf = ({ namespace, name }: Key): number => crc16(`${namespace}:${name}`) % BUCKETS
+export const bucketOf = ({ namespace, name }: Key): number => crc16(name, crc16(':', crc16(namespace))) % BUCKETS

@@ -18,15 +18,17 @@ import type {
   RevokeOutcome,
   Store,
   StoreTraits,
+  StoreTuning,
   Watch,
   WriteRecordOutcome,
 } from '../../../store.js'
 import { formatAddress } from '../../../util/address.js'
 import { cancellationOf, unlessAborted } from '../../../util/cancellation.js'
+import { DEFAULT_STALL_MS } from '../connection.js'
 import { KeySpace } from '../keys.js'
 import type { Settings } from '../options.js'
 import { createTraits } from '../options.js'
-import { DEFAULT_STALL_MS, RedisStore, readHoldings, scanKeys } from '../store.js'
+import { RedisStore, readHoldings, scanKeys, tuningFor } from '../store.js'
 import type { ClusterSource } from './drivers.js'
 import { BucketRouter, BucketSubscriber } from './router.js'
 import { bucketOf, TAGS } from './slots.js'
@@ -37,6 +39,7 @@ export class ClusterStore implements Store {
   readonly name = 'redis'
   readonly location: string
   readonly traits: StoreTraits
+  readonly tuning: StoreTuning
   readonly onWarning: NonNullable<Store['onWarning']>
   readonly #prefix: string
   readonly #topology: ClusterTopology
@@ -48,6 +51,7 @@ export class ClusterStore implements Store {
     const topology = new ClusterTopology(source, settings)
     this.location = topology.location
     this.traits = createTraits(settings)
+    this.tuning = tuningFor(settings)
     this.onWarning = settings.warnings.subscribe
     this.#prefix = settings.prefix
     this.#topology = topology
@@ -126,7 +130,7 @@ export class ClusterStore implements Store {
       // Skip keys that have the wrong hash tag for their name: the store did not write them.
       if (name !== undefined && this.#keys[bucketOf({ namespace, name })] === keys) names.add(name)
     }
-    yield* readHoldings(namespace, names, (key) => this.#bucketFor(key).readLease(key, call))
+    yield* readHoldings(namespace, names, (key) => this.#bucketFor(key).inspect(key, call))
   }
 
   async probe(call: CallOptions): Promise<Probe> {

@@ -44,7 +44,8 @@ const OVERRIDES = {
   disableOfflineQueue: true,
   legacyMode: false,
   readonly: false,
-  commandOptions: {},
+  // Version 6 would otherwise create an AbortSignal and a timer for each command.
+  commandOptions: { timeout: undefined },
   commandsQueueMaxLength: undefined,
   pingInterval: undefined,
   clientSideCache: undefined,

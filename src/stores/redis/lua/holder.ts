@@ -1,53 +1,62 @@
-/** The scripts that require the caller to hold the lease. All can reply `m` missing, `t` taken or `r` revoked. */
+/** The scripts that require the caller to hold the lease. All reply `y` done, `m` missing, `t` taken or `r` revoked. */
+import { COUNTER } from './counter.js'
 
-/** Returns the reply if the owner does not hold the lease, otherwise nil and the grant time and label. */
-const CHECK_HOLDER = `
-local function check_holder(value, owner, fence)
-  if not value then return 'm' end
-  if value.err then return unreadable(value, 'f') end
-  local holder, stored, state, since, label = string.match(value, '^hf1 (%S+) (%d+) (%a) (%d+) ([^\\n]*)$')
-  if not holder then return 'f' end
-  if state == 'k' then return 'm' end
-  if holder ~= owner or stored ~= fence then return 't' end
-  if state == 'r' then return 'r' end
-  return nil, since, label
+/** Ends the request unless its owner, or `new_owner`, holds the lease. Returns the grant time and the label. */
+const REQUIRE_HOLDER = `
+local function require_holder(i, new_owner)
+  local holder, held_fence, state, since, label = read_lease(KEYS[i], 'f')
+  if not holder or state == 'k' then error({ 'm' }) end
+  if holder ~= owners[i] and holder ~= new_owner or held_fence ~= fences[i] then error({ 't' }) end
+  if state == 'r' then error({ 'r' }) end
+  return since, label
 end
 `
 
-/** KEYS: leases, queues. Argument: owner, fence, expiry in ms, new owner, label. Reply: `y` adopted. */
+/** Ignores the fencing token, because that of a quorum differs from those of its members. */
+export const CHECK = `
+local function handle(i)
+  local holder, _, state = read_lease(KEYS[i], 'f')
+  return holder == owners[i] and state == 'h' and 'y' or 'm'
+end
+`
+
+/** Parameters: expiry in ms, fence floor. */
+export const RENEW = `
+${COUNTER}
+${REQUIRE_HOLDER}
+local function handle(i)
+  local px, floor = string.match(parameters[i], '^(%d+) (%d+)$')
+  require_holder(i)
+  if run('f', 'PTTL', KEYS[i]) < tonumber(px) then run('f', 'PEXPIRE', KEYS[i], px) end
+  if floor ~= '0' and greater(floor, read_counter()) then run('c', 'SET', KEYS[#KEYS], floor) end
+  return 'y'
+end
+`
+
+/** Parameters: expiry in ms, fence floor, new owner, label. */
 export const ADOPT = `
-${CHECK_HOLDER}
-local function adopt(key, owner, fence, px, new_owner, label)
-  local value = call('GET', key)
-  local lost, since, stored = check_holder(value, owner, fence)
-  if lost == 't' then lost, since, stored = check_holder(value, new_owner, fence) end
-  if lost then return lost end
-  local left = call('PTTL', key)
-  if type(left) == 'table' then return 'e PTTL ' .. left.err end
-  value = 'hf1 ' .. new_owner .. ' ' .. fence .. ' h ' .. since .. ' ' .. (label == '-' and stored or label)
-  local reply = call('SET', key, value, 'PX', math.max(left, px))
-  return reply.err and 'e SET ' .. reply.err or 'y'
+${COUNTER}
+${REQUIRE_HOLDER}
+local function handle(i)
+  local px, floor, new_owner, label = string.match(parameters[i], '^(%d+) (%d+) (%S+) (.*)$')
+  local since, held_label = require_holder(i, new_owner)
+  if floor ~= '0' and greater(floor, read_counter()) then run('c', 'SET', KEYS[#KEYS], floor) end
+  local value = table.concat({ 'hf1', new_owner, fences[i], 'h', since, label == '-' and held_label or label }, ' ')
+  run('f', 'SET', KEYS[i], value, 'PX', math.max(run('f', 'PTTL', KEYS[i]), px))
+  return 'y'
 end
-for i = 1, n do results[i + 1] = adopt(KEYS[i], string.match(ARGV[i], '^(%S+) (%d+) (%d+) (%S+) (.*)$')) end
-return table.concat(results, '\\n')
 `
 
-/**
- * KEYS: leases, records. Argument: owner, fence, retention in ms (0 to read), value.
- * Replies: `y` written, `v <value>` read, `n` no record, `o` the record key contains foreign data.
- */
+/** Parameters: retention in ms (0 to read), value. Replies to a read: `v <value>`, or `n` no record. */
 export const RECORD = `
-${CHECK_HOLDER}
-local function access(key, record_key, owner, fence, px, value)
-  local lost = check_holder(call('GET', key), owner, fence)
-  if lost then return lost end
-  local record = call('GET', record_key)
-  if record and record.err then return unreadable(record, 'o') end
-  if record and not string.find(record, '^hr1 [^\\n]*$') then return 'o' end
+${REQUIRE_HOLDER}
+local function handle(i)
+  local px, value = string.match(parameters[i], '^(%d+) (.*)$')
+  require_holder(i)
+  local record = run('o', 'GET', KEYS[n + i])
+  if record and not string.find(record, '^hr1 =[^\\n]*$') then return 'o' end
   if px == '0' then return record and 'v ' .. string.sub(record, 5) or 'n' end
-  local reply = call('SET', record_key, 'hr1 ' .. value, 'PX', px)
-  return reply.err and 'e SET ' .. reply.err or 'y'
+  run('o', 'SET', KEYS[n + i], 'hr1 ' .. value, 'PX', px)
+  return 'y'
 end
-for i = 1, n do results[i + 1] = access(KEYS[i], KEYS[i + n], string.match(ARGV[i], '^(%S+) (%d+) (%d+) (.*)$')) end
-return table.concat(results, '\\n')
 `

@@ -12,12 +12,12 @@ export type RestartCheck = 'run-id' | 'record' | 'none'
  */
 export const checkRunId = (runId: string): string => `
 local marker = tostring(redis)
-if ARGV[n + 1] ~= marker then
+if ARGV[4] ~= marker then
   local info = call('INFO', 'server')
   if type(info) == 'table' then return 'e INFO ' .. tostring(info.err) end
   local id = string.match(info, 'run_id:(%x+)')
   if id ~= '${runId}' then return '? ' .. tostring(id) end
-  results[1] = 'ok ' .. marker
+  status = 'ok ' .. marker .. '\\n'
 end
 `
 
@@ -30,21 +30,20 @@ end
 export const CHECK_RECORD = `
 do
   local key, marker = table.remove(KEYS), tostring(redis)
-  local function reply_to_all(result) return 'ok' .. string.rep('\\n' .. result, n) end
   local time, record = call('TIME'), call('GET', key)
   if time.err then return 'e TIME ' .. time.err end
   if record and record.err then
-    return string.find(record.err, 'WRONGTYPE', 1, true) and reply_to_all('i') or 'e GET ' .. record.err
+    return string.find(record.err, 'WRONGTYPE', 1, true) and status .. 'i' or 'e GET ' .. record.err
   end
   local now = time[1] * 1000 + math.floor(time[2] / 1000)
   local since, recorded = string.match(record or '', '^hf1 (%d+) (.+)$')
-  if record and not since then return reply_to_all('i') end
+  if record and not since then return status .. 'i' end
   if recorded ~= marker or tonumber(since) > now then
     since = now
     local reply = call('SET', key, string.format('hf1 %.0f %s', now, marker))
     if reply.err then return 'e SET ' .. reply.err end
   end
-  local remaining = since + ARGV[n + 1] - now
-  if remaining > 0 then return reply_to_all(string.format('s %.0f', remaining)) end
+  local remaining = since + ARGV[4] - now
+  if remaining > 0 then return status .. string.format('s %.0f', remaining) end
 end
 `

@@ -9,7 +9,7 @@
  * PUBLISH returns the number of subscribers, so a dead process is skipped immediately. A waiter without a subscription
  * (channel `-`) polls, gets a longer reservation, and loses its entry if it misses it.
  *
- * The ordinary handoff is inlined in `scripts.ts`, because each of its commands delays two processes.
+ * The ordinary handoff is inlined in `acquire.ts` and `release.ts`, because it delays two processes.
  */
 
 /** How long a free key stays reserved for a notified waiter. */
@@ -22,17 +22,12 @@ const POLLING_RESERVATION_MS = 1_000
 /** When a lease expires, successive waiters retry this far apart. */
 const EXPIRY_STAGGER_MS = 25
 
-/**
- * The queue functions raise `{ '<command> <message>' }` on failure. They are created on demand, because most calls do
- * not need them and creating the closures has a measurable cost.
- */
+/** The queue functions are created on demand, because most calls do not need them and closures have a cost. */
 export const WAIT_QUEUE = `
+local queue
 local function open_queue()
-local function run(command, ...)
-  local reply = redis.pcall(command, ...)
-  if type(reply) == 'table' and reply.err then error({ command .. ' ' .. reply.err }) end
-  return reply
-end
+if queue then return queue end
+local run = function(...) return run('w', ...) end
 
 local function clock()
   local time = run('TIME')
@@ -175,7 +170,7 @@ end
 
 -- Notifies the next waiter that the key is free or, if there is none, the subscribers of the lease key.
 local function hand_off(key, queue_key)
-  local ok, number = pcall(reserve, queue_key, clock())
+  local ok, number = pcall(function() return reserve(queue_key, clock()) end)
   if not ok or not number then redis.pcall(PUBLISH, key, '') end
 end
 
@@ -213,12 +208,7 @@ local function waiters(queue_key)
   return table.concat(labels)
 end
 
-return { request = request, hand_off = hand_off, overdue = overdue, hint = hint, leave = leave, waiters = waiters }
-end
-
--- Converts an error raised by a queue function into a reply.
-local function queue_error(error)
-  local message = type(error) == 'table' and error[1] or 'SCRIPT ' .. error
-  return string.find(message, 'WRONGTYPE', 1, true) and 'w' or 'e ' .. message
+queue = { request = request, hand_off = hand_off, overdue = overdue, hint = hint, leave = leave, waiters = waiters }
+return queue
 end
 `

@@ -1,0 +1,32 @@
+/** The scripts that need no owner token. Both reply `n` if the key is not held. */
+import { WAIT_QUEUE } from './wait-queue.js'
+
+/** Parameters: force (0 or 1). Channel: for revocations. Replies: `d` deleted, `r` renewals are now refused. */
+export const REVOKE = `
+${WAIT_QUEUE}
+local function handle(i)
+  local key, force = KEYS[i], parameters[i] == '1'
+  local owner, fence, state, since, label = read_lease(key, 'f')
+  if not owner then return 'n' end
+  if force then run('f', 'DEL', key)
+  elseif state == 'h' then
+    run('f', 'SET', key, table.concat({ 'hf1', owner, fence, 'r', since, label }, ' '), 'KEEPTTL')
+  end
+  call('PUBLISH', ARGV[2], key)
+  if force then open_queue().hand_off(key, KEYS[n + i]) end
+  return force and 'd' or 'r'
+end
+`
+
+/** Reply: `v <pttl> <age in µs> <fence> <state> <label>`, followed by the labels of the first 100 waiters. */
+export const INSPECT = `
+${WAIT_QUEUE}
+local function handle(i)
+  local owner, fence, state, since, label = read_lease(KEYS[i], 'f')
+  if not owner then return 'n' end
+  local time, left = run('f', 'TIME'), run('f', 'PTTL', KEYS[i])
+  local age = string.format('%.0f', time[1] * 1e6 + time[2] - since)
+  local ok, waiters = pcall(open_queue().waiters, KEYS[n + i])
+  return table.concat({ 'v', left, age, fence, state, label }, ' ') .. (ok and waiters or '')
+end
+`

@@ -1,0 +1,161 @@
+/** Describes each store call: its script, how a request is encoded, and how its reply becomes an outcome. */
+import { StoreError } from '../../errors.js'
+import type {
+  AcquireOutcome,
+  Adoption,
+  Cancellation,
+  Claim,
+  ClaimRef,
+  HeldRef,
+  KeyRecord,
+  ReleaseOutcome,
+  RenewOutcome,
+} from '../../store.js'
+import { ABSENT, RELEASED } from '../shared/outcomes.js'
+import type { Connection } from './connection.js'
+import type { KeySpace } from './keys.js'
+import type { BuiltScript, ScriptName } from './lua/scripts.js'
+import type { Settings } from './options.js'
+import { encodeAcquire, encodeAdopt, encodeRecord, encodeRenew, encodeRequest, type Replies } from './protocol.js'
+import { describeRecordedRestart } from './server-info.js'
+import type { Waiters } from './waiters.js'
+
+/** One call for one key. It can be cancelled independently of the rest of its batch. */
+export interface Request<I = unknown> {
+  /** The result of `keyPath`. */
+  readonly path: string
+  readonly input: I
+  readonly signal: Cancellation
+  isCancelled: boolean
+  resolve(outcome: unknown): void
+  reject(error: unknown): void
+}
+
+/** How a batch was sent. */
+export interface Transmission {
+  readonly connection: Connection
+  readonly sentAt: number
+  readonly channel: string
+  script: BuiltScript
+  /** Whether to use EVAL instead of EVALSHA. */
+  sendsSource: boolean
+}
+
+export interface Operation<S extends ScriptName = ScriptName, I = unknown, T = unknown> {
+  readonly script: S
+  /** `previous` is the input of the preceding request in the batch. */
+  encode(input: I, previous: I | undefined): string
+  /** Called once for each batch. Returns the script's channel argument. */
+  prepare?(): string
+  /** Returns the TTL, which determines how soon the connection counts as stalled. */
+  ttlOf?(input: I): number
+  toOutcome(reply: Replies[S], request: Request<I>, transmission: Transmission): T | Promise<T>
+}
+
+export interface Release {
+  readonly owner: string
+  readonly keepMs: number
+}
+
+interface OperationContext {
+  readonly location: string
+  readonly settings: Settings
+  readonly keys: KeySpace
+  readonly waiters: Waiters
+  readonly checkDatabase: (() => void) | undefined
+  /** `isRecorded` is whether the incarnation record imposes the grace period, rather than the server's uptime. */
+  onGracePeriod(connection: Connection, isRecorded: boolean): void
+  request<I, T>(operation: Operation<ScriptName, I, T>, path: string, input: I, signal: Cancellation): Promise<T>
+}
+
+const ttlOf = ({ ttlMs }: { readonly ttlMs: number }): number => ttlMs
+
+/** Creates an operation whose outcome is the decoded reply. */
+const plain = <S extends ScriptName, I>(script: S, encode: (input: I) => string): Operation<S, I, Replies[S]> => ({
+  script,
+  encode,
+  toOutcome: (reply) => reply,
+})
+
+const toRenewOutcome = (reply: Replies['renew'], { input }: Request<HeldRef>): RenewOutcome =>
+  reply.kind === 'renewed' ? { kind: 'renewed', fence: input.fence, ttlMs: input.ttlMs } : reply
+
+export function createOperations(context: OperationContext) {
+  const { location, settings, keys, waiters } = context
+  const renew: Operation<'renew', HeldRef, RenewOutcome> = {
+    script: 'renew',
+    encode: encodeRenew,
+    ttlOf,
+    toOutcome: toRenewOutcome,
+  }
+  const release: Operation<'release', Release, ReleaseOutcome> = {
+    script: 'release',
+    encode: ({ owner, keepMs }) => encodeRequest(owner, keepMs > 0 ? String(Math.ceil(keepMs)) : '0'),
+    prepare: () => waiters.channel,
+    toOutcome(reply, { path }) {
+      waiters.onReleaseReply(path, reply)
+      return reply.kind === 'absent' ? ABSENT : RELEASED
+    },
+  }
+  const adopt: Operation<'adopt', Adoption, RenewOutcome> = {
+    script: 'adopt',
+    encode: encodeAdopt,
+    ttlOf,
+    toOutcome(reply, request) {
+      if (reply.kind !== 'grace-period') return toRenewOutcome(reply, request)
+      throw new StoreError(`${location}: ${reply.why ?? describeRecordedRestart(settings)}`, 'none')
+    },
+  }
+  return {
+    acquire: createAcquire(context, createAcquire(context)),
+    renew,
+    release,
+    adopt,
+    check: plain('check', ({ owner }: ClaimRef) => encodeRequest(owner, '')),
+    readRecord: plain('readRecord', (held: HeldRef) => encodeRecord(held)),
+    writeRecord: plain('writeRecord', ([held, record]: readonly [HeldRef, KeyRecord]) => encodeRecord(held, record)),
+    revoke: {
+      ...plain('revoke', (force: boolean) => encodeRequest('', force ? '1' : '0')),
+      prepare: () => keys.revoked,
+    },
+    overdue: plain('overdue', (entry: string) => encodeRequest('', entry)),
+    inspect: plain('inspect', () => encodeRequest('', '')),
+    touch: plain('touch', () => encodeRequest('', '')),
+  }
+}
+
+type Acquire = Operation<'acquire', Claim, AcquireOutcome>
+
+/** `retry` repeats a request once after the server's clock has jumped. */
+function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
+  const { location, settings, waiters } = context
+  return {
+    script: 'acquire',
+    encode: encodeAcquire,
+    ttlOf,
+    prepare() {
+      context.checkDatabase?.()
+      return waiters.subscribedChannel
+    },
+    toOutcome(reply, { path, input: claim, signal }, { connection, channel, sentAt }) {
+      if (!signal.aborted) waiters.onAcquireReply(claim.owner, channel, reply)
+      if (reply.kind === 'granted') return { kind: 'granted', fence: reply.fence, ttlMs: claim.ttlMs }
+      if (reply.kind === 'held') return reply.outcome
+      if (reply.kind === 'grace-period') {
+        context.onGracePeriod(connection, reply.why === undefined)
+        const why = reply.why ?? describeRecordedRestart(settings)
+        return { kind: 'not-ready', restartGrace: true, why, retryAfterMs: reply.remainingMs }
+      }
+      if (!retry || settings.environment.clock.now() - sentAt > claim.ttlMs / 2) {
+        throw new StoreError(
+          `${location}: the acquire request reached the server after its TTL had elapsed. ` +
+            'Check network latency and server load, or use a longer TTL',
+          'none',
+        )
+      }
+      // After a fast round trip, "too late" means that the server's clock jumped.
+      connection.clockOffsetUs = reply.serverTimeUs - sentAt * 1000
+      return context.request(retry, path, claim, signal)
+    },
+  }
+}

@@ -1,0 +1,55 @@
+/** Builds the EVAL or EVALSHA command for a batch. The layout is described in `lua/scripts.ts`. */
+import type { Connection } from './connection.js'
+import { isSharded, type KeySpace } from './keys.js'
+import type { RestartCheck } from './lua/restart-checks.js'
+import { type BuiltScript, buildScript, SCRIPTS, type ScriptName } from './lua/scripts.js'
+import type { Operation, Request, Transmission } from './operations.js'
+import type { Settings } from './options.js'
+import { gracePeriodMs } from './server-info.js'
+
+/** Scripts contain the `run_id` of the server, so each connection has its own. */
+const built = new WeakMap<Connection, Map<ScriptName, BuiltScript>>()
+
+export function scriptFor(connection: Connection, name: ScriptName, keys: KeySpace, settings: Settings): BuiltScript {
+  const check = restartCheckFor(connection, name, settings)
+  const scripts = built.get(connection) ?? new Map<ScriptName, BuiltScript>()
+  const known = scripts.get(name)
+  if (known?.check === check) return known
+  const script = buildScript(name, check, connection.server.runId ?? '', isSharded(keys.counter.value))
+  built.set(connection, scripts.set(name, script))
+  return script
+}
+
+function restartCheckFor(connection: Connection, name: ScriptName, settings: Settings): RestartCheck {
+  if (!settings.serverChecks) return 'none'
+  if (connection.scriptsSeeRunId) return 'run-id'
+  return (SCRIPTS[name].createsHolder || name === 'touch') && !settings.trustRestart ? 'record' : 'none'
+}
+
+export function buildCommand(
+  operation: Operation,
+  requests: readonly Request[],
+  { connection, channel, sentAt, script, sendsSource }: Transmission,
+  keys: KeySpace,
+  settings: Settings,
+): string[] {
+  const { secondKey, usesCounter } = SCRIPTS[operation.script]
+  const command = sendsSource ? ['EVAL', script.text, ''] : ['EVALSHA', script.sha, '']
+  let lines = ''
+  let previous: unknown
+  for (const { path, input } of requests) {
+    command.push(keys.prefixes.lease + path)
+    lines += operation.encode(input, previous)
+    previous = input
+  }
+  if (secondKey) {
+    const prefix = keys.prefixes[secondKey]
+    for (const { path } of requests) command.push(prefix + path)
+  }
+  if (usesCounter) command.push(keys.counter.value)
+  if (script.check === 'record') command.push(keys.incarnation)
+  command[2] = String(command.length - 3)
+  const sentUs = operation.script === 'acquire' ? String(Math.ceil(sentAt * 1000 + connection.clockOffsetUs)) : '-'
+  command.push(lines, channel, sentUs, script.check === 'record' ? String(gracePeriodMs(settings)) : connection.marker)
+  return command
+}
