@@ -4,9 +4,10 @@ import { CONTESTANTS, type Id } from './contestants/index.js'
 import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
 import { commandCounts, executed } from './support/redis-counters.js'
-import { redisOptions, USAGE } from './support/redis-options.js'
-import { inRounds, middle, nameOf, type Results } from './support/rounds.js'
+import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { inRounds, middle, nameOf, pairedRatio, type Results } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
+import { recordTarget } from './support/targets.js'
 import { Worker } from './support/workers.js'
 
 export const summary = `handoffs of one key between waiters in several processes, on one Redis server: ${USAGE}`
@@ -21,16 +22,20 @@ interface Handoff extends HandoffStats {
   readonly executed: number
 }
 
-export async function run(args: readonly string[]): Promise<void> {
-  const { ids, waiters, isQuick, ...options } = redisOptions(args)
+export const run = (args: readonly string[]): Promise<void> => measure(redisOptions(args))
+
+export async function measure({ ids, waiters, isQuick, ...options }: RedisOptions): Promise<void> {
   const server = await redisServer()
   try {
     for (const count of waiters) {
       const rounds = options.rounds ?? (isQuick ? 1 : 3)
       const processes = count <= 8 ? 2 : 4
       const what = `${count} waiters in ${processes} processes`
-      const measure = (id: Id) => handoff(server, id, { waiters: count, processes, ms: isQuick ? 500 : 2000 })
-      report(what, await inRounds(rounds, ids, `handoff, ${what}`, measure))
+      const once = (id: Id) => handoff(server, id, { waiters: count, processes, ms: isQuick ? 500 : 2000 })
+      const results = await inRounds(rounds, ids, `handoff, ${what}`, once)
+      report(what, results)
+      const gap = pairedRatio(results, 'holdfast', (each) => each.gapP50Ms, 'raw-queue')
+      recordTarget(`handoff gap, ${count} waiters, × raw queue`, gap, 'at most', 1.2)
     }
   } finally {
     await server.end()

@@ -1,9 +1,11 @@
 import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
+import { medianOf } from './support/median.js'
 import { commandCounts, executed, serverMemory } from './support/redis-counters.js'
-import { redisOptions, USAGE } from './support/redis-options.js'
-import { inRounds, middle, nameOf, type Results } from './support/rounds.js'
+import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { inRounds, middle, nameOf, pairedRatio, type Results } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
+import { recordTarget } from './support/targets.js'
 import { Worker } from './support/workers.js'
 
 export const summary = `the cost of holding many leases, on one Redis server: ${USAGE}`
@@ -19,12 +21,23 @@ interface Holding {
   readonly serverBytes: number
 }
 
-export async function run(args: readonly string[]): Promise<void> {
-  const { ids, leases, rounds, isQuick } = redisOptions(args)
+export const run = (args: readonly string[]): Promise<void> => measure(redisOptions(args))
+
+export async function measure({ ids, leases, rounds, isQuick }: RedisOptions): Promise<void> {
   for (const count of leases) {
     const ms = isQuick ? HEARTBEAT_MS : 3 * HEARTBEAT_MS
     const what = `holding ${count} leases`
-    report(count, await inRounds(rounds ?? 1, ids, what, (id) => holding(id, count, ms)))
+    const results = await inRounds(rounds ?? 1, ids, what, (id) => holding(id, count, ms))
+    report(count, results)
+    if (count !== 10_000) continue
+    const sizes = results.get('holdfast')?.map((each) => each.clientBytes / 1000)
+    recordTarget(
+      `${what}, CPU × raw`,
+      pairedRatio(results, 'holdfast', (each) => each.load),
+      'at most',
+      1 / 3,
+    )
+    recordTarget(`${what}, kB each`, sizes && medianOf(sizes), 'at most', 1.5)
   }
 }
 
@@ -38,6 +51,8 @@ async function holding(id: Id, count: number, ms: number): Promise<Holding> {
     // Spread the acquisitions over one renewal interval, so that renewals do not all coincide.
     const { bytes } = await worker.run('keep', { keys, spreadMs: HEARTBEAT_MS })
     const serverBytes = ((await serverMemory(server)) - memory) / count
+    // The first renewals include JIT compilation.
+    if (ms > HEARTBEAT_MS) await worker.run('rest', { ms: 2 * HEARTBEAT_MS })
     const before = await commandCounts(server)
     const { load } = await worker.run('rest', { ms })
     const { sent, all } = executed(before, await commandCounts(server), CONTESTANTS[id].sends)

@@ -1,11 +1,12 @@
-import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
+import { redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
-import type { Cycles } from './jobs/cycles.js'
 import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
-import { redisOptions, USAGE } from './support/redis-options.js'
-import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
+import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { ThroughputBench } from './support/redis-throughput.js'
+import { inRounds, middle, nameOf, pairedRatio } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
+import { recordTarget } from './support/targets.js'
 import { Worker } from './support/workers.js'
 
 export const summary = `Redlock on 3 and 5 Redis servers, uncontended and with 8 waiters: ${USAGE}`
@@ -17,47 +18,26 @@ type Ports = readonly [number, ...number[]]
 export async function run(args: readonly string[]): Promise<void> {
   const options = redisOptions(args)
   const ids = options.ids.filter((id) => CONTESTANTS[id].isRedlock)
-  const inFlight = options.inFlight.filter((count) => count <= 256)
-  const rounds = options.rounds ?? (options.isQuick ? 1 : 5)
-  const servers: RedisServer[] = await Promise.all(Array.from({ length: 5 }, () => redisServer()))
-  const ports = servers.map(({ port }) => port) as unknown as Ports
-  try {
-    for (const count of [3, 5]) {
-      const members = ports.slice(0, count) as unknown as Ports
-      await uncontended(members, ids, inFlight, rounds, options.isQuick ? 250 : 600)
-      await contended(members, ids, Math.min(rounds, 3), options.isQuick ? 500 : 2_000)
-    }
-  } finally {
-    await Promise.all(servers.map((server) => server.end()))
-  }
+  for (const members of [3, 5]) await measure({ ...options, ids }, members)
 }
 
-async function uncontended(ports: Ports, ids: readonly Id[], counts: readonly number[], rounds: number, ms: number) {
-  const workers = new Map(ids.map((id) => [id, new Worker(id, { ports, ttlMs: TTL_MS })]))
-  const runCycles = (id: Id, inFlight: number, length: number): Promise<Cycles> => {
-    const worker = workers.get(id)
-    if (!worker) throw new Error(`${id} has no process`)
-    return worker.run('cycles', { inFlight, warmMs: length / 4, ms: length })
-  }
+/** Skips the handoffs if `options.waiters` is empty. */
+export async function measure(options: RedisOptions, members: number): Promise<void> {
+  const { ids, isQuick, rounds = isQuick ? 1 : 3 } = options
+  const servers = await Promise.all(Array.from({ length: members }, () => redisServer()))
+  const bench = new ThroughputBench(servers, options)
   try {
-    // Connect and warm up every worker before measuring.
-    for (const id of ids) await runCycles(id, 16, ms)
-    for (const inFlight of counts) {
-      const what = `${inFlight} at once, ${ports.length} servers`
-      const results = await inRounds(rounds, ids, `acquire and release, ${what}`, (id) => runCycles(id, inFlight, ms))
-      const rows = ids.map((id) => {
-        const of = results.get(id) ?? []
-        const figures = [(each: Cycles) => each.p50Ms, (each: Cycles) => each.p99Ms, (each: Cycles) => each.cpuUs].map(
-          (figureOf) => formatNumber(middle(of, figureOf)),
-        )
-        const perSecond = (each: Cycles) => each.perSecond
-        return [nameOf(id), formatNumber(middle(of, perSecond)), ratioToBaseline(results, id, perSecond), ...figures]
-      })
-      console.log(`\nAcquire and release over a quorum, ${what}\n`)
-      console.log(table(['', 'leases/s', '× raw', 'p50 ms', 'p99 ms', 'client CPU µs/lease'], rows))
+    await bench.warmUp()
+    for (const inFlight of options.inFlight.filter((count) => count <= 256)) {
+      const title = `quorum of ${members}, ${inFlight} in flight`
+      const ratio = pairedRatio(await bench.measure(title, inFlight), 'holdfast', (each) => each.perSecond)
+      if (members === 3 && inFlight === 256) recordTarget(`${title}, × raw`, ratio, 'at least', 2.5)
     }
+    const ports = servers.map(({ port }) => port) as [number]
+    if (options.waiters.length > 0) await contended(ports, ids, rounds, isQuick ? 500 : 2_000)
   } finally {
-    await Promise.all([...workers.values()].map((worker) => worker.end()))
+    await bench.end()
+    await Promise.all(servers.map((server) => server.end()))
   }
 }
 

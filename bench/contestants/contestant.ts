@@ -10,11 +10,15 @@ export interface Contestant {
   acquire(key: string): Promise<Held>
   /** Like `acquire`, but also renews the lease: every third of the TTL, if the library allows that. */
   hold(key: string): Promise<Held>
+  /** If present, replaces `acquire` and `release` in throughput measurements. */
+  cycle?(key: string): Promise<unknown>
 }
 
 export interface Setup {
   /** The port of one server, or the ports of a quorum. */
   readonly ports: readonly [number, ...number[]]
+  /** Whether the ports belong to a Redis Cluster instead. */
+  readonly isCluster?: boolean
   readonly ttlMs: number
 }
 

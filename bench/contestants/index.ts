@@ -1,9 +1,9 @@
 import type { Entry } from './contestant.js'
 import { ETCD } from './etcd.js'
-import { holdfast } from './holdfast.js'
+import { holdfast, holdfastNodeRedis, holdfastRun } from './holdfast.js'
 import { MYSQL } from './mysql.js'
 import { POSTGRES } from './postgres.js'
-import { raw } from './raw.js'
+import { raw, rawPipelined } from './raw.js'
 import { rawQueue } from './raw-queue.js'
 import { redisSemaphore } from './redis-semaphore.js'
 import { redlock4, redlock5, sesamecare } from './redlock.js'
@@ -15,6 +15,9 @@ export const CONTESTANTS = {
   raw,
   'raw-queue': rawQueue,
   holdfast,
+  'holdfast-run': holdfastRun,
+  'holdfast-node-redis': holdfastNodeRedis,
+  'raw-pipelined': rawPipelined,
   'redlock-4': redlock4,
   'redlock-5': redlock5,
   sesamecare,

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Redis } from 'ioredis'
-import { connect, connectAll } from '../support/connect.js'
+import { connect, connectAll, connectCluster } from '../support/connect.js'
 import type { Contestant, Entry, Held, Setup } from './contestant.js'
 
 /** The baseline: a minimal lock on plain ioredis. */
@@ -15,16 +15,26 @@ export const raw: Entry = {
   open,
 }
 
+export const rawPipelined: Entry = {
+  ...raw,
+  name: 'raw ioredis, auto-pipelining',
+  note: 'The baseline with enableAutoPipelining, which sends the commands of one tick in one write.',
+  isRedlock: false,
+  open: (setup) => open(setup, true),
+}
+
 const RELEASE = `if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end`
 const RENEW = `if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2])
 else return 0 end`
 
-async function open({ ports, ttlMs }: Setup): Promise<Contestant> {
+async function open({ ports, isCluster, ttlMs }: Setup, isPipelined = false): Promise<Contestant> {
   const [port, ...others] = ports
-  if (others.length > 0) return openRedlock(await connectAll(ports), ttlMs)
-  const redis = await connect(port)
-  const release = (await redis.script('LOAD', RELEASE)) as string
-  const renew = (await redis.script('LOAD', RENEW)) as string
+  if (others.length > 0 && !isCluster) return openRedlock(await connectAll(ports), ttlMs)
+  const redis = isCluster ? await connectCluster(ports) : await connect(port, isPipelined)
+  const nodes = 'nodes' in redis ? redis.nodes('master') : [redis]
+  const load = async (script: string) =>
+    String((await Promise.all(nodes.map((node) => node.script('LOAD', script))))[0])
+  const [release, renew] = [await load(RELEASE), await load(RENEW)]
 
   async function owned(key: string): Promise<string> {
     const owner = randomUUID()

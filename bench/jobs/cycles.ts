@@ -9,29 +9,38 @@ export interface Cycles {
   readonly p99Ms: number
   /** The process's CPU time per lease, across all threads. */
   readonly cpuUs: number
+  /** The number of leases, including those before and after the measurement. */
+  readonly total: number
+}
+
+interface Load {
+  readonly inFlight: number
+  readonly warmMs: number
+  readonly ms: number
+  /** The number of the first loop, so that processes can use different keys. */
+  readonly firstLoop?: number
 }
 
 /** Each loop cycles through this many keys, since real applications reuse keys too. */
 const NAMES = 1024
 
 /** Runs `inFlight` concurrent loops that acquire and release uncontended keys. */
-export async function cycles(
-  contestant: Contestant,
-  { inFlight, warmMs, ms }: { readonly inFlight: number; readonly warmMs: number; readonly ms: number },
-): Promise<Cycles> {
+export async function cycles(contestant: Contestant, { inFlight, warmMs, ms, firstLoop = 0 }: Load): Promise<Cycles> {
   let stopped = false
+  let total = 0
   let took: number[] = []
 
   async function loop(number: number): Promise<void> {
     for (let round = 0; !stopped; round++) {
       const key = `bench:${number}:${round % NAMES}`
       const began = performance.now()
-      const held = await contestant.acquire(key)
-      await held.release()
+      if (contestant.cycle) await contestant.cycle(key)
+      else await (await contestant.acquire(key)).release()
+      total++
       took.push(performance.now() - began)
     }
   }
-  const loops = Promise.all(Array.from({ length: inFlight }, (_, number) => loop(number)))
+  const loops = Promise.all(Array.from({ length: inFlight }, (_, number) => loop(firstLoop + number)))
   await Promise.race([loops, sleep(warmMs)])
   took = []
   const cpu = process.cpuUsage()
@@ -45,6 +54,7 @@ export async function cycles(
   await loops
   counted.sort((a, b) => a - b)
   return {
+    total,
     perSecond: counted.length / seconds,
     p50Ms: quantile(counted, 0.5),
     p99Ms: quantile(counted, 0.99),

@@ -29,3 +29,8 @@ export function executed(
 export async function serverMemory(server: RedisServer): Promise<number> {
   return Number(/^used_memory:(\d+)/m.exec(`${await server.send('INFO', 'memory')}`)?.[1])
 }
+
+export async function serverCpuUs(server: RedisServer): Promise<number> {
+  const times = `${await server.send('INFO', 'cpu')}`.matchAll(/^used_cpu_(?:sys|user):([\d.]+)/gm)
+  return [...times].reduce((total, [, seconds]) => total + Number(seconds) * 1e6, 0)
+}

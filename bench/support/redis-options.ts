@@ -10,10 +10,13 @@ export interface RedisOptions {
   readonly inFlight: readonly number[]
   readonly waiters: readonly number[]
   readonly leases: readonly number[]
+  /** The SVG file to write the throughput chart to. */
+  readonly chart: string | undefined
 }
 
 export const USAGE =
-  '[--quick] [--only raw,holdfast,…] [--rounds N] [--conc 1,16,256,2048] [--waiters 8,64] [--leases 1000,10000]'
+  '[--quick] [--only raw,holdfast,…] [--rounds N] [--conc 1,16,256,2048] [--waiters 8,64] [--leases 10000]' +
+  ' [--chart FILE.svg]'
 
 /** Parses the options of all Redis benchmarks. Each benchmark ignores those that it does not need. */
 export function redisOptions(args: readonly string[]): RedisOptions {
@@ -25,6 +28,7 @@ export function redisOptions(args: readonly string[]): RedisOptions {
       rounds: { type: 'string' },
       conc: { type: 'string', default: '1,16,256,2048' },
       waiters: { type: 'string', default: '8,64' },
+      chart: { type: 'string' },
       leases: { type: 'string' },
     },
   })
@@ -36,12 +40,19 @@ export function redisOptions(args: readonly string[]): RedisOptions {
   return {
     isQuick: values.quick,
     ids,
+    chart: values.chart,
     rounds: values.rounds === undefined ? undefined : count('--rounds', values.rounds),
     inFlight: counts('--conc', values.conc),
     waiters: counts('--waiters', values.waiters),
-    leases: counts('--leases', values.leases ?? (values.quick ? '1000' : '1000,10000')),
+    leases: counts('--leases', values.leases ?? (values.quick ? '1000' : '10000')),
   }
 }
+
+/** Narrows the selected contestants. */
+export const onlyAmong = (options: RedisOptions, ...ids: Id[]): RedisOptions => ({
+  ...options,
+  ids: options.ids.filter((id) => ids.includes(id)),
+})
 
 const counts = (option: string, text: string): number[] => text.split(',').map((each) => count(option, each))
 

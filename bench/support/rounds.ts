@@ -34,10 +34,20 @@ export function ratioToBaseline<T, I extends AnyId>(
   of: (value: T) => number,
   measure: AnyId = 'raw',
 ): string {
-  const raw = results.get(measure as I)
-  if (!raw) return '-'
-  const times = (results.get(id) ?? []).map((value, round) => of(value) / of(raw[round] as T))
-  return id === measure ? formatNumber(1) : interval(medianOf(times))
+  const ratio = pairedRatio(results, id, of, measure)
+  if (!ratio) return '-'
+  return id === measure ? formatNumber(1) : interval(ratio)
+}
+
+/** Returns the median per-round ratio to the baseline, or `undefined` unless both were measured. */
+export function pairedRatio<T>(
+  results: Results<T>,
+  id: AnyId,
+  of: (value: T) => number,
+  baseline: AnyId = 'raw',
+): Median | undefined {
+  const [rounds, base] = [results.get(id), results.get(baseline)]
+  return rounds && base && medianOf(rounds.map((value, round) => of(value) / of(base[round] as T)))
 }
 
 export function interval({ median, low, high }: Median): string {

@@ -1,0 +1,38 @@
+import { redisCluster } from '../test/support/servers/redis-cluster.js'
+import { onlyAmong, type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { ThroughputBench } from './support/redis-throughput.js'
+import { middle } from './support/rounds.js'
+import { formatNumber } from './support/table.js'
+
+export const summary = `total throughput of several client processes, on a Redis Cluster of three masters: ${USAGE}`
+
+const PROCESSES = 3
+
+export const run = (args: readonly string[]): Promise<void> => measure(redisOptions(args))
+
+export async function measure(options: RedisOptions): Promise<void> {
+  const cluster = await redisCluster({ replicas: false, nodeTimeoutMs: 15_000 })
+  const masters = cluster.servers.length
+  const bench = new ThroughputBench(cluster.servers, onlyAmong(options, 'raw', 'holdfast'), {
+    processes: PROCESSES,
+    isCluster: true,
+  })
+  try {
+    await bench.warmUp()
+    for (const inFlight of options.inFlight) {
+      const title = `Cluster of ${masters} masters, ${PROCESSES} processes with ${inFlight} in flight each`
+      const rounds = (await bench.measure(title, inFlight)).get('holdfast')
+      if (!rounds) continue
+      const perClient = 1e6 / middle(rounds, (each) => each.cpuUs)
+      const perMaster = 1e6 / middle(rounds, (each) => each.serverCpuUs)
+      console.log(
+        `\nProjection from CPU per lease, not a measurement: ${formatNumber(perClient)} leases/s per client core, ` +
+          `${formatNumber(perMaster)} per master, ` +
+          `${formatNumber(Math.min(PROCESSES * perClient, masters * perMaster))} with a core for each process.`,
+      )
+    }
+  } finally {
+    await bench.end()
+    await cluster.end()
+  }
+}

@@ -1,0 +1,85 @@
+/** Measures and reports uncontended acquire and release on one server, a quorum or a Cluster. */
+import type { RedisServer } from '../../test/support/servers/redis.js'
+import type { Id } from '../contestants/index.js'
+import type { Cycles } from '../jobs/cycles.js'
+import { serverCpuUs } from './redis-counters.js'
+import type { RedisOptions } from './redis-options.js'
+import { inRounds, middle, nameOf, type Results, ratioToBaseline } from './rounds.js'
+import { formatNumber, table } from './table.js'
+import { Worker } from './workers.js'
+
+const TTL_MS = 10_000
+
+export interface Throughput extends Cycles {
+  /** The CPU time of all servers per lease. */
+  readonly serverCpuUs: number
+}
+
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
+
+export class ThroughputBench {
+  readonly #servers: readonly RedisServer[]
+  readonly #options: RedisOptions
+  readonly #workers: ReadonlyMap<Id, readonly Worker[]>
+
+  constructor(servers: readonly RedisServer[], options: RedisOptions, { processes = 1, isCluster = false } = {}) {
+    const setup = { ports: servers.map(({ port }) => port) as [number], ttlMs: TTL_MS, isCluster }
+    this.#servers = servers
+    this.#options = options
+    this.#workers = new Map(
+      options.ids.map((id) => [id, Array.from({ length: processes }, () => new Worker(id, setup))]),
+    )
+  }
+
+  get pids(): number[] {
+    return [...this.#servers, ...[...this.#workers.values()].flat()].map(({ pid }) => pid)
+  }
+
+  /** Connects every worker and lets the JIT compiler finish. */
+  async warmUp(): Promise<void> {
+    for (const id of this.#options.ids) await this.#runOnce(id, 16, this.#options.isQuick ? 100 : 1_500)
+  }
+
+  /** Prints a table and returns the rounds. `inFlight` applies to each process. */
+  async measure(title: string, inFlight: number): Promise<Results<Throughput>> {
+    const { ids, isQuick, rounds = isQuick ? 1 : 5 } = this.#options
+    const results = await inRounds(rounds, ids, title, (id) => this.#runOnce(id, inFlight, isQuick ? 250 : 500))
+    const rows = [...results].map(([id, all]) => [
+      nameOf(id),
+      formatNumber(middle(all, (each) => each.perSecond)),
+      ratioToBaseline(results, id, (each) => each.perSecond),
+      ...(['p50Ms', 'p99Ms', 'cpuUs', 'serverCpuUs'] as const).map((name) =>
+        formatNumber(middle(all, (each) => each[name])),
+      ),
+    ])
+    console.log(`\nAcquire and release, ${title}\n`)
+    console.log(table(['', 'leases/s', '× raw', 'p50 ms', 'p99 ms', 'client µs/lease', 'server µs/lease'], rows))
+    return results
+  }
+
+  async end(): Promise<void> {
+    await Promise.all([...this.#workers.values()].flat().map((worker) => worker.end()))
+  }
+
+  /** With several processes, throughput is their total and latency is that of the slowest. */
+  async #runOnce(id: Id, inFlight: number, ms: number): Promise<Throughput> {
+    const workers = this.#workers.get(id) ?? []
+    const readServerCpu = async () => sum(await Promise.all(this.#servers.map(serverCpuUs)))
+    const before = await readServerCpu()
+    // Processes that share cores need longer to warm up and to average out scheduling.
+    const length = ms * Math.min(workers.length, 2)
+    const params = { inFlight, warmMs: length / 4, ms: length }
+    const all = await Promise.all(
+      workers.map((worker, i) => worker.run('cycles', { ...params, firstLoop: i * inFlight })),
+    )
+    const [perSecond, total] = [sum(all.map((each) => each.perSecond)), sum(all.map((each) => each.total))]
+    return {
+      perSecond,
+      total,
+      p50Ms: Math.max(...all.map((each) => each.p50Ms)),
+      p99Ms: Math.max(...all.map((each) => each.p99Ms)),
+      cpuUs: sum(all.map((each) => each.cpuUs * each.perSecond)) / perSecond,
+      serverCpuUs: ((await readServerCpu()) - before) / total,
+    }
+  }
+}
