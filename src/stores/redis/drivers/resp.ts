@@ -1,6 +1,6 @@
 /**
  * Sends commands and parses replies directly on a socket that the driver has connected and authenticated. The driver's
- * command path costs more CPU than the rest of the store (docs/internals/decisions/0005-redis.md).
+ * command path adds about a quarter to the CPU time of a lease (docs/internals/decisions/0005-redis.md).
  * See https://redis.io/docs/latest/develop/reference/protocol-spec/
  */
 
@@ -12,13 +12,14 @@ export interface Stream {
   on(event: 'data', listener: (chunk: Buffer) => void): unknown
 }
 
+/** Buffered commands are written at this size, so that the server works on them while the client prepares more. */
+const FLUSH_LENGTH = 4_096
+
 export class RespClient {
   readonly #stream: Stream
   readonly #onProtocolError: (error: Error) => void
   /** In send order, which is also reply order. */
-  #handlers: ReplyHandler[] = []
-  /** The number of handlers that have received their reply. */
-  #replyCount = 0
+  readonly #handlers: ReplyHandler[] = []
   #out = ''
   #partial: Buffer | null = null
 
@@ -29,24 +30,20 @@ export class RespClient {
     stream.on('data', (chunk) => this.#read(chunk))
   }
 
-  /** Writes immediately if no command is pending; otherwise buffers until the end of the tick. */
+  /** Writes immediately if no command is pending; otherwise buffers, at most until the end of the tick. */
   send(args: readonly string[], handler: ReplyHandler): void {
     let command = `*${args.length}\r\n`
     for (const arg of args) command += `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`
-    const isIdle = this.#handlers.length === 0
-    this.#handlers.push(handler)
-    if (isIdle) {
-      this.#stream.write(command)
-      return
-    }
-    if (this.#out === '') process.nextTick(() => this.#flush())
+    const isFlushScheduled = this.#out !== ''
     this.#out += command
+    if (this.#handlers.push(handler) === 1 || this.#out.length >= FLUSH_LENGTH) this.#flush()
+    else if (!isFlushScheduled) process.nextTick(() => this.#flush())
   }
 
   #flush(): void {
     const out = this.#out
     this.#out = ''
-    this.#stream.write(out)
+    if (out !== '') this.#stream.write(out)
   }
 
   #read(chunk: Buffer): void {
@@ -68,12 +65,8 @@ export class RespClient {
   }
 
   #deliver(reply: unknown): void {
-    const handler = this.#handlers[this.#replyCount++]
+    const handler = this.#handlers.shift()
     if (!handler) throw new Error('Protocol error: received a reply with no pending command')
-    if (this.#replyCount === this.#handlers.length) {
-      this.#handlers = []
-      this.#replyCount = 0
-    }
     if (reply instanceof Error) handler.onError(reply)
     else handler.onReply(reply)
   }

@@ -48,7 +48,7 @@ export const SCRIPTS: Readonly<Record<ScriptName, Script>> = DEFINITIONS
 
 const PROLOGUE = `
 local n, owners, fences, parameters = 0, {}, {}, {}
-for owner, fence, text in string.gmatch(ARGV[1], '([^ ]*) (%d*) ([^\\n]*)\\n') do
+for owner, fence, text in string.gmatch(ARGV[1], '(%S*) (%d*) ([^\\n]*)\\n') do
   n = n + 1
   owners[n] = owner
   fences[n] = fence == '' and fences[n - 1] or fence

@@ -1,0 +1,143 @@
+/** Requests that share a script call keep their own parameters and outcomes. */
+import assert from 'node:assert/strict'
+import { after, describe, test } from 'node:test'
+import type { Claim, HeldRef, Store } from '../../../src/store.js'
+import { plainClaim } from '../../support/claims.js'
+import { type OpenOptions, RedisContext } from '../../support/redis/context.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { MINIMUM_ACL } from '../../support/servers/redis-acl.js'
+import { until } from '../../support/until.js'
+
+const call = () => ({ signal: new AbortController().signal })
+const claim = (name: string, overrides: Partial<Claim> = {}): Claim =>
+  plainClaim(`owner of ${name}`, { key: { namespace: 'n', name }, ttlMs: 30_000, ...overrides })
+const kindsOf = (results: readonly PromiseSettledResult<{ kind: string }>[]) =>
+  results.map((result) => (result.status === 'fulfilled' ? result.value.kind : result.reason.effect))
+
+async function hold(store: Store, request: Claim): Promise<HeldRef> {
+  const outcome = await store.acquire(request, call())
+  assert.ok(outcome.kind === 'granted')
+  return { ...request, fence: outcome.fence }
+}
+
+/** Keeps the connection busy, so that the first request is not sent alone. */
+function inOneBatch<T>(store: Store, send: () => T): T {
+  void store.inspect({ namespace: 'n', name: 'busy' }, call())
+  return send()
+}
+
+describe('Redis batches', async () => {
+  const redis = new RedisContext(await redisServer())
+  const { server } = redis
+  after(() => redis.end())
+  async function open(options?: OpenOptions) {
+    await server.send('FLUSHALL')
+    const store = (await redis.store(options)) as Required<Store>
+    await store.probe(call())
+    return store
+  }
+
+  test('free, held, repeated, foreign and cancelled requests share a batch', async () => {
+    const store = await open()
+    await hold(store, claim('held', { owner: 'other' }))
+    await server.send('RPUSH', 'holdfast:lease:n:foreign', 'x')
+    const controller = new AbortController()
+    const claims = [
+      claim('a'),
+      claim('held'),
+      claim('foreign'),
+      claim('b', { label: 'é\n b', minHoldMs: 900_000 }),
+      claim('c'),
+    ]
+    const pending = inOneBatch(store, () => [
+      store.acquire(claim('cancelled'), { signal: controller.signal }),
+      ...claims.map((each) => store.acquire(each, call())),
+    ])
+    controller.abort()
+    assert.deepEqual(kindsOf(await Promise.allSettled(pending)), [
+      'none',
+      'granted',
+      'held',
+      'none',
+      'granted',
+      'granted',
+    ])
+    const [b, c, cancelled] = await Promise.all(
+      ['b', 'c', 'cancelled'].map((name) => store.inspect(claim(name).key, call())),
+    )
+    assert.deepEqual([b?.label, c?.label, cancelled], ['é\n b', undefined, null])
+    assert.ok(Number(b?.remainingMs) > 30_000 && Number(c?.remainingMs) <= 30_000)
+
+    const rivals = inOneBatch(store, () => ['x', 'y', 'x'].map((owner) => store.acquire(claim('d', { owner }), call())))
+    assert.deepEqual(kindsOf(await Promise.allSettled(rivals)), ['granted', 'held', 'granted'])
+  })
+
+  test('each request gets its own floor above 2^53, and the counter covers them all', async () => {
+    const store = await open()
+    const base = 2n ** 62n
+    await server.send('SET', 'holdfast:fence', `${base}`)
+    const floors = [0n, base + 3n, base + 9n, base, base + 5n]
+    const held = await inOneBatch(store, () =>
+      Promise.all(floors.map((fenceFloor, i) => hold(store, claim(`${i}`, { fenceFloor })))),
+    )
+    assert.deepEqual(
+      held.map(({ fence }) => fence - base),
+      [1n, 3n, 9n, 1n, 5n],
+    )
+    assert.equal((await hold(store, claim('next'))).fence, base + 10n)
+  })
+
+  for (const rule of ['+mget', '-mget']) {
+    test(`releases check each owner and wake unqueued waiters, with ${rule}`, async () => {
+      await server.send('ACL', 'SETUSER', rule, 'on', '>secret', ...MINIMUM_ACL, rule)
+      const store = await open({ client: { username: rule, password: 'secret' } })
+      for (const name of ['a', 'b', 'kept']) await hold(store, claim(name))
+      let hints = 0
+      await store.watch(claim('a', { owner: 'waiter' }), () => hints++, call())
+      await server.send('ACL', 'LOG', 'RESET')
+      const releases = inOneBatch(store, () => [
+        store.release(claim('a'), call()),
+        store.release(claim('a'), call()),
+        store.release(claim('b', { owner: 'owner' }), call()),
+        store.release(claim('kept'), { ...call(), keepMs: 30_000 }),
+      ])
+      assert.deepEqual(kindsOf(await Promise.allSettled(releases)), ['released', 'absent', 'absent', 'released'])
+      const left = await Promise.all(['a', 'b', 'kept'].map((name) => store.inspect(claim(name).key, call())))
+      assert.deepEqual(
+        left.map((holding) => holding?.state),
+        [undefined, 'held', 'kept'],
+      )
+      assert.doesNotMatch(String(await server.send('ACL', 'LOG')), /object,mget/)
+      await until('the waiter is woken', async () => hints > 0)
+    })
+  }
+
+  test('late watches report any number of revocations, before and after subscribing', async () => {
+    const store = await open()
+    for (const round of ['before', 'after']) {
+      const held = await Promise.all(Array.from({ length: 400 }, (_, i) => hold(store, claim(`${round} ${i}`))))
+      await Promise.all(held.slice(1).map(({ key }, i) => store.revoke(key, { force: i % 2 === 0 }, call())))
+      const hinted = new Set<number>()
+      await Promise.all(held.map((each, i) => store.watch(each, () => hinted.add(i), call())))
+      await until('every revoked holder has a hint', async () => hinted.size >= 399)
+      assert.ok(!hinted.has(0))
+    }
+  })
+
+  test('adoption and records respect the grace period, waitReplicas and foreign data', async () => {
+    const store = await open()
+    const held = await hold(store, claim('k'))
+    const adoption = { ...held, newOwner: held.owner, life: 'outlives-process', state: '' } as const
+    const record = { value: '["100%"]', retainMs: 2 ** 38 }
+    const cautious = await redis.store({ store: { trustRestart: false, maxTtlMs: 3_600_000 } })
+    await assert.rejects(async () => cautious.adopt?.(adoption, call()), { effect: 'none', message: /grace period/ })
+    const replicated = await redis.store({ store: { waitReplicas: 1 } })
+    const unconfirmed = { effect: 'unknown', message: /only 0 of 1 replicas/ }
+    await assert.rejects(async () => replicated.adopt?.({ ...adoption, ttlMs: 1_000 }, call()), unconfirmed)
+    await assert.rejects(async () => replicated.writeRecord?.(held, record, call()), unconfirmed)
+    assert.deepEqual(await store.readRecord(held, call()), { kind: 'read', values: [record.value] })
+    await server.send('SET', 'holdfast:record:n:k', 'foreign')
+    await assert.rejects(store.writeRecord(held, record, call()), /does not contain a valid record/)
+    assert.equal(await server.send('GET', 'holdfast:record:n:k'), 'foreign')
+  })
+})
