@@ -5,3 +5,5 @@
 export const PAUSE_PROBE_PROGRAM = new URL('./pause-probe-main.js', import.meta.url)
 export const WATCHDOG_PROGRAM = new URL('./watchdog-main.js', import.meta.url)
 export const SIMULATOR_PROGRAM = new URL('./simulate-main.js', import.meta.url)
+export const TORTURE_PROGRAM = new URL('./torture-main.js', import.meta.url)
+export const TORTURE_WORKER_PROGRAM = new URL('./torture-worker-main.js', import.meta.url)

@@ -2,10 +2,11 @@ import { connect, type Socket } from 'node:net'
 import type { Clock } from '../runtime/environment.js'
 import { Flow, type FlowPolicy, type Sink } from './tcp-flow.js'
 
+export type Destination = { readonly host: string; readonly port: number } | { readonly path: string }
+
 /** Gives a link access to the current state of its proxy. */
 export interface LinkContext {
   readonly clock: Clock
-  readonly target: { readonly host: string; readonly port: number }
   readonly requests: () => FlowPolicy
   readonly replies: () => FlowPolicy
   readonly keepsClients: () => boolean
@@ -25,6 +26,7 @@ export class Link {
   readonly #context: LinkContext
   readonly #requests: Flow
   readonly #replies: Flow
+  #destination: Destination | undefined
   #server: Socket | undefined
   #serverReady = false
   /** Whether all traffic is dropped in both directions, without notifying either side. */
@@ -52,7 +54,12 @@ export class Link {
     client.on('end', () => this.#requests.push('end'))
     client.on('error', () => this.#requests.push('reset'))
     client.on('close', () => this.#checkClosed())
-    this.applyPolicy()
+  }
+
+  /** Sets the server. Until then, requests are buffered. */
+  route(destination: Destination): void {
+    this.#destination = destination
+    if (!this.#closed) this.applyPolicy()
   }
 
   /** Applies the proxy's current policy. A link that has dropped data stays dead after healing. */
@@ -80,7 +87,8 @@ export class Link {
   }
 
   #connect(): void {
-    const server = connect({ ...this.#context.target, allowHalfOpen: true, noDelay: true })
+    if (!this.#destination) return
+    const server = connect({ ...this.#destination, allowHalfOpen: true, noDelay: true })
     this.#server = server
     let ended = false
     const isCurrent = () => this.#server === server && !this.#closed
@@ -128,11 +136,11 @@ export class Link {
 
 /**
  * Closes a socket, with an RST if possible. Node.js 20 never closes a socket that is reset after `end()`, and then
- * spins at process exit.
+ * spins at process exit. A Unix socket cannot be reset.
  */
 export function resetSocket(socket: Socket): void {
   if (socket.destroyed) return
-  if (socket.writableEnded || socket.connecting) socket.destroy()
+  if (socket.writableEnded || socket.connecting || socket.localPort === undefined) socket.destroy()
   else socket.resetAndDestroy()
 }
 

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { type Environment, systemEnvironment } from '../runtime/environment.js'
+import { type Clock, type Environment, systemEnvironment } from '../runtime/environment.js'
 import type { FlowPolicy } from './tcp-flow.js'
 import { Link, type LinkContext, resetSocket } from './tcp-link.js'
 
@@ -90,6 +90,13 @@ const HANG: FlowPolicy = { kind: 'hang', delayMs: 0 }
  */
 export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
   const { port, host = '127.0.0.1', environment = systemEnvironment() } = options
+  return routingProxy(environment.clock, (link) => link.route({ host, port }))
+}
+
+type OnLink = (link: Pick<Link, 'route'>, clientPort: number) => void
+
+/** Starts a proxy whose connections can have different servers. `onLink` must route each one, now or later. */
+export async function routingProxy(clock: Clock, onLink: OnLink): Promise<TcpProxy> {
   const links = new Set<Link>()
   const counts = {
     connections: 0,
@@ -106,8 +113,7 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
   let keepsClients = false
 
   const context: LinkContext = {
-    clock: environment.clock,
-    target: { host, port },
+    clock,
     requests: () => requests,
     replies: () => replies,
     keepsClients: () => keepsClients,
@@ -120,7 +126,11 @@ export async function tcpProxy(options: TcpProxyOptions): Promise<TcpProxy> {
 
   const server = createServer({ allowHalfOpen: true }, (client) => {
     counts.connections++
-    if (!refusing) return void links.add(new Link(client, context))
+    if (!refusing) {
+const link = new Link(client, context)
+links.add(link)
+return onLink(link, client.remotePort ?? 0)
+}
     counts.refused++
     client.on('error', () => {})
     resetSocket(client)

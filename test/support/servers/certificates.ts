@@ -2,14 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Certificates } from '../../../src/cli/torture/servers/tls.js'
 
-export interface Certificates {
-  /** The CA certificate that clients must trust, in PEM format. */
-  readonly ca: string
-  readonly caFile: string
-  readonly certFile: string
-  readonly keyFile: string
-}
+export type { Certificates }
 
 /** Writes a certificate for `localhost` and 127.0.0.1 that is valid for one day. */
 export function makeCertificates(directory: string): Certificates {

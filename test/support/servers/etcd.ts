@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
 import { type Certificates, makeCertificates } from './certificates.js'
-import { freePort, type Launched, launch } from './launched.js'
+import { type EtcdMember, etcdMembers } from '../../../src/cli/torture/servers/etcd.js'
 
 const STARTED_WITHIN_MS = 30_000
 const PASSWORD = 'pass word'
@@ -29,46 +29,6 @@ export interface EtcdClusterOptions {
   readonly bcryptCost?: number
   /** Extra command-line arguments for each member. */
   readonly args?: readonly string[]
-}
-
-export class EtcdMember {
-  readonly port: number
-  readonly #args: readonly string[]
-  #process: Launched | undefined
-
-  constructor(port: number, args: readonly string[]) {
-    this.port = port
-    this.#args = args
-  }
-
-  async start(): Promise<void> {
-    this.#process = await launch('etcd', this.#args, {})
-  }
-
-  get log(): string {
-    return this.#process?.log() ?? ''
-  }
-
-  get exited(): boolean {
-    return this.#process?.exited ?? true
-  }
-
-  async kill(): Promise<void> {
-    await this.#process?.signal('SIGKILL')
-  }
-
-  /** Sends `SIGTERM`, which makes a leader transfer leadership before exiting. */
-  async stop(): Promise<void> {
-    await this.#process?.signal('SIGTERM')
-  }
-
-  pause(): void {
-    this.#process?.pause()
-  }
-
-  resume(): void {
-    this.#process?.resume()
-  }
 }
 
 export class EtcdCluster {
@@ -172,9 +132,7 @@ export class EtcdCluster {
     body: object,
     headers: Record<string, string> = {},
   ): Promise<Readonly<Record<string, unknown>>> {
-    const url = `${this.urlOf(this.port)}/v3/${path}`
-    const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
-    return JSON.parse((await response.text()).split('\n')[0] ?? '')
+    return (this.members[0] as EtcdMember).post(path, body, headers)
   }
 
   /** Counts the keys with this prefix. Requires a cluster without TLS or authentication. */
@@ -207,28 +165,13 @@ export async function etcdCluster(options: EtcdClusterOptions = {}): Promise<Etc
   const certificates = tls ? makeCertificates(home) : undefined
   const jwtKey = join(home, 'jwt.key')
   if (jwtTtlMs) writeFileSync(jwtKey, randomUUID())
-  const ports = await Promise.all(Array.from({ length: 2 * count }, freePort))
-  const peers = ports.slice(count).map((port) => `http://127.0.0.1:${port}`)
-  const scheme = tls ? 'https' : 'http'
-  const members = peers.map((peer, index) => {
-    const client = `${scheme}://${tls ? 'localhost' : '127.0.0.1'}:${ports[index]}`
-    const secure = certificates ? [`--cert-file=${certificates.certFile}`, `--key-file=${certificates.keyFile}`] : []
-    return new EtcdMember(ports[index] as number, [
-      `--name=m${index}`,
-      `--data-dir=${join(home, `m${index}`)}`,
-      `--listen-client-urls=${client.replace('localhost', '127.0.0.1')}`,
-      `--advertise-client-urls=${client}`,
-      `--listen-peer-urls=${peer}`,
-      `--initial-advertise-peer-urls=${peer}`,
-      `--initial-cluster=${peers.map((each, at) => `m${at}=${each}`).join(',')}`,
-      '--log-level=warn',
+  const settings = [
       `--bcrypt-cost=${bcryptCost}`,
       ...(jwtTtlMs ? [`--auth-token=jwt,priv-key=${jwtKey},sign-method=HS256,ttl=${jwtTtlMs}ms`] : []),
       ...(syncs ? [] : ['--unsafe-no-fsync']),
-      ...secure,
-      ...args,
-    ])
-  })
+...args,
+]
+const members = await etcdMembers(home, count, settings, certificates)
   const cluster = new EtcdCluster(home, members, certificates)
   try {
     await Promise.all(members.map((member) => member.start()))

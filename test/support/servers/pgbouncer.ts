@@ -2,7 +2,8 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort, type Launched, launch } from './launched.js'
-import { asPostgres, type PostgresServer, postgresDirectory } from './postgres.js'
+import { unprivileged } from '../../../src/cli/torture/servers/process.js'
+import { type PostgresServer, postgresDirectory } from './postgres.js'
 
 const PROGRAM = '/usr/sbin/pgbouncer'
 
@@ -34,7 +35,7 @@ export async function pgbouncer(
   ]
   const file = join(directory, 'pgbouncer.ini')
   writeFileSync(file, `${settings.join('\n')}\n`)
-  const child: Launched = await launch(...asPostgres(PROGRAM, [file]), {})
+  const child: Launched = await launch(...unprivileged(PROGRAM, [file]), {})
   const isReady = () =>
     server.sql('select 1', { port }).then(
       () => true,

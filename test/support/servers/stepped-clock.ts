@@ -3,16 +3,9 @@ import { execFileSync } from 'node:child_process'
 import { closeSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import type { SteppedClock } from '../../../src/cli/torture/servers/clock.js'
 
 const SOURCE = fileURLToPath(new URL('../../../../test/support/clock-shim.c', import.meta.url))
-
-export interface SteppedClock {
-  /** The environment variables with which to start the server. */
-  readonly env: Readonly<Record<string, string>>
-  /** Moves the wall clock by `ms`, which may be negative. Steps accumulate. */
-  step(ms: number): void
-  close(): void
-}
 
 export function steppedClock(directory: string): SteppedClock {
   const shim = join(directory, 'clock-shim.so')

@@ -1,0 +1,8 @@
+/** The entry point of the worker processes of `holdfast torture`. */
+import { setMessageStyle } from '../util/message-style.js'
+import { CLI_STYLE } from './output/cli-style.js'
+import { holdfastClient, openWorkerStore } from './torture/worker/holdfast-client.js'
+import { serveWorker } from './torture/worker/serve.js'
+
+setMessageStyle(CLI_STYLE)
+serveWorker(async (config) => holdfastClient(await openWorkerStore(config), config))

@@ -1,0 +1,89 @@
+import { once } from 'node:events'
+import { constants } from 'node:os'
+import { formatExactDuration } from '../../connect/duration.js'
+import { errorMessage } from '../../util/error-message.js'
+import { CliError, EXIT, signalExitCode, usageError } from '../exit.js'
+import { flushMessages, print } from '../output/output.js'
+import { shellLine } from '../output/shell.js'
+import type { Parsed } from '../parser/args.js'
+import type { Deployment } from './deployments/deployment.js'
+import { existingDeployment, probeVersion } from './deployments/existing.js'
+import { launchDeployment } from './deployments/launch.js'
+import { unavailableFaults } from './faults.js'
+import { type Options, parseOptions } from './options.js'
+import { Progress } from './progress.js'
+import { judge, type Summary } from './result.js'
+import { runTorture } from './run.js'
+import { shutDown } from './servers/process.js'
+import { formatSummary } from './summary.js'
+
+const EXIT_BY_VERDICT = { pass: EXIT.ok, fail: EXIT.no, inconclusive: EXIT.held }
+const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
+const ERASE_TIMEOUT_MS = 500
+
+export async function runCommand(parsed: Parsed): Promise<number> {
+  if (process.platform === 'win32') throw usageError('holdfast torture needs POSIX signals; on Windows, run it in WSL')
+  const options = parseOptions(parsed)
+  const stop = new AbortController()
+  const onSignal = (name: NodeJS.Signals) => stop.abort(signalExitCode(constants.signals[name]))
+  for (const name of STOP_SIGNALS) process.on(name, onSignal)
+  const progress = new Progress()
+  const outcome = await execute(options, progress, stop.signal).finally(async () => {
+    progress.close()
+    await shutDown()
+    for (const name of STOP_SIGNALS) process.off(name, onSignal)
+  })
+  if (!outcome) return stop.signal.reason
+  const { summary } = outcome
+  await flushMessages(ERASE_TIMEOUT_MS)
+  await print(options.json ? `${JSON.stringify(summary, null, 2)}\n` : formatSummary(summary))
+  return stop.signal.reason ?? EXIT_BY_VERDICT[summary.verdict]
+}
+
+/** Returns `null` if a signal arrives before the servers are ready. */
+async function execute(options: Options, progress: Progress, signal: AbortSignal) {
+  const { source, seed, label, cycles } = options
+  progress.show(typeof source === 'string' ? `launching ${source}` : 'connecting')
+  const prepared = await Promise.race([prepare(options), once(signal, 'abort').then(() => null)])
+  if (!prepared) return null
+  const { deployment, version } = prepared
+  const unavailable = unavailableFaults(deployment)
+  for (const fault of options.faults ?? [])
+    if (unavailable[fault]) throw usageError(`cannot inject ${fault}: ${unavailable[fault]}; remove it from --faults`)
+  progress.show('waiting for the first lease')
+  const history = await runTorture({ ...options, deployment, signal, onCycle: (step, soFar) => progress.onCycle(step, soFar, cycles) })
+  const summary: Summary = {
+    store: typeof source === 'string' ? source : source.location,
+    label,
+    version,
+    seed,
+    ttlMs: deployment.ttlMs,
+    command: repeatCommand(options, history.cycles.length),
+    ...judge(history),
+    skipped: options.faults ? {} : unavailable,
+  }
+  return { summary, history }
+}
+
+async function prepare({ source, ttlMs }: Options): Promise<{ deployment: Deployment; version: string | null }> {
+  if (typeof source !== 'string') {
+    const deployment = existingDeployment(source, ttlMs)
+    return { deployment, version: await probeVersion(deployment) }
+  }
+  const deployment = await launchDeployment(source, ttlMs).catch((cause) => {
+    if (cause instanceof CliError) throw cause
+    throw new CliError(`could not launch ${source}: ${errorMessage(cause)}`, { exitCode: EXIT.unavailable, cause })
+  })
+  // Servers that have only just started on a busy machine may miss a timeout. The workers retry.
+  return { deployment, version: await probeVersion(deployment).catch(() => null) }
+}
+
+function repeatCommand({ source, seed, ttlMs, faults, workloads }: Options, cycles: number): string {
+  return shellLine([
+    ...['holdfast', 'torture', ...(typeof source === 'string' ? ['--launch', source] : source.args)],
+    ...['--cycles', `${Math.max(cycles, 1)}`, '--seed', `${seed}`],
+    ...(ttlMs ? ['--ttl', formatExactDuration(ttlMs)] : []),
+    ...(faults ? ['--faults', faults.join()] : []),
+    ...(workloads ? ['--workloads', workloads.join()] : []),
+  ])
+}

@@ -1,0 +1,207 @@
+/** Runs the workers, serves their reads and writes, and records what they report. */
+import { systemEnvironment } from '../../runtime/environment.js'
+import { TORTURE_WORKER_PROGRAM } from '../programs.js'
+import type { Workload } from '../specs/torture.js'
+import type { Deployment } from './deployments/deployment.js'
+import { type CheckName, History, type Hold, workerName } from './history.js'
+import { Resources } from './resources.js'
+import { delay, now } from './time.js'
+import type { WorkerEvent } from './worker/protocol.js'
+import { WorkerProcess } from './worker-process.js'
+
+export const WORKERS = 3
+/** The length of an undisturbed hold. */
+const HOLD_MS = 100
+const POLL_MS = 25
+
+export interface CoordinatorOptions {
+  readonly deployment: Deployment
+  /** A program that calls `serveWorker`. Default: the one that tests holdfast. */
+  readonly worker?: { readonly program: URL; readonly args?: readonly string[] }
+  readonly signal?: AbortSignal
+}
+
+/** A worker inside its critical section. */
+export interface Holder {
+  readonly worker: WorkerProcess
+  readonly hold: Hold
+  isChecked: boolean
+  /** Makes the worker do its last validity check now. */
+  check(): void
+  /** Lets the worker write and release. Idempotent. */
+  finish(): void
+}
+
+/** Keeps the next matching holder in its critical section. */
+export interface Trap {
+  holder?: Holder
+  matches(hold: Hold): boolean
+}
+
+export class Coordinator {
+  readonly history = new History()
+  readonly namespace = `torture-${systemEnvironment().random.id().slice(0, 12)}`
+  readonly workers: WorkerProcess[] = []
+  readonly resources = new Map<string, Resources>()
+  readonly holders = new Map<WorkerProcess, Holder>()
+  /** The last error of any worker, which usually explains a lack of progress. */
+  lastError: string | undefined
+  readonly #options: CoordinatorOptions
+  readonly #traps = new Set<Trap>()
+  #workload: Workload | null = null
+  #locked: readonly string[] | undefined
+  #isClosing = false
+  #failure: Error | undefined
+
+  constructor(options: CoordinatorOptions) {
+    this.#options = options
+  }
+
+  /** Starts a worker, or replaces a dead one. */
+  async startWorker(index: number): Promise<void> {
+    const { deployment, worker } = this.#options
+    await this.workers[index]?.proxy.close()
+    this.#assertRunning()
+    const started = await WorkerProcess.start({
+      index,
+      program: worker?.program ?? TORTURE_WORKER_PROGRAM,
+      args: worker?.args ?? [],
+      config: { urls: deployment.urls, ttlMs: deployment.ttlMs, namespace: this.namespace, label: workerName(index) },
+      route: (destination) => deployment.route?.(destination) ?? destination,
+      onEvent: (source, event) => this.#onEvent(source, event),
+      onExit: (source, status) => this.#onExit(source, status),
+    })
+    this.workers[index] = started
+    started.send({ type: 'workload', workload: this.#workload })
+  }
+
+  setWorkload(workload: Workload | null): void {
+    if (workload === this.#workload) return
+    this.#workload = workload
+    for (const worker of this.workers) worker.send({ type: 'workload', workload })
+  }
+
+  trap(matches: Trap['matches']): Trap {
+    const trap = { matches }
+    this.#traps.add(trap)
+    return trap
+  }
+
+  releaseTraps(): void {
+    for (const { holder } of this.#traps) holder?.finish()
+    this.#traps.clear()
+  }
+
+  /** Returns whether `condition` became true in time. Counts polls, so that a stall of this process is not a timeout. */
+  async waitFor(condition: () => unknown, timeoutMs: number): Promise<boolean> {
+    for (let waitedMs = 0; ; waitedMs += POLL_MS) {
+      this.#assertRunning()
+      if (condition()) return true
+      if (waitedMs >= timeoutMs) return false
+      await delay(POLL_MS)
+    }
+  }
+
+  /** Returns the keys that are locked or could not be inspected. */
+  async lockedKeys(timeoutMs: number): Promise<readonly string[]> {
+    const keys = [...this.resources.keys()]
+    this.#locked = undefined
+    this.workers[0]?.send({ type: 'inspect', keys })
+    await this.waitFor(() => this.#locked, timeoutMs)
+    return this.#locked ?? keys
+  }
+
+  /** Tells the workers to close their clients, after which they should exit. */
+  closeClients(): void {
+    this.#isClosing = true
+    for (const worker of this.workers) worker.send({ type: 'close' })
+  }
+
+  report(check: CheckName, message: string): void {
+    this.history.anomalies.push({ check, at: now(), message })
+  }
+
+  /** Kills the remaining workers and completes the history. */
+  async end(): Promise<void> {
+    this.#failure ??= new Error('the run has ended')
+    const at = now()
+    await Promise.all(this.workers.map((worker) => worker.kill(at)))
+    await Promise.all(this.workers.map(({ proxy }) => proxy.close()))
+    while (!this.workers.every(({ hasExited }) => hasExited)) await delay(POLL_MS)
+    for (const resources of this.resources.values()) resources.markLostUpdates()
+    this.history.endedAt = at
+  }
+
+  #assertRunning(): void {
+    this.#options.signal?.throwIfAborted()
+    if (this.#failure) throw this.#failure
+  }
+
+  #onEvent(worker: WorkerProcess, event: WorkerEvent): void {
+    const holder = this.holders.get(worker)
+    switch (event.type) {
+      case 'acquired':
+        this.#onAcquired(worker, event)
+        break
+      case 'renewed':
+        if (holder) holder.hold.until = event.deadline
+        break
+      case 'checked':
+        if (holder) holder.isChecked = true
+        break
+      case 'write':
+        if (holder) this.history.writes.push(this.#resourcesOf(holder.hold).write(holder.hold, event.versions, now()))
+        break
+      case 'ended':
+        this.#endHold(worker, event.at, event.lost ? 'lost' : 'released')
+        break
+      case 'locked':
+        this.#locked = event.keys
+        break
+      case 'error':
+        this.lastError = event.message
+        if (!event.expected) this.report('errors', `${workerName(worker.index)}: ${event.message}`)
+    }
+  }
+
+  #onAcquired(worker: WorkerProcess, event: Extract<WorkerEvent, { type: 'acquired' }>): void {
+    const { workload, key, fence, slot, at: from, deadline: until } = event
+    const requestedAt = Math.min(from, until - this.#options.deployment.ttlMs)
+    const hold: Hold = { worker: worker.index, workload, key, fence, slot, requestedAt, from, until, state: 'open' }
+    this.history.holds.push(hold)
+    const versions = this.#resourcesOf(hold).read(hold)
+    const holder: Holder = {
+      worker,
+      hold,
+      isChecked: false,
+      check: () => worker.send({ type: 'check', hold: event.hold }),
+      finish: () => worker.send({ type: 'read', hold: event.hold, versions }),
+    }
+    this.holders.set(worker, holder)
+    const trap = [...this.#traps].find((each) => !each.holder && each.matches(hold))
+    if (trap) trap.holder = holder
+    else void delay(HOLD_MS).then(holder.finish)
+  }
+
+  #resourcesOf({ key }: Hold): Resources {
+    const resources = this.resources.get(key) ?? new Resources()
+    this.resources.set(key, resources)
+    return resources
+  }
+
+  #endHold(worker: WorkerProcess, at: number, state: Hold['state']): void {
+    const hold = this.holders.get(worker)?.hold
+    if (!hold) return
+    this.holders.delete(worker)
+    hold.until = Math.max(hold.from, Math.min(hold.until, at))
+    hold.state = state
+  }
+
+  #onExit(worker: WorkerProcess, status: number | string | null): void {
+    // The time of a crash is unknown, so the hold must not count towards an overlap.
+    this.#endHold(worker, worker.killedAt ?? 0, 'killed')
+    if (worker.killedAt !== undefined || this.#options.signal?.aborted || (this.#isClosing && status === 0)) return
+    this.#failure ??= new Error(`${workerName(worker.index)} exited unexpectedly (${status})`)
+    this.report('errors', this.#failure.message)
+  }
+}

@@ -1,0 +1,44 @@
+import { adapterFor } from '../../../connect/store-url.js'
+import { createLeases } from '../../../core/leases.js'
+import { closeWithTimeout } from '../../commands/common.js'
+import { asUsage, CliError, EXIT } from '../../exit.js'
+import { muteLibraries } from '../../output/output.js'
+import { isFile, type Target } from '../../stores/target.js'
+import { delay } from '../time.js'
+import { openWorkerStore } from '../worker/holdfast-client.js'
+import type { Deployment } from './deployment.js'
+
+const DEFAULT_TTL_MS = 3_000
+/** The longest session timeout that a ZooKeeper server allows by default. */
+const ZOOKEEPER_SESSION_MS = 40_000
+const PROBE_TIMEOUT_MS = 10_000
+
+/** Describes the user's own store. It has no server faults. */
+export function existingDeployment(target: Target, ttlMs = DEFAULT_TTL_MS): Deployment {
+  return {
+    urls: target.members.map((member) => adapterFor(member).format(member)),
+    ttlMs,
+    sessionMs: target.members[0]?.kind === 'zookeeper' ? ZOOKEEPER_SESSION_MS : 0,
+    isFile: isFile(target),
+    faults: {},
+    end: async () => {},
+  }
+}
+
+/** Returns the server's version. Fails if the store is unreachable, unsafe, or does not accept the TTL. */
+export async function probeVersion(deployment: Deployment): Promise<string | null> {
+  muteLibraries()
+  const store = await openWorkerStore(deployment)
+  const leases = asUsage(() => createLeases(store, { ttlMs: deployment.ttlMs, onWarning() {} }))
+  const done = new AbortController()
+  try {
+    const probe = await Promise.race([store.probe({ signal: done.signal }), delay(PROBE_TIMEOUT_MS, done.signal)])
+    if (!probe) throw new CliError('the store timed out; check it with holdfast doctor', { exitCode: EXIT.unavailable })
+    const unsafe = probe.findings.find(({ level }) => level === 'unsafe')
+    if (unsafe) throw new CliError(unsafe.message, { exitCode: EXIT.unsafe })
+    return probe.version ?? null
+  } finally {
+    done.abort()
+    await closeWithTimeout(leases)
+  }
+}

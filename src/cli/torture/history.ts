@@ -1,0 +1,79 @@
+/** The record of a run. Times are milliseconds on the host's monotonic clock. */
+import type { FaultName, Workload } from '../specs/torture.js'
+
+export const CHECKS = {
+  exclusion: 'No two leases on a key are valid at once',
+  fences: 'Fencing tokens increase',
+  updates: 'The fenced resource loses no acknowledged update',
+  once: 'No slot runs twice',
+  progress: 'Work resumes after each fault',
+  cleanup: 'No lease, socket or timer is left behind',
+  errors: 'No worker crashes or gets an undocumented error',
+} as const
+export type CheckName = keyof typeof CHECKS
+
+/** The period in which a worker was entitled to rely on a lock. */
+export interface Hold {
+  readonly worker: number
+  readonly workload: Workload
+  readonly key: string
+  readonly fence: bigint | null
+  readonly slot: number | undefined
+  /** When the successful request was sent, estimated from the first deadline. */
+  readonly requestedAt: number
+  readonly from: number
+  /** The deadline, or the time of the release, loss or kill if that was earlier. */
+  until: number
+  state: 'open' | 'released' | 'lost' | 'killed'
+}
+
+/** A read-modify-write of both resources. The unfenced one accepts every write. */
+export interface Write {
+  readonly hold: Hold
+  readonly at: number
+  /** `lost` means acknowledged, but missing from the final value. `none` means that the holder had no token. */
+  fenced: 'kept' | 'lost' | 'rejected' | 'none'
+  unfenced: 'kept' | 'lost'
+}
+
+/** One fault and the recovery from it. */
+export interface Cycle {
+  readonly fault: FaultName
+  /** The hold that was current when the fault was injected. */
+  readonly hold: Hold
+  /** The affected worker, or `null` for a server fault. */
+  readonly worker: number | null
+  readonly from: number
+  healedAt: number
+}
+
+/** A period in which an assumption of the store was broken, so that it does not promise these checks. */
+export interface Waiver {
+  readonly fault: FaultName
+  readonly checks: readonly CheckName[]
+  readonly from: number
+  until: number
+}
+
+export interface Anomaly {
+  readonly check: CheckName
+  readonly at: number
+  readonly message: string
+}
+
+export class History {
+  startedAt = 0
+  endedAt = 0
+  readonly holds: Hold[] = []
+  readonly writes: Write[] = []
+  readonly cycles: Cycle[] = []
+  readonly waivers: Waiver[] = []
+  /** The anomalies that were observed directly. The others are computed from the holds and writes. */
+  readonly anomalies: Anomaly[] = []
+  /** Failovers that no fault requested, for example because the machine was overloaded. */
+  unplannedFailovers = 0
+  /** Why the run ended before its final checks, if it did. */
+  incomplete: string | null = null
+}
+
+export const workerName = (index: number): string => `worker ${index + 1}`

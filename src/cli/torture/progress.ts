@@ -1,0 +1,41 @@
+import { formatDuration } from '../output/duration.js'
+import { isLive, terminalWidth, truncateToLine } from '../output/live-terminal.js'
+import { say, showStatus } from '../output/output.js'
+import { controllingTerminal } from '../process/terminal.js'
+import { findAnomalies } from './checks.js'
+import type { History } from './history.js'
+import type { Step } from './schedule.js'
+import { plural } from './summary.js'
+import { now } from './time.js'
+
+const LOG_EVERY_MS = 30_000
+
+/** Shows a status line on a terminal, and otherwise prints a line now and then. */
+export class Progress {
+  readonly #isLive = isLive(process.env)
+  readonly #terminal = controllingTerminal()
+  #loggedAt = now()
+
+  show(text: string): void {
+    // A background job must not overwrite the foreground job's input.
+    if (this.#isLive && this.#terminal?.isForeground() !== false)
+      showStatus(truncateToLine(`holdfast: ${text}`, terminalWidth()))
+  }
+
+  onCycle({ fault, workload }: Step, history: History, total: number | undefined): void {
+    if (!this.#isLive && now() - this.#loggedAt < LOG_EVERY_MS) return
+    this.#loggedAt = now()
+    // An open hold still ends at its deadline, so it would seem to overlap its successor.
+    const holds = history.holds.filter(({ state }) => state !== 'open')
+    const violations = findAnomalies({ ...history, holds }).filter(({ waivedBy }) => !waivedBy)
+    const text =
+      `${formatDuration(now() - history.startedAt)}, ${plural(violations.length, 'violation')}, ` +
+      `fault ${history.cycles.length + 1}${total ? ` of ${total}` : ''}: ${fault} (${workload})`
+    if (this.#isLive) this.show(text)
+    else say(text)
+  }
+
+  close(): void {
+    showStatus(null)
+  }
+}

@@ -1,0 +1,79 @@
+/** Launches the members of an etcd cluster on loopback ports. */
+import { join } from 'node:path'
+import { freePort } from './ports.js'
+import { type Launched, launch } from './process.js'
+import { findProgram } from './programs.js'
+import type { Certificates } from './tls.js'
+
+export class EtcdMember {
+  readonly port: number
+  readonly peerUrl: string
+  readonly data: string
+  readonly #args: readonly string[]
+  #process: Launched | undefined
+
+  constructor(port: number, peerUrl: string, data: string, args: readonly string[]) {
+    this.port = port
+    this.peerUrl = peerUrl
+    this.data = data
+    this.#args = args
+  }
+
+  async start(...extraArgs: string[]): Promise<void> {
+    this.#process = await launch(findProgram(['etcd'], 'etcd-server'), [`--data-dir=${this.data}`, ...this.#args, ...extraArgs])
+  }
+
+  /** Sends a request to the JSON gateway of a member without TLS. */
+  async post(path: string, body: object, headers: Record<string, string> = {}): Promise<Record<string, unknown>> {
+    const url = `http://127.0.0.1:${this.port}/v3/${path}`
+    const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
+    return JSON.parse((await response.text()).split('\n')[0] ?? '')
+  }
+
+  get log(): string {
+    return this.#process?.log() ?? ''
+  }
+
+  get exited(): boolean {
+    return this.#process?.exited ?? true
+  }
+
+  async kill(): Promise<void> {
+    await this.#process?.signal('SIGKILL')
+  }
+
+  /** Sends `SIGTERM`, which makes a leader transfer leadership before exiting. */
+  async stop(): Promise<void> {
+    await this.#process?.signal('SIGTERM')
+  }
+
+  pause(): void {
+    this.#process?.pause()
+  }
+
+  resume(): void {
+    this.#process?.resume()
+  }
+}
+
+/** Configures `count` members with their data in `home`, but does not start them. */
+export async function etcdMembers(home: string, count: number, args: readonly string[], tls?: Certificates): Promise<EtcdMember[]> {
+  const ports = await Promise.all(Array.from({ length: 2 * count }, freePort))
+  const peers = ports.slice(count).map((port) => `http://127.0.0.1:${port}`)
+  const scheme = tls ? 'https' : 'http'
+  return peers.map((peer, index) => {
+    const client = `${scheme}://${tls ? 'localhost' : '127.0.0.1'}:${ports[index]}`
+    const secure = tls ? [`--cert-file=${tls.certFile}`, `--key-file=${tls.keyFile}`] : []
+    return new EtcdMember(ports[index] as number, peer, join(home, `m${index}`), [
+      `--name=m${index}`,
+      `--listen-client-urls=${client.replace('localhost', '127.0.0.1')}`,
+      `--advertise-client-urls=${client}`,
+      `--listen-peer-urls=${peer}`,
+      `--initial-advertise-peer-urls=${peer}`,
+      `--initial-cluster=${peers.map((each, at) => `m${at}=${each}`).join(',')}`,
+      '--log-level=warn',
+...secure,
+...args,
+])
+})
+}

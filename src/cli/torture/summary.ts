@@ -1,0 +1,60 @@
+/** The sentences and the table that the terminal summary and the HTML report share. */
+import { formatDuration } from '../output/duration.js'
+import { table } from '../output/layout.js'
+import { printable } from '../output/output.js'
+import type { Summary } from './result.js'
+
+const MAX_LISTED = 5
+
+export const plural = (count: number, noun: string): string =>
+  `${count.toLocaleString('en-US')} ${noun}${count === 1 ? '' : 's'}`
+
+export function describeVerdict({ verdict, reason, violations, cycles }: Summary): string {
+  if (verdict === 'inconclusive') return `${reason}`
+  return `${verdict === 'pass' ? 'no violation' : plural(violations.length, 'violation')} in ${plural(cycles, 'fault')}`
+}
+
+export function describeRun({ label, store, version, ttlMs, durationMs, seed }: Summary): string {
+  const subject = `${label ? `${label}: ` : ''}${store}${version ? ` (${version})` : ''}`
+  return `${subject}, TTL ${formatDuration(ttlMs)}, seed ${seed}, ran for ${formatDuration(durationMs)}`
+}
+
+export const FAULT_COLUMNS = ['Fault', 'Cycles', 'Hit holder', 'Violations', 'Outside', 'Failover', 'Slowest']
+
+export const faultRows = ({ faults }: Summary): string[][] =>
+  faults.map(({ fault, cycles, holdersHit, violations, waives, outsideAssumptions, failoverMs }) => [
+    fault,
+    `${cycles}`,
+    fault.endsWith('waiter') ? '-' : `${holdersHit}`,
+    `${violations}`,
+    waives.length > 0 ? `${outsideAssumptions}` : '-',
+    ...(failoverMs ? [failoverMs.median, failoverMs.max].map(formatDuration) : ['-', '-']),
+  ])
+
+export function notes({ faults, skipped, unplannedFailovers }: Summary): string[] {
+  const waived = faults.flatMap(({ fault, waives }) => (waives.length > 0 ? `${fault} (${waives.join(', ')})` : []))
+  const skippedFor = (reason: string) => Object.entries(skipped).flatMap(([name, why]) => (why === reason ? name : []))
+  return [
+    ...(waived.length > 0 ? [`Outside the store's assumptions, so counted separately: ${waived.join(', ')}.`] : []),
+    ...(unplannedFailovers > 0 ? [`The servers also did ${plural(unplannedFailovers, 'unplanned failover')}.`] : []),
+    ...[...new Set(Object.values(skipped))].map((reason) => `Skipped ${skippedFor(reason).join(', ')}: ${reason}.`),
+  ]
+}
+
+export function formatSummary(summary: Summary): string {
+  const { verdict, fenced, unfenced, violations, command } = summary
+  const lines = (...texts: string[]) => texts.map((text) => `${printable(text)}\n`).join('')
+  const columns = FAULT_COLUMNS.map((name) => ({ head: name.toUpperCase() }))
+  const parts = [
+    lines(`${verdict.toUpperCase()}: ${describeVerdict(summary)}`, describeRun(summary)),
+    lines(...violations.slice(0, MAX_LISTED).map((each) => `${each.check} at ${formatDuration(each.atMs)}: ${each.message}`)),
+    summary.faults.length > 0 ? table(columns, faultRows(summary)) : '',
+    lines(
+      `Fenced resource:    ${fenced.lost} of ${plural(fenced.acknowledged, 'update')} lost, ` +
+        `${plural(fenced.rejected, 'stale write')} rejected`,
+      `Unfenced resource:  ${unfenced.lost} of ${plural(unfenced.acknowledged, 'update')} lost`,
+    ),
+    lines(...notes(summary), `Repeat with: ${command}`),
+  ]
+  return parts.filter((part) => part !== '').join('\n')
+}
