@@ -42,6 +42,16 @@ export async function bundle(root: string): Promise<void> {
       // The drivers work without these optional packages.
       external: ['pg-native', 'supports-color', 'cardinal'],
     }),
+    // The torture command copies these files into each report, so they carry the charting library's licence.
+    build({
+      ...options,
+      entryPoints: [{ in: 'src/cli/torture/report/page.js', out: 'report/page' }],
+      platform: 'browser',
+      format: 'iife',
+      target: 'es2022',
+      minify: true,
+      banner: { js: `/*\n${licenseNotices([join(root, 'node_modules/uplot')]).replaceAll('\r', '')}*/` },
+    }),
   ])
   const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs).map((file) => join(root, file)))
   writeFileSync(join(root, OUTPUT_DIRECTORY, 'THIRD-PARTY-LICENSES.txt'), licenseNotices(inputs))

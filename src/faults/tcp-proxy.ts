@@ -127,10 +127,10 @@ export async function routingProxy(clock: Clock, onLink: OnLink): Promise<TcpPro
   const server = createServer({ allowHalfOpen: true }, (client) => {
     counts.connections++
     if (!refusing) {
-const link = new Link(client, context)
-links.add(link)
-return onLink(link, client.remotePort ?? 0)
-}
+      const link = new Link(client, context)
+      links.add(link)
+      return onLink(link, client.remotePort ?? 0)
+    }
     counts.refused++
     client.on('error', () => {})
     resetSocket(client)

@@ -1,8 +1,34 @@
 import { type CommandSpec, HELP, JSON_OPTION } from './spec.js'
 
-export const KINDS = ['sqlite', 'redis', 'sentinel', 'cluster', 'redlock', 'postgres', 'postgres-table', 'mysql', 'mysql-table', 'etcd', 'zookeeper'] as const
+export const KINDS = [
+  'sqlite',
+  'redis',
+  'sentinel',
+  'cluster',
+  'redlock',
+  'postgres',
+  'postgres-table',
+  'mysql',
+  'mysql-table',
+  'etcd',
+  'zookeeper',
+] as const
 export const WORKLOADS = ['lease', 'election', 'once', 'semaphore'] as const
-export const FAULTS = ['kill-holder', 'kill-waiter', 'pause-holder', 'pause-waiter', 'block-holder', 'partition', 'lose-requests', 'lose-replies', 'delay', 'restart', 'restart-empty', 'failover', 'clock-step'] as const
+export const FAULTS = [
+  'kill-holder',
+  'kill-waiter',
+  'pause-holder',
+  'pause-waiter',
+  'block-holder',
+  'partition',
+  'lose-requests',
+  'lose-replies',
+  'delay',
+  'restart',
+  'restart-empty',
+  'failover',
+  'clock-step',
+] as const
 
 export type Kind = (typeof KINDS)[number]
 export type Workload = (typeof WORKLOADS)[number]
@@ -17,8 +43,18 @@ export const TORTURE: CommandSpec = {
   wraps: false,
   options: [
     { name: 'launch', value: 'KIND', choice: KINDS, help: `start temporary servers: ${KINDS.join(', ')}` },
-    { name: 'store', value: 'URL', repeatable: true, choice: 'store', help: 'use an existing store, or "env" for $HOLDFAST_STORE; repeat for a quorum' },
-    { name: 'duration', value: 'DURATION', help: 'start no fault after this time (default: 1m, or none with --cycles)' },
+    {
+      name: 'store',
+      value: 'URL',
+      repeatable: true,
+      choice: 'store',
+      help: 'use an existing store, or "env" for $HOLDFAST_STORE; repeat for a quorum',
+    },
+    {
+      name: 'duration',
+      value: 'DURATION',
+      help: 'start no fault after this time (default: 1m, or none with --cycles)',
+    },
     { name: 'cycles', value: 'N', help: 'stop after this many faults' },
     { name: 'seed', value: 'N', help: 'seed of the fault schedule (default: random)' },
     { name: 'faults', value: 'LIST', choice: FAULTS, help: `inject only some of: ${FAULTS.join(', ')}` },

@@ -12,6 +12,8 @@ import { launchDeployment } from './deployments/launch.js'
 import { unavailableFaults } from './faults.js'
 import { type Options, parseOptions } from './options.js'
 import { Progress } from './progress.js'
+import { checkReportPath, writeReport } from './report/file.js'
+import { renderReport } from './report/html.js'
 import { judge, type Summary } from './result.js'
 import { runTorture } from './run.js'
 import { shutDown } from './servers/process.js'
@@ -24,6 +26,7 @@ const ERASE_TIMEOUT_MS = 500
 export async function runCommand(parsed: Parsed): Promise<number> {
   if (process.platform === 'win32') throw usageError('holdfast torture needs POSIX signals; on Windows, run it in WSL')
   const options = parseOptions(parsed)
+  if (options.report !== undefined) checkReportPath(options.report)
   const stop = new AbortController()
   const onSignal = (name: NodeJS.Signals) => stop.abort(signalExitCode(constants.signals[name]))
   for (const name of STOP_SIGNALS) process.on(name, onSignal)
@@ -34,9 +37,10 @@ export async function runCommand(parsed: Parsed): Promise<number> {
     for (const name of STOP_SIGNALS) process.off(name, onSignal)
   })
   if (!outcome) return stop.signal.reason
-  const { summary } = outcome
+  const { summary, history } = outcome
   await flushMessages(ERASE_TIMEOUT_MS)
   await print(options.json ? `${JSON.stringify(summary, null, 2)}\n` : formatSummary(summary))
+  if (options.report !== undefined) writeReport(options.report, renderReport(summary, history))
   return stop.signal.reason ?? EXIT_BY_VERDICT[summary.verdict]
 }
 
@@ -51,7 +55,12 @@ async function execute(options: Options, progress: Progress, signal: AbortSignal
   for (const fault of options.faults ?? [])
     if (unavailable[fault]) throw usageError(`cannot inject ${fault}: ${unavailable[fault]}; remove it from --faults`)
   progress.show('waiting for the first lease')
-  const history = await runTorture({ ...options, deployment, signal, onCycle: (step, soFar) => progress.onCycle(step, soFar, cycles) })
+  const history = await runTorture({
+    ...options,
+    deployment,
+    signal,
+    onCycle: (step, soFar) => progress.onCycle(step, soFar, cycles),
+  })
   const summary: Summary = {
     store: typeof source === 'string' ? source : source.location,
     label,

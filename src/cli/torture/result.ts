@@ -46,7 +46,12 @@ export function judge(history: History) {
   const list = (isWaived: boolean) =>
     findings
       .filter(({ waivedBy }) => (waivedBy !== undefined) === isWaived)
-      .map(({ check, at, message, waivedBy }) => ({ check, atMs: Math.round(at - startedAt), fault: waivedBy ?? faultAt(at), message }))
+      .map(({ check, at, message, waivedBy }) => ({
+        check,
+        atMs: Math.round(at - startedAt),
+        fault: waivedBy ?? faultAt(at),
+        message,
+      }))
   const [violations, outsideAssumptions] = [list(false), list(true)]
   const writeFaults = writes.map(({ at }) => faultAt(at))
 

@@ -47,7 +47,11 @@ export function formatSummary(summary: Summary): string {
   const columns = FAULT_COLUMNS.map((name) => ({ head: name.toUpperCase() }))
   const parts = [
     lines(`${verdict.toUpperCase()}: ${describeVerdict(summary)}`, describeRun(summary)),
-    lines(...violations.slice(0, MAX_LISTED).map((each) => `${each.check} at ${formatDuration(each.atMs)}: ${each.message}`)),
+    lines(
+      ...violations
+        .slice(0, MAX_LISTED)
+        .map((each) => `${each.check} at ${formatDuration(each.atMs)}: ${each.message}`),
+    ),
     summary.faults.length > 0 ? table(columns, faultRows(summary)) : '',
     lines(
       `Fenced resource:    ${fenced.lost} of ${plural(fenced.acknowledged, 'update')} lost, ` +

@@ -7,9 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import { type EtcdMember, etcdMembers } from '../../../src/cli/torture/servers/etcd.js'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
 import { type Certificates, makeCertificates } from './certificates.js'
-import { type EtcdMember, etcdMembers } from '../../../src/cli/torture/servers/etcd.js'
 
 const STARTED_WITHIN_MS = 30_000
 const PASSWORD = 'pass word'
@@ -166,12 +166,12 @@ export async function etcdCluster(options: EtcdClusterOptions = {}): Promise<Etc
   const jwtKey = join(home, 'jwt.key')
   if (jwtTtlMs) writeFileSync(jwtKey, randomUUID())
   const settings = [
-      `--bcrypt-cost=${bcryptCost}`,
-      ...(jwtTtlMs ? [`--auth-token=jwt,priv-key=${jwtKey},sign-method=HS256,ttl=${jwtTtlMs}ms`] : []),
-      ...(syncs ? [] : ['--unsafe-no-fsync']),
-...args,
-]
-const members = await etcdMembers(home, count, settings, certificates)
+    `--bcrypt-cost=${bcryptCost}`,
+    ...(jwtTtlMs ? [`--auth-token=jwt,priv-key=${jwtKey},sign-method=HS256,ttl=${jwtTtlMs}ms`] : []),
+    ...(syncs ? [] : ['--unsafe-no-fsync']),
+    ...args,
+  ]
+  const members = await etcdMembers(home, count, settings, certificates)
   const cluster = new EtcdCluster(home, members, certificates)
   try {
     await Promise.all(members.map((member) => member.start()))

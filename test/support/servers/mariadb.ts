@@ -64,11 +64,7 @@ export async function mysqlServer(
   settings: readonly string[] = [],
   clockMs = 0,
 ): Promise<MariadbServer> {
-  const server = new MariadbServer(
-    await freePort(),
-    settings,
-    flavor,
-  )
+  const server = new MariadbServer(await freePort(), settings, flavor)
   try {
     await server.create()
     if (clockMs !== 0) server.stepClock(clockMs)

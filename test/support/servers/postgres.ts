@@ -43,7 +43,11 @@ export class PostgresServer extends Launcher {
   async create(): Promise<void> {
     const initialize = (home: string) => this.initialize(home)
     if (this.options.distinct) await initialize(this.home)
-    else await copyTemplate({ program: this.program('postgres'), args: unprivileged('initdb', INITDB_ARGS)[1], initialize }, this.data)
+    else
+      await copyTemplate(
+        { program: this.program('postgres'), args: unprivileged('initdb', INITDB_ARGS)[1], initialize },
+        this.data,
+      )
     // Admit clients in the network namespaces that tests create.
     appendFileSync(join(this.data, 'pg_hba.conf'), 'host all all 10.0.0.0/8 trust\n')
   }

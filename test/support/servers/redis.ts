@@ -1,6 +1,11 @@
 /** Adds certificates, the clock shim and other server versions to the Redis launcher. */
 import { join } from 'node:path'
-import { DURABLE_ARGS, type RedisServerOptions as LaunchOptions, RedisServer, redisServer as launchRedis } from '../../../src/cli/torture/servers/redis.js'
+import {
+  DURABLE_ARGS,
+  type RedisServerOptions as LaunchOptions,
+  redisServer as launchRedis,
+  RedisServer,
+} from '../../../src/cli/torture/servers/redis.js'
 import { TOOLCHAINS, toolchainBin } from '../toolchains.js'
 import { makeCertificates } from './certificates.js'
 import { steppedClock } from './stepped-clock.js'

@@ -40,6 +40,7 @@ function consensusFaults<M extends Member>({ members, isLeader, start, startEmpt
       async inject() {
         await Promise.all(members.map((member) => member.kill()))
         await Promise.all(members.map(start))
+        return undefined
       },
     },
     'restart-empty': killLeader(async (old) => startEmpty(old, await leader())),
@@ -70,7 +71,11 @@ export async function launchEtcd(ttlMs: number): Promise<Deployment> {
         return leader === (header as { member_id: string }).member_id
       },
       async startEmpty(member, leader) {
-        await replaceEtcdMember(member, leader, members.filter((each) => each !== member))
+        await replaceEtcdMember(
+          member,
+          leader,
+          members.filter((each) => each !== member),
+        )
         remove(member.data)
         await start(member, '--initial-cluster-state=existing')
       },

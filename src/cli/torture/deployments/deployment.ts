@@ -41,7 +41,10 @@ export const hostList = (servers: readonly { port: number }[]): string =>
 export const NO_FAKETIME = 'needs libfaketime'
 
 /** Steps clocks forward past the TTL, and later back. `choose` returns the function that moves them. */
-export function clockStep(ttlMs: number, choose: (key: Key, random: SeededRandom) => Promise<(ms: number) => void>): ServerFault {
+export function clockStep(
+  ttlMs: number,
+  choose: (key: Key, random: SeededRandom) => Promise<(ms: number) => void>,
+): ServerFault {
   const stepMs = 1.5 * ttlMs
   return {
     waives: ['exclusion'],

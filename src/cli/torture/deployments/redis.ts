@@ -54,10 +54,15 @@ function deleteData({ directory }: RedisServer): void {
 }
 
 /** Launches one server, or a quorum. Restarts and clock steps hit a majority; a failover kills a minority. */
-export async function launchRedis(ttlMs: number, count: number, args: readonly string[] = DURABLE_ARGS): Promise<Deployment & { readonly servers: readonly RedisServer[] }> {
+export async function launchRedis(
+  ttlMs: number,
+  count: number,
+  args: readonly string[] = DURABLE_ARGS,
+): Promise<Deployment & { readonly servers: readonly RedisServer[] }> {
   const servers = await Promise.all(Array.from({ length: count }, () => redisServer({ args, clock })))
   const minority = Math.floor((count - 1) / 2)
-  const some = (size: number, random: SeededRandom) => [...servers, ...servers].slice(random.below(count)).slice(0, size)
+  const some = (size: number, random: SeededRandom) =>
+    [...servers, ...servers].slice(random.below(count)).slice(0, size)
   const failover: ServerFault = {
     async inject(_key, random) {
       const chosen = some(minority, random)

@@ -62,7 +62,11 @@ export function launchMysql(ttlMs: number, locks: Locks): Promise<Deployment> {
   })
 }
 
-async function launchSql<Server extends PostgresServer | MysqlServer>(ttlMs: number, locks: Locks, engine: Engine<Server>): Promise<Deployment> {
+async function launchSql<Server extends PostgresServer | MysqlServer>(
+  ttlMs: number,
+  locks: Locks,
+  engine: Engine<Server>,
+): Promise<Deployment> {
   const create = async () => Object.assign(engine.create(await freePort()), { clock: faketimeClock(engine.program) })
   const template = temporaryDirectory('template')
   const reset = ({ data }: Server) => {
@@ -75,11 +79,14 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(ttlMs: num
   await reset(primary)
   await primary.start()
 
-  const restart = (empty: boolean): ServerFault['inject'] => async () => {
-    await engine.crash(primary)
-    if (empty) await reset(primary)
-    await primary.start()
-  }
+  const restart =
+    (empty: boolean): ServerFault['inject'] =>
+    async () => {
+      await engine.crash(primary)
+      if (empty) await reset(primary)
+      await primary.start()
+      return undefined
+    }
   return {
     urls: [`${engine.url(primary)}locks=${locks}&${maxTtl(ttlMs)}`],
     ttlMs,

@@ -36,7 +36,6 @@ export function faketimeClock(program: string): SteppedClock | undefined {
       LD_PRELOAD: `${library}:libc.so.6`,
       FAKETIME_TIMESTAMP_FILE: file,
       FAKETIME_NO_CACHE: '1',
-      FAKETIME_DISABLE_SHM: '1',
       FAKETIME_FORCE_MONOTONIC_FIX: '0',
       DONT_FAKE_MONOTONIC: '1',
       NO_FAKE_STAT: '1',

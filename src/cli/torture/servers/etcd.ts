@@ -20,7 +20,11 @@ export class EtcdMember {
   }
 
   async start(...extraArgs: string[]): Promise<void> {
-    this.#process = await launch(findProgram(['etcd'], 'etcd-server'), [`--data-dir=${this.data}`, ...this.#args, ...extraArgs])
+    this.#process = await launch(findProgram(['etcd'], 'etcd-server'), [
+      `--data-dir=${this.data}`,
+      ...this.#args,
+      ...extraArgs,
+    ])
   }
 
   /** Sends a request to the JSON gateway of a member without TLS. */
@@ -57,7 +61,12 @@ export class EtcdMember {
 }
 
 /** Configures `count` members with their data in `home`, but does not start them. */
-export async function etcdMembers(home: string, count: number, args: readonly string[], tls?: Certificates): Promise<EtcdMember[]> {
+export async function etcdMembers(
+  home: string,
+  count: number,
+  args: readonly string[],
+  tls?: Certificates,
+): Promise<EtcdMember[]> {
   const ports = await Promise.all(Array.from({ length: 2 * count }, freePort))
   const peers = ports.slice(count).map((port) => `http://127.0.0.1:${port}`)
   const scheme = tls ? 'https' : 'http'
@@ -72,8 +81,8 @@ export async function etcdMembers(home: string, count: number, args: readonly st
       `--initial-advertise-peer-urls=${peer}`,
       `--initial-cluster=${peers.map((each, at) => `m${at}=${each}`).join(',')}`,
       '--log-level=warn',
-...secure,
-...args,
-])
-})
+      ...secure,
+      ...args,
+    ])
+  })
 }

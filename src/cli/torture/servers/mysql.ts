@@ -3,7 +3,17 @@ import { realpathSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { bundledDriver, installedDriver } from '../../../connect/drivers.js'
 import { type SteppedClock, withClock } from './clock.js'
-import { type Command, chownToServer, type Launched, launch, remove, runTool, temporaryDirectory, unprivileged, waitUntilReady } from './process.js'
+import {
+  type Command,
+  chownToServer,
+  type Launched,
+  launch,
+  remove,
+  runTool,
+  temporaryDirectory,
+  unprivileged,
+  waitUntilReady,
+} from './process.js'
 import { findProgram } from './programs.js'
 
 /** Small files and buffers make copying the data directory and starting faster. */

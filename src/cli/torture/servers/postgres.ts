@@ -4,10 +4,21 @@ import { dirname, join } from 'node:path'
 import { bundledDriver, installedDriver } from '../../../connect/drivers.js'
 import { delay, now } from '../time.js'
 import { type SteppedClock, withClock } from './clock.js'
-import { chownToServer, type Launched, launch, remove, runTool, temporaryDirectory, unprivileged, waitUntilReady } from './process.js'
+import {
+  chownToServer,
+  type Launched,
+  launch,
+  remove,
+  runTool,
+  temporaryDirectory,
+  unprivileged,
+  waitUntilReady,
+} from './process.js'
 import { findProgram, inEachEntry } from './programs.js'
 
-export const INITDB_ARGS = '-A trust -U postgres --no-sync --no-instructions -E UTF8 --locale C --wal-segsize 2'.split(' ')
+export const INITDB_ARGS = '-A trust -U postgres --no-sync --no-instructions -E UTF8 --locale C --wal-segsize 2'.split(
+  ' ',
+)
 const BACKENDS_EXIT_WITHIN_MS = 60_000
 
 interface Client {

@@ -68,6 +68,7 @@ export async function launch(
 ): Promise<Launched> {
   const options: SpawnOptions = { stdio: ['ignore', 'pipe', 'pipe'], env: { ...serverEnvironment(), ...env } }
   const child = spawnOwned([program, [...args]], options, stopSignal)
+  if (JSON.stringify([args, env]).includes('libfaketime')) child.once('exit', () => removeFaketimeMemory(child))
   let log = ''
   for (const stream of [child.stdout, child.stderr])
     stream?.setEncoding('utf8').on('data', (text: string) => {
@@ -83,6 +84,15 @@ export async function launch(
     signal: (signal) => stopChild(child, signal),
     pause: () => void child.kill('SIGSTOP'),
     resume: () => void child.kill('SIGCONT'),
+  }
+}
+
+/** libfaketime removes its shared memory only on a normal exit. */
+function removeFaketimeMemory({ pid }: ChildProcess): void {
+  try {
+    for (const name of ['faketime_shm', 'sem.faketime_sem']) remove(`/dev/shm/${name}_${pid}`)
+  } catch {
+    // It belongs to another user's earlier process with the same ID.
   }
 }
 

@@ -176,7 +176,8 @@ export async function redisCluster(options: RedisClusterOptions = {}): Promise<R
     const launched = Array.from({ length: replicas ? 2 * MASTERS : MASTERS }, () =>
       clusterNode(serverOptions, nodeTimeoutMs),
     )
-    for (const each of await Promise.allSettled(launched)) if (each.status === 'fulfilled') servers.push(each.value.server)
+    for (const each of await Promise.allSettled(launched))
+      if (each.status === 'fulfilled') servers.push(each.value.server)
     const buses = (await Promise.all(launched)).map(({ bus }) => bus)
     await join(servers, buses)
     const cluster = new RedisCluster(servers)
@@ -196,7 +197,7 @@ async function clusterNode(options: RedisServerOptions, nodeTimeoutMs: number) {
     ...['--cluster-require-full-coverage', 'no', '--cluster-replica-validity-factor', '0'],
     ...['--cluster-allow-replica-migration', 'no', '--repl-diskless-sync-delay', '0', '--loglevel', 'warning'],
     ...(password === undefined ? [] : ['--masterauth', password]),
-...(options.args ?? []),
+    ...(options.args ?? []),
   ]
   const server = await redisServer({ ...options, args })
   return { server, bus }

@@ -86,8 +86,13 @@ export class SentinelSet {
   readonly masterArgs: readonly string[]
   readonly #directory: string
 
-  constructor(servers: readonly RedisServer[], sentinels: readonly Sentinel[], directory: string, masterArgs: readonly string[]) {
-this.masterArgs = masterArgs
+  constructor(
+    servers: readonly RedisServer[],
+    sentinels: readonly Sentinel[],
+    directory: string,
+    masterArgs: readonly string[],
+  ) {
+    this.masterArgs = masterArgs
     this.servers = servers
     this.sentinels = sentinels
     this.#directory = directory
@@ -189,19 +194,22 @@ export async function sentinelSet({
   password,
   sentinelPassword,
   downAfterMs = DOWN_AFTER_MS,
-args = [],
-clock,
+  args = [],
+  clock,
 }: SentinelSetOptions = {}): Promise<SentinelSet> {
   const directory = temporaryDirectory('sentinel')
   const common = { clock, ...(password !== undefined && { password }) }
   const commonArgs = [
     ...['--repl-diskless-sync-delay', '0', '--repl-ping-replica-period', '1'],
     ...(password === undefined ? [] : ['--masterauth', password]),
-...args,
+    ...args,
   ]
   const master = await redisServer({ ...common, args: commonArgs })
   const follow = [...commonArgs, '--replicaof', '127.0.0.1', `${master.port}`]
-  const replicas = await Promise.all([redisServer({ ...common, args: follow }), redisServer({ ...common, args: follow })])
+  const replicas = await Promise.all([
+    redisServer({ ...common, args: follow }),
+    redisServer({ ...common, args: follow }),
+  ])
   const servers = [master, ...replicas]
   const sentinels: Sentinel[] = []
   const set = new SentinelSet(servers, sentinels, directory, commonArgs)

@@ -77,25 +77,22 @@ export class ZookeeperServer {
       ...(this.certificates && { 'zookeeper.serverCnxnFactory': 'org.apache.zookeeper.server.NettyServerCnxnFactory' }),
       ...this.#options.properties,
     }
-    this.#process = await launch(
-findProgram(['java'], 'default-jre-headless'),
-      [
-        ...[
-          `-Xmx${this.#options.heapMib ?? 128}m`,
-          ...(this.#options.syncs ? [] : ['-Dzookeeper.forceSync=no']),
-          '-XX:+UseSerialGC',
-          '-XX:TieredStopAtLevel=1',
-          '-Xshare:auto',
-          '-XX:-UsePerfData',
-          '-XX:+UnlockDiagnosticVMOptions',
-          '-XX:-BytecodeVerificationRemote',
-          '-cp',
-          findClasspath(),
-        ],
-        ...Object.entries(properties).map(([name, value]) => `-D${name}=${value}`),
-        ...['org.apache.zookeeper.server.quorum.QuorumPeerMain', join(this.home, 'zoo.cfg')],
+    this.#process = await launch(findProgram(['java'], 'default-jre-headless'), [
+      ...[
+        `-Xmx${this.#options.heapMib ?? 128}m`,
+        ...(this.#options.syncs ? [] : ['-Dzookeeper.forceSync=no']),
+        '-XX:+UseSerialGC',
+        '-XX:TieredStopAtLevel=1',
+        '-Xshare:auto',
+        '-XX:-UsePerfData',
+        '-XX:+UnlockDiagnosticVMOptions',
+        '-XX:-BytecodeVerificationRemote',
+        '-cp',
+        findClasspath(),
       ],
-)
+      ...Object.entries(properties).map(([name, value]) => `-D${name}=${value}`),
+      ...['org.apache.zookeeper.server.quorum.QuorumPeerMain', join(this.home, 'zoo.cfg')],
+    ])
     await waitUntilReady('ZooKeeper', this.#process, async () => {
       if (!['standalone', 'leader', 'follower'].includes(await this.mode())) throw new Error('it is not serving')
     })
@@ -105,7 +102,9 @@ findProgram(['java'], 'default-jre-headless'),
   async command(command: string, timeoutMs = 20_000): Promise<string> {
     const socket = connect(this.#plainPort, '127.0.0.1')
     // During startup, the server may accept a connection and never respond.
-    const timer = systemEnvironment().clock.timer(timeoutMs, () => socket.destroy(new Error(`the ${command} command timed out`)))
+    const timer = systemEnvironment().clock.timer(timeoutMs, () =>
+      socket.destroy(new Error(`the ${command} command timed out`)),
+    )
     socket.once('close', () => timer.cancel())
     let response = ''
     socket.end(command)

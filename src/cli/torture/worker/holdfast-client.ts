@@ -1,10 +1,40 @@
 /** The workloads, written against holdfast's public API. Each uses its own name as the key. */
 import { openMembers } from '../../../connect/open.js'
 import { parseStoreUrl } from '../../../connect/store-url.js'
-import { createLeases } from '../../../core/leases.js'
+import { createLeases, type Leases } from '../../../core/leases.js'
 import { LeaseError } from '../../../errors.js'
+import { systemEnvironment } from '../../../runtime/environment.js'
 import type { Store } from '../../../store.js'
-import type { LockClient, WorkerConfig } from './protocol.js'
+import { deferred } from '../../../util/async.js'
+import type { Workload } from '../../specs/torture.js'
+import { type LockClient, SEMAPHORE_LIMIT, type Section, type WorkerConfig } from './protocol.js'
+
+const SLOT_MS = 250
+const RETAIN_MS = 3_600_000
+
+const ATTEMPTS: Record<Workload, (leases: Leases, section: Section, signal: AbortSignal) => Promise<unknown>> = {
+  lease: (leases, section, signal) => leases.run('lease', { signal }, section),
+
+  /** Serves one term, because a candidate backs off after a series of short ones. */
+  async election(leases, section, signal) {
+    const { promise, resolve } = deferred()
+    signal.addEventListener('abort', resolve)
+    const election = leases.elect('election', (lease) => section(lease).then(resolve))
+    await promise
+    signal.removeEventListener('abort', resolve)
+    await election.stop()
+  },
+
+  /** Waits for the key, so that a successor often arrives with the slot that the disturbed holder began. */
+  once(leases, section, signal) {
+    const slot = Math.floor(systemEnvironment().clock.wall() / SLOT_MS) * SLOT_MS
+    const options = { slot: new Date(slot), retainMs: RETAIN_MS, waitMs: Infinity, signal }
+    return leases.once('once', options, (lease) => section(lease, slot))
+  },
+
+  semaphore: (leases, section, signal) =>
+    leases.semaphore('semaphore', { limit: SEMAPHORE_LIMIT }).run({ signal }, section),
+}
 
 export function openWorkerStore({ urls, ttlMs }: Pick<WorkerConfig, 'urls' | 'ttlMs'>): Promise<Store> {
   const members = urls.map(parseStoreUrl).filter((member) => member.kind !== 'refuse')
@@ -15,7 +45,7 @@ export function holdfastClient(store: Store, { namespace, label, ttlMs }: Worker
   // With such a short TTL, the default timeouts would be too tight for a busy machine.
   const leases = createLeases(store, { namespace, label, ttlMs, callTimeoutMs: Math.floor(ttlMs / 2), onWarning() {} })
   return {
-    attempt: (workload, section, signal) => leases.run(workload, { signal }, section),
+    attempt: (workload, section, signal) => ATTEMPTS[workload](leases, section, signal),
     isExpected: (error) => error instanceof LeaseError,
     isLocked: async (key) => (await leases.inspect(key)) !== null,
     close: () => leases.close(),

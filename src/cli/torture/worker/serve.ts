@@ -24,7 +24,9 @@ export function serveWorker(open: (config: WorkerConfig) => Promise<LockClient>)
   )
   process.on('message', async (instruction: Instruction) => {
     if (instruction.type !== 'start') return (await worker)?.handle(instruction)
-    redirectSockets(instruction.proxyPort, (clientPort, destination) => send({ type: 'connect', clientPort, destination }))
+    redirectSockets(instruction.proxyPort, (clientPort, destination) =>
+      send({ type: 'connect', clientPort, destination }),
+    )
     worker = open(instruction.config).then((client) => new Worker(client))
   })
 }
