@@ -30,6 +30,7 @@ const HANDLERS: Record<string, () => Promise<(parsed: Parsed) => Promise<number>
   tune: async () => (await import('./commands/tune.js')).tune,
   fence: async () => (await import('./commands/fence.js')).fence,
   simulate: async () => (await import('./commands/simulate.js')).simulate,
+  torture: async () => (await import('./commands/torture.js')).torture,
   completion: async () => (await import('./commands/completion.js')).completion,
   help: async () => (await import('./commands/help.js')).help,
 }

@@ -15,6 +15,7 @@ import { RUN } from '../specs/run.js'
 import { SHOW } from '../specs/show.js'
 import { SIMULATE } from '../specs/simulate.js'
 import type { CommandSpec } from '../specs/spec.js'
+import { TORTURE } from '../specs/torture.js'
 import { TUNE } from '../specs/tune.js'
 
 export type { CommandSpec, OptionSpec } from '../specs/spec.js'
@@ -33,6 +34,7 @@ const MAIN_COMMANDS: readonly CommandSpec[] = [
   TUNE,
   FENCE,
   SIMULATE,
+  TORTURE,
   COMPLETION,
 ]
 
