@@ -98,15 +98,15 @@ export function unreleasedKeysError(keys: readonly string[]): StoreUnavailableEr
 
 const unconfirmedRelease = (key: string) => `the store did not confirm the release of ${JSON.stringify(key)}`
 
-const LOSS_DESCRIPTIONS: Record<LossReason, string> = {
+const lossDescriptions = (): Record<LossReason, string> => ({
   expired: 'it expired before it could be renewed',
   taken: 'another owner holds the key (the lease may have been revoked by force)',
   missing: 'the store no longer has it (revoked by force, deleted, flushed, or lost in a restart)',
   session: 'its session with the server ended',
   revoked: 'it was revoked',
-  'max-hold': 'the maximum hold time (maxHoldMs) was reached',
+  'max-hold': `the maximum hold time (${optionName('maxHoldMs')}) was reached`,
   closed: 'its Leases instance was closed',
-}
+})
 
 export interface LossDetails {
   readonly key: string
@@ -124,7 +124,7 @@ export function lostError(details: LossDetails, lastError?: unknown): LeaseLostE
   const failed =
     reason === 'expired' && lastError !== undefined ? `; the last renewal failed: ${errorMessage(lastError)}` : ''
   const lease = `the lease on ${JSON.stringify(key)} (fence ${fence})`
-  const message = `lost ${lease} after ${formatMs(heldForMs)}: ${LOSS_DESCRIPTIONS[reason]}${late}${failed}`
+  const message = `lost ${lease} after ${formatMs(heldForMs)}: ${lossDescriptions()[reason]}${late}${failed}`
   return new LeaseLostError(message, details, lastError === undefined ? {} : { cause: lastError })
 }
 
