@@ -91,6 +91,7 @@ export class Leases implements AsyncDisposable {
       runner: options.reentrant ? new ReentrantRunner() : EXCLUSIVE_RUNNER,
       assertOpen: () => this.#assertOpen(),
       start: this.#start.bind(this),
+      traceWait: (name) => this.#registry.tracer?.startWait({ namespace: this.#settings.namespace, name }, store.name),
       cancelOnClose: (task) => this.#registry.acquisitions.push(task),
     }
     if (options.observe) this.observe(options.observe)

@@ -173,6 +173,8 @@ export interface AcquireRequest {
   readonly waitMs: number
   readonly signal: AbortSignal | undefined
   readonly label: string
+  /** Set if this is one of many acquisitions in a wait that the caller traces as a whole. */
+  readonly untraced?: boolean
 }
 
 export function resolveSettings(store: Store, options: LeasesOptions, observers: Observers): Settings {

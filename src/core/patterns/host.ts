@@ -5,6 +5,7 @@ import * as check from '../../util/validate.js'
 import type { Refusal } from '../acquisition.js'
 import { ActiveLease } from '../active-lease.js'
 import type { AcquireRequest, OptionsResolver, Settings } from '../options.js'
+import type { WaitTrace } from '../tracing.js'
 import type { WorkRunner } from './reentrancy.js'
 
 export type AcquireResult = ActiveLease | Refusal
@@ -30,6 +31,7 @@ export interface PatternHost {
     keepAlive: boolean,
     onResult: (result: AcquireResult) => void,
   ): Cancellable
+  traceWait(key: string): WaitTrace | undefined
   /** Cancels `task` when `close()` is called, unless it was removed first. */
   cancelOnClose(task: Cancellable): { remove(): void }
 }

@@ -51,8 +51,12 @@ export class PermitQueue {
     const { clock } = this.#host.settings.environment
     const { waitMs, signal } = request
     this.#lingering?.abort()
+    let trace = this.#host.traceWait(this.#permits.key)
     return new Promise((resolve) => {
       const settle = (result: AcquireResult) => {
+        const attempts = this.#current?.waiter === waiter ? this.#current.search.attempts : 0
+        trace?.end(attempts, 'isBusy' in result ? result : undefined)
+        trace = undefined
         position.remove()
         timer?.cancel()
         unsubscribe()

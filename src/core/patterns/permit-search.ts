@@ -117,7 +117,7 @@ export class PermitSearch {
     if (this.isStopped) return void onEnd()
     this.attempts++
     try {
-      const request = { ...this.#request, waitMs, signal: undefined }
+      const request = { ...this.#request, waitMs, signal: undefined, untraced: true }
       acquisition = this.#host.start(permitKey(this.#permits.key, index), request, this.#keepAlive, onResult)
       this.#acquisitions.add(acquisition)
     } catch (error) {
