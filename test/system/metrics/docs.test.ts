@@ -1,4 +1,4 @@
-/** Checks the metric list and the alert rules in `docs/reference/metrics.md`. */
+/** Checks the metric list in `docs/reference/metrics.md`, and the example alert rules. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -8,10 +8,9 @@ import { after, test } from 'node:test'
 import { RUN_METRICS } from '../../../src/cli/metrics/run-metrics.js'
 import { METRICS, type Metric } from '../../../src/metrics/table.js'
 import { withPromtool } from '../../support/promtool.js'
-import { codeBlocks } from '../../support/repository/markdown.js'
 
 const page = readFileSync(new URL('../../../../docs/reference/metrics.md', import.meta.url), 'utf8')
-const rules = codeBlocks('docs/reference/metrics.md', page).find(({ language }) => language === 'yaml')?.code ?? ''
+const rules = readFileSync(new URL('../../../../examples/prometheus-alerts.yml', import.meta.url), 'utf8')
 const metrics: Metric[] = [...Object.values(METRICS), ...Object.values(RUN_METRICS)]
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-rules-'))
@@ -24,7 +23,7 @@ test('the page lists every metric and label value, and no unknown metric', () =>
     for (const value of label?.values ?? []) assert.ok(page.includes(`\`${value}\``), `${name} ${value}`)
   }
   const names = new Set(metrics.map(({ name }) => name))
-  const unknownNames = [...page.matchAll(/holdfast_\w+/g)]
+  const unknownNames = [...(page + rules).matchAll(/holdfast_\w+/g)]
     .map(([name]) => name.replace(/_bucket$/, ''))
     .filter((name) => !names.has(name))
   assert.deepEqual(unknownNames, [])
@@ -55,11 +54,12 @@ test('promtool accepts the alert rules', withPromtool, () => {
     encoding: 'utf8',
   })
   assert.equal(status, 0, stderr)
-  assert.match(stdout, /6 rules found/)
+  assert.match(stdout, /7 rules found/)
 })
 
 test('no alert fires on healthy data, and each problem fires only its own alert', withPromtool, () => {
   const healthy = {
+    'holdfast_leases_held{key="leader"}': '1x130',
     'holdfast_last_success_timestamp_seconds{file="nightly",key="k"}': '0+60x130',
     'holdfast_lease_lost_total{reason="expired"}': '3x130',
     'holdfast_lease_lost_total{reason="closed"}': '0+1x130',
@@ -67,9 +67,9 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
     'holdfast_acquire_wait_seconds_bucket{le="60"}': '0+10x130',
     'holdfast_acquire_wait_seconds_bucket{le="300"}': '0+10x130',
     'holdfast_acquire_wait_seconds_bucket{le="+Inf"}': '0+10x130',
-    'holdfast_heartbeat_latency_seconds_bucket{le="0.5"}': '0+20x130',
-    'holdfast_heartbeat_latency_seconds_bucket{le="1"}': '0+20x130',
-    'holdfast_heartbeat_latency_seconds_bucket{le="+Inf"}': '0+20x130',
+    'holdfast_heartbeat_ttl_ratio_bucket{le="0.1"}': '0+20x130',
+    'holdfast_heartbeat_ttl_ratio_bucket{le="0.25"}': '0+20x130',
+    'holdfast_heartbeat_ttl_ratio_bucket{le="+Inf"}': '0+20x130',
     'holdfast_acquire_attempts_total{outcome="unavailable"}': '7x130',
   }
   assert.deepEqual(alertsAfter(healthy), [])
@@ -84,8 +84,9 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
   ])
   const late = { 'holdfast_acquire_wait_seconds_bucket{le="60"}': '0+8x130' }
   assert.deepEqual(alertsAfter({ ...healthy, ...late }), ['WaitingLong'])
-  const slow = { 'holdfast_heartbeat_latency_seconds_bucket{le="0.5"}': '0+2x130' }
+  const slow = { 'holdfast_heartbeat_ttl_ratio_bucket{le="0.1"}': '0+2x130' }
   assert.deepEqual(alertsAfter({ ...healthy, ...slow }), ['HeartbeatSlow'])
+  assert.deepEqual(alertsAfter({ ...healthy, 'holdfast_leases_held{key="leader"}': '1x100 0x29' }), ['NoLeader'])
   const unavailable = { 'holdfast_acquire_attempts_total{outcome="unavailable"}': '0+5x130' }
   assert.deepEqual(alertsAfter({ ...healthy, ...unavailable }), ['StoreUnavailable'])
 })

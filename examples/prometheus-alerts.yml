@@ -1,0 +1,46 @@
+groups:
+  - name: holdfast
+    rules:
+      - alert: LeaseLost
+        expr: increase(holdfast_lease_lost_total{reason!="closed"}[1h]) > 0 or holdfast_last_run_outcome{outcome="lost"} == 1
+        annotations:
+          summary: A lease was lost on {{ $labels.instance }}, so its work may be incomplete.
+      - alert: HeartbeatSlow
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(holdfast_heartbeat_ttl_ratio_bucket[5m]))) > 0.1
+        # Longer than the range, so that one slow renewal cannot fire it.
+        for: 10m
+        annotations:
+          summary: The heartbeat p99 of {{ $labels.job }} exceeds a tenth of the TTL. Run holdfast tune.
+      - alert: WaitingLong
+        expr: histogram_quantile(0.9, sum by (job, le) (rate(holdfast_acquire_wait_seconds_bucket[15m]))) > 60
+        for: 15m
+        annotations:
+          summary: A tenth of the acquisitions of {{ $labels.job }} wait for more than a minute.
+      - alert: StoreUnavailable
+        expr: increase(holdfast_acquire_attempts_total{outcome="unavailable"}[10m]) > 0
+        for: 10m
+        annotations:
+          summary: Acquisitions on {{ $labels.instance }} keep failing. Run holdfast doctor.
+
+  # Replace "leader" with the key of your election, or remove this group.
+  - name: holdfast-election
+    rules:
+      # Also fires if every candidate is down.
+      - alert: NoLeader
+        expr: absent(holdfast_leases_held{key="leader"} > 0)
+        for: 2m
+        annotations:
+          summary: No process is the leader.
+
+  # Replace "nightly" with the name of your --metrics-file, or remove this group.
+  - name: holdfast-cron
+    rules:
+      # Also fires if the job was skipped because the key was held.
+      - alert: JobNotDone
+        expr: time() - holdfast_last_success_timestamp_seconds{file="nightly"} > 26 * 3600
+        annotations:
+          summary: The job {{ $labels.file }} has not completed for 26 hours.
+      - alert: JobNeverSeen
+        expr: absent(holdfast_last_success_timestamp_seconds{file="nightly"})
+        annotations:
+          summary: The job {{ $labels.file }} has written no metrics.
