@@ -21,7 +21,7 @@ let packed: Awaited<ReturnType<typeof pack>>
 before(async () => {
   packed = await pack(directory)
   await npm(['install', '--ignore-scripts', packed.tarball], app)
-  for (const name of ['@types/node', 'prom-client']) linkPackage(app, name)
+  for (const name of ['@types/node', 'prom-client', '@opentelemetry/api']) linkPackage(app, name)
 })
 after(() => rmSync(directory, { recursive: true, force: true }))
 
@@ -40,7 +40,9 @@ const WITHOUT_NODE_SQLITE = process.getBuiltinModule('node:sqlite') ? ['--no-exp
 const IMPORTS = `
 import { AcquireTimeoutError, createLeases } from 'holdfast'
 import { prometheus } from 'holdfast/metrics'
+import { openTelemetry } from 'holdfast/opentelemetry'
 import { sqliteStore } from 'holdfast/sqlite'
+import { trace } from '@opentelemetry/api'
 import { register } from 'prom-client'
 `
 const toRequire = (code: string) => code.replace(/import (.+) from (.+)/g, 'const $1 = require($2)')
@@ -51,6 +53,8 @@ async function scenario() {
   const first = open()
   const second = open()
   prometheus(first)
+  openTelemetry(first)
+  openTelemetry(second, { tracer: trace.getTracer('app') })
   const error = await first.run('job', () => second.acquire('job', { waitMs: 0 }).catch((error) => error))
   const fence = await second.run('job', async (lease) => lease.fence)
   const metrics = await register.metrics()
@@ -310,14 +314,19 @@ describe('bundles', () => {
   })
 })
 
-test('without prom-client, holdfast/metrics loads and prometheus() says what to install', async () => {
+test('without their packages, prometheus() and openTelemetry() say what to install', async () => {
   const cwd = writeFiles(join(directory, 'bare'), {
     'main.mjs': `
       import { createLeases } from 'holdfast'
       import { memoryStore } from 'holdfast/memory'
       import { prometheus } from 'holdfast/metrics'
-      try { prometheus(createLeases(memoryStore())) } catch (error) { console.log(error.code, error.message) }`,
+      import { openTelemetry } from 'holdfast/opentelemetry'
+      for (const report of [prometheus, openTelemetry])
+        try { report(createLeases(memoryStore())) } catch (error) { console.log(error.code, error.message) }`,
   })
   cpSync(installed, join(cwd, 'node_modules/holdfast'), { recursive: true })
-  assert.match(await node(['main.mjs'], cwd), /^ERR_LEASE_UNSUPPORTED .*npm install prom-client/)
+  assert.match(
+    await node(['main.mjs'], cwd),
+    /^ERR_LEASE_UNSUPPORTED .*npm install prom-client\n.*npm install @opentelemetry/,
+  )
 })

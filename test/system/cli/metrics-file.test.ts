@@ -47,11 +47,12 @@ class Job {
   }
 }
 
-/** The metric names and labels that dashboards rely on. The first six are shared with `holdfast/metrics`. */
+/** The metric names and labels that dashboards rely on. The first seven are shared with `holdfast/metrics`. */
 const CONTRACT = {
   holdfast_acquire_attempts_total: 'file,key,outcome',
   holdfast_acquire_wait_seconds: 'file,key,le',
   holdfast_heartbeat_latency_seconds: 'file,key,le',
+  holdfast_heartbeat_ttl_ratio: 'file,key,le',
   holdfast_lease_acquired_total: 'file,key',
   holdfast_lease_hold_seconds: 'file,key,le',
   holdfast_lease_lost_total: 'file,key,reason',
@@ -66,6 +67,15 @@ const CONTRACT = {
   holdfast_last_success_timestamp_seconds: 'file,key',
   holdfast_runs_total: 'file,key,outcome',
 }
+
+test('an uncaught exception is recorded as a fault', async () => {
+  const job = new Job()
+  const preload = join(cli.directory, 'crash.cjs')
+  writeFileSync(preload, "process.on('SIGURG', () => { throw new Error('crash') })")
+  const args = job.args(job.name, '--', 'sh', '-c', 'kill -URG $PPID; sleep 60')
+  assert.equal((await cli.spawn(process.execPath, ['--require', preload, MAIN, ...args]).ended).code, 70)
+  assert.deepEqual([job.outcomes(), job.value('holdfast_last_run_exit_code')], [{ fault: 1 }, 70])
+})
 
 describe('one run', () => {
   const job = new Job()

@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { recommend } from '../../../src/cli/tune/recommend.js'
+import { summarize } from '../../../src/cli/tune/renewals.js'
+
+const REDIS = { name: 'redis', traits: { expiry: 'server-clock', ttlMaxMs: 30_000 } } as const
+const LIMITED = { ...REDIS, traits: { ...REDIS.traits, ttlMaxMs: 4_000 } }
+const POSTGRES = { name: 'postgres', traits: { expiry: 'session', ttlMaxMs: 30_000 } } as const
+const ZOOKEEPER = { name: 'zookeeper', traits: { expiry: 'session', ttlMaxMs: 15_000 } } as const
+
+for (const [store, p99Ms, pauseMs, targetMs, expected] of [
+  [REDIS, 20, 0, undefined, [10_000, 'default', 10_000, null]],
+  [REDIS, 510, 0, undefined, [11_000, 'latency', 11_000, null]],
+  [REDIS, 2_000, 0, undefined, [30_000, 'latency', 30_000, null]],
+  [REDIS, 1, 8_000, undefined, [25_000, 'pause', 25_000, null]],
+  [REDIS, 1, 20_000, undefined, [61_000, 'pause', 61_000, 61_000]],
+  [REDIS, 20, 0, 3_500, [3_000, 'failover', 3_000, null]],
+  [REDIS, 510, 0, 3_000, [6_000, 'latency', 6_000, null]],
+  [LIMITED, 2, 0, undefined, [4_000, 'store', 4_000, null]],
+  [POSTGRES, 1, 0, 10_000, [8_000, 'failover', 10_000, null]],
+  [ZOOKEEPER, 1, 0, undefined, [10_000, 'default', 17_000, null]],
+  [ZOOKEEPER, 1, 0, 8_000, [6_000, 'failover', 8_000, 6_000]],
+  [ZOOKEEPER, 1, 8_000, undefined, [25_000, 'pause', 27_000, 25_000]],
+] as const) {
+  test(`${store.name}: p99 ${p99Ms} ms, pause ${pauseMs} ms, failover target ${targetMs}`, () => {
+    const { ttlMs, limitedBy, failoverMs, maxTtlMs } = recommend({ p99Ms, pauseMs }, store, targetMs)
+    assert.deepEqual([ttlMs, limitedBy, failoverMs, maxTtlMs], expected)
+  })
+}
+
+test('an outlier is the p99 until there are 100 samples, and is always in the histogram', () => {
+  const withOutlier = (count: number) => summarize({ latencies: [4, ...Array(count - 1).fill(2)], failures: 0 })
+  const [few, enough] = [withOutlier(99), withOutlier(100)]
+  assert.deepEqual([few.p99Ms, few.enoughSamples, enough.p99Ms, enough.enoughSamples], [4, false, 2, true])
+  assert.equal(enough.histogram.map(({ upToMs, count }) => `${upToMs}:${count}`).join(' '), '2:99 3:0 5:1')
+})
