@@ -1,0 +1,47 @@
+import { execFile } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { KINDS, type Kind } from '../src/cli/specs/torture.js'
+import { launchDeployment } from '../src/cli/torture/deployments/launch.js'
+import { connect } from '../src/connect/index.js'
+import { DEFAULTS } from '../src/index.js'
+import type { BurstResult } from './support/burst-worker.js'
+import { formatNumber, table } from './support/table.js'
+
+export const summary = '10,000 keys at once and 10,000 waiters for one key, from a cold start: [kind…, all]'
+
+const WORKER = fileURLToPath(new URL('./support/burst-worker.js', import.meta.url))
+
+export async function run(kinds: readonly string[]): Promise<void> {
+  const unknown = kinds.find((kind) => !KINDS.includes(kind as Kind))
+  if (unknown) throw new Error(`unknown kind ${JSON.stringify(unknown)}. Valid kinds: ${KINDS.join(', ')}`)
+  const rows: string[][] = []
+  for (const kind of kinds.length > 0 ? kinds : KINDS) {
+    const { urls, end } = await launchDeployment(kind as Kind, DEFAULTS.ttlMs)
+    try {
+      // Wait for the restart grace period.
+      await using leases = await connect(urls.length > 1 ? urls : urls[0], { onWarning() {} })
+      await leases.run('ready', () => {})
+      rows.push(await measure(kind, 'keys', kind === 'redis' ? 100_000 : 10_000, urls))
+      rows.push(await measure(kind, 'waiters', 10_000, urls))
+    } catch (error) {
+      console.error(`${kind} failed: ${error}`)
+      process.exitCode = 1
+    } finally {
+      await end()
+    }
+  }
+  console.log(table(['Store', 'Burst', 'Served in (s)', 'Client CPU (s)', 'CPU × a tenth', 'Peak MB'], rows))
+}
+
+/** Compares a burst with one of a tenth of its size. The worker fails if a call is rejected or a lease is lost. */
+async function measure(kind: string, shape: string, count: number, urls: readonly string[]): Promise<string[]> {
+  const burst = async (size: number): Promise<BurstResult> =>
+    JSON.parse((await promisify(execFile)(process.execPath, [WORKER, shape, String(size), ...urls])).stdout)
+  const tenth = await burst(count / 10)
+  const { seconds, cpuSeconds, peakMb } = await burst(count)
+  const figures = [seconds, cpuSeconds, cpuSeconds / tenth.cpuSeconds, peakMb].map(formatNumber)
+  const row = [kind, `${formatNumber(count)} ${shape}`, ...figures]
+  console.error(row.join('  '))
+  return row
+}
