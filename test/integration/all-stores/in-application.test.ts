@@ -1,6 +1,7 @@
 /** How each store behaves inside an application: request contexts, event loop stalls and failovers. */
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -166,6 +167,38 @@ describe('failover', { concurrency: true }, () => {
       const { state } = waiter
       await promote?.()
       assert.deepEqual([state, await run], ['pending', 'done'])
+    })
+  }
+})
+
+describe('patterns', { concurrency: true }, () => {
+  for (const name of Object.keys(BACKENDS)) {
+    test(`${name}: replicas share slots, permits, groups and leadership`, async (t) => {
+      const replicas = [open(t, name), open(t, name), open(t, name)]
+      const ticks: number[] = []
+      for (let tick = 0; tick < 5; tick++)
+        for (const leases of replicas) await leases.once('cron', { slot: new Date(tick) }, () => ticks.push(tick))
+      assert.deepEqual(ticks, [0, 1, 2, 3, 4])
+
+      let holders = 0
+      let peak = 0
+      const work = async () => {
+        peak = Math.max(peak, ++holders)
+        await until('both permits are used', async () => peak >= 2)
+        holders--
+      }
+      await Promise.all([...replicas, ...replicas].map((leases) => leases.semaphore('pool', { limit: 2 }).run(work)))
+      assert.equal(peak, 2)
+
+      await Promise.all(replicas.map((leases, i) => leases.runAll(i % 2 ? ['a', 'b'] : ['b', 'a'], () => {})))
+
+      const elections = replicas.map((leases) => leases.elect('leader', ({ signal }) => once(signal, 'abort')))
+      for (const _ of elections) {
+        await until('a candidate leads', async () => elections.some(({ isLeader }) => isLeader))
+        const [leader, another] = elections.filter(({ isLeader }) => isLeader)
+        assert.equal(another, undefined)
+        await leader?.stop()
+      }
     })
   }
 })

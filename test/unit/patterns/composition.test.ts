@@ -13,7 +13,7 @@ onFixture('transfers in opposite directions both complete', async ({ leases, oth
   assert.deepEqual(await env.runUntil(Promise.all(transfers)), [1, 1])
 })
 
-onFixture('one waitMs covers all keys, and a failure releases them', async ({ leases, others, env, ownerOf }) => {
+onFixture('B030: one waitMs covers all keys; a failure releases them', async ({ leases, others, env, ownerOf }) => {
   void others.run('a', () => sleep(env.clock, 300))
   await others.acquire('b')
   await assert.rejects(env.runUntil(leases.acquireAll(['b', 'a'], { waitMs: 500 })), { key: 'b' })

@@ -37,7 +37,7 @@ onElection('resign renews until the callback returns, then hands over', async ({
 })
 
 onElection(
-  'campaigns through outages and keeps the process alive until stopped',
+  'B114: campaigns through outages and keeps the process alive until stopped',
   async ({ leases, store, env }) => {
     const fences: bigint[] = []
     store.fail('none')
@@ -75,6 +75,20 @@ onElection(
   },
   ['HOLDFAST_ELECTION_ERROR', 'HOLDFAST_ELECTION_ERROR'],
 )
+
+onElection('B189: a blocked renewal does not delay the end of a term', async ({ leases, store, advance }) => {
+  const terms: Lease[] = []
+  const election = leases.elect('k', (lease) => terms.push(lease) && lead(lease))
+  store.delayReplies(2_000, 'renew')
+  await advance(990)
+  assert.deepEqual([election.isLeader, terms[0]?.signal.reason.reason], [false, 'expired'])
+  store.heal()
+  await advance(3_000)
+  assert.deepEqual(
+    terms.map(({ held }) => held),
+    [false, true],
+  )
+})
 
 for (const method of ['stop', 'resign'] as const) {
   onElection(`the callback can await ${method}()`, async ({ leases, env, ownerOf }) => {

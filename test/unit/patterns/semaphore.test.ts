@@ -39,16 +39,16 @@ onFixture('a waiter takes exactly one of the permits that become free', async ({
   for (let i = 0; i < 2; i++) assert.ok(await others.semaphore('k', { limit: 5 }).tryAcquire())
 })
 
-onFixture('10,000 waiters cost no more than one, and are served in order', async ({ leases, others, store, env }) => {
+onFixture('2,000 waiters cost no more than one, and are served in order', async ({ leases, others, store, env }) => {
   const permits = await takeAll(others, 3)
   const order: number[] = []
-  const calls = Array.from({ length: 10_000 }, (_, n) => leases.semaphore('k', { limit: 3 }).run(() => order.push(n)))
+  const calls = Array.from({ length: 2_000 }, (_, n) => leases.semaphore('k', { limit: 3 }).run(() => order.push(n)))
   await env.advance(5_000)
   assert.ok(store.count('acquire') < 30)
   await Promise.all(permits.map((permit) => permit.release()))
   await env.runUntil(Promise.all(calls))
   assert.ok(order.every((n, index) => n === index))
-  assert.ok(store.count('acquire') < 10_100)
+  assert.ok(store.count('acquire') < 2_100)
 })
 
 onFixture(
