@@ -1,4 +1,6 @@
 import { assertDetachable, readToken, renewDetached, reportResult } from '../detached-lease.js'
+import { usageError } from '../exit.js'
+import { formatDuration } from '../output/duration.js'
 import type { Parsed } from '../parser/args.js'
 import { positiveDurationOption } from '../run/request.js'
 import { resolveTarget } from '../stores/target.js'
@@ -11,6 +13,13 @@ export async function renew(parsed: Parsed): Promise<number> {
   const lease = { ...token, ttlMs: positiveDurationOption(parsed, 'ttl') ?? token.ttlMs }
   return withLeases(target, async (_leases, store) => {
     assertDetachable(store, lease)
-    return reportResult(parsed, target, lease, await renewDetached(store, lease))
+    const result = await renewDetached(store, lease)
+    // etcd cannot change a TTL, and the script must not rely on time that it did not get.
+    if (result.kind === 'renewed' && lease.ttlMs > Math.max(result.ttlMs, token.ttlMs))
+      throw usageError(
+        `${target.location} renewed the lease for only ${formatDuration(result.ttlMs)}; ` +
+          'give the longer --ttl to holdfast acquire',
+      )
+    return reportResult(parsed, target, lease, result)
   })
 }

@@ -20,6 +20,13 @@ describe('etcds://', () => {
 
   test('acquire, renew and release', () => exerciseDetachedLease(cli, env))
 
+  test('renew fails if it cannot provide a longer TTL', async () => {
+    const { owner } = JSON.parse((await cli.run(['acquire', '--json', '--ttl', '30s', 'fixed'], { env })).stdout)
+    const { code, stderr } = await cli.run(['renew', '--ttl', '5m', 'fixed'], { env: { ...env, HOLDFAST_OWNER: owner } })
+    assert.equal(code, 64, stderr)
+    assert.match(stderr, /renewed the lease for only 30s/)
+  })
+
   test('reports errors in one line without the password', async () => {
     for (const [url, code, expected] of [
       [store.replace(/:[^:@/]*@/, ':secret@'), 69, /authentication failed/],
