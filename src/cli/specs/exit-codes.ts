@@ -8,6 +8,10 @@ export interface ExitCode {
   readonly meaning: string
 }
 
+/** The commands that use a store, other than `run` and `elect`. */
+const STORE_COMMANDS = ['leader', 'acquire', 'renew', 'release', 'ls', 'show', 'revoke', 'doctor', 'tune', 'torture']
+const OFFLINE_COMMANDS = ['fence', 'simulate', 'completion', 'help']
+
 /** Exit codes for `--help` and the manual page. A test compares docs/reference/cli.md with this table. */
 export const EXIT_CODES: readonly ExitCode[] = [
   {
@@ -17,78 +21,55 @@ export const EXIT_CODES: readonly ExitCode[] = [
   },
   {
     code: '128 + n',
-    commands: ['run', 'leader', 'acquire', 'ls', 'show', 'revoke', 'doctor', 'simulate'],
+    commands: ['run', 'leader', 'acquire', 'ls', 'show', 'revoke', 'doctor', 'simulate', 'tune', 'torture'],
     meaning: 'signal n ended the command, wait, watch, prompt or simulation (129: HUP, 130: INT, 137: KILL, 143: TERM)',
   },
   {
     code: `${EXIT.ok}`,
-    commands: [
-      'elect',
-      'leader',
-      'acquire',
-      'renew',
-      'release',
-      'ls',
-      'show',
-      'revoke',
-      'doctor',
-      'fence',
-      'simulate',
-      'completion',
-      'help',
-    ],
+    commands: ['elect', ...STORE_COMMANDS, ...OFFLINE_COMMANDS],
     meaning: 'success',
   },
   {
     code: `${EXIT.no}`,
-    commands: ['leader', 'show', 'revoke', 'simulate'],
-    meaning: 'the key is not held, `revoke --force` was not confirmed, or `simulate` found a violation',
+    commands: ['leader', 'show', 'revoke', 'simulate', 'tune', 'torture'],
+    meaning:
+      'the key is not held, `revoke --force` was not confirmed, `tune --failover` cannot be met, ' +
+      'or `simulate` or `torture` found a violation',
   },
   { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },
   {
     code: `${EXIT.unavailable}`,
-    commands: ['run', 'leader', 'acquire', 'renew', 'release', 'ls', 'show', 'revoke', 'doctor'],
+    commands: ['run', ...STORE_COMMANDS],
     meaning: 'the store is unavailable, so the state of the key is unknown',
   },
   { code: `${EXIT.software}`, meaning: 'internal error; set `HOLDFAST_DEBUG=1` for a stack trace' },
   {
     code: `${EXIT.output}`,
-    commands: [
-      'leader',
-      'acquire',
-      'renew',
-      'release',
-      'ls',
-      'show',
-      'revoke',
-      'doctor',
-      'fence',
-      'simulate',
-      'completion',
-      'help',
-    ],
+    commands: [...STORE_COMMANDS, ...OFFLINE_COMMANDS],
     meaning: 'writing to stdout failed, so the output is incomplete; a closed pipe is not an error',
   },
   {
     code: `${EXIT.held}`,
-    commands: ['run', 'acquire'],
-    meaning: 'the key was held or the store was not ready when the wait ended, or `run --once-per` has already run',
+    commands: ['run', 'acquire', 'tune', 'torture'],
+    meaning:
+      'the key was held or the store was not ready when the wait ended, `run --once-per` has already run, ' +
+      'or `torture` was inconclusive',
   },
   {
     code: `${EXIT.lost}`,
-    commands: ['run', 'elect', 'renew', 'release'],
+    commands: ['run', 'elect', 'renew', 'release', 'tune'],
     meaning: 'the lease was lost while the command ran, or before `renew` or `release`',
   },
   {
     code: `${EXIT.unsafe}`,
-    commands: ['run', 'elect', 'leader', 'acquire', 'renew', 'release', 'ls', 'show', 'revoke', 'doctor'],
+    commands: ['run', 'elect', ...STORE_COMMANDS],
     meaning:
       'the store is unsafe: for example, a corrupt or foreign file, a network file system, a replica, ' +
       'Redis with eviction, or a connection pooler',
   },
   {
     code: `${EXIT.notExecutable}, ${EXIT.notFound}`,
-    commands: ['run', 'elect'],
+    commands: ['run', 'elect', 'tune'],
     meaning: 'the command is not executable (126) or was not found (127)',
   },
 ]

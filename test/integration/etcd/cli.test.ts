@@ -22,7 +22,9 @@ describe('etcds://', () => {
 
   test('renew fails if it cannot provide a longer TTL', async () => {
     const { owner } = JSON.parse((await cli.run(['acquire', '--json', '--ttl', '30s', 'fixed'], { env })).stdout)
-    const { code, stderr } = await cli.run(['renew', '--ttl', '5m', 'fixed'], { env: { ...env, HOLDFAST_OWNER: owner } })
+    const { code, stderr } = await cli.run(['renew', '--ttl', '5m', 'fixed'], {
+      env: { ...env, HOLDFAST_OWNER: owner },
+    })
     assert.equal(code, 64, stderr)
     assert.match(stderr, /renewed the lease for only 30s/)
   })
