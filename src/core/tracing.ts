@@ -1,4 +1,4 @@
-/** Internal hooks for `holdfast/opentelemetry`. Events cannot report a cancelled wait or set the context of the work. */
+/** Internal hooks for `holdfast/opentelemetry`. Events cannot report a cancelled wait or wrap the work. */
 import type { LeaseLostError } from '../errors.js'
 import type { Key } from '../store.js'
 import type { ReleaseResult } from './lease.js'

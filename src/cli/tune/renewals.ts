@@ -18,7 +18,7 @@ export interface Heartbeat {
   readonly histogram: readonly { readonly upToMs: number; readonly count: number }[]
 }
 
-/** Times the renewals of one lease. They are sent one at a time, since concurrent ones could queue behind each other. */
+/** Times the renewals of one lease, one at a time, since concurrent ones could queue behind each other. */
 export class Renewals {
   readonly latencies: number[] = []
   failures = 0
