@@ -1,7 +1,7 @@
 import { type Backend, INITIAL_TTL_MS } from '../sql-session/backend.js'
 import type { SessionSettings } from '../sql-session/options.js'
 import { type MysqlConnect, open } from './driver.js'
-import { describeError, ERRNO, errnoOf } from './errors.js'
+import { describeError, ERRNO, errnoOf, isServerLimit } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
 import { lockOperations } from './queries.js'
 import { isLockConflict, sessionRecords } from './records.js'
@@ -22,12 +22,15 @@ const SETTINGS = [
 export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): Backend => ({
   name: 'mysql',
   product: 'MySQL',
+  // Checks take turns with acquisitions, which the core holds back only while renewals are queued.
+  tuning: { maxRenewals: 512 },
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isServerError: (error) => errnoOf(error) !== null,
   describeError,
   isFenceTableUnavailable,
   isLockConflict,
+  isServerLimit,
   records: sessionRecords,
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },
 

@@ -52,9 +52,34 @@ export function errnoOf(error: unknown): number | null {
   return typeof errno === 'number' && typeof sqlState === 'string' && !FATAL.includes(errno) ? errno : null
 }
 
+interface WrappedError {
+  readonly cause?: unknown
+  readonly message?: unknown
+  readonly meta?: {
+    readonly code?: unknown
+    readonly driverAdapterError?: { readonly cause?: { readonly originalCode?: unknown } }
+  }
+}
+
+/** Returns the server's error number, which Prisma and Vitess report in their own ways, or 0 if there is none. */
+export function serverErrno(error: unknown, depth = 0): number {
+  if (!error || depth > 3) return 0
+  const { meta, message, cause } = error as WrappedError
+  const reported =
+    errnoOf(error) ??
+    meta?.driverAdapterError?.cause?.originalCode ??
+    meta?.code ??
+    /\(errno (\d+)\) \(sqlstate /.exec(String(message))?.[1]
+  return Number(reported) || serverErrno(cause, depth + 1)
+}
+
+export const isServerLimit = (error: unknown): boolean =>
+  [ERRNO.tooManyConnections, ERRNO.tooManyUserConnections, ERRNO.userLimitReached].includes(serverErrno(error))
+
 const PASSWORD = 'the password has expired; run ALTER USER with IDENTIFIED BY or PASSWORD EXPIRE NEVER'
 const LOCKED = 'the account is locked; run ALTER USER … ACCOUNT UNLOCK'
-const CONNECTION_USAGE = 'each process uses one connection, plus one per contended key, up to its connection limit'
+const CONNECTION_USAGE =
+  'with named locks, each process uses one connection, plus one per contended key, up to its connection limit'
 
 const EXPLANATIONS: Readonly<Record<number, string>> = {
   [ERRNO.tooManyConnections]: `too many connections; raise max_connections (${CONNECTION_USAGE})`,

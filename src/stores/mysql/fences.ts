@@ -139,12 +139,18 @@ async function readBuckets(session: Executor, requests: readonly FenceRequest[])
   return { limit: BigInt(limit), highest: BigInt(highest), overLimit: new Set(overLimit.map(Number)) }
 }
 
-/** Ensures that later tokens of the key exceed `floor`. */
-export async function raiseFence(session: Executor, { id, floor }: FenceRequest): Promise<void> {
+/** Ensures that later tokens of each key exceed its floor. */
+export async function raiseFences(session: Executor, requests: readonly FenceRequest[]): Promise<undefined[]> {
+  // CASE takes the first match, which must be the bucket's highest floor.
+  const cases = [...requests]
+    .sort((a, b) => Number(b.floor - a.floor))
+    .map(({ id, floor }) => `WHEN ${bucketOf(id)} THEN ${BigInt(floor)}`)
   await queryTable(
     session,
-    `UPDATE ${TABLE} SET fence = GREATEST(fence, ${BigInt(floor)}) WHERE bucket = ${bucketOf(id)}`,
+    `UPDATE ${TABLE} SET fence = GREATEST(fence, CASE bucket ${cases.join(' ')} END) ` +
+      `WHERE bucket IN (${requests.map(({ id }) => bucketOf(id)).join(', ')})`,
   )
+  return requests.map(() => undefined)
 }
 
 async function queryTable(session: Executor, text: string): Promise<QueryResult> {

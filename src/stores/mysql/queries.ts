@@ -11,7 +11,7 @@ import type {
   LockOperations,
   Operation,
 } from '../sql-session/operations.js'
-import { ensureFenceTable, issueFence, issueFenceBatch, raiseFence, TABLE_LOCKED } from './fences.js'
+import { ensureFenceTable, issueFence, issueFenceBatch, raiseFences, TABLE_LOCKED } from './fences.js'
 import { SESSION_LOCK, TABLE } from './keys.js'
 
 const TRUE = '1'
@@ -48,7 +48,7 @@ export const lockOperations = (isFenced: boolean): LockOperations => ({
   acquire: (session, requests) => acquire(session, requests, isFenced),
   check,
   release,
-  raiseFence: async (session, requests) => requests.map((request) => raiseFence(session, request)),
+  raiseFence: raiseFences,
 })
 
 /** Blocks in the server's queue, and returns whether the lock was granted. */
@@ -79,18 +79,25 @@ interface Holder {
  */
 const IS_BLOCKED = "state REGEXP '^Waiting for (table|global read lock|backup lock|commit lock|.*metadata lock)'"
 
-/** Finds the holder in the process list. Without the PROCESS privilege, another user's connection shows only its ID. */
-export async function describeHolder(session: Executor, id: string): Promise<Holder> {
+/** Finds holders in the process list. Without the PROCESS privilege, another user's connection shows only its ID. */
+export async function describeHolders(session: Executor, locks: readonly LockRef[]): Promise<Map<string, Holder>> {
+  if (locks.length === 0) return new Map()
+  const pids = await evaluate(session, locks, (id) => `IS_USED_LOCK('${id}')`)
   const { rows } = await session.query({
-    text: `SELECT
-        IF(info LIKE 'UPDATE ${TABLE}%${id}%', IF(${IS_BLOCKED}, 'blocked', 'acquiring'), 'held') AS a,
-        CONCAT('connection ', id, ' of ', user, '@', host) AS b
-      FROM information_schema.processlist WHERE id = IS_USED_LOCK('${id}')`,
+    text: `SELECT id AS a, CONCAT(' of ', user, '@', host) AS b, IF(info LIKE 'UPDATE ${TABLE}%', info, '') AS c,
+        ${IS_BLOCKED} AS d
+      FROM information_schema.processlist WHERE id IN (${[...new Set(pids)].map(Number).join(', ')})`,
   })
-  const [state, label = ''] = rows[0] ?? []
-  if (state) return { state: state as Holder['state'], label }
-  const pid = await readHolderId(session, id)
-  return pid === null ? { state: 'free', label: '' } : { state: 'held', label: `connection ${pid}` }
+  const processes = new Map(rows.map((row) => [row[0], row]))
+  return new Map(
+    locks.map(({ id }, index): [string, Holder] => {
+      const pid = pids[index]
+      if (!pid) return [id, { state: 'free', label: '' }]
+      const [, account = '', statement = '', isBlocked] = processes.get(pid) ?? []
+      const pending = isBlocked === TRUE ? 'blocked' : 'acquiring'
+      return [id, { state: statement.includes(id) ? pending : 'held', label: `connection ${pid}${account}` }]
+    }),
+  )
 }
 
 /**
@@ -114,11 +121,13 @@ async function acquire(
     const replies = new Map(unreserved.map(({ id }, index) => [id, values[index]]))
     const locked = requests.filter(({ id }) => (replies.get(id) ?? TRUE) === TRUE)
     const fences = await issueFences(session, locked, isFenced)
+    const refused = requests.filter(({ id }) => !fences.has(id) && replies.get(id) !== NULL)
+    const holders = describeHolders(session, refused)
     return requests.map((request) => {
       const fence = fences.get(request.id)
       if (fence !== undefined) return { kind: 'granted', fence }
       if (replies.get(request.id) === NULL) return failInterrupted(session, request)
-      return handleRefusal(session, request, isFenced, attempt)
+      return holders.then((found) => handleRefusal(session, request, found.get(request.id), isFenced, attempt))
     })
   } catch (error) {
     // Named locks survive a failed statement.
@@ -137,18 +146,19 @@ async function failInterrupted(session: Executor, lock: LockRef): Promise<never>
   )
 }
 
-/** Identifies the holder of a lock that was not granted, or tries again if the lock has become free. */
+/** Reports the holder of a lock that was not granted, or tries again if the lock has become free. */
 async function handleRefusal(
   session: Executor,
   request: AcquireRequest,
+  holder: Holder | undefined,
   isFenced: boolean,
   attempt: number,
 ): Promise<AcquireResult> {
-  const { state, label } = await describeHolder(session, request.id)
+  const state = holder?.state
   if (state === 'blocked') throw new FenceTableLockedError(session.location, TABLE_LOCKED)
   if (state === 'free' && !request.hasReservation && attempt < MAX_ATTEMPTS)
     return (await acquire(session, [request], isFenced, attempt + 1))[0] ?? { kind: 'held' }
-  return state === 'held' ? { kind: 'held', holder: label } : { kind: 'held' }
+  return holder?.state === 'held' ? { kind: 'held', holder: holder.label } : { kind: 'held' }
 }
 
 /** Returns fencing tokens by lock ID, omitting locks that the session no longer holds. */

@@ -3,7 +3,6 @@
 import { StoreUnsafeError } from '../../errors.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { formatLocation } from './driver.js'
-import { errnoOf } from './errors.js'
 
 /**
  * A `mysql2` pool or connection in either style, a Prisma client, or an object whose `query(text, values)` resolves to
@@ -81,24 +80,3 @@ const valuesOf = (value: unknown): string[] =>
   isRow(value)
     ? Object.values(value).flatMap(valuesOf)
     : [String(value instanceof Uint8Array ? Buffer.from(value) : (value ?? ''))]
-
-interface WrappedError {
-  readonly cause?: unknown
-  readonly message?: unknown
-  readonly meta?: {
-    readonly code?: unknown
-    readonly driverAdapterError?: { readonly cause?: { readonly originalCode?: unknown } }
-  }
-}
-
-/** Returns the server's error number, which Prisma and Vitess report in their own ways, or 0 if there is none. */
-export function serverErrno(error: unknown, depth = 0): number {
-  if (!error || depth > 3) return 0
-  const { meta, message, cause } = error as WrappedError
-  const reported =
-    errnoOf(error) ??
-    meta?.driverAdapterError?.cause?.originalCode ??
-    meta?.code ??
-    /\(errno (\d+)\) \(sqlstate /.exec(String(message))?.[1]
-  return Number(reported) || serverErrno(cause, depth + 1)
-}

@@ -3,15 +3,15 @@
  * write sets a random version, and a grant or renewal counts only if its effect is read back.
  */
 
-import { StoreError } from '../../errors.js'
 import type { Environment } from '../../runtime/environment.js'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../store.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import type { RecordTable } from '../shared/record-table.js'
-import type { TableDialect, TableGrant, TableServer } from '../sql-table/dialect.js'
+import type { KeepRequest, TableDialect, TableGrant, TableServer } from '../sql-table/dialect.js'
 import type { TableSettings } from '../sql-table/options.js'
+import { isServerLimit, serverErrno } from './errors.js'
 import { tableRecords } from './records.js'
-import { serverErrno, type TableClient } from './table-client.js'
+import type { TableClient } from './table-client.js'
 import { isMissingTable, TableExecutor } from './table-executor.js'
 import { TableServerInspector } from './table-server.js'
 import * as sql from './table-statements.js'
@@ -21,16 +21,23 @@ const DELETE_BATCH = 500
 /** Under `sql_safe_updates`, MariaDB can reject a deletion that has no limit. */
 const UNSAFE_UPDATE = 1175
 
+interface Attempt extends sql.Identified<Claim> {
+  /** The first row that this call read. */
+  first?: sql.LeaseRow | undefined
+  result?: TableGrant | undefined
+}
+
 export class MysqlTableDialect implements TableDialect {
   readonly name = 'mysql-table'
   readonly location: string
   readonly isPoolExhausted: () => boolean | undefined
+  readonly isServerLimit = isServerLimit
   readonly records: RecordTable
   readonly #executor: TableExecutor
   readonly #inspector: TableServerInspector
   readonly #environment: Environment
-  /** The running acquisitions by key and owner. A release removes the entry, which stops them from writing. */
-  readonly #acquiring = new Map<string, { count: number }>()
+  /** The running acquisitions. A release gives them a result, which stops them from writing. */
+  readonly #running = new Set<readonly Attempt[]>()
 
   constructor(client: TableClient, { location = client.location, environment }: TableSettings) {
     this.location = location
@@ -45,44 +52,60 @@ export class MysqlTableDialect implements TableDialect {
     return this.#inspector.inspect()
   }
 
-  async acquire(claim: Claim): Promise<TableGrant> {
-    const id = sql.idOf(claim.key)
-    const name = id + claim.owner
-    const running = this.#acquiring.get(name) ?? { count: 0 }
-    running.count++
-    this.#acquiring.set(name, running)
-    const isWanted = () => this.#acquiring.get(name) === running
+  async acquire(claims: readonly Claim[]): Promise<TableGrant[]> {
+    const batch = claims.map((claim): Attempt => ({ ...claim, id: sql.idOf(claim.key) }))
+    this.#running.add(batch)
     try {
-      return await this.#acquire(id, claim, isWanted)
+      await this.#acquire(batch)
     } catch (error) {
       if (!isMissingTable(error)) throw error
       await this.#executor.createTables()
-      return await this.#acquire(id, claim, isWanted)
+      await this.#acquire(batch)
     } finally {
-      if (--running.count === 0 && isWanted()) this.#acquiring.delete(name)
+      this.#running.delete(batch)
+    }
+    return batch.map(({ result }) => result as TableGrant)
+  }
+
+  async #acquire(batch: readonly Attempt[]): Promise<void> {
+    const undecided = () => batch.filter(({ result }) => !result)
+    let rows = await this.#rowsById(sql.read(batch.map(({ id }) => id)))
+    for (let rounds = 0; ; rounds++) {
+      // Of several requests for one key, only the first writes. The next round refuses the others.
+      const writers = new Map<string, Attempt>()
+      for (const attempt of undecided()) {
+        attempt.first ??= rows.get(attempt.id)
+        attempt.result = refusalOf(attempt, rows.get(attempt.id))
+        if (!attempt.result && !writers.has(attempt.id)) writers.set(attempt.id, attempt)
+      }
+      if (writers.size === 0) return
+      await pauseAfterConflict(this.#environment.clock, rounds)
+      const version = await this.#writeGrants([...writers.values()], rows)
+      rows = await this.#rowsById(sql.readCommitted([...writers.keys()]))
+      for (const attempt of writers.values()) {
+        const row = rows.get(attempt.id)
+        if (row && (row.version === version || isRenewedSince(attempt.first ?? row, row, attempt)))
+          attempt.result = { kind: 'granted', fence: row.fence }
+      }
     }
   }
 
-  async #acquire(id: string, claim: Claim, isWanted: () => boolean): Promise<TableGrant> {
-    let [row] = await this.#rows(sql.read([id]))
-    let first = row
-    for (let attempts = 1; ; attempts++) {
-      const holding = row?.holding
-      if (holding && (holding.state !== 'held' || row?.owner !== sql.ownerHash(claim.owner)))
-        return { kind: 'held', retryAfterMs: holding.remainingMs, ...(holding.label ? { holder: holding.label } : {}) }
-      const seen = row ?? { id, version: this.#newVersion(), fence: 0n }
-      if (!row) await this.#executor.write(sql.insert(id, claim.key, seen.version))
-      if (!isWanted()) throw new StoreError(`${this.location}: the request was released before it finished`, 'unknown')
-      const version = this.#newVersion()
-      await this.#executor.write(
-        holding ? sql.renew([{ ...claim, id, fence: seen.fence }], version) : sql.grant(seen, claim, version),
-      )
-      row = (await this.#rows(sql.readCommitted([id])))[0]
-      first ??= row
-      if (row && (row.version === version || isRenewedSince(first, row, claim)))
-        return { kind: 'granted', fence: row.fence }
-      await pauseAfterConflict(this.#environment.clock, attempts)
-    }
+  /** Grants free keys, and renews the leases of repeated requests. Returns the version of the rows that changed. */
+  async #writeGrants(attempts: readonly Attempt[], rows: ReadonlyMap<string, sql.LeaseRow>): Promise<string> {
+    const inserted = { version: this.#newVersion(), fence: 0n, holding: null }
+    const missing = attempts.filter(({ id }) => !rows.has(id))
+    await this.#writeBatch(sql.insert, missing, inserted.version)
+    const seen = attempts
+      .filter(({ result }) => !result)
+      .map((attempt) => {
+        const { version, fence, holding } = rows.get(attempt.id) ?? inserted
+        return { ...attempt, version, fence, holding }
+      })
+    const [free, repeated] = [seen.filter(({ holding }) => !holding), seen.filter(({ holding }) => holding)]
+    const version = this.#newVersion()
+    await this.#writeBatch(sql.grant, free, version)
+    await this.#writeBatch(sql.renew, repeated, version)
+    return version
   }
 
   async renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]> {
@@ -117,16 +140,29 @@ export class MysqlTableDialect implements TableDialect {
     await this.#executor.write(sql.transfer(adoption, this.#newVersion())).catch(emptyIfMissing)
   }
 
-  async release({ key, owner }: ClaimRef, keepMs: number): Promise<boolean> {
-    const id = sql.idOf(key)
-    this.#acquiring.delete(id + owner)
-    const [row] = await this.#rows(sql.readCommitted([id]))
-    if (!row || (row.holding && row.owner !== sql.ownerHash(owner))) return false
+  release(batch: readonly ClaimRef[]): Promise<boolean[]> {
+    return this.keep(batch.map(({ key, owner }) => ({ key, owner, keepMs: 0 })))
+  }
+
+  async keep(requests: readonly KeepRequest[]): Promise<boolean[]> {
+    const batch = requests.map((request) => ({ ...request, id: sql.idOf(request.key) }))
+    const owners = new Map(batch.map(({ id, owner }) => [id, owner]))
+    for (const attempt of [...this.#running].flat())
+      if (owners.get(attempt.id) === attempt.owner) attempt.result ??= { kind: 'held' }
+    const rows = await this.#rowsById(sql.readCommitted([...owners.keys()]))
+    const kept: typeof batch = []
+    const freed: typeof batch = []
+    const wasHeld = batch.map((request) => {
+      const row = rows.get(request.id)
+      if (!row || (row.holding && row.owner !== sql.ownerHash(request.owner))) return false
+      if (row.holding && request.keepMs > 0) kept.push(request)
+      else freed.push(request)
+      return row.holding !== null
+    })
     const version = this.#newVersion()
-    await this.#executor.write(
-      row.holding && keepMs > 0 ? sql.keep(id, owner, keepMs, version) : sql.release(id, owner, version),
-    )
-    return row.holding !== null
+    await this.#writeBatch(sql.keep, kept, version)
+    await this.#writeBatch(sql.release, freed, version)
+    return wasHeld
   }
 
   async read(keys: readonly Key[]): Promise<(Holding | null)[]> {
@@ -165,6 +201,10 @@ export class MysqlTableDialect implements TableDialect {
     return ended.length
   }
 
+  async #writeBatch<T>(build: (batch: readonly T[], version: string) => string, batch: readonly T[], version: string) {
+    if (batch.length > 0) await this.#executor.write(build(batch, version))
+  }
+
   async #rows(text: string): Promise<sql.LeaseRow[]> {
     return (await this.#executor.select(text).catch(emptyIfMissing)).map(sql.parseRow)
   }
@@ -176,6 +216,13 @@ export class MysqlTableDialect implements TableDialect {
   #newVersion(): string {
     return sql.versionOf(this.#environment.random.id())
   }
+}
+
+function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant | undefined {
+  if (!row?.holding) return undefined
+  const { state, label, remainingMs } = row.holding
+  if (state === 'held' && row.owner === sql.ownerHash(owner)) return undefined
+  return { kind: 'held', retryAfterMs: remainingMs, ...(label ? { holder: label } : {}) }
 }
 
 function emptyIfMissing(error: unknown): never[] {

@@ -1,10 +1,11 @@
 /** Runs the table store's statements: retries deadlocks, explains errors and detects open transactions. */
 
 import { StoreError, StoreUnsafeError } from '../../errors.js'
-import type { Clock } from '../../runtime/environment.js'
+import { type Clock, sleep } from '../../runtime/environment.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
-import { describeError, ERRNO } from './errors.js'
-import { serverErrno, type TableClient, type TableReply } from './table-client.js'
+import { CONNECTION_RETRY_MS } from '../shared/server-limits.js'
+import { describeError, ERRNO, isServerLimit, serverErrno } from './errors.js'
+import type { TableClient, TableReply } from './table-client.js'
 import { CREATE_TABLES, LEASES, PRUNED } from './table-statements.js'
 
 /** A deadlock, MariaDB's snapshot conflict, and TiDB's write and schema conflicts. The statement was rolled back. */
@@ -104,9 +105,11 @@ export class TableExecutor {
       try {
         return await this.#client.query(text)
       } catch (error) {
-        if (!CONFLICTS.includes(serverErrno(error))) throw this.#explain(error)
+        const pauseMs = isServerLimit(error) && CONNECTION_RETRY_MS[attempts - 1]
+        if (pauseMs) await sleep(this.#clock, pauseMs, { keepAlive: true })
+        else if (CONFLICTS.includes(serverErrno(error))) await pauseAfterConflict(this.#clock, attempts)
+        else throw this.#explain(error)
       }
-      await pauseAfterConflict(this.#clock, attempts)
     }
   }
 

@@ -3,9 +3,8 @@
 import { StoreUnsafeError } from '../../errors.js'
 import type { Finding } from '../../store.js'
 import type { TableServer } from '../sql-table/dialect.js'
-import { ERRNO } from './errors.js'
+import { ERRNO, serverErrno } from './errors.js'
 import { type Facts, idOf, isOn, stableStartTime, VARIABLES } from './server-info.js'
-import { serverErrno } from './table-client.js'
 import type { TableExecutor } from './table-executor.js'
 import { LEASES, NOW, PRUNED } from './table-statements.js'
 

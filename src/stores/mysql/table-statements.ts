@@ -7,6 +7,7 @@
 
 import { createHash } from 'node:crypto'
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key } from '../../store.js'
+import type { KeepRequest } from '../sql-table/dialect.js'
 
 export const LEASES = 'holdfast_leases'
 export const PRUNED = 'holdfast_pruned_fence'
@@ -38,7 +39,7 @@ export const bytes = (text: string): string => `x'${Buffer.from(text).toString('
 export const after = (ms: number): string => `${NOW} + ${BigInt(Math.ceil(ms * 1_000))}`
 export const idIn = (ids: readonly string[]): string => `id IN (${ids.map((id) => `x'${id}'`).join(', ')})`
 
-type Identified<T = unknown> = T & { readonly id: string }
+export type Identified<T = unknown> = T & { readonly id: string }
 
 /** Builds an expression that has a value of its own for each row of a batch. */
 export function perRow<T extends Identified>(batch: readonly T[], valueFor: (item: T) => string | bigint): string {
@@ -99,24 +100,35 @@ export const list = (namespace: string, prefix: string): string =>
   `${SELECT_ROWS} ${LEASES} WHERE ${IS_LIVE} AND namespace = ${bytes(namespace)} ` +
   `${prefix && `AND LEFT(name, ${Buffer.byteLength(prefix)}) = ${bytes(prefix)} `}${ALL_ROWS}`
 
-/** Inserts a free row. An insertion never grants, so it is harmless however late it runs. */
-export const insert = (id: string, { namespace, name }: Key, version: string): string =>
-  `INSERT INTO ${LEASES} (id, namespace, name, version, expires_at) ` +
-  `VALUES (x'${id}', ${bytes(namespace)}, ${bytes(name)}, x'${version}', ${after(NEW_ROW_MS)}) ` +
-  'ON DUPLICATE KEY UPDATE state = state'
+/** Inserts free rows, in ID order. An insertion never grants, so it is harmless however late it runs. */
+export function insert(batch: readonly Identified<ClaimRef>[], version: string): string {
+  const rows = batch.map(
+    ({ id, key }) => `(x'${id}', ${bytes(key.namespace)}, ${bytes(key.name)}, x'${version}', ${after(NEW_ROW_MS)})`,
+  )
+  return (
+    `INSERT INTO ${LEASES} (id, namespace, name, version, expires_at) VALUES ${rows.sort().join(', ')} ` +
+    'ON DUPLICATE KEY UPDATE state = state'
+  )
+}
+
+/** A request, with the version and fence that were seen in its row. */
+type SeenClaim = Claim & Pick<LeaseRow, 'id' | 'version' | 'fence'>
 
 /**
- * Grants the key if its row still has the version that was seen. That version existed before this statement started, so
+ * Grants each key whose row still has the version that was seen. That version existed before this statement started, so
  * the pruned fence that it reads covers every earlier row of the key.
  */
-export function grant(seen: Pick<LeaseRow, 'id' | 'version' | 'fence'>, claim: Claim, version: string): string {
-  const previous = seen.fence === 0n ? `COALESCE((SELECT p.fence FROM ${PRUNED} p WHERE p.id = 0), 0)` : 'fence'
+export function grant(batch: readonly SeenClaim[], version: string): string {
+  const pruned = `COALESCE((SELECT p.fence FROM ${PRUNED} p WHERE p.id = 0), 0)`
+  const previous = batch.some(({ fence }) => fence === 0n) ? `IF(fence = 0, ${pruned}, fence)` : 'fence'
+  const floor = perRow(batch, ({ fenceFloor }) => BigInt(fenceFloor))
   return (
-    `UPDATE ${BY_ID} SET fence = GREATEST(${previous} + 1, fence_floor + 1, ${NOW}, ${BigInt(claim.fenceFloor)}), ` +
-    `version = x'${version}', state = ${HELD}, owner = x'${ownerHash(claim.owner)}', ` +
-    `label = ${claim.label ? bytes(claim.label) : 'NULL'}, granted_at = ${NOW}, ` +
-    `expires_at = ${after(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs))} ` +
-    `WHERE id = x'${seen.id}' AND version = x'${seen.version}' AND NOT (${IS_LIVE})`
+    `UPDATE ${BY_ID} SET fence = GREATEST(${previous} + 1, fence_floor + 1, ${NOW}, ${floor}), ` +
+    `version = x'${version}', state = ${HELD}, owner = ${owners(batch)}, ` +
+    `label = ${perRow(batch, ({ label }) => (label ? bytes(label) : 'NULL'))}, granted_at = ${NOW}, ` +
+    `expires_at = ${perRow(batch, (claim) => after(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)))} ` +
+    `WHERE ${inBatch(batch)} AND version = ${perRow(batch, (seen) => `x'${seen.version}'`)} AND NOT (${IS_LIVE}) ` +
+    `LIMIT ${batch.length}`
   )
 }
 
@@ -136,21 +148,22 @@ export const transfer = ({ newOwner, label, ...held }: Adoption, version: string
   `expires_at = GREATEST(expires_at, ${after(held.ttlMs + held.lockDelayMs)}), version = x'${version}' ` +
   `WHERE ${isOwned([{ ...held, id: idOf(held.key) }])} LIMIT 1`
 
-const setFree = (id: string, version: string): string =>
-  `UPDATE ${BY_ID} SET state = ${FREE}, owner = NULL, version = x'${version}', expires_at = ${NOW} WHERE id = x'${id}'`
+const setFree = (version: string): string =>
+  `UPDATE ${BY_ID} SET state = ${FREE}, owner = NULL, version = x'${version}', expires_at = ${NOW}`
 
 /** Also changes the version of a free row, so that a grant which is still on its way fails. */
-export const release = (id: string, owner: string, version: string): string =>
-  `${setFree(id, version)} AND (owner = x'${ownerHash(owner)}' OR NOT (${IS_LIVE}))`
+export const release = (batch: readonly Identified<ClaimRef>[], version: string): string =>
+  `${setFree(version)} WHERE ${inBatch(batch)} AND (owner = ${owners(batch)} OR NOT (${IS_LIVE})) LIMIT ${batch.length}`
 
-export const keep = (id: string, owner: string, keepMs: number, version: string): string =>
-  `UPDATE ${BY_ID} SET state = ${KEPT}, owner = NULL, version = x'${version}', expires_at = ${after(keepMs)} ` +
-  `WHERE id = x'${id}' AND owner = x'${ownerHash(owner)}'`
+export const keep = (batch: readonly Identified<KeepRequest>[], version: string): string =>
+  `UPDATE ${BY_ID} SET state = ${KEPT}, owner = NULL, version = x'${version}', ` +
+  `expires_at = ${perRow(batch, ({ keepMs }) => after(keepMs))} ` +
+  `WHERE ${inBatch(batch)} AND owner = ${owners(batch)} LIMIT ${batch.length}`
 
 /** Matches the fence, so that a stalled revocation cannot affect a later holder. */
 export const revoke = ({ id, fence }: LeaseRow, force: boolean, version: string): string =>
   force
-    ? `${setFree(id, version)} AND fence = ${fence}`
+    ? `${setFree(version)} WHERE id = x'${id}' AND fence = ${fence}`
     : `UPDATE ${BY_ID} SET state = ${REVOKED}, version = x'${version}' ` +
       `WHERE id = x'${id}' AND fence = ${fence} AND state = ${HELD}`
 

@@ -1,18 +1,19 @@
 import { type Backend, INITIAL_TTL_MS } from '../sql-session/backend.js'
 import { type Connect, open } from './driver.js'
-import { describeError, SQLSTATE, sqlStateOf } from './errors.js'
+import { describeError, isServerLimit, SQLSTATE, sqlStateOf } from './errors.js'
 import { LOCK_TIMEOUT } from './facts.js'
 import { isFenceTableUnavailable } from './fences.js'
 import { SESSIONS } from './keys.js'
 import type { Settings } from './options.js'
 import { describeSharedSession, isPreparedStatementError } from './poolers.js'
-import { lockOperations } from './queries.js'
+import { lockOperations, MAX_CHECKS } from './queries.js'
 import { sessionRecords } from './records.js'
 import { inspectServer, prepareToGrant, SERVER_TIME } from './server-info.js'
 
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
   name: 'postgres',
   product: 'PostgreSQL',
+  tuning: { maxRenewals: MAX_CHECKS },
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isServerError: (error) => sqlStateOf(error) !== null,
@@ -20,6 +21,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
     isPreparedStatementError(error) ? describeSharedSession(describeError(error)) : describeError(error),
   isFenceTableUnavailable,
   isLockConflict: (error) => sqlStateOf((error as Error).cause) === SQLSTATE.lockNotAvailable,
+  isServerLimit,
   records: (session) => sessionRecords(session, settings.schema),
   time: SERVER_TIME,
 

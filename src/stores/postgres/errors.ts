@@ -11,6 +11,8 @@ export const SQLSTATE = {
   undefinedFunction: '42883',
   undefinedTable: '42P01',
   duplicatePreparedStatement: '42P05',
+  outOfMemory: '53200',
+  tooManyConnections: '53300',
   notInPrerequisiteState: '55000',
   lockNotAvailable: '55P03',
 }
@@ -21,11 +23,32 @@ export function sqlStateOf(error: unknown): string | null {
   return typeof code === 'string' && /^[0-9A-Z]{5}$/.test(code) && severity !== undefined ? code : null
 }
 
+interface DriverError {
+  readonly code?: unknown
+  readonly cause?: unknown
+  readonly meta?: {
+    readonly code?: unknown
+    readonly driverAdapterError?: { readonly cause?: { readonly originalCode?: unknown } }
+  }
+}
+
+/** Returns the SQLSTATE or system code of an error or of its causes. Prisma keeps it in `meta`. */
+export function codeOf(error: unknown, depth = 3): string {
+  const { code, meta, cause } = (error ?? {}) as DriverError
+  const found = meta?.driverAdapterError?.cause?.originalCode ?? meta?.code ?? code
+  // P2034 is Prisma's code for both kinds of conflict.
+  if (typeof found === 'string') return found === 'P2034' ? '40001' : found
+  return depth > 0 ? codeOf(cause, depth - 1) : ''
+}
+
+export const isServerLimit = (error: unknown): boolean =>
+  [SQLSTATE.outOfMemory, SQLSTATE.tooManyConnections].includes(codeOf(error))
+
 const EXPLANATIONS: Readonly<Record<string, string>> = {
   '28P01': 'authentication failed: wrong user name or password',
   '28000': 'authentication failed: check the role and pg_hba.conf',
   '3D000': 'the database does not exist',
-  '53300': 'too many connections; raise max_connections',
+  '53300': 'too many connections; raise max_connections, or the CONNECTION LIMIT of the role or database',
   '53200': 'the lock table is full; raise max_locks_per_transaction',
   '53100': "the server's disk is full",
   '57P03': 'the server is starting up or shutting down',

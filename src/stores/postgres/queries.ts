@@ -4,6 +4,7 @@
  *
  * Each statement handles a batch. It takes one array per column and returns a text with one line per request.
  */
+
 import { StoreError } from '../../errors.js'
 import type {
   AcquireRequest,
@@ -15,6 +16,7 @@ import type {
   Operation,
   ReleaseRequest,
 } from '../sql-session/operations.js'
+import { isServerLimit } from './errors.js'
 import { fenceTable } from './fences.js'
 import type { Settings } from './options.js'
 import { describeSharedSession, isPreparedStatementError, sharedSessionError } from './poolers.js'
@@ -172,6 +174,18 @@ const release: BatchStatement<ReleaseRequest, boolean> = {
   decode: (line) => line.startsWith('y'),
 }
 
+/** Takes no lock of its own, so it works when the lock table is full. Waiters notice at their next poll. */
+const unlock: BatchStatement<ReleaseRequest, boolean> = {
+  name: 'unlock',
+  columns: [ID],
+  sql: (requests) => `select string_agg(pg_advisory_unlock(id)::text, E'\\n') from ${requests}`,
+  // The failed release may already have freed some of the locks.
+  decode: () => true,
+}
+
+/** A check reads the server's whole lock table, however few locks it concerns. */
+export const MAX_CHECKS = 16_384
+
 export const OWN_LOCKS = `select ${LOCK_ID} as held from pg_locks
   where locktype = 'advisory' and objsubid = 1 and granted and pid = pg_backend_pid()`
 
@@ -203,23 +217,37 @@ export function lockOperations(
 ): LockOperations {
   const table = fenceTable(schema)
   const backendPid = pooler ? pid : undefined
+  const releaseAndNotify = defineOperation(release, backendPid)
+  const unlockOnly = defineOperation(unlock, backendPid)
   return {
     acquire: defineOperation(acquire(table, timeline ?? 1, isFenced), backendPid),
     check: defineOperation(check, backendPid),
-    release: defineOperation(release, backendPid),
+    maxChecks: MAX_CHECKS,
+    release: (session, requests) =>
+      releaseAndNotify(session, requests).catch((error: unknown) => {
+        if (!isServerLimit(error)) throw error
+        return unlockOnly(session, requests)
+      }),
     raiseFence: defineOperation(raiseFence(table)),
   }
 }
 
-/** Adds an entry to the end of a wait queue, and reports whether the key has become free. */
+/**
+ * Adds an entry to the end of a wait queue, and reports whether the key has become free. Transaction locks first
+ * reserve room for the whole batch, because session locks would survive an overflow of the lock table.
+ */
 export const joinQueue = defineOperation<Lock, { readonly ticket: number; readonly isFree: boolean }>({
   name: 'join',
   columns: [ID, QUEUE_ID],
-  sql: (requests) => `with ${LOCKS}
+  sql: (requests) => `with ${LOCKS}, tickets as materialized (
+      select i, id, queueId, ${TICKET}::int as ticket from ${requests}
+    )
     select string_agg(
       case when pg_try_advisory_lock_shared(queueId, ticket) and pg_advisory_lock_shared(id | 1) is not null
       then ticket || case when ${HOLDER} is not null then '' else ' free' end end, E'\\n' order by i)
-    from (select i, id, queueId, ${TICKET}::int as ticket from ${requests}) tickets`,
+    from tickets where (
+      select count(pg_try_advisory_xact_lock_shared(queueId, ticket)) + count(pg_advisory_xact_lock_shared(id | 1))
+      from tickets) > 0`,
   decode: (line) => ({ ticket: Number.parseInt(line, 10), isFree: line.endsWith(' free') }),
 })
 

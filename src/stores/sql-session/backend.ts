@@ -1,7 +1,7 @@
 /** What a database implements in order to be used by `SessionStore`. */
 
 import { StoreError } from '../../errors.js'
-import type { Cancellation, Claim, ClaimRef, Holding, Key, RevokeOutcome } from '../../store.js'
+import type { Cancellation, Claim, ClaimRef, Holding, Key, RevokeOutcome, StoreTuning } from '../../store.js'
 import type { RecordTable } from '../shared/record-table.js'
 import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './driver.js'
 import type { Executor, Lock } from './operations.js'
@@ -18,6 +18,7 @@ export interface Backend extends Dialect {
   readonly name: string
   /** The product name for messages, such as `PostgreSQL`. */
   readonly product: string
+  readonly tuning: StoreTuning
   readonly connectTimeoutMs: number
   /** Selects the server's time in milliseconds since the Unix epoch. */
   readonly time: Statement
@@ -28,6 +29,8 @@ export interface Backend extends Dialect {
   isFenceTableUnavailable(error: unknown): boolean
   /** Returns whether a statement was rolled back because another session has locked a table or row. */
   isLockConflict(error: unknown): boolean
+  /** Returns whether an error means that the server has run out of connections or locks. */
+  isServerLimit(error: unknown): boolean
   records(session: Executor): RecordTable
 }
 

@@ -53,6 +53,8 @@ export interface LockOperations {
   readonly acquire: Operation<AcquireRequest, AcquireResult>
   /** Returns whether the session holds the lock. */
   readonly check: Operation<Lock, boolean>
+  /** Overrides the default size of a batch of checks. */
+  readonly maxChecks?: number
   /** Returns whether the session held the lock. */
   readonly release: Operation<ReleaseRequest, boolean>
   /** Ensures that later fencing tokens of the key exceed `floor`. */

@@ -184,7 +184,7 @@ export class Session implements Executor {
   }
 
   check(lock: Lock, signal: Cancellation): Promise<boolean> {
-    return this.submit(this.#operations.check, lock, signal)
+    return this.submit(this.#operations.check, lock, signal, this.#operations.maxChecks)
   }
 
   release(request: ReleaseRequest): Promise<boolean> {

@@ -17,12 +17,14 @@ import type {
   RevokeOutcome,
   Store,
   StoreTraits,
+  StoreTuning,
   Watch,
   WriteRecordOutcome,
 } from '../../store.js'
 import { awaitResponse, cancellationOf, cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
+import { ServerLimits } from '../shared/server-limits.js'
 import { Acquirer } from './acquire.js'
 import type { Admin, Backend, WaitQueue } from './backend.js'
 import type { Statement } from './driver.js'
@@ -51,6 +53,7 @@ export interface SessionStoreParts {
 export class SessionStore implements Store {
   readonly name: string
   readonly traits: StoreTraits
+  readonly tuning: StoreTuning
   readonly list?: NonNullable<Store['list']>
   readonly onWarning: StoreWarnings['subscribe']
   readonly #location: string
@@ -63,14 +66,17 @@ export class SessionStore implements Store {
   readonly #acquirer: Acquirer
   readonly #queue: WaitQueue
   readonly #admin: Admin
+  readonly #limits: ServerLimits
   readonly #records: SessionRecords
 
   constructor({ backend, traits, location, clock, lockOf, createQueue, createAdmin }: SessionStoreParts) {
     const { warn, subscribe } = new StoreWarnings()
     this.onWarning = subscribe
     this.#records = new SessionRecords(backend, clock, warn)
+    this.#limits = new ServerLimits(clock, backend.isServerLimit)
     this.name = backend.name
     this.traits = traits
+    this.tuning = backend.tuning
     this.#location = location ?? backend.name
     this.#clock = clock
     this.#lockOf = lockOf
@@ -112,7 +118,7 @@ export class SessionStore implements Store {
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return this.#acquirer.acquire(claim, cancellationOf(call))
+    return this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call)))
   }
 
   /** Returns the lock of a lease that is valid as far as this process knows. */

@@ -2,7 +2,7 @@ import { type Clock, sleep } from '../../runtime/environment.js'
 import type { Claim, Key } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
 import { resultWithin } from '../shared/within.js'
-import type { TableGrant } from './dialect.js'
+import { heldBy, type TableGrant } from './dialect.js'
 import type { Poller } from './poller.js'
 import { Streaks } from './streaks.js'
 
@@ -10,8 +10,6 @@ import { Streaks } from './streaks.js'
 const SHARE_MS = 100
 /** A pause must fit within the call timeout, which for a quorum member is a twentieth of the TTL. */
 const MAX_PAUSE_TTL_SHARE = 0.04
-
-const heldBy = (holder: string | undefined): TableGrant => ({ kind: 'held', ...(holder !== undefined && { holder }) })
 
 /** Lets the waiters of one store share attempts, so that the server sees one contender per key. */
 export class LocalContention {

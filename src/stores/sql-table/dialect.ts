@@ -34,8 +34,13 @@ export type TableGrant =
   | { readonly kind: 'granted'; readonly fence: bigint }
   | { readonly kind: 'held'; readonly holder?: string; readonly retryAfterMs?: number }
 
+export type KeepRequest = ClaimRef & { readonly keepMs: number }
+
+export const heldBy = (holder: string | undefined): TableGrant => ({ kind: 'held', ...(holder && { holder }) })
+
 /**
  * Methods reject with a `StoreError` or `StoreUnsafeError`, and retry deadlocks and serialization failures themselves.
+ * A batch's results are in the order of its requests.
  * An expired row counts as absent. Only `acquire` creates missing tables; the other methods treat them as empty.
  */
 export interface TableDialect {
@@ -45,16 +50,18 @@ export interface TableDialect {
   readonly records: RecordTable
   /** Runs before the first grant, after errors and periodically. Must work without the tables. */
   inspectServer(): Promise<TableServer>
-  /** As `Store.acquire`. Writes and locks nothing if another owner holds the key. */
-  acquire(claim: Claim): Promise<TableGrant>
-  /** As `Store.renew`, for up to 500 leases with distinct keys. Returns the outcomes in the same order. */
+  /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */
+  acquire(batch: readonly Claim[]): Promise<TableGrant[]>
+  /** As `Store.renew`, for up to 500 leases with distinct keys. */
   renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]>
   /** Returns why each lease is lost, or `null` if it is held. Changes nothing. */
   check(batch: readonly HeldRef[]): Promise<(LossReason | null)[]>
   /** Replaces the owner and extends the lease, if the old owner holds it. */
   transfer(adoption: Adoption): Promise<void>
-  /** Returns whether the owner held the key. */
-  release(ref: ClaimRef, keepMs: number): Promise<boolean>
+  /** Frees distinct keys, and returns whether each owner held its key. */
+  release(batch: readonly ClaimRef[]): Promise<boolean[]>
+  /** As `release`, but leaves tombstones. */
+  keep(batch: readonly KeepRequest[]): Promise<boolean[]>
   /** Returns the leases on up to 500 distinct keys in the same order, without locking. */
   read(keys: readonly Key[]): Promise<(Holding | null)[]>
   /** Returns the leases whose names start with `prefix`, in any order. */
@@ -63,6 +70,8 @@ export interface TableDialect {
   revoke(key: Key, force: boolean): Promise<boolean>
   /** Deletes up to `limit` rows of leases that have ended, and returns their number. */
   prune(limit: number): Promise<number>
+  /** Returns whether an error means that the server has run out of connections or locks. */
+  isServerLimit(error: unknown): boolean
   /** Returns whether statements are waiting for a connection, or `undefined` if the client does not say. */
   isPoolExhausted(): boolean | undefined
 }

@@ -5,6 +5,7 @@ import { markPermanent } from '../../util/permanent-error.js'
 import type { Warn } from '../../util/warnings.js'
 import { MAX_TTL_MS } from '../shared/options.js'
 import { restartGrace, restartGraceFinding } from '../sql-session/server-info.js'
+import { PoolBatcher } from './batcher.js'
 import type { TableDialect, TableServer } from './dialect.js'
 import { type TableSettings, tableTraits } from './options.js'
 
@@ -20,6 +21,7 @@ export class ServerChecks {
   readonly #settings: TableSettings
   readonly #warn: Warn
   readonly #maxVolatileTtlMs: number
+  readonly #freshChecks: PoolBatcher<null, TableServer>
   #cached: { readonly server: Promise<TableServer>; until: number } | undefined
 
   constructor(dialect: TableDialect, settings: TableSettings, warn: Warn) {
@@ -27,6 +29,10 @@ export class ServerChecks {
     this.#settings = settings
     this.#warn = warn
     this.#maxVolatileTtlMs = settings.maxTtlMs ?? MAX_TTL_MS.default
+    this.#freshChecks = new PoolBatcher(settings.environment.clock, {
+      maxSize: Number.POSITIVE_INFINITY,
+      send: (batch) => this.#refresh().then((server) => batch.map(() => server)),
+    })
   }
 
   /**
@@ -34,11 +40,15 @@ export class ServerChecks {
    * @throws StoreUnsafeError if the server is refused.
    */
   recent(): Promise<TableServer> {
-    return this.#cached && this.#now() < this.#cached.until ? this.#cached.server : this.fresh()
+    return this.#cached && this.#now() < this.#cached.until ? this.#cached.server : this.#refresh()
   }
 
-  /** As `recent`, but always queries the server. */
+  /** As `recent`, but the check starts after this call. */
   fresh(): Promise<TableServer> {
+    return this.#freshChecks.submit(null)
+  }
+
+  #refresh(): Promise<TableServer> {
     const cached = { server: this.#inspect(), until: this.#now() + JOIN_MS }
     this.#cached = cached
     const keepFor = (ms: number) => {

@@ -27,6 +27,7 @@ import { StoreWarnings } from '../../util/warnings.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
 import { Pruner } from '../shared/pruner.js'
 import type { RecordWrite } from '../shared/record-table.js'
+import { ServerLimits } from '../shared/server-limits.js'
 import type { PoolBatcher } from './batcher.js'
 import { LocalContention } from './contention.js'
 import type { TableDialect } from './dialect.js'
@@ -53,6 +54,7 @@ export class TableStore implements Store {
   readonly #poller: Poller
   readonly #contention: LocalContention
   readonly #pruner: Pruner
+  readonly #limits: ServerLimits
   #isClosed = false
 
   constructor(dialect: TableDialect, settings: TableSettings) {
@@ -64,6 +66,7 @@ export class TableStore implements Store {
     this.onWarning = subscribe
     this.#dialect = dialect
     this.#checks = new ServerChecks(dialect, settings, warn)
+    this.#limits = new ServerLimits(clock, dialect.isServerLimit)
     this.#grants = new Grants(dialect, clock)
     this.#renewals = renewalBatcher(dialect, clock, warn)
     this.#recordReads = recordReader(dialect, clock)
@@ -74,16 +77,19 @@ export class TableStore implements Store {
     this.#pruner = new Pruner('leases', clock, warn)
   }
 
-  acquire(requested: Claim, call: CallOptions): Promise<AcquireOutcome> {
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#limits.observe(this.#acquire(claim, call))
+  }
+
+  #acquire(requested: Claim, call: CallOptions): Promise<AcquireOutcome> {
     return this.#run(call, async (signal) => {
       const claim = this.#limitTtl(requested)
       const server = await this.#checks.recent()
       const notReady = this.#checks.notReady(server, claim)
       if (notReady) return notReady
-      const result = await this.#contention.attempt(claim, () => {
-        this.#assertWanted(signal)
-        return this.#grants.acquire(claim)
-      })
+      const result = await this.#contention.attempt(claim, () =>
+        this.#grants.acquire(claim, () => this.#assertWanted(signal)),
+      )
       if (result.kind === 'held') return { ...result, queued: false }
       if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim)
       if (!this.#isClosed) this.#pruner.onWrite((limit) => this.#dialect.prune(limit))

@@ -34,8 +34,7 @@ describe('batching on MySQL', () => {
     assert.deepEqual(new Set(await releaseAll(all)), new Set(['released']))
     const count = (await statements()) - before
     t.diagnostic(`${count} statements`)
-    // Each refused attempt needs its own statement to identify the holder.
-    assert.ok(count < KEYS.length + 100)
+    assert.ok(count < 100)
     assert.deepEqual(await fixture.locked(KEYS), [])
   })
 

@@ -110,7 +110,7 @@ test('an acquire that completes after its release leaves the key free', async ()
         await released.promise
       }
       const result = await pool.query(text, values)
-      if (text.startsWith('delete')) released.resolve()
+      if (text.startsWith('with deleted')) released.resolve()
       return result
     },
   })

@@ -60,24 +60,24 @@ export function stallTests(fixture: TableFixture): void {
   for (const verb of ['INSERT', 'UPDATE']) {
     test(`a grant that stalls before its ${verb} exceeds the fences pruned meanwhile`, async () => {
       const { dialect, reached, resume } = stalledAt(new RegExp(`^${verb}`))
-      const late = dialect.acquire(claimOf(verb, 'late'))
+      const late = dialect.acquire([claimOf(verb, 'late')])
       await reached
       const floor = await useAhead(verb)
       await prune()
       assert.deepEqual(await rowsOf(verb), [])
       resume()
-      const outcome = await late
-      assert.ok(outcome.kind === 'granted' && outcome.fence > floor)
+      const [outcome] = await late
+      assert.ok(outcome?.kind === 'granted' && outcome.fence > floor)
     })
 
     test(`an ${verb} that arrives after its release grants nothing`, async () => {
       const { dialect, reached, resume } = stalledAt(new RegExp(`^${verb}`))
       const claim = claimOf(`released ${verb}`, 'late')
-      const late = dialect.acquire(claim)
+      const late = dialect.acquire([claim])
       await reached
-      assert.equal(await dialect.release(claim, 0), false)
+      assert.deepEqual(await dialect.release([claim]), [false])
       resume()
-      await assert.rejects(late, /released before it finished/)
+      assert.deepEqual(await late, [{ kind: 'held' }])
       assert.equal(await store.inspect(claim.key, call), null)
     })
   }
@@ -86,8 +86,8 @@ export function stallTests(fixture: TableFixture): void {
     await fixture.server.sql('TRUNCATE holdfast_leases')
     const dialect = dialectOn(fixture.pool({}, 'SET sql_safe_updates = 1'))
     for (const name of ['s1', 's2', 's3']) {
-      await dialect.acquire(claimOf(name, 'a'))
-      await dialect.release(claimOf(name, 'a'), 0)
+      await dialect.acquire([claimOf(name, 'a')])
+      await dialect.release([claimOf(name, 'a')])
     }
     await dialect.prune(100)
     assert.deepEqual(await fixture.server.sql('SELECT 1 FROM holdfast_leases'), [])
@@ -110,7 +110,7 @@ export function stallTests(fixture: TableFixture): void {
   test('a stalled renewal, release or revocation does not affect the next holder', async () => {
     const first = await hold(store, claimOf('next', 'a'))
     const [a, b, c] = [stalledAt(/^UPDATE/), stalledAt(/^UPDATE/), stalledAt(/^UPDATE/)]
-    const late = Promise.all([a.dialect.renew([first]), b.dialect.release(first, 0), c.dialect.revoke(first.key, true)])
+    const late = Promise.all([a.dialect.renew([first]), b.dialect.release([first]), c.dialect.revoke(first.key, true)])
     await Promise.all([a.reached, b.reached, c.reached])
     await store.release(first, call)
     const second = await hold(store, claimOf('next', 'b'))
@@ -127,7 +127,7 @@ export function stallTests(fixture: TableFixture): void {
       return text
     })
     assert.equal((await dialectOn(overtaken).renew([held]))[0]?.kind, 'renewed')
-    assert.deepEqual(await dialectOn(overtaken).acquire(claim), { kind: 'granted', fence: held.fence })
+    assert.deepEqual(await dialectOn(overtaken).acquire([claim]), [{ kind: 'granted', fence: held.fence }])
   })
 
   test('a renewal that waits for a row lock beyond its TTL is a loss', async (t) => {
@@ -146,10 +146,10 @@ export function stallTests(fixture: TableFixture): void {
     await hold(store, claimOf('dirty', 'a'))
     const blocker = await begin(t, fixture, `UPDATE holdfast_leases SET state = 0 ${where('dirty')}`)
     const dirty = fixture.pool({}, 'SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED')
-    const attempt = dialectOn(dirty).acquire(claimOf('dirty', 'b'))
+    const attempt = dialectOn(dirty).acquire([claimOf('dirty', 'b')])
     await lockWait()
     await blocker.rollback()
-    assert.equal((await attempt).kind, 'held')
+    assert.equal((await attempt)[0]?.kind, 'held')
   })
 
   test('a locked row delays neither a refusal nor other keys, at any isolation level', async (t) => {

@@ -31,13 +31,19 @@ function setUp(notDurable: string | null = null) {
     name: 'table',
     location: 'db',
     inspectServer: async () => ({ ...facts, uptimeMs: clock.now() - server.startedAt }),
-    acquire: (claim) => send('acquire', () => table.acquire(claim, call) as Promise<TableGrant>),
+    acquire: (batch) =>
+      send('acquire', () => Promise.all(batch.map((claim) => table.acquire(claim, call) as Promise<TableGrant>))),
     renew: (batch) => send('renew', () => Promise.all(batch.map((held) => table.renew(held, call)))),
-    release: (ref) => send('release', async () => (await table.release(ref, call)).kind === 'released'),
+    release: (batch) =>
+      send('release', () =>
+        Promise.all(batch.map(async (ref) => (await table.release(ref, call)).kind === 'released')),
+      ),
     read: (keys) => send('read', () => Promise.all(keys.map((key) => table.inspect(key, call)))),
     prune: () => send('prune', async () => (server.canPrune ? 0 : assert.fail('permission denied'))),
     list: unexpected,
     revoke: unexpected,
+    keep: unexpected,
+    isServerLimit: () => true,
     check: unexpected,
     transfer: unexpected,
     records: { read: unexpected, write: unexpected, prune: unexpected },

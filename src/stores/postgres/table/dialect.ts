@@ -1,7 +1,15 @@
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import { keyId } from '../../shared/key-id.js'
 import type { RecordTable } from '../../shared/record-table.js'
-import type { TableDialect, TableGrant, TableServer } from '../../sql-table/dialect.js'
+import {
+  heldBy,
+  type KeepRequest,
+  type TableDialect,
+  type TableGrant,
+  type TableServer,
+} from '../../sql-table/dialect.js'
 import type { TableSettings } from '../../sql-table/options.js'
+import { isServerLimit } from '../errors.js'
 import { PostgresRecords } from '../records.js'
 import type { TableClient } from './client.js'
 import { fromHex, identify, rowId, sha256, toColumns, toHex, type Values } from './encoding.js'
@@ -10,7 +18,9 @@ import { ServerInspector } from './server-info.js'
 import { tableStatements } from './statements.js'
 import { LEASE_TABLES, RECORD_TABLES, Tables } from './tables.js'
 
-type AcquireRow = ['granted', fence: string, xid: string] | ['held', label: string | null, remainingMs: number]
+type AcquireRow =
+  | ['granted', position: number, fence: string, xid: string]
+  | ['held', position: number, label: string | null, remainingMs: number]
 type RenewRow = [position: number, outcome: 'held' | LossReason, xid: string]
 
 interface HoldingRow {
@@ -34,10 +44,17 @@ const toHolding = (row: HoldingRow): Holding => ({
   remainingMs: Math.max(row.remainingMs, 0),
 })
 
+function toGrant(row: AcquireRow): TableGrant {
+  if (row[0] === 'granted') return { kind: 'granted', fence: BigInt(row[2]) }
+  const [, , holder, remainingMs] = row
+  return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
+}
+
 export class PostgresTableDialect implements TableDialect {
   readonly name = 'postgres-table'
   readonly location: string
   readonly isPoolExhausted: () => boolean | undefined
+  readonly isServerLimit = isServerLimit
   readonly records: RecordTable
   readonly #tables: Tables
   readonly #executor: TableExecutor
@@ -63,20 +80,20 @@ export class PostgresTableDialect implements TableDialect {
     return this.#inspector.inspect()
   }
 
-  async acquire(claim: Claim): Promise<TableGrant> {
-    const { key, label = '', fenceFloor } = claim
-    const ms = Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
-    const values = [...identify(claim), ms, fenceFloor, ...[key.namespace, key.name, label].map(toHex)]
-    const [row] = await this.#tables.runOrCreate<AcquireRow>(this.#sql.acquire, values)
-    // Another owner won the key after the statement took its snapshot.
-    if (!row) return { kind: 'held' }
-    if (row[0] === 'held') {
-      const [, holder, remainingMs] = row
-      return { kind: 'held', retryAfterMs: Math.max(remainingMs, 0), ...(holder && { holder: fromHex(holder) }) }
-    }
-    const [, fence, xid] = row
-    await this.#executor.confirm(xid)
-    return { kind: 'granted', fence: BigInt(fence) }
+  async acquire(batch: readonly Claim[]): Promise<TableGrant[]> {
+    const values = batch.map((claim) => {
+      const { key, label = '', fenceFloor } = claim
+      const ms = Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
+      return [...identify(claim), ms, fenceFloor, ...[key.namespace, key.name, label].map(toHex)]
+    })
+    const rows = await this.#tables.runOrCreate<AcquireRow>(this.#sql.acquire, toColumns(values))
+    const xid = rows.find((row) => row[0] === 'granted')?.[3]
+    if (xid) await this.#executor.confirm(xid)
+    const results = new Map(rows.map((row) => [row[1] - 1, toGrant(row)]))
+    const winners = batch.filter((_, i) => results.get(i)?.kind === 'granted')
+    const labels = new Map(winners.map(({ key, label }) => [keyId(key), label]))
+    // A request has no row if another owner won the key, in this batch or after the statement took its snapshot.
+    return batch.map(({ key }, i) => results.get(i) ?? heldBy(labels.get(keyId(key))))
   }
 
   async renew(batch: readonly HeldRef[]): Promise<RenewOutcome[]> {
@@ -105,10 +122,18 @@ export class PostgresTableDialect implements TableDialect {
     await this.#write(this.#sql.transfer, values)
   }
 
-  async release(ref: ClaimRef, keepMs: number): Promise<boolean> {
-    const [text, values] = keepMs > 0 ? [this.#sql.keep, [keepMs]] : [this.#sql.release, []]
-    const [row] = await this.#tables.run<[wasLive: boolean]>(text, [...identify(ref), ...values])
-    return row?.[0] ?? false
+  release(batch: readonly ClaimRef[]): Promise<boolean[]> {
+    return this.#end(this.#sql.release, batch.map(identify))
+  }
+
+  keep(batch: readonly KeepRequest[]): Promise<boolean[]> {
+    const values = batch.map((request) => [...identify(request), request.keepMs])
+    return this.#end(this.#sql.keep, values)
+  }
+
+  async #end(text: string, requests: readonly Values[]): Promise<boolean[]> {
+    const ended = new Set((await this.#tables.run<[id: string]>(text, toColumns(requests))).map(([id]) => id))
+    return requests.map(([id]) => ended.has(String(id)))
   }
 
   async read(keys: readonly Key[]): Promise<(Holding | null)[]> {

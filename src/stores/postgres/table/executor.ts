@@ -2,34 +2,17 @@ import { StoreError, StoreUnsafeError } from '../../../errors.js'
 import { type Environment, sleep } from '../../../runtime/environment.js'
 import { backoff } from '../../../util/backoff.js'
 import { markPermanent } from '../../../util/permanent-error.js'
-import { describeError } from '../errors.js'
+import { CONNECTION_RETRY_MS } from '../../shared/server-limits.js'
+import { codeOf, describeError, SQLSTATE } from '../errors.js'
 import type { TableClient } from './client.js'
 
 /** Serialization failure and deadlock. The server has rolled the statement back. */
 const CONFLICTS = ['40001', '40P01']
 const RETRY = { attempts: 40, baseMs: 1, capMs: 100 }
 /** The SQLSTATE classes that prove that nothing was committed. */
-const NOT_EXECUTED = /^(0A|2[2358]|3[DF]|42|55|40001|40P01|53300|57P03)/
+const NOT_EXECUTED = /^(0A|2[2358]|3[DF]|42|55|40001|40P01|53[23]00|57P03)/
 const READ_ONLY = '25006'
 const IN_FAILED_TRANSACTION = '25P02'
-
-interface DriverError {
-  readonly code?: unknown
-  readonly cause?: unknown
-  readonly meta?: {
-    readonly code?: unknown
-    readonly driverAdapterError?: { readonly cause?: { readonly originalCode?: unknown } }
-  }
-}
-
-/** Returns the SQLSTATE or system code of an error or of its causes. Prisma keeps it in `meta`. */
-export function codeOf(error: unknown, depth = 3): string {
-  const { code, meta, cause } = (error ?? {}) as DriverError
-  const found = meta?.driverAdapterError?.cause?.originalCode ?? meta?.code ?? code
-  // P2034 is Prisma's code for both kinds of conflict.
-  if (typeof found === 'string') return found === 'P2034' ? '40001' : found
-  return depth > 0 ? codeOf(cause, depth - 1) : ''
-}
 
 export const transactionError = (location: string): StoreUnsafeError =>
   new StoreUnsafeError(
@@ -93,6 +76,11 @@ export class TableExecutor {
       try {
         return await this.#client.query(text, values)
       } catch (error) {
+        const pauseMs = codeOf(error) === SQLSTATE.tooManyConnections && CONNECTION_RETRY_MS[attempt - 1]
+        if (pauseMs) {
+          await sleep(clock, pauseMs, { keepAlive: true })
+          continue
+        }
         if (!CONFLICTS.includes(codeOf(error)) || attempt === RETRY.attempts) throw this.#translate(error)
         if (attempt > 1) await sleep(clock, backoff(attempt, random.next(), RETRY), { keepAlive: true })
       }

@@ -2,8 +2,8 @@
 
 import { StoreUnsafeError } from '../../../errors.js'
 import type { TableServer } from '../../sql-table/dialect.js'
-import { SQLSTATE } from '../errors.js'
-import { codeOf, readOnlyError, type TableExecutor, transactionError } from './executor.js'
+import { codeOf, SQLSTATE } from '../errors.js'
+import { readOnlyError, type TableExecutor, transactionError } from './executor.js'
 
 const MIN_VERSION = 140_000
 const UNAVAILABLE = [SQLSTATE.insufficientPrivilege, SQLSTATE.undefinedFunction, SQLSTATE.featureNotSupported]

@@ -37,8 +37,8 @@ const lockLive = (leases: string, from: string) => `with locked as materialized 
   select r.*, l.expires_at, ${OUTCOME} as outcome from ${from}, ${lookUp(leases, 'for update')}
 ) select * from locked where expires_at > ${NOW}`
 
-/** The end of the duration that `from` has for the row being updated. Like `lookUp`, this avoids a join. */
-const requestedEnd = (from: string) => fromNow(`((select jsonb_object_agg(id::text, ms) from ${from}) ->> id::text)`)
+/** The end of the duration that `from` has for the row `l`. Like `lookUp`, this avoids a join. */
+const requestedEnd = (from: string) => fromNow(`((select jsonb_object_agg(id::text, ms) from ${from}) ->> l.id::text)`)
 
 /** Makes this commit durable whatever the session's default, without weakening a stricter setting. */
 export const DURABLE = `case when current_setting('synchronous_commit') in ('off', 'local')
@@ -46,7 +46,7 @@ export const DURABLE = `case when current_setting('synchronous_commit') in ('off
 export const XID = 'pg_current_xact_id()::text'
 
 /** If a crash undoes a release, the key stays locked until it expires. That is acceptable only for short leases. */
-const RELEASE_COMMIT = `case when expires_at < ${NOW} + interval '1 minute'
+const RELEASE_COMMIT = `case when max(expires_at) over () < ${NOW} + interval '1 minute'
   then set_config('synchronous_commit', 'off', true) else ${DURABLE} end`
 
 const HOLDING = `json_build_object(
@@ -58,36 +58,55 @@ const HOLDING = `json_build_object(
 /**
  * The snapshot is only trusted to refuse. Both upserts work on the latest row versions, and the lock on the counter
  * lasts until the commit, so grants of a key commit in the order of their fencing tokens.
- *
- * Parameters: ID, owner, duration, fence floor, namespace, name, label.
+ * The keys of one batch that share a counter get the same token.
  */
-const acquire = (leases: string, fences: string) => `with holder as (
-  select label, expires_at from ${leases}
-  where id = ${bytes(1)} and expires_at > ${NOW} and (revoked or owner is distinct from ${bytes(2)})
+const acquire = (leases: string, fences: string) => `with attempts as materialized (
+  select r.*, l.label as holder, l.expires_at as held_until
+  from ${requests('owner', 'ms', 'floor', 'namespace', 'name', 'label')} left join ${lookUp(leases)}
+  on l.expires_at > ${NOW} and (l.revoked or l.owner is distinct from decode(r.owner, 'hex'))
+), wanted as materialized (
+  select distinct on (id) *, get_byte(id, 0) as bucket from attempts where held_until is null order by id, i
 ), counter as (
   insert into ${fences} as f (bucket, fence)
-  select get_byte(${bytes(1)}, 0), greatest($4::text::bigint, (date_part('epoch', ${NOW}) * 1000000)::bigint)
-  where not exists (select from holder)
+  select bucket, greatest(max(floor::bigint), (date_part('epoch', ${NOW}) * 1000000)::bigint)
+  from wanted group by bucket order by bucket
   on conflict (bucket) do update set fence = greatest(f.fence + 1, excluded.fence)
-  returning fence
+  returning bucket, fence
 ), granted as (
   insert into ${leases} as l (id, owner, expires_at, fence, namespace, name, label, revoked, granted_at)
-  select ${bytes(1)}, ${bytes(2)}, ${fromNow('$3::text')}, fence, ${bytes(5)}, ${bytes(6)},
-    nullif(${bytes(7)}, ''), false, ${NOW} from counter
+  select id, decode(owner, 'hex'), ${fromNow('ms')}, (tokens ->> bucket::text)::bigint,
+    decode(coalesce(namespace, ''), 'hex'), decode(coalesce(name, ''), 'hex'), decode(nullif(label, ''), 'hex'),
+    false, ${NOW}
+  from wanted, (select jsonb_object_agg(bucket, fence) as tokens from counter) allocated order by id
   on conflict (id) do update set owner = excluded.owner, label = excluded.label, revoked = false,
     fence = case when l.owner = excluded.owner and l.expires_at > ${NOW} then l.fence else excluded.fence end,
     granted_at = case when l.owner = excluded.owner and l.expires_at > ${NOW} then l.granted_at else ${NOW} end,
-    expires_at = greatest(l.expires_at, ${fromNow('$3::text')})
+    expires_at = greatest(l.expires_at, ${requestedEnd('wanted')})
   where l.expires_at <= ${NOW} or (l.owner = excluded.owner and not l.revoked)
-  returning json_build_array('granted', fence::text, ${XID}, ${DURABLE})::text as result
+  returning json_build_array('granted', (select jsonb_object_agg(id::text, i) from wanted) -> l.id::text,
+    fence::text, ${XID}, ${DURABLE})::text as result
 )
 select result from granted union all
-select json_build_array('held', encode(label, 'hex'), ${msBetween(NOW, 'expires_at')})::text from holder`
+select json_build_array('held', i, encode(holder, 'hex'), ${msBetween(NOW, 'held_until')})::text
+from attempts where held_until is not null`
+
+const lockOwn = (leases: string, ...columns: string[]) => `select r.*
+  from ${requests('owner', ...columns)}, ${lookUp(leases, 'for update')} where l.owner = decode(r.owner, 'hex')`
+
+const release = (leases: string) => `with deleted as (
+  delete from ${leases} where id = any(array(select id from (${lockOwn(leases)}) own)) returning id, expires_at
+)
+select json_build_array(encode(id, 'hex'), ${RELEASE_COMMIT})::text as result from deleted where expires_at > ${NOW}`
+
+const keep = (leases: string) => `with own as materialized (${lockOwn(leases, 'ms')})
+update ${leases} l set owner = null, expires_at = ${requestedEnd('own')}
+where id = any(array(select id from own)) and expires_at > ${NOW}
+returning json_build_array(encode(id, 'hex'), ${DURABLE})::text as result`
 
 const renew = (leases: string) => `with live as materialized (
   ${lockLive(leases, requests('owner', 'fence', 'ms'))}
 ), renewed as (
-  update ${leases} set expires_at = greatest(expires_at, ${requestedEnd('live')})
+  update ${leases} l set expires_at = greatest(expires_at, ${requestedEnd('live')})
   where id = any(array(select id from live where outcome = 'held')) returning id
 )
 select json_build_array(i, outcome, ${XID}, ${DURABLE})::text as result
@@ -109,7 +128,6 @@ returning json_build_array(${XID}, ${DURABLE})::text as result`
 export function tableStatements(schema: string) {
   const leases = `${quoteSchema(schema)}.leases`
   const fences = `${quoteSchema(schema)}.lease_fences`
-  const owned = `id = ${bytes(1)} and owner = ${bytes(2)}`
   const isLive = `expires_at > ${NOW}`
   const revocation = `where id = ${bytes(1)} and ${isLive}
     returning json_build_array(${XID}, ${DURABLE})::text as result`
@@ -121,10 +139,8 @@ export function tableStatements(schema: string) {
     check: `select json_build_array(i, ${OUTCOME})::text as result
       from ${requests('owner', 'fence')}, ${lookUp(leases)} where ${isLive}`,
     raiseFloors: raiseFloors(leases, fences),
-    release: `delete from ${leases} where ${owned}
-      returning json_build_array(${isLive}, ${RELEASE_COMMIT})::text as result`,
-    keep: `update ${leases} set owner = null, expires_at = ${fromNow('$3::text')} where ${owned} and ${isLive}
-      returning json_build_array(true, ${DURABLE})::text as result`,
+    release: release(leases),
+    keep: keep(leases),
     read: `select ${HOLDING} from ${leases} where id = any(${ID_LIST}) and ${isLive}`,
     list: `select ${HOLDING} from ${leases}
       where namespace = ${bytes(1)} and substr(name, 1, length(${bytes(2)})) = ${bytes(2)} and ${isLive}`,

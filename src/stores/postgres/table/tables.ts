@@ -1,10 +1,10 @@
 /** Creates tables when a lease or record first needs them, never for inspection. */
 
 import { StoreUnsafeError } from '../../../errors.js'
-import { SQLSTATE } from '../errors.js'
+import { codeOf, SQLSTATE } from '../errors.js'
 import { quoteSchema } from '../schema.js'
 import type { Values } from './encoding.js'
-import { codeOf, type TableExecutor } from './executor.js'
+import type { TableExecutor } from './executor.js'
 
 /** The errors with which a CREATE loses a race: duplicate schema, table, type or catalog row. */
 const DUPLICATE = ['42P06', '42P07', '42710', '23505']
