@@ -8,7 +8,7 @@ export interface BatchPolicy<Request, Result> {
   /** Returns one result per request, in order. */
   send(batch: readonly Request[]): Promise<readonly Result[]>
   /** Requests with the same ID go into separate batches. */
-  idOf?(request: Request): string
+  idOf?(request: NoInfer<Request>): string
   readonly maxSize: number
   /** The number of batches in flight, not counting stalled ones. Default 2. */
   readonly concurrency?: number

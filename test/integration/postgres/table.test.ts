@@ -1,4 +1,5 @@
 /** The table store under stalled statements, restarts and unsuitable connections. */
+
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import type pg from 'pg'
@@ -10,6 +11,7 @@ import { deferred } from '../../../src/util/async.js'
 import { plainClaim } from '../../support/claims.js'
 import { openPool } from '../../support/postgres/table.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
+import { assertBatchesExclude } from '../../support/sql-session/scenarios.js'
 import { until } from '../../support/until.js'
 
 const server = await postgresServer(['synchronous_commit=off', 'wal_writer_delay=10s'])
@@ -163,6 +165,8 @@ test('simultaneous renewals share a statement and get their own outcomes', async
   assert.deepEqual(reasons, ['revoked', 'missing', 'renewed', 'taken'])
   assert.equal(query.mock.callCount(), 2, 'the batch and its confirmation')
 })
+
+test('competing batches grant each key once', () => assertBatchesExclude([store, postgresTableStore(pool)]))
 
 test('an exhausted pool causes a warning', async () => {
   const single = openPool(server, { max: 1 })

@@ -1,6 +1,7 @@
 /** Stalls, refusals and crashes of the table store. They run on both MariaDB and MySQL. */
+
 import assert from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { adaptClient } from '../../../src/stores/mysql/table-client.js'
 import { MysqlTableDialect } from '../../../src/stores/mysql/table-dialect.js'
@@ -8,7 +9,9 @@ import { idOf } from '../../../src/stores/mysql/table-statements.js'
 import { type MysqlQueryable, mysqlTableStore } from '../../../src/stores/mysql.js'
 import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { deferred } from '../../../src/util/async.js'
+import { assertBatchesExclude } from '../sql-session/scenarios.js'
 import { until } from '../until.js'
+import { mysqlRecordTests, sessionRecordTests } from './records.js'
 import { call, claimOf, hold, rowsOnly, type TableFixture, unsafe } from './table-fixture.js'
 
 /** Puts a fence far ahead of the clock, which would otherwise hide a fence that went back. */
@@ -28,12 +31,12 @@ export function stallTests(fixture: TableFixture): void {
   const store = mysqlTableStore(pool)
   const prune = () => dialectOn(pool).prune(10_000)
   const rowsOf = (name: string) => fixture.server.sql(`SELECT 1 FROM holdfast_leases ${where(name)}`)
-  const lockWait = () =>
+  const lockWait = (verb = 'UPDATE') =>
     until('a statement waits for a row lock', async () => {
       // The server refreshes this table only if it has not been read for 100 ms.
       await sleep(110)
       const waiting = "SELECT trx_query FROM information_schema.innodb_trx WHERE trx_state = 'LOCK WAIT'"
-      return (await fixture.server.sql(waiting)).some((text) => text.startsWith('UPDATE'))
+      return (await fixture.server.sql(waiting)).some((text) => text.startsWith(verb))
     })
 
   /** Holds back the first matching statement until `resume()`. */
@@ -142,6 +145,18 @@ export function stallTests(fixture: TableFixture): void {
     assert.deepEqual(await renewal, [{ kind: 'lost', reason: 'missing' }])
   })
 
+  test('a key does not change hands during a stalled record write', async (t) => {
+    const held = await hold(store, claimOf('recorded', 'a'))
+    const writer = mysqlTableStore(fixture.pool({}, 'SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED'))
+    await writer.writeRecord?.(held, { value: 'first', retainMs: 60_000 }, call)
+    const blocker = await begin(t, fixture, `SELECT 1 FROM holdfast_lease_records ${where('recorded')} FOR UPDATE`)
+    const write = writer.writeRecord?.(held, { value: 'second', retainMs: 60_000 }, call)
+    await lockWait('INSERT')
+    await assert.rejects(pool.query(`SELECT 1 FROM holdfast_leases ${where('recorded')} FOR UPDATE NOWAIT`), /lock/i)
+    await blocker.rollback()
+    assert.deepEqual(await write, { kind: 'written' })
+  })
+
   test('an uncommitted release does not free the key', async (t) => {
     await hold(store, claimOf('dirty', 'a'))
     const blocker = await begin(t, fixture, `UPDATE holdfast_leases SET state = 0 ${where('dirty')}`)
@@ -190,6 +205,14 @@ export function stallTests(fixture: TableFixture): void {
 export function serverTests(fixture: TableFixture): void {
   const { server } = fixture
   const attempt = (client: MysqlQueryable) => mysqlTableStore(client).acquire(claimOf('refused', 'a'), call)
+
+  describe('records of session locks', () => sessionRecordTests(server))
+  mysqlRecordTests(server, ['holdfast_leases', 'holdfast_pruned_fence'], (_, user) =>
+    mysqlTableStore(fixture.pool({ user })),
+  )
+
+  test('competing batches grant each key once', () =>
+    assertBatchesExclude(fixture.variedPools().map((pool) => mysqlTableStore(pool))))
 
   for (const [style, wrap] of [
     ['mysql2', <T>(pool: T) => pool],

@@ -1,7 +1,7 @@
 /** The shared layer of the table stores in virtual time, on a dialect backed by the memory store. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createLeases } from '../../../src/index.js'
+import { createLeases, StoreError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
@@ -17,10 +17,11 @@ function setUp(notDurable: string | null = null) {
   const table = memoryStore({ environment })
   const call = { signal: new AbortController().signal }
   const sent = { acquire: 0, renew: 0, release: 0, read: 0, prune: 0 }
-  const server = { startedAt: -1e6, canPrune: true }
+  const server = { startedAt: -1e6, canPrune: true, isFull: false }
   const warnings: string[] = []
   const send = async <T>(kind: keyof typeof sent, statement: () => Promise<T>) => {
     sent[kind]++
+    if (server.isFull && kind === 'acquire') throw new StoreError('raise max_connections', 'none')
     await sleep(clock, 1)
     const result = await statement()
     await sleep(clock, 1)
@@ -95,14 +96,14 @@ test('waiters share polls, the oldest is woken first, and no timer is left', asy
   assert.equal(clock.pendingTimers, 0)
 })
 
-test('600 leases need few renewal statements, and repeated pruning failures cause a warning', async () => {
+test('600 leases need few statements, and repeated pruning failures cause a warning', async () => {
   const { environment, sent, server, warnings, open } = setUp()
   server.canPrune = false
   const leases = open()
   const held = await environment.runUntil(Promise.all(times(600, (i) => leases.acquire(`k${i}`))))
   await environment.advance(11_000)
   assert.ok(held.every((lease) => lease.held))
-  assert.ok(sent.renew < 300, JSON.stringify(sent))
+  assert.ok(sent.renew < 300 && sent.acquire < 20, JSON.stringify(sent))
   assert.deepEqual(warnings, ['HOLDFAST_PRUNE_FAILED'])
 })
 
@@ -114,4 +115,18 @@ test('a restart that the pool hides starts the grace period if commits are not d
   await environment.runUntil(leases.acquire('k', WAIT), 60_000)
   assert.ok(clock.now() > server.startedAt + 30_000)
   assert.ok(warnings.includes('HOLDFAST_NOT_DURABLE'))
+})
+
+test('a wait outlasts a brief server limit, and fails if the limit persists', async () => {
+  const { environment, server, open } = setUp()
+  const leases = open()
+  const held = await environment.runUntil(leases.acquire('held'))
+  server.isFull = true
+  const brief = leases.acquire('brief')
+  await environment.advance(3_000)
+  server.isFull = false
+  await environment.runUntil(brief)
+  server.isFull = true
+  await environment.runUntil(assert.rejects(leases.acquire('lasting'), /raise max_connections/), 60_000)
+  held.assertHeld()
 })
