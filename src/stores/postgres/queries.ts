@@ -123,15 +123,16 @@ const acquire = (
   isFenced: boolean,
 ): BatchStatement<AcquireRequest, AcquireResult> => ({
   name: 'acquire',
-  columns: [ID, FLOOR, ['hasReservation', 'boolean']],
+  columns: [ID, FLOOR, ['hasReservation', 'boolean'], ['wantsHolder', 'boolean']],
   sql(requests) {
     const offset = BigInt(timeline) << TIMELINE_BITS
     const attempts = `${LOCKS}, attempts as materialized (
-        select i, id, floor, case when hasReservation or pg_try_advisory_xact_lock(id | 1)
+        select i, id, floor, wantsHolder, case when hasReservation or pg_try_advisory_xact_lock(id | 1)
           then pg_try_advisory_lock(id) else false end as got
         from ${requests}
       )`
-    const holder = `'h ' || coalesce((select application_name from pg_stat_activity where pid = ${HOLDER}::int), '')`
+    const holder = `'h ' || coalesce(case when wantsHolder
+      then (select application_name from pg_stat_activity where pid = ${HOLDER}::int) end, '')`
     if (!isFenced)
       return `with ${attempts}
           select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i) from attempts`
@@ -145,7 +146,8 @@ const acquire = (
       )
       select string_agg(case when got then 'g ' || fence - step + number else ${holder} end, E'\\n' order by i)
       from (
-        select i, id, got, row_number() over (partition by ${BUCKET}, got order by i) as number from attempts
+        select i, id, got, wantsHolder, row_number() over (partition by ${BUCKET}, got order by i) as number
+        from attempts
       ) numbered
       left join raised on got and bucket = ${BUCKET}`
   },

@@ -78,6 +78,10 @@ export class HeldLocks {
     return held?.owner === owner ? held : undefined
   }
 
+  get size(): number {
+    return this.#byLock.size
+  }
+
   all(): Iterable<HeldLock> {
     return this.#byLock.values()
   }
@@ -161,6 +165,8 @@ export class HeldLocks {
 const LINGER_MS = 1_000
 /** How often to check for a stalled session while an expired lease is being released. */
 const STALL_CHECK_MS = 1_100
+/** To name a holder, PostgreSQL scans all locks. A store with more than this many does without the name. */
+const MAX_LOCKS_FOR_LOOKUP = 2_000
 
 /** Acquires, confirms and releases locks on the server, and keeps `HeldLocks` up to date. */
 export class LockManager {
@@ -186,7 +192,8 @@ export class LockManager {
     this.#heldLocks.add(held)
     session.coverTtl(claim.ttlMs)
     session.setLabel(claim.label)
-    const pending = session.acquire({ id: lock.id, floor: claim.fenceFloor, hasReservation }, signal).then(
+    const wantsHolder = this.#heldLocks.size <= MAX_LOCKS_FOR_LOOKUP
+    const pending = session.acquire({ id: lock.id, floor: claim.fenceFloor, hasReservation, wantsHolder }, signal).then(
       (result) => {
         if (result.kind === 'granted') this.#heldLocks.grant(held, result.fence)
         else this.#heldLocks.remove(held)

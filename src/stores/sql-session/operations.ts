@@ -39,6 +39,8 @@ export interface FenceRequest {
 export interface AcquireRequest extends FenceRequest {
   /** The caller has reached the front of the wait queue. On MySQL, its session already holds the lock. */
   readonly hasReservation: boolean
+  /** If false, a refusal need not name the holder. */
+  readonly wantsHolder: boolean
 }
 
 export type AcquireResult =
