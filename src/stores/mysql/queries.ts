@@ -82,17 +82,20 @@ const IS_BLOCKED = "state REGEXP '^Waiting for (table|global read lock|backup lo
 /** Finds holders in the process list. Without the PROCESS privilege, another user's connection shows only its ID. */
 export async function describeHolders(session: Executor, locks: readonly LockRef[]): Promise<Map<string, Holder>> {
   if (locks.length === 0) return new Map()
-  const pids = await evaluate(session, locks, (id) => `IS_USED_LOCK('${id}')`)
+  const holderOf = (id: string) => `IFNULL(IS_USED_LOCK('${id}'), 0)`
+  const holders = locks.map(({ id }) => holderOf(id)).join(', ')
+  // One statement reads both holders and states, because a failed acquisition holds its lock only briefly.
   const { rows } = await session.query({
     text: `SELECT id AS a, CONCAT(' of ', user, '@', host) AS b, IF(info LIKE 'UPDATE ${TABLE}%', info, '') AS c,
-        ${IS_BLOCKED} AS d
-      FROM information_schema.processlist WHERE id IN (${[...new Set(pids)].map(Number).join(', ')})`,
+        ${IS_BLOCKED} AS d, CONCAT_WS(',', ${holders}) AS e
+      FROM information_schema.processlist WHERE id IN (${holders})`,
   })
+  const pids = rows[0]?.[4]?.split(',') ?? (await evaluate(session, locks, holderOf))
   const processes = new Map(rows.map((row) => [row[0], row]))
   return new Map(
     locks.map(({ id }, index): [string, Holder] => {
       const pid = pids[index]
-      if (!pid) return [id, { state: 'free', label: '' }]
+      if (pid === '0') return [id, { state: 'free', label: '' }]
       const [, account = '', statement = '', isBlocked] = processes.get(pid) ?? []
       const pending = isBlocked === TRUE ? 'blocked' : 'acquiring'
       return [id, { state: statement.includes(id) ? pending : 'held', label: `connection ${pid}${account}` }]

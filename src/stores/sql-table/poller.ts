@@ -1,5 +1,5 @@
 import type { Environment, Timer } from '../../runtime/environment.js'
-import type { Holding, Key, Watch } from '../../store.js'
+import type { Claim, Holding, Key, Watch } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
 import { resultWithin } from '../shared/within.js'
 import { MAX_BATCH, type TableDialect } from './dialect.js'
@@ -18,7 +18,7 @@ interface WatchedKey {
   readonly key: Key
   readonly waiters: Set<{ readonly onHint: () => void; hints: number }>
   hintedAt: number
-  seen: { readonly holding: Holding; readonly freshUntil: number } | undefined
+  seen: { readonly holding: Pick<Holding, 'label'>; readonly freshUntil: number } | undefined
 }
 
 /** Reads all the keys that a store's waiters want in one statement, and wakes one waiter for each free key. */
@@ -55,9 +55,15 @@ export class Poller {
   }
 
   /** Returns the lease that the latest poll found, until the next poll is due. */
-  recentHolding(key: Key): Holding | undefined {
+  recentHolding(key: Key): Pick<Holding, 'label'> | undefined {
     const seen = this.#keys.get(keyId(key))?.seen
     return seen && this.#environment.clock.now() < seen.freshUntil ? seen.holding : undefined
+  }
+
+  /** Treats a local grant like the result of a poll, so that new waiters line up without an attempt. */
+  onGrant(claim: Claim): void {
+    const watched = this.#keys.get(keyId(claim.key))
+    if (watched) watched.seen = { holding: claim, freshUntil: this.#environment.clock.now() + INTERVAL_MS.min }
   }
 
   /** Wakes the longest-waiting waiter of a key that may be free. */

@@ -92,6 +92,7 @@ export class TableStore implements Store {
       )
       if (result.kind === 'held') return { ...result, queued: false }
       if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim)
+      this.#poller.onGrant(claim)
       if (!this.#isClosed) this.#pruner.onWrite((limit) => this.#dialect.prune(limit))
       return { ...result, ttlMs: claim.ttlMs }
     })

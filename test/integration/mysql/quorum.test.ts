@@ -39,7 +39,7 @@ it('table members keep exclusion and token order when the one with the highest t
   t.after(() => Promise.all(pools.map((pool) => pool.end())))
   const down = { query: () => Promise.reject(new Error('unreachable')) }
   const members = (unreachable: number) => pools.map((pool, i) => mysqlTableStore(i === unreachable ? down : pool))
-  const options = { ttlMs: 30_000, waitMs: 20_000 }
+  const options = { ttlMs: 30_000 }
   const fenceFloor = 2n ** 52n
   await using alone = createLeases(members(1)[0] as Store, { ...options, fenceFloor })
   await alone.run('vote', () => {})

@@ -92,6 +92,7 @@ test('waiters share polls, the oldest is woken first, and no timer is left', asy
   assert.ok(sent.acquire + sent.read < 100, JSON.stringify(sent))
   await environment.runUntil(Promise.all([lease.release(), all]))
   assert.equal(order[0], 0)
+  assert.ok(sent.acquire < 1.5 * order.length, JSON.stringify(sent))
   await environment.advance(1_000)
   assert.equal(clock.pendingTimers, 0)
 })
