@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { mysqlTableStore } from '../../src/stores/mysql.js'
 import { likePlanetScale } from '../support/mysql/hosted.js'
-import { call, claimOf, TableFixture, tableConformance } from '../support/mysql/table-fixture.js'
+import { call, claimOf, hold, TableFixture, tableConformance } from '../support/mysql/table-fixture.js'
 import { serverTests, stallTests } from '../support/mysql/table-scenarios.js'
 
 const fixture = await TableFixture.start('mysql8')
@@ -11,9 +11,13 @@ after(() => fixture.end())
 const planetScale = likePlanetScale(fixture.pool())
 
 test('if DDL is disabled, the error contains the migration', async () => {
-  const message = await mysqlTableStore(planetScale).acquire(claimOf('k', 'a'), call).then(String, String)
-  assert.match(message, /direct DDL is disabled/)
-  await fixture.server.sql(...(message.match(/CREATE TABLE [^;]+/g) ?? []))
+  const store = mysqlTableStore(planetScale)
+  const acquire = () => hold(store, claimOf('migrated', 'a'))
+  for (const use of [acquire, async () => store.readRecord?.(await acquire(), call)]) {
+    const message = await use().then(String, String)
+    assert.match(message, /direct DDL is disabled/)
+    await fixture.server.sql(...(message.match(/CREATE TABLE [^;]+/g) ?? []))
+  }
 })
 
 tableConformance('varied sessions with the restrictions of PlanetScale', fixture.variedPools().map(likePlanetScale))
