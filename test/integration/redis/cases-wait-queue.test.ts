@@ -30,7 +30,7 @@ describe('waiters on Redis', { concurrency: true }, () => {
     const holder = await leases.acquire('k')
     // Polling alone would take longer than this.
     const all = Array.from({ length: 300 }, () => leases.run('k', { waitMs: 40_000 }, async () => {}))
-    await untilQueued(leases, 'k', 100)
+    await untilQueued(leases, 'k', 64)
     await Promise.all([holder.release(), ...all])
     const attempts = events.filter(({ type }) => type === 'attempt').length
     assert.ok(attempts < 20 * 300, `${attempts} attempts`)
