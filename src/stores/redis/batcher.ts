@@ -3,12 +3,11 @@ import { cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
 import { Batch, type BatchContext } from './batch.js'
 import type { Connection } from './connection.js'
 import type { ScriptName } from './lua/scripts.js'
-import type { Operation, Request } from './operations.js'
+import { type Operation, ownerOf } from './operations.js'
 
 /** Limits a script call so that it blocks the server for well under a millisecond. */
 const MAX_BATCH_SIZE = 64
 
-const ownerOf = ({ input }: Request): string => (input as { readonly owner: string }).owner
 const ignore = (): void => {}
 
 /** Combines the requests of one tick into batches, one for each operation. */

@@ -5,7 +5,6 @@ import type {
   Adoption,
   Cancellation,
   Claim,
-  ClaimRef,
   HeldRef,
   KeyRecord,
   ReleaseOutcome,
@@ -16,7 +15,16 @@ import type { Connection } from './connection.js'
 import type { KeySpace } from './keys.js'
 import type { BuiltScript, ScriptName } from './lua/scripts.js'
 import type { Settings } from './options.js'
-import { encodeAcquire, encodeAdopt, encodeRecord, encodeRenew, encodeRequest, type Replies } from './protocol.js'
+import {
+  encodeAcquire,
+  encodeAdopt,
+  encodeRecord,
+  encodeRenew,
+  isSameAcquire,
+  isSameRenew,
+  READ_RECORD,
+  type Replies,
+} from './protocol.js'
 import { describeRecordedRestart } from './server-info.js'
 import type { Waiters } from './waiters.js'
 
@@ -31,6 +39,9 @@ export interface Request<I = unknown> {
   reject(error: unknown): void
 }
 
+/** Returns the owner token of a request, or `''` if its operation has none. */
+export const ownerOf = ({ input }: Request): string => (input as { readonly owner?: string } | null)?.owner ?? ''
+
 /** How a batch was sent. */
 export interface Transmission {
   readonly connection: Connection
@@ -43,8 +54,11 @@ export interface Transmission {
 
 export interface Operation<S extends ScriptName = ScriptName, I = unknown, T = unknown> {
   readonly script: S
-  /** `previous` is the input of the preceding request in the batch. */
-  encode(input: I, previous: I | undefined): string
+  /** Returns the parameters of a request, as one line. */
+  encode(input: I): string
+  /** Whether two requests have the same parameters, which then need to be encoded only once. */
+  isSame?(a: I, b: I): boolean
+  fenceOf?(input: I): bigint
   /** Called once for each batch. Returns the script's channel argument. */
   prepare?(): string
   /** Returns the TTL, which determines how soon the connection counts as stalled. */
@@ -68,6 +82,7 @@ interface OperationContext {
   request<I, T>(operation: Operation<ScriptName, I, T>, path: string, input: I, signal: Cancellation): Promise<T>
 }
 
+const fenceOf = ({ fence }: HeldRef): bigint => fence
 const ttlOf = ({ ttlMs }: { readonly ttlMs: number }): number => ttlMs
 
 /** Creates an operation whose outcome is the decoded reply. */
@@ -85,12 +100,15 @@ export function createOperations(context: OperationContext) {
   const renew: Operation<'renew', HeldRef, RenewOutcome> = {
     script: 'renew',
     encode: encodeRenew,
+    isSame: isSameRenew,
+    fenceOf,
     ttlOf,
     toOutcome: toRenewOutcome,
   }
   const release: Operation<'release', Release, ReleaseOutcome> = {
     script: 'release',
-    encode: ({ owner, keepMs }) => encodeRequest(owner, keepMs > 0 ? String(Math.ceil(keepMs)) : '0'),
+    encode: ({ keepMs }) => String(Math.max(0, Math.ceil(keepMs))),
+    isSame: (a, b) => a.keepMs === b.keepMs,
     prepare: () => waiters.channel,
     toOutcome(reply, { path }) {
       waiters.onReleaseReply(path, reply)
@@ -100,6 +118,7 @@ export function createOperations(context: OperationContext) {
   const adopt: Operation<'adopt', Adoption, RenewOutcome> = {
     script: 'adopt',
     encode: encodeAdopt,
+    fenceOf,
     ttlOf,
     toOutcome(reply, request) {
       if (reply.kind !== 'grace-period') return toRenewOutcome(reply, request)
@@ -111,16 +130,13 @@ export function createOperations(context: OperationContext) {
     renew,
     release,
     adopt,
-    check: plain('check', ({ owner }: ClaimRef) => encodeRequest(owner, '')),
-    readRecord: plain('readRecord', (held: HeldRef) => encodeRecord(held)),
-    writeRecord: plain('writeRecord', ([held, record]: readonly [HeldRef, KeyRecord]) => encodeRecord(held, record)),
-    revoke: {
-      ...plain('revoke', (force: boolean) => encodeRequest('', force ? '1' : '0')),
-      prepare: () => keys.revoked,
-    },
-    overdue: plain('overdue', (entry: string) => encodeRequest('', entry)),
-    inspect: plain('inspect', () => encodeRequest('', '')),
-    touch: plain('touch', () => encodeRequest('', '')),
+    check: plain('check', () => ''),
+    readRecord: { ...plain<'readRecord', HeldRef>('readRecord', () => READ_RECORD), fenceOf },
+    writeRecord: { ...plain<'writeRecord', HeldRef & KeyRecord>('writeRecord', encodeRecord), fenceOf },
+    revoke: { ...plain('revoke', (force: boolean) => (force ? '1' : '0')), prepare: () => keys.revoked },
+    overdue: plain('overdue', (entry: string) => entry),
+    inspect: plain('inspect', () => ''),
+    touch: plain('touch', () => ''),
   }
 }
 
@@ -132,6 +148,8 @@ function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
   return {
     script: 'acquire',
     encode: encodeAcquire,
+    isSame: isSameAcquire,
+    fenceOf: (claim) => claim.fenceFloor,
     ttlOf,
     prepare() {
       context.checkDatabase?.()

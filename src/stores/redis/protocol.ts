@@ -18,44 +18,31 @@ import type { ScriptName } from './lua/scripts.js'
 /** The channel argument of a waiter that is not subscribed and therefore polls. */
 export const NO_CHANNEL = '-'
 
-export const encodeRequest = (owner: string, parameters: string, fence?: bigint): string =>
-  encodeOwner(owner) + (fence === undefined ? `  ${parameters}\n` : ` ${fence} ${parameters}\n`)
-
-export function encodeAcquire(claim: Claim, previous: Claim | undefined): string {
-  const { owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue, label } = claim
-  const floor = previous?.fenceFloor === fenceFloor ? undefined : fenceFloor
-  const isRepeated =
-    previous?.ttlMs === ttlMs &&
-    previous.lockDelayMs === lockDelayMs &&
-    previous.minHoldMs === minHoldMs &&
-    previous.queue === queue &&
-    previous.label === label
-  if (isRepeated) return encodeRequest(owner, '', floor)
+export function encodeAcquire({ ttlMs, lockDelayMs, minHoldMs, queue, label }: Claim): string {
   const expiryMs = Math.ceil(Math.max(ttlMs + lockDelayMs, minHoldMs))
-  const entryTtlMs = queue ? queueEntryTtl(ttlMs) : 0
-  return encodeRequest(owner, `${Math.ceil(ttlMs)} ${expiryMs} ${entryTtlMs} ${encodeLabel(label)}`, floor)
+  return `${Math.ceil(ttlMs)} ${expiryMs} ${queue ? queueEntryTtl(ttlMs) : 0} ${encodeLabel(label)}`
 }
 
-const expiryOf = ({ ttlMs, lockDelayMs }: HeldRef): number => Math.ceil(ttlMs + lockDelayMs)
+export const isSameAcquire = (a: Claim, b: Claim): boolean =>
+  a.ttlMs === b.ttlMs &&
+  a.lockDelayMs === b.lockDelayMs &&
+  a.minHoldMs === b.minHoldMs &&
+  a.queue === b.queue &&
+  a.label === b.label
 
-export function encodeRenew(held: HeldRef, previous: HeldRef | undefined): string {
-  const isRepeated = previous?.fenceFloor === held.fenceFloor && expiryOf(previous) === expiryOf(held)
-  const fence = previous?.fence === held.fence ? undefined : held.fence
-  return encodeRequest(held.owner, isRepeated ? '' : `${expiryOf(held)} ${held.fenceFloor}`, fence)
-}
+export const encodeRenew = ({ ttlMs, lockDelayMs, fenceFloor }: HeldRef): string =>
+  `${Math.ceil(ttlMs + lockDelayMs)} ${fenceFloor}`
 
-export function encodeAdopt(adoption: Adoption): string {
-  const { owner, fence, fenceFloor, newOwner, label } = adoption
-  return encodeRequest(
-    owner,
-    `${expiryOf(adoption)} ${fenceFloor} ${encodeOwner(newOwner)} ${encodeLabel(label)}`,
-    fence,
-  )
-}
+export const isSameRenew = (a: HeldRef, b: HeldRef): boolean =>
+  a.ttlMs === b.ttlMs && a.lockDelayMs === b.lockDelayMs && a.fenceFloor === b.fenceFloor
 
-/** Encodes a write or, without `record`, a read. */
-export const encodeRecord = ({ owner, fence }: HeldRef, record?: KeyRecord): string =>
-  encodeRequest(owner, `${record ? Math.max(1, Math.ceil(record.retainMs)) : 0} ${encodeLabel(record?.value)}`, fence)
+export const encodeAdopt = (adoption: Adoption): string =>
+  `${encodeRenew(adoption)} ${encodeOwner(adoption.newOwner)} ${encodeLabel(adoption.label)}`
+
+export const READ_RECORD = '0 -'
+
+export const encodeRecord = ({ retainMs, value }: KeyRecord): string =>
+  `${Math.max(1, Math.ceil(retainMs))} ${encodeLabel(value)}`
 
 /** Redis rejected a command that the script ran. */
 export interface CommandFailure {

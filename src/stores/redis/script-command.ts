@@ -1,9 +1,9 @@
 /** Builds the EVAL or EVALSHA command for a batch. The layout is described in `lua/scripts.ts`. */
 import type { Connection } from './connection.js'
-import { isSharded, type KeySpace } from './keys.js'
+import { encodeOwner, isSharded, type KeySpace } from './keys.js'
 import type { RestartCheck } from './lua/restart-checks.js'
 import { type BuiltScript, buildScript, SCRIPTS, type ScriptName } from './lua/scripts.js'
-import type { Operation, Request, Transmission } from './operations.js'
+import { type Operation, ownerOf, type Request, type Transmission } from './operations.js'
 import type { Settings } from './options.js'
 import { gracePeriodMs } from './server-info.js'
 
@@ -35,13 +35,7 @@ export function buildCommand(
 ): string[] {
   const { secondKey, usesCounter } = SCRIPTS[operation.script]
   const command = sendsSource ? ['EVAL', script.text, ''] : ['EVALSHA', script.sha, '']
-  let lines = ''
-  let previous: unknown
-  for (const { path, input } of requests) {
-    command.push(keys.prefixes.lease + path)
-    lines += operation.encode(input, previous)
-    previous = input
-  }
+  for (const { path } of requests) command.push(keys.prefixes.lease + path)
   if (secondKey) {
     const prefix = keys.prefixes[secondKey]
     for (const { path } of requests) command.push(prefix + path)
@@ -49,7 +43,22 @@ export function buildCommand(
   if (usesCounter) command.push(keys.counter.value)
   if (script.check === 'record') command.push(keys.incarnation)
   command[2] = String(command.length - 3)
+  for (const request of requests) command.push(encodeOwner(ownerOf(request)))
+  command.push(encodeFences(operation, requests), encodeParameters(operation, requests))
   const sentUs = operation.script === 'acquire' ? String(Math.ceil(sentAt * 1000 + connection.clockOffsetUs)) : '-'
-  command.push(lines, channel, sentUs, script.check === 'record' ? String(gracePeriodMs(settings)) : connection.marker)
+  command.push(channel, sentUs, script.check === 'record' ? String(gracePeriodMs(settings)) : connection.marker)
   return command
+}
+
+function encodeFences({ fenceOf }: Operation, requests: readonly Request[]): string {
+  if (!fenceOf) return ''
+  const first = fenceOf(requests[0]?.input)
+  const allEqual = requests.every(({ input }) => fenceOf(input) === first)
+  return allEqual ? `${first}` : requests.map(({ input }) => fenceOf(input)).join('\n')
+}
+
+function encodeParameters({ encode, isSame }: Operation, requests: readonly Request[]): string {
+  const first = requests[0]?.input
+  const allEqual = isSame && requests.every(({ input }) => isSame(input, first))
+  return allEqual ? encode(first) : requests.map(({ input }) => encode(input)).join('\n')
 }

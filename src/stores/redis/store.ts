@@ -127,7 +127,7 @@ export class RedisStore implements Store {
   }
 
   writeRecord(held: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
-    return this.#request(this.#operations.writeRecord, held.key, [held, record] as const, call)
+    return this.#request(this.#operations.writeRecord, held.key, { ...held, ...record }, call)
   }
 
   revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {

@@ -27,8 +27,14 @@ export interface Subscription {
 
 /** The listeners of one channel, by the payload that they wait for. */
 interface Channel {
-  readonly listeners: Map<string, readonly Listener[]>
+  readonly listeners: Map<string, Listener | readonly Listener[]>
   onEmpty(): void
+}
+
+/** A single listener is stored without an array, which would double its size. */
+function listenersFor(channel: Channel | undefined, message: string): readonly Listener[] {
+  const found = channel?.listeners.get(message) ?? []
+  return found instanceof Listener ? [found] : found
 }
 
 /** One watch. Every held lease has one, so it is kept small. */
@@ -43,7 +49,7 @@ export class Listener implements Watch {
     this.#channel = channel
     this.#message = message
     this.#onHint = onHint
-    channel.listeners.set(message, channel.listeners.get(message)?.concat(this) ?? [this])
+    channel.listeners.set(message, channel.listeners.has(message) ? [...listenersFor(channel, message), this] : this)
   }
 
   hint(): void {
@@ -54,7 +60,7 @@ export class Listener implements Watch {
     if (!this.#onHint) return
     this.#onHint = undefined
     const { listeners, onEmpty } = this.#channel
-    const others = listeners.get(this.#message)?.filter((listener) => listener !== this) ?? []
+    const others = listenersFor(this.#channel, this.#message).filter((listener) => listener !== this)
     if (others.length > 0) listeners.set(this.#message, others)
     else listeners.delete(this.#message)
     if (listeners.size === 0) onEmpty()
@@ -215,10 +221,10 @@ export class Subscriber {
 
   /** Delivers a message to its listeners or, if there are none, keeps it for one that registers shortly. */
   dispatch(channel: string, message: string): void {
-    const group = this.#channels.get(channel)?.listeners.get(message)
-    for (const listener of group ?? []) listener.hint()
+    const group = listenersFor(this.#channels.get(channel), message)
+    for (const listener of group) listener.hint()
     if (this.#confirmed.has(channel)) this.#markActive(channel)
-    if (group) return
+    if (group.length > 0) return
     if (this.#earlyMessages.size >= MAX_EARLY_MESSAGES)
       this.#earlyMessages.delete(this.#earlyMessages.keys().next().value as string)
     this.#earlyMessages.add(`${channel} ${message}`)

@@ -107,8 +107,17 @@ describe('Redis batches', async () => {
         left.map((holding) => holding?.state),
         [undefined, 'held', 'kept'],
       )
-      assert.doesNotMatch(String(await server.send('ACL', 'LOG')), /object,mget/)
       await until('the waiter is woken', async () => hints > 0)
+
+      // Without a tombstone or a wrong owner, the leases are deleted together.
+      for (const name of ['a', 'c']) await hold(store, claim(name))
+      const releaseAll = async (...refs: Claim[]) =>
+        kindsOf(await inOneBatch(store, () => Promise.allSettled(refs.map((ref) => store.release(ref, call())))))
+      assert.deepEqual(await releaseAll(claim('c'), claim('b', { owner: 'owner' })), ['released', 'absent'])
+      assert.deepEqual(await releaseAll(claim('a'), claim('b'), claim('a')), ['released', 'released', 'absent'])
+      assert.equal(await store.inspect(claim('b').key, call()), null)
+      await until('the waiter is woken again', async () => hints > 1)
+      assert.doesNotMatch(String(await server.send('ACL', 'LOG')), /object,mget/)
     })
   }
 

@@ -2,9 +2,35 @@ import { COUNTER } from './counter.js'
 import { WAIT_QUEUE } from './wait-queue.js'
 
 /**
- * A free key without a queue costs one SET. The time, the fencing token and the check for contention are shared by the
- * batch: tokens need only increase for each key, and a batch grants a key at most once. A request whose floor is above
- * the shared token gets exactly its floor, so that the members of a quorum agree however they cut their batches.
+ * Grants free keys with one SET each, if they have the same parameters and no floor, and the clock is ahead of the
+ * counter. They share a fencing token: tokens need only increase for each key, and a batch grants a key at most once.
+ */
+export const ACQUIRE_UNCONTENDED = `
+local time = call('TIME')
+if time.err then return 'e TIME ' .. time.err end
+local now = time[1] .. string.sub('00000' .. time[2], -6)
+local all_free = call('EXISTS', unpack(KEYS, 1, 2 * n)) == 0
+if all_free and FENCES == '0' then
+  local ttl, px, label = string.match(PARAMETERS, '^(%d+) (%d+) %d+ ([^\\n]*)$')
+  local counter = ttl and now - SENT_AT <= ttl * 1000 and call('GET', KEYS[#KEYS])
+  local is_behind = counter and #counter == #now and counter < now and string.find(counter, '^[1-9]%d*$')
+  if is_behind and call('SET', KEYS[#KEYS], now).ok then
+    local suffix = ' ' .. now .. ' h ' .. now .. ' ' .. label
+    for i = 1, n do
+      local reply = call('SET', KEYS[i], 'hf1 ' .. owners[i] .. suffix, 'NX', 'PX', px)
+      if not reply or reply.err then
+        for j = 1, i - 1 do replies[j] = 'g ' .. now end
+        break
+      end
+      if i == n then return status .. 'g ' .. now end
+    end
+  end
+end
+`
+
+/**
+ * The general case. A request whose floor is above the batch's shared token gets exactly its floor, so that the members
+ * of a quorum agree however they cut their batches.
  *
  * Fence: the floor. Parameters: TTL, expiry and queue entry TTL (0 to not queue) in ms, label. Channel: for handoffs.
  * Replies: `g <fence>` granted, `h <pttl> <label>` held, `q <retry ms> <label>` queued, `d <retry ms> <label>` queued
@@ -13,10 +39,6 @@ import { WAIT_QUEUE } from './wait-queue.js'
 export const ACQUIRE = `
 ${COUNTER}
 ${WAIT_QUEUE}
-local time = call('TIME')
-if time.err then return 'e TIME ' .. time.err end
-local now = time[1] .. string.sub('00000' .. time[2], -6)
-local all_free = call('EXISTS', unpack(KEYS, 1, 2 * n)) == 0
 local parsed, is_late, px, entry_ttl, label, counter, shared_fence, floor, suffix, granted
 
 -- Raises the counter before any lease is written, so that a failure cannot lead to a token being issued twice.
@@ -53,7 +75,7 @@ local function handle(i)
     local ttl
     ttl, px, entry_ttl, label = string.match(parameters[i], '^(%d+) (%d+) (%d+) (.*)$')
     -- A request delayed by more than its TTL would create a lease that the caller cannot use but that blocks others.
-    parsed, floor, is_late = parameters[i], nil, now - ARGV[3] > ttl * 1000
+    parsed, floor, is_late = parameters[i], nil, now - SENT_AT > ttl * 1000
   end
   local queue_key = KEYS[n + i]
   local is_free = all_free or n > 1 and run('f', 'EXISTS', key, queue_key) == 0
@@ -77,6 +99,6 @@ local function handle(i)
     end
     if not last then return grant(i) end
   end
-  return open_queue().request(queue_key, left, held_label, owner, entry_ttl, ARGV[2], label) or grant(i)
+  return open_queue().request(queue_key, left, held_label, owner, entry_ttl, CHANNEL, label) or grant(i)
 end
 `

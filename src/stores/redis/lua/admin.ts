@@ -12,7 +12,7 @@ local function handle(i)
   elseif state == 'h' then
     run('f', 'SET', key, table.concat({ 'hf1', owner, fence, 'r', since, label }, ' '), 'KEEPTTL')
   end
-  call('PUBLISH', ARGV[2], key)
+  call('PUBLISH', CHANNEL, key)
   if force then open_queue().hand_off(key, KEYS[n + i]) end
   return force and 'd' or 'r'
 end

@@ -1,8 +1,33 @@
 import { WAIT_QUEUE } from './wait-queue.js'
 
 /**
- * Releases a lease or removes the owner's queue entry. A key without a queue costs one PUBLISH, for waiters that are
- * not queued; the other commands are shared by the batch.
+ * Deletes all leases with one DEL, if each belongs to its caller and has no queue. PUBLISH wakes waiters that are not
+ * queued. MGET is optional; checking the permission first keeps denials out of the ACL log.
+ */
+export const RELEASE_UNCONTENDED = `
+local has_queues = call('EXISTS', unpack(KEYS, n + 1)) ~= 0
+if not has_queues and PARAMETERS == '0' then
+  local can_mget = n > 1 and select(2, pcall(redis.acl_check_cmd, 'MGET', KEYS[1])) == true
+  local values, all_owned, find = can_mget and call('MGET', unpack(KEYS, 1, n)), true, string.find
+  for i = 1, n do
+    local value = values and values[i] or call('GET', KEYS[i])
+    all_owned = value and not value.err and find(value, 'hf1 ' .. owners[i] .. ' ', 1, true) == 1
+    if not all_owned then break end
+  end
+  local deleted = all_owned and call('DEL', unpack(KEYS, 1, n))
+  if type(deleted) == 'number' then
+    for i = 1, n do call(PUBLISH, KEYS[i], '') end
+    if deleted == n then return status .. 'y' end
+    -- The batch repeats a release.
+    local seen = {}
+    for i = 1, n do replies[i], seen[KEYS[i]] = seen[KEYS[i]] and 'n' or 'y', true end
+    return status .. table.concat(replies, '\\n')
+  end
+end
+`
+
+/**
+ * Releases a lease or removes the owner's queue entry.
  *
  * Parameters: tombstone duration in ms. Channel: the caller's own handoff channel.
  * Replies: `y` released, `y <owner>` released and the caller must notify this local waiter, `t <entry>` released and
@@ -10,20 +35,6 @@ import { WAIT_QUEUE } from './wait-queue.js'
  */
 export const RELEASE = `
 ${WAIT_QUEUE}
-local has_queues = call('EXISTS', unpack(KEYS, n + 1)) ~= 0
-
--- The request that deleted each key. MGET is optional; checking the permission first keeps denials out of the ACL log.
-local deleted_by = {}
-if n > 1 and select(2, pcall(redis.acl_check_cmd, 'MGET', KEYS[1])) == true then
-  local values, keys, find = call('MGET', unpack(KEYS, 1, n)), {}, string.find
-  for i = n, 1, -1 do
-    if values[i] and parameters[i] == '0' and find(values[i], 'hf1 ' .. owners[i] .. ' ', 1, true) == 1 then
-      keys[#keys + 1], deleted_by[KEYS[i]] = KEYS[i], i
-    end
-  end
-  if #keys > 0 and type(call('DEL', unpack(keys))) == 'table' then deleted_by = {} end
-end
-
 -- Returns the reply if it differs from 'y'.
 local function notify(key, queue_key, keep)
   local first, last, skipping = unpack(call('HMGET', queue_key, 'first', 'last', 'silent'))
@@ -33,7 +44,7 @@ local function notify(key, queue_key, keep)
   end
   if first and not skipping then
     local owner, channel = string.match(call('HMGET', queue_key, first)[1] or '', '^(%S+) %d+ (%S+) ')
-    if channel == ARGV[2] then return 'y ' .. owner end
+    if channel == CHANNEL then return 'y ' .. owner end
     if channel == '-' then return end
     if owner and call(PUBLISH, channel, owner) ~= 0 then return 't ' .. first end
   end
@@ -42,19 +53,15 @@ end
 
 local function handle(i)
   local key, keep = KEYS[i], parameters[i]
-  if deleted_by[key] ~= i then
-    local holder, fence, _, since, label = read_lease(key, 'n')
-    if holder ~= owners[i] then
-      if has_queues then open_queue().leave(key, KEYS[n + i], owners[i]) end
-      return 'n'
-    end
-    if keep == '0' then run('f', 'DEL', key)
-    else run('f', 'SET', key, table.concat({ 'hf1 %', fence, 'k', since, label }, ' '), 'PX', keep)
-    end
+  local holder, fence, _, since, label = read_lease(key, 'n')
+  if holder ~= owners[i] then
+    if has_queues then open_queue().leave(key, KEYS[n + i], owners[i]) end
+    return 'n'
   end
-  if has_queues then return notify(key, KEYS[n + i], keep) or 'y' end
-  call(PUBLISH, key, '')
-  return 'y'
+  if keep == '0' then run('f', 'DEL', key)
+  else run('f', 'SET', key, table.concat({ 'hf1 %', fence, 'k', since, label }, ' '), 'PX', keep)
+  end
+  return notify(key, KEYS[n + i], keep) or 'y'
 end
 `
 

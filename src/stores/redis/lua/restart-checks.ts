@@ -12,7 +12,7 @@ export type RestartCheck = 'run-id' | 'record' | 'none'
  */
 export const checkRunId = (runId: string): string => `
 local marker = tostring(redis)
-if ARGV[4] ~= marker then
+if RESTART ~= marker then
   local info = call('INFO', 'server')
   if type(info) == 'table' then return 'e INFO ' .. tostring(info.err) end
   local id = string.match(info, 'run_id:(%x+)')
@@ -43,7 +43,7 @@ do
     local reply = call('SET', key, string.format('hf1 %.0f %s', now, marker))
     if reply.err then return 'e SET ' .. reply.err end
   end
-  local remaining = since + ARGV[4] - now
+  local remaining = since + RESTART - now
   if remaining > 0 then return status .. string.format('s %.0f', remaining) end
 end
 `

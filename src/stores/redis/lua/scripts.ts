@@ -3,20 +3,25 @@
  * the others. Stored values are described in docs/internals/formats/redis.md.
  *
  * KEYS: the leases, then their queues or records, then the fence counter, as far as the script needs them.
- * ARGV: the requests, a channel, the send time in µs on the server's clock, and the argument of the restart check.
- * A request is a line `<owner> <fence> <parameters>`. If the fence or the parameters are empty, the previous ones apply.
+ * ARGV: the owners, then fences, parameters, a channel, the send time in µs on the server's clock, and the argument of
+ * the restart check. Fences and parameters have one line for each request, or a single line that applies to all.
  *
  * The reply is a status line, then one line for each request, or a single line that applies to all. Failures are
  * `e <command> <message>`, or `f`, `c`, `w` or `o` if the lease, counter, queue or record key contains foreign data.
  */
 import { createHash } from 'node:crypto'
-import { ACQUIRE } from './acquire.js'
+import { ACQUIRE, ACQUIRE_UNCONTENDED } from './acquire.js'
 import { INSPECT, REVOKE } from './admin.js'
 import { ADOPT, CHECK, RECORD, RENEW } from './holder.js'
-import { OVERDUE, RELEASE } from './release.js'
+import { OVERDUE, RELEASE, RELEASE_UNCONTENDED } from './release.js'
 import { CHECK_RECORD, checkRunId, type RestartCheck } from './restart-checks.js'
 
 export interface Script {
+  /**
+   * Runs before any function is defined, which saves a third of the server's time. Returns the whole reply, or leaves
+   * the requests that have no entry in `replies` to `body`.
+   */
+  readonly shortcut?: string
   /** Defines `handle(i)`, which returns the reply to one request. */
   readonly body: string
   /** The key that accompanies each lease key. */
@@ -29,13 +34,20 @@ export interface Script {
 }
 
 const DEFINITIONS = {
-  acquire: { body: ACQUIRE, secondKey: 'queue', usesCounter: true, createsHolder: true, isReplicated: true },
+  acquire: {
+    shortcut: ACQUIRE_UNCONTENDED,
+    body: ACQUIRE,
+    secondKey: 'queue',
+    usesCounter: true,
+    createsHolder: true,
+    isReplicated: true,
+  },
   adopt: { body: ADOPT, usesCounter: true, createsHolder: true, isReplicated: true },
   renew: { body: RENEW, usesCounter: true, isReplicated: true },
   check: { body: CHECK },
   readRecord: { body: RECORD, secondKey: 'record' },
   writeRecord: { body: RECORD, secondKey: 'record', isReplicated: true },
-  release: { body: RELEASE, secondKey: 'queue' },
+  release: { shortcut: RELEASE_UNCONTENDED, body: RELEASE, secondKey: 'queue' },
   overdue: { body: OVERDUE, secondKey: 'queue' },
   revoke: { body: REVOKE, secondKey: 'queue' },
   inspect: { body: INSPECT, secondKey: 'queue' },
@@ -47,13 +59,16 @@ export type ScriptName = keyof typeof DEFINITIONS
 export const SCRIPTS: Readonly<Record<ScriptName, Script>> = DEFINITIONS
 
 const PROLOGUE = `
-local n, owners, fences, parameters = 0, {}, {}, {}
-for owner, fence, text in string.gmatch(ARGV[1], '(%S*) (%d*) ([^\\n]*)\\n') do
-  n = n + 1
-  owners[n] = owner
-  fences[n] = fence == '' and fences[n - 1] or fence
-  parameters[n] = text == '' and parameters[n - 1] or text
+local function split(text)
+  local lines, from = {}, 1
+  for i = 1, n do
+    local to = from and string.find(text, '\\n', from, true)
+    lines[i] = from and string.sub(text, from, (to or 0) - 1) or text
+    from = to and to + 1
+  end
+  return lines
 end
+local fences, parameters = split(FENCES), split(PARAMETERS)
 
 -- Runs a command. A failure ends the request, with the reply 'foreign' if the key has the wrong type.
 local function run(foreign, command, ...)
@@ -73,8 +88,8 @@ end
 `
 
 const EPILOGUE = `
-local replies, all_equal = {}, true
-for i = 1, n do
+local all_equal = true
+for i = #replies + 1, n do
   local ok, reply = pcall(handle, i)
   if not ok then reply = type(reply) == 'table' and reply[1] or 'e SCRIPT ' .. reply end
   replies[i] = reply
@@ -91,8 +106,11 @@ export interface BuiltScript {
 
 export function buildScript(name: ScriptName, check: RestartCheck, runId: string, isSharded: boolean): BuiltScript {
   const restartCheck = { 'run-id': checkRunId(runId), record: CHECK_RECORD, none: '' }[check]
+  const { shortcut = '', body } = SCRIPTS[name]
   const text = `-- holdfast 1
 local PUBLISH, KEYS, call, status = '${isSharded ? 'SPUBLISH' : 'PUBLISH'}', KEYS, redis.pcall, 'ok\\n'
-${restartCheck}${PROLOGUE}${SCRIPTS[name].body}${EPILOGUE}`
+local n, owners, replies = #ARGV - 5, ARGV, {}
+local FENCES, PARAMETERS, CHANNEL, SENT_AT, RESTART = unpack(ARGV, n + 1)
+${restartCheck}${shortcut}${PROLOGUE}${body}${EPILOGUE}`
   return { check, text, sha: createHash('sha1').update(text).digest('hex') }
 }
