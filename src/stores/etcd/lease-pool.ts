@@ -2,7 +2,6 @@ import type { Clock } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
 import type { Batches } from './batches.js'
 import type { Client } from './client/client.js'
-import { isLeaseNotFound } from './client/errors.js'
 import { decodeLease, leaseGrantRequest, leaseRequest } from './client/messages.js'
 import type { ProtoMessage } from './client/protobuf.js'
 
@@ -27,8 +26,8 @@ const MAX_POOLED_TTL_SECONDS = 60
 const MAX_POOL_SIZE = 1_000
 /** A lease with less time left is refreshed on its own stream. */
 const MIN_BATCHED_LIFE_MS = 500
-/** The limit on background revocations in flight, so that those of a burst do not delay renewals. */
-const MAX_REVOCATIONS = 16
+/** How many leases that overflow the pool are revoked at a time. More would delay the remaining releases of a burst. */
+const MAX_REVOCATIONS = 4
 
 /**
  * Provides one etcd lease per claim. A lease is reused if every write of its previous claim was confirmed, which saves
@@ -68,8 +67,8 @@ export class LeasePool {
   /** Returns a lease to the pool. No key may be attached to it, and no request in flight may refer to it. */
   recycle(etcdLease: EtcdLease): void {
     const { requestedSeconds } = etcdLease
-    if (requestedSeconds > MAX_POOLED_TTL_SECONDS || this.#idleCount >= MAX_POOL_SIZE)
-      return this.revokeInBackground(etcdLease.id)
+    if (requestedSeconds > MAX_POOLED_TTL_SECONDS) return this.revokeInBackground(etcdLease.id)
+    if (this.#idleCount >= MAX_POOL_SIZE) return void this.#revokeSurplus(etcdLease.id)
     const idle = this.#idle.get(requestedSeconds) ?? []
     this.#idle.set(requestedSeconds, idle)
     idle.push(etcdLease)
@@ -109,15 +108,17 @@ export class LeasePool {
 
   /** Revokes a lease without waiting. If the request is lost, the lease simply expires. */
   revokeInBackground(id: bigint): void {
-    this.#unrevoked.push(id)
-    if (this.#revocations < MAX_REVOCATIONS) void this.#revokeQueued()
+    this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id)).catch(() => {})
   }
 
-  async #revokeQueued(): Promise<void> {
+  /** Revokes the newest surplus leases first. After a failure, or on finding one expired, leaves the rest to expire. */
+  async #revokeSurplus(newest: bigint): Promise<void> {
+    this.#unrevoked.push(newest)
+    if (this.#revocations === MAX_REVOCATIONS) return
     this.#revocations++
     for (let id = this.#unrevoked.pop(); id !== undefined; id = this.#unrevoked.pop()) {
-      await this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id)).catch((error) => {
-        if (!isLeaseNotFound(error)) this.#unrevoked = []
+      await this.#client.sendInBackground('Lease/LeaseRevoke', leaseRequest(id)).catch(() => {
+        this.#unrevoked = []
       })
     }
     this.#revocations--

@@ -45,7 +45,7 @@ export class EtcdStore implements Store {
   readonly name = 'etcd'
   readonly traits: StoreTraits = traits
   /** Acquisitions are not batched. More of them in flight would only wait in the server, ahead of the renewals. */
-  readonly tuning: StoreTuning = { maxCalls: 64, maxRenewals: 1_024, replaysHints: true }
+  readonly tuning: StoreTuning = { maxCalls: 64, maxRenewals: 512, replaysHints: true }
   readonly #client: Client
   readonly #environment: Environment
   readonly #space: KeySpace

@@ -84,11 +84,14 @@ export class Channel {
       te: 'trailers',
       ...headers,
     })
-    let metadata: Headers = {}
+    let httpStatus: string | undefined
+    let trailers: Headers = {}
     let failure: Error | null = null
     const onHeaders = (fields: Record<string, unknown>) => {
       this.receivedCount++
-      metadata = { ...metadata, ...(fields as Headers) }
+      // An error response may consist of one block, with both the headers and the trailers.
+      trailers = fields as Headers
+      httpStatus ??= trailers[HTTP2_HEADER_STATUS]
     }
     stream.on('response', onHeaders)
     stream.on('trailers', onHeaders)
@@ -101,7 +104,7 @@ export class Channel {
       'data',
       createFrameReader(receive, (error) => stream.destroy(error)),
     )
-    stream.on('close', () => onEnd(failure ?? statusError(metadata)))
+    stream.on('close', () => onEnd(failure ?? statusError(trailers, httpStatus)))
     return {
       send: (...messages) => void stream.write(Buffer.concat(messages.map(encodeFrame))),
       finish: () => void stream.end(),
@@ -177,11 +180,10 @@ function createFrameReader(
   }
 }
 
-function statusError(metadata: Headers): Error | null {
+function statusError(metadata: Headers, http: string | undefined): Error | null {
   const status = metadata['grpc-status']
   if (status === '0') return null
   if (status !== undefined) return new GrpcError(Number(status), percentDecode(metadata['grpc-message'] ?? ''))
-  const http = metadata[HTTP2_HEADER_STATUS]
   return new InvalidResponseError(
     http === undefined
       ? 'the stream closed without a response'
