@@ -84,7 +84,7 @@ class MysqlRecords implements RecordTable {
       if (DENIED.includes(serverErrno(error))) throw await this.#setupError('permission denied for', error)
       if (serverErrno(error) === ERRNO.noDatabaseSelected)
         throw new StoreUnsafeError(
-          `${this.#connection.location}: no database is selected for table ${TABLE}; add one to the connection settings`,
+          `${this.#connection.location}: no database is selected for ${TABLE}; add one to the connection settings`,
         )
       if (!isMissingTable(error)) throw error
     }
