@@ -5,9 +5,11 @@ const WIDTH = 100
 
 export const TAGLINE = 'distributed locks that handle crashes, pauses and partitions'
 
+const withoutOptions = (usage: string): string => usage.replace(/ \[options\]| \(--.*\)/g, '')
+
 /** Returns the text of `holdfast --help`. */
 export function formatOverview(): string {
-  const rows = COMMANDS.map(({ usage, summary }): [string, string] => [usage.replace('[options] ', ''), summary])
+  const rows = COMMANDS.map(({ usage, summary }): [string, string] => [withoutOptions(usage), summary])
   return [
     `holdfast: ${TAGLINE}`,
     '',
