@@ -37,7 +37,7 @@ export async function measure(options: RedisOptions): Promise<void> {
     }
     // With one call in flight, waking an idle core dominates the latency. On one core, it reflects the work done.
     if (options.inFlight.includes(1) && pin(bench.pids, 'one core'))
-      await bench.measure('1 in flight, client and server on one core', 1)
+      await bench.measure('1 in flight, client and server on one core', 1, 3)
   } finally {
     await bench.end()
     await server.end()

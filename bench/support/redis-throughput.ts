@@ -37,12 +37,12 @@ export class ThroughputBench {
 
   /** Connects every worker and lets the JIT compiler finish. */
   async warmUp(): Promise<void> {
-    for (const id of this.#options.ids) await this.#runOnce(id, 16, this.#options.isQuick ? 100 : 1_500)
+    for (const id of this.#options.ids) await this.#runOnce(id, 16, this.#options.isQuick ? 100 : 2_500)
   }
 
   /** Prints a table and returns the rounds. `inFlight` applies to each process. */
-  async measure(title: string, inFlight: number): Promise<Results<Throughput>> {
-    const { ids, isQuick, rounds = isQuick ? 1 : 5 } = this.#options
+  async measure(title: string, inFlight: number, defaultRounds = 5): Promise<Results<Throughput>> {
+    const { ids, isQuick, rounds = isQuick ? 1 : defaultRounds } = this.#options
     const results = await inRounds(rounds, ids, title, (id) => this.#runOnce(id, inFlight, isQuick ? 250 : 500))
     const rows = [...results].map(([id, all]) => [
       nameOf(id),
