@@ -50,17 +50,17 @@ export interface LeaseOrigin {
   readonly context: AsyncResource
 }
 
-/** The state machine behind a `Lease`, from the grant through loss or release to cleanup. */
+/**
+ * The state machine behind a `Lease`, from the grant through loss or release to cleanup. A process can hold 100,000 of
+ * these, so values that can be derived are not stored.
+ */
 export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
-  readonly key: string
-  readonly owner: string
-  readonly fence: bigint
-  readonly scope: string
-  readonly ttlMs: number
   readonly trace: HoldTrace | undefined
   readonly #options: ResolvedAcquireOptions
   readonly #owner: Owner
-  readonly #grant: Grant
+  readonly #sentAt: number
+  readonly #grantedTtlMs: number
+  readonly #minHoldUntil: number | undefined
   readonly #renewer: LeaseRenewer
   /** Created on the first access to `signal`. */
   #abortController: LazyAbortController | undefined
@@ -80,21 +80,17 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   #releaseStarted: Deferred | undefined
   #retry: Promise<ReleaseResult> | null = null
   #unconfirmed: UnconfirmedRelease | null = null
-  #maxHoldAt: number | undefined
-  #maxHoldTimer: Timer | undefined
-  #cleanupTimer: Timer | undefined
+  /** Enforces the maximum hold time or, after a loss, releases the lease. */
+  #endTimer: Timer | undefined
   #watchTimer: BatchedTimer | undefined
   #watch: Watch | undefined
 
   constructor({ registry, options, localKey, keepAlive, context }: LeaseOrigin, owner: Owner, grant: Grant) {
-    this.key = owner.key.name
-    this.owner = owner.owner
-    this.fence = grant.fence
-    this.scope = options.fenceScope
-    this.ttlMs = grant.ttlMs + options.extraTtlMs
     this.#options = options
     this.#owner = owner
-    this.#grant = grant
+    this.#sentAt = grant.sentAt
+    this.#grantedTtlMs = grant.ttlMs
+    if (options.minHoldMs > 0) this.#minHoldUntil = grant.receivedAt + options.minHoldMs
     this.#registry = registry
     this.#registration = registry.leases.push(this)
     this.#localKey = localKey
@@ -108,9 +104,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#held = { key: owner.key, owner: owner.owner, ttlMs, lockDelayMs, fence: grant.fence, fenceFloor }
     this.#renewer = new LeaseRenewer(registry, this.#held, options, grant, this, keepAlive)
     if (options.maxHoldMs !== undefined) {
-      this.#maxHoldAt = grant.sentAt + options.maxHoldMs
-      const delayMs = Math.max(this.#maxHoldAt - clock.now(), 0)
-      this.#maxHoldTimer = clock.timer(delayMs, () => this.checkExpiry(), { keepAlive, prompt: true })
+      const delayMs = Math.max(grant.sentAt + options.maxHoldMs - clock.now(), 0)
+      this.#endTimer = clock.timer(delayMs, () => this.checkExpiry(), { keepAlive, prompt: true })
     }
     if (options.heartbeat) this.#scheduleWatch(grant.receivedAt)
     emit(options.observers, this.#context, 'acquired', () => {
@@ -131,7 +126,27 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   /** Starts the watch. */
   onTimer(): void {
     this.#watchTimer = undefined
-    this.#watch = subscribeToHints(this.#store, this.#held, () => this.#renewer.onHint())
+    this.#watch = subscribeToHints(this.#store, this.#held, this.#renewer.onHint.bind(this.#renewer))
+  }
+
+  get key(): string {
+    return this.#held.key.name
+  }
+
+  get owner(): string {
+    return this.#held.owner
+  }
+
+  get fence(): bigint {
+    return this.#held.fence
+  }
+
+  get scope(): string {
+    return this.#options.fenceScope
+  }
+
+  get ttlMs(): number {
+    return this.#grantedTtlMs + this.#options.extraTtlMs
   }
 
   get signal(): AbortSignal {
@@ -172,7 +187,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   }
 
   #isPastMaxHold(now: number): boolean {
-    return this.#maxHoldAt !== undefined && now >= this.#maxHoldAt
+    const { maxHoldMs } = this.#options
+    return maxHoldMs !== undefined && now >= this.#sentAt + maxHoldMs
   }
 
   checkExpiry(now = this.#now()): void {
@@ -294,8 +310,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
 
   /** The key stays locked for the rest of the minimum hold and, after a loss, of the lock delay. */
   #createRelease(startedAt: number, onDone: ReleaseListener): Release {
-    const { callTimeoutMs, minHoldMs, lockDelayMs } = this.#options
-    let keepUntil = this.#grant.receivedAt + minHoldMs
+    const { callTimeoutMs, lockDelayMs } = this.#options
+    let keepUntil = this.#minHoldUntil ?? startedAt
     if (this.#lost && lockDelayMs > 0) keepUntil = Math.max(keepUntil, this.#endedAt + lockDelayMs)
     return new Release(this.#registry.dispatcher, this.#owner, { callTimeoutMs, startedAt, keepUntil }, onDone)
   }
@@ -320,12 +336,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     }
     this.#renewer.stop()
     this.#stopMonitoring()
-    this.#cleanupTimer?.cancel()
     this.#releaseStarted?.resolve()
   }
 
   #stopMonitoring(): void {
-    this.#maxHoldTimer?.cancel()
+    this.#endTimer?.cancel()
     this.#watchTimer?.remove()
     this.#watch?.close()
   }
@@ -352,11 +367,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     if (this.#localKey.holder === this) this.#localKey.holder = undefined
     this.#registry.unreference(this.#localKey)
     this.trace?.end(outcome)
-    if (this.#endedAt - this.#grant.sentAt >= MIN_GAP_MS) this.#checkPauses()
+    if (this.#endedAt - this.#sentAt >= MIN_GAP_MS) this.#checkPauses()
   }
 
   #checkPauses(): void {
-    this.#registry.ttlMonitor.checkPauses(this.#options, this.#grant.ttlMs, this.#renewedAt ?? this.#grant.sentAt)
+    this.#registry.ttlMonitor.checkPauses(this.#options, this.#grantedTtlMs, this.#renewedAt ?? this.#sentAt)
   }
 
   onLost(reason: LossReason): void {
@@ -391,15 +406,15 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     const { clock } = this.#options.environment
     const freedAt =
       this.#renewer.deadline +
-      this.#grant.ttlMs * this.#options.driftRatio +
+      this.#grantedTtlMs * this.#options.driftRatio +
       this.#options.extraTtlMs +
       this.#options.marginMs +
       this.#options.lockDelayMs
-    this.#cleanupTimer = clock.timer(Math.max(freedAt - clock.now(), 0), () => void this.release(), { prompt: true })
+    this.#endTimer = clock.timer(Math.max(freedAt - clock.now(), 0), () => void this.release(), { prompt: true })
   }
 
   onRenewed(latencyMs: number, now: number): void {
-    const { ttlMs } = this.#grant
+    const ttlMs = this.#grantedTtlMs
     this.#lastError = undefined
     emit(this.#options.observers, this.#context, 'renewed', () => ({
       type: 'renewed',
@@ -432,12 +447,12 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   }
 
   #heldForMs(): number {
-    return (this.#endedAt || this.#now()) - this.#grant.sentAt
+    return (this.#endedAt || this.#now()) - this.#sentAt
   }
 
   #lossDetails(reason: LossReason, lateByMs: number): LossDetails {
     const { key, fence } = this
-    const { ttlMs, sentAt } = this.#grant
+    const [ttlMs, sentAt] = [this.#grantedTtlMs, this.#sentAt]
     const blockedMs = reason === 'expired' && longPauseSince(this.#options, ttlMs, this.#renewedAt ?? sentAt)
     return { key, fence, reason, heldForMs: this.#heldForMs(), lateByMs, ...(blockedMs && { blockedMs }) }
   }
