@@ -14,27 +14,31 @@ export function subscribeToHints(
   onSettled?: (watch: Watch | null) => void,
 ): Watch | undefined {
   if (!store.watch) return undefined
-  const subscription = new HintSubscription()
-  subscription.start(store, ref, onHint, onSettled)
+  const subscription = new HintSubscription(onHint)
+  subscription.start(store, ref, onSettled)
   return subscription
 }
 
 /** A watch that can be closed before the store has finished subscribing. */
 class HintSubscription implements Watch {
-  readonly #call = new CallContext()
+  /** Present until the store has subscribed. Every held lease has a watch, so an active one retains little. */
+  #call: CallContext | undefined
+  /** Cleared on close. */
+  #onHint: (() => void) | undefined
   #inner: Watch | undefined
 
-  start(
-    store: Store,
-    ref: ClaimRef | HeldRef,
-    onHint: () => void,
-    onSettled: ((watch: Watch | null) => void) | undefined,
-  ): void {
-    const call = this.#call
-    const hint = () => call.aborted || onHint()
-    callInRootContext(() => store.watch?.(ref, hint, call) ?? Promise.reject()).then(
+  constructor(onHint: () => void) {
+    this.#onHint = onHint
+  }
+
+  start(store: Store, ref: ClaimRef | HeldRef, onSettled: ((watch: Watch | null) => void) | undefined): void {
+    const call = new CallContext()
+    this.#call = call
+    // Unlike a closure, a bound method does not retain the variables of this function.
+    callInRootContext(() => store.watch?.(ref, this.#hint.bind(this), call) ?? Promise.reject()).then(
       (watch) => {
         if (call.aborted) return closeQuietly(watch)
+        this.#call = undefined
         this.#inner = watch
         onSettled?.(watch)
       },
@@ -43,8 +47,13 @@ class HintSubscription implements Watch {
   }
 
   close(): void {
-    this.#call.abort()
+    this.#onHint = undefined
+    this.#call?.abort()
     closeQuietly(this.#inner)
+  }
+
+  #hint(): void {
+    this.#onHint?.()
   }
 }
 
