@@ -73,8 +73,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   #lost: LeaseLostError | null = null
   #lastError: unknown
   #endedAt = 0
-  /** When the latest successful renewal was sent. */
-  #renewedAt: number | undefined
+  /** When the latest successful acquisition or renewal was sent. */
+  #renewedAt = Number.NaN
   #release: Promise<ReleaseResult> | null = null
   /** Created on the first access to `releaseStarted`. */
   #releaseStarted: Deferred | undefined
@@ -88,7 +88,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   constructor({ registry, options, localKey, keepAlive, context }: LeaseOrigin, owner: Owner, grant: Grant) {
     this.#options = options
     this.#owner = owner
-    this.#sentAt = grant.sentAt
+    this.#sentAt = this.#renewedAt = grant.sentAt
     this.#grantedTtlMs = grant.ttlMs
     if (options.minHoldMs > 0) this.#minHoldUntil = grant.receivedAt + options.minHoldMs
     this.#registry = registry
@@ -371,7 +371,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   }
 
   #checkPauses(): void {
-    this.#registry.ttlMonitor.checkPauses(this.#options, this.#grantedTtlMs, this.#renewedAt ?? this.#sentAt)
+    this.#registry.ttlMonitor.checkPauses(this.#options, this.#grantedTtlMs, this.#renewedAt)
   }
 
   onLost(reason: LossReason): void {
@@ -452,8 +452,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
 
   #lossDetails(reason: LossReason, lateByMs: number): LossDetails {
     const { key, fence } = this
-    const [ttlMs, sentAt] = [this.#grantedTtlMs, this.#sentAt]
-    const blockedMs = reason === 'expired' && longPauseSince(this.#options, ttlMs, this.#renewedAt ?? sentAt)
+    const blockedMs = reason === 'expired' && longPauseSince(this.#options, this.#grantedTtlMs, this.#renewedAt)
     return { key, fence, reason, heldForMs: this.#heldForMs(), lateByMs, ...(blockedMs && { blockedMs }) }
   }
 

@@ -5,8 +5,8 @@
 import { inRootContext } from '../runtime/async-context.js'
 import type { Clock, Timer } from '../runtime/environment.js'
 import type { Store } from '../store.js'
-import { LinkedList, type ListNode } from '../util/linked-list.js'
-import { type BatchedTimer, TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
+import { LinkedList, ListNode } from '../util/linked-list.js'
+import { TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
 import { MAX_MS } from './options.js'
 import { CallTimeoutError } from './store-errors.js'
 
@@ -48,7 +48,7 @@ export class Call implements TimerTarget {
   /** A clock reading from before the store was called. */
   sentAt = Number.NaN
   /** The position in the lane's queue or, after sending, the timeout. */
-  node: ListNode<Call> | BatchedTimer | undefined
+  readonly node: ListNode<Call> = new ListNode(this)
   readonly #dispatcher: Dispatcher
 
   constructor(dispatcher: Dispatcher, lane: Lane, request: StoreRequest, timeoutMs: number) {
@@ -112,7 +112,7 @@ export class Dispatcher {
     const call = new Call(this, lane, request, timeoutMs)
     if (lane.queue.size === 0 && this.#hasRoom(lane)) inRootContext(() => this.#send(call, now))
     else {
-      call.node = lane.queue.push(call)
+      lane.queue.append(call.node)
       this.#backlog ??= { progressAt: now, keepAlive: keepProcessAlive(this.clock) }
     }
     return call
@@ -120,7 +120,7 @@ export class Dispatcher {
 
   /** Drops a queued call, or stops waiting for one in flight. Does nothing if the call has ended. */
   abandon(call: Call): void {
-    call.node?.remove()
+    call.node.remove()
     if (call.state === 'queued') call.state = 'dropped'
     if (call.state === 'sent') {
       call.state = 'unanswered'
@@ -172,7 +172,7 @@ export class Dispatcher {
     )
     // The timeout is set after sending, so that its cost overlaps with the round trip.
     const timeouts = request.keepAlive ? this.#timeouts : this.#backgroundTimeouts
-    if (call.state === 'sent') call.node = timeouts.add(call, now + call.timeoutMs, toleranceOf(call.timeoutMs))
+    if (call.state === 'sent') timeouts.set(call.node, now + call.timeoutMs, toleranceOf(call.timeoutMs))
     if (++this.#sentSinceTurnCheck === CALLS_PER_TURN_CHECK) this.#checkTurn(now)
   }
 

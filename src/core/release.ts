@@ -32,9 +32,10 @@ export class Release implements StoreRequest<ReleaseOutcome> {
   readonly keepAlive = true
   readonly #dispatcher: Dispatcher
   readonly #ref: ClaimRef
-  readonly #timing: ReleaseTiming
+  readonly #callTimeoutMs: number
+  readonly #keepUntil: number
   readonly #onDone: ReleaseListener
-  #deadline: number
+  #deadline = Number.NaN
   #submittedAt = Number.NaN
   #call: Call | undefined
   #context: CallContext | undefined
@@ -44,21 +45,21 @@ export class Release implements StoreRequest<ReleaseOutcome> {
   constructor(dispatcher: Dispatcher, ref: ClaimRef, timing: ReleaseTiming, onDone: ReleaseListener) {
     this.#dispatcher = dispatcher
     this.#ref = ref
-    this.#timing = timing
+    this.#callTimeoutMs = timing.callTimeoutMs
+    this.#keepUntil = timing.keepUntil
     this.#onDone = onDone
     this.#deadline = timing.startedAt + 2 * timing.callTimeoutMs
   }
 
   submit(now: number): void {
-    const { callTimeoutMs } = this.#timing
     this.#submittedAt = now
-    const timeoutMs = Math.min(callTimeoutMs, Math.max(this.#deadline - now, 1))
+    const timeoutMs = Math.min(this.#callTimeoutMs, Math.max(this.#deadline - now, 1))
     this.#call = this.#dispatcher.submit(this.#dispatcher.releases, this, timeoutMs, now)
   }
 
   send({ sentAt }: Call): Promise<ReleaseOutcome> {
     this.#deadline += sentAt - this.#submittedAt
-    this.#context = new CallContext(Math.max(Math.ceil(this.#timing.keepUntil - sentAt), 0))
+    this.#context = new CallContext(Math.max(Math.ceil(this.#keepUntil - sentAt), 0))
     return this.#dispatcher.store.release(this.#ref, this.#context)
   }
 
@@ -76,7 +77,7 @@ export class Release implements StoreRequest<ReleaseOutcome> {
     if (call.state === 'unanswered') this.#context?.abort()
     this.#mayHaveExecuted ||= call.state !== 'dropped' && effectOf(error) !== 'none'
     const { clock } = this.#dispatcher
-    const pauseMs = backoff(this.#retries++, 1, { baseMs: 20, capMs: this.#timing.callTimeoutMs / 4 })
+    const pauseMs = backoff(this.#retries++, 1, { baseMs: 20, capMs: this.#callTimeoutMs / 4 })
     if (clock.now() + pauseMs < this.#deadline)
       clock.timer(pauseMs, () => this.submit(clock.now()), { keepAlive: true })
     else this.#onDone({ kind: 'unknown', error, mayHaveExecuted: this.#mayHaveExecuted })

@@ -1,5 +1,6 @@
 import type { HeldRef, Life, LossReason, RenewOutcome } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
+import { ListNode } from '../util/linked-list.js'
 import { type BatchedTimer, type TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
 import { deadlineOf, type Validity } from './deadline.js'
 import { type Call, type Dispatcher, keepProcessAlive, type StoreRequest } from './dispatcher.js'
@@ -64,7 +65,9 @@ export interface RenewerEvents {
  * Renews one lease and ends it at its deadline. Expiry is driven by a timer, so a hung renewal cannot delay it. A
  * stopped renewer cannot be restarted.
  */
-export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
+export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget, RenewalState {
+  deadline = Number.NaN
+  renewAt = Number.NaN
   readonly keepAlive: boolean
   readonly #dispatcher: Dispatcher
   readonly #timers: TimerBatches
@@ -73,13 +76,12 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
   readonly #events: RenewerEvents
   /** Shared by all renewals, and created for the first. */
   #context: CallContext | undefined
-  #state: RenewalState
   /** A change of `life` that the store has not confirmed, and the latest call that carried it. */
   #lifeChange: { readonly life: Life; call?: Call } | undefined
   #stopped = false
   #renewing: Call | null = null
   #onRenewalEnded: ((error: unknown) => void)[] | undefined
-  #timer: BatchedTimer | undefined
+  readonly #timer: BatchedTimer = new ListNode(this)
   #hintPending = false
   #hintedAt: number | undefined
   #hintLimiter: HintLimiter | undefined
@@ -98,12 +100,14 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
     this.#held = held
     this.#policy = policy
     this.#events = events
-    this.#state = stateAfterGrant(null, grant.sentAt, grant.ttlMs, policy)
+    this.#setState(stateAfterGrant(null, grant.sentAt, grant.ttlMs, policy))
     this.#schedule(grant.receivedAt)
   }
 
-  get deadline(): number {
-    return this.#state.deadline
+  /** Copies the state, because objects that survive until the next renewal are expensive to collect. */
+  #setState({ deadline, renewAt }: RenewalState): void {
+    this.deadline = deadline
+    this.renewAt = renewAt
   }
 
   /** Returns `null` unless a renewal is pending. Resolves with its error or `null`. */
@@ -119,7 +123,7 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
 
   /** Ends the lease if its deadline has passed. Works even if a blocked event loop has kept the timer from firing. */
   checkExpiry(now: number): void {
-    if (!this.#stopped && nextAction(this.#state, now, true) === 'expire') this.#end('expired')
+    if (!this.#stopped && nextAction(this, now, true) === 'expire') this.#end('expired')
   }
 
   /** Brings the next renewal forward, subject to rate limits, because the lease may have been revoked or lost. */
@@ -133,16 +137,16 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
     this.#hintLimiter ??= new HintLimiter(Math.min(SUSTAINED_HINT_GAP_MS, this.#policy.renewEveryMs / 4))
     const renewAt =
       this.#hintedAt === undefined ? now : Math.max(now, this.#hintedAt + gap, this.#hintLimiter.allowedAt)
-    if (renewAt >= this.#state.renewAt) return
+    if (renewAt >= this.renewAt) return
     this.#hintedAt = renewAt
     this.#hintLimiter.record(renewAt)
-    this.#state = { ...this.#state, renewAt }
+    this.renewAt = renewAt
     this.#schedule(now)
   }
 
   stop(): void {
     this.#stopped = true
-    this.#timer?.remove()
+    this.#timer.remove()
     if (this.#renewing?.state !== 'queued') return
     this.#dispatcher.abandon(this.#renewing)
     this.#endRenewal(null)
@@ -169,8 +173,8 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
   onTimer(): void {
     const now = this.#now()
     // Leases that share a timer renew together, even if some are not quite due.
-    const isNearlyDue = !this.#renewing && now + this.#toleranceMs >= this.#state.renewAt
-    const action = nextAction(this.#state, now, this.#renewing !== null)
+    const isNearlyDue = !this.#renewing && now + this.#toleranceMs >= this.renewAt
+    const action = nextAction(this, now, this.#renewing !== null)
     if (action === 'expire') this.#end('expired')
     else if (action === 'renew' || isNearlyDue) this.#start(now)
     else this.#schedule(now)
@@ -204,7 +208,7 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
     // A different fencing token means a different grant, so another holder may have come between (invariant I5).
     if (outcome.fence !== this.#held.fence) return this.#end('taken')
     if (call === this.#lifeChange?.call) this.#lifeChange = undefined
-    this.#state = stateAfterGrant(this.#state, call.sentAt, outcome.ttlMs, this.#policy)
+    this.#setState(stateAfterGrant(this, call.sentAt, outcome.ttlMs, this.#policy))
     this.#events.onRenewed(now - call.sentAt, now)
   }
 
@@ -212,7 +216,7 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
     if (call !== this.#renewing) return
     const now = this.#now()
     if (!this.#stopped) {
-      this.#state = stateAfterFailure(this.#state, now, this.#policy)
+      this.#setState(stateAfterFailure(this, now, this.#policy))
       this.#events.onAtRisk(error)
     }
     this.#endRenewal(error)
@@ -227,14 +231,13 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget {
 
   /** Sets the timer for the next renewal or the deadline. During a renewal, only the deadline applies. */
   #schedule(now: number): void {
-    this.#timer?.remove()
     if (this.#stopped) return
-    const { deadline, renewAt } = this.#state
-    if (!this.#renewing && renewAt < deadline) this.#timer = this.#timers.add(this, renewAt, this.#toleranceMs)
+    const { deadline, renewAt } = this
+    if (!this.#renewing && renewAt < deadline) this.#timers.set(this.#timer, renewAt, this.#toleranceMs)
     else {
       // If a shared timer fires before the deadline, an exact one follows.
       const toleranceMs = toleranceOf(this.#held.ttlMs)
-      this.#timer = this.#timers.add(this, deadline, deadline - now > 2 * toleranceMs ? toleranceMs : 0)
+      this.#timers.set(this.#timer, deadline, deadline - now > 2 * toleranceMs ? toleranceMs : 0)
     }
   }
 

@@ -1,14 +1,12 @@
 /** An item's position in a {@link LinkedList}. */
 export class ListNode<T> {
   readonly value: T
-  list: LinkedList<T> | null
-  previous: ListNode<T> | null
+  list: LinkedList<T> | null = null
+  previous: ListNode<T> | null = null
   next: ListNode<T> | null = null
 
-  constructor(value: T, list: LinkedList<T>, previous: ListNode<T> | null) {
+  constructor(value: T) {
     this.value = value
-    this.list = list
-    this.previous = previous
   }
 
   /** Removes the item from its list. Returns false if it was already removed. */
@@ -40,7 +38,13 @@ export class LinkedList<T> {
   }
 
   push(value: T): ListNode<T> {
-    const node = new ListNode(value, this, this.#tail)
+    return this.append(new ListNode(value))
+  }
+
+  /** Adds a node that is in no list. */
+  append(node: ListNode<T>): ListNode<T> {
+    node.list = this
+    node.previous = this.#tail
     if (this.#tail) this.#tail.next = node
     else this.#head = node
     this.#tail = node

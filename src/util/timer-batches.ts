@@ -1,6 +1,6 @@
 import { inRootContext } from '../runtime/async-context.js'
 import type { Clock, TimerOptions } from '../runtime/environment.js'
-import { LinkedList, type ListNode } from './linked-list.js'
+import { LinkedList, ListNode } from './linked-list.js'
 
 export interface TimerTarget {
   onTimer(): void
@@ -31,9 +31,15 @@ export class TimerBatches {
 
   /** Calls the target at `dueAt` or up to `toleranceMs` earlier, outside the caller's async context. */
   add(target: TimerTarget, dueAt: number, toleranceMs: number): BatchedTimer {
+    return this.set(new ListNode(target), dueAt, toleranceMs)
+  }
+
+  /** Like `add`, but reuses a timer, and cancels it first if it is pending. */
+  set(timer: BatchedTimer, dueAt: number, toleranceMs: number): BatchedTimer {
+    timer.remove()
     const latest = this.#latest.get(toleranceMs)
     const fits = latest && dueAt >= latest.dueAt && dueAt <= latest.dueAt + toleranceMs
-    return (fits ? latest : this.#createBatch(dueAt, toleranceMs)).targets.push(target)
+    return (fits ? latest : this.#createBatch(dueAt, toleranceMs)).targets.append(timer)
   }
 
   #createBatch(dueAt: number, toleranceMs: number): Batch {

@@ -41,7 +41,7 @@ export const MUTANTS: readonly Mutant[] = [
     check: 'exclusion',
     edits: [
       edit('core/acquisition.js', 'return { sentAt, receivedAt', 'return { sentAt: receivedAt, receivedAt'),
-      edit('core/renewer.js', 'stateAfterGrant(this.#state, call.sentAt,', 'stateAfterGrant(this.#state, now,'),
+      edit('core/renewer.js', 'stateAfterGrant(this, call.sentAt,', 'stateAfterGrant(this, now,'),
     ],
   },
   {
@@ -73,8 +73,8 @@ export const MUTANTS: readonly Mutant[] = [
       edit('core/renewer.js', 'if (now >= state.deadline)', 'if (now >= state.deadline + 400)'),
       edit(
         'core/renewer.js',
-        'const { deadline, renewAt } = this.#state',
-        'const { renewAt } = this.#state, deadline = this.#state.deadline + 400',
+        'const { deadline, renewAt } = this',
+        'const { renewAt } = this, deadline = this.deadline + 400',
       ),
       edit(
         'stores/memory.js',

@@ -1,15 +1,14 @@
 /** Mutants of `src/core/patterns`. */
 import type { Workload } from '../../../src/simulation/index.js'
-import type { Mutant } from './mutant-list.js'
 
-const mutant = (workload: Workload, name: string, file: string, from: string, to: string): Mutant => ({
+const mutant = (workload: Workload, name: string, file: string, from: string, to: string) => ({
   name,
-  check: 'exclusion',
+  check: 'exclusion' as const,
   setting: { workload, memory: 'kept' },
   edits: [{ file: `core/patterns/${file}.js`, from, to }],
 })
 
-export const PATTERN_MUTANTS: readonly Mutant[] = [
+export const PATTERN_MUTANTS = [
   mutant(
     'election',
     'a leader releases before its callback returns',
