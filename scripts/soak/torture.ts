@@ -77,20 +77,9 @@ const markdown = (heads: readonly string[], rows: readonly (readonly unknown[])[
 
 function totalsTable(results: readonly Summary[]): string {
   return markdown(
-    [
-      'Store',
-      'Version',
-      'Faults',
-      'Hit a holder',
-      'Violations',
-      'Writes',
-      'Rejected',
-      'Lost, fenced',
-      'Lost, unfenced',
-    ],
-    results.map(({ store, version, cycles, holdersHit, violations, fenced, unfenced }) => [
+    ['Store', 'Faults', 'Hit a holder', 'Violations', 'Writes', 'Rejected', 'Lost, fenced', 'Lost, unfenced'],
+    results.map(({ store, cycles, holdersHit, violations, fenced, unfenced }) => [
       store,
-      /\d[\d.]*(?:-MariaDB)?/.exec(version ?? '') ?? '',
       cycles,
       holdersHit,
       violations.length,

@@ -71,9 +71,10 @@ ${specifiers.map((specifier, index) => `export * as part${index} from '${specifi
 describe('the tarball', () => {
   test('contains only the library, the CLI and documentation', () => {
     const allowed = [
-      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.md|examples\/.+)$/,
+      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.(?:md|png)|examples\/.+)$/,
       /^dist\/(?:src|cjs)\/(?!cli\/).+\.(?:c?js|d\.m?ts)$/,
       /^dist\/(?:cjs|bundle\/cli)\/package\.json$/,
+      /^dist\/bundle\/cli\/report\/page\.(?:js|css)$/,
       /^dist\/bundle\/cli\/(?:[\w-]*main\.js|drivers\/\w+\.js|holdfast\.1|THIRD-PARTY-LICENSES\.txt)$/,
     ]
     assert.deepEqual(
@@ -99,6 +100,12 @@ describe('the tarball', () => {
     const main = join(installed, manifest.bin.holdfast)
     assert.ok((await node([main, '--version'], app)).includes(manifest.version))
     assert.match((await run(main, ['simulate', '--seeds', '2'], app)).stdout, /No violation in 4 schedules/)
+  })
+
+  test('has a CLI that finds its torture workers and report', async () => {
+    const args = 'torture --launch sqlite --cycles 1 --faults kill-holder --ttl 10s --report report.html'.split(' ')
+    assert.match((await run(join(installed, manifest.bin.holdfast), args, app)).stdout, /^PASS/)
+    assert.match(readFileSync(join(app, 'report.html'), 'utf8'), /uplot/)
   })
 
   test('passes publint', () => run(consumerTool('.bin/publint'), [packed.tarball, '--strict'], app))

@@ -13,28 +13,23 @@ import { LeaseWorker } from './lease-workers.js'
 const CLI = fileURLToPath(new URL('../../bundle/cli/main.js', import.meta.url))
 const { host } = systemEnvironment()
 
-/** A library user in this PID namespace (`visible`) or in another (`hidden`), or `holdfast run`. */
-export type HolderKind = 'visible' | 'hidden' | 'run'
+/** A library user or `holdfast run`. */
+export type HolderKind = 'library' | 'run'
 
-/** Returns the milliseconds from each kill to the next acquisition. */
-export async function takeOvers(kind: HolderKind, kills: number, ttlMs: number): Promise<number[]> {
+/** Returns the milliseconds from the kill to the next acquisition. */
+export async function takeOver(kind: HolderKind, ttlMs: number): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-take-over-'))
   const path = join(directory, 'leases.db')
-  const gaps: number[] = []
   try {
-    for (let i = 0; i < kills; i++) {
-      const holder = await startHolder(kind, path, ttlMs)
-      const waiter = new LeaseWorker({ path, ttlMs })
-      await waiter.waitFor('started')
-      // Spread the kills over the heartbeat interval, which is a third of the TTL.
-      await sleep(150 + (i * ttlMs) / 3 / kills)
-      const killedAt = host.now()
-      await holder.kill()
-      const { at } = await waiter.waitFor('held')
-      gaps.push(at - killedAt)
-      await waiter.kill()
-    }
-    return gaps
+    const holder = await startHolder(kind, path, ttlMs)
+    const waiter = new LeaseWorker({ path, ttlMs })
+    await waiter.waitFor('started')
+    await sleep(150)
+    const killedAt = host.now()
+    await holder.kill()
+    const { at } = await waiter.waitFor('held')
+    await waiter.kill()
+    return at - killedAt
   } finally {
     rmSync(directory, { recursive: true, force: true })
   }
@@ -46,8 +41,7 @@ interface Holder {
 
 async function startHolder(kind: HolderKind, path: string, ttlMs: number): Promise<Holder> {
   if (kind === 'run') return startRun(path, ttlMs)
-  const through = kind === 'hidden' ? ['unshare', '--pid', '--fork', '--mount-proc', '--kill-child'] : []
-  const worker = new LeaseWorker({ path, ttlMs, through })
+  const worker = new LeaseWorker({ path, ttlMs })
   await worker.waitFor('held')
   return { kill: () => worker.kill() }
 }

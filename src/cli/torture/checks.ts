@@ -27,6 +27,12 @@ export function findAnomalies(history: History): Finding[] {
   ].sort((a, b) => a.at - b.at)
 }
 
+/** Counts violations during a run. An open hold still ends at its deadline, so it would seem to overlap the next. */
+export function violationsSoFar(history: History): number {
+  const holds = history.holds.filter(({ state }) => state !== 'open')
+  return findAnomalies({ ...history, holds }).filter(({ waivedBy }) => !waivedBy).length
+}
+
 function* overlaps(holds: readonly Hold[], findWaiver: FindWaiver): Generator<Finding> {
   let longest: Hold | undefined
   for (const hold of holds) {

@@ -151,6 +151,7 @@ export class Coordinator {
         break
       case 'write':
         if (holder) this.history.writes.push(this.#resourcesOf(holder.hold).write(holder.hold, event.versions, now()))
+        worker.send({ type: 'written' })
         break
       case 'ended':
         this.#endHold(worker, event.at, event.lost ? 'lost' : 'released')

@@ -2,7 +2,7 @@ import { formatDuration } from '../output/duration.js'
 import { isLive, terminalWidth, truncateToLine } from '../output/live-terminal.js'
 import { say, showStatus } from '../output/output.js'
 import { controllingTerminal } from '../process/terminal.js'
-import { findAnomalies } from './checks.js'
+import { violationsSoFar } from './checks.js'
 import type { History } from './history.js'
 import type { Step } from './schedule.js'
 import { plural } from './summary.js'
@@ -25,11 +25,8 @@ export class Progress {
   onCycle({ fault, workload }: Step, history: History, total: number | undefined): void {
     if (!this.#isLive && now() - this.#loggedAt < LOG_EVERY_MS) return
     this.#loggedAt = now()
-    // An open hold still ends at its deadline, so it would seem to overlap its successor.
-    const holds = history.holds.filter(({ state }) => state !== 'open')
-    const violations = findAnomalies({ ...history, holds }).filter(({ waivedBy }) => !waivedBy)
     const text =
-      `${formatDuration(now() - history.startedAt)}, ${plural(violations.length, 'violation')}, ` +
+      `${formatDuration(now() - history.startedAt)}, ${plural(violationsSoFar(history), 'violation')}, ` +
       `fault ${history.cycles.length + 1}${total ? ` of ${total}` : ''}: ${fault} (${workload})`
     if (this.#isLive) this.show(text)
     else say(text)

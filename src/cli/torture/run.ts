@@ -24,7 +24,8 @@ export interface RunOptions extends CoordinatorOptions {
 }
 
 /** The time for waiters to join the queue, and for a stale holder's late requests to take effect. */
-const SETTLE_MS = 120
+const SETTLE_MS = 150
+const MAX_JITTER_MS = 1_000
 const INSPECT_EVERY_MS = 250
 
 /** Returns the history, even of a run that ends early. The caller ends the deployment. */
@@ -65,8 +66,7 @@ class Run {
     const faults = (this.#options.faults ?? FAULTS).filter((name) => !unavailable[name])
     this.#epoch = await deployment.epoch?.()
     for (let index = 0; index < WORKERS; index++) await this.#coordinator.startWorker(index)
-    await this.#switchTo(workloads[0] ?? 'lease')
-    await this.#expectGrant('no worker acquired a lease', () => true)
+    for (const workload of workloads) await this.#warmUp(workload)
     const endAt = now() + durationMs
     for (const step of schedule(seed, faults, workloads)) {
       if (history.cycles.length >= cycles || now() >= endAt) break
@@ -76,6 +76,15 @@ class Run {
     }
     await this.#switchTo(workloads[0] ?? 'lease')
     await this.#finalChecks()
+  }
+
+  /** A workload that fails without any fault, for example for lack of permission, is not a violation. */
+  async #warmUp(workload: Workload): Promise<void> {
+    const coordinator = this.#coordinator
+    await this.#switchTo(workload)
+    const hasRun = () => coordinator.history.holds.some((hold) => hold.workload === workload)
+    if (await coordinator.waitFor(hasRun, this.#timeoutMs)) return
+    throw new Error(`the ${workload} workload did not start: ${coordinator.lastError ?? 'the store granted no lease'}`)
   }
 
   async #cycle(step: Step): Promise<void> {
@@ -117,7 +126,7 @@ class Run {
     await this.#switchTo(workload)
     const trap = this.#coordinator.trap((hold) => hold.workload === workload)
     await this.#expect('progress', `no worker acquired "${workload}"`, () => trap.holder)
-    await delay(SETTLE_MS + random.below(this.#options.deployment.ttlMs / 3))
+    await delay(SETTLE_MS + random.below(Math.min(this.#options.deployment.ttlMs / 3, MAX_JITTER_MS)))
     return trap.holder as Holder
   }
 

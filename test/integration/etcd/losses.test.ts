@@ -7,7 +7,7 @@ import type { LeaseLostError } from '../../../src/index.js'
 import { plainClaim } from '../../support/claims.js'
 import { blockEventLoop } from '../../support/connection-checks.js'
 import { etcdFixture } from '../../support/etcd/fixture.js'
-import { partition } from '../../support/etcd/takeover.js'
+import { partition } from '../../support/etcd/partition.js'
 import { until } from '../../support/until.js'
 
 const fixture = await etcdFixture()

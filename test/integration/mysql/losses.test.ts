@@ -51,7 +51,6 @@ describe('a lease on MySQL', () => {
     await Promise.all([lease.release(), next.release()])
   })
 
-  // `npm run soak -- session-takeover` repeats these scenarios.
   for (const kind of ['library', 'run'] as const) {
     test(`${kind}: a waiter takes over after the holder is killed`, async (t) => {
       const gaps = await measureTakeovers(fixture.server.database, kind, 1)

@@ -1,4 +1,4 @@
-/** Takeover from dead or unreachable holders. `npm run soak -- session-takeover` repeats these scenarios. */
+/** Takeover from dead or unreachable holders. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { postgresFixture } from '../../support/postgres/fixture.js'

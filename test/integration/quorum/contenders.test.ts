@@ -1,32 +1,47 @@
 /** Tests concurrent contenders for one key on a quorum. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { contest } from '../../support/quorum/contest.js'
-import { fencesOverRestarts } from '../../support/quorum/fences.js'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { ServerFault } from '../../../src/cli/torture/deployments/deployment.js'
+import { launchRedis } from '../../../src/cli/torture/deployments/redis.js'
+import { judge } from '../../../src/cli/torture/result.js'
+import { runTorture } from '../../../src/cli/torture/run.js'
 import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
-import { until } from '../../support/until.js'
 
 describe('contenders', { concurrency: true }, () => {
-  test('four processes share a key on three members without errors', async (t) => {
-    const { servers } = await redisQuorum(t, establishedServers(3))
-    const { overlaps, fencesOutOfOrder, errors } = await contest({
-      processes: 4,
-      ports: servers.map(({ port }) => port),
-      keys: ['k'],
-      ttlMs: 30_000,
-      maxTtlMs: 30_000,
-      holdMs: 5,
-      during: (grants) => until('40 leases were granted', async () => grants() >= 40, 60_000),
-    })
-    assert.deepEqual([overlaps, fencesOutOfOrder, errors], [[], [], []])
+  test('four clients share a key on three members without errors', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    let highest = 0n
+    const contend = async () => {
+      const leases = await quorum.connected()
+      for (let round = 0; round < 10; round++)
+        await leases.run('k', async ({ fence }) => {
+          assert.ok(fence > highest)
+          highest = fence
+          await sleep(5)
+          assert.equal(highest, fence, 'another client entered')
+        })
+    }
+    await Promise.all(Array.from({ length: 4 }, contend))
   })
 
-  test('fencing tokens increase and leases never overlap during rolling restarts with data loss', async () => {
-    const { overlaps, fencesOutOfOrder } = await fencesOverRestarts(
-      { grants: 100, restarts: 3 },
-      { processes: 2, holdMs: 100 },
+  test('fencing tokens increase and leases never overlap during rolling restarts with data loss', async (t) => {
+    const quorum = await launchRedis(1_000, 3, [])
+    t.after(() => quorum.end())
+    const remaining = [...quorum.servers]
+    const restart: ServerFault = {
+      async inject() {
+        const server = remaining.pop()
+        await server?.kill()
+        await server?.start({ empty: true })
+        return undefined
+      },
+    }
+    const deployment = { ...quorum, faults: { restart } }
+    const result = judge(
+      await runTorture({ deployment, seed: 1, cycles: 3, faults: ['restart'], workloads: ['lease'] }),
     )
-    assert.deepEqual([overlaps, fencesOutOfOrder], [[], []])
+    assert.equal(result.verdict, 'pass', JSON.stringify(result))
   })
 
   test('4 members, two contenders at once: never two winners, and rarely none', async (t) => {

@@ -1,24 +1,20 @@
-/** Redis cannot detect a killed holder, so a waiter acquires the key only when the TTL expires. */
 import assert from 'node:assert/strict'
-import { describe, test } from 'node:test'
-import { DEFAULTS } from '../../../src/core/options.js'
-import { takeOvers } from '../../support/redis/take-over.js'
+import { test } from 'node:test'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { establishedRedis } from '../../support/servers/redis.js'
 
-/** Each test kills one holder. `npm run soak -- redis-take-over` kills twenty. */
-const TTL_MS = 6_000
+const cli = cliFixture()
 
-describe('kill -9: a waiter in another process takes over, but not before the lease expires', {
-  concurrency: true,
-}, () => {
-  for (const kind of ['library', 'run'] as const) {
-    test(kind, async (t) => {
-      const found = await takeOvers(kind, 1, TTL_MS)
-      for (const { afterKillMs, leftMs } of found) {
-        const shown = `${afterKillMs.toFixed(1)} ms after the kill, with ${leftMs} ms left`
-        t.diagnostic(shown)
-        // The server's clock counts whole milliseconds and may run slightly faster than the local one.
-        assert.ok(leftMs > 0 && afterKillMs > leftMs * (1 - DEFAULTS.driftRatio) - 1, shown)
-      }
-    })
-  }
+test('after kill -9 of holdfast run, a waiter takes over, but not before the lease expires', async (t) => {
+  const redis = await establishedRedis()
+  t.after(() => redis.end())
+  const run = ['run', '--store', redis.url(), 'key']
+  const holder = cli.start([...run, '--ttl', '6s', '--', 'sh', '-c', 'echo pid $$; exec sleep 600'])
+  await holder.waitForOutput(/pid/)
+  const waiter = cli.run([...run, '--wait', '1m', '--', 'date', '+%s%3N'])
+  holder.process.kill('SIGKILL')
+  await holder.exited
+  const expiresAt = Number(await redis.send('PEXPIRETIME', 'holdfast:lease:default:key'))
+  const { stdout, stderr } = await waiter
+  assert.ok(expiresAt > 0 && Number(stdout) >= expiresAt, `expired at ${expiresAt}, taken at ${stdout}${stderr}`)
 })

@@ -6,26 +6,27 @@ import { createLeases, type LeaseEvent, type LeasesOptions, StoreError } from '.
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
 import { acquireSoon } from '../../support/redis/context.js'
-import { runFailovers } from '../../support/redis/failover.js'
 import { ownerAt } from '../../support/redis/fixture.js'
-import { sentinelTopology } from '../../support/redis/sentinel-topology.js'
+import { Opened } from '../../support/servers/redis-clients.js'
+import { sentinelSet } from '../../support/servers/redis-sentinel.js'
+import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 import { until } from '../../support/until.js'
 
 const TTL_MS = 4_500
 const call = () => ({ signal: new AbortController().signal })
 
 describe('Sentinel', { concurrency: 1 }, async () => {
-  const topology = await sentinelTopology()
-  const { set } = topology
+  const set = await sentinelSet()
+  const clients = new Opened(SENTINEL_CLIENTS)
   const opened: (() => Promise<unknown>)[] = []
   after(async () => {
     for (const close of opened) await close()
-    await topology.end()
+    await set.end()
   })
 
   let nextDriver = 0
   function openContender(options: RedisOptions = {}, more: LeasesOptions = {}) {
-    const client = topology.open(topology.libraries[nextDriver++ % topology.libraries.length] ?? '')
+    const client = clients.open(nextDriver++ % 2 === 0 ? 'ioredis 6' : 'node-redis 6', { sentinels: set.addresses })
     const store = redisStore(client, { trustRestart: true, ...options })
     const events: LeaseEvent[] = []
     const leases = createLeases(store, {
@@ -36,24 +37,24 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     })
     opened.push(async () => {
       await leases.close().catch(() => {})
-      topology.close(client)
+      clients.close(client)
     })
     return { leases, store, events }
   }
 
-  test('the master is killed under load: fences neither repeat nor go back', async (t) => {
-    const report = await runFailovers(topology, { rounds: 1, stalled: false, ttlMs: TTL_MS })
-    t.diagnostic(JSON.stringify(report))
-    assert.deepEqual(report.wrongFences, [])
-  })
-
-  test('an unreplicated lease is lost in a failover, and fencing rejects its writes', async (t) => {
-    const report = await runFailovers(topology, { rounds: 1, stalled: true, ttlMs: TTL_MS })
-    t.diagnostic(JSON.stringify(report))
-    assert.deepEqual(report.wrongFences, [])
-    assert.equal(report.lost, 1)
-    assert.match(report.reasons.join(), /^(?:missing|taken|expired)$/)
-    assert.ok(report.refusedWrites > 0)
+  test('an unreplicated lease is lost in a failover, and later fencing tokens are higher', async () => {
+    const [one, other] = [openContender(), openContender()]
+    await set.stallReplication()
+    const lease = await one.leases.acquire('unreplicated')
+    const waiting = other.leases.run('unreplicated', ({ fence }) => fence)
+    await until('the waiter is queued', async () => other.events.length > 0)
+    await set.replaced(await set.killMaster())
+    const fence = await waiting
+    assert.ok(fence > lease.fence)
+    if (lease.held) await once(lease.signal, 'abort')
+    assert.match((lease.signal.reason as { reason: string }).reason, /^(?:missing|taken|expired)$/)
+    await lease.release()
+    assert.ok((await acquireSoon(one.leases, 'unreplicated')).fence > fence)
   })
 
   test('a replicated lease survives a manual failover', async () => {

@@ -1,4 +1,4 @@
-/** Killed holders, partitions and lost responses. */
+/** Partitions and lost responses. */
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -10,8 +10,8 @@ import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
+import { measurePartitions } from '../../support/zookeeper/partition.js'
 import { rawClient } from '../../support/zookeeper/raw.js'
-import { measurePartitions, measureTakeovers } from '../../support/zookeeper/takeover.js'
 
 const TICK_MS = 500
 const server = await zookeeperServer({ tickMs: TICK_MS })
@@ -39,12 +39,6 @@ async function setUp(t: TestContext, name: string, sessionTimeoutMs = 8_000, env
 }
 
 describe('ZooKeeper: losses', { concurrency: true }, () => {
-  test('a waiter takes over when the session of a killed holder expires', async () => {
-    const sessionMs = 6_000
-    const gaps = await measureTakeovers(server, sessionMs, 1)
-    for (const gap of gaps) assert.ok(gap > 0, 'the waiter acquired the key before the holder was killed')
-  })
-
   test('B181: a partitioned holder loses the lease before the server frees the key', async () => {
     for (const { stoppedMs, freedMs } of await measurePartitions(server, 12 * TICK_MS, 4))
       assert.ok(stoppedMs < freedMs, `stopped after ${stoppedMs} ms, and freed after ${freedMs}`)

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { takeOvers } from '../../support/take-over.js'
+import { takeOver } from '../../support/take-over.js'
 
-/** Long enough that only the detected death can free the key. `npm run soak -- take-over` measures the latency. */
+/** Long enough that only the detected death can free the key. */
 const TTL_MS = 60_000
 
 for (const [kind, holder] of [
-  ['visible', 'a library holder'],
+  ['library', 'a library holder'],
   ['run', 'holdfast run'],
 ] as const) {
   test(`after kill -9 of ${holder}, a waiter acquires the key without waiting for the TTL`, async () => {
-    const [gap = Number.NaN] = await takeOvers(kind, 1, TTL_MS)
+    const gap = await takeOver(kind, TTL_MS)
     assert.ok(gap >= 0 && gap < TTL_MS / 2, `acquired ${gap} ms after the kill`)
   })
 }

@@ -106,10 +106,3 @@ export async function cutOff({ kind, config: near }: Database, ttlMs: number, us
     far?.end()
   }
 }
-
-/** The maximum takeover time for an unreachable holder: the server's idle timeout plus time for the waiter to poll. */
-export const freedWithinMs = (ttlMs: number, kind: Database['kind'] = 'postgres'): number =>
-  kind === 'postgres'
-    ? ttlMs * 1.02 + 1_000 + 500
-    : // wait_timeout is in whole seconds and can fire a second late.
-      Math.ceil((ttlMs * 1.02 + 1_000) / 1_000) * 1_000 + 1_000 + 500

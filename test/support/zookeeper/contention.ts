@@ -15,10 +15,6 @@ export interface ContentionResult {
   readonly notifications: number
   /** The waiters' queue positions, in the order in which they acquired the key. */
   readonly order: readonly number[]
-  /** The median time from a release to the next acquisition. */
-  readonly medianMs: number
-  /** The longest such time, which is the wait behind the killed waiter. */
-  readonly longestMs: number
   /** The key's znodes that remain at the end. */
   readonly left: readonly string[]
 }
@@ -52,18 +48,14 @@ export async function runContention(server: ZookeeperServer, count: number): Pro
   let victim: SessionWorker | undefined
   const clients: Leases[] = []
   const order: number[] = []
-  const gaps: number[] = []
   const controller = new AbortController()
-  let freedAt = 0
   const waits: Promise<void>[] = []
   const waitAndRelease = async (number: number) => {
     const leases = open()
     clients.push(leases)
     const signal = number === cancelled ? { signal: controller.signal } : {}
     const lease = await leases.acquire(key.name, { waitMs: 300_000, ...signal })
-    gaps.push(performance.now() - freedAt)
     order.push(number)
-    freedAt = performance.now()
     await lease.release()
   }
   for (let number = 0; number < count; number++) {
@@ -82,14 +74,11 @@ export async function runContention(server: ZookeeperServer, count: number): Pro
   await until('the cancelled waiter has left', async () => (await nodes()).length === count)
   await victim?.kill()
   const before = await counter(server, NOTIFICATION_COUNTER)
-  freedAt = performance.now()
   await held.release()
   await Promise.allSettled(waits)
   const notifications = (await counter(server, NOTIFICATION_COUNTER)) - before
   const left = await nodes()
   await Promise.all([first, ...clients].map((leases) => leases.close()))
   await admin.close()
-  gaps.sort((a, b) => a - b)
-  const [medianMs = Number.NaN, longestMs = Number.NaN] = [gaps[gaps.length >> 1], gaps.at(-1)]
-  return { watches, notifications, order, medianMs, longestMs, left }
+  return { watches, notifications, order, left }
 }

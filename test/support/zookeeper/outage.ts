@@ -16,9 +16,6 @@ export interface Outage {
   readonly fencesGrow: boolean
   /** How many holders kept the same session throughout. */
   readonly sessions: number
-  /** The longest time for which the contended key stayed free. */
-  readonly longestGapMs: number
-  readonly acquisitions: number
 }
 
 /** Holds `count` leases on separate clients, kills the leader, then restarts `restarts` members one at a time. */
@@ -47,8 +44,7 @@ export async function outage(
 
   const contenders = [open(), open()]
   const fences: bigint[] = []
-  let [overlaps, holders, longestGapMs, isOver] = [0, 0, 0, false]
-  let freeAt = performance.now()
+  let [overlaps, holders, isOver] = [0, 0, false]
   const contend = contenders.map(async (each) => {
     while (!isOver) {
       // An acquire fails immediately if no server is reachable.
@@ -58,12 +54,10 @@ export async function outage(
         continue
       }
       if (holders++ > 0 && !lease.signal.aborted) overlaps++
-      longestGapMs = Math.max(longestGapMs, performance.now() - freeAt)
       fences.push(lease.fence)
       await sleep(50)
       holders--
       await lease.release().catch(() => {})
-      freeAt = performance.now()
     }
   })
   const tryHeldKeys = async () => {
@@ -89,7 +83,8 @@ export async function outage(
   await Promise.all(leases.map((lease) => lease.release()))
   await Promise.all([...clients, ...contenders].map((each) => each.close()))
   return {
-    ...{ lost, overlaps, longestGapMs, acquisitions: fences.length },
+    lost,
+    overlaps,
     fencesGrow: fences.length > 1 && fences.every((fence, index) => index === 0 || fence > (fences[index - 1] ?? 0n)),
     sessions: after.filter((owner, index) => owner === before[index]).length,
   }

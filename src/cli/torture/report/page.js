@@ -4,7 +4,7 @@ import './page.css'
 
 const FONT = 'system-ui, sans-serif'
 /** The timeline opens on this many TTLs, so that single leases are visible. */
-const INITIAL_TTLS = 20
+const INITIAL_TTLS = 15
 const MIN_SPAN = 0.02
 
 const element = (id) => document.getElementById(id)
@@ -47,17 +47,26 @@ function painter(plot) {
   const { ctx, bbox } = plot
   const x = (value) => plot.valToPos(value, 'x', true)
   const y = (value) => plot.valToPos(value, 'y', true)
+  const font = (size) => `600 ${size * uPlot.pxRatio}px ${FONT}`
+  const text = (content, at, lane, fill, size) => {
+    Object.assign(ctx, { font: font(size), fillStyle: color(fill), textAlign: 'center', textBaseline: 'middle' })
+    ctx.fillText(content, x(at), y(lane))
+  }
+  let labelsEnd = bbox.left
   return {
     bar({ from, until }, lane, height, fill) {
       const top = y(lane - height / 2)
       ctx.fillStyle = color(fill)
       ctx.fillRect(x(from), top, Math.max(x(until) - x(from), 1), y(lane + height / 2) - top)
     },
-    /** Centres text on a time. It is omitted if it is wider than `room` seconds. */
-    text(text, at, lane, fill, size, room = Infinity) {
-      const font = `600 ${size * uPlot.pxRatio}px ${FONT}`
-      Object.assign(ctx, { font, fillStyle: color(fill), textAlign: 'center', textBaseline: 'middle' })
-      if (ctx.measureText(text).width <= x(room) - x(0)) ctx.fillText(text, x(at), y(lane))
+    text,
+    /** Writes a name above a time, unless it would touch the previous one. */
+    label(name, at) {
+      ctx.font = font(11)
+      const half = ctx.measureText(name).width / 2 + 3
+      if (x(at) - half < labelsEnd || x(at) + half > bbox.left + bbox.width) return
+      labelsEnd = x(at) + half
+      text(name, at, -0.1, 'text', 11)
     },
     rule(at, stroke, dash = []) {
       Object.assign(ctx, { strokeStyle: color(stroke), lineWidth: 1.5 * uPlot.pxRatio })
@@ -67,14 +76,14 @@ function painter(plot) {
   }
 }
 
-function drawLanes({ bar, text, rule }, { min, max }) {
+function drawLanes({ bar, text, label, rule }, { min, max }) {
   const isVisible = ({ from, until }) => until >= min && from <= max
   for (const cycle of data.cycles.filter(isVisible)) {
     const [from, until] = [Math.max(cycle.from, min), Math.min(cycle.until, max)]
     if (cycle.worker === null) bar(cycle, (data.workers.length + 1) / 2, data.workers.length, 'shade')
     else bar(cycle, cycle.worker + 1, 0.9, 'shade')
     bar(cycle, 0.25, 0.2, 'fault')
-    text(cycle.fault, (from + until) / 2, -0.1, 'text', 11, until - from + 0.4 * data.ttl)
+    if (max - min < 3 * INITIAL_TTLS * data.ttl) label(cycle.fault, (from + until) / 2)
   }
   for (const hold of data.holds.filter(isVisible)) bar(hold, hold.worker + 1, 0.42, hold.workload)
   for (const { at, kind } of data.markers) rule(at, kind)

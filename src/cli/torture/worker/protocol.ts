@@ -45,6 +45,7 @@ export type Instruction =
   | { readonly type: 'block' }
   /** The result of the read. The coordinator delays it to decide how long the lock is held. */
   | { readonly type: 'read'; readonly hold: number; readonly versions: Versions }
+  | { readonly type: 'written' }
   | { readonly type: 'inspect'; readonly keys: readonly string[] }
   | { readonly type: 'close' }
 

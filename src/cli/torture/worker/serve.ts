@@ -51,6 +51,8 @@ class Worker {
         return this.#section?.checkEarly()
       case 'read':
         return this.#section?.write(instruction.versions)
+      case 'written':
+        return this.#section?.end()
       case 'block':
         readSync(0, Buffer.alloc(1))
         // No timer has run yet, so only an implementation that reads the clock notices the loss.
@@ -105,7 +107,7 @@ class CriticalSection {
   readonly #grant: Grant
   readonly #done = new AbortController()
   #deadline: number
-  #isChecked = false
+  #state: 'reading' | 'checked' | 'writing' = 'reading'
   #lostAt: number | undefined
 
   constructor(grant: Grant, deadline: number) {
@@ -121,14 +123,20 @@ class CriticalSection {
   }
 
   checkEarly(): void {
-    if (this.#done.signal.aborted || !this.#isValid()) return
-    this.#isChecked = true
+    if (this.#done.signal.aborted || !this.#isValid() || this.#state !== 'reading') return
+    this.#state = 'checked'
     send({ type: 'checked' })
   }
 
+  /** The lock is kept until the write is acknowledged. */
   write(versions: Versions): void {
-    if (this.#done.signal.aborted) return
-    if (this.#isValid() || this.#isChecked) send({ type: 'write', versions })
+    if (this.#done.signal.aborted || this.#state === 'writing') return
+    if (!this.#isValid() && this.#state === 'reading') return
+    this.#state = 'writing'
+    send({ type: 'write', versions })
+  }
+
+  end(): void {
     this.#done.abort()
   }
 
@@ -146,6 +154,6 @@ class CriticalSection {
 
   #onLost(): void {
     this.#lostAt ??= now()
-    if (!this.#isChecked) this.#done.abort()
+    if (this.#state === 'reading') this.end()
   }
 }

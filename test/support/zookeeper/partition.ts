@@ -1,4 +1,3 @@
-/** Measures takeover times on ZooKeeper after the holder is killed or partitioned. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -7,35 +6,9 @@ import { getChildren, getData } from '../../../src/stores/zookeeper/client/messa
 import { keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import type { ZookeeperServer } from '../servers/zookeeper.js'
-import { SessionWorker } from '../sql-session/workers.js'
 import { rawClient } from './raw.js'
 
 const { host } = systemEnvironment()
-
-/** Kills the holders of `count` keys concurrently, and returns each takeover time in milliseconds. */
-export async function measureTakeovers(
-  server: ZookeeperServer,
-  sessionTimeoutMs: number,
-  count: number,
-): Promise<number[]> {
-  const one = async (_: unknown, number: number): Promise<number> => {
-    const config = { host: '127.0.0.1', port: server.port, user: '', database: '' }
-    // Allow for slow first requests while several workers start at once.
-    const callTimeoutMs = Math.floor(sessionTimeoutMs / 2)
-    const job = { kind: 'zookeeper', config, key: `killed ${number}`, ttlMs: sessionTimeoutMs, callTimeoutMs } as const
-    const options = { sessionTimeoutMs }
-    const holder = new SessionWorker({ ...job, options })
-    await holder.waitFor('held')
-    const waiter = new SessionWorker({ ...job, options })
-    await waiter.waitFor('started')
-    const killedAt = host.now()
-    await holder.kill()
-    const { at } = await waiter.waitFor('held')
-    await waiter.kill()
-    return at - killedAt
-  }
-  return Promise.all(Array.from({ length: count }, one))
-}
 
 export interface PartitionResult {
   /** The time from the partition until the holder lost its lease. */

@@ -1,0 +1,88 @@
+/** The verdicts of `holdfast torture` on constructed histories. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { FAULTS, WORKLOADS } from '../../../src/cli/specs/torture.js'
+import { History, type Hold } from '../../../src/cli/torture/history.js'
+import { renderReport } from '../../../src/cli/torture/report/html.js'
+import { Resources } from '../../../src/cli/torture/resources.js'
+import { judge } from '../../../src/cli/torture/result.js'
+import { schedule } from '../../../src/cli/torture/schedule.js'
+
+const BASE = { worker: 0, workload: 'lease', key: 'k', slot: undefined, state: 'released' } as const
+const hold = (fence: bigint, from: number, until: number, more: Partial<Hold> = {}): Hold => ({
+  ...BASE,
+  fence,
+  requestedAt: from,
+  from,
+  until,
+  ...more,
+})
+const judged = (parts: Partial<History>) => judge({ ...new History(), ...parts })
+const violated = (...holds: Hold[]) => judged({ holds }).violations.map(({ check }) => check)
+
+test('finds tiny and nested overlaps, but not between keys', () => {
+  assert.deepEqual(violated(hold(2n, 10, 20), hold(1n, 0, 10), hold(1n, 5, 15, { key: 'other' })), [])
+  assert.deepEqual(violated(hold(1n, 0, 10.001), hold(2n, 10, 20)), ['exclusion'])
+  assert.deepEqual(violated(hold(1n, 0, 99), hold(2n, 10, 20), hold(3n, 30, 40)), ['exclusion', 'exclusion'])
+})
+
+test('ignores a grant that expired before a stalled worker saw it', () => {
+  assert.deepEqual(violated(hold(2n, 0, 10), hold(1n, 5, 5)), [])
+})
+
+test('finds repeated and decreasing tokens, repeated slots and extra permits', () => {
+  assert.deepEqual(violated(hold(2n, 0, 1), hold(2n, 2, 3), hold(1n, 4, 5)), ['fences', 'fences'])
+  assert.deepEqual(violated(hold(1n, 0, 1, { slot: 9 }), hold(2n, 2, 3, { slot: 9 })), ['once'])
+  assert.deepEqual(violated(...['a', 'b', 'c'].map((key) => hold(1n, 0, 1, { key, workload: 'semaphore' }))), [
+    'exclusion',
+  ])
+})
+
+test('a waiver covers only its own checks and period', () => {
+  const { violations, outsideAssumptions } = judged({
+    holds: [hold(2n, 0, 10), hold(1n, 5, 15), hold(3n, 21, 30), hold(4n, 22, 30)],
+    waivers: [{ fault: 'clock-step', checks: ['exclusion'], from: 2, until: 20 }],
+  })
+  const times = (list: typeof violations) => list.map(({ check, atMs }) => `${check} ${atMs}`)
+  assert.deepEqual([times(outsideAssumptions), times(violations)], [['exclusion 5'], ['fences 5', 'exclusion 22']])
+})
+
+test('a run passes only if it was complete and a fault hit a holder', () => {
+  const cycle = { fault: 'delay', hold: hold(1n, 0, 10), worker: 0, from: 5, healedAt: 20 } as const
+  assert.equal(judged({ cycles: [cycle] }).verdict, 'pass')
+  assert.equal(judged({ cycles: [cycle], incomplete: 'interrupted' }).verdict, 'inconclusive')
+  for (const miss of [{ from: 11 }, { worker: 1 }])
+    assert.equal(judged({ cycles: [{ ...cycle, ...miss }] }).verdict, 'inconclusive')
+})
+
+test('a stale write is rejected by one resource and loses an update on the other', () => {
+  const resources = new Resources()
+  const [stale, next] = [hold(1n, 0, 1), hold(2n, 2, 3)]
+  const staleRead = resources.read(stale)
+  const writes = [resources.write(next, resources.read(next), 3), resources.write(stale, staleRead, 4)]
+  resources.markLostUpdates()
+  assert.deepEqual(
+    writes.map(({ fenced, unfenced }) => `${fenced} ${unfenced}`),
+    ['kept lost', 'rejected kept'],
+  )
+})
+
+test('the seed fixes the schedule, which pairs every fault with every workload in 300 cycles', () => {
+  const draw = (seed: number) => {
+    const steps = schedule(seed, FAULTS, WORKLOADS)
+    return Array.from({ length: 300 }, () => steps.next().value).map(({ fault, workload }) => [fault, workload])
+  }
+  assert.deepEqual(draw(1), draw(1))
+  assert.notDeepEqual(draw(1), draw(2))
+  assert.equal(new Map(draw(1).slice(0, FAULTS.length) as [string, string][]).size, FAULTS.length)
+  assert.equal(new Set(draw(1).map(String)).size, FAULTS.length * WORKLOADS.length)
+})
+
+test('the report escapes keys and server text in its tables and its chart data', () => {
+  const key = '</script><injected>'
+  const history = { ...new History(), holds: [hold(1n, 0, 9, { key }), hold(2n, 5, 9, { key })] }
+  const run = { store: key, label: key, version: key, command: key, seed: 1, ttlMs: 1, skipped: {} }
+  const html = renderReport({ ...run, ...judge(history) }, history)
+  assert.match(html, /both held &#34;&#60;\/script/)
+  assert.doesNotMatch(html, /<injected/)
+})
