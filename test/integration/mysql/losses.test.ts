@@ -60,8 +60,8 @@ describe('a lease on MySQL', () => {
   }
 
   test('B120: an unreachable holder loses its lease before the server frees the key', async (t) => {
-    const { by, stoppedMs, nextMs } = await cutOff(fixture.server.database, TTL_MS)
-    t.diagnostic(`${by}: lost after ${stoppedMs.toFixed(0)} ms, taken over after ${nextMs.toFixed(0)} ms`)
+    const { stoppedMs, nextMs } = await cutOff(fixture.server.database, TTL_MS)
+    t.diagnostic(`lost after ${stoppedMs.toFixed(0)} ms, taken over after ${nextMs.toFixed(0)} ms`)
     assert.ok(stoppedMs < nextMs)
   })
 

@@ -21,7 +21,7 @@ export class MariadbServer extends MysqlServer {
     this.flavor = flavor
   }
 
-  /** Connection settings for worker processes, which may be in another network namespace. */
+  /** Connection settings for worker processes. */
   get database() {
     const config = { ...this.config, user: 'app' }
     return { kind: 'mysql', config, url: `mysql://app@127.0.0.1:${this.port}/test` } as const

@@ -48,8 +48,6 @@ export class PostgresServer extends Launcher {
         { program: this.program('postgres'), args: unprivileged('initdb', INITDB_ARGS)[1], initialize },
         this.data,
       )
-    // Admit clients in the network namespaces that tests create.
-    appendFileSync(join(this.data, 'pg_hba.conf'), 'host all all 10.0.0.0/8 trust\n')
   }
 
   /** Enables TLS from the next start. Returns the path of the CA certificate. */

@@ -6,7 +6,6 @@ import { fileURLToPath } from 'node:url'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { systemEnvironment } from '../../../src/index.js'
 import { firstOutput } from '../child.js'
-import { farHost } from '../servers/far-host.js'
 import type { DatabaseConfig, Job } from './worker.js'
 import { SessionWorker } from './workers.js'
 
@@ -72,23 +71,17 @@ async function startRun(url: string): Promise<{ kill(): Promise<unknown> }> {
 }
 
 export interface CutOff {
-  /** How the holder was isolated: by taking a network link down, or by a proxy that drops all data. */
-  readonly by: 'network namespace' | 'proxy'
   /** The time from the partition until the holder lost its lease. */
   readonly stoppedMs: number
   /** The time from the partition until the waiter acquired the key. */
   readonly nextMs: number
 }
 
-/**
- * Cuts the holder off silently. Both instants are on the clock of this host. With `useNamespace`, the server must
- * listen on all addresses.
- */
-export async function cutOff({ kind, config: near }: Database, ttlMs: number, useNamespace = false): Promise<CutOff> {
-  const far = useNamespace ? farHost() : null
-  const proxy = far ? null : await tcpProxy({ port: near.port })
-  const config = far ? { ...near, host: far.address } : { ...near, port: proxy?.port ?? 0 }
-  const holder = new SessionWorker({ kind, config, ttlMs, callTimeoutMs: ttlMs / 2 }, far?.through)
+/** Cuts the holder off silently. Both instants are on the clock of this host. */
+export async function cutOff({ kind, config: near }: Database, ttlMs: number): Promise<CutOff> {
+  const proxy = await tcpProxy({ port: near.port })
+  const config = { ...near, port: proxy.port }
+  const holder = new SessionWorker({ kind, config, ttlMs, callTimeoutMs: ttlMs / 2 })
   let waiter: SessionWorker | undefined
   try {
     await holder.waitFor('held')
@@ -96,13 +89,11 @@ export async function cutOff({ kind, config: near }: Database, ttlMs: number, us
     await waiter.waitFor('started')
     await sleep(200 + Math.random() * 1_000)
     const cutAt = host.now()
-    if (far) far.disconnect()
-    else proxy?.hole()
+    proxy.hole()
     const [stopped, next] = [await holder.waitFor('lost'), await waiter.waitFor('held')]
-    return { by: far ? 'network namespace' : 'proxy', stoppedMs: stopped.at - cutAt, nextMs: next.at - cutAt }
+    return { stoppedMs: stopped.at - cutAt, nextMs: next.at - cutAt }
   } finally {
     await Promise.all([holder.kill(), waiter?.kill()])
-    await proxy?.close()
-    far?.end()
+    await proxy.close()
   }
 }

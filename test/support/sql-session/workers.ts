@@ -14,8 +14,7 @@ export class SessionWorker {
   readonly #process: ChildProcess
   readonly #ended: Promise<unknown>
 
-  /** `through` is a command prefix, such as `ip netns exec name`. */
-  constructor(job: Partial<Job> & Pick<Job, 'config'>, through: readonly string[] = []) {
+  constructor(job: Partial<Job> & Pick<Job, 'config'>) {
     const whole: Job = {
       kind: 'postgres',
       key: 'k',
@@ -26,8 +25,8 @@ export class SessionWorker {
       options: { trustRestart: true },
       ...job,
     }
-    const [command = '', ...args] = [...through, process.execPath, SCRIPT, JSON.stringify(whole)]
-    this.#process = spawn(command, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+
+    this.#process = spawn(process.execPath, [SCRIPT, JSON.stringify(whole)], { stdio: ['pipe', 'pipe', 'inherit'] })
     this.#ended = once(this.#process, 'exit')
     if (this.#process.stdout)
       createInterface({ input: this.#process.stdout }).on('line', (line) =>
