@@ -19,7 +19,7 @@ const undocumented = (names: string[]) => [...new Set(names)].filter((name) => !
 
 const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const entryPoints = Object.entries(exports).flatMap(([subpath, target]) => {
-  const module = /dist\/src\/[\w/]+(?=\.js)/.exec(JSON.stringify(target))
+  const module = /dist\/src\/[\w/-]+(?=\.js)/.exec(JSON.stringify(target))
   return module ? [{ name: `holdfast${subpath.slice(1)}`, file: join(root, `${module[0]}.d.ts`) }] : []
 })
 const program = ts.createProgram(
