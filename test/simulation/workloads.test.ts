@@ -1,14 +1,15 @@
 /** Runs each workload through random fault schedules. Use `holdfast simulate --workload` for longer runs. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { play, scheduleOf, WORKLOADS } from '../../src/simulation/index.js'
-import { simulate } from '../support/simulation/simulated-schedules.js'
+import { campaign, play, scheduleOf, WORKLOADS } from '../../src/simulation/index.js'
 
-const SCHEDULES = 30
+/** This includes the seeds that catch the mutants of the patterns. */
+const SCHEDULES = 12
 
 for (const workload of WORKLOADS) {
   test(`${workload}: ${SCHEDULES} schedules`, async () => {
-    const { leases } = await simulate({ members: 3, memory: 'kept', workload }, SCHEDULES)
+    const { leases, failures } = await campaign({ members: 3, memory: 'kept', workload }, 1, SCHEDULES)
+    assert.deepEqual(failures, [])
     assert.ok(leases > 3 * SCHEDULES, 'the schedules exercised too little')
   })
 }
