@@ -1,4 +1,4 @@
-/** The entry point of the torture bundle. It has its own error classes and output queue, so it reports errors itself. */
+/** The torture bundle has its own error classes and output queue, so it reports errors itself. */
 import { errorMessage } from '../util/error-message.js'
 import { setMessageStyle } from '../util/message-style.js'
 import { exitCodeOf } from './exit.js'

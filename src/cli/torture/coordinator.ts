@@ -92,7 +92,7 @@ export class Coordinator {
     this.#traps.clear()
   }
 
-  /** Returns whether `condition` became true in time. Counts polls, so that a stall of this process is not a timeout. */
+  /** Returns whether `condition` became true in time. Counts polls, so that a stall here is not a timeout. */
   async waitFor(condition: () => unknown, timeoutMs: number): Promise<boolean> {
     for (let waitedMs = 0; ; waitedMs += POLL_MS) {
       this.#assertRunning()

@@ -74,7 +74,6 @@ class Run {
       await this.#cycle(step)
       await this.#detectFailover(step.fault === 'failover')
     }
-    await this.#switchTo(workloads[0] ?? 'lease')
     await this.#finalChecks()
   }
 
@@ -146,6 +145,8 @@ class Run {
   async #finalChecks(): Promise<void> {
     const coordinator = this.#coordinator
     const { workers } = coordinator
+    // With `once`, the same worker may win every slot.
+    await this.#switchTo('lease')
     const recover = ({ index }: WorkerProcess) =>
       this.#expectGrant(`${workerName(index)} acquired nothing after the last fault`, ({ worker }) => worker === index)
     await Promise.all(workers.map(recover))

@@ -1,7 +1,7 @@
 import { adapterFor } from '../../../connect/store-url.js'
 import { createLeases } from '../../../core/leases.js'
 import { closeWithTimeout } from '../../commands/common.js'
-import { asUsage, CliError, EXIT } from '../../exit.js'
+import { asUsage, CliError, EXIT, usageError } from '../../exit.js'
 import { muteLibraries } from '../../output/output.js'
 import { isFile, type Target } from '../../stores/target.js'
 import { delay } from '../time.js'
@@ -28,7 +28,9 @@ export function existingDeployment(target: Target, ttlMs = DEFAULT_TTL_MS): Depl
 /** Returns the server's version. Fails if the store is unreachable, unsafe, or does not accept the TTL. */
 export async function probeVersion(deployment: Deployment): Promise<string | null> {
   muteLibraries()
-  const store = await openWorkerStore(deployment)
+  const store = await openWorkerStore(deployment).catch((cause) => {
+    throw cause instanceof TypeError || cause instanceof RangeError ? usageError(cause.message, { cause }) : cause
+  })
   const leases = asUsage(() => createLeases(store, { ttlMs: deployment.ttlMs, onWarning() {} }))
   const done = new AbortController()
   try {

@@ -130,7 +130,7 @@ function serverAccount() {
   return account
 }
 
-/** Wraps a command so that it does not run as root. Changing user clears the parent-death signal, so it is set again. */
+/** Wraps a command to drop root privileges. Changing user clears the parent-death signal, so it is set again. */
 export function unprivileged(program: string, args: readonly string[]): Command {
   const user = serverAccount()
   if (!user) return [program, [...args]]
