@@ -1,5 +1,5 @@
 /** Converts the compiled library to CommonJS, for loaders that cannot require an ES module, such as Jest's. */
-import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join, sep } from 'node:path'
 import { build } from 'esbuild'
 
@@ -32,7 +32,6 @@ export async function buildCommonJs(root: string): Promise<void> {
   }
   for (const entry of Object.values(exports)) {
     if (typeof entry === 'string') continue
-    mkdirSync(join(root, entry.types.import, '..'), { recursive: true })
     writeFileSync(join(root, entry.types.import), `export * from './${basename(entry.require)}'\n`)
   }
 }
