@@ -13,6 +13,9 @@ const HINT_GAP_MS = 100
 /** The gap when hints keep arriving. */
 const SUSTAINED_HINT_GAP_MS = 1_000
 
+/** How early a lease may renew, as a fraction of the interval, in order to join the renewals of other leases. */
+const EARLY_RENEWAL_RATIO = 0.05
+
 /** The renewal schedule of a lease, as times on the local clock. */
 export interface RenewalState {
   readonly deadline: number
@@ -247,7 +250,7 @@ export class LeaseRenewer implements StoreRequest<RenewOutcome>, TimerTarget, Re
   }
 
   get #toleranceMs(): number {
-    return toleranceOf(this.#policy.renewEveryMs)
+    return Math.floor(this.#policy.renewEveryMs * EARLY_RENEWAL_RATIO)
   }
 
   #now(): number {

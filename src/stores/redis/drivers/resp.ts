@@ -15,6 +15,20 @@ export interface Stream {
 /** Buffered commands are written at this size, so that the server works on them while the client prepares more. */
 const FLUSH_LENGTH = 4_096
 
+const bulkHeader = (bytes: number): string => `\r\n$${bytes}\r\n`
+const SHORT_HEADERS = Array.from({ length: 256 }, (_, bytes) => bulkHeader(bytes))
+
+/** Assumes ASCII at first, because measuring the whole command once is much faster than measuring each argument. */
+function encodeCommand(args: readonly string[], isAscii = true): string {
+  let command = `*${args.length}`
+  for (const arg of args) {
+    const bytes = isAscii ? arg.length : Buffer.byteLength(arg)
+    command = command + (SHORT_HEADERS[bytes] ?? bulkHeader(bytes)) + arg
+  }
+  command += '\r\n'
+  return isAscii && Buffer.byteLength(command) !== command.length ? encodeCommand(args, false) : command
+}
+
 export class RespClient {
   readonly #stream: Stream
   readonly #onProtocolError: (error: Error) => void
@@ -32,10 +46,8 @@ export class RespClient {
 
   /** Writes immediately if no command is pending; otherwise buffers, at most until the end of the tick. */
   send(args: readonly string[], handler: ReplyHandler): void {
-    let command = `*${args.length}\r\n`
-    for (const arg of args) command += `$${Buffer.byteLength(arg)}\r\n${arg}\r\n`
     const isFlushScheduled = this.#out !== ''
-    this.#out += command
+    this.#out += encodeCommand(args)
     if (this.#handlers.push(handler) === 1 || this.#out.length >= FLUSH_LENGTH) this.#flush()
     else if (!isFlushScheduled) process.nextTick(() => this.#flush())
   }
