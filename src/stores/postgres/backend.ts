@@ -1,6 +1,6 @@
 import { type Backend, INITIAL_TTL_MS } from '../sql-session/backend.js'
 import { type Connect, open } from './driver.js'
-import { describeError, isServerLimit, SQLSTATE, sqlStateOf } from './errors.js'
+import { codeOf, describeError, isServerLimit, SQLSTATE, sqlStateOf } from './errors.js'
 import { LOCK_TIMEOUT } from './facts.js'
 import { isFenceTableUnavailable } from './fences.js'
 import { SESSIONS } from './keys.js'
@@ -22,6 +22,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   isFenceTableUnavailable,
   isLockConflict: (error) => sqlStateOf((error as Error).cause) === SQLSTATE.lockNotAvailable,
   isServerLimit,
+  isLockTableFull: (error) => codeOf(error) === SQLSTATE.outOfMemory,
   records: (session) => sessionRecords(session, settings.schema),
   time: SERVER_TIME,
 

@@ -2,19 +2,30 @@ import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { AcquireOutcome } from '../../store.js'
 import { markPermanent } from '../../util/permanent-error.js'
+import type { Warn } from '../../util/warnings.js'
 
-/** A limit that is reached only briefly, as during a rolling deployment, does not end any wait. */
+/** A limit that is reached only briefly is not reported. */
 const PERSISTS_MS = 5_000
 
-/** Ends waits when a server limit has prevented every grant for some time. An unlimited wait would hide the cause. */
+interface LimitErrors {
+  isServerLimit(error: unknown): boolean
+  isLockTableFull?(error: unknown): boolean
+}
+
+/**
+ * Warns when a server limit has prevented every grant for some time, which an unlimited wait would hide. A full lock
+ * table ends the wait instead, because the caller's own leases may be what fills it.
+ */
 export class ServerLimits {
   readonly #clock: Clock
-  readonly #isLimit: (error: unknown) => boolean
+  readonly #errors: LimitErrors
+  readonly #warn: Warn
   #reached: { readonly firstAt: number; readonly lastAt: number } | undefined
 
-  constructor(clock: Clock, isLimit: (error: unknown) => boolean) {
+  constructor(clock: Clock, errors: LimitErrors, warn: Warn) {
     this.#clock = clock
-    this.#isLimit = isLimit
+    this.#errors = errors
+    this.#warn = warn
   }
 
   observe(attempt: Promise<AcquireOutcome>): Promise<AcquireOutcome> {
@@ -27,11 +38,14 @@ export class ServerLimits {
   }
 
   readonly #onError = (error: unknown): never => {
-    if (!(error instanceof StoreError) || !this.#isLimit(error)) throw error
+    if (!(error instanceof StoreError) || !this.#errors.isServerLimit(error)) throw error
     const now = this.#clock.now()
     const firstAt = this.#reached && now - this.#reached.lastAt < PERSISTS_MS ? this.#reached.firstAt : now
     this.#reached = { firstAt, lastAt: now }
-    throw now - firstAt < PERSISTS_MS ? error : markPermanent(error)
+    if (now - firstAt < PERSISTS_MS) throw error
+    if (this.#errors.isLockTableFull?.(error)) throw markPermanent(error)
+    this.#warn('HOLDFAST_SERVER_LIMIT', `No lease can be acquired because of a server limit: ${error.message}`)
+    throw error
   }
 }
 

@@ -31,6 +31,7 @@ export interface Backend extends Dialect {
   isLockConflict(error: unknown): boolean
   /** Returns whether an error means that the server has run out of connections or locks. */
   isServerLimit(error: unknown): boolean
+  isLockTableFull?(error: unknown): boolean
   records(session: Executor): RecordTable
 }
 

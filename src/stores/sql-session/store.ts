@@ -73,7 +73,7 @@ export class SessionStore implements Store {
     const { warn, subscribe } = new StoreWarnings()
     this.onWarning = subscribe
     this.#records = new SessionRecords(backend, clock, warn)
-    this.#limits = new ServerLimits(clock, backend.isServerLimit)
+    this.#limits = new ServerLimits(clock, backend, warn)
     this.name = backend.name
     this.traits = traits
     this.tuning = backend.tuning

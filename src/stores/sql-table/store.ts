@@ -66,7 +66,7 @@ export class TableStore implements Store {
     this.onWarning = subscribe
     this.#dialect = dialect
     this.#checks = new ServerChecks(dialect, settings, warn)
-    this.#limits = new ServerLimits(clock, dialect.isServerLimit)
+    this.#limits = new ServerLimits(clock, dialect, warn)
     this.#grants = new Grants(dialect, clock)
     this.#renewals = renewalBatcher(dialect, clock, warn)
     this.#recordReads = recordReader(dialect, clock)

@@ -58,12 +58,17 @@ describe('session locks', () => {
     await assertServerChecksOwnership(store, () => client.query('select pg_advisory_unlock_all()'))
   })
 
-  test('a full lock table is named, and leases can still be renewed and released', async (t) => {
+  test('a full lock table ends an unlimited wait, and leases can still be renewed and released', async (t) => {
     const [store, filler] = [fixture.store(t), await connect(t)]
     const held = await hold(store, 'before')
+    const leases = fixture.leases(t)
+    const bystander = await leases.acquire('survivor')
     await assert.rejects(filler.query('select count(pg_advisory_lock(i)) from generate_series(1, 1000000) i'))
     const attempts = await Promise.all(times(100, (i) => store.acquire(claimOf(`full ${i}`), call).catch(String)))
     assert.match(String(attempts.at(-1)), /raise max_locks_per_transaction/)
+    const message = /raise max_locks_per_transaction/
+    await assert.rejects(leases.acquire('unlimited'), { code: 'ERR_LEASE_UNAVAILABLE', message })
+    await bystander.renew()
     assert.equal((await store.renew(held, call)).kind, 'renewed')
     assert.equal((await store.release(held, call)).kind, 'released')
     await filler.query('select pg_advisory_unlock_all()')
@@ -99,9 +104,9 @@ describe('table leases', () => {
   })
 })
 
-test('a lack of connections ends an unlimited wait with an error that names the setting', async (t) => {
+test('a lack of connections gives an error that names the setting', async (t) => {
   await sql('create role crowded login connection limit 0')
-  const leases = fixture.leases(t, { waitForStore: true, onWarning() {} }, {}, { user: 'crowded' })
+  const leases = fixture.leases(t, {}, {}, { user: 'crowded' })
   await assert.rejects(leases.acquire('k'), { code: 'ERR_LEASE_UNAVAILABLE', message: /raise max_connections/ })
 })
 

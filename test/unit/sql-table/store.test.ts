@@ -118,16 +118,17 @@ test('a restart that the pool hides starts the grace period if commits are not d
   assert.ok(warnings.includes('HOLDFAST_NOT_DURABLE'))
 })
 
-test('a wait outlasts a brief server limit, and fails if the limit persists', async () => {
-  const { environment, server, open } = setUp()
+test('a wait outlasts a connection limit, with a warning if it persists', async () => {
+  const { environment, server, warnings, open } = setUp()
   const leases = open()
   const held = await environment.runUntil(leases.acquire('held'))
   server.isFull = true
-  const brief = leases.acquire('brief')
+  const waiting = leases.acquire('k')
   await environment.advance(3_000)
+  assert.equal(warnings.length, 0)
+  await environment.advance(20_000)
+  assert.deepEqual(warnings, ['HOLDFAST_SERVER_LIMIT'])
   server.isFull = false
-  await environment.runUntil(brief)
-  server.isFull = true
-  await environment.runUntil(assert.rejects(leases.acquire('lasting'), /raise max_connections/), 60_000)
+  await environment.runUntil(waiting)
   held.assertHeld()
 })
