@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
-import type { Leases, Store } from '../../src/index.js'
+import type { Leases, Store, StoreTraits } from '../../src/index.js'
 import { plainClaim } from '../support/claims.js'
 import { until } from '../support/until.js'
-import { BOTH_ORDERS, type Version } from './versions.js'
+import { BOTH_ORDERS, current, released, type Version } from './versions.js'
 
 export type OpenStore = (version: Version) => Promise<Store>
 
@@ -53,7 +53,47 @@ export interface StoreCheckOptions {
   readonly countWaiters?: () => Promise<number>
 }
 
+async function listKeys(leases: Leases): Promise<string[]> {
+  const keys: string[] = []
+  for await (const { key } of leases.list()) keys.push(key)
+  return keys
+}
+
+/** The released version must ignore the record of `once()`, and leave it intact. */
+async function assertOnce(newer: Leases, older: Leases, { listsNames }: StoreTraits): Promise<void> {
+  assert.deepEqual(await newer.once('k', { slot: 'a' }, () => older.tryAcquire('k')), { ran: true, value: null })
+  await older.run('k', async () => {
+    if (listsNames) assert.deepEqual(await listKeys(older), ['k'])
+    assert.deepEqual(await newer.once('k', { slot: 'b' }, () => {}), { ran: false, reason: 'held' })
+  })
+  // Waits for the release to take effect everywhere.
+  await newer.run('k', () => {})
+  assert.deepEqual(await newer.once('k', { slot: 'a' }, () => {}), { ran: false, reason: 'done' })
+}
+
+/** The released version must treat an adopted lease like any other. */
+async function assertAdoption(newer: Leases, older: Leases): Promise<void> {
+  const token = await newer.run('adopted', (lease) => lease.detach())
+  const waiter = older.run('adopted', { waitMs: 25_000 }, ({ fence }) => fence)
+  const lease = await newer.adopt(token, { label: 'adopter' })
+  assert.equal(await older.tryAcquire(lease.key), null)
+  const holding = await older.inspect(lease.key)
+  assert.deepEqual([holding?.fence, holding?.label], [lease.fence, 'adopter'])
+  await lease.renew()
+  await older.revoke(lease.key)
+  await assert.rejects(lease.renew(), { reason: 'revoked' })
+  await lease.release()
+  assert.ok((await waiter) > lease.fence)
+}
+
 export function storeChecks(open: OpenStore, { countWaiters }: StoreCheckOptions = {}): void {
+  // This comes first, so that the other checks run on a server where both features have been used.
+  test('released keeps working where current uses once and adopt', async (t) => {
+    const { first, second, traits } = await openPair(t, open, [current, released])
+    await assertOnce(first, second, traits)
+    if (traits.detachable) await assertAdoption(first, second)
+  })
+
   for (const order of BOTH_ORDERS) {
     const check = (name: string, run: (pair: Awaited<ReturnType<typeof openPair>>) => Promise<void>) =>
       test(`${order[0].name} holds, ${order[1].name} ${name}`, async (t) => run(await openPair(t, open, order)))

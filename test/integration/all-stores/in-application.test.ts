@@ -1,4 +1,4 @@
-/** How each store behaves inside an application: request contexts, event loop stalls and failovers. */
+/** How each store behaves inside an application: request contexts, event loop stalls, adoption and failovers. */
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { once } from 'node:events'
@@ -17,16 +17,20 @@ import { sqliteStore } from '../../../src/stores/sqlite.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { exposeGc } from '../../support/expose-gc.js'
 import { settling } from '../../support/fixture.js'
+import { volatileServers } from '../../support/redis/quorum.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
+import { adoptionChecks } from './adoption-checks.js'
 
 interface Backend {
   open(): Store
   end(): unknown
+  /** The URL of a store on this server that supports `detach()`. */
+  readonly detachableUrl?: string
   /** Makes the server read-only and disconnects its clients. Returns a function that promotes it again. */
   demote?(): Promise<() => Promise<unknown>>
 }
@@ -36,6 +40,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   async sqlite() {
     const directory = mkdtempSync(join(tmpdir(), 'holdfast-context-'))
     return {
+      detachableUrl: `sqlite:${join(directory, 'leases.db')}`,
       open: () => sqliteStore({ path: join(directory, 'leases.db') }),
       end: () => rmSync(directory, { recursive: true }),
     }
@@ -43,6 +48,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   async redis() {
     const server = await redisServer()
     return {
+      detachableUrl: `${server.url()}?trust-restart=yes`,
       open: () => redisStore(new Redis(server.url(), { lazyConnect: true }), FRESH),
       end: () => server.end(),
       async demote() {
@@ -56,6 +62,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   async postgres() {
     const server = await postgresServer()
     return {
+      detachableUrl: `${server.url()}?locks=table`,
       open: () => postgresStore(() => server.client(), FRESH),
       end: () => server.end(),
       async demote() {
@@ -71,6 +78,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
     const server = await mariadbServer()
     await server.sql("CREATE USER app@'127.0.0.1'", "GRANT ALL ON test.* TO app@'127.0.0.1'")
     return {
+      detachableUrl: `mysql://app@127.0.0.1:${server.port}/test?locks=table`,
       open: () => mysqlStore(() => createConnection(`mysql://app@127.0.0.1:${server.port}/test`), FRESH),
       end: () => server.end(),
       async demote() {
@@ -81,7 +89,11 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   },
   async etcd() {
     const server = await etcdCluster()
-    return { open: () => etcdStore({ endpoints: [`http://127.0.0.1:${server.port}`] }), end: () => server.end() }
+    return {
+      detachableUrl: `etcd://127.0.0.1:${server.port}`,
+      open: () => etcdStore({ endpoints: [`http://127.0.0.1:${server.port}`] }),
+      end: () => server.end(),
+    }
   },
   async zookeeper() {
     const server = await zookeeperServer()
@@ -89,6 +101,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   },
 }
 
+const members = await volatileServers(3)
 const gc = exposeGc()
 const backends = new Map<string, Backend>()
 const request = new AsyncLocalStorage<{ readonly id: string }>()
@@ -113,7 +126,7 @@ async function serveFirstRequest(leases: Leases): Promise<WeakRef<object>> {
 }
 
 before(() => Promise.all(Object.entries(BACKENDS).map(async ([name, start]) => backends.set(name, await start()))))
-after(() => Promise.all([...backends.values()].map((backend) => backend.end())))
+after(() => Promise.all([...backends.values(), ...members].map((backend) => backend.end())))
 
 describe('async context', { concurrency: true }, () => {
   for (const name of Object.keys(BACKENDS)) {
@@ -149,6 +162,24 @@ test('an event loop stall longer than the call timeout does not fail a concurren
     await Promise.all(results),
     names.map(() => 'released'),
   )
+})
+
+describe('detach and adopt', () => {
+  for (const name of ['sqlite', 'redis', 'postgres', 'mysql', 'etcd'])
+    adoptionChecks(name, () => [backends.get(name)?.detachableUrl ?? assert.fail(name)])
+  adoptionChecks('quorum', () => members.map((member) => `${member.url()}?trust-restart=yes`))
+
+  for (const name of ['postgres', 'mysql', 'zookeeper']) {
+    test(`${name}: a session store refuses both, and the lease stays held`, async (t) => {
+      const token = await open(t, 'sqlite').run(name, (lease) => lease.detach())
+      const leases = open(t, name)
+      await assert.rejects(leases.adopt(token), { code: 'ERR_LEASE_UNSUPPORTED' })
+      await leases.run('attached', async (lease) => {
+        await assert.rejects(lease.detach(), { code: 'ERR_LEASE_UNSUPPORTED' })
+        await lease.renew()
+      })
+    })
+  }
 })
 
 describe('failover', { concurrency: true }, () => {
