@@ -68,13 +68,13 @@ export class Tree {
       }
       // Pipeline both requests: the server executes a session's requests in order.
       const created = this.#client.send(createSequential(`${parentPath}/${name}-`, data, this.#acl))
-      const listed = this.#client.send(getChildren(parentPath))
+      const listed = this.children(parentPath)
       listed.catch(() => {})
       try {
         const node = await created
         onCreated(node)
         const names = await listed
-        // If the create was resent after its batch failed, the listing predates it and must be repeated.
+        // If the create was resent after its batch failed, the listing predates it, and perhaps even the parent.
         return names.includes(baseName(node.path))
           ? await this.#sort(parentPath, names)
           : await this.readQueue(parentPath)

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import type { Clock } from '../../../src/runtime/environment.js'
+import { createContainer, deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
 import { hashOwner, keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
@@ -35,13 +36,29 @@ async function setUp(t: TestContext, name: string, sessionTimeoutMs = 8_000, env
     await Promise.all([store.close(), admin.close()])
     await Promise.all([link.close(), other.close()])
   })
-  return { link, other, store, key, nodes }
+  return { link, other, store, key, nodes, admin }
 }
 
 describe('ZooKeeper: losses', { concurrency: true }, () => {
   test('B181: a partitioned holder loses the lease before the server frees the key', async () => {
     for (const { stoppedMs, freedMs } of await measurePartitions(server, 12 * TICK_MS, 4))
       assert.ok(stoppedMs < freedMs, `stopped after ${stoppedMs} ms, and freed after ${freedMs}`)
+  })
+
+  test('a create that is resent after another client restored the parent leaves one znode', async (t) => {
+    const { link, store, key, nodes, admin } = await setUp(t, 'restored')
+    const claim = (owner: string, name: string) =>
+      plainClaim(owner, { key: { ...key, name }, ttlMs: 8_000, queue: true })
+    await store.acquire(claim('first', 'batched'), call())
+    // The server removes empty containers in the same way.
+    await admin.send(deleteNode(keyPath('/holdfast', key)))
+    link.delay({ replies: 500 })
+    // Both creates go into one batch, which fails.
+    const outcomes = Promise.all([key.name, 'batched'].map((name) => store.acquire(claim(name, name), call())))
+    await sleep(200)
+    await admin.send(createContainer(keyPath('/holdfast', key), 'anyone')).catch(() => {})
+    link.heal()
+    assert.deepEqual([(await outcomes)[0]?.kind, (await nodes()).length], ['granted', 1])
   })
 
   test('B173: a znode whose create response was lost is adopted, not duplicated', async (t) => {
