@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { type EtcdMember, etcdMembers } from '../servers/etcd.js'
 import { remove, temporaryDirectory } from '../servers/process.js'
 import { zookeeperEnsemble } from '../servers/zookeeper-ensemble.js'
-import { until } from '../time.js'
+import { delay, until } from '../time.js'
 import { type Deployment, hostList, maxTtl, type ServerFault } from './deployment.js'
 
 interface Member {
@@ -37,8 +37,9 @@ function consensusFaults<M extends Member>({ members, isLeader, start, startEmpt
   })
   return {
     restart: {
-      async inject() {
+      async inject(_key, _random, downMs = 0) {
         await Promise.all(members.map((member) => member.kill()))
+        await delay(downMs)
         await Promise.all(members.map(start))
         return undefined
       },

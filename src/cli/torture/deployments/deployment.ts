@@ -11,8 +11,11 @@ export interface ServerFault {
   readonly waives?: readonly CheckName[]
   /** Does slow work before a holder is chosen. */
   readonly prepare?: () => Promise<void>
-  /** Resolves when the servers can serve `key` again. May return a function that restores the rest. */
-  inject(key: Key, random: SeededRandom): Promise<undefined | (() => Promise<unknown>)>
+  /**
+   * Resolves when the servers can serve `key` again. May return a function that restores the rest. The `restart` fault
+   * leaves the servers down for `downMs`.
+   */
+  inject(key: Key, random: SeededRandom, downMs?: number): Promise<undefined | (() => Promise<unknown>)>
 }
 
 /** The servers under test. */

@@ -9,6 +9,7 @@ import { remove } from '../servers/process.js'
 import { DURABLE_ARGS, findRedis, type RedisServer, redisServer, type StartOptions } from '../servers/redis.js'
 import { redisCluster } from '../servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../servers/redis-sentinel.js'
+import { delay } from '../time.js'
 import { clockStep, type Deployment, hostList, maxTtl, NO_FAKETIME, type ServerFault } from './deployment.js'
 
 /** Long enough that a restart or a busy machine rarely causes a failover. */
@@ -30,9 +31,10 @@ interface Topology {
 function commonFaults(ttlMs: number, { servers, choose, start, settle }: Topology): Deployment['faults'] {
   const restart = (empty: boolean): ServerFault => ({
     waives: empty ? ['once'] : [],
-    async inject(key, random) {
+    async inject(key, random, downMs = 0) {
       const chosen = await choose(key, random)
       await Promise.all(chosen.map((server) => server.kill()))
+      await delay(downMs)
       if (empty) chosen.forEach(deleteData)
       await Promise.all(chosen.map((server) => server.start(start)))
       return settle

@@ -6,7 +6,7 @@ import { findMysql, MysqlServer } from '../servers/mysql.js'
 import { freePort } from '../servers/ports.js'
 import { findPostgres, PostgresServer } from '../servers/postgres.js'
 import { remove, runTool, temporaryDirectory, unprivileged } from '../servers/process.js'
-import { until } from '../time.js'
+import { delay, until } from '../time.js'
 import { clockStep, type Deployment, maxTtl, NO_FAKETIME, type ServerFault } from './deployment.js'
 
 type Locks = 'session' | 'table'
@@ -81,8 +81,9 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
 
   const restart =
     (empty: boolean): ServerFault['inject'] =>
-    async () => {
+    async (_key, _random, downMs = 0) => {
       await engine.crash(primary)
+      await delay(downMs)
       if (empty) await reset(primary)
       await primary.start()
       return undefined
