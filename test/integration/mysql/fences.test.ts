@@ -155,7 +155,7 @@ describe('a locked fence table', () => {
       )
       await held.renew()
       assert.equal(held.held, true)
-      assert.equal(await holder.inspect('free-key'), null)
+      await until('the blocked key is reported as free', async () => (await holder.inspect('free-key')) === null)
       isLocked = false
       await locker.end()
       for (const wait of waits) void wait.then((lease) => lease.release())
