@@ -5,10 +5,11 @@ import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { freePort } from '../../src/cli/torture/servers/ports.js'
+import { launch } from '../../src/cli/torture/servers/process.js'
 import { azureObjects, gcsObjects, type Objects, objectGuard } from '../../src/fencing/index.js'
 import { StaleFenceError } from '../../src/index.js'
 import { gcsServer } from '../../test/support/servers/gcs.js'
-import { freePort, launch } from '../../test/support/servers/launched.js'
 
 export const summary =
   'objectGuard on the Azure emulator and a mock Google Cloud server; installs 400 MB: [PACKAGE DIRECTORY]'

@@ -3,12 +3,12 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
 import { createConnection, createPool } from 'mysql2/promise'
+import { freePort } from '../../../src/cli/torture/servers/ports.js'
 import { StoreUnsafeError } from '../../../src/index.js'
 import { lockOperations } from '../../../src/stores/mysql/queries.js'
 import { type MysqlConnect, mysqlStore } from '../../../src/stores/mysql.js'
 import type { Session } from '../../../src/stores/sql-session/session.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
-import { freePort } from '../../support/servers/launched.js'
 import { cutOff, measureTakeovers } from '../../support/sql-session/takeover.js'
 
 const now = () => performance.now()

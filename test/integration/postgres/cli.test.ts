@@ -1,6 +1,7 @@
 /** The CLI against a real PostgreSQL server. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
+import { freePort } from '../../../src/cli/torture/servers/ports.js'
 import {
   alive,
   cliFixture,
@@ -13,7 +14,6 @@ import {
 } from '../../support/cli/fixture.js'
 import { findHelpers, waitForHelper } from '../../support/cli/run-losses.js'
 import { assertKillStopsCommand, exerciseCommands, listAliveScript } from '../../support/cli/store-scenarios.js'
-import { freePort } from '../../support/servers/launched.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { type RedisCluster, redisCluster } from '../../../src/cli/torture/servers/redis-cluster.js'
 import { cliFixture } from '../../support/cli/fixture.js'
-import { type RedisCluster, redisCluster } from '../../support/servers/redis-cluster.js'
 import { until } from '../../support/until.js'
 
 const cli = cliFixture()

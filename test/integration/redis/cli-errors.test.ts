@@ -4,8 +4,8 @@ import { readFileSync, rmSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { freePort } from '../../../src/cli/torture/servers/ports.js'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
-import { freePort } from '../../support/servers/launched.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 
 const cli = cliFixture()

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { freePort } from '../../../src/cli/torture/servers/ports.js'
+import { type SentinelSet, sentinelSet } from '../../../src/cli/torture/servers/redis-sentinel.js'
 import { createLeases } from '../../../src/index.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { cliFixture } from '../../support/cli/fixture.js'
-import { freePort } from '../../support/servers/launched.js'
-import { type SentinelSet, sentinelSet } from '../../support/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 
 const cli = cliFixture()

@@ -4,6 +4,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, type TestContext, test } from 'node:test'
 import { createServer } from 'node:tls'
+import { freePort } from '../../../src/cli/torture/servers/ports.js'
+import { MASTER, Sentinel } from '../../../src/cli/torture/servers/redis-sentinel.js'
 import { cliFixture } from '../../support/cli/fixture.js'
 import {
   assertRan,
@@ -16,9 +18,7 @@ import {
   runOn,
 } from '../../support/cli/tls.js'
 import { cliBeside } from '../../support/packaging.js'
-import { freePort } from '../../support/servers/launched.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
-import { MASTER, Sentinel } from '../../support/servers/redis-sentinel.js'
 import { until } from '../../support/until.js'
 
 const cli = cliFixture()

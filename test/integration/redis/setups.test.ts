@@ -5,6 +5,8 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { redisCluster } from '../../../src/cli/torture/servers/redis-cluster.js'
+import { MASTER, sentinelSet } from '../../../src/cli/torture/servers/redis-sentinel.js'
 import { createLeases } from '../../../src/index.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { plainClaim } from '../../support/claims.js'
@@ -19,9 +21,7 @@ import {
   NODE_REDIS,
   type TestClient,
 } from '../../support/servers/redis-clients.js'
-import { redisCluster } from '../../support/servers/redis-cluster.js'
 import { CLUSTER_CLIENTS } from '../../support/servers/redis-cluster-clients.js'
-import { MASTER, sentinelSet } from '../../support/servers/redis-sentinel.js'
 import { SENTINEL_CLIENTS } from '../../support/servers/redis-sentinel-clients.js'
 import { until } from '../../support/until.js'
 

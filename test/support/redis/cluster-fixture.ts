@@ -1,5 +1,6 @@
 /** Fixtures and slot helpers for Redis Cluster tests. */
 import { after } from 'node:test'
+import type { RedisCluster } from '../../../src/cli/torture/servers/redis-cluster.js'
 import type { Harness } from '../../../src/conformance/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, type Leases, type LeasesOptions } from '../../../src/index.js'
@@ -8,7 +9,6 @@ import { BUCKET_SLOTS, bucketOf, TAGS } from '../../../src/stores/redis/cluster/
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { withLongTimeout } from '../long-timeout.js'
 import type { RedisServer } from '../servers/redis.js'
-import type { RedisCluster } from '../servers/redis-cluster.js'
 import type { ClusterClientOptions, ClusterLibrary } from '../servers/redis-cluster-clients.js'
 import { killedHolder, lossyLink } from './harness.js'
 import { rawLease } from './raw.js'

@@ -1,7 +1,8 @@
 /** A proxy that gives a real Redis server the restrictions of hosted services that its configuration cannot express. */
+
+import { parse } from '../../../src/cli/torture/servers/resp.js'
 import { crc16, SLOTS } from '../../../src/stores/redis/cluster/slots.js'
 import { type Relay, relay } from '../relay.js'
-import { parse } from '../servers/resp.js'
 
 export interface Restrictions {
   /** Fields to remove from INFO. */

@@ -1,1 +1,0 @@
-export * from '../../../src/cli/torture/servers/redis-sentinel.js'
