@@ -56,7 +56,7 @@ export async function adopt(context: QuorumContext, adoption: Adoption, call: Ca
     if (!member.server) await context.members.admit(member)
     if (state.isReleased) return TAKEN
     const id = grantId(member, adoption)
-    // A member that granted late, or has a new ID after a restart, is not listed. It counts if it has the lease's token.
+    // A member that granted late, or has a new ID after a restart, is not listed. It must have the lease's token.
     const [, text, memberState = ''] = grants.find((grant) => grant[0] === id) ?? []
     const fence = BigInt(text ?? adoption.fence)
     const outcome = await (member.store.adopt?.({ ...adoption, fence, state: memberState }, call) ??
