@@ -176,7 +176,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
         this.#arbiter.isUnresponsive ||= this.#votes.get(this.#arbiter) === null
         this.#advance()
       }
-      this.#arbiterTimer = this.#context.members.timers.grace(
+      this.#arbiterTimer = this.#context.members.arbiterTimers.grace(
         { onTimer },
         now + ms,
         Math.ceil(now + this.#timeoutMs() / 2),

@@ -25,6 +25,8 @@ export class Members {
   /** The bit set of all members. */
   readonly allBits: number
   readonly timers: ReplyTimers
+  /** Only consecutive waits share a timer, so the arbiter's shorter grace periods have their own. */
+  readonly arbiterTimers: ReplyTimers
   readonly #environment: Environment
   #initialProbes: ReadonlyMap<Member, Promise<void>> | null = null
   #isInitialized = false
@@ -40,6 +42,7 @@ export class Members {
     this.majority = Math.floor(stores.length / 2) + 1
     this.#environment = environment
     this.allBits = (1 << stores.length) - 1
+    this.arbiterTimers = new ReplyTimers(environment.clock)
     this.timers = new ReplyTimers(environment.clock)
     this.#ranked = this.all
   }
