@@ -82,8 +82,9 @@ function validateMembers(members: readonly Store[], allowFewer: boolean): void {
 export function combineTuning(members: readonly Store[]): StoreTuning {
   const lowest = (limit: Exclude<keyof StoreTuning, 'replaysHints'>, byDefault: number) =>
     Math.min(...members.map(({ tuning }) => tuning?.[limit] ?? byDefault))
+  // Every call goes to every member, and the client must process all replies within the short member timeout.
   return {
-    maxCalls: lowest('maxCalls', 256),
+    maxCalls: Math.min(lowest('maxCalls', 256), 512),
     maxRenewals: lowest('maxRenewals', 2_048),
     maxWaitersPerKey: lowest('maxWaitersPerKey', 64),
     replaysHints: members.every(({ tuning }) => tuning?.replaysHints),
