@@ -1,0 +1,79 @@
+/** Runs holdfast and other Redlock libraries through the faults of `holdfast torture`, on five Redis servers. */
+import { parseArgs } from 'node:util'
+import { FAULTS, type FaultName } from '../src/cli/specs/torture.js'
+import { launchRedis } from '../src/cli/torture/deployments/redis.js'
+import { judge, type Result } from '../src/cli/torture/result.js'
+import { type RunOptions, runTorture } from '../src/cli/torture/run.js'
+import { shutDown } from '../src/cli/torture/servers/process.js'
+import { PEERS } from './faults/peers.js'
+import { installPeers } from './support/peers.js'
+import { table } from './support/table.js'
+
+export const summary = '[--cycles 36] [--server-cycles 12] [--seed 1]: Redlock libraries under faults'
+
+const TTL_MS = 3_000
+const LIBRARIES = ['holdfast', ...Object.keys(PEERS)]
+const PEER_WORKER = new URL('./faults/worker.js', import.meta.url)
+const SERVER_FAULTS: readonly FaultName[] = ['restart', 'restart-empty', 'failover', 'clock-step']
+const CLIENT_FAULTS = FAULTS.filter((fault) => !SERVER_FAULTS.includes(fault))
+const OPTIONS = {
+  cycles: { type: 'string', default: '36' },
+  'server-cycles': { type: 'string', default: '12' },
+  seed: { type: 'string', default: '1' },
+} as const
+
+type Row = Result['faults'][number] & { readonly overlaps: number }
+
+const MEASURES: Record<string, (row: Row) => string> = {
+  'Lost updates without fencing (overlapping holds)': ({ unfenced, overlaps }) => `${unfenced.lost} (${overlaps})`,
+  'Lost updates with fencing': ({ fenced }) => (fenced.acknowledged > 0 ? `${fenced.lost}` : '-'),
+  'Median time from the fault to the next holder, ms': ({ failoverMs }) => `${failoverMs?.median ?? '-'}`,
+  'Cycles that hit a holder/cycles': ({ holdersHit, cycles }) => `${holdersHit}/${cycles}`,
+}
+
+async function measure(library: string, options: Omit<RunOptions, 'deployment'>): Promise<Row[]> {
+  if (options.signal?.aborted) return []
+  const deployment = await launchRedis(TTL_MS, 5)
+  const history = await runTorture({
+    ...options,
+    deployment,
+    workloads: ['lease'],
+    ...(library in PEERS && { worker: { program: PEER_WORKER, args: [library] } }),
+    onCycle: ({ fault }, { cycles }) => console.error(`${library}: ${cycles.length + 1}/${options.cycles} ${fault}`),
+  }).finally(deployment.end)
+  const { faults, violations, outsideAssumptions, reason } = judge(history)
+  const findings = [...violations, ...outsideAssumptions]
+  if (reason) console.log(`${library} is inconclusive: ${reason}`)
+  // Report what the tables omit.
+  for (const { check, fault, message } of findings)
+    if (check !== 'exclusion' || fault === null) console.log(`${library}, ${fault ?? 'before any fault'}: ${message}`)
+  return faults.map((row) => ({
+    ...row,
+    overlaps: findings.filter(({ check, fault }) => check === 'exclusion' && fault === row.fault).length,
+  }))
+}
+
+export async function run(args: readonly string[]): Promise<void> {
+  const { values } = parseArgs({ args: [...args], options: OPTIONS })
+  for (const [name, value] of Object.entries(values))
+    if (!/^[1-9]\d*$/.test(value)) throw new Error(`--${name} must be a positive integer`)
+  installPeers()
+  // An interrupted run still prints its tables.
+  const stop = new AbortController()
+  process.on('SIGTERM', () => stop.abort())
+  const common = { seed: Number(values.seed), signal: stop.signal }
+  // Server faults get their own run, because a mixed schedule rarely draws them.
+  const results = await Promise.all(
+    LIBRARIES.map(async (library) => [
+      ...(await measure(library, { ...common, faults: SERVER_FAULTS, cycles: Number(values['server-cycles']) })),
+      ...(await measure(library, { ...common, faults: CLIENT_FAULTS, cycles: Number(values.cycles) })),
+    ]),
+  ).finally(shutDown)
+
+  for (const [title, format] of Object.entries(MEASURES)) {
+    const cells = (fault: FaultName) =>
+      results.map((rows) => rows.find((row) => row.fault === fault)).map((row) => (row ? format(row) : '-'))
+    const rows = FAULTS.map((fault) => [fault, ...cells(fault)])
+    console.log(`\n${title}\n\n${table(['Fault', ...LIBRARIES], rows)}`)
+  }
+}
