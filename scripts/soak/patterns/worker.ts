@@ -1,0 +1,112 @@
+/** A worker process. It performs one task at a time, and reports each lease that it holds. */
+import './wall-clock.js'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { basename } from 'node:path'
+import { delay, now } from '../../../src/cli/torture/time.js'
+import { openWorkerStore } from '../../../src/cli/torture/worker/holdfast-client.js'
+import type { Instruction } from '../../../src/cli/torture/worker/protocol.js'
+import { redirectSockets } from '../../../src/cli/torture/worker/redirect.js'
+import { createLeases, type Lease, LeaseError, type Leases } from '../../../src/index.js'
+import { setWallClock } from './wall-clock.js'
+
+export type Task =
+  | { type: 'ready' }
+  | { type: 'elect' }
+  | { type: 'tick'; key: string; everyMs: number; wallMs: number; lateMs: number }
+  | { type: 'transfer'; from: string; to: string; amount: number }
+  | { type: 'semaphore'; limit: number; holdMs: number }
+
+export type Report =
+  | { type: 'began'; key: string; fence: bigint; slot: number | undefined; at: number }
+  | { type: 'valid'; until: number }
+  | { type: 'ended'; at: number }
+  | { type: 'finished'; outcome: string }
+  | { type: 'crashed'; message: string }
+
+const SAMPLE_MS = 50
+const JOB_MS = 20
+const report = (event: Report) => process.send?.(event)
+const reportCrash = (error: unknown) => report({ type: 'crashed', message: `${(error as Error).stack}` })
+
+/** Reads the clock before the remaining time, so that a stall can only shorten the reported validity. */
+async function hold(lease: Lease, ms: number, slot?: number): Promise<void> {
+  const at = now()
+  report({ type: 'began', key: lease.key, fence: lease.fence, slot, at })
+  let reported = 0
+  while (!lease.signal.aborted && now() < at + ms) {
+    const until = now() + lease.remainingMs
+    if (lease.held && until > reported + 1) {
+      reported = until
+      report({ type: 'valid', until })
+    }
+    await delay(Math.min(ms, SAMPLE_MS), lease.signal)
+  }
+  report({ type: 'ended', at: now() })
+}
+
+function codeOf(error: unknown): string {
+  if (error instanceof LeaseError) return error.code
+  throw error
+}
+
+async function perform(leases: Leases, task: Task, signal: AbortSignal): Promise<string> {
+  switch (task.type) {
+    case 'ready':
+      setWallClock()
+      return leases.run(`ready-${process.pid}`, () => 'ready')
+    case 'elect': {
+      const election = leases.elect('leader', { onError: reportCrash }, (lease) => hold(lease, Infinity))
+      while (!signal.aborted) await delay(60_000, signal)
+      await election.stop()
+      return 'stopped'
+    }
+    case 'tick': {
+      const { key, everyMs, wallMs, lateMs } = task
+      await delay(lateMs)
+      setWallClock(wallMs)
+      const result = await leases.once(key, { everyMs }, (lease) => hold(lease, JOB_MS, Math.floor(wallMs / everyMs)))
+      return result.ran ? 'ran' : result.reason
+    }
+    case 'transfer':
+      return leases.runAll([basename(task.from), basename(task.to)], async (group) => {
+        const from = Number(readFileSync(task.from, 'utf8'))
+        const to = Number(readFileSync(task.to, 'utf8'))
+        await delay(JOB_MS)
+        group.assertHeld()
+        writeFileSync(task.from, `${from - task.amount}`)
+        writeFileSync(task.to, `${to + task.amount}`)
+        return 'moved'
+      })
+    case 'semaphore': {
+      const pool = leases.semaphore('pool', { limit: task.limit })
+      // Asking again at once is what could starve the other processes.
+      while (!signal.aborted)
+        await pool
+          .run({ signal }, (permit) => hold(permit, task.holdMs))
+          .catch((error) => {
+            if (!signal.aborted && !(error instanceof LeaseError)) throw error
+            return delay(SAMPLE_MS, signal)
+          })
+      return 'stopped'
+    }
+  }
+}
+
+let opened: Promise<Leases>
+let stop = new AbortController()
+process.on('disconnect', () => process.exit()).on('uncaughtException', reportCrash)
+process.on('message', async (message: Task | Extract<Instruction, { type: 'start' | 'close' }>) => {
+  if (message.type === 'start') {
+    const { urls, ...options } = message.config
+    redirectSockets(message.proxyPort, (clientPort, destination) =>
+      process.send?.({ type: 'connect', clientPort, destination }),
+    )
+    const callTimeoutMs = Math.floor(options.ttlMs / 2)
+    opened = openWorkerStore(message.config).then((store) => createLeases(store, { ...options, callTimeoutMs }))
+  } else if (message.type === 'close') stop.abort()
+  else {
+    stop = new AbortController()
+    const { signal } = stop
+    report({ type: 'finished', outcome: await perform(await opened, message, signal).catch(codeOf) })
+  }
+})
