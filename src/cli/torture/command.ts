@@ -3,7 +3,7 @@ import { constants } from 'node:os'
 import { formatExactDuration } from '../../connect/duration.js'
 import { errorMessage } from '../../util/error-message.js'
 import { CliError, EXIT, signalExitCode, usageError } from '../exit.js'
-import { flushMessages, print } from '../output/output.js'
+import { flushMessages, print, say } from '../output/output.js'
 import { shellLine } from '../output/shell.js'
 import type { Parsed } from '../parser/args.js'
 import type { Deployment } from './deployments/deployment.js'
@@ -21,7 +21,7 @@ import { formatSummary } from './summary.js'
 
 const EXIT_BY_VERDICT = { pass: EXIT.ok, fail: EXIT.no, inconclusive: EXIT.held }
 const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
-const ERASE_TIMEOUT_MS = 500
+const FLUSH_TIMEOUT_MS = 500
 
 export async function runCommand(parsed: Parsed): Promise<number> {
   if (process.platform === 'win32') throw usageError('holdfast torture needs POSIX signals; on Windows, run it in WSL')
@@ -38,9 +38,13 @@ export async function runCommand(parsed: Parsed): Promise<number> {
   })
   if (!outcome) return stop.signal.reason
   const { summary, history } = outcome
-  await flushMessages(ERASE_TIMEOUT_MS)
+  await flushMessages(FLUSH_TIMEOUT_MS)
   await print(options.json ? `${JSON.stringify(summary, null, 2)}\n` : formatSummary(summary))
-  if (options.report !== undefined) writeReport(options.report, renderReport(summary, history))
+  if (options.report !== undefined) {
+    writeReport(options.report, renderReport(summary, history))
+    say(`wrote the report to ${JSON.stringify(options.report)}`)
+    await flushMessages(FLUSH_TIMEOUT_MS)
+  }
   return stop.signal.reason ?? EXIT_BY_VERDICT[summary.verdict]
 }
 
@@ -60,6 +64,7 @@ async function execute(options: Options, progress: Progress, signal: AbortSignal
     deployment,
     signal,
     onCycle: (step, soFar) => progress.onCycle(step, soFar, cycles),
+    onStall: (stalledMs, storeError) => progress.onStall(stalledMs, storeError),
   })
   const summary: Summary = {
     store: typeof source === 'string' ? source : source.location,

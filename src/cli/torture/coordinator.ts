@@ -13,12 +13,15 @@ export const WORKERS = 3
 /** The length of an undisturbed hold. */
 const HOLD_MS = 100
 const POLL_MS = 25
+const STALL_MS = 2_000
 
 export interface CoordinatorOptions {
   readonly deployment: Deployment
   /** A program that calls `serveWorker`. Default: the one that tests holdfast. */
   readonly worker?: { readonly program: URL; readonly args?: readonly string[] }
   readonly signal?: AbortSignal
+  /** Called for each store error while no lease has been granted for longer than a fault explains. */
+  onStall?(stalledMs: number, storeError: string): void
 }
 
 /** A worker inside its critical section. */
@@ -159,10 +162,23 @@ export class Coordinator {
       case 'locked':
         this.#locked = event.keys
         break
+      case 'store-error':
+        this.#onStoreError(event.message)
+        break
       case 'error':
         this.lastError = event.message
         if (!event.expected) this.report('errors', `${workerName(worker.index)}: ${event.message}`)
     }
+  }
+
+  #onStoreError(message: string): void {
+    const { holds, cycles, startedAt } = this.history
+    const { ttlMs, sessionMs = 0 } = this.#options.deployment
+    this.lastError = message
+    this.history.storeError = message
+    const stalledMs = now() - (holds.at(-1)?.from ?? startedAt)
+    const recoveryMs = cycles.length > 0 ? 3 * ttlMs + sessionMs : 0
+    if (stalledMs > STALL_MS + recoveryMs) this.#options.onStall?.(stalledMs, message)
   }
 
   #onAcquired(worker: WorkerProcess, event: Extract<WorkerEvent, { type: 'acquired' }>): void {
@@ -170,6 +186,7 @@ export class Coordinator {
     const requestedAt = Math.min(from, until - this.#options.deployment.ttlMs)
     const hold: Hold = { worker: worker.index, workload, key, fence, slot, requestedAt, from, until, state: 'open' }
     this.history.holds.push(hold)
+    this.history.storeError = null
     const versions = this.#resourcesOf(hold).read(hold)
     const holder: Holder = {
       worker,

@@ -64,6 +64,8 @@ export interface Anomaly {
 export class History {
   startedAt = 0
   endedAt = 0
+  /** The faults that were selected and are available. */
+  plannedFaults: readonly FaultName[] = []
   readonly holds: Hold[] = []
   readonly writes: Write[] = []
   readonly cycles: Cycle[] = []
@@ -74,6 +76,8 @@ export class History {
   unplannedFailovers = 0
   /** Why the run ended before its final checks, if it did. */
   incomplete: string | null = null
+  /** The last store error of any worker, unless a lease has been granted since. */
+  storeError: string | null = null
 }
 
 export const workerName = (index: number): string => `worker ${index + 1}`

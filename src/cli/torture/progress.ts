@@ -15,6 +15,7 @@ export class Progress {
   readonly #isLive = isLive(process.env)
   readonly #terminal = controllingTerminal()
   #loggedAt = now()
+  #stallLoggedAt = -Infinity
 
   show(text: string): void {
     // A background job must not overwrite the foreground job's input.
@@ -30,6 +31,16 @@ export class Progress {
       `fault ${history.cycles.length + 1}${total ? ` of ${total}` : ''}: ${fault} (${workload})`
     if (this.#isLive) this.show(text)
     else say(text)
+  }
+
+  /** Prints a line even on a terminal, where the status line would cut off the error. */
+  onStall(stalledMs: number, storeError: string): void {
+    const text = `no worker has acquired a lease for ${formatDuration(stalledMs)}`
+    if (now() - this.#stallLoggedAt >= LOG_EVERY_MS) {
+      this.#stallLoggedAt = now()
+      say(`${text}; last store error: ${storeError}`)
+    }
+    this.show(text)
   }
 
   close(): void {

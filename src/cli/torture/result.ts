@@ -77,6 +77,7 @@ export function judge(history: History) {
   return {
     verdict,
     reason,
+    storeError: verdict === 'pass' ? null : history.storeError,
     durationMs: Math.round(history.endedAt - startedAt),
     cycles: cycles.length,
     holdersHit,
@@ -84,6 +85,7 @@ export function judge(history: History) {
     grants: Object.fromEntries(WORKLOADS.map((name) => [name, count(holds, ({ workload }) => workload === name)])),
     ...countWrites(writes),
     faults,
+    notReached: history.plannedFaults.filter((name) => !faults.some(({ fault }) => fault === name)),
     violations,
     outsideAssumptions,
   }

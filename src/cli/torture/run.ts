@@ -64,6 +64,7 @@ class Run {
     const { history } = this.#coordinator
     const unavailable = unavailableFaults(deployment)
     const faults = (this.#options.faults ?? FAULTS).filter((name) => !unavailable[name])
+    history.plannedFaults = faults
     this.#epoch = await deployment.epoch?.()
     for (let index = 0; index < WORKERS; index++) await this.#coordinator.startWorker(index)
     for (const workload of workloads) await this.#warmUp(workload)
@@ -181,9 +182,11 @@ class Run {
   }
 
   #fail(check: CheckName, failure: string): never {
-    const { lastError } = this.#coordinator
+    const { lastError, history } = this.#coordinator
     const message = `${failure} within ${formatDuration(this.#timeoutMs)}`
-    this.#coordinator.report(check, lastError ? `${message}; last error: ${lastError}` : message)
+    // A store that goes away before the first fault makes the run inconclusive.
+    if (history.cycles.length > 0 || history.storeError === null)
+      this.#coordinator.report(check, lastError ? `${message}; last error: ${lastError}` : message)
     throw new Error(message)
   }
 }

@@ -19,6 +19,15 @@ export function describeRun({ label, store, version, ttlMs, durationMs, seed }: 
   return `${subject}, TTL ${formatDuration(ttlMs)}, seed ${seed}, ran for ${formatDuration(durationMs)}`
 }
 
+/** What the reader must know to interpret the verdict. */
+export function caveats({ storeError, notReached, reason, faults }: Summary): string[] {
+  const advice = reason ? '' : ` Injecting every fault takes ${plural(faults.length + notReached.length, 'cycle')}.`
+  return [
+    ...(storeError ? [`Last store error: ${storeError}`] : []),
+    ...(notReached.length > 0 ? [`The run ended before it reached ${notReached.join(', ')}.${advice}`] : []),
+  ]
+}
+
 export const FAULT_COLUMNS = ['Fault', 'Cycles', 'Hit holder', 'Violations', 'Outside', 'Failover', 'Slowest']
 
 export const faultRows = ({ faults }: Summary): string[][] =>
@@ -46,7 +55,7 @@ export function formatSummary(summary: Summary): string {
   const lines = (...texts: string[]) => texts.map((text) => `${printable(text)}\n`).join('')
   const columns = FAULT_COLUMNS.map((name) => ({ head: name.toUpperCase() }))
   const parts = [
-    lines(`${verdict.toUpperCase()}: ${describeVerdict(summary)}`, describeRun(summary)),
+    lines(`${verdict.toUpperCase()}: ${describeVerdict(summary)}`, describeRun(summary), ...caveats(summary)),
     lines(
       ...violations
         .slice(0, MAX_LISTED)

@@ -8,6 +8,7 @@ import { pathToFileURL } from 'node:url'
 import { readProcess } from '../../../src/cli/process/processes.js'
 import type { Summary } from '../../../src/cli/torture/result.js'
 import { findProgram } from '../../../src/cli/torture/servers/programs.js'
+import { until } from '../../../src/cli/torture/time.js'
 import { alive, CliFixture, eventually, isolatedTest } from '../../support/cli/fixture.js'
 import { consumerTool } from '../../support/packaging.js'
 import { establishedRedis } from '../../support/servers/redis.js'
@@ -89,6 +90,24 @@ describe('holdfast torture', { concurrency: true }, () => {
     assert.ok(!(stdout + stderr + html).includes(PASSWORD))
     assert.match(html, /uplot [\d.]+ \(MIT\)[\s\S]+Permission is hereby granted/)
     await checkReport(t, file)
+  })
+
+  test('progress and the verdict name the error of a server that goes away', async (t) => {
+    const cli = new CliFixture()
+    t.after(() => cli.end())
+    const redis = await establishedRedis({ password: PASSWORD })
+    t.after(() => redis.end())
+    const admin = await redis.connection()
+    t.after(() => admin.close())
+    const run = cli.start(['torture', '--store', redis.url(), '--report', 'report.html'])
+    await until('a worker has a lease', async () => `${await admin.send('KEYS', 'holdfast:lease:torture-*')}` !== '')
+    await redis.end()
+    await run.waitForOutput(/no worker has acquired a lease for .*; last store error: \S/)
+    run.process.kill('SIGINT')
+    const { stdout, stderr } = await run.ended
+    assert.match(stdout, /^INCONCLUSIVE.*\nLast store error: \S/s)
+    assert.match(stderr, /wrote the report to "report.html"/)
+    assert.ok(!(stdout + stderr).includes(PASSWORD))
   })
 
   isolatedTest('Ctrl-C during a pause ends every process and removes every file', async (cli) => {

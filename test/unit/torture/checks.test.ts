@@ -7,6 +7,7 @@ import { renderReport } from '../../../src/cli/torture/report/html.js'
 import { Resources } from '../../../src/cli/torture/resources.js'
 import { judge } from '../../../src/cli/torture/result.js'
 import { schedule } from '../../../src/cli/torture/schedule.js'
+import { formatSummary } from '../../../src/cli/torture/summary.js'
 
 const BASE = { worker: 0, workload: 'lease', key: 'k', slot: undefined, state: 'released' } as const
 const hold = (fence: bigint, from: number, until: number, more: Partial<Hold> = {}): Hold => ({
@@ -85,4 +86,15 @@ test('the report escapes keys and server text in its tables and its chart data',
   const html = renderReport({ ...run, ...judge(history) }, history)
   assert.match(html, /both held &#34;&#60;\/script/)
   assert.doesNotMatch(html, /<injected/)
+})
+
+test('a short run lists the faults that it did not reach', () => {
+  const history = new History()
+  history.plannedFaults = ['partition', 'delay', 'restart']
+  history.cycles.push({ fault: 'delay', hold: hold(1n, 0, 9), worker: 0, from: 1, healedAt: 2 })
+  const run = { store: 's', label: null, version: null, seed: 1, ttlMs: 1, command: '', skipped: {} }
+  const summary = { ...run, ...judge(history) }
+  assert.deepEqual(summary.notReached, ['partition', 'restart'])
+  for (const text of [formatSummary(summary), renderReport(summary, history)])
+    assert.match(text, /PASS.*before it reached partition, restart\. Injecting every fault takes 3 cycles/s)
 })

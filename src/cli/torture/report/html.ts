@@ -7,7 +7,7 @@ import { WORKLOADS } from '../../specs/torture.js'
 import { WORKERS } from '../coordinator.js'
 import { CHECKS, type History, workerName } from '../history.js'
 import { failoverMs, type Summary } from '../result.js'
-import { describeRun, describeVerdict, FAULT_COLUMNS, faultRows, notes, plural } from '../summary.js'
+import { caveats, describeRun, describeVerdict, FAULT_COLUMNS, faultRows, notes, plural } from '../summary.js'
 
 const MAX_LISTED = 100
 
@@ -105,6 +105,7 @@ export function renderReport(summary: Summary, history: History): string {
 <header>
 <h1><span class="${verdict}">${verdict.toUpperCase()}</span> ${describeVerdict(summary)}</h1>
 <p>${describeRun(summary)}</p>
+${caveats(summary).map((caveat) => html`<p>${caveat}</p>`)}
 </header>
 <ul class="tiles">
 ${tile(summary.holdersHit, `of ${plural(summary.cycles, 'fault')} hit a holder`)}

@@ -8,6 +8,7 @@ import type { Store } from '../../../store.js'
 import { deferred } from '../../../util/async.js'
 import type { Workload } from '../../specs/torture.js'
 import { type LockClient, SEMAPHORE_LIMIT, type Section, type WorkerConfig } from './protocol.js'
+import { reportStoreError } from './serve.js'
 
 const SLOT_MS = 250
 const RETAIN_MS = 3_600_000
@@ -44,6 +45,9 @@ export function openWorkerStore({ urls, ttlMs }: Pick<WorkerConfig, 'urls' | 'tt
 export function holdfastClient(store: Store, { namespace, label, ttlMs }: WorkerConfig): LockClient {
   // With such a short TTL, the default timeouts would be too tight for a busy machine.
   const leases = createLeases(store, { namespace, label, ttlMs, callTimeoutMs: Math.floor(ttlMs / 2), onWarning() {} })
+  leases.observe((event) => {
+    if ('error' in event && event.error) reportStoreError(event.error)
+  })
   return {
     attempt: (workload, section, signal) => ATTEMPTS[workload](leases, section, signal),
     isExpected: (error) => error instanceof LeaseError,

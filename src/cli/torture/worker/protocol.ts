@@ -68,4 +68,5 @@ export type WorkerEvent =
   | { readonly type: 'write'; readonly versions: Versions }
   | { readonly type: 'ended'; readonly at: number; readonly lost: boolean }
   | { readonly type: 'locked'; readonly keys: readonly string[] }
+  | { readonly type: 'store-error'; readonly message: string }
   | { readonly type: 'error'; readonly message: string; readonly expected: boolean }

@@ -15,6 +15,9 @@ const SAMPLE_MS = 50
 
 const send = (event: WorkerEvent, sent = () => {}): void => void process.send?.(event, undefined, undefined, sent)
 
+/** Reports a failed store call. A client that retries it would otherwise wait without explanation. */
+export const reportStoreError = (error: unknown): void => send({ type: 'store-error', message: errorMessage(error) })
+
 /** Turns this process into a worker that tests the lock implementation returned by `open`. */
 export function serveWorker(open: (config: WorkerConfig) => Promise<LockClient>): void {
   let worker: Promise<Worker> | undefined
