@@ -33,7 +33,7 @@ interface Request {
   readonly trustRestart: boolean
 }
 
-/** `holdfast tune`: measures renewals and pauses, and recommends a TTL. Exits with 1 if `--failover` cannot be met. */
+/** `holdfast tune`: measures renewals and pauses, and recommends a TTL. */
 export async function tune(parsed: Parsed): Promise<number> {
   const request = parseRequest(parsed)
   const failoverMs = durationOption(parsed, 'failover')
@@ -44,7 +44,7 @@ export async function tune(parsed: Parsed): Promise<number> {
     await flushMessages(FLUSH_MS)
     await print(has(parsed, 'json') ? `${JSON.stringify(report, roundNumbers, 2)}\n` : formatReport(report))
     signal.throwIfAborted()
-    return report.failover?.met === false ? EXIT.no : EXIT.ok
+    return report.commandFailure || report.failover?.met === false ? EXIT.no : EXIT.ok
   } catch (error) {
     if (error instanceof InterruptedError) return signalExitCode(error.number)
     throw error

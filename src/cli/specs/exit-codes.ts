@@ -34,7 +34,7 @@ export const EXIT_CODES: readonly ExitCode[] = [
     commands: ['leader', 'show', 'revoke', 'simulate', 'tune', 'torture'],
     meaning:
       'the key is not held, `revoke --force` was not confirmed, `tune --failover` cannot be met, ' +
-      'or `simulate` or `torture` found a violation',
+      'the command of `tune` failed, or `simulate` or `torture` found a violation',
   },
   { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },
   {

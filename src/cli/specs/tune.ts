@@ -20,7 +20,7 @@ export const TUNE: CommandSpec = {
       'application: it creates the lease file or tables if they are missing.',
     'With a command, also measures the event loop and GC pauses of its Node.js processes. Its output goes to ' +
       'stderr. If it is still running at the end, it receives TERM, and KILL five seconds later.',
-    'Exits with 1 if --failover cannot be met. Ctrl-C prints the results so far.',
+    'Exits with 1 if the command fails or --failover cannot be met. Ctrl-C prints the results so far.',
   ],
   examples: [
     ['holdfast tune --store redis://cache:6379', 'recommend a TTL for a server'],

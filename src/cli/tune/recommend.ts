@@ -7,6 +7,9 @@ const ZOOKEEPER_TICK_MS = 2_000
 /** With its default election timeout, etcd grants no shorter lease. */
 const ETCD_MIN_TTL_MS = 2_000
 
+/** TTLs are rounded up to whole seconds. */
+export const SHORTEST_TTL_MS = 1_000
+
 export interface TunedStore {
   readonly name: string
   readonly traits: Pick<StoreTraits, 'expiry' | 'ttlMaxMs'>
@@ -16,7 +19,7 @@ export interface Recommendation {
   readonly ttlMs: number
   readonly renewEveryMs: number
   /** What determined `ttlMs`. */
-  readonly limitedBy: 'default' | 'latency' | 'pause' | 'failover' | 'store'
+  readonly limitedBy: 'default' | 'latency' | 'pause' | 'failover' | 'store' | 'rounding'
   /** The shortest TTL that the measurements allow. */
   readonly minimumTtlMs: number
   readonly toleratedPauseMs: number
@@ -37,8 +40,10 @@ export function recommend(
   const neededMs = preferredTtl(measured, DEFAULTS, ttlMaxMs)
   let ttlMs = Math.max(neededMs, Math.min(DEFAULTS.ttlMs, ttlMaxMs))
   let limitedBy: Recommendation['limitedBy'] = ttlMs === DEFAULTS.ttlMs ? 'default' : 'store'
-  const measuredLimit = () =>
-    measured.pauseMs > 0 && ttlForPause(measured.pauseMs, DEFAULTS) >= ttlMs ? 'pause' : 'latency'
+  const measuredLimit = () => {
+    if (ttlMs === SHORTEST_TTL_MS) return 'rounding'
+    return ttlForPause(measured.pauseMs, DEFAULTS) >= ttlMs ? 'pause' : 'latency'
+  }
   if (ttlMs === neededMs) limitedBy = measuredLimit()
 
   const reachableMs = Math.max(targetMs, failoverMs(minimumTtlMs, store))

@@ -11,7 +11,7 @@ import { formatDuration } from '../output/duration.js'
 import { printable } from '../output/output.js'
 import type { CommandResult } from '../process/child.js'
 import type { Pauses } from './program.js'
-import { type Recommendation, recommend, type TunedStore } from './recommend.js'
+import { type Recommendation, recommend, SHORTEST_TTL_MS, type TunedStore } from './recommend.js'
 import { type Heartbeat, type Renewals, summarize } from './renewals.js'
 
 const BAR_WIDTH = 40
@@ -32,6 +32,8 @@ export interface TuneReport {
   readonly durationMs: number
   readonly heartbeat: Heartbeat
   readonly pauses: Pauses | null
+  /** How the command failed, if it did. The recommendation then does not cover the application. */
+  readonly commandFailure: string | null
   readonly recommended: Recommendation
   readonly failover: { readonly targetMs: number; readonly met: boolean } | null
   readonly reasons: readonly string[]
@@ -41,14 +43,16 @@ export interface TuneReport {
 type Results = Omit<TuneReport, 'reasons' | 'warnings'>
 
 export function createReport(location: string, measurement: Measurement, targetMs: number | undefined): TuneReport {
-  const { store, durationMs, renewals } = measurement
+  const { store, durationMs, renewals, commandResult } = measurement
+  const commandFailure =
+    commandResult?.kind === 'ended' && commandResult.exitCode !== 0 ? commandResult.description : null
   const heartbeat = summarize(renewals)
   const pauses = measurement.pauses?.processes ? measurement.pauses : null
   const recommended = recommend({ p99Ms: heartbeat.p99Ms, pauseMs: pauses?.eventLoopMs ?? 0 }, store, targetMs)
   const failover = targetMs === undefined ? null : { targetMs, met: recommended.failoverMs <= targetMs }
-  const results = { store: location, durationMs, heartbeat, pauses, recommended, failover }
+  const results = { store: location, durationMs, heartbeat, pauses, commandFailure, recommended, failover }
   const warnings = [...measurementWarnings(heartbeat, measurement), ...settingWarnings(results, store)]
-  return { ...results, reasons: listReasons(results), warnings }
+  return { ...results, reasons: [...listReasons(results)], warnings }
 }
 
 const LIMITS: Record<Recommendation['limitedBy'], string> = {
@@ -57,20 +61,33 @@ const LIMITS: Record<Recommendation['limitedBy'], string> = {
   pause: 'The longest pause is the limit. Moving CPU-bound work to a worker thread would allow a shorter TTL.',
   failover: 'The TTL was shortened for --failover.',
   store: "The store's max-ttl is the limit.",
+  rounding: 'TTLs are rounded up to whole seconds, so tune recommends none below 1s.',
 }
 
-const listReasons = ({ heartbeat, pauses, recommended }: Results): string[] => [
-  `Heartbeats need a TTL of at least ${formatDuration(LATENCY_FACTOR * heartbeat.p99Ms)}, ten times their ` +
-    `${heartbeat.enoughSamples ? 'p99' : 'highest'} latency.`,
-  pauses
-    ? `A pause of ${formatLatency(pauses.eventLoopMs)} needs a TTL of at least ` +
-      `${exact(ttlForPause(pauses.eventLoopMs, DEFAULTS))}, to survive two in a row.`
-    : 'Pauses were not measured. To include them: holdfast tune -- node app.js',
-  LIMITS[recommended.limitedBy],
-]
+function* listReasons({ heartbeat, pauses, commandFailure, recommended, failover }: Results) {
+  const { ttlMs, failoverMs, limitedBy } = recommended
+  yield `Heartbeats need a TTL of at least ${formatDuration(LATENCY_FACTOR * heartbeat.p99Ms)}, ten times their ` +
+    `${heartbeat.enoughSamples ? 'p99' : 'highest'} latency.`
+  if (commandFailure) {
+    yield `The command ${commandFailure}, so the measurement is incomplete. Fix the command and run tune again.`
+    return
+  }
+  yield describePauses(pauses)
+  yield LIMITS[limitedBy]
+  if (failover?.met === false && failoverMs > ttlMs)
+    yield `This store frees a key up to ${exact(failoverMs - ttlMs)} after its TTL.`
+}
+
+function describePauses(pauses: Pauses | null): string {
+  if (!pauses) return 'Pauses were not measured. To include them: holdfast tune -- node app.js'
+  const pause = `A pause of ${formatLatency(pauses.eventLoopMs)}`
+  const ttlMs = ttlForPause(pauses.eventLoopMs, DEFAULTS)
+  if (ttlMs === SHORTEST_TTL_MS) return `${pause} is too short to affect the TTL.`
+  return `${pause} needs a TTL of ${exact(ttlMs)} (rounded up), to survive two in a row.`
+}
 
 function* measurementWarnings({ samples, enoughSamples, failures }: Heartbeat, measurement: Measurement) {
-  const { durationMs, renewals, pauses, commandResult } = measurement
+  const { durationMs, renewals, pauses } = measurement
   if (!enoughSamples) {
     const neededMs = ceilToSecond((1.2 * MIN_P99_SAMPLES * durationMs) / samples)
     yield `Too few samples for a p99 (${samples} of ${MIN_P99_SAMPLES}), so the slowest renewal was used. ` +
@@ -80,14 +97,12 @@ function* measurementWarnings({ samples, enoughSamples, failures }: Heartbeat, m
   if (pauses?.processes === 0)
     yield 'No Node.js process reported its pauses. The command must start one on this host and keep NODE_OPTIONS.'
   if (pauses?.unfinished) yield 'The longest pause had not ended, so the recommended TTL may be too short.'
-  if (commandResult?.kind === 'ended' && commandResult.exitCode !== 0)
-    yield `The command ${commandResult.description}, so its pauses may not be typical.`
 }
 
 function* settingWarnings({ recommended, failover }: Results, { name, traits }: TunedStore) {
   const { maxTtlMs, failoverMs } = recommended
   if (failover?.met === false)
-    yield `--failover ${exact(failover.targetMs)} cannot be met: the shortest safe failover is ${exact(failoverMs)}.`
+    yield `--failover ${exact(failover.targetMs)} cannot be met: the shortest recommended one is ${exact(failoverMs)}.`
   if (maxTtlMs === null) return
   yield maxTtlMs > traits.ttlMaxMs
     ? `The TTL exceeds the store's limit of ${exact(traits.ttlMaxMs)}. ${describeRaisingLimit(name, maxTtlMs)}`
@@ -108,12 +123,14 @@ export function formatReport(report: TuneReport): string {
         ? [`longest pause      event loop ${formatLatency(pauses.eventLoopMs)}, GC ${formatLatency(pauses.gcMs)}`]
         : []),
     ],
-    [
-      `recommended TTL    ${exact(ttlMs)} (--ttl ${exact(ttlMs)}, or ttlMs: ${ttlMs})`,
-      `heartbeat          every ${formatDuration(renewEveryMs)}, the default for this TTL`,
-      `tolerated pause    ${formatDuration(toleratedPauseMs)}`,
-      `failover           up to ${formatDuration(failoverMs)} after a holder hangs or its host fails`,
-    ],
+    report.commandFailure
+      ? []
+      : [
+          `recommended TTL    ${exact(ttlMs)} (--ttl ${exact(ttlMs)}, or ttlMs: ${ttlMs})`,
+          `heartbeat          every ${formatDuration(renewEveryMs)}, the default for this TTL`,
+          `tolerated pause    ${formatDuration(toleratedPauseMs)}`,
+          `failover           up to ${formatDuration(failoverMs)} after a holder hangs or its host fails`,
+        ],
     reasons,
     warnings.map((warning) => `warning: ${warning}`),
   ]

@@ -34,6 +34,13 @@ describe('tune', { concurrency: true }, () => {
     assert.deepEqual([code, JSON.parse(stdout).pauses.gcMs > 0, alive(Number(pid))], [130, true, false])
   })
 
+  isolatedTest('a failed command gets no recommendation, and its background job is ended', async (cli) => {
+    const { code, stdout, stderr } = await cli.run(['tune', '--', 'sh', '-c', 'sleep 47 & echo pid $!; exit 3'])
+    assert.deepEqual([code, pidsIn(stderr).map(alive)], [1, [false]])
+    assert.match(stdout, /exited with code 3, so the measurement is incomplete/)
+    assert.doesNotMatch(stdout, /recommended TTL|is enough/)
+  })
+
   isolatedTest('rejects bad input', async (cli) => {
     for (const [args, exitCode, message] of [
       [['--duration', '0s'], 64, /between 1ms and 24h/],

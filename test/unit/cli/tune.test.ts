@@ -16,6 +16,8 @@ for (const [store, p99Ms, pauseMs, targetMs, expected] of [
   [REDIS, 1, 20_000, undefined, [61_000, 'pause', 61_000, 61_000]],
   [REDIS, 20, 0, 3_500, [3_000, 'failover', 3_000, null]],
   [REDIS, 510, 0, 3_000, [6_000, 'latency', 6_000, null]],
+  [REDIS, 1, 0, 20, [1_000, 'rounding', 1_000, null]],
+  [REDIS, 1, 1.7, 20, [1_000, 'rounding', 1_000, null]],
   [LIMITED, 2, 0, undefined, [4_000, 'store', 4_000, null]],
   [POSTGRES, 1, 0, 10_000, [8_000, 'failover', 10_000, null]],
   [ZOOKEEPER, 1, 0, undefined, [10_000, 'default', 17_000, null]],
