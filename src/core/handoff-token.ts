@@ -15,8 +15,10 @@ export function encodeToken({ key, owner, fence, ttlMs, lockDelayMs, state }: De
 
 /** @throws TypeError if the token is damaged. The message does not quote it, because it is a secret. */
 export function decodeToken(token: unknown): DetachedLease {
-  const lease = typeof token === 'string' ? parse(token) : null
-  if (lease && encodeToken(lease) === token) return lease
+  // A token that was read from a file or a pipe usually ends with a newline.
+  const text = typeof token === 'string' ? token.trim() : ''
+  const lease = parse(text)
+  if (lease && encodeToken(lease) === text) return lease
   throw new TypeError('invalid lease token: it must be the complete, unchanged string that detach() returned')
 }
 

@@ -8,7 +8,7 @@ import type { ActiveLease } from './active-lease.js'
 import { type AdoptOptions, adopt } from './adopt.js'
 import type { Observe } from './events.js'
 import { Lease } from './lease.js'
-import { listUnsupportedError, overloadedError, unreleasedKeysError } from './messages.js'
+import { closedError, listUnsupportedError, overloadedError, unreleasedKeysError } from './messages.js'
 import {
   ACQUIRE_OPTIONS,
   type AcquireOptions,
@@ -166,7 +166,7 @@ export class Leases implements AsyncDisposable {
       )
     }
     const { runner } = this.#host
-    const request = this.#optionsResolver.resolve('wait', options)
+    const request = this.#optionsResolver.resolve('wait', options, 'run')
     const lease = runner.join(key, request) ?? leaseOrThrow(await acquire(this.#host, key, request, true))
     return await runner.run(lease, work as Work<T>)
   }
@@ -380,15 +380,13 @@ export class Leases implements AsyncDisposable {
   close(options?: CloseOptions): Promise<void> {
     if (this.#closed) return this.#closed
     try {
-      // Cancelling runs abort listeners, which may call `close()` again, so `#closed` must be set first.
-      this.#closed = Promise.resolve(drainMsOf(options)).then((drainMs) => this.#doClose(drainMs))
+      const drainMs = drainMsOf(options, this.#settings.warn)
+      // Warning and abort listeners may call `close()` again, so `#closed` is set only once, and before cancelling.
+      this.#closed ??= Promise.resolve().then(() => this.#doClose(drainMs))
+      this.#closedError = closedError(drainMs > 0)
     } catch (error) {
       return Promise.reject(error)
     }
-    this.#closedError = new LeaseError(
-      'ERR_LEASE_CLOSED',
-      'this Leases instance was closed; create a new one with createLeases()',
-    )
     for (const acquisition of this.#registry.acquisitions.toArray()) acquisition.cancel(this.#closedError)
     return this.#closed
   }
@@ -409,6 +407,7 @@ export class Leases implements AsyncDisposable {
         if (lease.unconfirmed) unreleased.push(lease.key)
       }),
     )
+    if (drainMs > 0) this.#closedError = closedError(false)
     await this.#registry.close()
     this.#host.runner.close()
     this.#unsubscribeWarnings?.()
@@ -443,5 +442,3 @@ export class Leases implements AsyncDisposable {
     return callStore(this.#registry.dispatcher, { action, timeoutMs: this.#settings.callTimeoutMs, send })
   }
 }
-
-/** Returns the lease, or throws the error that explains the refusal. */

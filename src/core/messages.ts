@@ -70,6 +70,14 @@ export const overloadedError = (key: string, limit: number): LeaseError =>
       'acquisitions. Set waitMs or start fewer acquisitions at once',
   )
 
+export const closedError = (isDraining: boolean): LeaseError =>
+  new LeaseError(
+    'ERR_LEASE_CLOSED',
+    isDraining
+      ? 'this Leases instance is shutting down and accepts no new calls; stop taking new work before calling close()'
+      : 'this Leases instance was closed; create a new one with createLeases()',
+  )
+
 export const lateResponseError = (): Error =>
   new Error('the lease expired before the response arrived; check the latency of the store or increase the TTL')
 

@@ -181,8 +181,7 @@ export function resolveSettings(store: Store, options: LeasesOptions, observers:
   check.store('store', store)
   for (const name of ['maxCalls', 'maxRenewals', 'maxWaitersPerKey'] as const)
     check.integer(`store.tuning.${name}`, store.tuning?.[name] ?? 1, [1, Number.MAX_SAFE_INTEGER])
-  rejectStoreOptions(options)
-  check.knownOptions('createLeases', options, LEASES_OPTIONS)
+  check.knownOptions('createLeases', options, LEASES_OPTIONS, describeMisplaced)
   const ttlMs = orDefault(options.ttlMs, DEFAULTS.ttlMs)
   check.positiveDuration('ttlMs', ttlMs, MAX_MS)
   if (options.onWarning !== undefined) check.callable('onWarning', options.onWarning)
@@ -219,13 +218,17 @@ export function resolveSettings(store: Store, options: LeasesOptions, observers:
   return Object.freeze(settings)
 }
 
-function rejectStoreOptions(options: LeasesOptions): void {
-  const name = Object.keys(options ?? {}).find((each) => STORE_OPTIONS.includes(each))
-  if (name === undefined) return
-  throw new TypeError(
-    `createLeases: unknown option "${name}". It is an option of the store: ` +
-      'pass it to the function that creates the store, or set it in the store URL',
-  )
+/** Rejects unknown options of a `Leases` method, and says where an option of the instance or the store belongs. */
+export function checkCallOptions(method: string, options: unknown, names: readonly string[]): void {
+  check.knownOptions(method, options, names, describeMisplaced)
+}
+
+function describeMisplaced(name: string): string | undefined {
+  if (STORE_OPTIONS.includes(name))
+    return 'It is an option of the store: pass it to the function that creates the store, or set it in the store URL'
+  if (LEASES_OPTIONS.includes(name) && !ACQUIRE_OPTIONS.includes(name))
+    return 'It is an option of the Leases instance: pass it to createLeases() or connect()'
+  return undefined
 }
 
 /** `try` is used by `tryAcquire()`, and `wait` by `acquire()` and `run()`. */
@@ -251,10 +254,10 @@ export class OptionsResolver {
     this.#base = { ...base }
   }
 
-  resolve(mode: AcquireMode, given = NO_OPTIONS): AcquireRequest {
+  resolve(mode: AcquireMode, given = NO_OPTIONS, method?: string): AcquireRequest {
     const waits = mode === 'wait'
     if (given !== NO_OPTIONS)
-      check.knownOptions(waits ? 'acquire' : 'tryAcquire', given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
+      checkCallOptions(method ?? (waits ? 'acquire' : 'tryAcquire'), given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
     const { signal, label } = given
     const waitMs = waits ? orDefault(given.waitMs, Number.POSITIVE_INFINITY) : 0
     if (label !== undefined) check.text('label', label, 255)

@@ -1,4 +1,5 @@
 import type { Leases } from '../core/leases.js'
+import * as check from '../util/validate.js'
 import { isRegistry, loadPromClient, type PrometheusRegistry } from './prom-client.js'
 import { RegistryMetrics } from './registry-metrics.js'
 
@@ -49,10 +50,7 @@ export function prometheus(leases: Leases, register?: PrometheusRegistry, option
 }
 
 function validateArguments(leases: unknown, register: unknown, keyLabel: unknown): void {
-  const { observe, heldKeys } = (leases ?? {}) as Partial<Leases>
-  if (typeof observe !== 'function' || typeof heldKeys !== 'function') {
-    throw new TypeError(`leases must be the result of createLeases(), but got ${typeof leases}`)
-  }
+  check.leases(leases, ['observe', 'heldKeys'])
   if (register !== undefined && !isRegistry(register)) {
     throw new TypeError(`register must be a prom-client Registry, but got ${typeof register}`)
   }

@@ -41,8 +41,7 @@ interface Run {
  * ```
  */
 export function runCoordinator(leases: Leases, options: RunCoordinatorOptions = {}): RunCoordinator {
-  if (typeof leases?.once !== 'function')
-    throw new TypeError('runCoordinator needs a Leases instance: pass the result of createLeases() or await connect()')
+  check.leases(leases, ['once'])
   check.knownOptions('runCoordinator', options, ['prefix', 'maxHoldMs'])
   const { prefix = 'cron:', ...limits } = options
   if (prefix !== '') check.text('prefix', prefix, 255)

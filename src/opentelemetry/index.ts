@@ -50,8 +50,7 @@ export function openTelemetry(leases: Leases, options: OpenTelemetryOptions = {}
 }
 
 function validateArguments(leases: Leases, options: OpenTelemetryOptions): void {
-  if (typeof leases?.[SET_TRACER] !== 'function')
-    throw new TypeError(`leases must be the result of createLeases(), but got ${typeof leases}`)
+  check.leases(leases, [SET_TRACER])
   check.knownOptions('openTelemetry', options, ['meter', 'tracer', 'keyLabel'])
   const { meter, tracer, keyLabel } = options
   if (meter !== undefined && typeof meter?.createHistogram !== 'function')

@@ -9,6 +9,7 @@ export const describeValue = (value: unknown): string => {
   if (typeof value === 'string' && /:\/\/|password=/i.test(value)) return 'a connection string'
   if (typeof value === 'string') return JSON.stringify(value.length > 40 ? `${value.slice(0, 40)}…` : value)
   if (typeof value === 'bigint') return `${value}n`
+  if (value instanceof Promise) return 'a promise'
   return typeof value === 'object' && value !== null ? `an ${Array.isArray(value) ? 'array' : 'object'}` : String(value)
 }
 const typeError = (option: string, expected: string, value: unknown) =>
@@ -17,11 +18,17 @@ const rangeError = (option: string, expected: string, value: unknown) =>
   new RangeError(`${optionName(option)} must be ${expected}, but got ${describeValue(value)}`)
 
 /** Rejects unknown option names, so that a misspelled option does not silently fall back to its default. */
-export function knownOptions(caller: string, options: unknown, names: readonly string[]): void {
+export function knownOptions(
+  caller: string,
+  options: unknown,
+  names: readonly string[],
+  hintFor?: (name: string) => string | undefined,
+): void {
   if (typeof options !== 'object' || options === null) throw typeError(`options of ${caller}`, 'an object', options)
   for (const name of Object.keys(options)) {
-    if (!names.includes(name))
-      throw new TypeError(`${caller}: unknown option ${JSON.stringify(name)}. Valid options: ${names.join(', ')}`)
+    if (names.includes(name)) continue
+    const hint = hintFor?.(name) ?? `Valid options: ${names.join(', ')}`
+    throw new TypeError(`${caller}: unknown option ${JSON.stringify(name)}. ${hint}`)
   }
 }
 
@@ -95,6 +102,13 @@ export function store(option: string, value: unknown): void {
         "redisStore(client) or postgresTableStore(pool), or pass a URL to connect() from 'holdfast/connect'",
     )
   }
+}
+
+/** Requires a `Leases`, recognized by the methods that the caller uses. */
+export function leases(value: unknown, methods: readonly PropertyKey[]): void {
+  if (methods.every((method) => typeof Object(value)[method] === 'function')) return
+  const actual = value instanceof Promise ? 'a promise. Add the missing await, as in await connect(url)' : typeof value
+  throw new TypeError(`leases must be the result of createLeases(), but got ${actual}`)
 }
 
 export function environment(option: string, value: unknown): void {

@@ -1,6 +1,7 @@
 import { type Clock, sleep } from '../../runtime/environment.js'
 import { LazyAbortController } from '../../util/cancellation.js'
 import * as check from '../../util/validate.js'
+import type { Warn } from '../../util/warnings.js'
 import type { ActiveLease } from '../active-lease.js'
 import { MAX_MS } from '../options.js'
 
@@ -9,13 +10,25 @@ export interface CloseOptions {
   readonly drainMs?: number
 }
 
-/** Ignores anything but a plain object, because a bound `close` that is used as a hook receives the hook's argument. */
-export function drainMsOf(options: CloseOptions | undefined): number {
-  if (typeof options !== 'object' || options === null) return 0
-  if (options.constructor?.name === 'Object') check.knownOptions('close', options, ['drainMs'])
-  const { drainMs = 0 } = options
-  check.duration('drainMs', drainMs, MAX_MS)
-  return drainMs
+const MAX_EXIT_CODE = 255
+
+/** Accepts any argument without `drainMs`, because a bound `close` that is used as a hook receives the hook's. */
+export function drainMsOf(options: CloseOptions | undefined, warn: Warn): number {
+  const drainMs = options?.drainMs
+  if (drainMs !== undefined) check.duration('drainMs', drainMs, MAX_MS)
+  else if (resemblesDrainPeriod(options))
+    warn(
+      'HOLDFAST_CLOSE_ARGUMENT',
+      'close() ignored its argument and aborts running work immediately. To let it finish, call close({ drainMs }).',
+    )
+  return drainMs ?? 0
+}
+
+function resemblesDrainPeriod(argument: unknown): boolean {
+  if (typeof argument === 'number') return !Number.isInteger(argument) || argument > MAX_EXIT_CODE
+  if (typeof argument === 'string') return /^\d/.test(argument)
+  if (argument?.constructor?.name !== 'Object') return false
+  return Object.keys(argument).some((name) => name !== 'drainMs' && /^(drain|grace|timeout|wait)/i.test(name))
 }
 
 /** Waits until the release of every lease has begun, or for `ms`. */

@@ -3,7 +3,7 @@ import * as check from '../../util/validate.js'
 import type { ActiveLease } from '../active-lease.js'
 import { Lease, type ReleaseResult } from '../lease.js'
 import { lostWithResult } from '../messages.js'
-import { ACQUIRE_OPTIONS, type AcquireOptions } from '../options.js'
+import { ACQUIRE_OPTIONS, type AcquireOptions, checkCallOptions } from '../options.js'
 import { attachReleaseError, callWork } from '../run.js'
 import { acquire, leaseOrThrow, onCancel, type PatternHost } from './host.js'
 
@@ -28,7 +28,7 @@ export async function acquireAll(
   keys: readonly string[],
   options: AcquireOptions = {},
 ): Promise<LeaseGroup> {
-  check.knownOptions('acquireAll', options, ACQUIRE_OPTIONS)
+  checkCallOptions('acquireAll', options, ACQUIRE_OPTIONS)
   const leases = await acquireInOrder(host, keys, options, false)
   return createGroup(leases, () => Promise.all(leases.map((lease) => lease.release())).then(worstOf))
 }

@@ -4,7 +4,7 @@ import { onAbort } from '../../util/cancellation.js'
 import * as check from '../../util/validate.js'
 import type { Refusal } from '../acquisition.js'
 import { ActiveLease } from '../active-lease.js'
-import type { AcquireRequest, OptionsResolver, Settings } from '../options.js'
+import { type AcquireRequest, checkCallOptions, type OptionsResolver, type Settings } from '../options.js'
 import type { WaitTrace } from '../tracing.js'
 import type { WorkRunner } from './reentrancy.js'
 
@@ -79,7 +79,7 @@ export function optionsAndWork<O extends object, W extends (argument: never) => 
     if (second !== undefined) throw new TypeError(`${method}: pass the options before the work function`)
     return [undefined, first as W]
   }
-  if (first !== undefined) check.knownOptions(method, first, names)
+  if (first !== undefined) checkCallOptions(method, first, names)
   check.callable('work', second)
   return [first, second as W]
 }

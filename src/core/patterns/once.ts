@@ -1,7 +1,7 @@
 import { isDate } from 'node:util/types'
 import * as check from '../../util/validate.js'
 import { coreOf, Lease } from '../lease.js'
-import { ACQUIRE_OPTIONS, type TryAcquireOptions } from '../options.js'
+import { ACQUIRE_OPTIONS, checkCallOptions, type TryAcquireOptions } from '../options.js'
 import { releaseAfterWork, type Work } from '../run.js'
 import { acquire, leaseOrNull, type PatternHost } from './host.js'
 import { type Slot, SlotRecord } from './slot-record.js'
@@ -45,7 +45,9 @@ export async function once<T>(
   options: OnceOptions,
   work: Work<T>,
 ): Promise<OnceResult<T>> {
-  check.knownOptions('once', options, ONCE_OPTIONS)
+  if (typeof options !== 'object' || options === null)
+    throw new TypeError('once: pass everyMs or slot before the work, as in once(key, { everyMs: 60_000 }, work)')
+  checkCallOptions('once', options, ONCE_OPTIONS)
   check.callable('work', work)
   const plan = planSlot(options, host.settings.environment.clock.wall())
   const { slot, everyMs, retry, retainMs, waitMs = 0, ...rest } = options

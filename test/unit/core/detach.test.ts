@@ -79,3 +79,10 @@ onFixture('close() during an adoption leaves nothing held', async ({ leases, oth
   await Promise.all([assert.rejects(adoption, { code: 'ERR_LEASE_CLOSED' }), others.close()])
   assert.equal(ownerOf('k'), null)
 })
+
+onFixture('adopt() ignores whitespace around the token', async ({ leases }) => {
+  const lease = await leases.acquire('k')
+  const adopted = await leases.adopt(` ${await lease.detach()}\r\n`)
+  assert.equal(adopted.fence, lease.fence)
+  await adopted.release()
+})

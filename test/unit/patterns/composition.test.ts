@@ -106,7 +106,7 @@ onFixture(
     await assert.rejects(waiter, { code: 'ERR_LEASE_CLOSED' })
     await assert.rejects(
       leases.run('new', () => {}),
-      { code: 'ERR_LEASE_CLOSED' },
+      { code: 'ERR_LEASE_CLOSED', message: /is shutting down/ },
     )
     const times = await env.runUntil(Promise.all([successor, closed, job, slot]))
     assert.deepEqual(times.slice(0, 2), [14_000, 14_000])
@@ -116,7 +116,6 @@ onFixture(
 
 onFixture('work that outlasts drainMs is aborted', async ({ leases, others, env }) => {
   await assert.rejects(leases.close({ drainMs: -1 }), RangeError)
-  await assert.rejects(leases.close({ drain: 1 } as never), TypeError)
   const job = leases.run('k', ({ signal }) => sleep(env.clock, 60_000, { signal }).then(() => env.clock.now()))
   await env.advance(0)
   void leases.close({ drainMs: 3_000 })
