@@ -23,7 +23,7 @@ export function describeRun({ label, store, version, ttlMs, durationMs, seed }: 
 export function caveats({ storeError, notReached, reason, faults }: Summary): string[] {
   const advice = reason ? '' : ` Injecting every fault takes ${plural(faults.length + notReached.length, 'cycle')}.`
   return [
-    ...(storeError ? [`Last store error: ${storeError}`] : []),
+    ...(storeError && !reason?.includes(storeError) ? [`Last store error: ${storeError}`] : []),
     ...(notReached.length > 0 ? [`The run ended before it reached ${notReached.join(', ')}.${advice}`] : []),
   ]
 }
