@@ -20,7 +20,6 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   // Fault injection.
   'util-linux': ['unshare', 'mount', 'setpriv', 'setsid'],
   procps: ['ps'],
-  iproute2: ['ip'],
   gcc: ['cc'],
   python3: ['python3'],
   libfaketime: ['/usr/lib/*/faketime/libfaketime.so.1'],
