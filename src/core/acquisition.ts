@@ -88,7 +88,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     if (signal) this.#stopListening = onAbort(signal, () => this.cancel(signal.reason))
     if (waitMs > 0) this.#localPosition = this.localKey.enter(this)
     if (this.#localPosition) this.#limitLocalWait()
-    else this.#startAttempt(this.#startedAt)
+    else this.#startAttempt(this.#now())
   }
 
   cancel(reason: unknown): void {
