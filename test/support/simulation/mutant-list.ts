@@ -29,6 +29,16 @@ const NO_PROPOSALS: Edit = {
 
 const edit = (file: string, from: string, to: string): Edit => ({ file, from, to })
 
+/**
+ * Valid conditions under which an attempt often outlasts both its retry and a revocation: a member timeout above the
+ * call timeout, an operator with a fast network, and a holder that receives no hints.
+ */
+const LATE_ATTEMPTS: readonly Edit[] = [
+  edit('stores/quorum/context.js', 'ttlMs / TIMEOUTS_PER_TTL', '200'),
+  edit('simulation/world.js', 'delayMs: [1, 400]', 'delayMs: [1, 5]'),
+  edit('core/renewer.js', 'onHint() {', 'onHint() { return;'),
+]
+
 export const MUTANTS: readonly Mutant[] = [
   ...PATTERN_MUTANTS,
   {
@@ -147,22 +157,20 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: 'an attempt keeps sending requests after a later attempt has won',
     check: 'revoked',
-    edits: [edit('stores/quorum/vote-requests.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false')],
-    // Combine heavy message loss, pauses that make waiters retry, and frequent forced revocations.
+    edits: [
+      edit('stores/quorum/vote-requests.js', 'this.#state.isAcquired && !this.#wasAcquired', 'false'),
+      ...LATE_ATTEMPTS,
+    ],
+    // Message loss makes waiters retry, and each lease is revoked as soon as it is granted.
     bias: (schedule) => ({
       ...schedule,
-      weather: { ...schedule.weather, loss: 0.3 },
-      incidents: [
-        ...[0, 1, 2].flatMap((client) =>
-          [700, 1_700, 2_700].map(
-            (at): Incident => ({ at: at + client * 130, what: { kind: 'pause', client, forMs: 800 } }),
-          ),
-        ),
-        ...Array.from(
-          { length: 20 },
-          (_, i): Incident => ({ at: 300 + i * 150, what: { kind: 'revoke', force: true } }),
-        ),
-      ],
+      weather: { ...schedule.weather, loss: 0.15 },
+      clients: schedule.clients.map((profile) => ({ ...profile, holdMs: TTL_MS, tries: false })),
+      incidents: Array.from({ length: 12 }, (_, onHold) => ({
+        onHold,
+        at: -TTL_MS,
+        what: { kind: 'revoke', force: true },
+      })),
     }),
   },
   {
