@@ -17,7 +17,8 @@ export async function run(kinds: readonly string[]): Promise<void> {
   if (unknown) throw new Error(`unknown kind ${JSON.stringify(unknown)}. Valid kinds: ${KINDS.join(', ')}`)
   const rows: string[][] = []
   for (const kind of kinds.length > 0 ? kinds : KINDS) {
-    const { urls, end } = await launchDeployment(kind as Kind, DEFAULTS.ttlMs)
+    // Use the real clock: libfaketime makes Redis many times slower.
+    const { urls, end } = await launchDeployment(kind as Kind, DEFAULTS.ttlMs, () => undefined)
     try {
       // Wait for the restart grace period.
       await using leases = await connect(urls.length > 1 ? urls : urls[0], { onWarning() {} })

@@ -18,8 +18,6 @@ const APPEND_ONLY = ['--appendonly', 'yes']
 /** Replication is asynchronous, so a failover can lose leases and records. */
 const FAILOVER_WAIVES = ['exclusion', 'once'] as const
 
-const clock = () => faketimeClock(findRedis())
-
 interface Topology {
   readonly servers: readonly RedisServer[]
   /** Selects the servers whose loss would lose the key. */
@@ -60,8 +58,11 @@ export async function launchRedis(
   ttlMs: number,
   count: number,
   args: readonly string[] = DURABLE_ARGS,
+  clockFor = faketimeClock,
 ): Promise<Deployment & { readonly servers: readonly RedisServer[] }> {
-  const servers = await Promise.all(Array.from({ length: count }, () => redisServer({ args, clock })))
+  const servers = await Promise.all(
+    Array.from({ length: count }, () => redisServer({ args, clock: () => clockFor(findRedis()) })),
+  )
   const minority = Math.floor((count - 1) / 2)
   const some = (size: number, random: SeededRandom) =>
     [...servers, ...servers].slice(random.below(count)).slice(0, size)
@@ -84,8 +85,8 @@ export async function launchRedis(
   }
 }
 
-export async function launchSentinel(ttlMs: number): Promise<Deployment> {
-  const group = await sentinelSet({ downAfterMs: DOWN_AFTER_MS, args: APPEND_ONLY, clock })
+export async function launchSentinel(ttlMs: number, clockFor = faketimeClock): Promise<Deployment> {
+  const group = await sentinelSet({ downAfterMs: DOWN_AFTER_MS, args: APPEND_ONLY, clock: () => clockFor(findRedis()) })
   const { servers, sentinels } = group
   // The launcher polls faster, which would waste CPU time in a long run.
   for (const sentinel of sentinels) await sentinel.send('SENTINEL', 'DEBUG', 'info-period', 1_000)
@@ -110,8 +111,12 @@ export async function launchSentinel(ttlMs: number): Promise<Deployment> {
   }
 }
 
-export async function launchCluster(ttlMs: number): Promise<Deployment> {
-  const cluster = await redisCluster({ nodeTimeoutMs: DOWN_AFTER_MS, args: APPEND_ONLY, clock })
+export async function launchCluster(ttlMs: number, clockFor = faketimeClock): Promise<Deployment> {
+  const cluster = await redisCluster({
+    nodeTimeoutMs: DOWN_AFTER_MS,
+    args: APPEND_ONLY,
+    clock: () => clockFor(findRedis()),
+  })
   const { servers } = cluster
   const slotOf = (key: Key) => BUCKET_SLOTS[bucketOf(key)] ?? 0
   const settle = () => cluster.waitUntilSettled()

@@ -1,7 +1,7 @@
 /** PostgreSQL and MySQL, with session locks or tables. A replica is started for each failover. */
 import { join } from 'node:path'
 import type { CheckName } from '../history.js'
-import { faketimeClock } from '../servers/clock.js'
+import { faketimeClock, type SteppedClock } from '../servers/clock.js'
 import { findMysql, MysqlServer } from '../servers/mysql.js'
 import { freePort } from '../servers/ports.js'
 import { findPostgres, PostgresServer } from '../servers/postgres.js'
@@ -12,7 +12,7 @@ import { clockStep, type Deployment, maxTtl, NO_FAKETIME, type ServerFault } fro
 type Locks = 'session' | 'table'
 
 interface Engine<Server> {
-  readonly program: string
+  createClock(): SteppedClock | undefined
   readonly failoverWaives: readonly CheckName[]
   create(port: number): Server
   url(server: Server): string
@@ -22,10 +22,10 @@ interface Engine<Server> {
   promote(replica: Server): Promise<unknown>
 }
 
-export function launchPostgres(ttlMs: number, locks: Locks): Promise<Deployment> {
+export function launchPostgres(ttlMs: number, locks: Locks, clockFor = faketimeClock): Promise<Deployment> {
   const bin = findPostgres()
   return launchSql<PostgresServer>(ttlMs, locks, {
-    program: join(bin, 'postgres'),
+    createClock: () => clockFor(join(bin, 'postgres')),
     // The session store detects a promotion and observes its grace period.
     failoverWaives: locks === 'session' ? ['once'] : ['exclusion', 'once'],
     create: (port) => new PostgresServer(bin, port, ['shared_buffers=16MB', 'dynamic_shared_memory_type=mmap']),
@@ -36,11 +36,11 @@ export function launchPostgres(ttlMs: number, locks: Locks): Promise<Deployment>
   })
 }
 
-export function launchMysql(ttlMs: number, locks: Locks): Promise<Deployment> {
+export function launchMysql(ttlMs: number, locks: Locks, clockFor = faketimeClock): Promise<Deployment> {
   const program = findMysql()
   const replication = ['log-bin=binlog', 'sync-binlog=1', 'binlog-format=ROW', 'log-slave-updates']
   return launchSql<MysqlServer>(ttlMs, locks, {
-    program,
+    createClock: () => clockFor(program),
     failoverWaives: locks === 'session' ? ['exclusion', 'fences', 'once'] : ['exclusion', 'once'],
     create: (port) => new MysqlServer(program, port, [`server-id=${port}`, ...replication]),
     url: ({ port }) => `mysql://root@127.0.0.1:${port}/test?`,
@@ -67,7 +67,7 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
   locks: Locks,
   engine: Engine<Server>,
 ): Promise<Deployment> {
-  const create = async () => Object.assign(engine.create(await freePort()), { clock: faketimeClock(engine.program) })
+  const create = async () => Object.assign(engine.create(await freePort()), { clock: engine.createClock() })
   const template = temporaryDirectory('template')
   const reset = ({ data }: Server) => {
     remove(data)
