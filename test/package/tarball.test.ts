@@ -71,7 +71,7 @@ ${specifiers.map((specifier, index) => `export * as part${index} from '${specifi
 describe('the tarball', () => {
   test('contains only the library, the CLI and documentation', () => {
     const allowed = [
-      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.(?:md|png)|examples\/.+)$/,
+      /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.(?:md|png|svg)|examples\/.+)$/,
       /^dist\/(?:src|cjs)\/(?!cli\/).+\.(?:c?js|d\.m?ts)$/,
       /^dist\/(?:cjs|bundle\/cli)\/package\.json$/,
       /^dist\/bundle\/cli\/report\/page\.(?:js|css)$/,
