@@ -35,6 +35,7 @@ export async function outage(
     const owners = clients.map(async (_, number) => {
       const parentPath = keyPath(root, { namespace: 'default', name: `held ${number}` })
       const [node] = await admin.children(parentPath)
+      if (node === undefined) return null
       return (await admin.send(getData(`${parentPath}/${node}`))).stat.ephemeralOwner
     })
     return Promise.all(owners).finally(() => admin.close())
@@ -86,6 +87,6 @@ export async function outage(
     lost,
     overlaps,
     fencesGrow: fences.length > 1 && fences.every((fence, index) => index === 0 || fence > (fences[index - 1] ?? 0n)),
-    sessions: after.filter((owner, index) => owner === before[index]).length,
+    sessions: after.filter((owner, index) => owner !== null && owner === before[index]).length,
   }
 }
