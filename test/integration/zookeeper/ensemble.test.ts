@@ -14,7 +14,11 @@ import { zookeeperHarness } from '../../support/zookeeper/harness.js'
 import { outage } from '../../support/zookeeper/outage.js'
 import { rawClient } from '../../support/zookeeper/raw.js'
 
-const ensemble = await zookeeperEnsemble({ tls: true, tickMs: 1_000 }, { proxyLastMember: true })
+// A leader whose followers fail to connect waits for initLimit ticks, which must be well below the TTL of the leases.
+const ensemble = await zookeeperEnsemble(
+  { tls: true, tickMs: 1_000, settings: ['initLimit=6'] },
+  { proxyLastMember: true },
+)
 after(() => ensemble.end())
 const auth = { user: 'app', password: 'never shown' }
 const tls = { ca: ensemble.members.map(({ certificates }) => certificates?.ca ?? '') }

@@ -25,7 +25,7 @@ export async function outage(
   count: number,
   restarts = ensemble.members.length,
 ): Promise<Outage> {
-  const open = () => createLeases(zookeeperStore({ ...options, sessionTimeoutMs: 15_000 }), { ttlMs: 15_000 })
+  const open = () => createLeases(zookeeperStore({ ...options, sessionTimeoutMs: 20_000 }), { ttlMs: 20_000 })
   const clients = Array.from({ length: count }, open)
   const root = `${options.servers.replace(/^[^/]*/, '')}/holdfast`
   const ownersOf = async () => {
