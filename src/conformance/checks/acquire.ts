@@ -80,7 +80,7 @@ export const acquireChecks: readonly Check[] = [
       const store = await context.open()
       const hold = await context.holdBriefly(store, context.key())
       await context.wait(hold.grantedTtlMs * 0.6)
-      await context.holdBriefly(store, hold.key, { owner: hold.owner })
+      await context.whileValid(hold.key, () => context.holdBriefly(store, hold.key, { owner: hold.owner }))
       await context.wait(hold.grantedTtlMs * 0.6)
       await context.assertTaken(hold.key, '0.6 of a TTL after the retry')
     },

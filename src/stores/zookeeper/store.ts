@@ -249,7 +249,9 @@ export class ZookeeperStore implements Store {
       if (entry.fence !== held.fence) return { kind: 'lost', reason: 'taken' }
       if (this.#clock.now() >= entry.expiresAt) return { kind: 'lost', reason: 'expired' }
       const outcome = await work(entry, signal)
-      return outcome ?? { kind: 'lost', reason: entry.isRevoked ? 'revoked' : this.#queue.lossReason(held) }
+      if (outcome) return outcome
+      if (entry.isReleased && this.#clock.now() >= entry.expiresAt) return { kind: 'lost', reason: 'expired' }
+      return { kind: 'lost', reason: entry.isRevoked ? 'revoked' : this.#queue.lossReason(held) }
     })
   }
 

@@ -84,7 +84,8 @@ export class WaitQueue {
     if (!entry.node) return false
     try {
       await this.#client.send(check(entry.node.path, 0))
-      return true
+      // If the entry expired during the check, its deletion was sent after the check.
+      return !entry.isReleased
     } catch (error) {
       if (codeOf(error) === 'no-node') this.#end(entry, 'missing')
       else if (codeOf(error) === 'bad-version') entry.isRevoked = true

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import type { Clock } from '../../../src/runtime/environment.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { createContainer, deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
 import { hashOwner, keyPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
@@ -44,6 +45,24 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     for (const { stoppedMs, freedMs } of await measurePartitions(server, 12 * TICK_MS, 4))
       assert.ok(stoppedMs < freedMs, `stopped after ${stoppedMs} ms, and freed after ${freedMs}`)
   })
+
+  for (const operation of ['acquire', 'renew']) {
+    test(`${operation} does not confirm a lease that expired while the response was in transit`, async (t) => {
+      // Expiry timers fire only when the test advances the clock.
+      const environment = virtualEnvironment(1)
+      const { link, store, key, nodes } = await setUp(t, `expired ${operation}`, 8_000, environment)
+      const claim = plainClaim('o', { key, ttlMs: 200 })
+      const { fence } = await store.acquire(claim, call())
+      await environment.advance(199)
+      link.delay({ replies: 300 })
+      const pending = store[operation]({ ...claim, fence }, call())
+      await sleep(20)
+      await environment.advance(2)
+      const expected = operation === 'renew' ? { kind: 'lost', reason: 'expired' } : { kind: 'held', queued: false }
+      assert.deepEqual(await pending, expected)
+      await until('the znode is deleted', async () => (await nodes()).length === 0)
+    })
+  }
 
   test('a create that is resent after another client restored the parent leaves one znode', async (t) => {
     const { link, store, key, nodes, admin } = await setUp(t, 'restored')
