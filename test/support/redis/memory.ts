@@ -1,6 +1,7 @@
 /** Measures whether server memory grows with the number of distinct keys that have been acquired and released. */
 import { createLeases, type Store } from '../../../src/index.js'
 import type { RedisServer } from '../servers/redis.js'
+import { until } from '../until.js'
 
 export interface MemoryUse {
   /** The server's `used_memory`. */
@@ -33,6 +34,13 @@ export async function measureGrowth(server: RedisServer, store: Store, keys: num
     }
   }
   const all = (upTo: number) => Promise.all(Array.from({ length: CONCURRENCY }, () => work(upTo)))
+  // Any lease can be held long enough to be watched or renewed, and each of those loads a script on first use.
+  await leases.run('warm-up', async (lease) => {
+    await until('the lease is watched', async () =>
+      /cmdstat_subscribe/.test(`${await server.send('INFO', 'commandstats')}`),
+    )
+    await lease.renew()
+  })
   await all(WARM_UP_KEYS)
   const before = await memoryUse(server)
   const began = performance.now()
