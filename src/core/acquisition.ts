@@ -164,6 +164,14 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     this.#retire(owner)
   }
 
+  onOverload(): void {
+    this.options.warn(
+      'HOLDFAST_RENEWAL_OVERLOAD',
+      'New acquisitions are waiting because this process or its store cannot renew the held leases fast enough. ' +
+        'Use a longer TTL, or hold fewer leases at once.',
+    )
+  }
+
   /** Updates the state of the owner token. */
   #handleResult(result: AttemptResult, owner: Owner): Grant | Failure {
     if (result.kind === 'unavailable') {

@@ -48,6 +48,8 @@ export interface AttemptListener {
   onAttemptEnded(result: AttemptResult): void
   /** Called if a grant or queue entry arrives after the owner token was retired. Must release it. */
   onLateGrant(owner: Owner): void
+  /** Called if the request cannot be sent because renewals use all of the store's capacity. */
+  onOverload(): void
 }
 
 /**
@@ -128,6 +130,10 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
       return this.#finish({ kind: 'unavailable', error, needsRelease: true })
     this.#isRetry = true
     this.submit(this.#dispatcher.others, call.timeoutMs, now)
+  }
+
+  onOverload(): void {
+    this.#listener.onOverload()
   }
 
   #finish(result: AttemptResult): void {

@@ -15,6 +15,8 @@ const DEFAULT_MAX_RENEWALS = 2_048
 /** A synchronous store never yields to the event loop, so acquisitions pause if no timer has run for this long. */
 const MAX_TURN_MS = 20
 const CALLS_PER_TURN_CHECK = 128
+/** A renewal queue that has not emptied for this long is an overload rather than a peak. */
+const OVERLOAD_MS = 10_000
 
 /** An operation that makes one or more calls. Its result methods are never called from within `submit`. */
 export interface StoreRequest<T = unknown> {
@@ -26,6 +28,8 @@ export interface StoreRequest<T = unknown> {
   onResponse(response: T, call: Call): void
   /** Called when the call times out, is dropped or is rejected. A rejection can follow a timeout. */
   onError(error: unknown, call: Call): void
+  /** Called on the first queued acquisition while renewals use all of the store's capacity. */
+  onOverload?(): void
 }
 
 /** The calls of one kind. Each lane has its own limit, so that one kind cannot use up the capacity of another. */
@@ -89,6 +93,7 @@ export class Dispatcher {
   readonly #backgroundTimeouts: TimerBatches
   /** Present while calls are queued. `progressAt` is when the backlog began or the store last responded. */
   #backlog: { progressAt: number; readonly keepAlive: Timer } | undefined
+  #renewalsQueuedSince: number | undefined
   #isDrainScheduled = false
   #sentSinceTurnCheck = 0
   #turnStartedAt: number | undefined
@@ -205,9 +210,17 @@ export class Dispatcher {
   #drain(): void {
     this.#isDrainScheduled = false
     for (const lane of this.#lanes) while (lane.queue.size > 0 && this.#hasRoom(lane)) this.#sendNext(lane)
+    if (this.renewals.queue.size > 0) this.#checkOverload()
+    else this.#renewalsQueuedSince = undefined
     if (this.#lanes.some((lane) => lane.queue.size > 0)) return
     this.#backlog?.keepAlive.cancel()
     this.#backlog = undefined
+  }
+
+  #checkOverload(): void {
+    const now = this.clock.now()
+    this.#renewalsQueuedSince ??= now
+    if (now - this.#renewalsQueuedSince >= OVERLOAD_MS) this.acquisitions.queue.first?.request.onOverload?.()
   }
 
   #checkTurn(now: number): void {
