@@ -27,10 +27,20 @@ export const recordChecks: readonly Check[] = [
         assert.ok((await read(context, reader, next)).includes(value), 'the last value must be returned unchanged')
         await context.release(reader, next)
       }
-      for await (const holding of one.list?.(key.namespace, '', context.call) ?? [])
-        assert.fail(`a record must not be listed, but got ${formatValue(holding)}`)
       for (const other of [context.key('A:b'), { namespace: `${key.namespace}:a`, name: 'b' }])
         assert.deepEqual(await read(context, one, await context.hold(one, other)), [], 'two keys share a record')
+    },
+  },
+  {
+    name: 'list: a free key that has a record is not listed',
+    applies: (store) => hasRecords(store) && store.list !== undefined,
+    async run(context) {
+      const store = await context.open()
+      const hold = await context.hold(store, context.key())
+      assert.equal(await write(context, store, hold, 'value'), 'written')
+      await context.release(store, hold)
+      for await (const holding of store.list?.(hold.key.namespace, '', context.call) ?? [])
+        assert.fail(`a record must not be listed, but got ${formatValue(holding)}`)
     },
   },
   {
