@@ -99,17 +99,15 @@ for (const server of [postgres, mysql]) {
     test('the idle timeout frees a pool that nested writes have exhausted', async () => {
       const exhausted = deferred()
       let begun = 0
+      // With equal timeouts, the server could close the other connections while they commit.
       const outer = Array.from({ length: POOL_SIZE }, (_, i) =>
-        server.guard({ resource: `outer ${i}`, idleMs: 2_000 }).write(lease(1n), async () => {
+        server.guard({ resource: `outer ${i}`, idleMs: i === 0 ? 2_000 : 60_000 }).write(lease(1n), async () => {
           if (++begun === POOL_SIZE) exhausted.resolve()
           await exhausted.promise
           await server.guard({ resource: 'inner' }).advance(lease(1n))
         }),
       )
-      const failed = (await Promise.allSettled(outer)).filter(({ status }) => status === 'rejected')
-      assert.ok(failed.length > 0, 'the writes should have blocked each other')
-      for (const each of failed)
-        assert.match(`${(each as PromiseRejectedResult).reason}`, /connection lost during the write/)
+      await Promise.all([assert.rejects(outer[0], /connection lost during the write/), ...outer.slice(1)])
       await server.guard({ resource: 'afterwards' }).advance(lease(1n))
     })
 
