@@ -38,6 +38,22 @@ const FAULTS: readonly (readonly [fault: string, check: string, change: Change])
         right.writeRecord(asHolder(held), record, call).then(() => right.writeRecord(held, record, call)),
     }),
   ],
+  [
+    'lists a record as a lease',
+    'list: a free key that has a record',
+    (right) => {
+      const listed = []
+      return {
+        async writeRecord(held, record, call) {
+          listed.push(await right.inspect(held.key, call))
+          return right.writeRecord(held, record, call)
+        },
+        async *list() {
+          yield* listed
+        },
+      }
+    },
+  ],
   ['keeps the old owner', 'adopt: succeeds for at most one', (right) => ({ adopt: right.renew })],
   [
     'adopts without an owner check',

@@ -52,19 +52,24 @@ test('a burst that takes several TTLs is served within the call limit, and held 
   assert.ok(server.peak <= 3 * 8, `${server.peak} calls in flight`)
 })
 
-for (const [count, isOverloaded] of [
-  [250, false],
-  [2000, true],
-] as const) {
-  test(`${count} leases on a store that can renew 333 ${isOverloaded ? 'warn once' : 'do not warn'}`, async () => {
-    const { env, leases, warnings } = slowServer()
-    const calls = times(count, (i) => settling(leases.acquire(`key ${i}`)))
-    await env.advance(25_000)
-    assert.equal(codesOf(calls).includes('pending'), isOverloaded)
-    assert.ok(calls.every(({ state, value }) => state === 'pending' || value.held))
-    assert.equal(warnings.filter((code) => code === 'HOLDFAST_RENEWAL_OVERLOAD').length, Number(isOverloaded))
-  })
-}
+test('more leases than the store can renew cause one warning, and the held ones survive', async () => {
+  const { env, leases, warnings } = slowServer()
+  const calls = times(2000, (i) => settling(leases.acquire(`key ${i}`)))
+  await env.advance(25_000)
+  assert.deepEqual(codesOf(calls), ['resolved', 'pending'])
+  assert.ok(calls.every(({ state, value }) => state === 'pending' || value.held))
+  assert.equal(warnings.filter((code) => code === 'HOLDFAST_RENEWAL_OVERLOAD').length, 1)
+})
+
+test('brief peaks of renewals cause no overload warning', async () => {
+  const { env, leases, warnings } = slowServer()
+  const held = await env.runUntil(Promise.all(times(50, (i) => leases.acquire(`held ${i}`))))
+  for (const key of ['first', 'second']) {
+    await env.runUntil(Promise.all([...held.map((lease) => lease.renew()), leases.acquire(key)]))
+    await env.advance(11_000)
+  }
+  assert.deepEqual(warnings, [])
+})
 
 test('queued releases go before a later acquisition and do not time out in the queue', async () => {
   const { env, leases } = slowServer()
