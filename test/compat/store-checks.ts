@@ -128,6 +128,8 @@ export function storeChecks(open: OpenStore, { countWaiters }: StoreCheckOptions
 
     check('inspects and lists the lease', ({ first, second, traits }) =>
       first.run('a/b:c', async ({ key, fence }) => {
+        // On MySQL, the released version can miss a new lease until its connection has run another statement.
+        if (order[1] === released) await first.inspect(key)
         const holding = await second.inspect(key)
         assert.equal(holding?.state, 'held')
         // MySQL shows other clients neither the name, the fence nor the label.

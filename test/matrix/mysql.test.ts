@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { connect } from '../../src/connect/index.js'
 import { mysqlHarness } from '../support/mysql/harness.js'
+import { holderStateChecks } from '../support/mysql/holder-states.js'
 import { mysqlServer } from '../support/servers/mariadb.js'
 import { cliSmokeTest, conformanceChecks } from './checks.js'
 
@@ -33,6 +34,7 @@ for (const [flavor, version] of [
       await assert.rejects(logIn(remote, 'allow-public-key-retrieval=no'), /TLS|public.key/)
       await assert.rejects(logIn(remote, '', 'wrong'), /wrong user name or password/)
     })
+    holderStateChecks(server)
     await conformanceChecks(mysqlHarness(flavor, server, { connectTimeoutMs: 20_000 }))
     cliSmokeTest(flavor, `mysql://root@127.0.0.1:${server.port}/test`)
   })

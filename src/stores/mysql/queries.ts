@@ -78,6 +78,11 @@ interface Holder {
  * similar states, such as "waiting for handler commit" and "Waiting for semi-sync ACK".
  */
 const IS_BLOCKED = "state REGEXP '^Waiting for (table|global read lock|backup lock|commit lock|.*metadata lock)'"
+/**
+ * Matches a token update that cannot have returned yet. The statement's text alone is not enough, because it stays in
+ * the process list for a moment after the client has received the response.
+ */
+const IS_ACQUIRING = `info LIKE 'UPDATE ${TABLE}%' AND (state LIKE 'Updating' OR ${IS_BLOCKED})`
 
 /** Finds holders in the process list. Without the PROCESS privilege, another user's connection shows only its ID. */
 export async function describeHolders(session: Executor, locks: readonly LockRef[]): Promise<Map<string, Holder>> {
@@ -86,7 +91,7 @@ export async function describeHolders(session: Executor, locks: readonly LockRef
   const holders = locks.map(({ id }) => holderOf(id)).join(', ')
   // One statement reads both holders and states, because a failed acquisition holds its lock only briefly.
   const { rows } = await session.query({
-    text: `SELECT id AS a, CONCAT(' of ', user, '@', host) AS b, IF(info LIKE 'UPDATE ${TABLE}%', info, '') AS c,
+    text: `SELECT id AS a, CONCAT(' of ', user, '@', host) AS b, IF(${IS_ACQUIRING}, info, '') AS c,
         ${IS_BLOCKED} AS d, CONCAT_WS(',', ${holders}) AS e
       FROM information_schema.processlist WHERE id IN (${holders})`,
   })
