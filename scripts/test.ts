@@ -96,7 +96,8 @@ async function runQueue(): Promise<void> {
 await Promise.all(Array.from({ length: concurrency }, runQueue))
 
 const failures = results.flatMap((result) => result.failures)
-for (const failure of failures) console.log(failure.split('\n')[0])
+// CI services often show only the end of a log, so the summary repeats the start of each error.
+for (const failure of failures) console.log(`\n${failure.split('\n').slice(0, 25).join('\n')}`)
 if (failures.length > 0 && tiers.some((tier) => EXTENDED.includes(tier))) reportMissingPrerequisites()
 const passed = results.reduce((sum, result) => sum + result.passed, 0)
 const skipped = results.flatMap((result) => result.skipped).length
