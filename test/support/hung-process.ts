@@ -25,7 +25,11 @@ const STORES: Record<string, () => Store> = {
 
 const store = STORES[new URL(url).protocol]?.()
 if (!store) throw new Error(`no store for ${url}`)
+// The short timeout below is not meant for connecting to a new server and creating its tables.
+const warmUp = createLeases(store, { ttlMs: 10_000, callTimeoutMs: 5_000 })
+await warmUp.run('warm-up', () => {})
 const leases = createLeases(store, { ttlMs: 5_000, callTimeoutMs: 1_500 })
+await warmUp.close()
 const lease = await leases.acquire('k')
 // The test sends the signal once the link is down. A signal listener alone does not keep the process running.
 const linkDown = once(process, 'SIGUSR2')

@@ -2,12 +2,13 @@
 
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { type EtcdMember, etcdMembers } from '../../../src/cli/torture/servers/etcd.js'
+import { removeDataDirectory } from '../../../src/cli/torture/servers/process.js'
 import type { EtcdOptions } from '../../../src/stores/etcd.js'
 import { type Certificates, makeCertificates } from './certificates.js'
 
@@ -155,7 +156,7 @@ export class EtcdCluster {
   /** Kills all members and deletes their data. Idempotent. */
   async end(): Promise<void> {
     await Promise.all(this.members.map((member) => member.kill()))
-    rmSync(this.#home, { recursive: true, force: true })
+    await removeDataDirectory(this.#home)
   }
 }
 

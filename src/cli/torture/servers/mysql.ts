@@ -9,6 +9,7 @@ import {
   type Launched,
   launch,
   remove,
+  removeDataDirectory,
   runTool,
   temporaryDirectory,
   unprivileged,
@@ -118,6 +119,6 @@ export class MysqlServer {
   async end(): Promise<void> {
     await this.kill()
     this.clock?.close()
-    remove(this.home)
+    await removeDataDirectory(this.home)
   }
 }

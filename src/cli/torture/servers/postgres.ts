@@ -8,7 +8,7 @@ import {
   chownToServer,
   type Launched,
   launch,
-  remove,
+  removeDataDirectory,
   runTool,
   temporaryDirectory,
   unprivileged,
@@ -127,6 +127,6 @@ export class PostgresServer {
   async end(): Promise<void> {
     await this.stopNow()
     this.clock?.close()
-    remove(this.home)
+    await removeDataDirectory(this.home)
   }
 }

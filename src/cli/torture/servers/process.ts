@@ -6,7 +6,7 @@ import { type ChildProcess, execFile, type SpawnOptions, spawn, spawnSync } from
 import { once } from 'node:events'
 import { chownSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { delay, now } from '../time.js'
 
@@ -155,6 +155,13 @@ export function temporaryDirectory(name: string): string {
 export function remove(path: string): void {
   rmSync(path, { recursive: true, force: true, maxRetries: 10 })
   temporaryPaths.delete(path)
+}
+
+/** Like `remove`, but does not block the event loop, on which the proxies of other servers may be running. */
+export async function removeDataDirectory(path: string): Promise<void> {
+  // `fs.rm` would fill the thread pool. If the tool fails, `remove` finishes the work or reports the error.
+  await runTool('rm', ['-rf', '--', resolve(path)]).catch(() => {})
+  remove(path)
 }
 
 /** Ends every launched process and removes every temporary directory. Nothing can be launched afterwards. */

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { systemEnvironment } from '../../../runtime/environment.js'
-import { type Launched, launch, remove, temporaryDirectory, waitUntilReady } from './process.js'
+import { type Launched, launch, removeDataDirectory, temporaryDirectory, waitUntilReady } from './process.js'
 import { findProgram, notInstalled } from './programs.js'
 import type { CertificateSource, Certificates } from './tls.js'
 
@@ -139,7 +139,7 @@ export class ZookeeperServer {
   /** Kills the server and deletes its data. Idempotent. */
   async end(): Promise<void> {
     await this.kill()
-    remove(this.home)
+    await removeDataDirectory(this.home)
   }
 
   #configure(): void {
