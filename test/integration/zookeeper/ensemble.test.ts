@@ -26,19 +26,13 @@ const storeOptions = { servers: `${ensemble.servers}/some/where`, auth, tls }
 const [direct, , proxied] = ensemble.members
 assert.ok(direct && proxied)
 
+const opensSession = async (member: typeof direct) => {
+  await (await rawClient(member, auth)).close()
+  return true
+}
+
 // A cold JVM can take seconds for its first TLS handshake.
-await Promise.all(
-  ensemble.members.map((member) =>
-    until(
-      'the member accepts TLS',
-      () =>
-        rawClient(member, auth)
-          .then((raw) => raw.close())
-          .then(() => true),
-      60_000,
-    ),
-  ),
-)
+await Promise.all(ensemble.members.map((member) => until('the member accepts TLS', () => opensSession(member), 60_000)))
 
 const checks: [string, () => Promise<void>][] = []
 const harness = zookeeperHarness('three members', direct, { ...storeOptions, sessionTimeoutMs: 20_000 })
@@ -114,10 +108,15 @@ test('a holder connected only to a partitioned member loses the lease before the
     kept.map(({ signal }) => signal.reason?.message),
     kept.map(() => undefined),
   )
-  for (const link of ensemble.links) link.heal()
+  for (const link of ensemble.links) {
+    link.heal()
+    // Connections that lost data stay half-open, and ZooKeeper never times out those used for elections.
+    link.cut()
+  }
   await Promise.all(kept.map((each) => each.release()))
   await Promise.all([admin.close(), ...[cutOff, ...others].map((leases) => leases.close().catch(() => {}))])
-  await until('the member rejoins', async () => (await proxied.mode()) === 'follower', 60_000)
+  // The member calls itself a follower until it notices the partition, but a new session needs the leader.
+  await until('the member rejoins', () => opensSession(proxied), 60_000)
 })
 
 test('killing the leader and restarting a member preserves leases and mutual exclusion', async () => {
