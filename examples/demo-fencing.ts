@@ -29,7 +29,7 @@ async function runScenario(guarded: boolean): Promise<number> {
   log('(you)', 'kill -STOP alice: simulates a long garbage collection or a VM migration')
   const bob = teller('bob', '10')
   await bob.waitFor('wrote')
-  alice.signal('SIGCONT')
+  alice.resume()
   log('(you)', 'kill -CONT alice: she resumes with the balance she read earlier')
   await alice.waitFor(guarded ? 'refused' : 'wrote')
   await Promise.all([alice.end(), bob.end()])

@@ -51,7 +51,7 @@ async function pausedPastItsTtl(directory: string): Promise<void> {
   carol.signal('SIGSTOP')
   log('(you)', 'kill -STOP carol: she can no longer renew her lease')
   await dave.waitFor('wrote')
-  carol.signal('SIGCONT')
+  carol.resume()
   log('(you)', 'kill -CONT carol: she resumes her work')
   await carol.waitFor('refused')
   await Promise.all([carol.end(), dave.end()])

@@ -50,8 +50,14 @@ export class Worker {
     }
   }
 
-  signal(signal: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT'): void {
+  signal(signal: 'SIGKILL' | 'SIGSTOP'): void {
     this.#child.kill(signal)
+  }
+
+  /** Continues a stopped worker, and lets it finish its work. */
+  resume(): void {
+    this.#child.kill('SIGCONT')
+    this.#child.send('resume')
   }
 
   async end(): Promise<void> {

@@ -1,4 +1,5 @@
 /** A worker for `demo-fencing.ts`: reads the balance, pauses, and writes the new balance. */
+import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
@@ -20,7 +21,8 @@ if (guarded) guard.advance(lease) // before the first read
 
 const before = balance()
 report('read', { fence: String(lease.fence), balance: String(before) })
-await sleep(500)
+// Alice must not write before the demo has stopped and resumed her.
+await (name === 'alice' ? once(process, 'message') : sleep(500))
 const after = before + Number(amount)
 try {
   if (guarded) guard.write(lease, () => save(after))

@@ -1,4 +1,5 @@
 /** A worker for `demo.ts`: acquires the lease, works, and writes its result through a fencing guard. */
+import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
@@ -27,8 +28,10 @@ report('acquired', { fence: String(lease.fence) })
 lease.signal.addEventListener('abort', () => report('lost'))
 guard.advance(lease)
 
+// The first holder must still be working when the demo interrupts it, however slow the machine is.
+if (name === 'alice' || name === 'carol') await once(process, 'message')
 // Real work should stop when the signal aborts. This worker ignores it, to show the guard rejecting a stale write.
-await sleep(name === 'bob' || name === 'dave' ? 1000 : 3000)
+await sleep(1000)
 
 try {
   guard.write(lease, () => ledger.prepare('INSERT INTO reports VALUES (?)').run(name))
