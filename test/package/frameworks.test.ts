@@ -48,7 +48,8 @@ test('NestJS: a job finishes after SIGTERM, and the next replica continues', asy
       replica.process.kill('SIGTERM')
       const { stdout, stderr } = await replica.ended
       assert.match(stdout, /^ready\n(?:start (\d+)\nend \1\n)+$/)
-      assert.equal(stderr, '')
+      // The cron package warns when the machine is too busy to start a job on time.
+      assert.equal(stderr.replace(/^\[Cron\] Missed execution deadline.*\n/gm, ''), '')
       return fence
     }),
   )
