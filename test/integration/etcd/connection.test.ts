@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { systemEnvironment } from '../../../src/runtime/environment.js'
+import { Connection, HEADER_ONLY } from '../../../src/stores/etcd/client/connection.js'
 import { versionFindings } from '../../../src/stores/etcd/server-info.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
 import { plainClaim } from '../../support/claims.js'
@@ -82,4 +84,29 @@ test('a blocked event loop does not time out a connection attempt', async (t) =>
   const acquired = fixture.store(t).acquire(claimOf('blocked'), call())
   blockEventLoop(5_200)
   assert.equal((await acquired).kind, 'granted')
+})
+
+test('a request that times out just after a slow handshake does not discard the connection', async (t) => {
+  let now = 0
+  const { clock } = systemEnvironment()
+  const steppedClock = { now: () => now, wall: () => now, timer: clock.timer.bind(clock) }
+  const connection = new Connection({ host: '127.0.0.1', port: fixture.cluster.port }, null, null, steppedClock)
+  const keepAlive = setInterval(() => {}, 1_000)
+  t.after(() => {
+    clearInterval(keepAlive)
+    connection.end()
+  })
+  const timeOutAfter = (ms: number) => {
+    const timeout = new AbortController()
+    const response = connection.send(HEADER_ONLY, [Buffer.alloc(0)], timeout.signal)
+    now += ms
+    timeout.abort()
+    return assert.rejects(response, /cancelled/)
+  }
+  now += 400
+  await connection.ready()
+  await timeOutAfter(100)
+  assert.equal(connection.isUsable, true)
+  await timeOutAfter(500)
+  assert.equal(connection.isUsable, false)
 })

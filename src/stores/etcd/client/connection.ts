@@ -45,6 +45,12 @@ export class Connection {
   #isMonitored = false
   #pending = 0
   #stalled = false
+  readonly #openedAt: number
+  /**
+   * Until then, a cancelled request does not mark the connection as stalled. Its caller may have spent most of its
+   * timeout on connecting, and would do so again on every retry.
+   */
+  #newUntil = 0
   #retired = false
   #timer: Timer | undefined
 
@@ -52,6 +58,7 @@ export class Connection {
     this.location = `etcd at ${formatAddress(address)}`
     this.#authenticator = authenticator
     this.#clock = clock
+    this.#openedAt = clock.now()
     const ended = deferred()
     this.ended = ended.promise
     this.#channel = new Channel(address, tls, {
@@ -93,6 +100,8 @@ export class Connection {
       return this.send(HEADER_ONLY, [EMPTY], NEVER_CANCELLED)
     })
     this.clusterId = decodeClusterId(response)
+    const now = this.#clock.now()
+    this.#newUntil = now + (now - this.#openedAt)
   }
 
   #startLogin(): void {
@@ -163,8 +172,8 @@ export class Connection {
       const giveUp = () => {
         isCancelled = true
         // Nothing has arrived since the request was sent, so route later requests to another member.
-        if (receivedCount === this.#channel.receivedCount && this.#clock.now() - sentAt >= MIN_STALL_MS)
-          this.#stalled = true
+        const isOverdue = this.#clock.now() >= Math.max(sentAt + MIN_STALL_MS, this.#newUntil)
+        if (isOverdue && receivedCount === this.#channel.receivedCount) this.#stalled = true
         reject(
           new StoreError(`${this.location}: cancelled while waiting for the response`, 'unknown', {
             cause: signal.reason,
