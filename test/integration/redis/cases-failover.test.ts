@@ -133,7 +133,8 @@ describe('server data loss', { concurrency: true }, () => {
     const next = await acquireSoon(others, 'k')
     assert.ok(next.fence > lease.fence, `${next.fence} after ${lease.fence}`)
     await assert.rejects(lease.renew(), { code: 'ERR_LEASE_LOST' })
-    assert.equal(await waitForLossReason(lease), 'taken')
+    // The reason depends on whether the holder reaches the new primary before its successor does.
+    assert.match(await waitForLossReason(lease), /^(?:missing|taken)$/)
     await sleep(1500)
     assert.equal(await ownerAt(replica, 'k'), next.owner)
     assert.deepEqual(renewalsAfter(events, lease), [])
