@@ -158,7 +158,11 @@ describe('a quorum', { concurrency: 6 }, () => {
     const { leases } = await connectViaProxies(quorum, { ttlMs: 2_000 })
     const held = await leases.acquire('held', { waitMs: 20_000 })
     for (const server of quorum.servers.slice(1)) server.pause()
-    const refusal = assert.rejects(leases.acquire('k', { waitMs: 1_000 }), UNAVAILABLE)
+    const refusal = Promise.all([
+      assert.rejects(leases.acquire('k', { waitMs: 0 }), UNAVAILABLE),
+      // A retry can encounter the partial grant of the previous attempt, and report the key as held.
+      assert.rejects(leases.acquire('retried', { waitMs: 1_000 }), refused),
+    ])
     if (!held.signal.aborted) await once(held.signal, 'abort')
     assert.equal(held.signal.reason.reason, 'expired')
     await refusal

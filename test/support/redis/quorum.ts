@@ -47,7 +47,8 @@ export class RedisQuorum {
 
   /** Like `leases`, but resolves when every member has a vote. */
   async connected(options: LeasesOptions = {}, storeOptions: OpenOptions = {}): Promise<Leases> {
-    return this.#leasesOn(await waitForAllVotes(await this.store(storeOptions)), options)
+    // The servers are known to be reachable, so a slow first response must not end a wait.
+    return this.#leasesOn(await waitForAllVotes(await this.store(storeOptions)), { waitForStore: true, ...options })
   }
 
   #leasesOn(store: Store, options: LeasesOptions): Leases {
