@@ -165,8 +165,8 @@ describe('a locked fence table', () => {
       await Promise.all([...waits, held.release()])
       await until('both waiters have released the key', async () => (await fixture.holderOf('free-key')) === null)
       // A wait for a row lock is indistinguishable from a slow write, so a plain "held" is accepted too.
-      const expected = /^table holdfast_lease_fences is locked|^held$/
       // Just before and after its token update, a connection briefly appears to be a holder.
-      for (const report of reports.filter((each) => !expected.test(each))) assert.match(report, /^connection \d+/)
+      for (const report of reports)
+        assert.match(report, /^table holdfast_lease_fences is locked|^held$|^connection \d+/)
     })
 })

@@ -47,10 +47,10 @@ export class Connection {
   #stalled = false
   readonly #openedAt: number
   /**
-   * Until then, a cancelled request does not mark the connection as stalled. Its caller may have spent most of its
-   * timeout on connecting, and would do so again on every retry.
+   * A new connection has a grace period as long as its setup took, during which a cancelled request does not mark it as
+   * stalled. The caller may have spent most of its timeout on connecting, and would do so again on every retry.
    */
-  #newUntil = 0
+  #graceEndsAt = 0
   #retired = false
   #timer: Timer | undefined
 
@@ -101,7 +101,7 @@ export class Connection {
     })
     this.clusterId = decodeClusterId(response)
     const now = this.#clock.now()
-    this.#newUntil = now + (now - this.#openedAt)
+    this.#graceEndsAt = now + (now - this.#openedAt)
   }
 
   #startLogin(): void {
@@ -172,7 +172,7 @@ export class Connection {
       const giveUp = () => {
         isCancelled = true
         // Nothing has arrived since the request was sent, so route later requests to another member.
-        const isOverdue = this.#clock.now() >= Math.max(sentAt + MIN_STALL_MS, this.#newUntil)
+        const isOverdue = this.#clock.now() >= Math.max(sentAt + MIN_STALL_MS, this.#graceEndsAt)
         if (isOverdue && receivedCount === this.#channel.receivedCount) this.#stalled = true
         reject(
           new StoreError(`${this.location}: cancelled while waiting for the response`, 'unknown', {
