@@ -18,7 +18,7 @@ import { type FileResult, runFile } from './test/run-file.js'
 const TIERS: Readonly<Record<string, string>> = {
   simulation: 'long simulations and mutants',
   package: 'installation and consumer projects',
-  integration: 'Redis, quorums, PostgreSQL, MySQL, etcd, ZooKeeper',
+  integration: 'Redis, quorums, PostgreSQL, MySQL, etcd, ZooKeeper, Kubernetes, MongoDB, DynamoDB',
   compat: 'the released API and stored formats',
   matrix: 'newer versions of Node.js and the servers',
   system: 'terminals, namespaces, cron, systemd, Prometheus',

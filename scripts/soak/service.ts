@@ -21,6 +21,9 @@ const FAULTS_OF = {
   'mysql-table': ['silence', 'open-transaction', 'read-only'],
   etcd: ['silence', 'minority-down'],
   zookeeper: ['silence', 'minority-down'],
+  kubernetes: ['silence'],
+  mongodb: ['silence', 'minority-down'],
+  dynamodb: ['silence'],
 } as const satisfies Partial<Record<Kind, readonly FaultName[]>>
 const LATENCIES = { none: undefined, far: '60ms', uneven: '2ms,30ms,80ms' } as const
 const OPTIONS = {

@@ -1,6 +1,6 @@
 /** The servers and tools that the tiers beyond `npm test` need, and the commands that install them. */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { delimiter, join } from 'node:path'
+import { delimiter, join, resolve } from 'node:path'
 import { isInstalled, TOOLCHAINS, TOOLS_DIRECTORY, type Toolchain } from '../../test/support/toolchains.js'
 
 /** Debian packages, with the commands or files that show that they are installed. */
@@ -46,8 +46,14 @@ const DEBIAN_PACKAGES: Readonly<Record<string, readonly string[]>> = {
   'prometheus-node-exporter': ['prometheus-node-exporter'],
 }
 
-/** Debian installs servers in /usr/sbin, which is not in an ordinary user's PATH. */
-export const SEARCH_PATH = `${process.env.PATH}${delimiter}/usr/sbin`
+/** Adds the directories of servers that are not in an ordinary user's PATH. */
+export const SEARCH_PATH = [
+  process.env.PATH,
+  '/usr/sbin',
+  join(TOOLS_DIRECTORY, 'kubernetes/bin'),
+  join(TOOLS_DIRECTORY, 'mongodb/bin'),
+  resolve('tools/consumers/node_modules/.bin'),
+].join(delimiter)
 
 /** Checks for a command, or for an absolute path in which one directory may be `*`. */
 export function exists(name: string): boolean {

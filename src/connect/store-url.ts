@@ -3,8 +3,11 @@
 import { forAudience } from '../util/message-style.js'
 import { nearest } from '../util/nearest.js'
 import type { StoreAdapter } from './adapter.js'
+import { type DynamodbDescription, dynamodbAdapter } from './dynamodb.js'
 import { type EtcdDescription, etcdAdapter } from './etcd.js'
 import { InputError } from './input-error.js'
+import { type KubernetesDescription, kubernetesAdapter } from './kubernetes.js'
+import { type MongodbDescription, mongodbAdapter } from './mongodb.js'
 import { mysqlAdapter } from './mysql.js'
 import type { MysqlDescription } from './mysql-url.js'
 import type { Parameter } from './parameters.js'
@@ -26,6 +29,9 @@ export type StoreDescription =
   | MysqlDescription
   | EtcdDescription
   | ZookeeperDescription
+  | KubernetesDescription
+  | MongodbDescription
+  | DynamodbDescription
 
 /** `run --no-inherit-store` passes the URL `refuse:` to its command, so that a nested call must specify a store. */
 export type ParsedStoreUrl = StoreDescription | { readonly kind: 'refuse' }
@@ -39,6 +45,9 @@ export const ADAPTERS: Record<StoreDescription['kind'], StoreAdapter<StoreDescri
   mysql: mysqlAdapter,
   etcd: etcdAdapter,
   zookeeper: zookeeperAdapter,
+  kubernetes: kubernetesAdapter,
+  mongodb: mongodbAdapter,
+  dynamodb: dynamodbAdapter,
 }
 
 const adapters = [...new Set(Object.values(ADAPTERS))]

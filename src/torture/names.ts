@@ -12,6 +12,9 @@ export const KINDS = [
   'mysql-table',
   'etcd',
   'zookeeper',
+  'kubernetes',
+  'mongodb',
+  'dynamodb',
 ] as const
 export const WORKLOADS = ['lease', 'election', 'once', 'semaphore'] as const
 /** These run only when they are named. */

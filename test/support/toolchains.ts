@@ -10,6 +10,8 @@ export const TOOLCHAINS = {
   postgres18: { program: 'postgres', packages: ['postgresql=18'] },
   mysql8: { program: 'mysqld', packages: ['mysql-server=8.4', 'mysql-client=8.4'] },
   mysql9: { program: 'mysqld', packages: ['mysql-server=9', 'mysql-client=9'] },
+  kubernetes: { program: 'kube-apiserver', packages: ['kubernetes-server=1.34'] },
+  mongodb: { program: 'mongod', packages: ['mongodb=8'] },
 } as const
 
 export type Toolchain = keyof typeof TOOLCHAINS

@@ -6,6 +6,9 @@ import { remove, temporaryDirectory } from '../servers/process.js'
 import { DURABLE_ARGS } from '../servers/redis.js'
 import { launchEtcd, launchZookeeper } from './consensus.js'
 import type { Deployment } from './deployment.js'
+import { launchDynamodb } from './dynamodb.js'
+import { launchKubernetes } from './kubernetes.js'
+import { launchMongodb } from './mongodb.js'
 import { launchCluster, launchRedis, launchSentinel } from './redis.js'
 import { launchMysql, launchPostgres } from './sql.js'
 
@@ -27,6 +30,9 @@ const LAUNCHERS: Record<Kind, (ttlMs: number, clockFor: typeof faketimeClock) =>
   'mysql-table': (ttlMs, clockFor) => launchMysql(ttlMs, 'table', clockFor),
   etcd: launchEtcd,
   zookeeper: launchZookeeper,
+  kubernetes: launchKubernetes,
+  mongodb: launchMongodb,
+  dynamodb: launchDynamodb,
 }
 
 /** Starts temporary servers. etcd grants no TTL below two seconds. After a failure, call `shutDown()`. */
