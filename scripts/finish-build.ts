@@ -1,10 +1,11 @@
-/** Runs after compilation: removes stale output, then builds the CLI bundle, CommonJS files and manual page. */
+/** Runs after compilation: removes stale output, then builds the bundles, CommonJS files and manual page. */
 import { chmodSync, existsSync, readdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { renderManualPage } from '../src/cli/parser/man.js'
 import { bundle } from './bundle.js'
 import { buildCommonJs } from './commonjs.js'
+import { buildLibrary } from './library.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 
@@ -29,6 +30,6 @@ const { bin, man, version } = JSON.parse(readFileSync(join(root, 'package.json')
 }
 
 sweep('.')
-await Promise.all([bundle(root), buildCommonJs(root)])
+await Promise.all([bundle(root), buildLibrary(root), buildCommonJs(root)])
 for (const file of Object.values(bin)) chmodSync(join(root, file), 0o755)
 writeFileSync(join(root, man), renderManualPage(version))

@@ -14,7 +14,7 @@ export function installedDriver(name: string, minMajor: number, minMinor = 0): u
   return major > minMajor || (major === minMajor && minor >= minMinor) ? loadOptionalModule(name) : undefined
 }
 
-/** The path is valid from `dist/src/runtime`, `dist/cjs/runtime` and the CLI bundle; see `scripts/bundle.ts`. */
+/** The path is valid from `dist/src/runtime`, `dist/cjs/runtime` and both directories in `dist/bundle`. */
 export function bundledDriver(name: (typeof BUNDLED_DRIVERS)[number]): unknown {
   const manifest = loadOptionalModule('../../../package.json') as { name?: string } | undefined
   // In an application's bundle, the same relative path would lead to an unrelated directory.

@@ -15,7 +15,10 @@ async function memoryLeases(version: Version) {
 
 test('run-time exports and default options', () =>
   assertPreserved(/redisStore: function/, async (version) => {
-    const facts = Object.entries((await version.load('.')).DEFAULTS).map(([name, value]) => `${name} = ${value}`)
+    const ttls = [1, 100, 1_001, 10_000, 29_999, 3_600_000]
+    const facts = Object.entries((await version.load('.')).DEFAULTS).map(
+      ([name, value]) => `${name} = ${typeof value === 'function' ? ttls.map((ttlMs) => value(ttlMs)) : value}`,
+    )
     for (const subpath of version.subpaths) {
       const module = await import(pathToFileURL(version.resolve(subpath)).href)
       for (const [name, value] of Object.entries(module)) facts.push(`${subpath} ${name}: ${typeof value}`)

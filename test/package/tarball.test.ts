@@ -74,6 +74,7 @@ describe('the tarball', () => {
       /^(?:package\.json|README\.md|CHANGELOG\.md|LICENSE|docs\/.+\.(?:md|png|svg)|examples\/.+)$/,
       /^dist\/(?:src|cjs)\/(?!cli\/).+\.(?:c?js|d\.m?ts)$/,
       /^dist\/(?:cjs|bundle\/cli)\/package\.json$/,
+      /^dist\/bundle\/lib\/[\w-]+\.js$/,
       /^dist\/bundle\/cli\/report\/page\.(?:js|css)$/,
       /^dist\/bundle\/cli\/(?:[\w-]*main\.js|drivers\/\w+\.js|holdfast\.1|THIRD-PARTY-LICENSES\.txt)$/,
     ]
@@ -124,6 +125,9 @@ describe('import and require in one program', () => {
 
   test('B023: Node.js loads one copy of every subpath', () =>
     check(`${forEachSubpath} assert.deepEqual({ ...require(name) }, { ...(await import(name)) })`))
+
+  test('Node.js loads the merged modules', () =>
+    check(`${forEachSubpath} assert.match(require.resolve(name), /bundle.lib/)`))
 
   test('the CommonJS build has the same exports', () =>
     check(
