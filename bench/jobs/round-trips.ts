@@ -1,0 +1,58 @@
+/** The client of the round-trips benchmark. It reports the shortest time of each operation. */
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createLeases, type Leases } from '../../src/index.js'
+import { openWorkerStore } from '../../src/torture/worker/holdfast-client.js'
+import type { Instruction, WorkerConfig } from '../../src/torture/worker/protocol.js'
+import { redirectSockets } from '../../src/torture/worker/redirect.js'
+import { errorMessage } from '../../src/util/error-message.js'
+
+export type Timings = Partial<Record<'lease' | 'once' | 'historyStart' | 'history' | 'first', number>>
+export type Report = Timings | { readonly error: string }
+
+const TRIES = 3
+/** Lets the background requests of the previous operation finish. */
+const IDLE_MS = 300
+
+async function measure(config: WorkerConfig): Promise<Timings> {
+  const { ttlMs, namespace } = config
+  const open = async () =>
+    createLeases(await openWorkerStore(config), { namespace, ttlMs, callTimeoutMs: ttlMs / 2, onWarning() {} })
+  let slot = 0
+  const runOnce = async (leases: Leases, key: string, history: boolean, work = () => {}) => {
+    const result = await leases.once(key, { slot: `${slot++}`, history }, work)
+    if (!result.ran) throw new Error(`once() was skipped: ${result.reason}`)
+  }
+  const best: Timings = {}
+  let began = 0
+  const note = (name: keyof Timings) => {
+    best[name] = Math.min(best[name] ?? Infinity, performance.now() - began)
+  }
+  const time = async (name: keyof Timings, operation: () => Promise<unknown>) => {
+    await sleep(IDLE_MS)
+    began = performance.now()
+    await operation()
+    note(name)
+  }
+
+  const leases = await open()
+  // Creates the schema and the records, and waits out a new server's grace period.
+  await leases.run('lease', { waitMs: 60_000 }, () => {})
+  await runOnce(leases, 'once', false)
+  await runOnce(leases, 'history', true)
+  for (let tries = 0; tries < TRIES; tries++) {
+    await time('lease', () => leases.run('lease', () => {}))
+    await time('once', () => runOnce(leases, 'once', false))
+    await time('history', () => runOnce(leases, 'history', true, () => note('historyStart')))
+    const fresh = await open()
+    await time('first', () => fresh.run('lease', () => {}))
+    await fresh.close()
+  }
+  await leases.close()
+  return best
+}
+
+const [{ config, proxyPort }] = (await once(process, 'message')) as [Extract<Instruction, { type: 'start' }>]
+process.on('disconnect', () => process.exit())
+redirectSockets(proxyPort)
+process.send?.(await measure(config).catch((error): Report => ({ error: errorMessage(error) })))

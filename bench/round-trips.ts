@@ -1,0 +1,75 @@
+import { launchDeployment } from '../src/torture/deployments/launch.js'
+import { KINDS, type Kind } from '../src/torture/names.js'
+import { shutDown } from '../src/torture/servers/process.js'
+import { WorkerProcess } from '../src/torture/worker-process.js'
+import { errorMessage } from '../src/util/error-message.js'
+import type { Report, Timings } from './jobs/round-trips.js'
+import { table } from './support/table.js'
+
+export const summary = 'round trips of a lease, once() and the first lease, on an idle client: [KIND...]'
+
+const ROUND_TRIP_MS = 100
+const TTL_MS = 5_000
+/** The clients mostly wait, so several can run at once. */
+const LANES = 4
+const NETWORK_KINDS: readonly Kind[] = KINDS.filter((kind) => kind !== 'sqlite')
+const COLUMNS: Record<keyof Timings, string> = {
+  lease: 'Lease',
+  once: '`once()`, no history',
+  historyStart: '`once()`, until the work starts',
+  history: '`once()`, until it returns',
+  first: 'First lease',
+}
+
+export async function run(args: readonly string[]): Promise<void> {
+  const unknown = args.find((name) => !NETWORK_KINDS.includes(name as Kind))
+  if (unknown) throw new Error(`unknown kind ${JSON.stringify(unknown)}. Valid names: ${NETWORK_KINDS.join(', ')}`)
+  const kinds = args.length > 0 ? (args as Kind[]) : NETWORK_KINDS
+  const results = new Map<Kind, Timings>()
+  const queue = kinds.values()
+  const lane = async () => {
+    for (const kind of queue) {
+      try {
+        results.set(kind, await measure(kind))
+      } catch (error) {
+        console.error(`${kind}: ${errorMessage(error)}`)
+        process.exitCode = 1
+      }
+    }
+  }
+  await Promise.all(Array.from({ length: LANES }, lane))
+  await shutDown()
+  // Local work only adds time, so rounding down is exact while that work takes less than a round trip.
+  const cell = (ms?: number) => (ms === undefined ? '-' : `${Math.floor(ms / ROUND_TRIP_MS)}`)
+  const columns = Object.keys(COLUMNS) as (keyof Timings)[]
+  const rows = kinds.map((kind) => [kind, ...columns.map((column) => cell(results.get(kind)?.[column]))])
+  console.log(`Round trips on an idle client, through a relay with a ${ROUND_TRIP_MS} ms round trip.`)
+  console.log("The first lease includes connecting, but not TCP's handshake.\n")
+  console.log(table(['Store', ...Object.values(COLUMNS)], rows))
+}
+
+/** Runs the client in a process whose connections all pass through the relay, including those that it discovers. */
+async function measure(kind: Kind): Promise<Timings> {
+  const deployment = await launchDeployment(kind, TTL_MS, () => undefined)
+  let worker: Promise<WorkerProcess> | undefined
+  try {
+    const report = await new Promise<Report>((resolve, reject) => {
+      worker = WorkerProcess.start({
+        index: 0,
+        program: new URL('jobs/round-trips.js', import.meta.url),
+        args: [],
+        config: { urls: deployment.urls, ttlMs: TTL_MS, namespace: 'bench', label: 'bench', isService: true },
+        latencyMs: ROUND_TRIP_MS,
+        route: (destination) => destination,
+        onEvent: (_worker, event) => resolve(event as unknown as Report),
+        onExit: (_worker, status) => reject(new Error(`the client ended with ${status}`)),
+      })
+      worker.catch(reject)
+    })
+    if ('error' in report) throw new Error(report.error)
+    return report
+  } finally {
+    await worker?.then((each) => Promise.all([each.kill(0), each.proxy.close()]))
+    await deployment.end()
+  }
+}
