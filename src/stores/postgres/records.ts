@@ -1,7 +1,7 @@
 /** The record table, for both kinds of lease. */
 import type { Key } from '../../store.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
-import type { PageRequest, RecordPage, RecordTable, RecordWrite } from '../shared/record-table.js'
+import type { PageRequest, RecordPage, RecordRef, RecordTable, RecordWrite } from '../shared/record-table.js'
 import { TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { Executor } from '../sql-session/operations.js'
 import { lockOf } from './keys.js'
@@ -9,20 +9,23 @@ import { OWN_LOCKS } from './queries.js'
 import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
 import { fromHex, rowId, toColumns, toHex, type Values } from './table/encoding.js'
 import { DURABLE, fromNow, ID_LIST, NOW, requests, XID } from './table/statements.js'
-import { RECORD_TABLES, type StatementRunner, Tables } from './table/tables.js'
+import { isTableMissing, RECORD_TABLES, type StatementRunner, Tables } from './table/tables.js'
 
-/** How a write proves that its lease is held. */
+/** How a statement proves that its lease is held. */
 export interface Ownership {
   /** The names of the values that `valuesOf` returns. */
   readonly columns: readonly string[]
-  valuesOf(request: RecordWrite): Values
+  valuesOf(request: RecordRef): Values
   /** Builds a query for the rows of the FROM item `requests` whose leases are held. */
   filter(requests: string): string
+  /** Like `filter`, but the keys cannot change hands until the commit. */
+  lock(requests: string): string
   /** Proves the commit, if the connection may be inside a transaction. */
   confirm?(xid: string): Promise<void>
 }
 
 export class PostgresRecords implements RecordTable {
+  readonly provesWrites = true
   readonly #tables: Tables
   readonly #name: string
   readonly #ownership: Ownership
@@ -35,6 +38,21 @@ export class PostgresRecords implements RecordTable {
 
   read(keys: readonly Key[]): Promise<string[][]> {
     return this.#select(keys, 'runOrCreate')
+  }
+
+  async readHeld(batch: readonly RecordRef[]): Promise<(string[] | null)[]> {
+    const { columns, valuesOf, filter } = this.#ownership
+    const rows = await this.#tables
+      .runOrCreate<[position: number, value: string | null]>(
+        `select json_build_array(i, (
+          select encode(value, 'hex') from ${this.#name} where id = owned.id and expires_at > ${NOW}
+        ))::text as result from (${filter(requests(...columns))}) owned`,
+        toColumns(batch.map((each) => [rowId(each.key), ...valuesOf(each)])),
+      )
+      // Without a lease table, no lease is held.
+      .catch((error: unknown) => (isTableMissing(error) ? [] : Promise.reject(error)))
+    const values = new Map(rows.map(([position, value]) => [position - 1, value === null ? [] : [fromHex(value)]]))
+    return batch.map((_, i) => values.get(i) ?? null)
   }
 
   peek(keys: readonly Key[]): Promise<string[][]> {
@@ -72,11 +90,11 @@ export class PostgresRecords implements RecordTable {
   }
 
   async write(batch: readonly RecordWrite[]): Promise<boolean[]> {
-    const { columns, valuesOf, filter, confirm } = this.#ownership
+    const { columns, valuesOf, lock, confirm } = this.#ownership
     const rows = await this.#tables.runOrCreate<[id: string, xid: string]>(
       `insert into ${this.#name} (id, value, expires_at)
       select id, decode(coalesce(value, ''), 'hex'), ${fromNow('ms')}
-      from (${filter(requests('value', 'ms', ...columns))}) owned
+      from (${lock(requests('value', 'ms', ...columns))}) owned
       on conflict (id) do update set value = excluded.value, expires_at = excluded.expires_at
       returning json_build_array(encode(id, 'hex'), ${XID}, ${DURABLE})::text as result`,
       toColumns(batch.map((each) => [rowId(each.key), toHex(each.value), each.retainMs, ...valuesOf(each)])),
@@ -95,11 +113,15 @@ export class PostgresRecords implements RecordTable {
   }
 }
 
-/** A statement that a pooler routes to another backend finds no lock there, and writes nothing. */
+/** A statement that a pooler routes to another backend finds nothing, even if that backend has the lock. */
+const heldBySession = (from: string): string =>
+  `select * from ${from} where pid::int = pg_backend_pid() and (lock_id::bigint in (${OWN_LOCKS})) is true`
+
 const SESSION_OWNERSHIP: Ownership = {
-  columns: ['lock_id'],
-  valuesOf: ({ key }) => [lockOf(key).id],
-  filter: (from) => `select * from ${from} where (lock_id::bigint in (${OWN_LOCKS})) is true`,
+  columns: ['lock_id', 'pid'],
+  valuesOf: ({ key, sessionId = 0 }) => [lockOf(key).id, sessionId],
+  filter: heldBySession,
+  lock: heldBySession,
 }
 
 export const sessionRunner = (session: Executor): StatementRunner => ({

@@ -2,7 +2,12 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { HeldRef, Key, KeyRecord } from '../../store.js'
 
-export type RecordWrite = HeldRef & KeyRecord
+export interface RecordRef extends HeldRef {
+  /** For a session lock, the server's ID of the session that took it. */
+  readonly sessionId?: number
+}
+
+export type RecordWrite = RecordRef & KeyRecord
 
 export interface PageRequest {
   readonly valuePrefix: string
@@ -22,6 +27,10 @@ export interface RecordPage {
 export interface RecordTable {
   /** Returns zero or one value for each key. The caller checks ownership afterwards. */
   read(keys: readonly Key[]): Promise<string[][]>
+  /** Like `read`, but the same statement checks ownership. Returns `null` for a lease that it does not find held. */
+  readHeld?(batch: readonly RecordRef[]): Promise<(string[] | null)[]>
+  /** Whether `true` from `write` proves that the lease was held. Otherwise the caller checks ownership afterwards. */
+  readonly provesWrites?: boolean
   /**
    * Durably writes each record whose lease is held, and keeps the key from changing hands until the commit. Returns
    * whether the value is stored. The keys must be distinct.

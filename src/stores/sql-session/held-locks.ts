@@ -79,6 +79,11 @@ export class HeldLocks {
     return held?.owner === owner ? held : undefined
   }
 
+  /** Returns whether the lock has been neither lost nor given up. */
+  isCurrent(held: HeldLock): boolean {
+    return this.at(held.lock) === held && !held.releasing
+  }
+
   get size(): number {
     return this.#byLock.size
   }
@@ -247,7 +252,7 @@ export class LockManager {
     // A lock stays in the table until its release has ended, which could otherwise free the next owner's lock.
     if (!isHeld && !held.releasing) this.#heldLocks.lose(held, 'missing')
     // If the lease expired during the check, its release has already been requested.
-    if (this.#heldLocks.at(lock) !== held || held.releasing) return false
+    if (!this.#heldLocks.isCurrent(held)) return false
     this.#heldLocks.extend(held, now + ttlMs)
     return true
   }

@@ -1,6 +1,6 @@
 import { StoreError } from '../../errors.js'
 import { type Clock, sleep } from '../../runtime/environment.js'
-import type { Cancellation, Key } from '../../store.js'
+import type { Cancellation, HeldRef, Key } from '../../store.js'
 import type { Warn } from '../../util/warnings.js'
 import { keyId } from '../shared/key-id.js'
 import { Pruner } from '../shared/pruner.js'
@@ -9,6 +9,7 @@ import {
   MAX_RECORD_BATCH,
   type PageRequest,
   type RecordPage,
+  type RecordRef,
   type RecordTable,
   type RecordWrite,
 } from '../shared/record-table.js'
@@ -21,12 +22,19 @@ import type { Session } from './session.js'
 const BATCH_SIZES = [MAX_RECORD_BATCH, 7, 1, 1]
 const RETRY_PAUSE_MS = 100
 
+/** The result of a read or write. Unless its statement has proved ownership, the lock must be checked afterwards. */
+export interface RecordResult<T> {
+  /** `null` if the statement did not find the lock held. */
+  readonly value: T | null
+  readonly isProven: boolean
+}
+
 /** Reads and writes records on the session that holds the lock. The server ends a write before it frees the lock. */
 export class SessionRecords {
   readonly #backend: Backend
   readonly #clock: Clock
   readonly #pruner: Pruner
-  readonly #reads = this.#attempts((table, keys: readonly Key[]) => table.read(keys))
+  readonly #reads = this.#attempts(readAll)
   readonly #writes = this.#attempts(writeDistinct)
   readonly #peeks = this.#attempts(
     (table, keys: readonly Key[]) => table.peek(keys),
@@ -46,8 +54,8 @@ export class SessionRecords {
     this.#pruner = new Pruner('records', clock, warn)
   }
 
-  read({ session, key }: HeldLock, signal: Cancellation): Promise<string[]> {
-    return this.#retry(session, this.#reads, key, signal)
+  read({ session }: HeldLock, ref: HeldRef, signal: Cancellation): Promise<RecordResult<string[]>> {
+    return this.#retry(session, this.#reads, { ...ref, sessionId: session.server.pid }, signal)
   }
 
   peek(session: Session, key: Key, signal: Cancellation): Promise<string[]> {
@@ -58,14 +66,14 @@ export class SessionRecords {
     return this.#retry(session, this.#pages, request, signal)
   }
 
-  /** Returns whether the value is stored. */
-  async write(held: HeldLock, request: RecordWrite, signal: Cancellation): Promise<boolean> {
-    const pending = this.#retry(held.session, this.#writes, request, signal)
+  async write(held: HeldLock, request: RecordWrite, signal: Cancellation): Promise<RecordResult<true>> {
+    const { session } = held
+    const pending = this.#retry(session, this.#writes, { ...request, sessionId: session.server.pid }, signal)
     // The release must wait, because the server cannot tell this owner from the session's next one.
     held.settled = Promise.allSettled([held.settled, pending])
-    if (!(await pending)) return false
-    this.#pruner.onWrite((limit) => this.#backend.records(held.session).prune(limit))
-    return true
+    const result = await pending
+    if (result.value) this.#pruner.onWrite((limit) => this.#backend.records(session).prune(limit))
+    return result
   }
 
   finish(): Promise<void> {
@@ -108,9 +116,16 @@ export class SessionRecords {
   }
 }
 
-async function writeDistinct(table: RecordTable, requests: readonly RecordWrite[]): Promise<boolean[]> {
+async function readAll(table: RecordTable, refs: readonly RecordRef[]): Promise<RecordResult<string[]>[]> {
+  const values = await (table.readHeld?.(refs) ?? table.read(refs.map(({ key }) => key)))
+  return values.map((value) => ({ value, isProven: value !== null && table.readHeld !== undefined }))
+}
+
+async function writeDistinct(table: RecordTable, requests: readonly RecordWrite[]): Promise<RecordResult<true>[]> {
   const distinct = [...new Map(requests.map((request) => [keyId(request.key), request])).values()]
   const results = await table.write(distinct)
   const stored = new Set(distinct.filter((_, i) => results[i]).map(({ key }) => keyId(key)))
-  return requests.map(({ key }) => stored.has(keyId(key)))
+  return requests.map(({ key }) =>
+    stored.has(keyId(key)) ? { value: true, isProven: table.provesWrites === true } : { value: null, isProven: false },
+  )
 }

@@ -41,6 +41,8 @@ import { type FirstLease, SessionManager } from './session-manager.js'
 
 type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 
+const MISSING: Lost = { kind: 'lost', reason: 'missing' }
+
 /** The database-specific parts of a `SessionStore`. */
 export interface SessionStoreParts {
   readonly backend: Backend
@@ -170,8 +172,8 @@ export class SessionStore implements Store {
     const signal = cancellationOf(call)
     const held = this.#findHeld(ref, signal)
     if ('reason' in held) return held
-    const values = await awaitResponse(this.#records.read(held, signal), signal)
-    return (await this.#detectLoss(held, signal)) ?? { kind: 'read', values }
+    const { value: values, isProven } = await awaitResponse(this.#records.read(held, ref, signal), signal)
+    return (await this.#detectLoss(held, isProven, signal)) ?? (values ? { kind: 'read', values } : MISSING)
   }
 
   async writeRecord(ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
@@ -179,9 +181,9 @@ export class SessionStore implements Store {
     const held = this.#findHeld(ref, signal)
     if ('reason' in held) return held
     try {
-      const isStored = await awaitResponse(this.#records.write(held, { ...ref, ...record }, signal), signal)
-      if (!isStored) return { kind: 'lost', reason: 'missing' }
-      return (await this.#detectLoss(held, signal)) ?? { kind: 'written' }
+      const written = await awaitResponse(this.#records.write(held, { ...ref, ...record }, signal), signal)
+      if (!written.value) return MISSING
+      return (await this.#detectLoss(held, written.isProven, signal)) ?? { kind: 'written' }
     } catch (cause) {
       // The statement that failed may have followed the write.
       throw cause instanceof StoreError ? new StoreError(cause.message, 'unknown', { cause }) : cause
@@ -200,9 +202,9 @@ export class SessionStore implements Store {
     )
   }
 
-  /** Asks the server whether the lock is still held, without extending the lease. */
-  async #detectLoss(held: HeldLock, signal: Cancellation): Promise<Lost | null> {
-    if (await this.#locks.confirm(held, 0, signal)) return null
+  /** Asks the server whether the lock is still held, unless it has just proved that. Does not extend the lease. */
+  async #detectLoss(held: HeldLock, isProven: boolean, signal: Cancellation): Promise<Lost | null> {
+    if (isProven ? this.#heldLocks.isCurrent(held) : await this.#locks.confirm(held, 0, signal)) return null
     return { kind: 'lost', reason: this.#heldLocks.reasonFor(held, held.lock) }
   }
 

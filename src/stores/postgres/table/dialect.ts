@@ -77,7 +77,8 @@ export class PostgresTableDialect implements TableDialect {
     return new PostgresRecords(new Tables(this.#executor, this.#tables.schema, RECORD_TABLES), {
       columns: ['owner', 'fence'],
       valuesOf: ({ owner, fence }) => [sha256(owner), fence],
-      filter: this.#sql.lockOwned,
+      filter: this.#sql.owned,
+      lock: this.#sql.lockOwned,
       confirm: (xid) => this.#executor.confirm(xid),
     })
   }

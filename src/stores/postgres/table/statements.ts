@@ -160,6 +160,7 @@ export function tableStatements(schema: string) {
     reserve: reserve(leases),
     renew: renew(leases),
     transfer: transfer(leases),
+    owned: (from: string) => `select r.* from ${from}, ${lookUp(leases)} where ${isLive} and ${OUTCOME} = 'held'`,
     lockOwned: (from: string) => `select * from (${lockLive(leases, from)}) live where outcome = 'held'`,
     check: `select json_build_array(i, ${OUTCOME})::text as result
       from ${requests('owner', 'fence')}, ${lookUp(leases)} where ${isLive}`,

@@ -33,7 +33,7 @@ const EXISTING = `select json_build_object(
   'secured', ${securedTables("string_to_array($2::text, ',')")}
 )::text as result`
 
-const isTableMissing = (error: unknown): boolean =>
+export const isTableMissing = (error: unknown): boolean =>
   [SQLSTATE.undefinedTable, SQLSTATE.invalidSchemaName].includes(codeOf(error))
 
 export type StatementRunner = Pick<TableExecutor, 'run'>
