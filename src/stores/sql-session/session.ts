@@ -1,6 +1,7 @@
 import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation } from '../../store.js'
+import { HISTORY_SUFFIX } from '../../util/history-suffix.js'
 import { Channel } from './channel.js'
 import type { Dialect, DriverConnection, QueryResult, Statement } from './driver.js'
 import type { Executor, LockOperations, Operation } from './operations.js'
@@ -170,9 +171,12 @@ export class Session implements Executor {
     return this.#shortestTtlMs
   }
 
-  /** Names the session after its latest lease, unless the application has named it. */
+  /**
+   * Names the session after its latest lease, unless the application has named it. The lease on a job's history does
+   * not count, because other clients would then show its label as that of the job's holder.
+   */
   setLabel(label = 'holdfast'): void {
-    if (label === this.#label || this.#server?.isNamed) return
+    if (label === this.#label || label === HISTORY_SUFFIX || this.#server?.isNamed) return
     this.#label = label
     this.#configure()
   }
