@@ -1,7 +1,23 @@
 import type { StoreAdapter } from './adapter.js'
+import { InputError } from './input-error.js'
+import { describe, formatMongodbUrl, type MongodbDescription, PARAMETERS, parseMongodbUrl } from './mongodb-url.js'
 
-export interface MongodbDescription {
-  readonly kind: 'mongodb'
+export type { MongodbDescription }
+
+export const mongodbAdapter: StoreAdapter<MongodbDescription> = {
+  schemes: { mongodb: (url) => parseMongodbUrl(url, false), 'mongodb+srv': (url) => parseMongodbUrl(url, true) },
+  parameters: PARAMETERS,
+  endsWithName: /^mongodb.*[?&]holdfast-collection=[^&]*$/i,
+  mistakes: [[/^mongo:/i, 'for MongoDB write mongodb://']],
+  restartGrace: false,
+  usesDriver: true,
+  format: formatMongodbUrl,
+  describe,
+  async open(store) {
+    const { openMongodb } = await import('./mongodb-client.js')
+    return openMongodb(store)
+  },
+  quorumMember(store) {
+    throw new InputError(`${describe(store)} cannot be a quorum member; list the members of a replica set in one URL`)
+  },
 }
-
-export const mongodbAdapter = { schemes: {} } as unknown as StoreAdapter<MongodbDescription>

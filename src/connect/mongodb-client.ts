@@ -1,0 +1,105 @@
+/** Opens a store on a client of its own, for a `mongodb://` URL. */
+import type { MongoClient, TopologyDescription } from 'mongodb'
+import { StoreError } from '../errors.js'
+import { systemEnvironment } from '../runtime/environment.js'
+import type { Store } from '../store.js'
+import { casStore } from '../stores/cas.js'
+import { DEFAULT_COLLECTION, mongodbBackend } from '../stores/mongodb/backend.js'
+import type { MongodbDatabase } from '../stores/mongodb/commands.js'
+import { resultWithin } from '../stores/shared/within.js'
+import { errorMessage } from '../util/error-message.js'
+import { installedDriver } from './drivers.js'
+import { withCleanup } from './extend-store.js'
+import { InputError } from './input-error.js'
+import { describe, formatMongodbUrl, type MongodbDescription, secretsOf } from './mongodb-url.js'
+import { redactText } from './redact.js'
+
+/**
+ * With its own defaults, the driver takes 40 s to notice a silent server, and two unanswered handshakes keep it from
+ * opening any connection for 30 s.
+ */
+const DEFAULTS = {
+  appName: 'holdfast',
+  connectTimeoutMS: 5_000,
+  heartbeatFrequencyMS: 2_000,
+  serverSelectionTimeoutMS: 15_000,
+  maxConnecting: 32,
+}
+const CLOSE_TIMEOUT_MS = 500
+
+function createClient(description: MongodbDescription, location: string): MongoClient {
+  // Earlier versions cannot abort a command.
+  const driver = installedDriver('mongodb', 6, 13) as { MongoClient: typeof MongoClient } | undefined
+  if (!driver)
+    throw new StoreError(
+      `${location} needs the mongodb package, 6.13 or later; run "npm install mongodb" where holdfast is installed ` +
+        '(with -g if holdfast is global)',
+      'none',
+    )
+  const given = Object.keys(description.driverParameters).map((name) => name.toLowerCase())
+  const defaults = Object.entries(DEFAULTS).filter(([name]) => !given.includes(name.toLowerCase()))
+  try {
+    return new driver.MongoClient(formatMongodbUrl({ ...description, parameters: {} }), Object.fromEntries(defaults))
+  } catch (error) {
+    // The driver's error may quote a value, so it is not kept as the cause.
+    const reason = secretsOf(description).reduce((text, secret) => text.replaceAll(secret, '***'), errorMessage(error))
+    throw new InputError(`invalid URL for ${location}: ${redactText(reason)}`)
+  }
+}
+
+/** Connects on demand, and fails a command as soon as every server has refused, where the driver would keep waiting. */
+function connectingDatabase(client: MongoClient, databaseName: string): MongodbDatabase {
+  const db = client.db(databaseName)
+  const pending = new Set<(reason: unknown) => void>()
+  let topology: TopologyDescription | undefined
+  client.on('topologyDescriptionChanged', ({ newDescription }) => {
+    topology = newDescription
+  })
+  client.on('serverHeartbeatFailed', ({ connectionId, failure }) => {
+    const servers = [...(topology?.servers.values() ?? [])]
+    if (!servers.every(({ address, error }) => error || address === connectionId)) return
+    const error = Object.assign(new Error(`no server is reachable: ${errorMessage(failure)}`, { cause: failure }), {
+      name: 'MongoServerSelectionError',
+    })
+    for (const fail of pending) fail(error)
+  })
+  return {
+    databaseName,
+    command: (command, options) =>
+      new Promise((resolve, reject) => {
+        const controller = new AbortController()
+        const { signal } = controller
+        const abort = () => fail(options.signal.reason)
+        const finish = () => {
+          pending.delete(fail)
+          options.signal.removeEventListener('abort', abort)
+        }
+        const fail = (reason: unknown) => {
+          finish()
+          reject(reason)
+          controller.abort()
+        }
+        options.signal.throwIfAborted()
+        options.signal.addEventListener('abort', abort)
+        pending.add(fail)
+        // The driver connects by itself only once, even if that attempt fails.
+        const reply = client
+          .connect()
+          .then(() => db.command(command as Record<string, unknown>, { ...options, signal }))
+        reply.finally(finish).then(resolve, reject)
+      }),
+  }
+}
+
+export function openMongodb(description: MongodbDescription): Store {
+  const location = describe(description)
+  const { collection = DEFAULT_COLLECTION, maxClockSkewMs } = description.parameters
+  const { clock } = systemEnvironment()
+  const client = createClient(description, location)
+  const backend = mongodbBackend(connectingDatabase(client, description.database), collection, location, clock)
+  return withCleanup(casStore(backend, { maxClockSkewMs }), async () => {
+    // A connection attempt that is still resolving names or reading files would outlive the close.
+    client.on('topologyOpening', () => queueMicrotask(() => void client.close().catch(() => {})))
+    await resultWithin(clock, CLOSE_TIMEOUT_MS, client.close())
+  })
+}

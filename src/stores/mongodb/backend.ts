@@ -1,0 +1,144 @@
+/** One document per key, as described in `docs/internals/formats/mongodb.md`. */
+import type { Clock } from '../../runtime/environment.js'
+import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+import * as check from '../../util/validate.js'
+import { StoreWarnings } from '../../util/warnings.js'
+import type { CasBackend, CasRead } from '../cas/backend.js'
+import { keyHash, sha256 } from '../cas/entry.js'
+import { resultWithin } from '../shared/within.js'
+import { findProblems, hasTtlIndex, indexAdvice, TTL_INDEX } from './checks.js'
+import { CODES, Commands, codeOf, type MongodbDatabase } from './commands.js'
+
+export const DEFAULT_COLLECTION = 'holdfast_leases'
+/** The timeout frees the server's thread if no majority can be reached. The outcome is then unknown. */
+const WRITE_CONCERN = { w: 'majority', j: true, wtimeout: 30_000 }
+const INDEX = { timeoutMs: 30_000, finishMs: 1_000 }
+const PAGE_SIZE = 5_000
+
+interface Entry {
+  readonly _id: string
+  readonly version: string
+  readonly value: string
+}
+
+interface Timestamp {
+  greaterThan(other: Timestamp): boolean
+}
+
+interface Reply<Row> {
+  readonly cursor: { readonly firstBatch: readonly Row[] }
+  readonly n: number
+  readonly writeErrors?: readonly { readonly code: number; readonly errmsg: string }[]
+  /** Absent on a standalone server. */
+  readonly operationTime?: Timestamp
+}
+
+export function mongodbBackend(
+  db: MongodbDatabase,
+  collection: string,
+  location: string,
+  clock: Clock,
+): CasBackend<string> {
+  check.text('collection', collection, 200)
+  if (/[$\0]|^system\.|^\./.test(collection))
+    throw new RangeError(
+      `the collection name ${JSON.stringify(collection)} contains $ or NUL, or begins with . or system.`,
+    )
+  const commands = new Commands(db, location, clock)
+  const warnings = new StoreWarnings()
+  let seenTime: Timestamp | undefined
+  let indexing: Promise<void> | undefined
+
+  async function send<Row>(command: object, signal: AbortSignal): Promise<Reply<Row>> {
+    const reply = await commands.send<Reply<Row>>(command, signal)
+    const time = reply.operationTime
+    if (time && !reply.writeErrors && (!seenTime || time.greaterThan(seenTime))) seenTime = time
+    return reply
+  }
+
+  /**
+   * A deposed primary, and briefly a new one, has a majority view that lacks acknowledged writes. A holder would read
+   * there that its lease is gone, so the server must first reach the latest time that this store has seen.
+   */
+  async function query<Row>(command: object, signal: AbortSignal): Promise<readonly Row[]> {
+    const readConcern = { level: 'majority', ...(seenTime && { afterClusterTime: seenTime }) }
+    try {
+      return (await send<Row>({ ...command, readConcern }, signal)).cursor.firstBatch
+    } catch (error) {
+      if (codeOf(error) !== CODES.invalidOptions && codeOf(error) !== CODES.illegalOperation) throw error
+      // Another deployment has taken the address, and does not know that time.
+      seenTime = undefined
+      throw error
+    }
+  }
+
+  async function read(_id: string, signal: AbortSignal): Promise<CasRead<string>> {
+    // $facet yields a document, and therefore the time, even if nothing matches.
+    const pipeline = [{ $match: { _id } }, { $facet: { found: [{ $limit: 1 }] } }, { $addFields: { now: '$$NOW' } }]
+    const [row] = await query<{ found: Entry[]; now: Date }>({ aggregate: collection, pipeline, cursor: {} }, signal)
+    // mongos runs no pipeline in a database that does not exist yet.
+    const now = row?.now ?? (await commands.send<{ localTime?: Date }>({ hello: 1 }, signal)).localTime
+    return { nowMs: Number(now), entry: row?.found[0] }
+  }
+
+  async function createIndex(signal: AbortSignal): Promise<void> {
+    try {
+      await commands.send({ createIndexes: collection, indexes: [TTL_INDEX] }, signal)
+    } catch (error) {
+      const isRefused = isPermanent(error) || CODES.indexConflict.includes(codeOf(error) as number)
+      if (!isRefused) indexing = undefined
+      if (!isRefused || (await hasTtlIndex(commands, collection, signal).catch(() => false))) return
+      warnings.warn(
+        'HOLDFAST_PRUNE_FAILED',
+        `The server refused to create a TTL index for ${location}, so unused entries may accumulate. ` +
+          `To create it, ${indexAdvice(collection)}`,
+      )
+    }
+  }
+
+  return {
+    name: 'mongodb',
+    location,
+    clockResolutionMs: 1,
+    read: (key, signal) => read(keyHash(key), signal),
+    async write(key, version, { id, value, deleteAfterMs }, signal) {
+      const _id = keyHash(key)
+      const entry = { _id, ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
+      const command =
+        version === undefined
+          ? { insert: collection, documents: [entry] }
+          : { update: collection, updates: [{ q: { _id, version }, u: entry }] }
+      // A conflict also waits for the write concern, so the next read sees the write that won.
+      const { n, writeErrors: [refusal] = [] } = await send({ ...command, writeConcern: WRITE_CONCERN }, signal)
+      if (refusal) return rejectUnlessConflict(refusal)
+      if (version === undefined) indexing ??= commands.inBackground(INDEX.timeoutMs, createIndex)
+      return n === 1
+    },
+    async list(namespace, signal) {
+      const { nowMs } = await read('', signal)
+      // A cursor would need a session, so each page is a query of its own.
+      for (const entries: Entry[] = []; ; ) {
+        const filter = { ns: sha256(namespace), _id: { $gt: entries.at(-1)?._id ?? '' } }
+        const paging = { sort: { _id: 1 }, limit: PAGE_SIZE, batchSize: PAGE_SIZE, singleBatch: true }
+        const page = await query<Entry>({ find: collection, filter, ...paging }, signal)
+        if (page.length === 0) return { nowMs, entries }
+        entries.push(...page)
+      }
+    },
+    check: (signal) => findProblems(commands, db.databaseName, collection, signal),
+    onWarning: warnings.subscribe,
+    async close() {
+      // A short-lived process would otherwise never create the index.
+      if (indexing) await resultWithin(clock, INDEX.finishMs, indexing)
+      commands.close()
+    },
+  }
+}
+
+function rejectUnlessConflict({ code, errmsg }: { readonly code: number; readonly errmsg: string }): false {
+  if (code !== CODES.duplicateKey) throw new Error(errmsg)
+  // Another unique index would reject every attempt.
+  if (/ index: (?!_id_ )/.test(errmsg))
+    throw markPermanent(new Error(`${errmsg}. Give holdfast a collection of its own`))
+  return false
+}

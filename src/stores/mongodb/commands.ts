@@ -1,0 +1,120 @@
+/**
+ * Sends commands with `Db.command`. Unlike the methods of a collection, it inherits no read preference, read concern,
+ * write concern or BSON option from the application's client, and it can abort a write.
+ */
+import { StoreError } from '../../errors.js'
+import { type Clock, sleep } from '../../runtime/environment.js'
+import { unlessAborted } from '../../util/cancellation.js'
+import { errorMessage } from '../../util/error-message.js'
+import { isPermanent, markPermanent } from '../../util/permanent-error.js'
+
+/** The part of the `mongodb` package's `Db` that the store uses. */
+export interface MongodbDatabase {
+  readonly databaseName: string
+  command(command: object, options: { readPreference: 'primary'; signal: AbortSignal }): Promise<unknown>
+}
+
+export const CODES = {
+  unauthorized: 13,
+  loginFailed: 18,
+  illegalOperation: 20,
+  noCollection: 26,
+  invalidOptions: 72,
+  indexConflict: [85, 86],
+  duplicateKey: 11_000,
+}
+/** The waves of pings add up to more than the driver's default pool of 100 connections. */
+const SWEEP = { waves: [4, 8, 16, 32, 64], everyMs: 50, timeoutMs: 1_000 }
+
+export const codeOf = (error: unknown): unknown => (error as { code?: unknown } | undefined)?.code
+const nameOf = (error: unknown): string => (error instanceof Error ? error.name : '')
+
+/** Returns what to do about an error that means that the server did not execute the command, and will not next time. */
+function remedyFor(error: unknown): string | undefined {
+  if (codeOf(error) === CODES.loginFailed)
+    return 'Check the user, the password and authSource, which names the database that defines the user (often admin)'
+  if (codeOf(error) === CODES.unauthorized)
+    return 'Log in as a user with the find, insert and update privileges on the collection, or with the readWrite role'
+  if (nameOf(error) === 'MongoNotConnectedError') return 'Close the leases before the MongoClient'
+  return undefined
+}
+
+export class Commands {
+  readonly #db: MongodbDatabase
+  readonly #location: string
+  readonly #clock: Clock
+  readonly #background = new Set<AbortController>()
+  #replies = 0
+  #isSweeping = false
+  #isClosed = false
+
+  constructor(db: MongodbDatabase, location: string, clock: Clock) {
+    this.#db = db
+    this.#location = location
+    this.#clock = clock
+  }
+
+  /** The command must be safe to repeat: like the driver's own operations, it is retried once, as after a failover. */
+  async send<Reply>(command: object, signal: AbortSignal): Promise<Reply> {
+    const replies = this.#replies
+    for (let isRetry = false; ; isRetry = true) {
+      try {
+        return (await this.#attempt(command, signal)) as Reply
+      } catch (error) {
+        if (signal.aborted && replies === this.#replies) void this.#sweep()
+        if (signal.aborted || isPermanent(error)) throw error
+        const remedy = remedyFor(error)
+        const explained = (advice: string) => {
+          const message = `${this.#location}: ${errorMessage(error).replace(/ to execute command .*|\.$/s, '')}. ${advice}`
+          return new StoreError(message, isRetry ? 'unknown' : 'none', { cause: error })
+        }
+        if (remedy) throw markPermanent(explained(remedy))
+        if (!isRetry && nameOf(error) !== 'MongoServerSelectionError') continue
+        if (nameOf(error) !== 'MongoTopologyClosedError') throw error
+        throw explained('The driver does not recover from a failed first connection until you call client.connect()')
+      }
+    }
+  }
+
+  /** Runs work that no caller waits for. Its signal aborts after `ms`, or when the store closes. */
+  async inBackground(ms: number, work: (signal: AbortSignal) => Promise<unknown>): Promise<void> {
+    if (this.#isClosed) return
+    const controller = new AbortController()
+    const timer = this.#clock.timer(ms, () => controller.abort())
+    this.#background.add(controller)
+    await work(controller.signal).catch(() => {})
+    this.#background.delete(controller)
+    timer.cancel()
+  }
+
+  close(): void {
+    this.#isClosed = true
+    for (const controller of this.#background) controller.abort()
+  }
+
+  /** The driver closes the connection of an aborted command, which returns its place in the pool. */
+  async #attempt(command: object, signal: AbortSignal): Promise<unknown> {
+    const reply = await unlessAborted(this.#db.command(command, { readPreference: 'primary', signal }), signal)
+    this.#replies++
+    return reply
+  }
+
+  /**
+   * After a silent connection, the pool's idle ones are probably silent too, and each would cost a call its timeout.
+   * Pings take them instead, in growing waves until the server replies to anything.
+   */
+  async #sweep(): Promise<void> {
+    if (this.#isSweeping) return
+    this.#isSweeping = true
+    const replies = this.#replies
+    const pings: Promise<void>[] = []
+    const ping = () => this.inBackground(SWEEP.timeoutMs, (signal) => this.#attempt({ ping: 1 }, signal))
+    for (const size of SWEEP.waves) {
+      if (replies !== this.#replies || this.#isClosed) break
+      pings.push(...Array.from({ length: size }, ping))
+      await sleep(this.#clock, SWEEP.everyMs)
+    }
+    await Promise.all(pings)
+    this.#isSweeping = false
+  }
+}
