@@ -15,6 +15,9 @@ const FORGET_MS = 60_000
  */
 const CONNECTION_RETRY_MS = [5, 10, 20, 40, 80, 160]
 
+/** Housekeeping waits for at most ten round trips, which covers a run of `once()`. */
+const LULL = { checks: 40, everyLatencies: 1 / 4 }
+
 export interface Job<T> {
   readonly isRenewal?: boolean | undefined
   /** Read before each statement. */
@@ -59,6 +62,18 @@ export class Connections<Reply = unknown> {
   /** The average duration of a statement. */
   get latencyMs(): number {
     return this.#health.latencyMs
+  }
+
+  /**
+   * Starts housekeeping once no job is running. It would otherwise take the idle connection between two statements of a
+   * caller, who would then wait for a new one.
+   */
+  async inLull<T>(start: () => Promise<T>): Promise<T> {
+    for (let checks = 0; this.#backend.client.pool && checks < LULL.checks; checks++) {
+      await sleep(this.clock, this.latencyMs * LULL.everyLatencies, { keepAlive: true })
+      if (this.#slots.isIdle) break
+    }
+    return start()
   }
 
   async run<T>(job: Job<T>): Promise<T> {

@@ -20,6 +20,10 @@ export class Slots {
     this.size = Math.max(Math.min(share, poolSize), 2)
   }
 
+  get isIdle(): boolean {
+    return this.#taken === 0
+  }
+
   take(isRenewal: boolean): Promise<void> {
     return new Promise((resolve) => {
       const queue = isRenewal ? this.#renewals : this.#others

@@ -61,6 +61,7 @@ export class TableStore implements Store {
   readonly onWarning: StoreWarnings['subscribe']
   readonly #backend: TableBackend
   readonly #clock: Clock
+  readonly #connections: Connections
   readonly #checks: ServerChecks
   readonly #rowLocks: RowLocks
   readonly #grants: Grants
@@ -91,6 +92,7 @@ export class TableStore implements Store {
     this.onWarning = subscribe
     this.#backend = backend
     this.#clock = clock
+    this.#connections = connections
     this.#checks = new ServerChecks(backend.location, connections, settings, warn)
     this.#limits = new ServerLimits(clock, backend, warn)
     this.#rowLocks = new RowLocks(backend, connections, warn)
@@ -110,7 +112,7 @@ export class TableStore implements Store {
     this.#contention = new LocalContention(connections, this.#poller)
     this.#pruner = new Pruner('leases', clock, warn)
     this.#others = new OtherClients(clock, warn, async (usage) => {
-      const found = await connections.run({ run: (sql) => sql.findMismatches(usage) })
+      const found = await connections.inLull(() => connections.run({ run: (sql) => sql.findMismatches(usage) }))
       return found.map((text) => `${backend.location}: ${text}`)
     })
   }
@@ -255,7 +257,9 @@ export class TableStore implements Store {
 
   #prune(pruner: Pruner, prune: (sql: TableDialect, limit: number) => Promise<number>): void {
     if (this.#isClosed) return
-    pruner.onWrite((limit) => this.#single({ timeoutMs: PRUNE_TIMEOUT_MS }, (sql) => prune(sql, limit)))
+    pruner.onWrite((limit) =>
+      this.#connections.inLull(() => this.#single({ timeoutMs: PRUNE_TIMEOUT_MS }, (sql) => prune(sql, limit))),
+    )
   }
 
   #limitTtl<T extends Claim | HeldRef>(request: T): T {

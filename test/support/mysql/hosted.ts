@@ -11,7 +11,7 @@ export function likeTidb(pool: Pool) {
   return rowsOnly(pool, (text) => {
     if (UNSUPPORTED.test(text)) throw serverError(1235, "This version of TiDB doesn't yet support this statement")
     if (text.startsWith('UPDATE') && ++updates % 7 === 0) throw serverError(9007, 'Write conflict')
-    return text.replace('VERSION()', "'8.0.11-TiDB-v8.5.0'").replace('@@tidb_current_ts', '@@in_transaction')
+    return text.replace('@@version', "'8.0.11-TiDB-v8.5.0'").replace('@@tidb_current_ts', '@@in_transaction')
   })
 }
 
@@ -20,6 +20,6 @@ export function likePlanetScale(pool: Pool) {
   return rowsOnly(pool, (text) => {
     if (UNSUPPORTED.test(text)) throw serverError(1105, 'VT12001: unsupported')
     if (text.startsWith('CREATE')) throw serverError(1105, 'direct DDL is disabled')
-    return text.replace('VERSION()', "'8.0.40-Vitess'")
+    return text.replace('@@version', "'8.0.40-Vitess'")
   })
 }

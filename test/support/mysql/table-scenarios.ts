@@ -93,7 +93,7 @@ export function stallTests(fixture: TableFixture): void {
   const waiting = (on = pool, observe = (_text: string) => {}) =>
     rowsOnly(on, (text) => {
       observe(text)
-      return text.replace('VERSION()', fixture.server.flavor === 'mariadb' ? "'10.2.0-MariaDB'" : "'5.7.0'")
+      return text.replace('@@version', fixture.server.flavor === 'mariadb' ? "'10.2.0-MariaDB'" : "'5.7.0'")
     })
 
   /** Holds back the first matching statement until `resume()`. */

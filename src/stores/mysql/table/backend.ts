@@ -15,7 +15,7 @@ export function mysqlTableBackend(
   const server: KnownServer = { isPool: client.pool !== undefined }
   const running: RunningAcquisitions = new Set()
   const isDedicated = client.pool?.isDedicated ?? false
-  const shared = { environment, running, isDedicated, inspector: new TableServerInspector() }
+  const shared = { environment, running, isDedicated, inspector: new TableServerInspector(isDedicated) }
   return {
     name: 'mysql-table',
     location,

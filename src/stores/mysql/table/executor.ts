@@ -145,7 +145,7 @@ export class TableExecutor {
   }
 
   async #version(): Promise<string> {
-    if (this.#server.version === undefined) this.setVersion((await this.select('SELECT VERSION() AS a'))[0]?.[0] ?? '')
+    if (this.#server.version === undefined) this.setVersion((await this.select('SELECT @@version AS a'))[0]?.[0] ?? '')
     return this.#server.version ?? ''
   }
 

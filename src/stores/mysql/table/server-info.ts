@@ -6,37 +6,49 @@ import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { idOf, stableStartTime } from '../server-info.js'
+import type { TableReply } from './client.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'
 import { LEASES, NOW, PRUNED } from './statements.js'
 
 const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
 const SETTINGS = `SHOW GLOBAL VARIABLES ${named(VARIABLES)}`
 const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running'])}`
-const ENGINES =
-  'SELECT table_name AS a, engine AS b FROM information_schema.tables ' +
-  `WHERE table_schema = DATABASE() AND table_name IN ('${LEASES}', '${PRUNED}')`
+/**
+ * Always returns one row, whose last column names a table that is not stored in InnoDB, and its engine. Vitess replaces
+ * `@@version` with its own version even in a statement that it forwards.
+ */
+const OVERVIEW =
+  `SELECT CONCAT(@@version) AS a, CONCAT(${NOW}) AS b, CONCAT(@@autocommit + 0) AS c, ` +
+  "MIN(CONCAT_WS(' ', table_name, engine)) AS d FROM information_schema.tables WHERE table_schema = DATABASE() " +
+  `AND table_name IN ('${LEASES}', '${PRUNED}') AND (engine IS NULL OR LOWER(engine) <> 'innodb')`
+/** MySQL before 8.0.22 lacks the first statement, and 8.4 removed the second. */
+const REPLICATION = ['SHOW REPLICA STATUS', 'SHOW SLAVE STATUS']
 
 export class TableServerInspector {
   /** Whether other clients could be using named locks on this server. */
   hasNamedLocks = false
   /** These statements are not repeated, because some clients log every error. */
   readonly #unavailable = new Set<string>()
+  readonly #isDedicated: boolean
+
+  /** `isDedicated` means that the application cannot have begun a transaction on the connection. */
+  constructor(isDedicated: boolean) {
+    this.#isDedicated = isDedicated
+  }
 
   async inspect(executor: TableExecutor): Promise<TableServer> {
     const { location } = executor
-    const uncommitted = await executor.checkAutocommit()
-    const rows = [...(await executor.select(SETTINGS)), ...((await this.#show(executor, STATUS)) ?? [])]
+    const rows = [...(await executor.select(SETTINGS)), ...((await this.#show(executor, [STATUS])) ?? [])]
     const facts = new Map(rows.map(([name = '', value = '']) => [name.toLowerCase(), value.toLowerCase()]))
-    const [[version = '', nowUs] = []] = await executor.select(`SELECT VERSION() AS a, CONCAT(${NOW}) AS b`)
+    const [[version = '', nowUs, autocommit, otherEngine] = []] = await executor.select(OVERVIEW)
     executor.setVersion(version)
+    const uncommitted = this.#isDedicated && autocommit === '1' ? null : await executor.checkAutocommit()
     this.hasNamedLocks = !distributedProduct(version)
-    // MySQL before 8.0.22 lacks the first statement, and 8.4 removed the second.
-    const sources =
-      (await this.#show(executor, 'SHOW REPLICA STATUS')) ?? (await this.#show(executor, 'SHOW SLAVE STATUS'))
+    const sources = await this.#show(executor, REPLICATION)
     const isReplica = Boolean(sources?.length) || isOn(facts.get('slave_running')) || isOn(facts.get('slaves_running'))
     const server = classify(facts, version)
     const wrongServer = checkTopology(server, isReplica)
-    const obstacle = wrongServer ?? (await this.#checkEngines(executor))
+    const obstacle = wrongServer ?? checkEngine(otherEngine)
     const refusal = obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : uncommitted
 
     const isTidb = /tidb/i.test(version)
@@ -71,25 +83,28 @@ export class TableServerInspector {
     }
   }
 
-  async #checkEngines(executor: TableExecutor): Promise<string | null> {
-    const [table, engine] = (await executor.select(ENGINES)).find(([, name = '']) => !/^innodb$/i.test(name)) ?? []
-    return table
-      ? `stores ${table} with the engine ${engine}, which can lose leases in a crash; ` +
-          `run: ALTER TABLE ${table} ENGINE = InnoDB`
-      : null
-  }
-
-  /** Returns `null` if the statement is forbidden or not supported. */
-  async #show(executor: TableExecutor, text: string): Promise<readonly (readonly string[])[] | null> {
-    if (this.#unavailable.has(text)) return null
-    try {
-      return await executor.select(text)
-    } catch (error) {
-      if (![ERRNO.privilegeRequired, ...UNSUPPORTED].includes(serverErrno(error))) throw error
-      this.#unavailable.add(text)
-      return null
+  /** Runs the first of equivalent statements that is supported. Returns `null` if none is, or if it is forbidden. */
+  async #show(executor: TableExecutor, spellings: readonly string[]): Promise<TableReply['rows'] | null> {
+    for (const text of spellings) {
+      if (this.#unavailable.has(text)) continue
+      try {
+        return await executor.select(text)
+      } catch (error) {
+        const isForbidden = serverErrno(error) === ERRNO.privilegeRequired
+        if (!isForbidden && !UNSUPPORTED.includes(serverErrno(error))) throw error
+        for (const each of isForbidden ? spellings : [text]) this.#unavailable.add(each)
+      }
     }
+    return null
   }
+}
+
+function checkEngine(otherEngine = ''): string | null {
+  const [table, engine = ''] = otherEngine.split(' ')
+  return table
+    ? `stores ${table} with the engine ${engine}, which can lose leases in a crash; ` +
+        `run: ALTER TABLE ${table} ENGINE = InnoDB`
+    : null
 }
 
 /** Returns why this server may not be the only one that writes the tables. */
