@@ -1,7 +1,127 @@
+import { StoreError } from '../errors.js'
+import { loadOptionalModule } from '../runtime/optional-module.js'
+import { type KubeConfigLike, NAMESPACE_NAME } from '../stores/kubernetes/cluster.js'
+import { errorMessage } from '../util/error-message.js'
 import type { StoreAdapter } from './adapter.js'
+import { InputError } from './input-error.js'
+import { duration, file, nonEmpty, type ParameterTable, readParameters, writeParameters } from './parameters.js'
+import { quoteInput } from './redact.js'
+import { readParameterFile } from './tls-files.js'
+import { formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 export interface KubernetesDescription {
   readonly kind: 'kubernetes'
+  /** Empty for the namespace of the pod or the context. */
+  readonly namespace: string
+  readonly parameters: KubernetesParameters
 }
 
-export const kubernetesAdapter = { schemes: {} } as unknown as StoreAdapter<KubernetesDescription>
+interface KubernetesParameters {
+  readonly kubeconfig?: string
+  readonly context?: string
+  /** `host` or `host:port`. */
+  readonly server?: string
+  readonly caFile?: string
+  readonly tokenFile?: string
+  readonly maxClockSkewMs?: number
+}
+
+const PARAMETERS: ParameterTable<KubernetesParameters> = {
+  kubeconfig: file('kubeconfig', 'a kubeconfig file'),
+  context: nonEmpty('context'),
+  server: {
+    name: 'server',
+    parse(url, text) {
+      if (/^[\w.:[\]-]+$/.test(text) && URL.canParse(`https://${text}`)) return text
+      throw invalidUrl(url, 'server must be host or host:port')
+    },
+    format: String,
+  },
+  caFile: file('ca'),
+  tokenFile: file('token-file', 'a file that contains a token'),
+  maxClockSkewMs: duration('max-clock-skew'),
+}
+
+function parseKubernetesUrl(url: string): KubernetesDescription {
+  const { endpoints, credentials, path, parameters: given } = splitUrl(url, 443)
+  if (credentials) throw invalidUrl(url, 'credentials are not allowed; use ?token-file=PATH or ?kubeconfig=PATH')
+  const namespace = endpoints[0]?.host ?? ''
+  if (path !== '' || /^[^?]*\/\/[^?]*[:,]/.test(url) || (namespace !== '' && !NAMESPACE_NAME.test(namespace)))
+    throw invalidUrl(url, 'only a lowercase namespace may follow the //; to set the address, use ?server=host:port')
+  const parameters = readParameters<KubernetesParameters>(url, given, PARAMETERS)
+  const { kubeconfig, context, server, caFile, tokenFile } = parameters
+  if (context && !kubeconfig) throw invalidUrl(url, 'context requires kubeconfig=PATH')
+  if (kubeconfig && (server ?? caFile ?? tokenFile))
+    throw invalidUrl(url, 'kubeconfig cannot be used with server, ca or token-file')
+  if (server && !namespace) throw invalidUrl(url, 'server requires a namespace after the //')
+  return { kind: 'kubernetes', namespace, parameters }
+}
+
+interface KubeConfig extends KubeConfigLike {
+  loadFromFile(path: string): void
+  setCurrentContext(name: string): void
+}
+
+function loadKubeConfig(path: string, context: string | undefined): KubeConfig {
+  readParameterFile('kubeconfig', path)
+  const config = new (loadClient().KubeConfig)()
+  try {
+    config.loadFromFile(path)
+  } catch (error) {
+    // The later lines of a syntax error quote the file, which contains credentials.
+    throw new InputError(`${path} is not a valid kubeconfig file: ${errorMessage(error).split('\n')[0]}`)
+  }
+  if (context) config.setCurrentContext(context)
+  if (config.getCurrentCluster()) return config
+  const problem = context ? `no cluster for the context ${quoteInput(context)}` : 'no current cluster'
+  throw new InputError(`${path} has ${problem}; set the context parameter of the store URL to one of its contexts`)
+}
+
+function loadClient(): { KubeConfig: new () => KubeConfig } {
+  // Version 2 does not load in Node.js 20.
+  const remedy = 'run "npm install @kubernetes/client-node@1" where holdfast is installed'
+  let client: unknown
+  try {
+    client = loadOptionalModule('@kubernetes/client-node')
+  } catch (cause) {
+    throw new StoreError(`cannot load @kubernetes/client-node (${errorMessage(cause)}); ${remedy}`, 'none', { cause })
+  }
+  if (!client) throw new StoreError(`reading a kubeconfig file requires @kubernetes/client-node; ${remedy}`, 'none')
+  return client as ReturnType<typeof loadClient>
+}
+
+function describe({ namespace, parameters: { server, kubeconfig, context } }: KubernetesDescription): string {
+  const cluster = server
+    ? ` at ${server}`
+    : kubeconfig
+      ? ` in ${context ? `context ${context} of ` : ''}${kubeconfig}`
+      : ''
+  return `kubernetes${namespace && ` namespace ${namespace}`}${cluster}`
+}
+
+export const kubernetesAdapter: StoreAdapter<KubernetesDescription> = {
+  schemes: { kubernetes: parseKubernetesUrl },
+  parameters: PARAMETERS,
+  mistakes: [
+    [/^(?:k8s|kube):/i, 'for Kubernetes write kubernetes://'],
+    [/^kubernetes:.*[?&]server=https?(?::|%3A)/i, 'leave out https:// and write server=host:port'],
+  ],
+  restartGrace: false,
+  format: ({ namespace, parameters }) =>
+    `kubernetes://${namespace}${formatQuery(writeParameters(parameters, PARAMETERS))}`,
+  describe,
+  async open({ namespace, parameters: { kubeconfig, context, server, ...options } }) {
+    if (options.caFile) readParameterFile('ca', options.caFile)
+    if (options.tokenFile) readParameterFile('token-file', options.tokenFile)
+    const { kubernetesStore } = await import('../stores/kubernetes.js')
+    return kubernetesStore({
+      ...options,
+      kubernetesNamespace: namespace || undefined,
+      server: server && `https://${server}`,
+      kubeConfig: kubeconfig === undefined ? undefined : loadKubeConfig(kubeconfig, context),
+    })
+  },
+  quorumMember(store) {
+    throw new InputError(`${describe(store)}: Kubernetes already replicates its Leases and cannot be a quorum member`)
+  },
+}

@@ -1,1 +1,35 @@
-export {}
+import { systemEnvironment } from '../runtime/environment.js'
+import type { Store } from '../store.js'
+import * as check from '../util/validate.js'
+import { type CasOptions, casStore } from './cas.js'
+import { kubernetesBackend } from './kubernetes/backend.js'
+import { ApiClient } from './kubernetes/client.js'
+import { type ClusterOptions, findCluster } from './kubernetes/cluster.js'
+
+export type { KubeConfigLike } from './kubernetes/cluster.js'
+
+export interface KubernetesOptions extends ClusterOptions, CasOptions {}
+
+const OPTIONS = ['kubernetesNamespace', 'kubeConfig', 'server', 'caFile', 'tokenFile', 'maxClockSkewMs', 'environment']
+
+/**
+ * Creates a store that keeps each key in a Kubernetes Lease. By default it uses the service account and namespace of
+ * the pod that it runs in.
+ * @example
+ * ```ts
+ * import { createLeases } from 'holdfast'
+ * import { kubernetesStore } from 'holdfast/kubernetes'
+ *
+ * if (process.env.KUBERNETES_SERVICE_HOST) {
+ *   await using leases = createLeases(kubernetesStore())
+ *   await leases.run('report', () => console.log('running'))
+ * }
+ * ```
+ */
+export function kubernetesStore(options: KubernetesOptions = {}): Store {
+  check.knownOptions('kubernetesStore', options, OPTIONS)
+  const { maxClockSkewMs, environment = systemEnvironment() } = options
+  check.environment('environment', environment)
+  const client = new ApiClient(findCluster(options), environment.clock)
+  return casStore(kubernetesBackend(client), { maxClockSkewMs, environment })
+}

@@ -1,0 +1,78 @@
+import { StoreError } from '../../errors.js'
+import type { Finding } from '../../store.js'
+import { stripLocation } from '../../util/error-message.js'
+import type { CasBackend } from '../cas/backend.js'
+import type { ApiClient, Verb } from './client.js'
+import { hasPlainName, type Lease, leaseName, selectorOf, toEntry, toLease } from './lease.js'
+
+interface LeaseList {
+  readonly metadata: { readonly continue?: string }
+  readonly items: readonly Lease[]
+}
+
+const PAGE_SIZE = '500'
+
+export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
+  return {
+    name: 'kubernetes',
+    location: client.location,
+    clockResolutionMs: 1_000,
+    async read(key, signal) {
+      const { nowMs, object } = await client.call<Lease>('get', `/${leaseName(key)}`, signal)
+      return { nowMs, entry: object && toEntry(object) }
+    },
+    async write(key, previous, next, signal) {
+      const lease = toLease(key, previous, next)
+      const [verb, path] = previous ? (['update', `/${lease.metadata.name}`] as const) : (['create', ''] as const)
+      return (await client.call(verb, path, signal, lease)).object !== undefined
+    },
+    async list(namespace, signal) {
+      const query = new URLSearchParams({ labelSelector: selectorOf(namespace), limit: PAGE_SIZE })
+      const nextPage = () => client.call<LeaseList>('list', `?${query}`, signal)
+      // All pages show the Leases as they were at the time of the first.
+      let { nowMs, object: page } = await nextPage()
+      const leases = [...(page?.items ?? [])]
+      while (page?.metadata.continue) {
+        query.set('continue', page.metadata.continue)
+        page = (await nextPage()).object
+        leases.push(...(page?.items ?? []))
+      }
+      return { nowMs, entries: leases.map(toEntry) }
+    },
+    async delete(key, { metadata: { uid, resourceVersion } }, signal) {
+      if (hasPlainName(key)) return
+      await client.call('delete', `/${leaseName(key)}`, signal, { preconditions: { uid, resourceVersion } })
+    },
+    check: (signal) => tryVerbs(client, signal),
+    onWarning: (listener) => client.warnings.subscribe(listener),
+    close: async () => client.close(),
+  }
+}
+
+/** Dry runs need no further permission, and unlike an access review they also meet admission control and quotas. */
+async function tryVerbs(client: ApiClient, signal: AbortSignal): Promise<Finding[]> {
+  const name = leaseName({ namespace: '', name: 'probe' })
+  const attempt = async (verb: Verb, path: string, content: object | undefined, consequence: string) => {
+    try {
+      await client.call(verb, path, signal, content)
+      return []
+    } catch (error) {
+      if (!(error instanceof StoreError) || error.effect !== 'none') throw error
+      return [
+        { level: 'warning', message: `${consequence}: ${stripLocation(error.message, client.location)}` } as const,
+      ]
+    }
+  }
+  const findings = await Promise.all([
+    attempt('create', '?dryRun=All', { metadata: { name } }, 'New keys cannot be acquired'),
+    attempt(
+      'update',
+      `/${name}?dryRun=All`,
+      { metadata: { name, uid: 'none' } },
+      'Leases cannot be renewed or released',
+    ),
+    attempt('list', '?limit=1', undefined, 'Keys and jobs cannot be listed, and unused Leases are not pruned'),
+    attempt('delete', `/${name}`, { dryRun: ['All'] }, 'Unused Leases are not pruned'),
+  ])
+  return findings.flat()
+}

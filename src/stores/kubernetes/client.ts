@@ -1,0 +1,124 @@
+/** Sends requests to the Lease API of one namespace. */
+import type { IncomingMessage } from 'node:http'
+import { Agent, type RequestOptions, request } from 'node:https'
+import { json } from 'node:stream/consumers'
+import { StoreError } from '../../errors.js'
+import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
+import { onAbort } from '../../util/cancellation.js'
+import { StoreWarnings } from '../../util/warnings.js'
+import type { Cluster } from './cluster.js'
+
+/** How long an abandoned request may still take. A slow handshake then leaves a connection for the next attempt. */
+const LINGER_MS = 5_000
+/** Below the idle timeouts of the API server and of common load balancers. */
+const IDLE_MS = 50_000
+const METHODS = { get: 'GET', list: 'GET', create: 'POST', update: 'PUT', delete: 'DELETE' } as const
+
+export type Verb = keyof typeof METHODS
+
+interface Reply {
+  readonly response: IncomingMessage
+  /** Absent if the body is not JSON. The other fields are those of a `Status`. */
+  readonly body: { kind?: string; message?: string; details?: { kind?: string } } | null | undefined
+}
+
+export class ApiClient {
+  readonly location: string
+  readonly warnings = new StoreWarnings()
+  readonly #cluster: Cluster
+  readonly #clock: Clock
+  readonly #leases: string
+  readonly #agent = new Agent({ keepAlive: true, timeout: IDLE_MS })
+  #isClosed = false
+
+  constructor(cluster: Cluster, clock: Clock) {
+    const { server, namespace } = cluster
+    this.location = `kubernetes namespace ${namespace} at ${server.host}`
+    this.#cluster = cluster
+    this.#clock = clock
+    this.#leases = `${server.href.replace(/\/$/, '')}/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases`
+  }
+
+  /** Returns no `object` if the Lease is missing or a precondition has failed. `nowMs` is NaN without a Date header. */
+  async call<T>(
+    verb: Verb,
+    path: string,
+    signal: AbortSignal,
+    content?: object,
+  ): Promise<{ nowMs: number; object?: T }> {
+    let mayHaveRun = false
+    for (;;) {
+      const reply = await this.#send(verb, path, signal, content)
+      mayHaveRun ||= !reply
+      if (!reply) continue
+      const { statusCode: status = 0, headers } = reply.response
+      const { kind, details } = reply.body ?? {}
+      const nowMs = Date.parse(headers.date ?? '')
+      if (status < 300 && (kind === (verb === 'list' ? 'LeaseList' : 'Lease') || verb === 'delete'))
+        return { nowMs, object: reply.body as T }
+      if ((status === 404 || (status === 409 && content)) && details?.kind === 'leases') return { nowMs }
+      if (status !== 429) {
+        const isRefused = kind === 'Status' && status >= 400 && status < 500 && !mayHaveRun
+        throw new StoreError(`${this.location}: ${explain(verb, reply)}`, isRefused ? 'none' : 'unknown')
+      }
+      this.warnings.warn(
+        'HOLDFAST_THROTTLED',
+        `${this.location} is refusing requests with status 429, so calls may time out and leases may be lost. ` +
+          'Use fewer keys or longer TTLs, or give the service account a FlowSchema with a higher priority.',
+      )
+      const seconds = Math.min(Math.max(Number(headers['retry-after']) || 1, 1), 3_600)
+      await sleep(this.#clock, seconds * 1_000, { signal, keepAlive: true })
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#agent.destroy()
+  }
+
+  /** Resolves with `undefined` if the server had closed the idle connection. Every request is safe to repeat. */
+  async #send(verb: Verb, path: string, signal: AbortSignal, content?: object): Promise<Reply | undefined> {
+    const payload = content ? JSON.stringify(content) : ''
+    const headers = {
+      accept: 'application/json',
+      'content-type': 'application/json',
+      'content-length': String(Buffer.byteLength(payload)),
+      'user-agent': 'holdfast',
+    }
+    const options = { method: METHODS[verb], headers, agent: this.#agent } satisfies RequestOptions
+    await this.#cluster.authorize(options)
+    signal.throwIfAborted()
+    if (this.#isClosed) throw new Error('the store is closed')
+    const sent = request(this.#leases + path, options)
+    let linger: Timer | undefined
+    const stopListening = onAbort(signal, () => {
+      sent.socket?.unref()
+      linger = this.#clock.timer(LINGER_MS, () => sent.destroy())
+      // If this connection has gone silent, so have the idle ones, and each would cost another timeout.
+      if (sent.reusedSocket) for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy()
+    })
+    try {
+      const response = await new Promise<IncomingMessage>((resolve, reject) =>
+        sent.on('response', resolve).on('error', reject).end(payload),
+      )
+      const body = await json(response).catch((error) => (error instanceof SyntaxError ? null : Promise.reject(error)))
+      return { response, body: body as Reply['body'] }
+    } catch (error) {
+      if (sent.reusedSocket && /^(?:ECONNRESET|EPIPE)$/.test((error as NodeJS.ErrnoException).code ?? '')) return
+      throw error
+    } finally {
+      stopListening()
+      linger?.cancel()
+    }
+  }
+}
+
+function explain(verb: Verb, { response: { statusCode: status = 0 }, body }: Reply): string {
+  if (body?.kind !== 'Status')
+    return `the reply (HTTP ${status}) is not from a Kubernetes API server${status < 500 ? '; check the address' : ''}`
+  if (status === 401) return 'the API server refused the credentials (401); check the token or the kubeconfig'
+  const advice = / cannot \w+ resource /.test(body.message ?? '')
+    ? `; add the verb "${verb}" on leases.coordination.k8s.io to the account's Role`
+    : ''
+  return `cannot ${verb} Leases (${status}): ${body.message}${advice}`
+}

@@ -1,0 +1,108 @@
+/** Finds the API server, the namespace and the credentials. */
+import { readFileSync } from 'node:fs'
+import { StoreError } from '../../errors.js'
+import { formatAddress } from '../../util/address.js'
+import { forAudience } from '../../util/message-style.js'
+import * as check from '../../util/validate.js'
+
+/** The part of `KubeConfig` from `@kubernetes/client-node` that the store uses. */
+export interface KubeConfigLike {
+  getCurrentCluster(): { readonly server: string; readonly proxyUrl?: string | undefined } | null
+  getCurrentContext(): string
+  getContextObject(name: string): { readonly namespace?: string | undefined } | null
+  applyToHTTPSOptions(options: object): Promise<void>
+}
+
+export interface ClusterOptions {
+  /** The namespace of the Leases. Default: that of the pod, or of the current context. Required with `server`. */
+  readonly kubernetesNamespace?: string | undefined
+  /** A loaded `KubeConfig`, which provides the server and the credentials. */
+  readonly kubeConfig?: KubeConfigLike | undefined
+  /** The API server's `https://` URL. The store then uses none of the pod's files by default. */
+  readonly server?: string | undefined
+  /** The path of the certificate authority to trust. Default: the pod's, or with `server`, those of Node.js. */
+  readonly caFile?: string | undefined
+  /** The path of a bearer token, which is read for every request. Default: the pod's. */
+  readonly tokenFile?: string | undefined
+}
+
+export interface Cluster {
+  readonly server: URL
+  readonly namespace: string
+  /** Adds the current credentials to the options of a request. It may set an `agent` that goes through a proxy. */
+  authorize(options: { headers: Record<string, string>; ca?: string; agent?: unknown }): Promise<void> | void
+}
+
+const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
+export const NAMESPACE_NAME = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/
+
+export function findCluster(options: ClusterOptions): Cluster {
+  for (const name of ['kubernetesNamespace', 'server', 'caFile', 'tokenFile'] as const)
+    if (options[name] !== undefined) check.text(name, options[name], 4_096)
+  const { server, namespace, authorize } = options.kubeConfig === undefined ? fromFiles(options) : fromConfig(options)
+  const url = URL.canParse(server) ? new URL(server) : undefined
+  if (url?.protocol !== 'https:' || url.username || url.password || url.search)
+    throw new TypeError('the Kubernetes API server must be an https:// URL without credentials or parameters')
+  if (!NAMESPACE_NAME.test(namespace)) {
+    const expected = 'at most 63 lowercase letters, digits and inner hyphens'
+    throw new RangeError(`the Kubernetes namespace must be ${expected}, but got ${check.describeValue(namespace)}`)
+  }
+  return { server: url, namespace, authorize }
+}
+
+type Found = Omit<Cluster, 'server'> & { readonly server: string }
+
+function fromConfig({ kubeConfig, kubernetesNamespace, server, caFile, tokenFile }: ClusterOptions): Found {
+  if (typeof kubeConfig?.applyToHTTPSOptions !== 'function')
+    throw new TypeError('kubeConfig must be a KubeConfig from @kubernetes/client-node')
+  if (server ?? caFile ?? tokenFile) throw new TypeError('kubeConfig cannot be used with server, caFile or tokenFile')
+  const cluster = kubeConfig.getCurrentCluster()
+  if (!cluster) throw new TypeError('kubeConfig has no current cluster. Load a configuration and select a context')
+  return {
+    server: cluster.server,
+    namespace:
+      kubernetesNamespace ?? (kubeConfig.getContextObject(kubeConfig.getCurrentContext())?.namespace || 'default'),
+    async authorize(options) {
+      if (kubeConfig.getCurrentCluster()?.server !== cluster.server)
+        throw new Error('kubeConfig now selects another cluster. Give the store a KubeConfig of its own')
+      const { agent } = options
+      await kubeConfig.applyToHTTPSOptions(options)
+      // The client makes a new agent for every request, which would cost a TLS handshake each time.
+      if (!cluster.proxyUrl) options.agent = agent
+    },
+  }
+}
+
+function fromFiles({ kubernetesNamespace, server, ...files }: ClusterOptions): Found {
+  if (server && !kubernetesNamespace) throw new TypeError('kubernetesNamespace is required with server')
+  const inPod = (name: string) => (server ? undefined : `${SERVICE_ACCOUNT}/${name}`)
+  const { caFile = inPod('ca.crt'), tokenFile = inPod('token') } = files
+  return {
+    server: server ?? serverOfPod(),
+    namespace: kubernetesNamespace ?? read(`${SERVICE_ACCOUNT}/namespace`),
+    // The kubelet replaces these files. Reading them costs far less than the request, so they are not cached.
+    authorize(options) {
+      if (caFile) options.ca = read(caFile)
+      if (tokenFile) options.headers.authorization = `Bearer ${read(tokenFile)}`
+    },
+  }
+}
+
+function serverOfPod(): string {
+  const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port } = process.env
+  if (host) return `https://${formatAddress({ host, port: Number(port || 443) })}`
+  const remedy = forAudience({
+    cli: 'add ?kubeconfig=PATH to the store URL',
+    library: 'pass kubeConfig, or add ?kubeconfig=PATH to the store URL',
+  })
+  throw new StoreError(`not in a Kubernetes pod (KUBERNETES_SERVICE_HOST is not set); ${remedy}`, 'none')
+}
+
+function read(path: string): string {
+  try {
+    return readFileSync(path, 'utf8').trim()
+  } catch (cause) {
+    const advice = path.startsWith(SERVICE_ACCOUNT) ? '; the pod needs automountServiceAccountToken: true' : ''
+    throw new StoreError(`cannot read ${path} (${(cause as NodeJS.ErrnoException).code})${advice}`, 'none', { cause })
+  }
+}
