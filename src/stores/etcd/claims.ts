@@ -106,6 +106,15 @@ export type QueueEntry = Pick<Entry, 'created' | 'modified'>
 /** Identifies one version of an entry, and therefore its owner. */
 export type OwnEntry = Pick<Entry, 'key' | 'modified'>
 
+/** What a write of the key's record is conditional on. */
+export interface RecordBasis {
+  /** The fencing token that `holder` was checked against. */
+  readonly fence: bigint
+  readonly holder: OwnEntry
+  /** Both are 0 if there is no record. */
+  readonly previous: Pick<Entry, 'modified' | 'lease'>
+}
+
 /** The client-side state of one claim, queued or held. */
 export class ClaimState {
   /** The name to use when the claim next creates an entry. */
@@ -126,6 +135,8 @@ export class ClaimState {
   /** The revision of the latest response about this claim. Watches start after it. */
   revision = 0n
   usedAt = 0
+  /** From the holder's latest read or write of the record. */
+  recordBasis: RecordBasis | undefined
   readonly #watches: Watches
   readonly #listeners = new Set<() => void>()
   #watch: { readonly key: string; readonly stop: () => void } | null = null

@@ -10,11 +10,11 @@ import type {
 } from '../../store.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { readMatching } from '../shared/record-listing.js'
-import type { ClaimRegistry } from './claims.js'
+import type { ClaimRegistry, RecordBasis } from './claims.js'
 import { decodeRange, decodeTransaction, modifiedAt, put, rangeRequest, transaction } from './client/messages.js'
 import { readHeldEntry } from './holder.js'
 import { unescapeName } from './keys.js'
-import { secondsFor } from './lease-pool.js'
+import { type LeasePool, secondsFor } from './lease-pool.js'
 
 const KEYS_PER_PAGE = 2_000
 
@@ -23,8 +23,10 @@ export async function readRecord(
   held: HeldRef,
   signal: Cancellation,
 ): Promise<ReadRecordOutcome> {
-  const [holder, { entries }] = await readHolderAndRecord(claims, held, signal)
-  return holder.kind === 'lost' ? holder : { kind: 'read', values: entries.map(({ value }) => value) }
+  const found = await readHolderAndRecord(claims, held, signal)
+  if (found.kind === 'lost') return found
+  remember(claims, held, found.basis)
+  return { kind: 'read', values: found.values }
 }
 
 export async function writeRecord(
@@ -35,22 +37,39 @@ export async function writeRecord(
 ): Promise<WriteRecordOutcome> {
   const { client, leasePool, space, clock } = claims
   const recordKey = space.record(held.key)
-  for (let attempts = 1; ; attempts++) {
-    const [holder, { entries }] = await readHolderAndRecord(claims, held, signal)
-    if (holder.kind === 'lost') return holder
-    const [previous] = entries
-    const etcdLease = await leasePool.grant(secondsFor(retainMs), signal)
+  // The transaction verifies the basis, so an outdated one only causes a retry.
+  const remembered = claims.get(held)?.recordBasis
+  for (let attempts = 1, basis = remembered; ; attempts++, basis = undefined) {
+    if (basis?.fence !== held.fence) {
+      const found = await readHolderAndRecord(claims, held, signal)
+      if (found.kind === 'lost') return found
+      basis = found.basis
+    }
+    const { holder, previous } = basis
+    const lease = await leaseFor(leasePool, previous.lease, secondsFor(retainMs), signal)
     const request = transaction({
-      when: [modifiedAt(holder.entry.key, holder.entry.modified), modifiedAt(recordKey, previous?.modified ?? 0n)],
-      operations: [put(recordKey, value, etcdLease.id)],
+      when: [modifiedAt(holder.key, holder.modified), modifiedAt(recordKey, previous.modified)],
+      operations: [put(recordKey, value, lease)],
     })
-    const { succeeded } = decodeTransaction(await client.send('KV/Txn', request, signal))
+    const { succeeded, revision } = decodeTransaction(await client.send('KV/Txn', request, signal))
+    if (succeeded) remember(claims, held, { ...basis, previous: { modified: revision, lease } })
     // Wait for the revocation: if the process exited first, the unused etcd lease would remain for days.
-    const unused = succeeded ? previous?.lease : etcdLease.id
-    if (unused) await leasePool.revoke(unused, signal).catch(() => {})
+    const unused = succeeded ? previous.lease : lease
+    if (unused && lease !== previous.lease) await leasePool.revoke(unused, signal).catch(() => {})
     if (succeeded) return { kind: 'written' }
     await pauseAfterConflict(clock, attempts)
   }
+}
+
+/** Returns an etcd lease with its whole TTL left: the record's current one if that has this TTL, or else a new one. */
+async function leaseFor(pool: LeasePool, current: bigint, seconds: number, signal: Cancellation): Promise<bigint> {
+  if (current && (await pool.keepAlive(current, signal)) === seconds) return current
+  return (await pool.grant(seconds, signal)).id
+}
+
+function remember(claims: ClaimRegistry, held: HeldRef, basis: RecordBasis): void {
+  const state = claims.get(held)
+  if (state) state.recordBasis = basis
 }
 
 export async function peekRecord({ batches, space }: ClaimRegistry, key: Key, signal: Cancellation): Promise<string[]> {
@@ -75,8 +94,13 @@ export async function* listRecords(
   }
 }
 
-const readHolderAndRecord = (claims: ClaimRegistry, held: HeldRef, signal: Cancellation) =>
-  Promise.all([
+async function readHolderAndRecord(claims: ClaimRegistry, held: HeldRef, signal: Cancellation) {
+  const [holder, { entries }] = await Promise.all([
     readHeldEntry(claims, held, signal),
     claims.batches.reads.send({ key: claims.space.record(held.key) }, signal),
   ])
+  if (holder.kind === 'lost') return holder
+  const { modified = 0n, lease = 0n } = entries[0] ?? {}
+  const basis: RecordBasis = { fence: held.fence, holder: holder.entry, previous: { modified, lease } }
+  return { kind: 'read', basis, values: entries.map(({ value }) => value) } as const
+}

@@ -31,6 +31,9 @@ interface StoredRecord {
   readonly expiresAt: number
 }
 
+const unexpired = (records: readonly StoredRecord[], now: number): string[] =>
+  records.filter(({ expiresAt }) => expiresAt > now).map(({ value }) => value)
+
 /** A znode contains data that no store wrote. */
 export class ForeignRecordError extends StoreError {}
 
@@ -42,6 +45,11 @@ export class Records {
   readonly #queue: WaitQueue
   readonly #acl: Acl
   readonly #environment: Environment
+  /**
+   * The record's znodes at each holder's latest read or write. Only pruning and the holder's own writes can change
+   * them while it holds the key, and either makes a write that relies on this list fail.
+   */
+  readonly #knownPaths = new WeakMap<QueueEntry, readonly string[]>()
 
   constructor(client: Client, tree: Tree, queue: WaitQueue, acl: Acl, environment: Environment) {
     this.#client = client
@@ -51,14 +59,28 @@ export class Records {
     this.#environment = environment
   }
 
-  /** Returns `null` if the lease is lost. The confirmation also brings the connected server up to date. */
+  /**
+   * Returns `null` if the lease is lost. The listing need not wait for the confirmation: earlier holders wrote before
+   * their znodes were deleted, and this session has already seen those deletions.
+   */
   async read(entry: QueueEntry): Promise<string[] | null> {
-    if (!(await this.#queue.confirm(entry))) return null
     const parentPath = recordPath(this.#tree.root, entry.key)
-    const records = await this.#readAll(parentPath).catch((error) => this.#explainDenial(entry.key, error))
-    // This read comes last: while the holder's znode exists, no successor can have replaced the record.
-    const now = await this.#serverTime(entry)
-    return now === null ? null : records.filter(({ expiresAt }) => expiresAt > now).map(({ value }) => value)
+    const explain = (error: unknown) => this.#explainDenial(entry.key, error)
+    for (let attempts = 1; ; attempts++) {
+      const [isHeld, paths] = await Promise.all([
+        this.#queue.confirm(entry),
+        this.#childPaths(parentPath).catch(explain),
+      ])
+      if (!isHeld) return null
+      // The holder's znode is read last: while it exists, no successor can have replaced the record.
+      const [records, now] = await Promise.all([this.#readNodes(paths).catch(explain), this.#serverTime(entry)])
+      if (now === null) return null
+      if (records) {
+        this.#knownPaths.set(entry, paths)
+        return unexpired(records, now)
+      }
+      await pauseAfterConflict(this.#environment.clock, attempts)
+    }
   }
 
   /** Judges expiry by the local wall clock, because only a write reveals that of the servers. */
@@ -68,8 +90,7 @@ export class Records {
       this.#client.send(sync(parentPath)),
       this.#readAll(parentPath).catch((error) => this.#explainDenial(key, error, 'r')),
     ])
-    const now = this.#environment.clock.wall()
-    return records.filter(({ expiresAt }) => expiresAt > now).map(({ value }) => value)
+    return unexpired(records, this.#environment.clock.wall())
   }
 
   /** Returns the names in a namespace that contain `text` and may have a record. */
@@ -102,12 +123,18 @@ export class Records {
 
   async #replace(entry: QueueEntry, { value, retainMs }: KeyRecord): Promise<boolean> {
     const parentPath = recordPath(this.#tree.root, entry.key)
-    const create = createPersistent(`${parentPath}/${entry.fence}`, Buffer.from(`${retainMs} ${value}`), this.#acl)
+    const path = `${parentPath}/${entry.fence}`
+    const create = createPersistent(path, Buffer.from(`${retainMs} ${value}`), this.#acl)
     for (let attempts = 1; entry.node; attempts++) {
       try {
-        const previous = await this.#childPaths(parentPath)
-        if (previous.length === 0) await this.#tree.createPath(parentPath)
+        const isFirst = attempts === 1
+        const previous = (isFirst && this.#knownPaths.get(entry)) || (await this.#childPaths(parentPath))
+        if (previous.length === 0) {
+          if (isFirst) this.#tree.requestContainers(parentPath)
+          else await this.#tree.createPath(parentPath)
+        }
         await this.#client.send(ifUnchanged(entry.node.path, [...previous.map(deleteNode), create]))
+        this.#knownPaths.set(entry, [path])
         return true
       } catch (error) {
         if (!CONFLICTS.includes(codeOf(error) ?? '')) throw error
@@ -141,15 +168,21 @@ export class Records {
     return Array.from({ length: PRUNE_SAMPLE }, takeOne).flat()
   }
 
-  async #readAll(parentPath: string, attempts = 1): Promise<StoredRecord[]> {
+  async #readAll(parentPath: string): Promise<StoredRecord[]> {
+    for (let attempts = 1; ; attempts++) {
+      const records = await this.#readNodes(await this.#childPaths(parentPath))
+      if (records) return records
+      await pauseAfterConflict(this.#environment.clock, attempts)
+    }
+  }
+
+  /** Sends all reads at once. Returns `null` if a record was pruned, or replaced by one with another name. */
+  async #readNodes(paths: readonly string[]): Promise<StoredRecord[] | null> {
+    const nodes = await Promise.all(paths.map((path) => this.#tree.node(path)))
     const records: StoredRecord[] = []
-    for (const path of await this.#childPaths(parentPath)) {
-      const node = await this.#tree.node(path)
-      if (!node) {
-        // The record was pruned, or replaced by one with another name.
-        await pauseAfterConflict(this.#environment.clock, attempts)
-        return this.#readAll(parentPath, attempts + 1)
-      }
+    for (const [index, path] of paths.entries()) {
+      const node = nodes[index]
+      if (!node) return null
       const [, retainMs, value = ''] = /^(\S+) (.*)$/s.exec(node.data.toString()) ?? []
       const expiresAt = node.stat.ctimeMs + Number(retainMs)
       if (Number.isNaN(expiresAt))

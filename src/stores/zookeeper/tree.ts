@@ -195,6 +195,13 @@ export class Tree {
     }
   }
 
+  /** Tries to create every container from the root down to `path`, ahead of the next request. Ignores failures. */
+  requestContainers(path: string): void {
+    if (path.length <= this.root.length) return
+    this.requestContainers(path.slice(0, path.lastIndexOf('/')))
+    this.#client.send(createContainer(path, this.#acl)).catch(() => {})
+  }
+
   #createRequest(path: string): Request<CreatedNode> {
     if (path.length > this.root.length) return createContainer(path, this.#acl)
     return createPersistent(path, Buffer.from(path === this.root ? this.#id() : ''), this.#acl)

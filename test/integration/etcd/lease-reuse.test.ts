@@ -1,9 +1,11 @@
 /** An etcd lease belongs to one claim at a time, even if requests overtake each other. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Client } from '../../../src/stores/etcd/client/client.js'
 import { plainClaim } from '../../support/claims.js'
 import { etcdFixture } from '../../support/etcd/fixture.js'
 import { grpcProxy } from '../../support/etcd/proxy.js'
+import { lockstep } from '../../support/lockstep.js'
 import { until } from '../../support/until.js'
 
 const fixture = await etcdFixture()
@@ -39,4 +41,15 @@ test('a repeated acquire does not use an etcd lease that its first request has r
   await holder.release()
   await slow
   assert.equal(await store.inspect(claim.key, call), null)
+})
+
+test('reused etcd leases make a lease take two round trips, once() five, and eight with history', async (t) => {
+  const turnsOf = lockstep(t, Client.prototype, ['send', 'sendMany'])
+  const leases = fixture.leases(t, { namespace: 'trips', ttlMs: 60_000, callTimeoutMs: 10_000 })
+  await leases.once('warm', { slot: 'a' }, () => {})
+  assert.equal(await turnsOf(() => leases.run('k', () => {})), 2)
+  for (const slot of ['first', 'second']) {
+    assert.equal(await turnsOf(() => leases.once('plain', { slot, history: false }, () => {})), 5)
+    assert.equal(await turnsOf(() => leases.once('recorded', { slot }, () => {})), 8)
+  }
 })

@@ -74,6 +74,34 @@ describe('ownership on etcd', { concurrency: true }, () => {
     await until('the record is deleted', async () => (await cluster.count('holdfast/default/@record:')) === 0)
   })
 
+  test("a write restarts the record's etcd lease, and replaces one that is gone", async (t) => {
+    const { endpoints, count } = await grpcProxy(t, cluster.port)
+    const store = fixture.store(t, { endpoints })
+    const held = await hold(store, 'job', { key: { namespace: 'restarted', name: 'job' } })
+    const write = async (value: string) => {
+      assert.deepEqual(await store.writeRecord?.(held, { value, retainMs: 600_000 }, call()), { kind: 'written' })
+      assert.deepEqual(await store.peekRecord?.(held.key, call()), [value])
+      return fixture.etcdLeaseOf('holdfast/restarted/@record:job')
+    }
+    const original = await write('first')
+    const refreshes = count('LeaseKeepAlive')
+    assert.equal(await write('second'), original)
+    assert.equal(count('LeaseKeepAlive'), refreshes + 1)
+    await cluster.ctl('lease', 'revoke', original)
+    assert.notEqual(await write('third'), original)
+  })
+
+  test('a holder that has read the record cannot write it with another token, or after a revocation', async (t) => {
+    const store = fixture.store(t)
+    const held = await hold(store, 'job', { key: { namespace: 'stale', name: 'job' } })
+    const record = { value: 'done', retainMs: 600_000 }
+    await store.readRecord?.(held, call())
+    assert.equal((await store.writeRecord?.({ ...held, fence: held.fence + 1n }, record, call()))?.kind, 'lost')
+    await fixture.store(t).revoke?.(held.key, { force: false }, call())
+    assert.deepEqual(await store.writeRecord?.(held, record, call()), { kind: 'lost', reason: 'revoked' })
+    assert.deepEqual(await store.peekRecord?.(held.key, call()), [])
+  })
+
   test('concurrent calls share requests but keep their outcomes, also beyond --max-txn-ops', async (t) => {
     const { endpoints, count } = await grpcProxy(t, cluster.port)
     const store = fixture.store(t, { endpoints })

@@ -2,11 +2,14 @@
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { after, describe, test } from 'node:test'
+import { createLeases } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
+import { Client } from '../../../src/stores/zookeeper/client/client.js'
 import { deleteNode } from '../../../src/stores/zookeeper/client/messages.js'
 import { keyPath, recordPath } from '../../../src/stores/zookeeper/keys.js'
 import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { plainClaim } from '../../support/claims.js'
+import { lockstep } from '../../support/lockstep.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { until } from '../../support/until.js'
 import { runContention } from '../../support/zookeeper/contention.js'
@@ -161,6 +164,30 @@ describe('ZooKeeper records and limits', () => {
     assert.deepEqual(await store.readRecord?.(lasting, call), { kind: 'read', values: ['done'] })
     await store.revoke?.(lasting.key, { force: false }, call)
     assert.deepEqual(await store.writeRecord?.(lasting, record, call), { kind: 'lost', reason: 'revoked' })
+  })
+
+  test('a write succeeds if the record that the holder read has been pruned since', async (t) => {
+    const [store, admin] = [open(), await rawClient(server)]
+    t.after(() => Promise.all([store.close(), admin.close()]))
+    const held = await hold(store, 'stale', 'job')
+    await store.writeRecord?.(held, { value: 'first', retainMs: 3e11 }, call)
+    await store.readRecord?.(held, call)
+    await admin.send(deleteNode(`${recordPath('/holdfast', held.key)}/${held.fence}`))
+    assert.deepEqual(await store.writeRecord?.(held, { value: 'second', retainMs: 3e11 }, call), { kind: 'written' })
+    assert.deepEqual(await store.readRecord?.(held, call), { kind: 'read', values: ['second'] })
+  })
+
+  test('once() takes six round trips, also in a namespace without records, and at most ten with history', async (t) => {
+    const turnsOf = lockstep(t, Client.prototype, ['send'])
+    const store = open()
+    const leases = createLeases(store, { namespace: 'trips', ttlMs: 60_000, callTimeoutMs: 10_000 })
+    t.after(() => leases.close())
+    // Keeps the server from removing the namespace.
+    await hold(store, 'trips', 'anchor')
+    for (const slot of ['first', 'second']) {
+      assert.equal(await turnsOf(() => leases.once(`plain ${slot}`, { slot, history: false }, () => {})), 6)
+      assert.ok((await turnsOf(() => leases.once(`recorded ${slot}`, { slot }, () => {}))) <= 10)
+    }
   })
 
   test('a session that would exceed jute.maxbuffer refuses further keys until one is released', async (t) => {

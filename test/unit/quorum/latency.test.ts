@@ -120,3 +120,10 @@ virtualTest('a member whose first probe was lost is probed again', async (enviro
   await sleep(environment.clock, 1_000)
   assert.ok(await leases.tryAcquire('k'))
 })
+
+virtualTest('the first lease takes one round trip more than later ones, to probe the members', async (environment) => {
+  const { client, timed } = cluster(environment)
+  const { leases } = client([100, 100, 100])
+  const roundTrips = async (key: string) => Math.floor((await timed(leases.run(key, () => {}))).ms / 100)
+  assert.deepEqual([await roundTrips('first'), await roundTrips('second')], [3, 2])
+})

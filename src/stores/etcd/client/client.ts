@@ -151,14 +151,17 @@ export class Client {
     }
     const inOrder = addresses.map((_, at) => addresses[(this.#first + at) % addresses.length] as Address)
     const dialOptions = { addresses: inOrder, clock, connect, isClosed: () => this.#closed }
-    if (!this.#hasCheckedCluster && addresses.length > 1) {
-      this.#hasCheckedCluster = true
-      await checkSameCluster(dialOptions, (error) => {
-        this.#clusterMismatch = error
-      })
+    const needsCheck = !this.#hasCheckedCluster && addresses.length > 1
+    this.#hasCheckedCluster = true
+    const onMismatch = (error: StoreUnsafeError) => {
+      this.#clusterMismatch = error
     }
+    const [, connection] = await Promise.all([
+      needsCheck && checkSameCluster(dialOptions, onMismatch),
+      dial(dialOptions),
+    ])
     this.throwIfClosed()
-    this.#current = await dial(dialOptions)
+    this.#current = connection
     return this.#current
   }
 }
