@@ -20,10 +20,8 @@ const OPTIONS = ['kubernetesNamespace', 'kubeConfig', 'server', 'caFile', 'token
  * import { createLeases } from 'holdfast'
  * import { kubernetesStore } from 'holdfast/kubernetes'
  *
- * if (process.env.KUBERNETES_SERVICE_HOST) {
- *   await using leases = createLeases(kubernetesStore())
- *   await leases.run('report', () => console.log('running'))
- * }
+ * await using leases = createLeases(kubernetesStore())
+ * await leases.run('report', () => console.log('running'))
  * ```
  */
 export function kubernetesStore(options: KubernetesOptions = {}): Store {

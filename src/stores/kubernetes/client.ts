@@ -10,8 +10,8 @@ import type { Cluster } from './cluster.js'
 
 /** How long an abandoned request may still take. A slow handshake then leaves a connection for the next attempt. */
 const LINGER_MS = 5_000
-/** Below the idle timeouts of the API server and of common load balancers. */
-const IDLE_MS = 50_000
+/** A connection that has been idle for longer may have been dropped unnoticed. */
+const IDLE_MS = 11_000
 const METHODS = { get: 'GET', list: 'GET', create: 'POST', update: 'PUT', delete: 'DELETE' } as const
 
 export type Verb = keyof typeof METHODS
@@ -29,6 +29,7 @@ export class ApiClient {
   readonly #clock: Clock
   readonly #leases: string
   readonly #agent = new Agent({ keepAlive: true, timeout: IDLE_MS })
+  #usedAt = 0
   #isClosed = false
 
   constructor(cluster: Cluster, clock: Clock) {
@@ -76,6 +77,10 @@ export class ApiClient {
     this.#agent.destroy()
   }
 
+  #dropIdleConnections(): void {
+    for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy()
+  }
+
   /** Resolves with `undefined` if the server had closed the idle connection. Every request is safe to repeat. */
   async #send(verb: Verb, path: string, signal: AbortSignal, content?: object): Promise<Reply | undefined> {
     const payload = content ? JSON.stringify(content) : ''
@@ -89,13 +94,16 @@ export class ApiClient {
     await this.#cluster.authorize(options)
     signal.throwIfAborted()
     if (this.#isClosed) throw new Error('the store is closed')
+    // The agent's own timeout has not yet fired if the process was frozen.
+    if (this.#clock.now() - this.#usedAt > IDLE_MS) this.#dropIdleConnections()
+    this.#usedAt = this.#clock.now()
     const sent = request(this.#leases + path, options)
     let linger: Timer | undefined
     const stopListening = onAbort(signal, () => {
       sent.socket?.unref()
       linger = this.#clock.timer(LINGER_MS, () => sent.destroy())
       // If this connection has gone silent, so have the idle ones, and each would cost another timeout.
-      if (sent.reusedSocket) for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy()
+      if (sent.reusedSocket) this.#dropIdleConnections()
     })
     try {
       const response = await new Promise<IncomingMessage>((resolve, reject) =>

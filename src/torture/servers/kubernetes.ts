@@ -78,9 +78,9 @@ export class ApiServer extends Server {
   }
 
   /** Resolves when the server serves Leases in the namespace `default`. */
-  async start(): Promise<void> {
+  async start(...extraArgs: string[]): Promise<void> {
     // Collecting garbage less often saves much of the CPU time of startup.
-    this.launched = await launch(findApiServer(), this.#args, { GOGC: '400' })
+    this.launched = await launch(findApiServer(), [...this.#args, ...extraArgs], { GOGC: '400' })
     await waitUntilReady('kube-apiserver', this.launched, async () => {
       await this.request('GET', '/readyz')
       await this.request('GET', '/api/v1/namespaces/default')

@@ -7,7 +7,7 @@ import { until } from '../../../src/torture/time.js'
 
 export type KubernetesServer = Awaited<ReturnType<typeof kubernetesServer>>
 
-export async function kubernetesServer() {
+export async function kubernetesServer(...extraArgs: string[]) {
   const home = temporaryDirectory('kubernetes')
   const [etcd] = await etcdMembers(home, 1, ['--unsafe-no-fsync', '--heartbeat-interval=20', '--election-timeout=100'])
   if (!etcd) throw new Error('etcd has no members')
@@ -19,7 +19,7 @@ export async function kubernetesServer() {
   try {
     await etcd.start()
     await until('etcd serves requests', async () => 'header' in (await etcd.post('kv/range', { key: btoa('ready') })))
-    await server.start()
+    await server.start(...extraArgs)
   } catch (error) {
     await end()
     throw error

@@ -1,0 +1,187 @@
+/** Permissions, credentials, wrong settings and the CLI, against a real API server. */
+import assert from 'node:assert/strict'
+import { copyFileSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, test } from 'node:test'
+import { kubernetesStore } from '../../../src/stores/kubernetes.js'
+import { freePort } from '../../../src/torture/servers/ports.js'
+import { plainClaim } from '../../support/claims.js'
+import { exampleText } from '../../support/cli/example-host.js'
+import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
+import { call, kubernetesFixture } from '../../support/kubernetes/fixture.js'
+import { consumerTool } from '../../support/packaging.js'
+import { privileged } from '../../support/sqlite/hosts.js'
+import { until } from '../../support/until.js'
+
+const fixture = await kubernetesFixture('--runtime-config=apps/v1=true')
+const { server, api } = fixture
+const cli = cliFixture()
+const EXAMPLE = exampleText('kubernetes-deployment.yaml')
+const VERBS = ['get', 'create', 'update', 'list', 'delete']
+const claim = plainClaim('owner', { ttlMs: 120_000 })
+
+/** Applies the example to a new namespace, and returns the options of its service account. */
+async function applyExample(without?: string) {
+  const namespace = await fixture.namespace()
+  const verbs = VERBS.filter((verb) => verb !== without)
+  const text = without ? EXAMPLE.replace(`[${VERBS.join(', ')}]`, `[${verbs.join(', ')}]`) : EXAMPLE
+  for (const document of text.split(/^---$/m)) {
+    const [, version = '', kind = ''] = /^apiVersion: (.*)\nkind: (.*)$/m.exec(document) ?? []
+    const path = `/${version === 'v1' ? 'api' : 'apis'}/${version}/namespaces/${namespace.name}/${kind.toLowerCase()}s`
+    await server.request('POST', `${path}?fieldValidation=Strict`, document, 'application/yaml')
+  }
+  const options = { ...namespace.options, tokenFile: await fixture.tokenFile(namespace.name, 'relay') }
+  const store = kubernetesStore({ ...server.options, ...options })
+  const isAllowed = () => (without === 'get' ? listAll(store) : store.inspect(claim.key, call)).then(() => true)
+  await until('the Role applies', isAllowed).finally(() => store.close())
+  return { ...namespace, options }
+}
+
+async function listAll(store: ReturnType<typeof kubernetesStore>) {
+  const keys = []
+  for await (const { key } of store.list?.('default', '', call) ?? []) keys.push(key)
+  return keys
+}
+
+describe('permissions', () => {
+  test("the example's Role allows everything", async (t) => {
+    const { options, names } = await applyExample()
+    const store = fixture.store(t, options)
+    assert.deepEqual((await store.probe(call)).findings, [])
+    assert.deepEqual(await names(), [], 'the checks must leave nothing behind')
+    const leases = fixture.leases(t, options)
+    assert.deepEqual(await leases.run('report', () => listAll(store)), ['report'])
+    assert.equal((await leases.once('report', { slot: 'first' }, () => {})).ran, true)
+  })
+
+  for (const verb of VERBS) {
+    test(`a missing ${verb} is named`, async (t) => {
+      const { options } = await applyExample(verb)
+      const store = fixture.store(t, options)
+      const message = new RegExp(`add the verb "${verb}" on leases.coordination.k8s.io`)
+      if (verb === 'get') return assert.rejects(store.probe(call), { message })
+      const { findings } = await store.probe(call)
+      assert.equal(findings.length, 1, JSON.stringify(findings))
+      assert.match(findings[0]?.message ?? '', message)
+      const cycle = () => store.acquire(claim, call).then(() => store.release(claim, call))
+      if (verb === 'create' || verb === 'update') return assert.rejects(cycle, { message, effect: 'none' })
+      assert.equal((await cycle()).kind, 'released')
+      if (verb === 'list') await assert.rejects(listAll(store), { message })
+    })
+  }
+
+  test('a holder continues with a rotated token', async (t) => {
+    const { name, options } = await applyExample()
+    const store = fixture.store(t, options)
+    const granted = await store.acquire(claim, call)
+    assert.ok(granted.kind === 'granted')
+    const renew = () => store.renew({ ...claim, fence: granted.fence }, call)
+    writeFileSync(options.tokenFile, 'no-longer-valid')
+    await assert.rejects(renew, { message: /refused the credentials \(401\)/, effect: 'none' })
+    renameSync(await fixture.tokenFile(name, 'relay'), options.tokenFile)
+    assert.equal((await renew()).kind, 'renewed')
+  })
+})
+
+describe('wrong settings', () => {
+  test('each gives a clear error and grants nothing', async (t) => {
+    const { options, names } = await fixture.namespace()
+    const answering = (status: number, body: string) =>
+      fixture.front(t, (_, response) => response.writeHead(status).end(body))
+    const withoutDate = await fixture.front(t, (_, __, forward) => forward(), { keepsDate: false })
+    for (const [wrong, message] of [
+      [{ server: `https://127.0.0.1:${await freePort()}` }, /at 127.0.0.1:\d+: connect ECONNREFUSED/],
+      [
+        { server: await answering(200, '<html>') },
+        /\(HTTP 200\) is not from a Kubernetes API server; check the address/,
+      ],
+      [{ server: await answering(200, '{}') }, /is not from a Kubernetes API server/],
+      [{ server: await answering(404, '{}') }, /\(HTTP 404\) is not from a Kubernetes API server/],
+      [{ server: withoutDate }, /Date header/],
+      [{ kubernetesNamespace: 'missing' }, /namespaces "missing" not found/],
+      [{ caFile: undefined }, /certificate/],
+      [{ tokenFile: undefined }, /User "system:anonymous" cannot get/],
+      [{ tokenFile: join(server.home, 'none') }, /cannot read .*none \(ENOENT\)/],
+    ] as const) {
+      const store = fixture.store(t, { ...options, ...wrong })
+      await assert.rejects(store.acquire(claim, call), { name: 'StoreError', effect: 'none', message })
+    }
+    assert.deepEqual(await names(), [])
+  })
+
+  test('invalid options are rejected', () => {
+    for (const [wrong, message] of [
+      [{ namespace: 'default' }, /unknown option "namespace"/],
+      [{ kubernetesNamespace: 'a/../b' }, /namespace must be at most 63 lowercase/],
+      [{ kubernetesNamespace: undefined }, /kubernetesNamespace is required with server/],
+      [{ server: `http://127.0.0.1:${server.port}` }, /must be an https:\/\/ URL/],
+      [{ kubeConfig: 'config.yaml' }, /must be a KubeConfig/],
+      [{ maxClockSkewMs: -1 }, /maxClockSkewMs must be/],
+    ] as const)
+      assert.throws(() => kubernetesStore({ ...server.options, ...(wrong as object) }), { message })
+  })
+})
+
+describe('the CLI', () => {
+  test('run, ls, show, revoke and doctor', async () => {
+    const env = { HOLDFAST_STORE: server.url(server.port, (await fixture.namespace()).name) }
+    const script = 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'
+    const holder = cli.start(['run', '--ttl=12s', '--label=the holder', 'job', '--', 'sh', '-c', script], { env })
+    const [, fence] = await holder.waitForOutput(/fence (\d+)/)
+    const waiter = cli.start(['run', '--ttl=1m', 'job', '--', 'echo', 'waiter ran'], { env })
+    await waiter.waitForOutput(/"job" is held by the holder.*; waiting/)
+    const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
+    assert.deepEqual([shown.state, shown.label, shown.fence], ['held', 'the holder', fence])
+    assert.match((await cli.run(['ls'], { env })).stdout, /job .*the holder/)
+    assert.equal((await cli.run(['revoke', 'job'], { env })).code, 0)
+    assert.equal(await holder.exited, 76)
+    assert.equal((await waiter.ended).stdout, 'waiter ran\n')
+    const doctor = await cli.run(['doctor'], { env })
+    assert.equal(doctor.code, 0, doctor.stderr)
+    assert.match(doctor.stdout, /^kubernetes namespace test-\d+ at 127.0.0.1:\d+/)
+  })
+
+  test('doctor fails in a namespace that does not exist', async () => {
+    const { code, stdout } = await cli.run(['doctor', '--store', server.url(server.port, 'missing')])
+    assert.equal(code, 69)
+    assert.match(stdout, /namespaces "missing" not found/)
+  })
+
+  test('says what is missing outside a pod', async () => {
+    for (const [url, message] of [
+      ['kubernetes://', /not in a Kubernetes pod .*\?kubeconfig=PATH/],
+      [`kubernetes://?kubeconfig=${fixture.kubeconfig('default')}`, /npm install @kubernetes\/client-node@1/],
+    ] as const) {
+      const { code, stderr } = await cli.run(['run', '--store', url, 'k', '--', 'true'])
+      assert.equal(code, 69, stderr)
+      assert.match(stderr, ONE_LINE)
+      assert.match(stderr, message)
+    }
+  })
+
+  test('reads a kubeconfig file with the official client', async () => {
+    const { name, names } = await fixture.namespace()
+    const env = { NODE_PATH: join(consumerTool('@kubernetes/client-node'), '../..') }
+    const url = `kubernetes://?kubeconfig=${fixture.kubeconfig(name)}&context=test`
+    const { code, stderr } = await cli.run(['run', '--store', url, '--ttl=1m', 'job', '--', 'true'], { env })
+    assert.deepEqual([code, stderr], [0, ''])
+    assert.deepEqual(await names(), ['job'])
+  })
+
+  test("runs the example's command with only the files and variables of a pod", privileged, async () => {
+    const { name, options, names } = await applyExample()
+    const files = join(server.home, 'run/secrets/kubernetes.io/serviceaccount')
+    mkdirSync(files, { recursive: true })
+    copyFileSync(options.tokenFile, join(files, 'token'))
+    copyFileSync(server.options.caFile, join(files, 'ca.crt'))
+    writeFileSync(join(files, 'namespace'), name)
+    const deployment = await api('GET', `/apis/apps/v1/namespaces/${name}/deployments/relay`)
+    const args = deployment.spec.template.spec.containers[0].args.slice(0, -1)
+    const inPod = ['--mount', 'sh', '-c', 'mount --bind "$0" /var/run && exec "$@"', join(server.home, 'run')]
+    const env = { KUBERNETES_SERVICE_HOST: '127.0.0.1', KUBERNETES_SERVICE_PORT: `${server.port}` }
+    const command = [process.execPath, MAIN, 'run', ...args, 'echo', 'ran']
+    const { code, stdout, stderr } = await cli.spawn('unshare', [...inPod, ...command], { env }).ended
+    assert.deepEqual([code, stdout, stderr], [0, 'ran\n', ''])
+    assert.deepEqual(await names(), ['relay'])
+  })
+})
