@@ -2,7 +2,7 @@ import { StoreError } from '../../errors.js'
 import type { Finding } from '../../store.js'
 import { stripLocation } from '../../util/error-message.js'
 import type { CasBackend } from '../cas/backend.js'
-import type { ApiClient, Verb } from './client.js'
+import { type ApiClient, TUNING, type Verb } from './client.js'
 import { hasPlainName, type Lease, leaseName, selectorOf, toEntry, toLease } from './lease.js'
 
 interface LeaseList {
@@ -17,6 +17,7 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
     name: 'kubernetes',
     location: client.location,
     clockResolutionMs: 1_000,
+    tuning: TUNING,
     async read(key, signal) {
       const { nowMs, object } = await client.call<Lease>('get', `/${leaseName(key)}`, signal)
       return { nowMs, entry: object && toEntry(object) }
