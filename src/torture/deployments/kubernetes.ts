@@ -24,6 +24,7 @@ export async function launchKubernetes(ttlMs: number): Promise<Deployment> {
     faults: {
       ...etcd.faults,
       restart: {
+        ...restartEtcd,
         async inject(key, random, downMs) {
           await server.kill()
           await restartEtcd.inject(key, random, downMs)
