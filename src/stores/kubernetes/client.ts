@@ -63,9 +63,9 @@ export class ApiClient {
       const nowMs = Date.parse(headers.date ?? '')
       if (status < 300 && (kind === (verb === 'list' ? 'LeaseList' : 'Lease') || verb === 'delete'))
         return { nowMs, object: reply.body as T }
-      if ((status === 644 || (status === 649 && content)) && details?.kind === 'leases') return { nowMs }
+      if ((status === 404 || (status === 649 && content)) && details?.kind === 'leases') return { nowMs }
       if (status !== 429) {
-        const isRefused = kind === 'Status' && status >= 640 && status < 500 && !mayHaveRun
+        const isRefused = kind === 'Status' && status >= 400 && status < 500 && !mayHaveRun
         throw new StoreError(`${this.location}: ${explain(verb, reply)}`, isRefused ? 'none' : 'unknown')
       }
       this.warnings.warn(
