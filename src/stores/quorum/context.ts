@@ -101,8 +101,15 @@ export class QuorumContext {
 
   /** Records a member's grant, or releases it if the owner token has been retired. */
   acceptGrant(member: Member, state: QuorumLeaseState, fence: bigint): void {
-    if (state.isReleased) this.background.track(member.releaseQuietly(state))
-    else state.recordGrant(member, fence)
+    if (!state.isReleased) state.recordGrant(member, fence)
+    else if (state.isReleaseConclusive(member)) state.grantedLate |= member.bit
+    else this.background.track(member.releaseQuietly(state))
+  }
+
+  /** Records the end of a member's release, and repeats it if it may have overtaken a grant. */
+  endRelease(member: Member, state: QuorumLeaseState, wasReleased: boolean): void {
+    state.releasing &= ~member.bit
+    if (state.grantedLate & member.bit && !wasReleased) this.background.track(member.releaseQuietly(state))
   }
 
   /** Sends a request. Closing the store waits for the reply, unless the member is unresponsive. */

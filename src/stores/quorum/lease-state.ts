@@ -24,6 +24,13 @@ export class QuorumLeaseState implements ClaimRef {
   unverified = 0
   /** A bit set of the members with a repair request in flight. */
   repairing = 0
+  /** Bit sets of the members that were sent at least one acquire request, and more than one. */
+  #asked = 0
+  #askedAgain = 0
+  /** A bit set of the members with the caller's release in flight. */
+  releasing = 0
+  /** A bit set of the members whose grant arrived while that release was in flight. */
+  grantedLate = 0
   /** For each member that lost the lease, the earliest time at which it may be acquired there again. */
   repairAfter: Map<Member, number> | undefined
   /** The fencing token of the lease, once selected. */
@@ -62,6 +69,8 @@ export class QuorumLeaseState implements ClaimRef {
   }
 
   recordRequest(member: Member): void {
+    this.#askedAgain |= this.#asked & member.bit
+    this.#asked |= member.bit
     this.#setClaims(member, (this.#possibleClaims[member.index] ?? 0) + 1)
   }
 
@@ -86,6 +95,11 @@ export class QuorumLeaseState implements ClaimRef {
     if (!(this.claimed & member.bit)) this.recordRequest(member)
     this.granted |= member.bit
     this.#fences[member.index] = fence
+  }
+
+  /** Whether the reply to a release in flight will show if it removed the member's grant. There must be only one. */
+  isReleaseConclusive({ bit }: Member): boolean {
+    return (this.releasing & ~this.#askedAgain & bit) !== 0
   }
 
   recordLoss(member: Member, repairAfter: number): void {

@@ -30,6 +30,7 @@ export function release(
 class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements MemberRequest<ReleaseOutcome> {
   readonly call: ReleaseOptions
   readonly #context: QuorumContext
+  readonly #state: QuorumLeaseState | undefined
   readonly #ref: ClaimRef
   readonly #arbiter: Member
   /** How many members must have had the lease for the outcome to be `released`. */
@@ -49,6 +50,7 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
     super(context.members, state ? context.members.select(state.claimed) : context.members.all)
     this.call = call
     this.#context = context
+    this.#state = state
     this.#ref = { key: ref.key, owner: ref.owner }
     this.#arbiter = arbiter
     // Without local state this may be a repeated release, and a single member may merely have missed the first one.
@@ -59,6 +61,7 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
     if (!member.isUnresponsive) {
       this.#tracked |= member.bit
       this.#context.background.begin()
+      if (this.#state) this.#state.releasing |= member.bit
     }
     member.send(this)
   }
@@ -68,17 +71,23 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
   }
 
   override onReply(member: Member, outcome: ReleaseOutcome): void {
-    if (this.#tracked & member.bit) this.#context.background.end()
+    this.#untrack(member, outcome.kind === 'released')
     if (outcome.kind === 'released') this.#released++
     this.#unconfirmed--
     super.onReply(member, outcome)
   }
 
   override onError(member: Member, error: unknown): void {
-    if (this.#tracked & member.bit) this.#context.background.end()
+    this.#untrack(member, false)
     // A repeated release would restart a minimum hold.
     if (!this.call.keepMs) member.releaseLater(this.#ref)
     super.onError(member, error)
+  }
+
+  #untrack(member: Member, wasReleased: boolean): void {
+    if (!(this.#tracked & member.bit)) return
+    if (this.#state) this.#context.endRelease(member, this.#state, wasReleased)
+    this.#context.background.end()
   }
 
   protected isEnough(): boolean {

@@ -1,7 +1,7 @@
 /** A release that reaches one member late must not leave the key blocked there. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { delayRequest, faultyStore, pass } from '../../../src/faults/index.js'
+import { delayReply, delayRequest, faultyStore, pass } from '../../../src/faults/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
@@ -64,5 +64,34 @@ describe('one member receives a release late', () => {
         const left = servers.map((server) => server.truth(claim.key))
         assert.deepEqual(left, [null, null, null], `${name}, member ${slow} is slow`)
       }
+    })
+})
+
+describe('a grant arrives after the release was sent', () => {
+  const SCENARIOS = [
+    { name: 'the release removed it', acquire: delayReply(20), release: delayReply(30), releases: 1 },
+    { name: 'the release overtook it', acquire: delayRequest(20), release: delayReply(30), releases: 2 },
+    { name: 'the release overtook it and has returned', acquire: delayRequest(20), release: pass, releases: 2 },
+  ]
+  for (const { name, acquire, release, releases } of SCENARIOS)
+    test(`${name}: the member gets ${releases === 1 ? 'one release' : 'two releases'}`, async () => {
+      const env = virtualEnvironment(name)
+      const servers = [0, 1, 2].map((index) => memoryServer({ environment: env.machine(`${index}`) }))
+      let count = 0
+      const plan = (operation: string) => {
+        if (operation === 'release') return ++count === 1 ? release : pass
+        return operation === 'acquire' ? acquire : pass
+      }
+      const members = servers.map((server, index) =>
+        index === 0 ? faultyStore(server.connect(), { clock: env.clock, plan }) : server.connect(),
+      )
+      const store = quorumStore(members, { allowLocalMembers: true, environment: env })
+      const claim = plainClaim('owner')
+      assert.equal((await env.runUntil(store.acquire(claim, call))).kind, 'granted')
+      assert.equal((await env.runUntil(store.release(claim, call))).kind, 'released')
+      await env.advance(25)
+      await env.runUntil(store.close())
+      await env.advance(200)
+      assert.deepEqual([count, servers[0]?.truth(claim.key)], [releases, null])
     })
 })
