@@ -1,7 +1,90 @@
+import { StoreError } from '../errors.js'
+import { loadOptionalModule } from '../runtime/optional-module.js'
+import type { DynamodbClientLike, Sdk } from '../stores/dynamodb/requests.js'
 import type { StoreAdapter } from './adapter.js'
+import { withCleanup } from './extend-store.js'
+import { InputError } from './input-error.js'
+import { duration, type ParameterTable, readParameters, writeParameters } from './parameters.js'
+import { formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 export interface DynamodbDescription {
   readonly kind: 'dynamodb'
+  readonly table: string
+  readonly parameters: DynamodbParameters
 }
 
-export const dynamodbAdapter = { schemes: {} } as unknown as StoreAdapter<DynamodbDescription>
+interface DynamodbParameters {
+  readonly region?: string
+  readonly endpoint?: string
+  readonly maxClockSkewMs?: number
+}
+
+const SDK = '@aws-sdk/client-dynamodb'
+/** Enough for all the calls and renewals that the store allows at once. The SDK's default is 50. */
+const AGENT = { maxSockets: 320 }
+
+const matching = (name: string, isValid: (text: string) => boolean, expected: string) => ({
+  name,
+  parse(url: string, text: string) {
+    if (isValid(text)) return text
+    throw invalidUrl(url, `${name} must be ${expected}`)
+  },
+  format: String,
+})
+
+const PARAMETERS: ParameterTable<DynamodbParameters> = {
+  region: matching('region', (text) => /^[a-z0-9]+(?:-[a-z0-9]+)*$/.test(text), 'a name such as eu-central-1'),
+  endpoint: matching(
+    'endpoint',
+    (text) => /^https?:\/\/[^@?#\s]+$/i.test(text) && URL.canParse(text),
+    'an http or https URL without credentials or parameters',
+  ),
+  maxClockSkewMs: duration('max-clock-skew'),
+}
+
+function parseDynamodbUrl(url: string): DynamodbDescription {
+  if (url.includes('@'))
+    throw invalidUrl(url, 'credentials are not allowed; the AWS SDK finds them, for example in AWS_ACCESS_KEY_ID')
+  const [, table, query = ''] = /^dynamodb:\/\/([\w.-]{3,255})\/?(\?.*)?$/is.exec(url) ?? []
+  if (table === undefined)
+    throw invalidUrl(
+      url,
+      'expected dynamodb://TABLE, with 3 to 255 letters, digits, _, - or . in the name; set an address with ?endpoint=',
+    )
+  const { parameters } = splitUrl(`dynamodb://${query}`, 0)
+  return { kind: 'dynamodb', table, parameters: readParameters<DynamodbParameters>(url, parameters, PARAMETERS) }
+}
+
+function describe({ table, parameters: { region, endpoint } }: DynamodbDescription): string {
+  return `DynamoDB table ${table}${endpoint ? ` at ${new URL(endpoint).host}` : region ? ` in ${region}` : ''}`
+}
+
+export const dynamodbAdapter: StoreAdapter<DynamodbDescription> = {
+  schemes: { dynamodb: parseDynamodbUrl },
+  parameters: PARAMETERS,
+  mistakes: [[/^arn:[\w-]+:dynamodb:/i, 'for DynamoDB write dynamodb://TABLE?region=REGION']],
+  restartGrace: false,
+  usesDriver: true,
+  format: ({ table, parameters }) => `dynamodb://${table}${formatQuery(writeParameters(parameters, PARAMETERS))}`,
+  describe,
+  async open(description) {
+    const sdk = loadOptionalModule(SDK) as
+      | (Sdk & { DynamoDBClient: new (config: object) => DynamodbClientLike & { destroy(): void } })
+      | undefined
+    if (!sdk)
+      throw new StoreError(
+        `DynamoDB needs the AWS SDK; run "npm install ${SDK}" where holdfast or your bundle is installed ` +
+          '(add --global if holdfast is installed globally)',
+        'none',
+      )
+    const { casStore } = await import('../stores/cas.js')
+    const { dynamodbBackend } = await import('../stores/dynamodb/backend.js')
+    const { maxClockSkewMs, ...config } = description.parameters
+    const client = new sdk.DynamoDBClient({ ...config, requestHandler: { httpAgent: AGENT, httpsAgent: AGENT } })
+    const backend = { ...dynamodbBackend(client, sdk, description.table), location: describe(description) }
+    return withCleanup(casStore(backend, { maxClockSkewMs }), async () => client.destroy())
+  },
+  quorumMember(description) {
+    throw new InputError(`${describe(description)} cannot be a quorum member; use it on its own`)
+  },
+}

@@ -99,7 +99,8 @@ export function parseStoreUrl(text: string): ParsedStoreUrl {
     throw new InputError(`unknown store URL scheme ${quoteInput(scheme)}${remedy} (${valid})`)
   }
   if (advice) throw invalidUrl(url, advice)
-  if ((url.match(/:\/\//g) ?? []).length > 1) throw invalidUrl(url, `found several URLs; ${listAdvice()}`)
+  if ((url.match(/(?<![?&]endpoint=https?):\/\//gi) ?? []).length > 1)
+    throw invalidUrl(url, `found several URLs; ${listAdvice()}`)
   try {
     return parse(url)
   } catch (error) {

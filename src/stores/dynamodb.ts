@@ -1,1 +1,41 @@
-export {}
+import type { Store } from '../store.js'
+import * as check from '../util/validate.js'
+import { type CasOptions, casStore } from './cas.js'
+import { dynamodbBackend } from './dynamodb/backend.js'
+import type { DynamodbClientLike, Sdk } from './dynamodb/requests.js'
+
+export type { DynamodbClientLike } from './dynamodb/requests.js'
+
+export interface DynamodbOptions extends CasOptions {
+  /** The name or ARN of an existing table, whose only key is the string `id`. */
+  readonly table: string
+}
+
+/**
+ * Creates a store on a DynamoDB table. Experimental: it is tested on dynalite, and has not run on AWS.
+ * See `docs/stores/dynamodb.md`.
+ *
+ * @param client A `DynamoDBClient` from `@aws-sdk/client-dynamodb`. The caller destroys it.
+ * @example
+ * ```ts
+ * import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
+ * import { createLeases } from 'holdfast'
+ * import { dynamodbStore } from 'holdfast/dynamodb'
+ *
+ * const client = new DynamoDBClient({ region: 'eu-central-1' })
+ * await using leases = createLeases(dynamodbStore(client, { table: 'holdfast' }))
+ * await leases.run('report', (lease) => console.log(lease.fence))
+ * ```
+ */
+export function dynamodbStore(client: DynamodbClientLike, options: DynamodbOptions): Store {
+  if (typeof client?.send !== 'function')
+    throw new TypeError('dynamodbStore: client must be a DynamoDBClient from @aws-sdk/client-dynamodb (version 3)')
+  check.knownOptions('dynamodbStore', options, ['table', 'maxClockSkewMs', 'environment'])
+  const { table, ...casOptions } = options
+  check.text('table', table, 1_024)
+  // Bundlers follow this import, so `connect()` must not load this file. The cast keeps the SDK's types out.
+  const sdk: Promise<Sdk> = import('@aws-sdk/client-dynamodb' as string)
+  // Each request reports a failure to load.
+  sdk.catch(() => {})
+  return casStore(dynamodbBackend(client, sdk, table, options.environment), casOptions)
+}

@@ -1,0 +1,37 @@
+import { after, describe, it } from 'node:test'
+import { setTimeout as wait } from 'node:timers/promises'
+import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
+import { conformance } from '../../../src/conformance/index.js'
+import { dynamodbStore } from '../../../src/stores/dynamodb.js'
+import { dynamodbServer } from '../../support/servers/dynamodb.js'
+
+const server = await dynamodbServer()
+const client = new DynamoDBClient({ endpoint: server.endpoint() })
+after(() => server.end())
+// An allowance for skew would hide early expiry.
+const options = { table: server.table, maxClockSkewMs: 0 }
+
+const checks: [string, () => Promise<void>][] = []
+await conformance({
+  name: 'dynamodb',
+  test: (check, run) => checks.push([check, run]),
+  ttlMs: 2_000,
+  slackMs: 2_100,
+  wait,
+  open: async () => dynamodbStore(client, options),
+  // Only replies to writes are lost. A lost read has the effect "none", which the suite does not expect.
+  async lostReply() {
+    let isLosing = false
+    async function send(command, sendOptions) {
+      const output = await client.send(command, sendOptions)
+      if (!isLosing || !command.input.Item) return output
+      if (!sendOptions.abortSignal.aborted)
+        await new Promise((resolve) => sendOptions.abortSignal.addEventListener('abort', resolve))
+      throw sendOptions.abortSignal.reason
+    }
+    return { store: dynamodbStore({ send }, options), lose: () => (isLosing = true), heal: () => (isLosing = false) }
+  },
+})
+describe('conformance', { concurrency: 16 }, () => {
+  for (const [name, run] of checks) it(name, run)
+})
