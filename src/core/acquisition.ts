@@ -8,7 +8,7 @@ import { isPermanent } from '../util/permanent-error.js'
 import { ActiveLease, type LeaseOrigin } from './active-lease.js'
 import { Attempt, type AttemptListener, type AttemptResult, type Failure, type Grant, Owner } from './attempt.js'
 import { deadlineOf } from './deadline.js'
-import { emit, type LeaseEvent } from './events.js'
+import { emit, isObserved, type LeaseEvent } from './events.js'
 import type { LocalKey, LocalWaiter } from './local-key.js'
 import {
   backlogError,
@@ -89,10 +89,14 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
 
   start(): void {
     const { signal, waitMs } = this.#request
-    if (signal) this.#stopListening = onAbort(signal, () => this.cancel(signal.reason))
+    if (signal) this.#stopListening = onAbort(signal, this.#onAbort.bind(this))
     if (waitMs > 0) this.#localPosition = this.localKey.enter(this)
     if (this.#localPosition) this.#limitLocalWait()
     else this.#startAttempt(this.#now())
+  }
+
+  #onAbort(): void {
+    this.cancel(this.#request.signal?.reason)
   }
 
   cancel(reason: unknown): void {
@@ -160,8 +164,9 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
 
   onAttemptEnded(result: AttemptResult): void {
     const owner = this.#owner as Owner
+    const { observers } = this.options
     // An observer may cancel the acquisition, which then releases the token.
-    emit(this.options.observers, this.context, 'attempt', () => this.#attemptEvent(result))
+    if (isObserved(observers, 'attempt')) emit(observers, this.context, this.#attemptEvent(result))
     if (this.#isDone) return
     this.#attempt = undefined
     const status = this.#handleResult(result, owner)

@@ -19,7 +19,7 @@ import type { ListNode } from '../util/linked-list.js'
 import type { BatchedTimer, TimerTarget } from '../util/timer-batches.js'
 import type { Grant, Owner } from './attempt.js'
 import { checkDetachable, createToken } from './detach.js'
-import { emit, PartObservers } from './events.js'
+import { emit, isObserved, type LeaseEvent, PartObservers } from './events.js'
 import { subscribeToHints } from './hints.js'
 import type { LeaseCore, ReleaseResult } from './lease.js'
 import type { LocalKey } from './local-key.js'
@@ -112,10 +112,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
       new LeaseRenewer(registry, this.#held, options, grant, this, keepAlive)
     this.#limitHold(grant.sentAt)
     if (options.heartbeat && this.#renewer.onHint) this.#scheduleWatch(grant.receivedAt)
-    emit(options.observers, this.#context, 'acquired', () => {
-      const { waitedMs, attempts } = grant
-      return { type: 'acquired', ...this.#eventFields(), waitedMs, attempts }
-    })
+    if (isObserved(options.observers, 'acquired'))
+      this.#emit({ type: 'acquired', ...this.#eventFields(), waitedMs: grant.waitedMs, attempts: grant.attempts })
   }
 
   #limitHold(from: number): void {
@@ -125,7 +123,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#renewer.setMaxHold?.(this.#maxHoldUntil)
     const delayMs = Math.max(this.#maxHoldUntil - this.#now(), 0)
     const options = { keepAlive: this.#keepAlive, prompt: true }
-    this.#endTimer = environment.clock.timer(delayMs, () => this.checkExpiry(), options)
+    this.#endTimer = environment.clock.timer(delayMs, this.#onMaxHold.bind(this), options)
+  }
+
+  #onMaxHold(): void {
+    this.checkExpiry()
   }
 
   suspendHoldLimits(): void {
@@ -355,9 +357,9 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   /** Emits no event: observers count on one `released` event for each `acquired` event. */
   async #retryRelease(previous: UnconfirmedRelease): Promise<ReleaseResult> {
     const now = this.#now()
-    const result = await new Promise<ReleaseOutcome | UnconfirmedRelease>((resolve) =>
-      this.#createRelease(now, resolve).submit(now),
-    )
+    const release = this.#createRelease(now, (result) => result)
+    release.submit(now)
+    const result = await release.done
     if (result.kind === 'unknown') {
       this.#unconfirmed = { ...result, mayHaveExecuted: result.mayHaveExecuted || previous.mayHaveExecuted }
       this.#retry = null
@@ -368,24 +370,23 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   }
 
   /** The key stays locked for the rest of the minimum hold and, after a loss, of the lock delay. */
-  #createRelease(startedAt: number, onDone: ReleaseListener): Release {
+  #createRelease<T>(startedAt: number, onDone: ReleaseListener<T>): Release<T> {
     const { callTimeoutMs, lockDelayMs } = this.#options
     let keepUntil = this.#areLimitsSuspended ? startedAt : (this.#minHoldUntil ?? startedAt)
     if (this.#lost && lockDelayMs > 0) keepUntil = Math.max(keepUntil, this.#endedAt + lockDelayMs)
-    return new Release(this.#registry.dispatcher, this.#owner, { callTimeoutMs, startedAt, keepUntil }, onDone)
+    return new Release(this.#registry.dispatcher, this.#owner, callTimeoutMs, startedAt, keepUntil, onDone)
   }
 
   #startRelease(now: number): Promise<ReleaseResult> {
     this.#stopHolding(now)
     this.#owner.retired = true
-    return new Promise((resolve) => {
-      const release = this.#createRelease(now, (result) => resolve(this.#onReleased(result)))
-      // Waiting for a renewal in flight, the release and its retries share a budget of two call timeouts.
-      const renewal = this.#renewer.waitForRenewal()
-      if (renewal) void renewal.then(() => release.submit(this.#now()))
-      // An abort listener may have run since the clock was read.
-      else release.submit(this.#lost ? this.#now() : now)
-    })
+    const release = this.#createRelease(now, this.#onReleased.bind(this))
+    // Waiting for a renewal in flight, the release and its retries share a budget of two call timeouts.
+    const renewal = this.#renewer.waitForRenewal()
+    if (renewal) release.submitAfter(renewal)
+    // An abort listener may have run since the clock was read.
+    else release.submit(this.#lost ? this.#now() : now)
+    return release.done
   }
 
   #stopHolding(now: number): void {
@@ -411,13 +412,10 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#renewer.dispose()
     // The store no longer had the lease, and no renewal had detected that.
     if (!this.#lost && outcome === 'lost') this.#emitLost(this.#lossDetails('missing', 0))
-    emit(this.#options.observers, this.#context, 'released', () => ({
-      type: 'released',
-      ...this.#eventFields(),
-      outcome,
-      heldForMs: this.#heldForMs(),
-      ...(result.kind === 'unknown' && { error: result.error }),
-    }))
+    if (isObserved(this.#options.observers, 'released')) {
+      const failure = result.kind === 'unknown' && { error: result.error }
+      this.#emit({ type: 'released', ...this.#eventFields(), outcome, heldForMs: this.#heldForMs(), ...failure })
+    }
     this.#unregister(outcome)
     return outcome
   }
@@ -452,11 +450,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
 
   #emitLost(details: LossDetails): void {
     this.trace?.lost(this.#lost ?? lostError(details))
-    emit(this.#options.observers, this.#context, 'lost', () => ({
-      type: 'lost',
-      ...this.#eventFields(),
-      ...details,
-    }))
+    this.#emit({ type: 'lost', ...this.#eventFields(), ...details })
   }
 
   /**
@@ -477,12 +471,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   onRenewed(latencyMs: number, now: number): void {
     const ttlMs = this.#grantedTtlMs
     this.#lastError = undefined
-    emit(this.#options.observers, this.#context, 'renewed', () => ({
-      type: 'renewed',
-      ...this.#eventFields(),
-      latencyMs,
-      ttlMs,
-    }))
+    if (isObserved(this.#options.observers, 'renewed'))
+      this.#emit({ type: 'renewed', ...this.#eventFields(), latencyMs, ttlMs })
     this.#checkPauses()
     this.#renewedAt = now - latencyMs
     this.#registry.ttlMonitor.checkLatency(this.#options, ttlMs, latencyMs, now)
@@ -491,12 +481,12 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   onAtRisk(error: unknown, remainingMs?: number): void {
     this.#lastError = error
     this.trace?.atRisk(error)
-    emit(this.#options.observers, this.#context, 'at-risk', () => ({
-      type: 'at-risk',
-      ...this.#eventFields(),
-      remainingMs: remainingMs ?? this.remainingMs(),
-      error,
-    }))
+    if (isObserved(this.#options.observers, 'at-risk'))
+      this.#emit({ type: 'at-risk', ...this.#eventFields(), remainingMs: remainingMs ?? this.remainingMs(), error })
+  }
+
+  #emit(event: LeaseEvent): void {
+    emit(this.#options.observers, this.#context, event)
   }
 
   get #store(): Store {

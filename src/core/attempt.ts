@@ -156,8 +156,11 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
   #end(): void {
     this.#isDone = true
     if (this.#call) this.#dispatcher.abandon(this.#call)
-    if (this.#pending === 0) return
-    // A pending request may still return a grant that needs releasing. Wait for as long as that lease would last.
+    if (this.#pending > 0) this.#abortLater()
+  }
+
+  /** A pending request may still return a grant that needs releasing. Waits for as long as that lease would last. */
+  #abortLater(): void {
     const { ttlMs, lockDelayMs, minHoldMs } = this.#claim
     this.#abortTimer = this.#dispatcher.clock.timer(ttlMs + lockDelayMs + minHoldMs, () => this.#context?.abort())
   }

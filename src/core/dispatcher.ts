@@ -62,6 +62,14 @@ export class Call implements TimerTarget {
     this.timeoutMs = timeoutMs
   }
 
+  onResponse(response: unknown): void {
+    this.#dispatcher.onResponse(this, response)
+  }
+
+  onRejection(error: unknown): void {
+    this.#dispatcher.onRejection(this, error)
+  }
+
   onTimer(): void {
     this.#dispatcher.onTimeout(this)
   }
@@ -116,7 +124,7 @@ export class Dispatcher {
   /** Sends the request immediately if the lane has room, and otherwise queues it. `now` is a recent clock reading. */
   submit<T>(lane: Lane, request: StoreRequest<T>, timeoutMs: number, now: number): Call {
     const call = new Call(this, lane, request, timeoutMs)
-    if (lane.queue.size === 0 && this.#hasRoom(lane)) inRootContext(() => this.#send(call, now))
+    if (lane.queue.size === 0 && this.#hasRoom(lane)) inRootContext(this.#send, this, call, now)
     else {
       lane.queue.append(call.node)
       this.#backlog ??= { progressAt: now, keepAlive: keepProcessAlive(this.clock) }
@@ -133,6 +141,18 @@ export class Dispatcher {
       call.lane.inFlight--
     }
     if (this.#backlog) this.#scheduleDrain()
+  }
+
+  onResponse(call: Call, response: unknown): void {
+    this.#settle(call)
+    this.responses++
+    if (this.#backlog) this.#backlog.progressAt = this.clock.now()
+    call.request.onResponse(response, call)
+  }
+
+  onRejection(call: Call, error: unknown): void {
+    this.#settle(call)
+    this.#fail(call, error)
   }
 
   onTimeout(call: Call): void {
@@ -174,18 +194,8 @@ export class Dispatcher {
     } catch (error) {
       response = Promise.reject(error)
     }
-    response.then(
-      (value) => {
-        this.#settle(call)
-        this.responses++
-        if (this.#backlog) this.#backlog.progressAt = this.clock.now()
-        request.onResponse(value, call)
-      },
-      (error) => {
-        this.#settle(call)
-        this.#fail(call, error)
-      },
-    )
+    // Bound methods take half the memory of closures.
+    response.then(call.onResponse.bind(call), call.onRejection.bind(call))
     // The timeout is set after sending, so that its cost overlaps with the round trip.
     const timeouts = request.keepAlive ? this.#timeouts : this.#backgroundTimeouts
     if (call.state === 'sent') timeouts.set(call.node, now + call.timeoutMs, toleranceOf(call.timeoutMs))
@@ -215,8 +225,10 @@ export class Dispatcher {
   #scheduleDrain(): void {
     if (this.#isDrainScheduled) return
     this.#isDrainScheduled = true
-    void Promise.resolve().then(() => inRootContext(() => this.#drain()))
+    void Promise.resolve().then(this.#drainInRootContext)
   }
+
+  readonly #drainInRootContext = (): void => inRootContext(this.#drain, this)
 
   #drain(): void {
     this.#isDrainScheduled = false

@@ -78,18 +78,16 @@ const channels = {
   released: channel('holdfast:released'),
 } as const satisfies Record<LeaseEventType, unknown>
 
+/** Whether an event of this type has a listener. Frequent events are created only then. */
+export const isObserved = (observers: Observers, type: LeaseEventType): boolean =>
+  observers.size > 0 || channels[type].hasSubscribers
+
 /**
- * Publishes an event in the acquirer's async context. `createEvent` is called only if there is a listener. An error in
- * an observer becomes a process warning and does not affect the lease.
+ * Publishes an event in the acquirer's async context. An error in an observer becomes a process warning and does not
+ * affect the lease.
  */
-export function emit<T extends LeaseEventType>(
-  observers: Observers,
-  context: AsyncResource,
-  type: T,
-  createEvent: () => LeaseEvent & { readonly type: T },
-): void {
-  if (observers.size > 0 || channels[type].hasSubscribers)
-    context.runInAsyncScope(publish, null, observers, createEvent())
+export function emit(observers: Observers, context: AsyncResource, event: LeaseEvent): void {
+  if (isObserved(observers, event.type)) context.runInAsyncScope(publish, null, observers, event)
 }
 
 function publish(observers: Observers, event: LeaseEvent): void {

@@ -54,6 +54,8 @@ import { type LeaseTracer, SET_TRACER } from './tracing.js'
 
 const MAX_PENDING_ACQUISITIONS = 1_000_000
 
+const toLease = (result: AcquireResult): Lease => new Lease(leaseOrThrow(result))
+
 /** The number of open `Leases` instances for each store. The last one to close also closes the store. */
 const storeRefCounts = new WeakMap<Store, number>()
 
@@ -174,10 +176,14 @@ export class Leases implements AsyncDisposable {
    * lease.assertHeld()
    * ```
    */
-  async acquire(key: string, options?: AcquireOptions): Promise<Lease> {
-    check.singleKey(key)
-    const request = this.#optionsResolver.resolve('wait', options)
-    return new Lease(leaseOrThrow(await acquire(this.#host, key, request, false)))
+  acquire(key: string, options?: AcquireOptions): Promise<Lease> {
+    // An async function would add about 300 bytes to every pending call.
+    try {
+      check.singleKey(key)
+      return acquire(this.#host, key, this.#optionsResolver.resolve('wait', options), false).then(toLease)
+    } catch (error) {
+      return Promise.reject(error)
+    }
   }
 
   /**

@@ -251,13 +251,13 @@ type LeaseShape = {
 }
 
 const MAX_CACHED_SHAPES = 16
-const NO_OPTIONS: AcquireOptions = {}
 
 /** Validates the options of each acquisition, and caches the expensive part for recent combinations. */
 export class OptionsResolver {
   readonly #store: Store
   readonly #settings: Settings
   readonly #base: LeasesOptions
+  readonly #defaults: { [mode in AcquireMode]?: AcquireRequest } = {}
   readonly #cache: { readonly shape: LeaseShape; readonly resolved: ResolvedAcquireOptions }[] = []
 
   constructor(store: Store, settings: Settings, base: LeasesOptions) {
@@ -266,10 +266,15 @@ export class OptionsResolver {
     this.#base = { ...base }
   }
 
-  resolve(mode: AcquireMode, given = NO_OPTIONS, method?: string): AcquireRequest {
+  resolve(mode: AcquireMode, given?: AcquireOptions, method?: string): AcquireRequest {
+    if (given !== undefined) return this.#resolve(mode, given, method)
+    this.#defaults[mode] ??= this.#resolve(mode, {})
+    return this.#defaults[mode]
+  }
+
+  #resolve(mode: AcquireMode, given: AcquireOptions, method?: string): AcquireRequest {
     const waits = mode === 'wait'
-    if (given !== NO_OPTIONS)
-      checkCallOptions(method ?? (waits ? 'acquire' : 'tryAcquire'), given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
+    checkCallOptions(method ?? (waits ? 'acquire' : 'tryAcquire'), given, waits ? ACQUIRE_OPTIONS : TRY_OPTIONS)
     const { signal, label } = given
     const waitMs = waits ? orDefault(given.waitMs, Number.POSITIVE_INFINITY) : 0
     if (label !== undefined) check.text('label', label, 255)

@@ -76,8 +76,9 @@ export class Registry<L> {
   retire(owner: Owner, callTimeoutMs: number): void {
     owner.retired = true
     const now = this.dispatcher.clock.now()
-    const timing = { callTimeoutMs, startedAt: now, keepUntil: now }
-    this.track(new Promise((resolve) => new Release(this.dispatcher, owner, timing, resolve).submit(now)))
+    const release = new Release(this.dispatcher, owner, callTimeoutMs, now, now, () => {})
+    release.submit(now)
+    this.track(release.done)
   }
 
   /** Makes `close()` wait until `work` has settled. */

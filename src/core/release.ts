@@ -1,4 +1,5 @@
 import type { ClaimRef, ReleaseOutcome } from '../store.js'
+import { deferred } from '../util/async.js'
 import { backoff } from '../util/backoff.js'
 import { CallContext } from '../util/cancellation.js'
 import type { Call, Dispatcher, StoreRequest } from './dispatcher.js'
@@ -14,47 +15,60 @@ export interface UnconfirmedRelease {
   readonly mayHaveExecuted: boolean
 }
 
-export type ReleaseListener = (result: ReleaseOutcome | UnconfirmedRelease) => void
-
-export interface ReleaseTiming {
-  readonly callTimeoutMs: number
-  /** Retries end two call timeouts after this time, not counting time queued for a store that responds. */
-  readonly startedAt: number
-  /** The time until which the key must stay locked. */
-  readonly keepUntil: number
-}
+/** Called synchronously with the result. The release resolves with what it returns. */
+export type ReleaseListener<T> = (result: ReleaseOutcome | UnconfirmedRelease) => T
 
 /**
  * Releases a lease or queue entry, and retries failures. If an earlier call may have been executed, `absent` is
  * reported as `released`, because that call is the most likely cause.
  */
-export class Release implements StoreRequest<ReleaseOutcome> {
+export class Release<T> implements StoreRequest<ReleaseOutcome> {
   readonly keepAlive = true
+  readonly done: Promise<T>
+  readonly #resolve: (value: T) => void
   readonly #dispatcher: Dispatcher
   readonly #ref: ClaimRef
   readonly #callTimeoutMs: number
   readonly #keepUntil: number
-  readonly #onDone: ReleaseListener
-  #deadline = Number.NaN
+  readonly #onDone: ReleaseListener<T>
+  #deadline: number
   #submittedAt = Number.NaN
   #call: Call | undefined
   #context: CallContext | undefined
   #mayHaveExecuted = false
   #retries = 0
 
-  constructor(dispatcher: Dispatcher, ref: ClaimRef, timing: ReleaseTiming, onDone: ReleaseListener) {
+  /**
+   * Retries end two call timeouts after `startedAt`, not counting time queued for a store that responds. The key stays
+   * locked until `keepUntil`.
+   */
+  constructor(
+    dispatcher: Dispatcher,
+    ref: ClaimRef,
+    callTimeoutMs: number,
+    startedAt: number,
+    keepUntil: number,
+    onDone: ReleaseListener<T>,
+  ) {
+    const { promise, resolve } = deferred<T>()
+    this.done = promise
+    this.#resolve = resolve
     this.#dispatcher = dispatcher
     this.#ref = ref
-    this.#callTimeoutMs = timing.callTimeoutMs
-    this.#keepUntil = timing.keepUntil
+    this.#callTimeoutMs = callTimeoutMs
+    this.#keepUntil = keepUntil
     this.#onDone = onDone
-    this.#deadline = timing.startedAt + 2 * timing.callTimeoutMs
+    this.#deadline = startedAt + 2 * callTimeoutMs
   }
 
   submit(now: number): void {
     this.#submittedAt = now
     const timeoutMs = Math.min(this.#callTimeoutMs, Math.max(this.#deadline - now, 1))
     this.#call = this.#dispatcher.submit(this.#dispatcher.releases, this, timeoutMs, now)
+  }
+
+  submitAfter(event: Promise<unknown>): void {
+    void event.then(() => this.submit(this.#dispatcher.clock.now()))
   }
 
   send({ sentAt }: Call): Promise<ReleaseOutcome> {
@@ -68,7 +82,7 @@ export class Release implements StoreRequest<ReleaseOutcome> {
     // An invalid response must not cause an exception, which would replace the error of the caller's own work.
     if (outcome?.kind !== 'released' && outcome?.kind !== 'absent')
       return this.onError(invalidResponseError('release', outcome), call)
-    this.#onDone(this.#mayHaveExecuted ? RELEASED : outcome)
+    this.#resolve(this.#onDone(this.#mayHaveExecuted ? RELEASED : outcome))
   }
 
   onError(error: unknown, call: Call): void {
@@ -80,6 +94,6 @@ export class Release implements StoreRequest<ReleaseOutcome> {
     const pauseMs = backoff(this.#retries++, 1, { baseMs: 20, capMs: this.#callTimeoutMs / 4 })
     if (clock.now() + pauseMs < this.#deadline)
       clock.timer(pauseMs, () => this.submit(clock.now()), { keepAlive: true })
-    else this.#onDone({ kind: 'unknown', error, mayHaveExecuted: this.#mayHaveExecuted })
+    else this.#resolve(this.#onDone({ kind: 'unknown', error, mayHaveExecuted: this.#mayHaveExecuted }))
   }
 }

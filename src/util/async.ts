@@ -1,13 +1,22 @@
-export interface Deferred {
-  readonly promise: Promise<void>
-  readonly resolve: () => void
+export interface Deferred<T = undefined> {
+  readonly promise: Promise<T>
+  readonly resolve: [T] extends [undefined] ? () => void : (value: T) => void
+  readonly reject: (error: unknown) => void
 }
 
-/** A promise and the function that resolves it (`Promise.withResolvers` is not in Node 20). */
-export function deferred(): Deferred {
-  let resolve = () => {}
-  const promise = new Promise<void>((done) => {
-    resolve = done
-  })
-  return { promise, resolve }
+let capturedResolve: unknown
+let capturedReject: unknown
+
+/** Shared by all promises, because an executor closure would add half as much again to the size of each. */
+function capture(resolve: unknown, reject: unknown): void {
+  capturedResolve = resolve
+  capturedReject = reject
+}
+
+/** A promise and the functions that settle it (`Promise.withResolvers` is not in Node 20). */
+export function deferred<T = undefined>(): Deferred<T> {
+  const promise = new Promise<T>(capture)
+  const result = { promise, resolve: capturedResolve, reject: capturedReject } as Deferred<T>
+  capturedResolve = capturedReject = undefined
+  return result
 }

@@ -2,6 +2,8 @@ import { StoreError } from '../errors.js'
 import { inRootContext } from '../runtime/async-context.js'
 import type { CallOptions, Cancellation, ReleaseOptions } from '../store.js'
 
+type Listener = () => void
+
 /**
  * An abort controller that creates its `AbortSignal` only on demand. Node.js takes several microseconds to create a
  * signal and several times that to abort it, which is more than the rest of an acquisition costs.
@@ -9,7 +11,8 @@ import type { CallOptions, Cancellation, ReleaseOptions } from '../store.js'
 export class LazyAbortController implements Cancellation {
   #aborted = false
   #reason: unknown
-  #listeners: (() => void)[] | undefined
+  /** Most calls have one listener, which needs no array. */
+  #listeners: Listener | Listener[] | undefined
   #controller: AbortController | undefined
 
   get aborted(): boolean {
@@ -32,23 +35,27 @@ export class LazyAbortController implements Cancellation {
   }
 
   addEventListener(_type: 'abort', listener: () => void): void {
-    // Most calls have one listener, and pushing to an empty array would allocate room for 17.
-    if (this.#listeners) this.#listeners.push(listener)
-    else this.#listeners = [listener]
+    if (this.#listeners) this.#list().push(listener)
+    else this.#listeners = listener
   }
 
   removeEventListener(_type: 'abort', listener: () => void): void {
-    const index = this.#listeners?.indexOf(listener) ?? -1
-    if (index < 0) return
-    if (this.#listeners?.length === 1) this.#listeners = undefined
-    else this.#listeners?.splice(index, 1)
+    if (this.#listeners === listener) this.#listeners = undefined
+    if (!Array.isArray(this.#listeners)) return
+    const index = this.#listeners.indexOf(listener)
+    if (index >= 0) this.#listeners.splice(index, 1)
+  }
+
+  #list(): Listener[] {
+    if (!Array.isArray(this.#listeners)) this.#listeners = this.#listeners ? [this.#listeners] : []
+    return this.#listeners
   }
 
   abort(reason?: unknown): void {
     if (this.#aborted) return
     this.#aborted = true
     this.#reason = reason
-    for (const listener of [...(this.#listeners ?? [])]) if (this.#listeners?.includes(listener)) listener()
+    for (const listener of [...this.#list()]) if (this.#list().includes(listener)) listener()
     this.#listeners = undefined
     this.#controller?.abort(this.reason)
   }

@@ -126,7 +126,7 @@ export class CompositeCall implements CompositeOrigin {
     const { settings, storeName: store } = this.host
     const common = { namespace: settings.namespace, store, durationMs: this.now() - this.#attemptedAt }
     const event = { type: 'attempt' as const, ...common, ...details, key: this.key, attempt: ++this.#attempts }
-    emit(settings.observers, this.context, 'attempt', () => event)
+    emit(settings.observers, this.context, event)
   }
 
   #onPartEvent(event: LeaseEvent): void {

@@ -1,5 +1,6 @@
 /** What the patterns in this directory need from `Leases`, and the helpers that they share. */
 import type { Holding, StoreTraits } from '../../store.js'
+import { deferred } from '../../util/async.js'
 import { onAbort } from '../../util/cancellation.js'
 import * as check from '../../util/validate.js'
 import type { Refusal } from '../acquisition.js'
@@ -60,7 +61,13 @@ export function acquire(
   request: AcquireRequest,
   keepAlive: boolean,
 ): Promise<AcquireResult> {
-  return new Promise((resolve) => host.start(key, request, keepAlive, resolve))
+  const { promise, resolve, reject } = deferred<AcquireResult>()
+  try {
+    host.start(key, request, keepAlive, resolve)
+  } catch (error) {
+    reject(error)
+  }
+  return promise
 }
 
 /** Like `acquire`, for a lease that would start a new job. `acceptCalls` does not apply to it. */

@@ -1,4 +1,5 @@
 import type { Cancellation } from '../../store.js'
+import { deferred } from '../../util/async.js'
 import { cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
 import { Batch, type BatchContext } from './batch.js'
 import type { Connection } from './connection.js'
@@ -26,12 +27,16 @@ export class Batcher {
   /** Sends at once on an idle connection, and otherwise at the end of the tick or when the batch is full. */
   request<I, T>(operation: Operation<ScriptName, I, T>, path: string, input: I, signal: Cancellation): Promise<T> {
     if (signal.aborted) return Promise.reject(cancelledError(signal))
-    return new Promise((resolve, reject) => {
+    const { promise, resolve, reject } = deferred<T>()
+    try {
       const batch = this.#batchFor(operation)
       batch.add({ path, input, signal, isCancelled: false, resolve, reject })
       if (batch.requests.length === MAX_BATCH_SIZE) this.#flush()
       else if (!this.#isFlushScheduled) this.#flushOrSchedule(operation)
-    })
+    } catch (error) {
+      reject(error)
+    }
+    return promise
   }
 
   #batchFor(operation: Operation): Batch {

@@ -12,6 +12,7 @@ const percentEncode = (character: string): string =>
 const percentDecode = (text: string): string =>
   text.replace(/%([0-9A-F]{2})/g, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)))
 const SPECIAL = /[%{}]/
+const PLAIN_OWNER = /^[\w-]+$/
 
 let lastNamespace = { text: '', escaped: ':' }
 
@@ -90,7 +91,7 @@ export class KeySpace {
 }
 
 /** Encodes an owner token without spaces. The result is never a lone `%`, which denotes a tombstone. */
-export const encodeOwner = (owner: string): string => (/^[\w-]+$/.test(owner) ? owner : encodeURIComponent(owner))
+export const encodeOwner = (owner: string): string => (PLAIN_OWNER.test(owner) ? owner : encodeURIComponent(owner))
 
 /** Encodes a label. As the last field it may contain spaces, but not the newline that separates replies. */
 export const encodeLabel = (label: string | undefined): string =>

@@ -34,19 +34,24 @@ export function buildCommand(
   settings: Settings,
 ): string[] {
   const { secondKey, usesCounter } = SCRIPTS[operation.script]
-  const command = sendsSource ? ['EVAL', script.text, ''] : ['EVALSHA', script.sha, '']
-  for (const { path } of requests) command.push(keys.prefixes.lease + path)
-  if (secondKey) {
-    const prefix = keys.prefixes[secondKey]
-    for (const { path } of requests) command.push(prefix + path)
-  }
-  if (usesCounter) command.push(keys.counter.value)
-  if (script.check === 'record') command.push(keys.incarnation)
-  command[2] = String(command.length - 3)
-  for (const request of requests) command.push(encodeOwner(ownerOf(request)))
-  command.push(encodeFences(operation, requests), encodeParameters(operation, requests))
-  const sentUs = operation.script === 'acquire' ? String(Math.ceil(sentAt * 1000 + connection.clockOffsetUs)) : '-'
-  command.push(channel, sentUs, script.check === 'record' ? String(gracePeriodMs(settings)) : connection.marker)
+  const usesRecord = script.check === 'record'
+  const keyCount = requests.length * (secondKey ? 2 : 1) + (usesCounter ? 1 : 0) + (usesRecord ? 1 : 0)
+  // Growing the array would allocate it three times over.
+  const command = new Array<string>(3 + keyCount + requests.length + 5)
+  let count = 0
+  command[count++] = sendsSource ? 'EVAL' : 'EVALSHA'
+  command[count++] = sendsSource ? script.text : script.sha
+  command[count++] = String(keyCount)
+  for (const { path } of requests) command[count++] = keys.prefixes.lease + path
+  if (secondKey) for (const { path } of requests) command[count++] = keys.prefixes[secondKey] + path
+  if (usesCounter) command[count++] = keys.counter.value
+  if (usesRecord) command[count++] = keys.incarnation
+  for (const request of requests) command[count++] = encodeOwner(ownerOf(request))
+  command[count++] = encodeFences(operation, requests)
+  command[count++] = encodeParameters(operation, requests)
+  command[count++] = channel
+  command[count++] = operation.script === 'acquire' ? String(Math.ceil(sentAt * 1000 + connection.clockOffsetUs)) : '-'
+  command[count] = usesRecord ? String(gracePeriodMs(settings)) : connection.marker
   return command
 }
 

@@ -106,7 +106,10 @@ export class RedisStore implements Store {
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
     const outcome = this.#request(this.#operations.acquire, claim.key, claim, call)
-    if (this.#settings.waitReplicas === 0) return outcome
+    return this.#settings.waitReplicas === 0 ? outcome : this.#releaseUnlessReplicated(claim, outcome)
+  }
+
+  #releaseUnlessReplicated(claim: Claim, outcome: Promise<AcquireOutcome>): Promise<AcquireOutcome> {
     return outcome.catch((error) => {
       if (!(error instanceof TooFewReplicasError)) throw error
       // The effect 'released' stops the core from reusing this owner token, so a late release cannot end a new lease.

@@ -20,12 +20,17 @@ const SHORT_HEADERS = Array.from({ length: 256 }, (_, bytes) => bulkHeader(bytes
 
 /** Assumes ASCII at first, because measuring the whole command once is much faster than measuring each argument. */
 function encodeCommand(args: readonly string[], isAscii = true): string {
-  let command = `*${args.length}`
+  // Joining allocates half as much as concatenating.
+  const parts = new Array<string>(2 * args.length + 2)
+  let count = 0
+  parts[count++] = `*${args.length}`
   for (const arg of args) {
     const bytes = isAscii ? arg.length : Buffer.byteLength(arg)
-    command = command + (SHORT_HEADERS[bytes] ?? bulkHeader(bytes)) + arg
+    parts[count++] = SHORT_HEADERS[bytes] ?? bulkHeader(bytes)
+    parts[count++] = arg
   }
-  command += '\r\n'
+  parts[count] = '\r\n'
+  const command = parts.join('')
   return isAscii && Buffer.byteLength(command) !== command.length ? encodeCommand(args, false) : command
 }
 
