@@ -1,5 +1,5 @@
 import { redisCluster } from '../src/torture/servers/redis-cluster.js'
-import { onlyAmong, type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { loopbackOptions, onlyAmong, type RedisOptions, USAGE } from './support/redis-options.js'
 import { ThroughputBench } from './support/redis-throughput.js'
 import { middle } from './support/rounds.js'
 import { formatNumber } from './support/table.js'
@@ -8,7 +8,7 @@ export const summary = `total throughput of several client processes, on a Redis
 
 const PROCESSES = 3
 
-export const run = (args: readonly string[]): Promise<void> => measure(redisOptions(args))
+export const run = (args: readonly string[]): Promise<void> => measure(loopbackOptions(args))
 
 export async function measure(options: RedisOptions): Promise<void> {
   const cluster = await redisCluster({ replicas: false, nodeTimeoutMs: 15_000 })

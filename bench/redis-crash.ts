@@ -3,7 +3,7 @@ import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import type { Setup } from './contestants/contestant.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
 import { ascending, quantile } from './support/quantile.js'
-import { redisOptions, USAGE } from './support/redis-options.js'
+import { loopbackOptions, USAGE } from './support/redis-options.js'
 import { inRounds, nameOf, type Results } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
@@ -15,7 +15,7 @@ const TTL_MS = 2000
 const KEYS = 10
 
 export async function run(args: readonly string[]): Promise<void> {
-  const { ids, rounds, isQuick } = redisOptions(args)
+  const { ids, rounds, isQuick } = loopbackOptions(args)
   const server = await redisServer()
   try {
     const kills = rounds ?? (isQuick ? 1 : 2)

@@ -5,6 +5,7 @@ import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
 import { commandCounts, executed } from './support/redis-counters.js'
 import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { portsOf, startRelays } from './support/relay.js'
 import { inRounds, middle, nameOf, pairedRatio, type Results } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
@@ -26,28 +27,32 @@ export const run = (args: readonly string[]): Promise<void> => measure(redisOpti
 
 export async function measure({ ids, waiters, isQuick, ...options }: RedisOptions): Promise<void> {
   const server = await redisServer()
+  const relays = await startRelays([server], options.roundTripMs)
+  const [port] = portsOf([server], relays)
   try {
     for (const count of waiters) {
       const rounds = options.rounds ?? (isQuick ? 1 : 3)
       const processes = count <= 8 ? 2 : 4
       const what = `${count} waiters in ${processes} processes`
-      const once = (id: Id) => handoff(server, id, { waiters: count, processes, ms: isQuick ? 500 : 2000 })
+      const once = (id: Id) => handoff(server, port, id, { waiters: count, processes, ms: isQuick ? 500 : 2000 })
       const results = await inRounds(rounds, ids, `handoff, ${what}`, once)
       report(what, results)
       const gap = pairedRatio(results, 'holdfast', (each) => each.gapP50Ms, 'raw-queue')
-      recordTarget(`handoff gap, ${count} waiters, × raw queue`, gap, 'at most', 1.2)
+      if (!options.roundTripMs) recordTarget(`handoff gap, ${count} waiters, × raw queue`, gap, 'at most', 1.2)
     }
   } finally {
+    for (const relay of relays) relay.end()
     await server.end()
   }
 }
 
 async function handoff(
   server: RedisServer,
+  port: number,
   id: Id,
   { waiters, processes, ms }: { readonly waiters: number; readonly processes: number; readonly ms: number },
 ): Promise<Handoff> {
-  const workers = Array.from({ length: processes }, () => new Worker(id, { ports: [server.port], ttlMs: TTL_MS }))
+  const workers = Array.from({ length: processes }, () => new Worker(id, { ports: [port], ttlMs: TTL_MS }))
   try {
     // Warm up with thousands of handoffs. JIT compilation takes seconds on two cores.
     const warm = { key: 'warm', waiters: waiters / processes, holdMs: 0, thinkMs: 0, until: hostNow() + WARM_MS }

@@ -2,7 +2,7 @@ import { type RedisServer, redisServer } from '../test/support/servers/redis.js'
 import { CONTESTANTS, type Id } from './contestants/index.js'
 import { medianOf } from './support/median.js'
 import { commandCounts, executed, serverMemory } from './support/redis-counters.js'
-import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
+import { loopbackOptions, type RedisOptions, USAGE } from './support/redis-options.js'
 import { inRounds, middle, nameOf, pairedRatio, type Results } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
@@ -21,7 +21,7 @@ interface Holding {
   readonly serverBytes: number
 }
 
-export const run = (args: readonly string[]): Promise<void> => measure(redisOptions(args))
+export const run = (args: readonly string[]): Promise<void> => measure(loopbackOptions(args))
 
 export async function measure({ ids, leases, rounds, isQuick }: RedisOptions): Promise<void> {
   for (const count of leases) {

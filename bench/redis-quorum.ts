@@ -4,6 +4,7 @@ import { type HandoffStats, summarizeHandoffs } from './support/handoffs.js'
 import { hostNow } from './support/host-clock.js'
 import { type RedisOptions, redisOptions, USAGE } from './support/redis-options.js'
 import { ThroughputBench } from './support/redis-throughput.js'
+import { portsOf, startRelays } from './support/relay.js'
 import { inRounds, middle, nameOf, pairedRatio } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 import { recordTarget } from './support/targets.js'
@@ -25,18 +26,21 @@ export async function run(args: readonly string[]): Promise<void> {
 export async function measure(options: RedisOptions, members: number): Promise<void> {
   const { ids, isQuick, rounds = isQuick ? 1 : 3 } = options
   const servers = await Promise.all(Array.from({ length: members }, () => redisServer()))
-  const bench = new ThroughputBench(servers, options)
+  const relays = await startRelays(servers, options.roundTripMs)
+  const bench = new ThroughputBench(servers, options, { relays })
   try {
     await bench.warmUp()
     for (const inFlight of options.inFlight.filter((count) => count <= 256)) {
       const title = `quorum of ${members}, ${inFlight} in flight`
       const ratio = pairedRatio(await bench.measure(title, inFlight), 'holdfast', (each) => each.perSecond)
-      if (members === 3 && inFlight === 256) recordTarget(`${title}, × raw`, ratio, 'at least', 2.5)
+      if (members === 3 && inFlight === 256 && !options.roundTripMs)
+        recordTarget(`${title}, × raw`, ratio, 'at least', 2.5)
     }
-    const ports = servers.map(({ port }) => port) as [number]
+    const ports = portsOf(servers, relays)
     if (options.waiters.length > 0) await contended(ports, ids, rounds, isQuick ? 500 : 2_000)
   } finally {
     await bench.end()
+    for (const relay of relays) relay.end()
     await Promise.all(servers.map((server) => server.end()))
   }
 }

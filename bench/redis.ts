@@ -26,12 +26,15 @@ export async function run(args: readonly string[]): Promise<void> {
   const pair = onlyAmong(options, 'raw', 'holdfast')
   await uncontended.measure({ ...options, ids: ids.filter((id) => id !== 'raw-queue'), chart })
   await quorum.measure({ ...pair, inFlight: [256], waiters: [] }, 3)
-  await cluster.measure({ ...pair, inFlight: [256, 2_048], rounds: options.rounds ?? (isQuick ? 1 : 3) })
+  // A Cluster directs its clients past a relay, and the cost of holding does not depend on the round trip.
+  const isLoopback = !options.roundTripMs
+  if (isLoopback)
+    await cluster.measure({ ...pair, inFlight: [256, 2_048], rounds: options.rounds ?? (isQuick ? 1 : 3) })
   for (const count of options.waiters) {
     const peers = count <= 8 ? (['redlock-5', 'redis-semaphore'] as const) : []
     await handoff.measure({ ...onlyAmong(options, 'raw-queue', 'holdfast', ...peers), waiters: [count] })
   }
-  await holding.measure(pair)
+  if (isLoopback) await holding.measure(pair)
   printTargets()
 }
 

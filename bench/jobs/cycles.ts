@@ -1,6 +1,7 @@
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Contestant } from '../contestants/contestant.js'
+import { countAllocation } from '../support/allocation.js'
 import { quantile } from '../support/quantile.js'
 
 export interface Cycles {
@@ -9,6 +10,8 @@ export interface Cycles {
   readonly p99Ms: number
   /** The process's CPU time per lease, across all threads. */
   readonly cpuUs: number
+  /** The bytes allocated on the JavaScript heap per lease, including those of the measuring loop. */
+  readonly bytes: number
   /** The number of leases, including those before and after the measurement. */
   readonly total: number
 }
@@ -43,6 +46,7 @@ export async function cycles(contestant: Contestant, { inFlight, warmMs, ms, fir
   const loops = Promise.all(Array.from({ length: inFlight }, (_, number) => loop(firstLoop + number)))
   await Promise.race([loops, sleep(warmMs)])
   took = []
+  const allocated = countAllocation()
   const cpu = process.cpuUsage()
   const from = performance.now()
   await Promise.race([loops, sleep(ms)])
@@ -50,6 +54,7 @@ export async function cycles(contestant: Contestant, { inFlight, warmMs, ms, fir
   const counted = took.slice()
   const seconds = (performance.now() - from) / 1000
   const { user, system } = process.cpuUsage(cpu)
+  const bytes = allocated()
   stopped = true
   await loops
   counted.sort((a, b) => a - b)
@@ -58,6 +63,7 @@ export async function cycles(contestant: Contestant, { inFlight, warmMs, ms, fir
     perSecond: counted.length / seconds,
     p50Ms: quantile(counted, 0.5),
     p99Ms: quantile(counted, 0.99),
+    bytes: bytes / counted.length,
     cpuUs: (user + system) / counted.length,
   }
 }

@@ -10,13 +10,15 @@ export interface RedisOptions {
   readonly inFlight: readonly number[]
   readonly waiters: readonly number[]
   readonly leases: readonly number[]
+  /** The round trip between clients and servers, if it is not that of loopback. */
+  readonly roundTripMs: number | undefined
   /** The SVG file to write the throughput chart to. */
   readonly chart: string | undefined
 }
 
 export const USAGE =
   '[--quick] [--only raw,holdfast,…] [--rounds N] [--conc 1,16,256,2048] [--waiters 8,64] [--leases 10000]' +
-  ' [--chart FILE.svg]'
+  ' [--rtt MS] [--chart FILE.svg]'
 
 /** Parses the options of all Redis benchmarks. Each benchmark ignores those that it does not need. */
 export function redisOptions(args: readonly string[]): RedisOptions {
@@ -28,6 +30,7 @@ export function redisOptions(args: readonly string[]): RedisOptions {
       rounds: { type: 'string' },
       conc: { type: 'string', default: '1,16,256,2048' },
       waiters: { type: 'string', default: '8,64' },
+      rtt: { type: 'string' },
       chart: { type: 'string' },
       leases: { type: 'string' },
     },
@@ -42,10 +45,18 @@ export function redisOptions(args: readonly string[]): RedisOptions {
     ids,
     chart: values.chart,
     rounds: values.rounds === undefined ? undefined : count('--rounds', values.rounds),
+    roundTripMs: values.rtt === undefined ? undefined : count('--rtt', values.rtt),
     inFlight: counts('--conc', values.conc),
     waiters: counts('--waiters', values.waiters),
     leases: counts('--leases', values.leases ?? (values.quick ? '1000' : '10000')),
   }
+}
+
+/** For the benchmarks that cannot use a relay, and would otherwise report loopback figures for `--rtt`. */
+export function loopbackOptions(args: readonly string[]): RedisOptions {
+  const options = redisOptions(args)
+  if (options.roundTripMs) throw new Error('this benchmark runs only on loopback, so it does not accept --rtt')
+  return options
 }
 
 /** Narrows the selected contestants. */

@@ -4,6 +4,7 @@ import type { Id } from '../contestants/index.js'
 import type { Cycles } from '../jobs/cycles.js'
 import { serverCpuUs } from './redis-counters.js'
 import type { RedisOptions } from './redis-options.js'
+import { portsOf, type Relay } from './relay.js'
 import { inRounds, middle, nameOf, type Results, ratioToBaseline } from './rounds.js'
 import { formatNumber, table } from './table.js'
 import { Worker } from './workers.js'
@@ -13,18 +14,33 @@ const TTL_MS = 10_000
 export interface Throughput extends Cycles {
   /** The CPU time of all servers per lease. */
   readonly serverCpuUs: number
+  /** The share of a core that all relays used. */
+  readonly relayLoad: number
+}
+
+interface Topology {
+  readonly processes?: number
+  readonly isCluster?: boolean
+  /** One for each server, or none. */
+  readonly relays?: readonly Relay[]
 }
 
 const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0)
 
 export class ThroughputBench {
   readonly #servers: readonly RedisServer[]
+  readonly #relays: readonly Relay[]
   readonly #options: RedisOptions
   readonly #workers: ReadonlyMap<Id, readonly Worker[]>
 
-  constructor(servers: readonly RedisServer[], options: RedisOptions, { processes = 1, isCluster = false } = {}) {
-    const setup = { ports: servers.map(({ port }) => port) as [number], ttlMs: TTL_MS, isCluster }
+  constructor(
+    servers: readonly RedisServer[],
+    options: RedisOptions,
+    { processes = 1, isCluster = false, relays = [] }: Topology = {},
+  ) {
+    const setup = { ports: portsOf(servers, relays), ttlMs: TTL_MS, isCluster }
     this.#servers = servers
+    this.#relays = relays
     this.#options = options
     this.#workers = new Map(
       options.ids.map((id) => [id, Array.from({ length: processes }, () => new Worker(id, setup))]),
@@ -44,6 +60,7 @@ export class ThroughputBench {
   async measure(title: string, inFlight: number, defaultRounds = 5): Promise<Results<Throughput>> {
     const { ids, isQuick, rounds = isQuick ? 1 : defaultRounds } = this.#options
     const results = await inRounds(rounds, ids, title, (id) => this.#runOnce(id, inFlight, isQuick ? 250 : 500))
+    const hasRelay = this.#relays.length > 0
     const rows = [...results].map(([id, all]) => [
       nameOf(id),
       formatNumber(middle(all, (each) => each.perSecond)),
@@ -51,9 +68,12 @@ export class ThroughputBench {
       ...(['p50Ms', 'p99Ms', 'cpuUs', 'serverCpuUs'] as const).map((name) =>
         formatNumber(middle(all, (each) => each[name])),
       ),
+      formatNumber(middle(all, (each) => each.bytes / 1000)),
+      ...(hasRelay ? [formatNumber(middle(all, (each) => each.relayLoad * 100))] : []),
     ])
     console.log(`\nAcquire and release, ${title}\n`)
-    console.log(table(['', 'leases/s', '× raw', 'p50 ms', 'p99 ms', 'client µs/lease', 'server µs/lease'], rows))
+    const head = ['leases/s', '× raw', 'p50 ms', 'p99 ms', 'client µs/lease', 'server µs/lease', 'allocated kB/lease']
+    console.log(table(['', ...head, ...(hasRelay ? ['relay % of a core'] : [])], rows))
     return results
   }
 
@@ -65,7 +85,8 @@ export class ThroughputBench {
   async #runOnce(id: Id, inFlight: number, ms: number): Promise<Throughput> {
     const workers = this.#workers.get(id) ?? []
     const readServerCpu = async () => sum(await Promise.all(this.#servers.map(serverCpuUs)))
-    const before = await readServerCpu()
+    const readRelayCpu = async () => sum(await Promise.all(this.#relays.map((relay) => relay.cpuUs())))
+    const [before, relayBefore, startedAt] = [await readServerCpu(), await readRelayCpu(), performance.now()]
     // Processes that share cores need longer to warm up and to average out scheduling.
     const length = ms * Math.min(workers.length, 2)
     const params = { inFlight, warmMs: length / 4, ms: length }
@@ -79,6 +100,8 @@ export class ThroughputBench {
       p50Ms: Math.max(...all.map((each) => each.p50Ms)),
       p99Ms: Math.max(...all.map((each) => each.p99Ms)),
       cpuUs: sum(all.map((each) => each.cpuUs * each.perSecond)) / perSecond,
+      bytes: sum(all.map((each) => each.bytes * each.perSecond)) / perSecond,
+      relayLoad: ((await readRelayCpu()) - relayBefore) / 1000 / (performance.now() - startedAt),
       serverCpuUs: ((await readServerCpu()) - before) / total,
     }
   }
