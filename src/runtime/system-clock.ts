@@ -120,41 +120,17 @@ export class SystemClock implements Clock {
   }
 
   timer(ms: number, callback: () => void, { keepAlive = false, prompt = false, afterIo }: TimerOptions = {}): Timer {
-    if (afterIo) return this.#ioTimer(ms, callback, { keepAlive, prompt })
+    if (afterIo) return new IoTimer(this, ms, callback, { keepAlive, prompt })
     // NaN is due immediately, as with setTimeout.
     const timer = new SystemTimer(this, this.now() + Math.max(ms || 0, 0), callback, keepAlive, prompt)
     this.#timers.add(timer)
     if (prompt) this.#promptCount++
-    if (prompt && !this.#ticker) {
-      this.#ticker = startTicker(() => this.#tick(), PAUSE_RESOLUTION_MS).unref()
-      this.#pauses.tick(this.now())
-    }
+    if (prompt && !this.#ticker) this.#startTicker()
     if (keepAlive && this.#keepAliveCount++ === 0) this.#handle?.ref()
     // After a suspend, the Node.js timer will fire late. Reset it so that it does not delay the new timer.
     if (this.#armedFor === null || timer.due < this.#armedFor || this.#suspended !== this.#suspendedWhenArmed)
       this.#arm()
     return timer
-  }
-
-  #ioTimer(ms: number, callback: () => void, options: TimerOptions): Timer {
-    const due = monotonic() + ms
-    const idleBefore = nodeTiming.idleTime
-    let cancelled = false
-    const expire = () => afterPoll(() => cancelled || callback())
-    const extendOrExpire = () => {
-      // One poll is not enough after a stall: the request may be unsent, or need several round trips. A stall shows
-      // as a late timer or, if it ended just before the timer was due, as a loop that was hardly ever idle.
-      const stalledMs = Math.max(monotonic() - due, ms / 2 - (nodeTiming.idleTime - idleBefore))
-      if (stalledMs >= MIN_STALL_MS) timer = this.timer(Math.min(stalledMs, ms / 2), expire, options)
-      else expire()
-    }
-    let timer = this.timer(ms, extendOrExpire, options)
-    return {
-      cancel() {
-        cancelled = true
-        timer.cancel()
-      },
-    }
   }
 
   cancel(timer: SystemTimer): void {
@@ -209,6 +185,11 @@ export class SystemClock implements Clock {
     }
   }
 
+  #startTicker(): void {
+    this.#ticker = startTicker(() => this.#tick(), PAUSE_RESOLUTION_MS).unref()
+    this.#pauses.tick(this.now())
+  }
+
   #tick(): void {
     this.#pauses.tick(this.now())
     if (this.#promptCount === 0) {
@@ -242,5 +223,41 @@ class SystemTimer implements Timer, Entry {
 
   cancel(): void {
     this.#clock.cancel(this)
+  }
+}
+
+/** A timer with the `afterIo` option. */
+class IoTimer implements Timer {
+  readonly #clock: Clock
+  readonly #ms: number
+  readonly #options: TimerOptions
+  readonly #due: number
+  readonly #idleBefore = nodeTiming.idleTime
+  /** Cleared on cancellation. */
+  #callback: (() => void) | undefined
+  #timer: Timer
+
+  constructor(clock: Clock, ms: number, callback: () => void, options: TimerOptions) {
+    this.#clock = clock
+    this.#ms = ms
+    this.#options = options
+    this.#due = monotonic() + ms
+    this.#callback = callback
+    this.#timer = clock.timer(ms, this.#extendOrExpire.bind(this), options)
+  }
+
+  cancel(): void {
+    this.#callback = undefined
+    this.#timer.cancel()
+  }
+
+  #extendOrExpire(): void {
+    const halfMs = this.#ms / 2
+    const expire = () => afterPoll(() => this.#callback?.())
+    // One poll is not enough after a stall: the request may be unsent, or need several round trips. A stall shows
+    // as a late timer or, if it ended just before the timer was due, as a loop that was hardly ever idle.
+    const stalledMs = Math.max(monotonic() - this.#due, halfMs - (nodeTiming.idleTime - this.#idleBefore))
+    if (stalledMs >= MIN_STALL_MS) this.#timer = this.#clock.timer(Math.min(stalledMs, halfMs), expire, this.#options)
+    else expire()
   }
 }

@@ -1,5 +1,5 @@
 import { inRootContext } from '../runtime/async-context.js'
-import type { Clock, TimerOptions } from '../runtime/environment.js'
+import type { Clock, Timer, TimerOptions } from '../runtime/environment.js'
 import { LinkedList, ListNode } from './linked-list.js'
 
 export interface TimerTarget {
@@ -9,10 +9,8 @@ export interface TimerTarget {
 /** Removing the node cancels the timer. */
 export type BatchedTimer = ListNode<TimerTarget>
 
-interface Batch {
-  readonly dueAt: number
-  readonly targets: LinkedList<TimerTarget>
-}
+/** Closed batches are forgotten only when there are more than this, because emptying a `Map` allocates a new table. */
+const KEPT_TOLERANCES = 16
 
 /** Returns how early a timer of this duration may fire. */
 export const toleranceOf = (durationMs: number): number => Math.floor(durationMs / 100)
@@ -23,6 +21,7 @@ export class TimerBatches {
   readonly #options: TimerOptions
   /** The latest batch for each tolerance. Timers of one duration have the same tolerance and are added in order. */
   readonly #latest = new Map<number, Batch>()
+  #sweepAbove = KEPT_TOLERANCES
 
   constructor(clock: Clock, options: TimerOptions) {
     this.#clock = clock
@@ -38,22 +37,41 @@ export class TimerBatches {
   set(timer: BatchedTimer, dueAt: number, toleranceMs: number): BatchedTimer {
     timer.remove()
     const latest = this.#latest.get(toleranceMs)
-    const fits = latest && dueAt >= latest.dueAt && dueAt <= latest.dueAt + toleranceMs
+    const fits = latest?.isOpen && dueAt >= latest.dueAt && dueAt <= latest.dueAt + toleranceMs
     return (fits ? latest : this.#createBatch(dueAt, toleranceMs)).targets.append(timer)
   }
 
   #createBatch(dueAt: number, toleranceMs: number): Batch {
-    const close = () => {
-      timer.cancel()
-      if (this.#latest.get(toleranceMs) === batch) this.#latest.delete(toleranceMs)
+    const latest = this.#latest
+    if (latest.size > this.#sweepAbove) {
+      for (const [tolerance, batch] of latest) if (!batch.isOpen) latest.delete(tolerance)
+      this.#sweepAbove = KEPT_TOLERANCES + 2 * latest.size
     }
-    const fire = () => {
-      close()
-      while (batch.targets.size > 0) batch.targets.shift()?.onTimer()
-    }
-    const batch: Batch = { dueAt, targets: new LinkedList(close) }
-    const timer = inRootContext(() => this.#clock.timer(Math.max(dueAt - this.#clock.now(), 0), fire, this.#options))
-    this.#latest.set(toleranceMs, batch)
+    const batch = new Batch(this.#clock, dueAt, this.#options)
+    latest.set(toleranceMs, batch)
     return batch
+  }
+}
+
+class Batch {
+  readonly dueAt: number
+  readonly targets = new LinkedList<TimerTarget>(this.#close.bind(this))
+  /** Whether more targets may join. */
+  isOpen = true
+  readonly #timer: Timer
+
+  constructor(clock: Clock, dueAt: number, options: TimerOptions) {
+    this.dueAt = dueAt
+    this.#timer = inRootContext(clock.timer, clock, Math.max(dueAt - clock.now(), 0), this.#fire.bind(this), options)
+  }
+
+  #close(): void {
+    this.isOpen = false
+    this.#timer.cancel()
+  }
+
+  #fire(): void {
+    this.#close()
+    while (this.targets.size > 0) this.targets.shift()?.onTimer()
   }
 }

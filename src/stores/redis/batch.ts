@@ -1,5 +1,6 @@
 import { StoreError } from '../../errors.js'
 import { cancelledError, cancelledInFlightError, LazyAbortController } from '../../util/cancellation.js'
+import type { LinkedList, ListNode } from '../../util/linked-list.js'
 import { type Connection, DEFAULT_STALL_MS } from './connection.js'
 import { type ConnectionProvider, RetryCounts } from './connection-manager.js'
 import type { ReplyHandler } from './drivers/driver.js'
@@ -33,7 +34,7 @@ export interface BatchContext {
   readonly connections: ConnectionProvider
   readonly mismatch: MismatchCheck
   /** The acquire batches that await a reply. */
-  readonly acquiring: Set<Batch>
+  readonly acquiring: LinkedList<Batch>
 }
 
 /** Requests that share one script call, and with it the choice of connection, restart checks and retries. */
@@ -42,6 +43,8 @@ export class Batch implements ReplyHandler {
   requests: Request[] = []
   /** Present while the server may be executing the batch. */
   transmission: Transmission | undefined
+  /** The position in `acquiring`. */
+  position: ListNode<Batch> | undefined
   readonly #context: BatchContext
   #isPinned = false
   #retries: RetryCounts | undefined
@@ -132,7 +135,7 @@ export class Batch implements ReplyHandler {
     const { keys, settings, acquiring, mismatch } = this.#context
     const command = buildCommand(operation, requests, transmission, keys, settings)
     this.transmission = transmission
-    if (operation.script === 'acquire') acquiring.add(this)
+    if (operation.script === 'acquire') this.position = acquiring.push(this)
     if (settings.waitReplicas > 0 && SCRIPTS[operation.script].isReplicated)
       new ReplicatedCommand(transmission.connection, settings.waitReplicas, this).send(command, this.#stallMs())
     else transmission.connection.send(command, this.#stallMs(), this)
@@ -150,7 +153,7 @@ export class Batch implements ReplyHandler {
   #endTransmission(): Transmission {
     const transmission = this.transmission as Transmission
     this.transmission = undefined
-    this.#context.acquiring.delete(this)
+    this.position?.remove()
     return transmission
   }
 

@@ -1,6 +1,7 @@
 import type { Cancellation } from '../../store.js'
 import { deferred } from '../../util/async.js'
 import { cancelledError, NEVER_CANCELLED } from '../../util/cancellation.js'
+import { LinkedList } from '../../util/linked-list.js'
 import { Batch, type BatchContext } from './batch.js'
 import type { Connection } from './connection.js'
 import type { ScriptName } from './lua/scripts.js'
@@ -21,7 +22,7 @@ export class Batcher {
   readonly #unreleased = new WeakMap<Batch, Set<string>>()
 
   constructor(context: Omit<BatchContext, 'acquiring'>) {
-    this.#context = { ...context, acquiring: new Set() }
+    this.#context = { ...context, acquiring: new LinkedList() }
   }
 
   /** Sends at once on an idle connection, and otherwise at the end of the tick or when the batch is full. */
@@ -75,7 +76,7 @@ export class Batcher {
   #followStalledAcquires(releases: Batch): void {
     let usable: Connection | undefined
     let copies: Map<Connection, Batch> | undefined
-    for (const acquires of this.#context.acquiring) {
+    for (const acquires of this.#context.acquiring.toArray()) {
       const connection = acquires.transmission?.connection
       if (!connection || connection === usable || connection.usable) {
         usable = connection
@@ -90,7 +91,7 @@ export class Batcher {
         copies.set(connection, copy)
         copy.add({ ...request, signal: NEVER_CANCELLED, resolve: ignore, reject: ignore })
       }
-      if (owners.size === 0) this.#context.acquiring.delete(acquires)
+      if (owners.size === 0) acquires.position?.remove()
     }
     if (copies) for (const [connection, copy] of copies) copy.sendPinned(connection)
   }

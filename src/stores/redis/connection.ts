@@ -2,6 +2,7 @@ import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { CallOptions } from '../../store.js'
 import { NEVER_CANCELLED } from '../../util/cancellation.js'
+import { LinkedList, ListNode } from '../../util/linked-list.js'
 import { Responsiveness } from '../shared/responsiveness.js'
 import { resultWithin } from '../shared/within.js'
 import type { DriverConnection, RedisClient, ReplyHandler } from './drivers/driver.js'
@@ -17,6 +18,7 @@ class PendingCommand implements ReplyHandler {
   readonly sentAt: number
   stallsAt: number
   readonly handler: ReplyHandler
+  readonly node: ListNode<PendingCommand> = new ListNode(this)
   readonly #connection: Connection
 
   constructor(connection: Connection, handler: ReplyHandler, sentAt: number, stallMs: number) {
@@ -72,7 +74,7 @@ export class Connection {
   readonly #ready: Promise<unknown>
   readonly #onEnd: () => void
   /** In send order, which is also reply order. */
-  readonly #pending = new Set<PendingCommand>()
+  readonly #pending = new LinkedList<PendingCommand>()
   readonly #responsiveness: Responsiveness
   #checking: Promise<Check> | undefined
   #inspectedAt = 0
@@ -256,12 +258,11 @@ export class Connection {
   /** Treats the connection as stalled after a caller gives up, so that it delays neither new requests nor exit. */
   abandonRequest(): void {
     const now = this.#clock.now()
-    for (const oldest of this.#pending) {
-      // A caller can cancel at any time, also before a reply is due.
-      if (now - oldest.sentAt < this.#responsiveness.replyDueMs) return
-      oldest.stallsAt = Math.min(oldest.stallsAt, now)
-      return this.#driver.keepProcessAlive(false)
-    }
+    const oldest = this.#pending.first
+    // A caller can cancel at any time, also before a reply is due.
+    if (!oldest || now - oldest.sentAt < this.#responsiveness.replyDueMs) return
+    oldest.stallsAt = Math.min(oldest.stallsAt, now)
+    this.#driver.keepProcessAlive(false)
   }
 
   end(error: unknown): void {
@@ -274,8 +275,7 @@ export class Connection {
       'unknown',
       cause,
     )
-    for (const { handler } of this.#pending) handler.onError(lost)
-    this.#pending.clear()
+    while (this.#pending.size > 0) this.#pending.shift()?.handler.onError(lost)
     this.#stallCheck?.cancel()
     this.#driver.destroy()
     this.#rejectReady(this.#ended)
@@ -290,7 +290,7 @@ export class Connection {
     const minStallMs = MIN_STALL_ROUND_TRIPS * this.#responsiveness.roundTripMs
     const command = new PendingCommand(this, handler, this.#clock.now(), Math.max(stallMs, minStallMs))
     if (this.#pending.size === 0) this.#driver.keepProcessAlive(true)
-    this.#pending.add(command)
+    this.#pending.append(command.node)
     this.#stallCheck ??= this.#scheduleStallCheck()
     return command
   }
@@ -300,10 +300,10 @@ export class Connection {
    * A caller that is still waiting is kept alive by its call timeout.
    */
   #scheduleStallCheck(): Timer {
-    const [oldest] = this.#pending
+    const oldest = this.#pending.first
     return this.#clock.timer(STALL_CHECK_MS, () => {
       this.#stallCheck = undefined
-      if (oldest && this.#pending.has(oldest) && this.#isStalled()) this.#driver.keepProcessAlive(false)
+      if (oldest?.node.list && this.#isStalled()) this.#driver.keepProcessAlive(false)
       else if (!this.idle) this.#stallCheck = this.#scheduleStallCheck()
     })
   }
@@ -336,7 +336,7 @@ export class Connection {
 
   /** Removes a pending command. Returns `false` if it was already settled. */
   #settle(command: PendingCommand): boolean {
-    if (!this.#pending.delete(command)) return false
+    if (!command.node.remove()) return false
     this.#responsiveness.recordReply(command.sentAt, this.#clock.now())
     if (this.#pending.size === 0) {
       if (this.#retired) this.end(new Error('the connection was replaced'))
@@ -346,7 +346,7 @@ export class Connection {
   }
 
   #isStalled(): boolean {
-    for (const { stallsAt } of this.#pending) return this.#clock.now() >= stallsAt
-    return false
+    const oldest = this.#pending.first
+    return oldest !== undefined && this.#clock.now() >= oldest.stallsAt
   }
 }

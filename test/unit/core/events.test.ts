@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
-import { AsyncResource } from 'node:async_hooks'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import test from 'node:test'
+import { isObserved } from '../../../src/core/events.js'
 import { createLeases, type LeaseEvent } from '../../../src/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { fixture, onFixture } from '../../support/fixture.js'
@@ -102,9 +102,14 @@ test('an observer that throws causes a warning and does not affect the lease', a
   }
 })
 
-test('no event is created without a listener', async () => {
-  const { emit } = await import('../../../src/core/events.js')
-  emit(new Set(), new AsyncResource('test'), 'renewed', () => assert.fail('an event was created'))
+test('an event is needed only with an observer or a subscriber to its channel', () => {
+  const listener = () => {}
+  assert.equal(isObserved(new Set(), 'renewed'), false)
+  assert.equal(isObserved(new Set([listener]), 'renewed'), true)
+  subscribe('holdfast:renewed', listener)
+  const needed = [isObserved(new Set(), 'renewed'), isObserved(new Set(), 'acquired')]
+  unsubscribe('holdfast:renewed', listener)
+  assert.deepEqual(needed, [true, false])
 })
 
 test('an observer that rejects causes a warning and does not affect the lease', async () => {
