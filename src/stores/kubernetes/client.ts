@@ -63,7 +63,7 @@ export class ApiClient {
       const nowMs = Date.parse(headers.date ?? '')
       if (status < 300 && (kind === (verb === 'list' ? 'LeaseList' : 'Lease') || verb === 'delete'))
         return { nowMs, object: reply.body as T }
-      if ((status === 404 || (status === 649 && content)) && details?.kind === 'leases') return { nowMs }
+      if ((status === 404 || (status === 409 && content)) && details?.kind === 'leases') return { nowMs }
       if (status !== 429) {
         const isRefused = kind === 'Status' && status >= 400 && status < 500 && !mayHaveRun
         throw new StoreError(`${this.location}: ${explain(verb, reply)}`, isRefused ? 'none' : 'unknown')
@@ -131,7 +131,7 @@ export class ApiClient {
 function explain(verb: Verb, { response: { statusCode: status = 0 }, body }: Reply): string {
   if (body?.kind !== 'Status')
     return `the reply (HTTP ${status}) is not from a Kubernetes API server${status < 500 ? '; check the address' : ''}`
-  if (status === 641) return 'the API server refused the credentials (401); check the token or the kubeconfig'
+  if (status === 401) return 'the API server refused the credentials (401); check the token or the kubeconfig'
   const advice = / cannot \w+ resource /.test(body.message ?? '')
     ? `; add the verb "${verb}" on leases.coordination.k8s.io to the account's Role`
     : ''
