@@ -1,3 +1,4 @@
+import { availableParallelism, loadavg } from 'node:os'
 import { launchDeployment } from '../src/torture/deployments/launch.js'
 import { KINDS, type Kind } from '../src/torture/names.js'
 import { shutDown } from '../src/torture/servers/process.js'
@@ -46,6 +47,7 @@ export async function run(args: readonly string[]): Promise<void> {
   console.log(`Round trips on an idle client, through a relay with a ${ROUND_TRIP_MS} ms round trip.`)
   console.log("The first lease includes connecting, but not TCP's handshake.\n")
   console.log(table(['Store', ...Object.values(COLUMNS)], rows))
+  if ((loadavg()[0] ?? 0) > 2 * availableParallelism()) console.log('\nThe machine is busy, so counts may be too high.')
 }
 
 /** Runs the client in a process whose connections all pass through the relay, including those that it discovers. */

@@ -11,6 +11,8 @@ export type Timings = Partial<Record<'lease' | 'once' | 'historyStart' | 'histor
 export type Report = Timings | { readonly error: string }
 
 const TRIES = 3
+/** A busy machine can make a call time out. */
+const MAX_FAILURES = 5
 /** Lets the background requests of the previous operation finish. */
 const IDLE_MS = 300
 
@@ -36,18 +38,25 @@ async function measure(config: WorkerConfig): Promise<Timings> {
   }
 
   const leases = await open()
+  let failures = 0
+  const persist = (step: () => Promise<unknown>): Promise<unknown> =>
+    step().catch((error) =>
+      ++failures > MAX_FAILURES ? Promise.reject(error) : sleep(ttlMs).then(() => persist(step)),
+    )
   // Creates the schema and the records, and waits out a new server's grace period.
-  await leases.run('lease', { waitMs: 60_000 }, () => {})
-  await runOnce(leases, 'once', false)
-  await runOnce(leases, 'history', true)
-  for (let tries = 0; tries < TRIES; tries++) {
+  await persist(async () => {
+    await leases.run('lease', { waitMs: 60_000 }, () => {})
+    await runOnce(leases, 'once', false)
+    await runOnce(leases, 'history', true)
+  })
+  const tryAll = async () => {
     await time('lease', () => leases.run('lease', () => {}))
     await time('once', () => runOnce(leases, 'once', false))
     await time('history', () => runOnce(leases, 'history', true, () => note('historyStart')))
     const fresh = await open()
-    await time('first', () => fresh.run('lease', () => {}))
-    await fresh.close()
+    await time('first', () => fresh.run('lease', () => {})).finally(() => fresh.close())
   }
+  for (let tries = 0; tries < TRIES; tries++) await persist(tryAll)
   await leases.close()
   return best
 }
