@@ -15,6 +15,11 @@ export interface TableReply {
   readonly isCommitted: boolean
 }
 
+/** The message that ends every response. The status `I` means that no transaction is open. */
+interface ReadyForQuery {
+  readonly status?: string
+}
+
 interface PgPoolClient {
   query(text: string, values?: string[]): Promise<unknown>
   /** Only in recent versions. */
@@ -22,7 +27,12 @@ interface PgPoolClient {
   release(destroy?: boolean): void
   on(event: 'error', listener: () => void): void
   off(event: 'error', listener: () => void): void
-  readonly connection?: { readonly stream?: Parameters<typeof abortSocket>[0] }
+  /** Absent with the native bindings. */
+  readonly connection?: {
+    readonly stream?: Parameters<typeof abortSocket>[0]
+    on?(event: 'readyForQuery', listener: (message: ReadyForQuery) => void): void
+    off?(event: 'readyForQuery', listener: (message: ReadyForQuery) => void): void
+  }
 }
 
 interface PgPool {
@@ -49,6 +59,11 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     isBroken = true
   }
   client.on('error', onError)
+  let status: string | undefined
+  const onReady = (message: ReadyForQuery) => {
+    status = message.status
+  }
+  client.connection?.on?.('readyForQuery', onReady)
   const discard = () => {
     client.release(true)
     abortSocket(client.connection?.stream)
@@ -57,8 +72,9 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     id: client,
     async query(text, values) {
       try {
+        status = undefined
         const response = await send(client, text, values)
-        return { response, isCommitted: client.getTransactionStatus?.() === 'I' }
+        return { response, isCommitted: (client.getTransactionStatus?.() ?? status) === 'I' }
       } catch (error) {
         if ((error as { severity?: unknown } | undefined)?.severity !== 'ERROR') onError()
         throw error
@@ -67,6 +83,7 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     release() {
       if (isBroken) return discard()
       client.off('error', onError)
+      client.connection?.off?.('readyForQuery', onReady)
       client.release()
     },
     discard,
