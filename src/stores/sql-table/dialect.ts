@@ -18,7 +18,7 @@ import type { RecordTable } from '../shared/record-table.js'
 import type { Query, TableClient } from './client.js'
 
 export interface TableServer {
-  /** Stores with the same `id` use the same server and database. */
+  /** Stores with the same `id` use the same server and database. May be empty except for a probe. */
   readonly id: string
   readonly incarnation: string
   readonly version: string
@@ -108,7 +108,7 @@ export interface TableBackend<Reply = unknown> {
 export interface TableDialect {
   readonly records: RecordTable
   /** Runs before the first grant, after errors and periodically. Must work without the tables. */
-  inspectServer(): Promise<TableServer>
+  inspectServer(purpose?: 'probe'): Promise<TableServer>
   /** Describes the live clients that use session locks or another schema. Only called after `inspectServer`. */
   findMismatches(usage: Usage): Promise<readonly string[]>
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */

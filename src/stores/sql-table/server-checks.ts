@@ -112,7 +112,7 @@ export class ServerChecks {
   }
 
   async probe(timeoutMs: number | undefined): Promise<Probe> {
-    const server = await this.#connections.run({ timeoutMs, run: (sql) => sql.inspectServer() })
+    const server = await this.#connections.run({ timeoutMs, run: (sql) => sql.inspectServer('probe') })
     const { id, incarnation, version, serverTimeMs, refusal } = server
     const findings: Finding[] = [...server.findings]
     for (const { message } of server.warnings ?? []) findings.push({ level: 'warning', message })

@@ -1,12 +1,14 @@
 /** The stored form of a job's history. See `docs/internals/formats/once.md`. */
+
 import { LeaseError } from '../../../errors.js'
 import type { Holding } from '../../../store.js'
+import { HISTORY_SUFFIX } from '../../../util/history-suffix.js'
 import { permitKey } from '../permit-key.js'
 import { digest, type Slot } from '../slot-record.js'
 
+export { HISTORY_SUFFIX }
+
 export const VERSION = 1
-/** Ends the key of every history, and is the label of the lease on that key. */
-export const HISTORY_SUFFIX = '#holdfast-history'
 export const MAX_VALUE_LENGTH = 8_192
 const MAX_TEXT_LENGTH = 64
 

@@ -83,8 +83,8 @@ export class PostgresTableDialect implements TableDialect {
     })
   }
 
-  inspectServer(): Promise<TableServer> {
-    return this.#inspector.inspect(this.#executor)
+  inspectServer(purpose?: 'probe'): Promise<TableServer> {
+    return this.#inspector.inspect(this.#executor, purpose === 'probe')
   }
 
   async findMismatches(usage: Usage): Promise<readonly string[]> {

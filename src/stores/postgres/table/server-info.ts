@@ -75,7 +75,7 @@ export class ServerInspector {
   }
 
   /** @throws StoreUnsafeError for an unsupported server, or a connection inside a transaction. */
-  async inspect(executor: TableExecutor): Promise<TableServer> {
+  async inspect(executor: TableExecutor, needsId: boolean): Promise<TableServer> {
     const { location } = executor
     const [transaction, product, number] = await executor.one<[string, string, number]>(GREETING)
     const distributed = distributedProduct(product)
@@ -92,7 +92,7 @@ export class ServerInspector {
     const { notDurable, doubt } = classifyDurability(facts)
     const warning = (code: string, text: string | null) => (text ? [{ code, message: `${location}: ${text}` }] : [])
     return {
-      id: `postgres ${await this.#systemId(executor, facts)}, database ${facts.database}`,
+      id: needsId ? `postgres ${await this.#systemId(executor, facts)}, database ${facts.database}` : '',
       incarnation: String(facts.startedMs),
       version: facts.version,
       serverTimeMs: facts.timeMs,
