@@ -35,7 +35,8 @@ export class ApiClient {
   readonly #clock: Clock
   readonly #leases: string
   readonly #agent = new Agent({ keepAlive: true, timeout: IDLE_MS, maxSockets: MAX_CONNECTIONS })
-  #usedAt = 0
+  /** When each connection last delivered a reply. */
+  readonly #heardAt = new WeakMap<object, number>()
   #isClosed = false
 
   constructor(cluster: Cluster, clock: Clock) {
@@ -83,8 +84,9 @@ export class ApiClient {
     this.#agent.destroy()
   }
 
-  #dropIdleConnections(): void {
-    for (const socket of Object.values(this.#agent.freeSockets).flat()) socket?.destroy()
+  #dropConnectionsIdleSince(time: number): void {
+    for (const socket of Object.values(this.#agent.freeSockets).flat())
+      if (socket && (this.#heardAt.get(socket) ?? time) <= time) socket.destroy()
   }
 
   /** Resolves with `undefined` if the server had closed the idle connection. Every request is safe to repeat. */
@@ -100,22 +102,23 @@ export class ApiClient {
     await this.#cluster.authorize(options)
     signal.throwIfAborted()
     if (this.#isClosed) throw new Error('the store is closed')
+    const sentAt = this.#clock.now()
     // The agent's own timeout has not yet fired if the process was frozen.
-    if (this.#clock.now() - this.#usedAt > IDLE_MS) this.#dropIdleConnections()
-    this.#usedAt = this.#clock.now()
+    this.#dropConnectionsIdleSince(sentAt - IDLE_MS)
     const sent = request(this.#leases + path, options)
     let linger: Timer | undefined
     const stopListening = onAbort(signal, () => {
       if (!sent.socket) return void sent.destroy()
       sent.socket.unref()
       linger = this.#clock.timer(LINGER_MS, () => sent.destroy())
-      // If this connection has gone silent, so have the idle ones, and each would cost another timeout.
-      if (sent.reusedSocket) this.#dropIdleConnections()
+      // If this connection has gone silent, so have those not heard from since, and each would cost another timeout.
+      if (sent.reusedSocket) this.#dropConnectionsIdleSince(sentAt)
     })
     try {
       const response = await new Promise<IncomingMessage>((resolve, reject) =>
         sent.on('response', resolve).on('error', reject).end(payload),
       )
+      this.#heardAt.set(response.socket, this.#clock.now())
       const body = await json(response).catch((error) => (error instanceof SyntaxError ? null : Promise.reject(error)))
       return { response, body: body as Reply['body'] }
     } catch (error) {

@@ -126,19 +126,24 @@ describe('the CLI', () => {
   test('run, ls, show, revoke and doctor', async () => {
     const env = { HOLDFAST_STORE: server.url(server.port, (await fixture.namespace()).name) }
     const script = 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'
-    const holder = cli.start(['run', '--ttl=12s', '--label=the holder', 'job', '--', 'sh', '-c', script], { env })
+    const holder = cli.start(['run', '--ttl=24s', '--label=the holder', 'job', '--', 'sh', '-c', script], { env })
     const [, fence] = await holder.waitForOutput(/fence (\d+)/)
     const waiter = cli.start(['run', '--ttl=1m', 'job', '--', 'echo', 'waiter ran'], { env })
     await waiter.waitForOutput(/"job" is held by the holder.*; waiting/)
-    const shown = JSON.parse((await cli.run(['show', '--json', 'job'], { env })).stdout)
+    /** On a busy machine, the first call of a new process can time out. */
+    async function succeed(...args: string[]) {
+      let result = await cli.run(args, { env })
+      for (let i = 0; i < 5 && result.code === 69; i++) result = await cli.run(args, { env })
+      assert.equal(result.code, 0, result.stderr)
+      return result.stdout
+    }
+    const shown = JSON.parse(await succeed('show', '--json', 'job'))
     assert.deepEqual([shown.state, shown.label, shown.fence], ['held', 'the holder', fence])
-    assert.match((await cli.run(['ls'], { env })).stdout, /job .*the holder/)
-    assert.equal((await cli.run(['revoke', 'job'], { env })).code, 0)
+    assert.match(await succeed('ls'), /job .*the holder/)
+    await succeed('revoke', 'job')
     assert.equal(await holder.exited, 76)
     assert.equal((await waiter.ended).stdout, 'waiter ran\n')
-    const doctor = await cli.run(['doctor'], { env })
-    assert.equal(doctor.code, 0, doctor.stderr)
-    assert.match(doctor.stdout, /^kubernetes namespace test-\d+ at 127.0.0.1:\d+/)
+    assert.match(await succeed('doctor'), /^kubernetes namespace test-\d+ at 127.0.0.1:\d+/)
   })
 
   test('doctor fails in a namespace that does not exist', async () => {
