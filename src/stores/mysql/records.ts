@@ -1,7 +1,7 @@
 /** The record table, for both kinds of lease. As in the lease table, values are hexadecimal literals or integers. */
 
 import { StoreUnsafeError } from '../../errors.js'
-import type { Key } from '../../store.js'
+import type { HeldRef, Key } from '../../store.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
 import type { PageRequest, RecordPage, RecordTable, RecordWrite } from '../shared/record-table.js'
 import { TABLE_STALL_MS } from '../sql-session/backend.js'
@@ -11,9 +11,9 @@ import { brief } from './brief.js'
 import { describeError, ERRNO, serverErrno } from './errors.js'
 import { lockOf } from './keys.js'
 import { formatGrant, SELECT_GRANTEE } from './privileges.js'
-import { isMissingTable, type TableExecutor } from './table/executor.js'
+import { emptyIfMissing, isMissingTable, type TableExecutor } from './table/executor.js'
 import { forUpdate, type NoWaitSyntax, type Statement, select, textOf, write } from './table/lock-waits.js'
-import { after, BY_ID, bytes, idIn, idOf, isOwned, NOW, perRow } from './table/statements.js'
+import { after, BY_ID, bytes, type Identified, idIn, idOf, isOwned, NOW, perRow } from './table/statements.js'
 
 const TABLE = 'holdfast_lease_records'
 const CREATE =
@@ -29,20 +29,19 @@ const BY_RECORD_ID = `${TABLE} FORCE INDEX (PRIMARY)`
 const LIVE_ROWS = `LOWER(HEX(id)) AS a, HEX(value) AS b FROM ${BY_RECORD_ID} WHERE expires_at > ${NOW}`
 const fromHex = (hex = ''): string => Buffer.from(hex, 'hex').toString()
 
-/** Sees only committed rows, and is sent to the primary by proxies that split reads. */
-const selectLocked = (columns: string, ids: readonly string[]): Statement =>
-  select(`${columns} FROM ${BY_RECORD_ID} WHERE ${idIn(ids)} LIMIT ${ids.length}`, 'FOR UPDATE')
+const identified = <T extends HeldRef>(batch: readonly T[]): Identified<T>[] =>
+  batch.map((each) => ({ ...each, id: idOf(each.key) }))
 
 interface RecordConnection {
   readonly location: string
   select(statement: Statement | string): Promise<QueryResult['rows']>
-  /** Changes the rows `ids`. */
-  write(statement: Statement, ids: readonly string[]): Promise<unknown>
-  /** Returns whether the result of `write` shows that the only row of a batch was written. */
-  provesWrite?(result: unknown): boolean
+  /** Changes the rows `ids`. Returns whether the reply proves that a row was written. */
+  write(statement: Statement, ids: readonly string[]): Promise<boolean>
   create(text: string): Promise<unknown>
-  /** Builds the clauses from FROM onwards that select the `id` of each lease that is held. */
-  fromOwned(batch: readonly (RecordWrite & { readonly id: string })[], syntax: NoWaitSyntax): string
+  /** Builds the clauses that select the `id` of each lease that is held. */
+  owned(batch: readonly Identified<HeldRef>[]): { readonly from: string; readonly where: string }
+  /** The clause that keeps the selected keys from changing hands during a write. */
+  lock(syntax: NoWaitSyntax): string
 }
 
 class MysqlRecords implements RecordTable {
@@ -52,9 +51,12 @@ class MysqlRecords implements RecordTable {
     this.#connection = connection
   }
 
-  async read(keys: readonly Key[]): Promise<string[][]> {
-    const rows = await this.#withTable(() => this.#rows(keys.map(idOf)))
-    return rows.map((row) => (row?.isLive ? [row.value] : []))
+  async read(batch: readonly HeldRef[]): Promise<(string[] | null)[]> {
+    const rows = await this.#withTable(() => this.#ownedRows(identified(batch))).catch(emptyIfMissing)
+    return batch.map((_, i) => {
+      const row = rows[i]
+      return row ? (row.isLive ? [row.value] : []) : null
+    })
   }
 
   async peek(keys: readonly Key[]): Promise<string[][]> {
@@ -81,15 +83,17 @@ class MysqlRecords implements RecordTable {
   }
 
   async write(requests: readonly RecordWrite[]): Promise<boolean[]> {
-    const batch = requests.map((request) => ({ ...request, id: idOf(request.key) }))
+    const batch = identified(requests)
+    const { from, where } = this.#connection.owned(batch)
     const ids = batch.map(({ id }) => id)
     const body = (syntax: NoWaitSyntax) =>
       `INTO ${TABLE} (id, value, expires_at) SELECT id, ${perRow(batch, ({ value }) => bytes(value))}, ` +
-      `${perRow(batch, ({ retainMs }) => after(retainMs))} ${this.#connection.fromOwned(batch, syntax)} ` +
+      `${perRow(batch, ({ retainMs }) => after(retainMs))} FROM ${from} WHERE ${where} ` +
+      `${this.#connection.lock(syntax)} ` +
       `ON DUPLICATE KEY UPDATE value = VALUES(value), ${TABLE}.expires_at = VALUES(${TABLE}.expires_at)`
-    const result = await this.#withTable(() => this.#connection.write(write('INSERT', body), ids))
-    if (batch.length === 1 && this.#connection.provesWrite?.(result)) return [true]
-    return (await this.#rows(ids)).map((row, i) => row?.value === batch[i]?.value)
+    const hasWritten = await this.#withTable(() => this.#connection.write(write('INSERT', body), ids))
+    if (batch.length === 1 && hasWritten) return [true]
+    return (await this.#ownedRows(batch)).map((row, i) => row?.value === batch[i]?.value)
   }
 
   async prune(limit: number): Promise<number> {
@@ -101,11 +105,18 @@ class MysqlRecords implements RecordTable {
     return ids.length
   }
 
-  async #rows(ids: readonly string[]) {
-    const columns = `LOWER(HEX(id)) AS a, HEX(value) AS b, CONCAT(expires_at > ${NOW}) AS c`
-    const rows = await this.#connection.select(selectLocked(columns, ids))
+  /**
+   * Returns a row for each lease that is held. A locking read sees only committed rows, and is sent to the primary by
+   * proxies that split reads.
+   */
+  async #ownedRows(batch: readonly Identified<HeldRef>[]) {
+    const { from, where } = this.#connection.owned(batch)
+    const body =
+      `LOWER(HEX(id)) AS a, HEX(value) AS b, CONCAT(${TABLE}.expires_at > ${NOW}) AS c ` +
+      `FROM ${from} LEFT JOIN ${BY_RECORD_ID} USING (id) WHERE ${where} LIMIT ${batch.length}`
+    const rows = await this.#connection.select(select(body, 'FOR UPDATE'))
     const byId = new Map(rows.map(([id, hex, live]) => [id, { value: fromHex(hex), isLive: live === '1' }]))
-    return ids.map((id) => byId.get(id))
+    return batch.map(({ id }) => byId.get(id))
   }
 
   #selectOnly(body: string): Promise<QueryResult['rows']> {
@@ -153,10 +164,14 @@ export const tableRecords = (executor: TableExecutor): RecordTable =>
   new MysqlRecords({
     location: executor.location,
     select: (statement) => executor.select(statement),
-    write: (statement) => executor.write(statement),
+    write: async (statement) => Number((await executor.write(statement)).affectedRows) > 0 && executor.canCount,
     create: (text) => executor.create([text]),
-    fromOwned: (batch, syntax) => `FROM ${BY_ID} WHERE ${isOwned(batch)} ${forUpdate(syntax)}`,
+    owned: (batch) => ({ from: BY_ID, where: isOwned(batch) }),
+    lock: forUpdate,
   })
+
+/** After a switchover, the new primary knows nothing of the session's locks. The value is a number or a name. */
+const IS_WRITABLE = "CONCAT(@@global.read_only) IN ('0', 'OFF')"
 
 export function sessionRecords(session: Executor): RecordTable {
   const run = (text: string) => session.query({ text }, TABLE_STALL_MS)
@@ -164,13 +179,16 @@ export function sessionRecords(session: Executor): RecordTable {
   return new MysqlRecords({
     location: session.location,
     select: read,
-    // MySQL cannot limit a write's lock wait to less than a second, so a read tries the same locks first.
-    write: (statement, ids) => read(selectLocked('1 AS a', ids)).then(() => run(textOf(statement))),
-    provesWrite: (result) => Number((result as QueryResult).affectedRows) > 0,
-    create: run,
-    fromOwned(batch) {
-      const rows = batch.map(({ id, key }) => `SELECT x'${id}' AS id, IS_USED_LOCK('${lockOf(key).id}') AS holder`)
-      return `FROM (${rows.join(' UNION ALL ')}) AS locks WHERE holder = CONNECTION_ID()`
+    async write(statement, ids) {
+      // MySQL cannot limit a write's lock wait to less than a second, so a read tries the same locks first.
+      await read(select(`1 AS a FROM ${BY_RECORD_ID} WHERE ${idIn(ids)} LIMIT ${ids.length}`, 'FOR UPDATE'))
+      return Number((await run(textOf(statement))).affectedRows) > 0
     },
+    create: run,
+    owned(batch) {
+      const rows = batch.map(({ id, key }) => `SELECT x'${id}' AS id, IS_USED_LOCK('${lockOf(key).id}') AS holder`)
+      return { from: `(${rows.join(' UNION ALL ')}) AS locks`, where: `holder = CONNECTION_ID() AND ${IS_WRITABLE}` }
+    },
+    lock: () => '',
   })
 }

@@ -25,7 +25,6 @@ export interface Ownership {
 }
 
 export class PostgresRecords implements RecordTable {
-  readonly provesWrites = true
   readonly #tables: Tables
   readonly #name: string
   readonly #ownership: Ownership
@@ -36,11 +35,7 @@ export class PostgresRecords implements RecordTable {
     this.#ownership = ownership
   }
 
-  read(keys: readonly Key[]): Promise<string[][]> {
-    return this.#select(keys, 'runOrCreate')
-  }
-
-  async readHeld(batch: readonly RecordRef[]): Promise<(string[] | null)[]> {
+  async read(batch: readonly RecordRef[]): Promise<(string[] | null)[]> {
     const { columns, valuesOf, filter } = this.#ownership
     const rows = await this.#tables
       .runOrCreate<[position: number, value: string | null]>(
@@ -55,8 +50,15 @@ export class PostgresRecords implements RecordTable {
     return batch.map((_, i) => values.get(i) ?? null)
   }
 
-  peek(keys: readonly Key[]): Promise<string[][]> {
-    return this.#select(keys, 'read')
+  async peek(keys: readonly Key[]): Promise<string[][]> {
+    const ids = keys.map(rowId)
+    const rows = await this.#tables.read<[id: string, value: string]>(
+      `select json_build_array(encode(id, 'hex'), encode(value, 'hex'))::text as result
+      from ${this.#name} where id = any(${ID_LIST}) and expires_at > ${NOW}`,
+      [ids.join()],
+    )
+    const values = new Map(rows.map(([id, value]) => [id, [fromHex(value)]]))
+    return ids.map((id) => values.get(id) ?? [])
   }
 
   async page({ valuePrefix, after, rows }: PageRequest): Promise<RecordPage> {
@@ -76,17 +78,6 @@ export class PostgresRecords implements RecordTable {
       values: found.flatMap(([, value]) => (value === null ? [] : [fromHex(value)])),
       next: isLast || found.length === MAX_RECORD_READS ? id : null,
     }
-  }
-
-  async #select(keys: readonly Key[], method: 'read' | 'runOrCreate'): Promise<string[][]> {
-    const ids = keys.map(rowId)
-    const rows = await this.#tables[method]<[id: string, value: string]>(
-      `select json_build_array(encode(id, 'hex'), encode(value, 'hex'))::text as result
-      from ${this.#name} where id = any(${ID_LIST}) and expires_at > ${NOW}`,
-      [ids.join()],
-    )
-    const values = new Map(rows.map(([id, value]) => [id, [fromHex(value)]]))
-    return ids.map((id) => values.get(id) ?? [])
   }
 
   async write(batch: readonly RecordWrite[]): Promise<boolean[]> {

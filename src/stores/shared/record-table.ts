@@ -23,20 +23,19 @@ export interface RecordPage {
   readonly next: string | null
 }
 
-/** `read` and `write` create the table if it is missing. Results are in the order of the requests. */
+/**
+ * `read` and `write` create the table if it is missing, and take one owner per key. Results are in the order of the
+ * requests.
+ */
 export interface RecordTable {
-  /** Returns zero or one value for each key. The caller checks ownership afterwards. */
-  read(keys: readonly Key[]): Promise<string[][]>
-  /** Like `read`, but the same statement checks ownership. Returns `null` for a lease that it does not find held. */
-  readHeld?(batch: readonly RecordRef[]): Promise<(string[] | null)[]>
-  /** Whether `true` from `write` proves that the lease was held. Otherwise the caller checks ownership afterwards. */
-  readonly provesWrites?: boolean
+  /** Returns zero or one value for each lease, or `null` if the same statement does not find the lease held. */
+  read(batch: readonly RecordRef[]): Promise<(string[] | null)[]>
   /**
    * Durably writes each record whose lease is held, and keeps the key from changing hands until the commit. Returns
-   * whether the value is stored. The keys must be distinct.
+   * `true` if the value is stored and the lease was found held. The keys must be distinct.
    */
   write(batch: readonly RecordWrite[]): Promise<boolean[]>
-  /** Like `read`, but needs only the SELECT privilege, locks nothing, and treats a missing table as empty. */
+  /** Reads without a lease. Needs only the SELECT privilege, locks nothing, and treats a missing table as empty. */
   peek(keys: readonly Key[]): Promise<string[][]>
   /** Scans the table in ID order, under the same rules as `peek`. Returns at most `MAX_RECORD_READS` values. */
   page(request: PageRequest): Promise<RecordPage>

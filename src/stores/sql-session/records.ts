@@ -22,19 +22,12 @@ import type { Session } from './session.js'
 const BATCH_SIZES = [MAX_RECORD_BATCH, 7, 1, 1]
 const RETRY_PAUSE_MS = 100
 
-/** The result of a read or write. Unless its statement has proved ownership, the lock must be checked afterwards. */
-export interface RecordResult<T> {
-  /** `null` if the statement did not find the lock held. */
-  readonly value: T | null
-  readonly isProven: boolean
-}
-
 /** Reads and writes records on the session that holds the lock. The server ends a write before it frees the lock. */
 export class SessionRecords {
   readonly #backend: Backend
   readonly #clock: Clock
   readonly #pruner: Pruner
-  readonly #reads = this.#attempts(readAll)
+  readonly #reads = this.#attempts((table, refs: readonly RecordRef[]) => table.read(refs))
   readonly #writes = this.#attempts(writeDistinct)
   readonly #peeks = this.#attempts(
     (table, keys: readonly Key[]) => table.peek(keys),
@@ -54,7 +47,8 @@ export class SessionRecords {
     this.#pruner = new Pruner('records', clock, warn)
   }
 
-  read({ session }: HeldLock, ref: HeldRef, signal: Cancellation): Promise<RecordResult<string[]>> {
+  /** Returns `null` if the session does not hold the lock. */
+  read({ session }: HeldLock, ref: HeldRef, signal: Cancellation): Promise<string[] | null> {
     return this.#retry(session, this.#reads, { ...ref, sessionId: session.server.pid }, signal)
   }
 
@@ -66,14 +60,15 @@ export class SessionRecords {
     return this.#retry(session, this.#pages, request, signal)
   }
 
-  async write(held: HeldLock, request: RecordWrite, signal: Cancellation): Promise<RecordResult<true>> {
+  /** Returns whether the value is stored. */
+  async write(held: HeldLock, request: RecordWrite, signal: Cancellation): Promise<boolean> {
     const { session } = held
     const pending = this.#retry(session, this.#writes, { ...request, sessionId: session.server.pid }, signal)
     // The release must wait, because the server cannot tell this owner from the session's next one.
     held.settled = Promise.allSettled([held.settled, pending])
-    const result = await pending
-    if (result.value) this.#pruner.onWrite((limit) => this.#backend.records(session).prune(limit))
-    return result
+    if (!(await pending)) return false
+    this.#pruner.onWrite((limit) => this.#backend.records(session).prune(limit))
+    return true
   }
 
   finish(): Promise<void> {
@@ -116,16 +111,9 @@ export class SessionRecords {
   }
 }
 
-async function readAll(table: RecordTable, refs: readonly RecordRef[]): Promise<RecordResult<string[]>[]> {
-  const values = await (table.readHeld?.(refs) ?? table.read(refs.map(({ key }) => key)))
-  return values.map((value) => ({ value, isProven: value !== null && table.readHeld !== undefined }))
-}
-
-async function writeDistinct(table: RecordTable, requests: readonly RecordWrite[]): Promise<RecordResult<true>[]> {
+async function writeDistinct(table: RecordTable, requests: readonly RecordWrite[]): Promise<boolean[]> {
   const distinct = [...new Map(requests.map((request) => [keyId(request.key), request])).values()]
   const results = await table.write(distinct)
   const stored = new Set(distinct.filter((_, i) => results[i]).map(({ key }) => keyId(key)))
-  return requests.map(({ key }) =>
-    stored.has(keyId(key)) ? { value: true, isProven: table.provesWrites === true } : { value: null, isProven: false },
-  )
+  return requests.map(({ key }) => stored.has(keyId(key)))
 }

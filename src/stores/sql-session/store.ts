@@ -41,8 +41,6 @@ import { type FirstLease, SessionManager } from './session-manager.js'
 
 type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 
-const MISSING: Lost = { kind: 'lost', reason: 'missing' }
-
 /** The database-specific parts of a `SessionStore`. */
 export interface SessionStoreParts {
   readonly backend: Backend
@@ -172,8 +170,8 @@ export class SessionStore implements Store {
     const signal = cancellationOf(call)
     const held = this.#findHeld(ref, signal)
     if ('reason' in held) return held
-    const { value: values, isProven } = await awaitResponse(this.#records.read(held, ref, signal), signal)
-    return (await this.#detectLoss(held, isProven, signal)) ?? (values ? { kind: 'read', values } : MISSING)
+    const values = await awaitResponse(this.#records.read(held, ref, signal), signal)
+    return values && this.#heldLocks.isCurrent(held) ? { kind: 'read', values } : this.#explainLoss(held, signal)
   }
 
   async writeRecord(ref: HeldRef, record: KeyRecord, call: CallOptions): Promise<WriteRecordOutcome> {
@@ -181,9 +179,8 @@ export class SessionStore implements Store {
     const held = this.#findHeld(ref, signal)
     if ('reason' in held) return held
     try {
-      const written = await awaitResponse(this.#records.write(held, { ...ref, ...record }, signal), signal)
-      if (!written.value) return MISSING
-      return (await this.#detectLoss(held, written.isProven, signal)) ?? { kind: 'written' }
+      const isStored = await awaitResponse(this.#records.write(held, { ...ref, ...record }, signal), signal)
+      return isStored && this.#heldLocks.isCurrent(held) ? { kind: 'written' } : await this.#explainLoss(held, signal)
     } catch (cause) {
       // The statement that failed may have followed the write.
       throw cause instanceof StoreError ? new StoreError(cause.message, 'unknown', { cause }) : cause
@@ -202,9 +199,10 @@ export class SessionStore implements Store {
     )
   }
 
-  /** Asks the server whether the lock is still held, unless it has just proved that. Does not extend the lease. */
-  async #detectLoss(held: HeldLock, isProven: boolean, signal: Cancellation): Promise<Lost | null> {
-    if (isProven ? this.#heldLocks.isCurrent(held) : await this.#locks.confirm(held, 0, signal)) return null
+  /** The check reports the loss to the holder, and ends the session if the server has become read-only. */
+  async #explainLoss(held: HeldLock, signal: Cancellation): Promise<Lost> {
+    if (this.#heldLocks.isCurrent(held) && (await this.#locks.confirm(held, 0, signal)))
+      return { kind: 'lost', reason: 'missing' }
     return { kind: 'lost', reason: this.#heldLocks.reasonFor(held, held.lock) }
   }
 

@@ -1,34 +1,34 @@
 import { StoreError } from '../../errors.js'
-import type { HeldRef, ReadRecordOutcome, WriteRecordOutcome } from '../../store.js'
+import type { HeldRef, LossReason, ReadRecordOutcome, WriteRecordOutcome } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
 import { MAX_RECORD_BATCH, type RecordWrite } from '../shared/record-table.js'
 import { PoolBatcher } from './batcher.js'
 import type { Connections } from './connections.js'
 
+const BY_KEY = { maxSize: MAX_RECORD_BATCH, idOf: ({ key }: HeldRef) => keyId(key) }
+
 export const recordReader = (connections: Connections): PoolBatcher<HeldRef, ReadRecordOutcome> =>
   new PoolBatcher(connections, {
-    maxSize: MAX_RECORD_BATCH,
+    ...BY_KEY,
     async send(dialect, batch) {
-      const records = await dialect.records.read(batch.map(({ key }) => key))
-      const reasons = await dialect.check(batch)
-      return reasons.map((reason, i) =>
-        reason ? { kind: 'lost', reason } : { kind: 'read', values: records[i] ?? [] },
-      )
+      const records = await dialect.records.read(batch)
+      const reasons = records.includes(null) ? await dialect.check(batch) : []
+      return records.map((values, i) => (values ? { kind: 'read', values } : lost(reasons[i])))
     },
   })
 
 export const recordWriter = (connections: Connections): PoolBatcher<RecordWrite, WriteRecordOutcome> =>
   new PoolBatcher(connections, {
-    maxSize: MAX_RECORD_BATCH,
-    idOf: ({ key }) => keyId(key),
+    ...BY_KEY,
     async send(dialect, batch) {
       const stored = await dialect.records.write(batch)
-      // Another holder may have stored the same value, so only this check proves ownership.
-      const reasons = await dialect.check(batch).catch((cause: Error) => {
-        throw new StoreError(cause.message, 'unknown', { cause })
-      })
-      return reasons.map((reason, i) =>
-        stored[i] && !reason ? { kind: 'written' } : { kind: 'lost', reason: reason ?? 'missing' },
-      )
+      const reasons = stored.includes(false) ? await dialect.check(batch).catch(failAfterWrite) : []
+      return stored.map((isStored, i) => (isStored ? { kind: 'written' } : lost(reasons[i])))
     },
   })
+
+const lost = (reason: LossReason | null | undefined) => ({ kind: 'lost', reason: reason ?? 'missing' }) as const
+
+function failAfterWrite(cause: Error): never {
+  throw new StoreError(cause.message, 'unknown', { cause })
+}

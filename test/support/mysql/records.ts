@@ -1,12 +1,24 @@
 /** The record tests of both MySQL stores. They run on MariaDB and MySQL. */
+import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { createConnection } from 'mysql2/promise'
 import type { Store } from '../../../src/store.js'
+import { idOf } from '../../../src/stores/mysql/table/statements.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
+import { plainClaim } from '../claims.js'
 import type { MariadbServer } from '../servers/mariadb.js'
 import { assertServerChecksOwnership, assertSurvivesLockedRecords, recordTests } from '../sql-session/scenarios.js'
 
 const table = 'holdfast_lease_records'
+const call = { signal: new AbortController().signal }
+const record = { value: 'value', retainMs: 60_000 }
+
+async function hold(store: Store, name: string) {
+  const claim = plainClaim(name, { key: { namespace: 'default', name }, ttlMs: 30_000 })
+  const outcome = await store.acquire(claim, call)
+  assert.equal(outcome.kind, 'granted')
+  return { ...claim, fence: outcome.fence }
+}
 
 export function mysqlRecordTests(
   server: MariadbServer,
@@ -22,6 +34,23 @@ export function mysqlRecordTests(
       await server.sql('DROP USER IF EXISTS leases_only', 'CREATE USER leases_only', ...grants)
       return open(t, 'leases_only')
     },
+  })
+
+  test('a batch of records is not held up by the locked rows of another key', async (t) => {
+    const store = open(t, 'root')
+    const [locked, ...others] = await Promise.all(['row 1', 'row 2', 'row 3', 'row 4'].map((name) => hold(store, name)))
+    assert.ok(locked)
+    await server.sql(`TRUNCATE ${table}`)
+    for (const held of [locked, ...others]) await store.writeRecord?.(held, record, call)
+    const locker = await createConnection(server.config)
+    t.after(() => locker.end())
+    await locker.query('BEGIN')
+    for (const name of [...leaseTables.filter((each) => each === 'holdfast_leases'), table])
+      await locker.query(`SELECT 1 FROM ${name} WHERE id = x'${idOf(locked.key)}' FOR UPDATE`)
+    const writes = await Promise.all(others.map((held) => store.writeRecord?.(held, { ...record, value: 'new' }, call)))
+    const reads = await Promise.all(others.map((held) => store.readRecord?.(held, call)))
+    assert.deepEqual(writes, Array(3).fill({ kind: 'written' }))
+    assert.deepEqual(reads, Array(3).fill({ kind: 'read', values: ['new'] }))
   })
 }
 
@@ -40,6 +69,18 @@ export function sessionRecordTests(server: MariadbServer): void {
       await locker.query(`LOCK TABLES ${table} READ`)
       return () => locker.end()
     }))
+
+  test('a privileged user loses the lease on a server that has become read-only', async (t) => {
+    t.after(() => server.sql('SET GLOBAL read_only = 0'))
+    const [reader, writer] = [open(t, connect), open(t, connect)]
+    const [read, written] = [await hold(reader, 'demoted read'), await hold(writer, 'demoted write')]
+    await reader.readRecord?.(read, call)
+    await server.sql('SET GLOBAL read_only = 1')
+    await assert.rejects(async () => reader.readRecord?.(read, call), /read-only/)
+    await assert.rejects(async () => writer.writeRecord?.(written, record, call), /read-only/)
+    assert.deepEqual(await server.sql(`SELECT 1 FROM ${table} WHERE id = x'${idOf(written.key)}'`), [])
+    assert.deepEqual(await writer.renew(written, call), { kind: 'lost', reason: 'session' })
+  })
 
   test('a session that has lost its lock writes no record', async (t) => {
     const connection = await connect()

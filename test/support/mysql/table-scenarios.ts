@@ -13,6 +13,7 @@ import { deferred } from '../../../src/util/async.js'
 import { assertBatchesExclude } from '../sql-session/scenarios.js'
 import { until } from '../until.js'
 import { mysqlRecordTests, sessionRecordTests } from './records.js'
+import { roundTripTests } from './round-trips.js'
 import { call, claimOf, hold, rowsOnly, type TableFixture, unsafe } from './table-fixture.js'
 
 /** Puts a fence far ahead of the clock, which would otherwise hide a fence that went back. */
@@ -262,6 +263,7 @@ export function serverTests(fixture: TableFixture): void {
   const { server } = fixture
   const attempt = (client: MysqlQueryable) => mysqlTableStore(client).acquire(claimOf('refused', 'a'), call)
 
+  roundTripTests(server)
   describe('records of session locks', () => sessionRecordTests(server))
   mysqlRecordTests(server, ['holdfast_leases', 'holdfast_pruned_fence'], (_, user) =>
     mysqlTableStore(fixture.pool({ user })),
@@ -288,6 +290,35 @@ export function serverTests(fixture: TableFixture): void {
       await pool.end()
     })
   }
+
+  test('a dedicated pool without autocommit is refused before it writes', async () => {
+    const pool = fixture.pool({}, 'SET autocommit = 0')
+    dedicatedPools.add(pool)
+    const { findings } = await mysqlTableStore(pool).probe(call)
+    assert.ok(findings.some(({ level, message }) => level === 'unsafe' && message.includes('autocommit is off')))
+    await assert.rejects(attempt(pool), unsafe(/autocommit is off/))
+    await pool.end()
+  })
+
+  test('concurrent record reads of one key tell its holder from a stale owner', async () => {
+    const store = mysqlTableStore(fixture.pool())
+    const held = await hold(store, claimOf('read twice', 'a'))
+    const reads = [held, { ...held, owner: 'stale' }, { ...held, fence: held.fence - 1n }, held]
+    const outcomes = await Promise.all(reads.map((each) => store.readRecord?.(each, call)))
+    const [read, taken] = [
+      { kind: 'read', values: [] },
+      { kind: 'lost', reason: 'taken' },
+    ]
+    assert.deepEqual(outcomes, [read, taken, taken, read])
+  })
+
+  test('a record is not read under a lease whose table was dropped', async () => {
+    await server.sql('CREATE DATABASE dropped')
+    const store = mysqlTableStore(fixture.pool({ user: 'root', database: 'dropped' }))
+    const held = await hold(store, claimOf('dropped', 'a'))
+    await server.sql('DROP TABLE dropped.holdfast_leases')
+    assert.deepEqual(await store.readRecord?.(held, call), { kind: 'lost', reason: 'missing' })
+  })
 
   test('a read-only server and a writable replica are refused', async (t) => {
     t.after(() => server.sql('SET GLOBAL read_only = 0', 'RESET REPLICA ALL'))

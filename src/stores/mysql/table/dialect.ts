@@ -21,7 +21,7 @@ import {
 import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
 import { tableRecords } from '../records.js'
-import { isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
+import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
 import type { Statement } from './lock-waits.js'
 import type { TableServerInspector } from './server-info.js'
 import * as sql from './statements.js'
@@ -305,11 +305,6 @@ function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant 
   const { state, label, remainingMs } = row.holding
   if (state === 'held' && row.owner === sql.ownerHash(owner)) return undefined
   return { kind: 'held', retryAfterMs: remainingMs, ...(label ? { holder: label } : {}) }
-}
-
-function emptyIfMissing(error: unknown): never[] {
-  if (isMissingTable(error)) return []
-  throw error
 }
 
 /**

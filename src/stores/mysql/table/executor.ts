@@ -39,6 +39,11 @@ const SETUP =
 
 export const isMissingTable = (error: unknown): boolean => serverErrno(error) === ERRNO.noSuchTable
 
+export function emptyIfMissing(error: unknown): never[] {
+  if (isMissingTable(error)) return []
+  throw error
+}
+
 /** What the jobs of one store have learnt about the server and the client. */
 export interface KnownServer {
   readonly isPool: boolean

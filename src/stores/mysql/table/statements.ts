@@ -170,10 +170,10 @@ export function reserve(batch: readonly Identified<Reservation>[], storeId: stri
 }
 
 const isHeldBy = (batch: readonly Identified<HeldRef>[]): string =>
-  `state = ${HELD} AND expires_at > ${NOW} ` +
+  `state = ${HELD} AND ${LEASES}.expires_at > ${NOW} ` +
   `AND owner = ${owners(batch)} AND fence = ${perRow(batch, (held) => BigInt(held.fence))}`
 
-/** Matches the rows of the leases that are still held. */
+/** Matches the rows of the leases that are still held, also in a join with the record table. */
 export const isOwned = (batch: readonly Identified<HeldRef>[]): string => `${inBatch(batch)} AND ${isHeldBy(batch)}`
 
 export const renew = (batch: readonly Identified<HeldRef>[], version: string): Statement =>
