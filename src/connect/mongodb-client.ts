@@ -1,5 +1,4 @@
 /** Opens a store on a client of its own, for a `mongodb://` URL. */
-import type { MongoClient, TopologyDescription } from 'mongodb'
 import { StoreError } from '../errors.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
@@ -14,6 +13,25 @@ import { InputError } from './input-error.js'
 import { describe, formatMongodbUrl, type MongodbDescription, secretsOf } from './mongodb-url.js'
 import { redactText } from './redact.js'
 
+interface TopologyDescription {
+  readonly servers: ReadonlyMap<string, { readonly address: string; readonly error: Error | null }>
+}
+
+interface ClientEvents {
+  readonly topologyOpening: unknown
+  readonly topologyDescriptionChanged: { readonly newDescription: TopologyDescription }
+  readonly serverHeartbeatFailed: { readonly connectionId: string; readonly failure: Error }
+}
+
+interface MongoClient {
+  db(name: string): MongodbDatabase
+  connect(): Promise<unknown>
+  close(): Promise<void>
+  on<Name extends keyof ClientEvents>(name: Name, listener: (event: ClientEvents[Name]) => void): unknown
+}
+
+type MongoClientClass = new (url: string, options: object) => MongoClient
+
 /**
  * With its own defaults, the driver takes 40 s to notice a silent server, and two unanswered handshakes keep it from
  * opening any connection for 30 s.
@@ -27,19 +45,24 @@ const DEFAULTS = {
 }
 const CLOSE_TIMEOUT_MS = 500
 
-function createClient(description: MongodbDescription, location: string): MongoClient {
+export function loadMongoClient(neededBy: string): MongoClientClass {
   // Earlier versions cannot abort a command.
-  const driver = installedDriver('mongodb', 6, 13) as { MongoClient: typeof MongoClient } | undefined
+  const driver = installedDriver('mongodb', 6, 13) as { MongoClient: MongoClientClass } | undefined
   if (!driver)
     throw new StoreError(
-      `${location} needs the mongodb package, 6.13 or later; run "npm install mongodb" where holdfast is installed ` +
+      `${neededBy} needs the mongodb package, 6.13 or later; run "npm install mongodb" where holdfast is installed ` +
         '(with -g if holdfast is global)',
       'none',
     )
+  return driver.MongoClient
+}
+
+function createClient(description: MongodbDescription, location: string): MongoClient {
+  const Client = loadMongoClient(location)
   const given = Object.keys(description.driverParameters).map((name) => name.toLowerCase())
   const defaults = Object.entries(DEFAULTS).filter(([name]) => !given.includes(name.toLowerCase()))
   try {
-    return new driver.MongoClient(formatMongodbUrl({ ...description, parameters: {} }), Object.fromEntries(defaults))
+    return new Client(formatMongodbUrl({ ...description, parameters: {} }), Object.fromEntries(defaults))
   } catch (error) {
     // The driver's error may quote a value, so it is not kept as the cause.
     const reason = secretsOf(description).reduce((text, secret) => text.replaceAll(secret, '***'), errorMessage(error))
@@ -83,9 +106,7 @@ function connectingDatabase(client: MongoClient, databaseName: string): MongodbD
         options.signal.addEventListener('abort', abort)
         pending.add(fail)
         // The driver connects by itself only once, even if that attempt fails.
-        const reply = client
-          .connect()
-          .then(() => db.command(command as Record<string, unknown>, { ...options, signal }))
+        const reply = client.connect().then(() => db.command(command, { ...options, signal }))
         reply.finally(finish).then(resolve, reject)
       }),
   }

@@ -20,7 +20,7 @@ interface Group<M extends Member> {
   startEmpty(member: M, leader: M): Promise<void>
 }
 
-function consensusFaults<M extends Member>(group: Group<M>): Deployment['faults'] {
+export function consensusFaults<M extends Member>(group: Group<M>): Deployment['faults'] {
   const { members, graceMs, isLeader, start, startEmpty } = group
   const leader = async () => {
     let index = -1

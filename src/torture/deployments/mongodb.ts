@@ -1,3 +1,40 @@
-import type { Deployment } from './deployment.js'
+/** A MongoDB replica set of three members. A majority always keeps its data. */
+import type { faketimeClock } from '../servers/clock.js'
+import { type MongodbServer, mongod, primaryOf, replicaSetMembers, startReplicaSet } from '../servers/mongodb.js'
+import { remove, temporaryDirectory } from '../servers/process.js'
+import { consensusFaults } from './consensus.js'
+import { clockStep, type Deployment, hostList, NO_FAKETIME } from './deployment.js'
 
-export const launchMongodb = (_ttlMs: number): Promise<Deployment> => Promise.reject(new Error('not available yet'))
+export async function launchMongodb(ttlMs: number, clockFor: typeof faketimeClock): Promise<Deployment> {
+  const clock = clockFor(mongod())
+  const home = temporaryDirectory('mongodb')
+  const members = await replicaSetMembers(home, 3)
+  for (const member of members) member.clock = clock
+  await startReplicaSet(members)
+  const start = async (member: MongodbServer) => {
+    await member.start()
+    await member.joined()
+    await primaryOf(members)
+  }
+  const faults = consensusFaults({
+    members,
+    // The store's margin for clock skew.
+    graceMs: 1_000,
+    isLeader: async (member) => (await member.role()) === 'primary',
+    start,
+    startEmpty(member) {
+      remove(member.data)
+      return start(member)
+    },
+  })
+  return {
+    urls: [`mongodb://${hostList(members)}/holdfast`],
+    ttlMs,
+    faults: { ...faults, 'clock-step': clock ? clockStep(ttlMs, async () => clock.step) : NO_FAKETIME },
+    async end() {
+      await Promise.all(members.map((member) => member.kill()))
+      clock?.close()
+      remove(home)
+    },
+  }
+}

@@ -1,9 +1,9 @@
 /** Launches MongoDB servers on loopback ports. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Document, MongoClient } from 'mongodb'
-import { loadOptionalModule } from '../../runtime/optional-module.js'
+import { loadMongoClient } from '../../connect/mongodb-client.js'
 import { until } from '../time.js'
+import type { SteppedClock } from './clock.js'
 import { freePort } from './ports.js'
 import { launch, Server, waitUntilReady } from './process.js'
 import { findProgram } from './programs.js'
@@ -16,13 +16,6 @@ const ARGS = [
   '--setParameter=diagnosticDataCollectionEnabled=false',
 ]
 const SET_ARGS = ['--replSet=holdfast', '--oplogSize=64']
-
-function driver(): { MongoClient: typeof MongoClient } {
-  const found = loadOptionalModule('mongodb')
-  if (!found)
-    throw new Error('the mongodb package was not found; run "npm install mongodb" where holdfast is installed')
-  return found as { MongoClient: typeof MongoClient }
-}
 
 export function mongod(): string {
   try {
@@ -38,7 +31,10 @@ export function mongod(): string {
 export class MongodbServer extends Server {
   readonly port: number
   readonly data: string
+  /** Applies from the next start. */
+  clock: SteppedClock | undefined
   readonly #args: readonly string[]
+  readonly #Client = loadMongoClient('a MongoDB deployment')
 
   constructor(port: number, data: string, args: readonly string[]) {
     super()
@@ -49,31 +45,34 @@ export class MongodbServer extends Server {
 
   /** Resolves when the server accepts commands. */
   async start(): Promise<void> {
-    driver()
     mkdirSync(this.data, { recursive: true })
     const args = [`--port=${this.port}`, `--dbpath=${this.data}`, ...ARGS, ...this.#args]
-    this.launched = await launch(mongod(), args)
+    this.launched = await launch(mongod(), args, this.clock?.env)
     await waitUntilReady('mongod', this.launched, () => this.command({ ping: 1 }, 100))
   }
 
   /** Runs a command in the `admin` database, on a new connection. */
-  async command(command: Document, connectWithinMs = 2_000): Promise<Document> {
+  async command(command: object, connectWithinMs = 2_000): Promise<unknown> {
     if (this.exited) throw new Error('mongod is not running')
     const options = {
       directConnection: true,
       serverSelectionTimeoutMS: connectWithinMs,
       serverMonitoringMode: 'poll',
     } as const
-    const client = new (driver().MongoClient)(`mongodb://127.0.0.1:${this.port}`, options)
+    const client = new this.#Client(`mongodb://127.0.0.1:${this.port}`, options)
     return client
       .db('admin')
-      .command(command)
+      .command(command, { readPreference: 'primary', signal: new AbortController().signal })
       .finally(() => client.close())
   }
 
+  joined(): Promise<void> {
+    return until('the member has joined its replica set', async () => (await this.role()) !== undefined)
+  }
+
   async role(): Promise<'primary' | 'secondary' | undefined> {
-    const hello = await this.command({ hello: 1 }).catch(() => undefined)
-    return hello?.isWritablePrimary ? 'primary' : hello?.secondary ? 'secondary' : undefined
+    const hello = (await this.command({ hello: 1 }).catch(() => ({}))) as Record<string, unknown>
+    return hello.isWritablePrimary ? 'primary' : hello.secondary ? 'secondary' : undefined
   }
 }
 
@@ -110,5 +109,5 @@ export async function startReplicaSet(members: readonly MongodbServer[]): Promis
     },
   })
   await primaryOf(members)
-  for (const member of members) await until('the member serves', async () => (await member.role()) !== undefined)
+  await Promise.all(members.map((member) => member.joined()))
 }
