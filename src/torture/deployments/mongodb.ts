@@ -3,7 +3,9 @@ import type { faketimeClock } from '../servers/clock.js'
 import { type MongodbServer, mongod, primaryOf, replicaSetMembers, startReplicaSet } from '../servers/mongodb.js'
 import { remove, temporaryDirectory } from '../servers/process.js'
 import { consensusFaults } from './consensus.js'
-import { clockStep, type Deployment, hostList, NO_FAKETIME } from './deployment.js'
+import { clockStep, type Deployment, hostList } from './deployment.js'
+
+const NO_CLOCK = 'needs libfaketime, and a build of mongod that runs with it'
 
 export async function launchMongodb(ttlMs: number, clockFor: typeof faketimeClock): Promise<Deployment> {
   const clock = clockFor(mongod())
@@ -30,7 +32,7 @@ export async function launchMongodb(ttlMs: number, clockFor: typeof faketimeCloc
   return {
     urls: [`mongodb://${hostList(members)}/holdfast`],
     ttlMs,
-    faults: { ...faults, 'clock-step': clock ? clockStep(ttlMs, async () => clock.step) : NO_FAKETIME },
+    faults: { ...faults, 'clock-step': clock ? clockStep(ttlMs, async () => clock.step) : NO_CLOCK },
     async end() {
       await Promise.all(members.map((member) => member.kill()))
       clock?.close()
