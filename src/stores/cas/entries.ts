@@ -124,9 +124,16 @@ export class Entries<V> {
   async #list(namespace: string, signal: AbortSignal): Promise<[Key, Snapshot<V>][]> {
     const listing = await this.#backend.list?.(namespace, signal)
     return (listing?.entries ?? []).flatMap((entry): [Key, Snapshot<V>][] => {
-      const snapshot = decode(entry, serverTime(listing?.nowMs), this.marginMs)
-      const { key } = snapshot.state
-      return key?.namespace === namespace ? [[key, snapshot]] : []
+      const now = serverTime(listing?.nowMs)
+      try {
+        const snapshot = decode(entry, now, this.marginMs)
+        const { key } = snapshot.state
+        return key?.namespace === namespace ? [[key, snapshot]] : []
+      } catch (error) {
+        const message = `${this.#backend.location}: listing and pruning skip entries that they cannot read`
+        this.warnings.warn('HOLDFAST_ENTRY_SKIPPED', `${message}; ${errorMessage(error)}`)
+        return []
+      }
     })
   }
 

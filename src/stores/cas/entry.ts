@@ -75,12 +75,17 @@ export function decode<V>(entry: CasEntry<V> | undefined, now: number, marginMs:
   return { state, now, version: entry?.version, isForeign: Boolean(entry?.foreign) }
 }
 
+const isWhole = ({ key, counter, freeAt, lease, record }: State): boolean =>
+  [counter, lease ? lease.fence : '0'].every((token) => /^\d+$/.test(token)) &&
+  Number.isFinite(freeAt) &&
+  [key ? key.name : '', record ? record.value : ''].every((text) => typeof text === 'string')
+
 function parse({ value = '' }: CasEntry<unknown>): State {
   let stored: (State & { readonly v?: unknown }) | undefined
   try {
     stored = JSON.parse(value)
   } catch {}
-  if (stored?.v === FORMAT && /^\d+$/.test(stored.counter) && Number.isFinite(stored.freeAt)) return stored
+  if (stored?.v === FORMAT && isWhole(stored)) return stored
   const problem =
     typeof stored?.v === 'number' && stored.v > FORMAT
       ? `has format ${stored.v}, which needs a newer release of holdfast`

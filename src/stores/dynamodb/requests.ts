@@ -106,7 +106,7 @@ export class Requests {
         // While the SDK backs off, the caller sees only a timeout.
         if (THROTTLED.test((error as Error).name))
           this.warnings.warn(
-            'HOLDFAST_DYNAMODB_THROTTLED',
+            'HOLDFAST_THROTTLED',
             `DynamoDB is throttling the table ${this.#table}, so calls may time out and leases may be lost: ` +
               `${errorMessage(error)}. Raise the table's capacity, or use on-demand mode.`,
           )

@@ -19,17 +19,25 @@ await conformance({
   slackMs: 2_100,
   wait,
   open: async () => dynamodbStore(client, options),
-  // Only replies to writes are lost. A lost read has the effect "none", which the suite does not expect.
+  // Only replies to writes are lost, and a call is cancelled no earlier. Before its write, it rightly has no effect.
   async lostReply() {
     let isLosing = false
+    let timeout = new AbortController()
     async function send(command, sendOptions) {
       const output = await client.send(command, sendOptions)
       if (!isLosing || !command.input.Item) return output
-      if (!sendOptions.abortSignal.aborted)
-        await new Promise((resolve) => sendOptions.abortSignal.addEventListener('abort', resolve))
-      throw sendOptions.abortSignal.reason
+      timeout.abort()
+      throw timeout.signal.reason
     }
-    return { store: dynamodbStore({ send }, options), lose: () => (isLosing = true), heal: () => (isLosing = false) }
+    const store = dynamodbStore({ send }, options)
+    for (const name of ['acquire', 'renew', 'release']) {
+      const method = store[name]
+      store[name] = (ref, call) => {
+        timeout = new AbortController()
+        return method(ref, isLosing ? { ...call, signal: timeout.signal } : call)
+      }
+    }
+    return { store, lose: () => (isLosing = true), heal: () => (isLosing = false) }
   },
 })
 describe('conformance', { concurrency: 16 }, () => {

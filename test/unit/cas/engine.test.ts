@@ -69,6 +69,26 @@ test('an entry that is damaged or too new ends the wait, and is not overwritten'
   }
 })
 
+test('listing and pruning skip the entries that they cannot read, and warn once', async () => {
+  const { server, client, run, pause, warnings } = casWorld()
+  const leases = client(0)
+  const base = { v: 1, key, counter: '1', freeAt: 1e15 }
+  const broken = [{ v: 2 }, { ...base, lease: { fence: 'x' } }, { ...base, key: { ...key, name: 1 } }]
+  const values = ['', 'null', '{', ...broken.map((each) => JSON.stringify(each))]
+  for (const value of values) server.entries.set(value, { version: 'x', value })
+  const listed: string[] = []
+  await run(() => leases.run('old', () => {}))
+  await run(() => pause(7_200_000), 8_000_000)
+  await run(() =>
+    leases.run('new', async () => {
+      for await (const { key } of leases.list()) listed.push(key)
+    }),
+  )
+  assert.deepEqual(listed, ['new'])
+  assert.deepEqual([...server.entries.keys()], [...values, keyHash({ namespace: 'default', name: 'new' })])
+  assert.deepEqual(warnings, ['HOLDFAST_ENTRY_SKIPPED'])
+})
+
 test('a foreign holder is listed, cannot be revoked, and is replaced only after its expiry', async () => {
   const { env, server, store } = casWorld()
   const client = store(0)

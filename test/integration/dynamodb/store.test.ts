@@ -1,0 +1,164 @@
+/** Errors, table checks and network faults. A front server adds what dynalite lacks. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { text } from 'node:stream/consumers'
+import { after, type TestContext, test } from 'node:test'
+import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
+import { connect } from '../../../src/connect/index.js'
+import { adapterFor, parseStoreUrl } from '../../../src/connect/store-url.js'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { createLeases } from '../../../src/index.js'
+import { dynamodbStore } from '../../../src/stores/dynamodb.js'
+import { freePort } from '../../../src/torture/servers/ports.js'
+import { dynamodbServer } from '../../support/servers/dynamodb.js'
+import { until } from '../../support/until.js'
+
+const server = await dynamodbServer()
+after(() => server.end())
+const PATIENT = { ttlMs: 120_000, callTimeoutMs: 20_000 }
+const call = { signal: new AbortController().signal }
+const refusal = (name: string) => ({ status: 400, body: { __type: `x#${name}`, message: 'refused' } })
+
+/** `answer(operation, input)` may return a `status`, `body` and `date`. Without a body, dynalite provides it. */
+async function front(t: TestContext, answer, table = server.table) {
+  const http = createServer(async (request, response) => {
+    const operation = String(request.headers['x-amz-target']).split('.')[1]
+    const input = JSON.parse(await text(request))
+    const { status = 200, body, date } = answer(operation, input) ?? {}
+    const reply = body ?? (await server.request(operation, input))
+    response.sendDate = date !== null
+    response.writeHead(reply.__type ? Math.max(status, 400) : status, date ? { date } : {})
+    response.end(typeof reply === 'string' ? reply : JSON.stringify(reply))
+  })
+  await once(http.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => http.close().closeAllConnections())
+  return open(t, http.address().port, table)
+}
+
+function open(t: TestContext, port: number, table = server.table, config = {}) {
+  const client = new DynamoDBClient({ endpoint: server.endpoint(port), ...config })
+  const store = dynamodbStore(client, { table })
+  const warnings: string[] = []
+  const leases = createLeases(store, { ...PATIENT, namespace: t.name, onWarning: ({ code }) => warnings.push(code) })
+  t.after(() => leases.close().finally(() => client.destroy()))
+  return { store, leases, warnings }
+}
+
+test('a misconfiguration gives a clear error and grants nothing', async (t) => {
+  await until('the table exists', () => server.createTable('other-key', 'pk').then(() => true))
+  const denyWrites = (operation) => (operation === 'PutItem' ? refusal('AccessDeniedException') : {})
+  for (const [{ leases }, message] of [
+    [open(t, await freePort()), /ECONNREFUSED/],
+    [open(t, server.port, 'missing'), /table missing.*does not exist/],
+    [open(t, server.port, 'other-key'), /string partition key "id"/],
+    [await front(t, () => refusal('UnrecognizedClientException')), /check the AWS credentials/],
+    [await front(t, denyWrites), /allow dynamodb:PutItem/],
+    [await front(t, () => ({ date: null })), /Date header/],
+    [await front(t, () => ({ status: 404, body: '<html>' })), /HTTP 404.*check the endpoint/],
+  ])
+    await assert.rejects(leases.tryAcquire('k'), message)
+  assert.equal(await open(t, server.port).leases.inspect('k'), null)
+})
+
+test('the time comes from the attempt that succeeded, and throttling is reported', async (t) => {
+  const answers = [{ ...refusal('ProvisionedThroughputExceededException'), date: new Date(1e12).toUTCString() }]
+  const date = new Date().toUTCString()
+  const { store, warnings } = await front(t, () => answers.shift() ?? { date })
+  assert.equal((await store.probe(call)).serverTimeMs, Date.parse(date))
+  assert.deepEqual(warnings, ['HOLDFAST_THROTTLED'])
+})
+
+test('probe() judges replicas, Time to Live and missing permissions', async (t) => {
+  let answers = {}
+  const { store } = await front(t, (operation) => answers[operation])
+  const problems = async (DescribeTable, AttributeName = 'deleteAfter') => {
+    const TimeToLiveDescription = { TimeToLiveStatus: 'ENABLED', AttributeName }
+    answers = { DescribeTable, DescribeTimeToLive: { body: { TimeToLiveDescription } } }
+    const { findings } = await store.probe(call)
+    return findings.flatMap(({ level, message }) => (level === 'info' ? [] : `${level}: ${message}`)).join('\n')
+  }
+  const Replicas = [{ RegionName: 'eu-west-1' }]
+  assert.equal(await problems(undefined), '')
+  assert.match(await problems(undefined, 'ttl'), /^warning: .*never deleted/)
+  assert.match(await problems({ body: { Table: { Replicas } } }), /^unsafe: .*global table.*eu-west-1/)
+  assert.match(await problems({ body: { Table: { Replicas, MultiRegionConsistency: 'STRONG' } } }), /^warning: /)
+  assert.match(await problems(refusal('AccessDeniedException')), /^warning: .*allow dynamodb:DescribeTable/)
+})
+
+test('listing follows pages, ignores other items and skips damaged ones', async (t) => {
+  await until('the table exists', () => server.createTable('shared').then(() => true))
+  const put = (id: string) => server.request('PutItem', { TableName: 'shared', Item: { id: { S: id } } })
+  await put('customer')
+  const { leases, warnings } = await front(
+    t,
+    (operation, input) => void (operation === 'Scan' && Object.assign(input, { Limit: 1 })),
+    'shared',
+  )
+  for (const key of ['a', 'b', 'c']) await leases.acquire(key)
+  const list = async () => {
+    const keys: string[] = []
+    for await (const { key } of leases.list()) keys.push(key)
+    return keys.join('')
+  }
+  assert.deepEqual([await list(), warnings], ['abc', []])
+  await put('holdfast#damaged')
+  assert.deepEqual([await list(), warnings], ['abc', ['HOLDFAST_ENTRY_SKIPPED']])
+})
+
+test('calls succeed after every socket of the client has fallen silent', async (t) => {
+  const proxy = await tcpProxy({ port: server.port, latencyMs: 20 })
+  const { leases } = open(t, proxy.port, server.table, { requestHandler: { httpAgent: { maxSockets: 8 } } })
+  t.after(() => proxy.close())
+  for (const callers of [16, 1]) {
+    await Promise.all(Array.from({ length: 16 }, (_, index) => leases.inspect(`${index}`)))
+    proxy.silence()
+    const results = Array.from({ length: callers }, (_, index) => leases.run(`${index}`, () => 'ran'))
+    assert.deepEqual(await Promise.all(results), Array(callers).fill('ran'))
+  }
+})
+
+test('close() ends a request that hangs', async (t) => {
+  const proxy = await tcpProxy({ port: server.port })
+  t.after(() => proxy.close())
+  const { store } = open(t, proxy.port)
+  proxy.hole()
+  const rejected = assert.rejects(store.inspect({ namespace: 'n', name: 'k' }, call), /closed/)
+  await until('the request is sent', async () => proxy.counts.lostRequestBytes > 0)
+  await store.close()
+  await rejected
+})
+
+test('at a 60 ms round trip, steady load on free keys and on a shared key all gets done', async (t) => {
+  const proxy = await tcpProxy({ port: server.port, latencyMs: 60 })
+  const clients = await Promise.all([0, 1].map(() => connect(server.url(proxy.port), PATIENT)))
+  t.after(() => Promise.all(clients.map((leases) => leases.close())).finally(() => proxy.close()))
+  const turns: bigint[] = []
+  let done = 0
+  const repeat = async (work) => {
+    for (let round = 0; round < 5; round++) await work()
+  }
+  await Promise.all(
+    clients.flatMap((leases, client) => [
+      repeat(() => leases.run('shared', ({ fence }) => turns.push(fence))),
+      ...[0, 1, 2, 3].map((lane) => repeat(() => leases.run(`${client}/${lane}`, () => done++))),
+    ]),
+  )
+  assert.deepEqual([done, turns.length], [40, 10])
+  assert.ok(turns.every((fence, index) => index === 0 || fence > turns[index - 1]))
+})
+
+test('store URLs keep their meaning when formatted, and mistakes are explained', () => {
+  const description = parseStoreUrl(`${server.url(1, 'My.Table')}&max-clock-skew=2s`)
+  const parameters = { region: 'us-east-1', endpoint: 'http://127.0.0.1:1', maxClockSkewMs: 2_000 }
+  assert.deepEqual(description, { kind: 'dynamodb', table: 'My.Table', parameters })
+  assert.deepEqual(parseStoreUrl(adapterFor(description).format(description)), description)
+  for (const [url, message] of [
+    ['dynamodb://localhost:8000', /expected dynamodb:\/\/TABLE/],
+    ['dynamodb://id:secret@table', /\*\*\*@table: credentials are not allowed/],
+    ['dynamodb://table?endpoint=localhost:8000', /endpoint must be an http or https URL/],
+    ['dynamodb://table?region=a.b/', /region must be/],
+    [`${server.url()},${server.url()}`, /several URLs/],
+  ])
+    assert.throws(() => parseStoreUrl(url), message)
+})
