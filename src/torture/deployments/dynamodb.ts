@@ -26,6 +26,7 @@ export async function launchDynamodb(ttlMs: number, clockFor = faketimeClock): P
   return {
     urls: [server.url()],
     ttlMs,
+    sessionMs: ttlMs + MARGIN_MS + 1_000,
     faults: {
       restart: { inject: restart(false) },
       'restart-empty': { waives: ['exclusion', 'fences', 'once'], inject: restart(true) },
