@@ -180,6 +180,7 @@ describe('parses store URLs', () => {
         parameters: {},
       },
     ],
+    ['kubernetes://jobs', { kind: 'kubernetes', namespace: 'jobs', parameters: {} }],
     ['valkey://h', parseStoreUrl('redis://h')],
     ['valkeys://h', parseStoreUrl('rediss://h')],
     ['unix:///r.sock', parseStoreUrl('redis://?socket=/r.sock')],
