@@ -24,9 +24,9 @@ const node = (...args: string[]) => spawnSync(process.execPath, args, { env, enc
 test("run, ls, show, revoke and doctor work without the SDK's own warnings", async () => {
   const holder = cli.start(['run', '--ttl', '15s', 'job', '--', 'sh', '-c', 'echo started; exec sleep 100'], { env })
   await holder.waitForOutput(/started/)
-  const [listed, shown, doctor] = await Promise.all(
-    [['ls', '--json'], ['show', '--json', 'job'], ['doctor']].map((args) => cli.run(args, { env })),
-  )
+  const listed = await cli.run(['ls', '--json'], { env })
+  const shown = await cli.run(['show', '--json', 'job'], { env })
+  const doctor = await cli.run(['doctor'], { env })
   assert.equal(listed.stderr + shown.stderr + doctor.stderr, '')
   assert.equal(JSON.parse(listed.stdout)[0].fence, JSON.parse(shown.stdout).fence)
   assert.match(doctor.stdout, /^DynamoDB table holdfast at 127.*enable Time to Live/s)
