@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { connect } from './connect.js'
 import { ascending, quantile } from './quantile.js'
 
-const PINGS = 300
+const PING_FOR_MS = 400
 
 /** Gives a Redis server on loopback the round trip of a network. It runs in a process of its own. */
 export class Relay {
@@ -46,7 +46,7 @@ export class Relay {
   async #ping(): Promise<number[]> {
     const redis = await connect(this.port)
     const times: number[] = []
-    while (times.length < PINGS) {
+    for (const until = performance.now() + PING_FOR_MS; performance.now() < until; ) {
       const sentAt = performance.now()
       await redis.ping()
       times.push(performance.now() - sentAt)
