@@ -32,8 +32,10 @@ async function front(t: TestContext, answer, table = server.table) {
     response.end(typeof reply === 'string' ? reply : JSON.stringify(reply))
   })
   await once(http.listen(0, '127.0.0.1'), 'listening')
+  const opened = open(t, http.address().port, table)
+  // The leases are released first.
   t.after(() => http.close().closeAllConnections())
-  return open(t, http.address().port, table)
+  return opened
 }
 
 function open(t: TestContext, port: number, table = server.table, config = {}) {
