@@ -1,0 +1,219 @@
+/** Errors, privileges, network faults and the CLI, on one server that requires a login. */
+import assert from 'node:assert/strict'
+import { after, describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { MongoClient } from 'mongodb'
+import { mongodbAdapter } from '../../../src/connect/mongodb.js'
+import { parseStoreUrl } from '../../../src/connect/store-url.js'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { createLeases, type LeaseWarning } from '../../../src/index.js'
+import { keyHash } from '../../../src/stores/cas.js'
+import { mongodbStore } from '../../../src/stores/mongodb.js'
+import { freePort } from '../../../src/torture/servers/ports.js'
+import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
+import { checkSimultaneousCallers } from '../../support/liveness-checks.js'
+import { mongodbServer } from '../../support/servers/mongodb.js'
+import { until } from '../../support/until.js'
+
+const cli = cliFixture()
+const server = await mongodbServer(['--auth', '--setParameter=scramSHA256IterationCount=5000'])
+const url = (user: string, query = '', port = server.port) =>
+  `mongodb://${user}:s3cret@127.0.0.1:${port}/app?authSource=admin${query}`
+await server.member.command({ createUser: 'root', pwd: 's3cret', roles: ['root'] })
+const root = await MongoClient.connect(url('root'))
+after(() => root.close().then(server.end))
+for (const [name, actions] of Object.entries({
+  app: ['find', 'insert', 'update', 'createIndex', 'listIndexes'],
+  minimal: ['find', 'insert', 'update', 'listIndexes'],
+  reader: ['find'],
+})) {
+  const privileges = [{ resource: { db: 'app', collection: '' }, actions }]
+  await root.db('admin').command({ createRole: name, privileges, roles: [] })
+  await root.db('admin').command({ createUser: name, pwd: 's3cret', roles: [name] })
+}
+
+const openStore = (address: string) => mongodbAdapter.open(parseStoreUrl(address))
+const call = () => ({ signal: AbortSignal.timeout(20_000) })
+
+async function open(t: TestContext, address: string, waitForStore = false) {
+  const store = await openStore(address)
+  const warnings: LeaseWarning[] = []
+  const leases = createLeases(store, { ttlMs: 120_000, waitForStore, onWarning: (warning) => warnings.push(warning) })
+  t.after(() => leases.close())
+  const findings = async () => (await store.probe(call())).findings.map(({ message }) => message).join('\n')
+  return { store, leases, warnings, findings }
+}
+
+async function proxied(t: TestContext) {
+  const proxy = await tcpProxy({ port: server.port })
+  t.after(() => proxy.close())
+  return proxy
+}
+
+describe('the collection', () => {
+  test('gets the documented entry and a TTL index, also from a process that closes at once', async (t) => {
+    const { leases, warnings } = await open(t, url('app', '&holdfast-collection=format'))
+    await leases.run('report', () => {})
+    await leases.close()
+    const collection = root.db().collection<{ _id: string; deleteAfter: Date }>('format')
+    const entry = await collection.findOne({ _id: keyHash({ namespace: 'default', name: 'report' }) })
+    assert.deepEqual(Object.keys(entry ?? {}), ['_id', 'ns', 'version', 'value', 'deleteAfter'])
+    assert.ok(Number(entry?.deleteAfter) > Date.now() + 3_000_000)
+    await until('the index exists', async () => (await collection.indexes()).at(-1)?.expireAfterSeconds === 0)
+    assert.deepEqual(warnings, [])
+  })
+
+  test('works without the index, and says how to create it', async (t) => {
+    const { leases, warnings, findings } = await open(t, url('minimal', '&holdfast-collection=bare'))
+    assert.match(await findings(), /app\.bare has no TTL index/)
+    await leases.run('report', () => {})
+    await until('the store warns', async () => warnings.length > 0)
+    assert.equal(warnings[0]?.code, 'HOLDFAST_PRUNE_FAILED')
+    assert.match(warnings[0].message, /getCollection\("bare"\)\.createIndex/)
+    assert.match(await findings(), /no TTL index/)
+    await root.db().collection('bare').createIndex({ deleteAfter: 1 }, { expireAfterSeconds: 0 })
+    assert.doesNotMatch(await findings(), /index/)
+    const next = await open(t, url('minimal', '&holdfast-collection=bare'))
+    await next.leases.run('other', () => {})
+    await next.leases.close()
+    assert.deepEqual(next.warnings, [])
+  })
+
+  test('is listed completely, beyond one page', async (t) => {
+    const { leases } = await open(t, url('app', '&holdfast-collection=many'))
+    await using _lease = await leases.acquire('last')
+    const collection = root.db().collection<{ _id: string }>('many')
+    const value = JSON.stringify({ v: 1, counter: '1', freeAt: 0, key: { namespace: 'default', name: 'free' } })
+    const entry = await collection.findOne()
+    await collection.insertMany(Array.from({ length: 5_001 }, (_, i) => ({ ...entry, _id: `!${i}`, value })))
+    const keys = []
+    for await (const { key } of leases.list()) keys.push(key)
+    assert.deepEqual(keys, ['last'])
+  })
+
+  test('fails at once if another unique index rejects the entry', async (t) => {
+    await root.db().collection('users').createIndex({ email: 1 }, { unique: true })
+    await root.db().collection('users').insertOne({})
+    const { leases } = await open(t, url('app', '&holdfast-collection=users'))
+    await assert.rejects(leases.acquire('key'), /email_1.*collection of its own/)
+  })
+})
+
+describe('errors', () => {
+  test('a missing privilege ends the wait, and doctor names it', async (t) => {
+    const { leases, findings } = await open(t, url('reader', '&holdfast-collection=denied'))
+    await assert.rejects(
+      leases.acquire('key'),
+      /not authorized on app\. Log in as a user with the find, insert and update/,
+    )
+    assert.equal(await leases.inspect('key'), null)
+    assert.match(await findings(), /may not insert or update in app\.denied/)
+  })
+
+  test('the CLI reports one line without secrets, and runs nothing', async () => {
+    const secrets = '&tlsCertificateKeyFilePassword=s3cret'
+    for (const [store, code, expected] of [
+      [url('nobody', secrets), 69, /Authentication failed\. Check the user, the password and authSource/],
+      [server.url(), 69, /requires authentication/],
+      [url('app', secrets, await freePort()), 69, /no server is reachable: .*ECONNREFUSED/],
+      [url('app', `${secrets}&colection=x`), 64, /unsupported options|colection is not supported/],
+    ] as const) {
+      const {
+        code: got,
+        stdout,
+        stderr,
+      } = await cli.run(['run', '-n', '--ttl=2m', '--store', store, 'k', '--', 'echo', 'ran'])
+      assert.deepEqual([got, stdout], [code, ''], stderr)
+      assert.match(stderr, ONE_LINE)
+      assert.match(stderr, expected)
+      assert.doesNotMatch(stderr, /s3cret/)
+    }
+  })
+
+  test("an application's client that never connected gets advice", async (t) => {
+    const client = new MongoClient(server.url(await freePort()), { serverSelectionTimeoutMS: 50 })
+    t.after(() => client.close())
+    const store = mongodbStore(client.db())
+    await assert.rejects(store.probe(call()), /ECONNREFUSED/)
+    await assert.rejects(store.probe(call()), /call client\.connect\(\)/)
+  })
+})
+
+describe('the network', () => {
+  test('every call runs under steady load at a 60 ms round trip', async (t) => {
+    const proxy = await proxied(t)
+    proxy.delay(30)
+    const { leases } = await open(t, url('app', '&connectTimeoutMS=30000', proxy.port))
+    await leases.run('distant', () => {})
+    const calls = []
+    for (let i = 0; i < 30; i++, await sleep(40)) calls.push(leases.tryRun(`distant ${i}`, () => {}))
+    assert.equal((await Promise.all(calls)).filter(({ ran }) => ran).length, calls.length)
+  })
+
+  test('one of several simultaneous callers wins', (t) => checkSimultaneousCallers(t, () => openStore(url('app'))))
+
+  test('a store that starts during an outage recovers', async (t) => {
+    const proxy = await proxied(t)
+    proxy.refuse()
+    const { store, leases } = await open(t, url('app', '&serverSelectionTimeoutMS=1000', proxy.port), true)
+    const counted = proxy.counts.connections
+    await until('the driver has given up and started again', async () => {
+      await assert.rejects(store.probe(call()), { effect: 'none' })
+      return proxy.counts.connections > counted + 3
+    })
+    proxy.heal()
+    assert.equal(await leases.run('outage', { waitMs: 20_000 }, () => 'ran'), 'ran')
+  })
+
+  test('a full pool of silent connections costs one call', async (t) => {
+    const proxy = await proxied(t)
+    // The driver's own monitoring must not come to the rescue.
+    const options = { maxPoolSize: 12, minPoolSize: 12, heartbeatFrequencyMS: 600_000 }
+    const client = new MongoClient(url('app', '', proxy.port), options)
+    let ready = 0
+    client.on('connectionReady', () => ready++)
+    t.after(() => client.close())
+    await client.connect()
+    await until('the pool is full', async () => ready === 12)
+    const store = mongodbStore(client.db())
+    t.after(() => store.close())
+    proxy.silence()
+    const key = { namespace: 'default', name: 'silent' }
+    await assert.rejects(store.inspect(key, { signal: AbortSignal.timeout(100) }), { effect: 'none' })
+    await until('the connections are replaced', async () => ready > 12)
+    assert.equal(await store.inspect(key, call()), null)
+  })
+
+  test('a write whose reply is lost in a reset is granted once', async () => {
+    const db = root.db()
+    let writes = 0
+    const command = async (...args: Parameters<typeof db.command>) => {
+      const reply = await db.command(...args)
+      if ('insert' in args[0] && writes++ === 0) throw new Error('read ECONNRESET')
+      return reply
+    }
+    await using leases = createLeases(mongodbStore({ databaseName: 'app', command }), { ttlMs: 120_000 })
+    await using lease = await leases.tryAcquire('reset')
+    assert.equal(writes, 2)
+    assert.equal((await leases.inspect('reset'))?.fence, lease?.fence)
+  })
+})
+
+test('run, ls, show, revoke and doctor', async () => {
+  const env = { HOLDFAST_STORE: url('app', '&holdfast-collection=cli') }
+  const holder = cli.start(
+    ['run', '--ttl=30s', '--label', 'first', 'job', '--', 'sh', '-c', 'echo "fence $HOLDFAST_FENCE"; exec sleep 60'],
+    { env },
+  )
+  const [, fence] = await holder.waitForOutput(/fence (\d+)/)
+  const show = await cli.run(['show', '--json', 'job'], { env })
+  assert.equal(show.code, 0, show.stderr)
+  const shown = JSON.parse(show.stdout)
+  assert.deepEqual([shown.state, shown.label, shown.fence], ['held', 'first', fence])
+  assert.match((await cli.run(['ls'], { env })).stdout, /job .*first/)
+  assert.equal((await cli.run(['revoke', 'job'], { env })).code, 0)
+  assert.equal(await holder.exited, 76)
+  const doctor = await cli.run(['doctor'], { env })
+  assert.equal(doctor.code, 0, doctor.stderr)
+  assert.match(doctor.stdout, /^mongodb at 127\.0\.0\.1:\d+, database app.*standalone/s)
+})
