@@ -3,7 +3,7 @@ import { MAX_RETAIN_MS } from '../../core/patterns/slot-record.js'
 import { Calendar } from '../../cron/calendar.js'
 import { MAX_RETRIES, MIN_CATCH_UP_MS } from '../../cron/job.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { asUsage, EXIT, exitCodeOf, usageError } from '../exit.js'
+import { asUsage, EXIT, usageError } from '../exit.js'
 import { getOption, type Parsed } from '../parser/args.js'
 import { assertExecutable } from '../process/child.js'
 import { openLog, prepareToRun } from '../run/runner.js'
@@ -27,8 +27,7 @@ export async function cron(parsed: Parsed): Promise<number> {
       await closeWithTimeout(session.leases)
     }
   } catch (error) {
-    exitCode = exitCodeOf(error) ?? EXIT.software
-    report.failed(error, exitCode)
+    exitCode = report.failed(error)
     throw error
   } finally {
     report.conclude(exitCode)

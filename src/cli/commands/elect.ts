@@ -1,7 +1,7 @@
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { backoff } from '../../util/backoff.js'
 import { formatDuration } from '../../util/format-duration.js'
-import { EXIT, exitCodeOf, signalExitCode } from '../exit.js'
+import { EXIT, signalExitCode } from '../exit.js'
 import { say } from '../output/output.js'
 import type { Parsed } from '../parser/args.js'
 import type { InterruptedError } from '../process/signals.js'
@@ -31,8 +31,7 @@ export async function elect(parsed: Parsed): Promise<number> {
     exitCode = await campaign(session, delayMs, startNextTerm).finally(() => closeWithTimeout(session.leases))
     return exitCode
   } catch (error) {
-    exitCode = exitCodeOf(error) ?? EXIT.software
-    report.failed(error, exitCode)
+    exitCode = report.failed(error)
     throw error
   } finally {
     report.conclude(exitCode)

@@ -1,5 +1,5 @@
 import { systemEnvironment } from '../../runtime/environment.js'
-import { EXIT, exitCodeOf, usageError } from '../exit.js'
+import { EXIT, usageError } from '../exit.js'
 import type { MetricsFile } from '../metrics/metrics-file.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
 import { assertExecutable } from '../process/child.js'
@@ -27,9 +27,7 @@ export async function run(parsed: Parsed): Promise<number> {
     }
     return exitCode
   } catch (error) {
-    const known = exitCodeOf(error)
-    exitCode = known ?? EXIT.software
-    report.failed(error, known)
+    exitCode = report.failed(error)
     throw error
   } finally {
     metrics?.write(report.outcome, exitCode)

@@ -4,7 +4,7 @@ import { AcquireTimeoutError, StoreUnavailableError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
 import type { LeaseWarning, LossReason } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
-import { EXIT } from '../exit.js'
+import { EXIT, exitCodeOf } from '../exit.js'
 import { isoTime } from '../output/wall-time.js'
 import type { CommandResult } from '../process/child.js'
 import type { JsonLog } from './json-log.js'
@@ -153,14 +153,15 @@ export class Report {
     this.#signal = signal
   }
 
-  /** Derives the outcome from the error that ended the run. */
-  failed(error: unknown, exitCode: number | null): void {
+  /** Derives the outcome from the error that ended the run, and returns the exit code. */
+  failed(error: unknown, exitCode: number = exitCodeOf(error) ?? EXIT.software): number {
     this.#message = errorMessage(error)
     const cause = error instanceof Error ? (error.cause ?? error) : error
     if (cause instanceof AcquireTimeoutError) this.#outcome = 'held'
     else if (cause instanceof SlotDoneError) this.#outcome = 'done'
     else if (cause instanceof StoreUnavailableError && cause.why !== undefined) this.#outcome = 'not-ready'
-    else this.#outcome = BY_EXIT_CODE[exitCode ?? EXIT.software] ?? 'fault'
+    else this.#outcome = BY_EXIT_CODE[exitCode] ?? 'fault'
+    return exitCode
   }
 
   /** Writes the outcome. Later events are not logged. */

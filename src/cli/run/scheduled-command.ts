@@ -145,8 +145,7 @@ export class ScheduledCommand {
       const env = { HOLDFAST_PLANNED_AT: plannedAt.toISOString(), HOLDFAST_ATTEMPT: String(attempt) }
       exitCode = await runGranted(session, 'cron', started, env)
     } catch (error) {
-      exitCode = exitCodeOf(error) ?? EXIT.software
-      report.failed(error, exitCode)
+      exitCode = report.failed(error)
       throw error
     } finally {
       report.conclude(exitCode)
