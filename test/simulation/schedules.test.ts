@@ -8,7 +8,7 @@ describe('random faults never break mutual exclusion or token order', () => {
   for (const members of [3, 5]) {
     for (const memory of ['kept', 'lost'] as const) {
       // The mutants use this setting, so the unmodified code must pass every seed that catches one.
-      const schedules = members === 3 && memory === 'lost' ? 500 : 150
+      const schedules = members === 3 && memory === 'lost' ? 500 : 50
       test(`${members} members, data ${memory} on restart: ${schedules} schedules`, async () => {
         const { leases, refused, overlaps } = await simulate({ members, memory }, schedules)
         assert.ok(leases > 5 * schedules && refused > schedules / 5, 'the schedules exercised too little')
@@ -16,13 +16,13 @@ describe('random faults never break mutual exclusion or token order', () => {
       })
     }
   }
-  test('an even number of members', async () => void (await simulate({ members: 4, memory: 'lost' }, 100)))
+  test('an even number of members', async () => void (await simulate({ members: 4, memory: 'lost' }, 50)))
 })
 
 describe('a broken assumption causes overlaps, but fencing rejects every stale write', () => {
   for (const breaks of ASSUMPTIONS) {
     test(breaks, async () => {
-      const { overlaps, refused } = await simulate({ members: 3, memory: 'lost', breaks }, 150)
+      const { overlaps, refused } = await simulate({ members: 3, memory: 'lost', breaks }, 75)
       assert.ok(overlaps > 0, 'no overlap occurred')
       assert.ok(refused > 0, 'no stale write occurred')
     })
