@@ -6,6 +6,8 @@ import { once } from 'node:events'
 import { Redis } from 'ioredis'
 import { createConnection } from 'mysql2'
 import pg from 'pg'
+import { openMembers } from '../../src/connect/open.js'
+import { parseStoreUrl, type StoreDescription } from '../../src/connect/store-url.js'
 import { createLeases, type Store } from '../../src/index.js'
 import { etcdStore } from '../../src/stores/etcd.js'
 import { mysqlStore } from '../../src/stores/mysql.js'
@@ -23,8 +25,7 @@ const STORES: Record<string, () => Store> = {
   'zookeeper:': () => zookeeperStore({ servers: new URL(url).host }),
 }
 
-const store = STORES[new URL(url).protocol]?.()
-if (!store) throw new Error(`no store for ${url}`)
+const store = STORES[new URL(url).protocol]?.() ?? (await openMembers([parseStoreUrl(url) as StoreDescription], FRESH))
 // The short timeout below is not meant for connecting to a new server and creating its tables.
 const warmUp = createLeases(store, { ttlMs: 10_000, callTimeoutMs: 5_000 })
 await warmUp.run('warm-up', () => {})

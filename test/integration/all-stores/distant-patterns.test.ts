@@ -4,7 +4,9 @@ import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { permitKey } from '../../../src/core/patterns/permit-key.js'
 import { tcpProxy } from '../../../src/faults/index.js'
+import { CAS_STORES } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
+import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
@@ -45,12 +47,13 @@ const SERVERS = {
     const server = await zookeeperServer()
     return { servers: [server], stores: { zookeeper: [`zookeeper://127.0.0.1:${server.port}`] } }
   },
+  ...CAS_STORES,
 }
 
 async function check(t, name: string, urls: string[]): Promise<void> {
-  const proxies = await Promise.all(urls.map((url) => tcpProxy({ port: Number(new URL(url).port) })))
+  const proxies = await Promise.all(urls.map((url) => tcpProxy({ port: portOf(url) })))
   for (const proxy of proxies) proxy.delay(30)
-  const farUrls = urls.map((url, n) => Object.assign(new URL(url), { port: proxies[n].port }).href)
+  const farUrls = urls.map((url, n) => withPort(url, proxies[n].port))
   // The call timeout allows for a busy machine.
   const options = { namespace: name, callTimeoutMs: 5_000, onWarning() {} }
   const open = (list: string[]) => connect(list.length > 1 ? list : list[0], options)
@@ -80,7 +83,7 @@ async function check(t, name: string, urls: string[]): Promise<void> {
       timed('readers and writers', () => checkReadWrite([far, rival])),
       timed('3 of 5 permits', () => checkSeveralPermits([far, rival], near)),
     ])
-    if (/redis|quorum|table|etcd/.test(name)) await checkShortening(near, far, 30_000)
+    if (!/^(?:postgres|mysql|zookeeper)$/.test(name)) await checkShortening(near, far, 30_000)
     // The holder never releases, so only `waitMs` can end these.
     await timed('held keys, waitMs 500', async () => {
       const wait = { waitMs: 500 }

@@ -29,6 +29,7 @@ import { fileURLToPath } from 'node:url'
 import { anchors, type CodeBlock, codeBlocks, links } from '../../support/repository/markdown.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { establishedMariadb } from '../../support/servers/mariadb.js'
+import { mongodbServer } from '../../support/servers/mongodb.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
 import { zookeeperServer } from '../../support/servers/zookeeper.js'
@@ -57,6 +58,7 @@ const SERVERS = [
   ['localhost:2379', await etcdCluster()],
   ['localhost:3306', await establishedMariadb()],
   ['localhost:2181', await zookeeperServer()],
+  ['localhost:27017', await mongodbServer()],
 ] as const
 after(() => Promise.all(SERVERS.map(([, server]) => server.end())))
 const withTestServers = (text: string): string =>
@@ -87,6 +89,7 @@ before(() => {
     '@types/pg',
     '@aws-sdk',
     'mysql2',
+    'mongodb',
     'fastify',
     'hono',
   ]) {

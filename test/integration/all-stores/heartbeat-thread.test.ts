@@ -16,7 +16,9 @@ import { tcpProxy } from '../../../src/faults/index.js'
 import { hostList } from '../../../src/torture/deployments/deployment.js'
 import { redisCluster } from '../../../src/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/torture/servers/redis-sentinel.js'
+import { CAS_SERVERS } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
+import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
@@ -39,11 +41,14 @@ const servers = await Promise.all([
   mariadbServer(),
   etcdCluster(),
   zookeeperServer(),
+  CAS_SERVERS.kubernetes(),
+  CAS_SERVERS.mongodb(),
+  CAS_SERVERS.dynamodb(),
   sentinelSet({ downAfterMs: 60_000 }),
   redisCluster({ replicas: false, nodeTimeoutMs: 60_000 }),
   ...[1, 2, 3].map(() => redisServer()),
 ])
-const [postgres, mysql, etcd, zookeeper, sentinel, cluster, ...redis] = servers
+const [postgres, mysql, etcd, zookeeper, kubernetes, mongodb, dynamodb, sentinel, cluster, ...redis] = servers
 const redisUrls = redis.map(({ port }) => `redis://127.0.0.1:${port}?${TRUST}`)
 
 /** The clients of these stores choose their own addresses, or use none, so there is no proxy for them. */
@@ -61,11 +66,14 @@ const PROXIED = {
   'mysql table': [`mysql://root@127.0.0.1:${mysql.port}/test?locks=table`],
   etcd: [`etcd://127.0.0.1:${etcd.port}`],
   zookeeper: [`zookeeper://127.0.0.1:${zookeeper.port}?${MAX_TTL}`],
+  kubernetes: [kubernetes.url()],
+  mongodb: [mongodb.url()],
+  dynamodb: [dynamodb.url()],
 }
 
 async function createTarget(name: string, direct: string[], proxied: string[] = []) {
-  const own = await Promise.all(proxied.map((url) => tcpProxy({ port: Number(new URL(url).port) })))
-  const urls = direct.map((url, n) => (own[n] ? Object.assign(new URL(url), { port: own[n].port }).href : url))
+  const own = await Promise.all(proxied.map((url) => tcpProxy({ port: portOf(url) })))
+  const urls = direct.map((url, n) => (own[n] ? withPort(url, own[n].port) : url))
   return { name, urls, proxies: own, rival: await connect(direct, { ...OPTIONS, namespace: name, onWarning() {} }) }
 }
 

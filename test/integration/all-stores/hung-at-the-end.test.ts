@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { runChild } from '../../support/child.js'
+import { CAS_SERVERS } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
@@ -19,6 +20,9 @@ const SERVERS = [
   { url: 'mysql://root@127.0.0.1/test', start: mariadbServer },
   { url: 'etcd://127.0.0.1', start: etcdCluster },
   { url: 'zookeeper://127.0.0.1', start: zookeeperServer },
+  { url: 'kubernetes://', start: CAS_SERVERS.kubernetes },
+  { url: 'mongodb://', start: CAS_SERVERS.mongodb },
+  { url: 'dynamodb://', start: CAS_SERVERS.dynamodb },
 ]
 
 describe('close() while requests to an unresponsive server are pending', {
@@ -28,9 +32,8 @@ describe('close() while requests to an unresponsive server are pending', {
     test(`${new URL(url).protocol.slice(0, -1)}: the process exits`, async () => {
       const server = await start()
       const proxy = await tcpProxy({ port: server.port })
-      const at = new URL(url)
-      at.port = String(proxy.port)
-      const { signal, stdout, stderr } = await runChild(PROCESS, [at.href], {
+      const at = url.endsWith('//') ? server.url(proxy.port) : Object.assign(new URL(url), { port: proxy.port }).href
+      const { signal, stdout, stderr } = await runChild(PROCESS, [at], {
         onStderr: (child, text) => {
           if (text.includes('held')) {
             proxy.hole()

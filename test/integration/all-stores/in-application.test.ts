@@ -6,10 +6,15 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, type TestContext, test } from 'node:test'
+import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
 import { Redis } from 'ioredis'
+import { MongoClient } from 'mongodb'
 import { createConnection } from 'mysql2'
 import { createLeases, type Leases, type LeasesOptions, type Store, StoreUnsafeError } from '../../../src/index.js'
+import { dynamodbStore } from '../../../src/stores/dynamodb.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
+import { kubernetesStore } from '../../../src/stores/kubernetes.js'
+import { mongodbStore } from '../../../src/stores/mongodb.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
 import { postgresStore } from '../../../src/stores/postgres.js'
 import { redisStore } from '../../../src/stores/redis.js'
@@ -18,6 +23,7 @@ import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { exposeGc } from '../../support/expose-gc.js'
 import { settling } from '../../support/fixture.js'
 import { volatileServers } from '../../support/redis/quorum.js'
+import { CAS_SERVERS } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
@@ -99,6 +105,28 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
     const server = await zookeeperServer()
     return { open: () => zookeeperStore({ servers: `127.0.0.1:${server.port}` }), end: () => server.end() }
   },
+  async kubernetes() {
+    const server = await CAS_SERVERS.kubernetes()
+    return { detachableUrl: server.url(), open: () => kubernetesStore(server.options), end: () => server.end() }
+  },
+  async mongodb() {
+    const server = await CAS_SERVERS.mongodb()
+    const client = await MongoClient.connect(server.url())
+    return {
+      detachableUrl: server.url(),
+      open: () => mongodbStore(client.db()),
+      end: () => client.close().finally(() => server.end()),
+    }
+  },
+  async dynamodb() {
+    const server = await CAS_SERVERS.dynamodb()
+    const client = new DynamoDBClient({ region: 'us-east-1', endpoint: `http://127.0.0.1:${server.port}` })
+    return {
+      detachableUrl: server.url(),
+      open: () => dynamodbStore(client, { table: 'holdfast' }),
+      end: () => server.end().finally(() => client.destroy()),
+    }
+  },
 }
 
 const members = await volatileServers(3)
@@ -165,7 +193,7 @@ test('an event loop stall longer than the call timeout does not fail a concurren
 })
 
 describe('detach and adopt', () => {
-  for (const name of ['sqlite', 'redis', 'postgres', 'mysql', 'etcd'])
+  for (const name of ['sqlite', 'redis', 'postgres', 'mysql', 'etcd', ...Object.keys(CAS_SERVERS)])
     adoptionChecks(name, () => [backends.get(name)?.detachableUrl ?? assert.fail(name)])
   adoptionChecks('quorum', () => members.map((member) => `${member.url()}?trust-restart=yes`))
 

@@ -4,7 +4,9 @@ import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { schedule } from '../../../src/cron/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
+import { CAS_STORES } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
+import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
 import { postgresServer } from '../../support/servers/postgres.js'
 import { redisServer } from '../../support/servers/redis.js'
@@ -60,6 +62,7 @@ const SERVERS = {
     const server = await zookeeperServer()
     return { servers: [server], stores: { zookeeper: [`zookeeper://127.0.0.1:${server.port}`] } }
   },
+  ...CAS_STORES,
 }
 
 async function collect(items) {
@@ -69,15 +72,15 @@ async function collect(items) {
 }
 
 async function check(t, name: string, urls: string[], addReader): Promise<void> {
-  const proxies = await Promise.all(urls.map((url) => tcpProxy({ port: Number(new URL(url).port) })))
+  const proxies = await Promise.all(urls.map((url) => tcpProxy({ port: portOf(url) })))
   t.after(() => Promise.all(proxies.map((proxy) => proxy.close())))
   for (const proxy of proxies) proxy.delay(30)
-  const change = (parts: (index: number) => object) => urls.map((url, n) => Object.assign(new URL(url), parts(n)).href)
+  const farUrls = urls.map((url, n) => withPort(url, proxies[n].port))
   // The TTL and the call timeout allow for a busy machine.
   const options = { namespace: name, ttlMs: 10_000, callTimeoutMs: 5_000, waitForStore: true, onWarning() {} }
   const open = (list: string[]) => connect(list.length > 1 ? list : list[0], options)
-  await using first = await open(change((n) => ({ port: proxies[n].port })))
-  await using second = await open(change((n) => ({ port: proxies[n].port })))
+  await using first = await open(farUrls)
+  await using second = await open(farUrls)
 
   const failing = first.once('once', { slot: 'a', waitMs: 30_000 }, () => Promise.reject(new RangeError()))
   await assert.rejects(failing, RangeError)
@@ -85,7 +88,7 @@ async function check(t, name: string, urls: string[], addReader): Promise<void> 
   assert.deepEqual([skipped.reason, skipped.outcome], ['done', 'failed'])
   const username = name.replace(' ', '_').concat('_reader')
   await addReader?.(username)
-  await using reader = await open(addReader ? change(() => ({ username })) : urls)
+  await using reader = await open(addReader ? urls.map((url) => Object.assign(new URL(url), { username }).href) : urls)
 
   await first.once('once', { slot: 'b', waitMs: 30_000 }, async () => {
     await until('the start is recorded', async () => (await reader.history('once')).state === 'running')

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { redactText } from '../../../src/connect/redact.js'
 import { ADAPTERS, parameterFor } from '../../../src/connect/store-url.js'
 import { KINDS } from '../../../src/torture/names.js'
+import { CAS_SERVERS } from '../../support/servers/cas.js'
 
 const root = new URL('../../../../', import.meta.url)
 const read = (path: string) => readFileSync(new URL(path, root), 'utf8')
@@ -28,7 +29,7 @@ for (const [name, adapter] of stores) {
       assert.ok(read(`test/integration/all-stores/${file}.test.ts`).includes(text), `${file}.test.ts lacks ${text}`)
     assertUses('in-application', `${name}Store(`)
     if (adapter.filePath) return
-    assertUses('distant-patterns', `async ${name}()`)
+    assertUses('distant-patterns', Object.hasOwn(CAS_SERVERS, name) ? '...CAS_STORES' : `async ${name}()`)
     assertUses('hung-at-the-end', `${name}://`)
   })
 
