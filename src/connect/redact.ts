@@ -26,8 +26,11 @@ function maskInvalidHosts(rest: string): string {
 }
 
 /** Where credentials begin: after a store's scheme, or after any `://` that is followed by `user:` and not a port. */
-const CREDENTIALS =
-  /(?:redis|valkey|postgres|mysql|mariadb|etcd|zookeeper|kubernetes|mongodb|dynamodb)[\w+]{0,16}:\/\/(?!\/)|:\/\/(?=[^/:[]*:(?!\d{1,5}\/|\/\/))/i
+const CREDENTIALS = new RegExp(
+  String.raw`(?:redis|valkey|postgres|mysql|mariadb|etcd|zookeeper|kubernetes|mongodb|dynamodb)[\w+]{0,16}://(?!/)` +
+    String.raw`|://(?=[^/:[]*:(?!\d{1,5}/|//))`,
+  'i',
+)
 const PASSWORD_PARAMETER = /([?&;,\s](?:[a-z]{0,32}password|pwd|authMechanismProperties)=)[^\s&'"\\]+/gi
 /** Messages use these to show the syntax. */
 const PLACEHOLDERS = ['://user:password@', '://:password@']
