@@ -58,7 +58,8 @@ export async function findProblems(
   if (missing.length > 0)
     add(
       'warning',
-      `the user may not ${missing.join(' or ')} in ${database}.${collection}, so it cannot hold leases; grant the readWrite role`,
+      `the user may not ${missing.join(' or ')} in ${database}.${collection}, so it cannot hold leases; ` +
+        'grant the readWrite role',
     )
   if (isIndexed === false || (isIndexed === 'new' && lacks('createIndex')))
     add(
@@ -68,7 +69,8 @@ export async function findProblems(
   if (hello.arbiters?.length)
     add(
       'warning',
-      'the replica set has an arbiter, which cannot acknowledge writes, so the loss of one other member can stop all leases; replace it with a member that holds data',
+      'the replica set has an arbiter, which cannot acknowledge writes, so the loss of one other member can stop ' +
+        'all leases; replace it with a member that holds data',
     )
   if (hello.setName === undefined && hello.msg !== 'isdbgrid')
     add('info', 'the server is standalone, so leases are unavailable while it is down; a replica set fails over')

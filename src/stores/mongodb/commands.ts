@@ -65,7 +65,8 @@ export class Commands {
         if (signal.aborted || isPermanent(error)) throw error
         const remedy = remedyFor(error)
         const explained = (advice: string) => {
-          const message = `${this.#location}: ${errorMessage(error).replace(/ to execute command .*|\.$/s, '')}. ${advice}`
+          const reason = errorMessage(error).replace(/ to execute command .*|\.$/s, '')
+          const message = `${this.#location}: ${reason}. ${advice}`
           return new StoreError(message, isRetry ? 'unknown' : 'none', { cause: error })
         }
         if (remedy) throw markPermanent(explained(remedy))
