@@ -97,7 +97,9 @@ test('listing follows pages, ignores other items and skips damaged ones', async 
     (operation, input) => void (operation === 'Scan' && Object.assign(input, { Limit: 1 })),
     'shared',
   )
-  for (const key of ['a', 'b', 'c']) await leases.acquire(key)
+  await using _a = await leases.acquire('a')
+  await using _b = await leases.acquire('b')
+  await using _c = await leases.acquire('c')
   const list = async () => {
     const keys: string[] = []
     for await (const { key } of leases.list()) keys.push(key)
