@@ -32,7 +32,8 @@ export async function withLeases<T>(target: Target, work: (leases: Leases, store
   const store = await openStore(target)
   // The TTL is irrelevant here, but must not exceed the store's maximum.
   const ttlMs = Math.min(DEFAULTS.ttlMs, store.traits.ttlMaxMs)
-  const callTimeoutMs = Math.min(DEFAULTS.callTimeoutMs(DEFAULTS.ttlMs), Math.floor(ttlMs / 2))
+  // The longest allowed: the first call includes TLS, the login and finding credentials.
+  const callTimeoutMs = Math.floor(ttlMs / 2)
   const onWarning: WarningListener = (warning) => {
     if (!describesWait(warning)) printWarning(warning)
   }
