@@ -4,7 +4,7 @@ import { sleep } from '../../runtime/environment.js'
 import type { Key, Store } from '../../store.js'
 import { observedStore } from '../../stores/observed.js'
 import type { Check } from '../check.js'
-import type { CheckContext } from '../context.js'
+import { type CheckContext, InconclusiveError } from '../context.js'
 
 const CLIENTS = 4
 /** A queued waiter otherwise polls only often enough to keep its entry, which takes seconds with a long TTL. */
@@ -29,12 +29,17 @@ export const contentionChecks: readonly Check[] = [
       for (let round = 0; round < 2; round++) {
         const hold = await context.holdBriefly(first, context.key())
         await context.wait(hold.grantedTtlMs - 5)
+        const { clock } = context.environment
+        const winnerExpiresAt = clock.now() + context.longTtlMs
         let grants = 0
         for (let attempt = 0; attempt < 10; attempt++) {
           grants += await countGrants(context, stores, hold.key)
           await context.wait(2)
         }
-        assert.ok(grants <= 1, `${grants} claims were granted after one lease expired`)
+        const message = `${grants} claims were granted after one lease expired`
+        const lateByMs = clock.now() - winnerExpiresAt
+        if (grants > 1 && lateByMs >= 0) throw new InconclusiveError(lateByMs, new Error(message))
+        assert.ok(grants <= 1, message)
       }
     },
   },
