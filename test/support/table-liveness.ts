@@ -148,7 +148,8 @@ function connectionTests(database: TableDatabase): void {
 
     test(`${pool}: the first call succeeds after idle connections were dropped`, async (t) => {
       const { leases, proxy } = await tableClients(t, database).open({ isShared, ttlMs: 30_000 })
-      await sleep(6_000)
+      // A connection counts as idle after 5 s, and housekeeping still uses it for a moment.
+      await sleep(9_000)
       proxy.halfOpen()
       assert.deepEqual(await leases.tryRun('k', () => 1), { ran: true, value: 1 })
     })

@@ -58,6 +58,8 @@ async function check(t, name: string, urls: string[]): Promise<void> {
   const options = { namespace: name, callTimeoutMs: 5_000, onWarning() {} }
   const open = (list: string[]) => connect(list.length > 1 ? list : list[0], options)
   const [near, far, rival] = [await open(urls), await open(farUrls), await open(farUrls)]
+  // These stores send requests for each key, so large numbers would only test the machine.
+  const count = name in CAS_STORES ? 20 : 100
   const timed = async (step: string, work: () => Promise<unknown>) => {
     const startedAt = performance.now()
     await work()
@@ -66,16 +68,16 @@ async function check(t, name: string, urls: string[]): Promise<void> {
   try {
     await using _blockers = await near.acquireAll(['held', permitKey('held', 1), 'key 5x'])
     await far.run('warm', () => {})
-    const keys = times(300, (n) => `key ${n}`)
-    await timed('300 free keys', () => far.runAll(keys, { waitMs: 0 }, (group) => group.assertHeld()))
-    await timed('100 free permits', async () => {
+    const keys = times(3 * count, (n) => `key ${n}`)
+    await timed('free keys', () => far.runAll(keys, { waitMs: 0 }, (group) => group.assertHeld()))
+    await timed('free permits', async () => {
       const pool = far.semaphore('pool', { limit: 1_000 })
-      const permits = await Promise.all(times(100, () => pool.acquire({ waitMs: 0 })))
-      assert.equal(new Set(permits.map(({ key }) => key)).size, 100)
+      const permits = await Promise.all(times(count, () => pool.acquire({ waitMs: 0 })))
+      assert.equal(new Set(permits.map(({ key }) => key)).size, count)
       await Promise.all(permits.map((permit) => permit.release()))
     })
-    await timed('100 free slots', async () => {
-      const results = await Promise.all(times(100, (n) => far.once(`job ${n}`, { slot: 'a' }, () => {})))
+    await timed('free slots', async () => {
+      const results = await Promise.all(times(count, (n) => far.once(`job ${n}`, { slot: 'a' }, () => {})))
       assert.ok(results.every(({ ran }) => ran))
     })
     await rival.run('warm', () => {})

@@ -21,14 +21,15 @@ const SERVERS = [
   { url: 'etcd://127.0.0.1', start: etcdCluster },
   { url: 'zookeeper://127.0.0.1', start: zookeeperServer },
   { url: 'kubernetes://', start: CAS_SERVERS.kubernetes },
-  { url: 'mongodb://', start: CAS_SERVERS.mongodb },
+  // The driver cannot cancel a handshake, which ends at its connectTimeoutMS.
+  { url: 'mongodb://', start: CAS_SERVERS.mongodb, handshakeMs: 5_000 },
   { url: 'dynamodb://', start: CAS_SERVERS.dynamodb },
 ]
 
 describe('close() while requests to an unresponsive server are pending', {
   concurrency: 3,
 }, () => {
-  for (const { url, start } of SERVERS) {
+  for (const { url, start, handshakeMs = 0 } of SERVERS) {
     test(`${new URL(url).protocol.slice(0, -1)}: the process exits`, async () => {
       const server = await start()
       const proxy = await tcpProxy({ port: server.port })
@@ -39,7 +40,7 @@ describe('close() while requests to an unresponsive server are pending', {
             proxy.hole()
             child.kill('SIGUSR2')
           }
-          if (text.includes('closed')) setTimeout(() => child.kill('SIGKILL'), ENDS_WITHIN_MS).unref()
+          if (text.includes('closed')) setTimeout(() => child.kill('SIGKILL'), ENDS_WITHIN_MS + handshakeMs).unref()
         },
       })
       await proxy.close()
