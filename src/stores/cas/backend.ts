@@ -64,6 +64,8 @@ export interface CasBackend<V> {
   list?(namespace: string, signal: AbortSignal): Promise<CasListing<V>>
   /** Deletes the entry if it has `version`. With `list`, it lets the store prune. Omit it if the server does that. */
   delete?(key: Key, version: V, signal: AbortSignal): Promise<void>
+  /** Throws if entries cannot exist at this location. Called when `inspect` or a listing has found no entry. */
+  checkLocation?(signal: AbortSignal): Promise<void>
   /** Checks the server's configuration for `probe()`. */
   check?(signal: AbortSignal): Promise<readonly Finding[]>
   /** Subscribes to the backend's own warnings, including earlier ones. Returns a function that unsubscribes. */

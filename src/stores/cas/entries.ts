@@ -123,6 +123,7 @@ export class Entries<V> {
 
   async #list(namespace: string, signal: AbortSignal): Promise<[Key, Snapshot<V>][]> {
     const listing = await this.#backend.list?.(namespace, signal)
+    if (this.#backend.checkLocation && listing?.entries.length === 0) await this.#backend.checkLocation(signal)
     return (listing?.entries ?? []).flatMap((entry): [Key, Snapshot<V>][] => {
       const now = serverTime(listing?.nowMs)
       try {

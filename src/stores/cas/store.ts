@@ -194,7 +194,12 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     adopt: (adoption, call) => extend(adoption, adoption, call),
     release,
     revoke,
-    inspect: async (key, call) => toHolding(key, await entries.read(key, call), marginMs),
+    async inspect(key, call) {
+      const snapshot = await entries.read(key, call)
+      if (backend.checkLocation && snapshot.version === undefined)
+        await entries.query(call, async (signal) => backend.checkLocation?.(signal))
+      return toHolding(key, snapshot, marginMs)
+    },
     ...(backend.list && listing),
     peekRecord: async (key, call) => valuesOf((await entries.read(key, call)).state),
     async readRecord(held, call) {

@@ -1,8 +1,8 @@
 import { StoreError } from '../../errors.js'
 import type { Finding } from '../../store.js'
-import { stripLocation } from '../../util/error-message.js'
+import { errorMessage, stripLocation } from '../../util/error-message.js'
 import type { CasBackend } from '../cas/backend.js'
-import { type ApiClient, TUNING, type Verb } from './client.js'
+import { type ApiClient, NO_NAMESPACE, TUNING, type Verb } from './client.js'
 import { hasPlainName, type Lease, leaseName, selectorOf, toEntry, toLease } from './lease.js'
 
 interface LeaseList {
@@ -11,8 +11,10 @@ interface LeaseList {
 }
 
 const PAGE_SIZE = '500'
+const PROBE = leaseName({ namespace: '', name: 'probe' })
 
 export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
+  let isNamespaceChecked = false
   return {
     name: 'kubernetes',
     location: client.location,
@@ -20,6 +22,7 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
     tuning: TUNING,
     async read(key, signal) {
       const { nowMs, object } = await client.call<Lease>('get', `/${leaseName(key)}`, signal)
+      if (object) isNamespaceChecked = true
       return { nowMs, entry: object && toEntry(object) }
     },
     async write(key, previous, next, signal) {
@@ -44,6 +47,14 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
       if (hasPlainName(key)) return
       await client.call('delete', `/${leaseName(key)}`, signal, { preconditions: { uid, resourceVersion } })
     },
+    /** A missing namespace reads as empty, and only a create reveals it. Not every account may try that. */
+    async checkLocation(signal) {
+      if (isNamespaceChecked) return
+      await client.call('create', '?dryRun=All', signal, { metadata: { name: PROBE } }).catch((error) => {
+        if (signal.aborted || errorMessage(error).endsWith(NO_NAMESPACE)) throw error
+      })
+      isNamespaceChecked = true
+    },
     check: (signal) => tryVerbs(client, signal),
     onWarning: (listener) => client.warnings.subscribe(listener),
     close: async () => client.close(),
@@ -52,7 +63,6 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
 
 /** Dry runs need no further permission, and unlike an access review they also meet admission control and quotas. */
 async function tryVerbs(client: ApiClient, signal: AbortSignal): Promise<Finding[]> {
-  const name = leaseName({ namespace: '', name: 'probe' })
   const attempt = async (verb: Verb, path: string, content: object | undefined, consequence: string) => {
     try {
       await client.call(verb, path, signal, content)
@@ -65,15 +75,15 @@ async function tryVerbs(client: ApiClient, signal: AbortSignal): Promise<Finding
     }
   }
   const findings = await Promise.all([
-    attempt('create', '?dryRun=All', { metadata: { name } }, 'New keys cannot be acquired'),
+    attempt('create', '?dryRun=All', { metadata: { name: PROBE } }, 'New keys cannot be acquired'),
     attempt(
       'update',
-      `/${name}?dryRun=All`,
-      { metadata: { name, uid: 'none' } },
+      `/${PROBE}?dryRun=All`,
+      { metadata: { name: PROBE, uid: 'none' } },
       'Leases cannot be renewed or released',
     ),
     attempt('list', '?limit=1', undefined, 'Keys and jobs cannot be listed, and unused Leases are not pruned'),
-    attempt('delete', `/${name}`, { dryRun: ['All'] }, 'Unused Leases are not pruned'),
+    attempt('delete', `/${PROBE}`, { dryRun: ['All'] }, 'Unused Leases are not pruned'),
   ])
   return findings.flat()
 }

@@ -19,11 +19,17 @@ const IDLE_MS = 11_000
 export const TUNING = { maxCalls: 12, maxRenewals: 16 }
 const MAX_CONNECTIONS = 64
 const METHODS = { get: 'GET', list: 'GET', create: 'POST', update: 'PUT', delete: 'DELETE' } as const
+const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_VERIFY|UNABLE_TO_GET_ISSUER|CERT_SIGNATURE_FAILURE/
+const SET_CA = "set caFile (ca in a store URL), or certificate-authority in the kubeconfig, to the cluster's authority"
+const NO_CREDENTIALS =
+  'no credentials were sent; set tokenFile (token-file in a store URL), or a user in the kubeconfig'
+export const NO_NAMESPACE = 'create the namespace, or check its name'
 
 export type Verb = keyof typeof METHODS
 
 interface Reply {
   readonly response: IncomingMessage
+  readonly hasCredentials: boolean
   /** Absent if the body is not JSON. The other fields are those of a `Status`. */
   readonly body: { kind?: string; message?: string; details?: { kind?: string } } | null | undefined
 }
@@ -120,10 +126,12 @@ export class ApiClient {
       )
       this.#heardAt.set(response.socket, this.#clock.now())
       const body = await json(response).catch((error) => (error instanceof SyntaxError ? null : Promise.reject(error)))
-      return { response, body: body as Reply['body'] }
+      const hasCredentials = sent.hasHeader('authorization') || Boolean((options as RequestOptions).cert)
+      return { response, hasCredentials, body: body as Reply['body'] }
     } catch (error) {
-      if (sent.reusedSocket && /^(?:ECONNRESET|EPIPE)$/.test((error as NodeJS.ErrnoException).code ?? '')) return
-      throw error
+      const { code = '', message } = error as NodeJS.ErrnoException
+      if (sent.reusedSocket && /^(?:ECONNRESET|EPIPE)$/.test(code)) return
+      throw UNTRUSTED.test(code) ? new Error(`${message.split(';')[0]}; ${SET_CA}`, { cause: error }) : error
     } finally {
       stopListening()
       linger?.cancel()
@@ -131,9 +139,12 @@ export class ApiClient {
   }
 }
 
-function explain(verb: Verb, { response: { statusCode: status = 0 }, body }: Reply): string {
+function explain(verb: Verb, { response: { statusCode: status = 0 }, hasCredentials, body }: Reply): string {
   if (body?.kind !== 'Status')
     return `the reply (HTTP ${status}) is not from a Kubernetes API server${status < 500 ? '; check the address' : ''}`
+  if (status === 404 && body.details?.kind === 'namespaces') return `${body.message}; ${NO_NAMESPACE}`
+  if (status === 401 ? !hasCredentials : body.message?.includes('User "system:anonymous"'))
+    return `cannot ${verb} Leases (${status}): ${NO_CREDENTIALS}`
   if (status === 401) return 'the API server refused the credentials (401); check the token or the kubeconfig'
   const advice = / cannot \w+ resource /.test(body.message ?? '')
     ? `; add the verb "${verb}" on leases.coordination.k8s.io to the account's Role`

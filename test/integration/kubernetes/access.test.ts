@@ -60,6 +60,7 @@ describe('permissions', () => {
       const store = fixture.store(t, options)
       const message = new RegExp(`add the verb "${verb}" on leases.coordination.k8s.io`)
       if (verb === 'get') return assert.rejects(store.probe(call), { message })
+      if (verb === 'create') assert.deepEqual(await listAll(fixture.store(t, options)), [])
       const { findings } = await store.probe(call)
       assert.equal(findings.length, 1, JSON.stringify(findings))
       assert.match(findings[0]?.message ?? '', message)
@@ -99,14 +100,32 @@ describe('wrong settings', () => {
       [{ server: await answering(404, '{}') }, /\(HTTP 404\) is not from a Kubernetes API server/],
       [{ server: withoutDate }, /Date header/],
       [{ kubernetesNamespace: 'missing' }, /namespaces "missing" not found/],
-      [{ caFile: undefined }, /certificate/],
-      [{ tokenFile: undefined }, /User "system:anonymous" cannot get/],
+      [{ caFile: undefined }, /certificate.*; set caFile \(ca in/],
+      [{ tokenFile: undefined }, /no credentials were sent; set tokenFile/],
       [{ tokenFile: join(server.home, 'none') }, /cannot read .*none \(ENOENT\)/],
     ] as const) {
       const store = fixture.store(t, { ...options, ...wrong })
       await assert.rejects(store.acquire(claim, call), { name: 'StoreError', effect: 'none', message })
     }
     assert.deepEqual(await names(), [])
+  })
+
+  test('a missing namespace does not read as empty, and an existing one is checked once', async (t) => {
+    const missing = fixture.store(t, { kubernetesNamespace: 'missing' })
+    const message = /namespaces "missing" not found; create the namespace/
+    await assert.rejects(listAll(missing), { message })
+    await assert.rejects(missing.inspect(claim.key, call), { message })
+    const { options, names } = await fixture.namespace()
+    const methods: unknown[] = []
+    const front = await fixture.front(t, ({ method }, _, forward) => {
+      methods.push(method)
+      forward()
+    })
+    const store = fixture.store(t, { ...options, server: front })
+    assert.equal(await store.inspect(claim.key, call), null)
+    assert.equal(await store.inspect(claim.key, call), null)
+    assert.deepEqual([await listAll(store), await names()], [[], []])
+    assert.deepEqual(methods, ['GET', 'POST', 'GET', 'GET'])
   })
 
   test('invalid options are rejected', () => {
