@@ -7,10 +7,12 @@ import { loadOptionalModule } from '../runtime/optional-module.js'
 
 export const BUNDLED_DRIVERS = ['ioredis', 'pg', 'mysql2'] as const
 
+export const installedVersion = (name: string): string | undefined =>
+  (loadOptionalModule(`${name}/package.json`) as { version?: string } | undefined)?.version
+
 /** Returns `undefined` if the driver is not installed or is older than the given version. */
 export function installedDriver(name: string, minMajor: number, minMinor = 0): unknown {
-  const manifest = loadOptionalModule(`${name}/package.json`) as { version?: string } | undefined
-  const [major = 0, minor = 0] = manifest?.version?.split('.').map(Number) ?? []
+  const [major = 0, minor = 0] = installedVersion(name)?.split('.').map(Number) ?? []
   return major > minMajor || (major === minMajor && minor >= minMinor) ? loadOptionalModule(name) : undefined
 }
 

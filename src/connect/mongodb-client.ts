@@ -7,23 +7,27 @@ import { DEFAULT_COLLECTION, mongodbBackend } from '../stores/mongodb/backend.js
 import type { MongodbDatabase } from '../stores/mongodb/commands.js'
 import { resultWithin } from '../stores/shared/within.js'
 import { errorMessage } from '../util/error-message.js'
-import { installedDriver } from './drivers.js'
+import { installedDriver, installedVersion } from './drivers.js'
 import { withCleanup } from './extend-store.js'
 import { InputError } from './input-error.js'
 import { describe, formatMongodbUrl, type MongodbDescription, secretsOf } from './mongodb-url.js'
-import { redactText } from './redact.js'
+import { quoteInput, redactText } from './redact.js'
 
 interface TopologyDescription {
+  readonly type: string
+  readonly setName: string | null
   readonly servers: ReadonlyMap<string, { readonly address: string; readonly error: Error | null }>
 }
 
 interface ClientEvents {
   readonly topologyOpening: unknown
   readonly topologyDescriptionChanged: { readonly newDescription: TopologyDescription }
+  readonly serverHeartbeatSucceeded: { readonly reply: { readonly setName?: string } }
   readonly serverHeartbeatFailed: { readonly connectionId: string; readonly failure: Error }
 }
 
 interface MongoClient {
+  readonly options: { readonly tls?: boolean }
   db(name: string): MongodbDatabase
   connect(): Promise<unknown>
   close(): Promise<void>
@@ -44,46 +48,75 @@ const DEFAULTS = {
   maxConnecting: 32,
 }
 const CLOSE_TIMEOUT_MS = 500
+const NO_TLS = /before secure TLS connection|ECONNRESET|wrong version number|packet length too long/
 
 export function loadMongoClient(neededBy: string): MongoClientClass {
   // Earlier versions cannot abort a command.
   const driver = installedDriver('mongodb', 6, 13) as { MongoClient: MongoClientClass } | undefined
-  if (!driver)
-    throw new StoreError(
-      `${neededBy} needs the mongodb package, 6.13 or later; run "npm install mongodb" where holdfast is installed ` +
-        '(with -g if holdfast is global)',
-      'none',
-    )
-  return driver.MongoClient
+  if (driver) return driver.MongoClient
+  const version = installedVersion('mongodb')
+  throw new StoreError(
+    `${neededBy} needs the mongodb package, 6.13 or later${version ? `, but found ${version}` : ''}; ` +
+      'run "npm install mongodb@latest" where holdfast is installed (with -g if holdfast is global)',
+    'none',
+  )
 }
 
 function createClient(description: MongodbDescription, location: string): MongoClient {
   const Client = loadMongoClient(location)
   const given = Object.keys(description.driverParameters).map((name) => name.toLowerCase())
   const defaults = Object.entries(DEFAULTS).filter(([name]) => !given.includes(name.toLowerCase()))
+  const url = formatMongodbUrl({ ...description, parameters: {} })
   try {
-    return new Client(formatMongodbUrl({ ...description, parameters: {} }), Object.fromEntries(defaults))
+    return new Client(url, Object.fromEntries(defaults))
   } catch (error) {
     // The driver's error may quote a value, so it is not kept as the cause.
     const reason = secretsOf(description).reduce((text, secret) => text.replaceAll(secret, '***'), errorMessage(error))
-    throw new InputError(`invalid URL for ${location}: ${redactText(reason)}`)
+    const names = [...new URLSearchParams(url.slice(url.indexOf('?'))).keys()]
+    const named = reason.replace(/,? at positions?:? (\d+(?:, \d+)*)/, (_, positions: string) => {
+      return `: ${positions.replace(/\d+/g, (position) => quoteInput(names[Number(position) - 1] ?? position))}`
+    })
+    const hint = given.includes('collection') ? '; did you mean holdfast-collection?' : ''
+    throw new InputError(`invalid URL for ${location}: ${redactText(named)}${hint}`)
   }
 }
+
+/** The driver ignores a server of another replica set, and then waits for one that it will never find. */
+function wrongSet({ type, setName, servers }: TopologyDescription, found: string | undefined): string | undefined {
+  if (!setName || found === setName || !(servers.size === 0 || (type === 'Single' && found))) return undefined
+  const actual = found ? `it belongs to ${JSON.stringify(found)}` : 'it belongs to none'
+  return `the server is not a member of the replica set ${quoteInput(setName)} (${actual}); check the replicaSet parameter`
+}
+
+/** `Commands` does not retry an error with this name. */
+const selectionError = (message: string, options?: ErrorOptions): Error =>
+  Object.assign(new Error(message, options), { name: 'MongoServerSelectionError' })
 
 /** Connects on demand, and fails a command as soon as every server has refused, where the driver would keep waiting. */
 function connectingDatabase(client: MongoClient, databaseName: string): MongodbDatabase {
   const db = client.db(databaseName)
   const pending = new Set<(reason: unknown) => void>()
   let topology: TopologyDescription | undefined
+  let foundSet: string | undefined
+  const failIfWrongSet = () => {
+    const message = topology && wrongSet(topology, foundSet)
+    if (message) for (const fail of pending) fail(selectionError(message))
+  }
+  client.on('serverHeartbeatSucceeded', ({ reply }) => {
+    foundSet = reply.setName
+  })
   client.on('topologyDescriptionChanged', ({ newDescription }) => {
     topology = newDescription
+    if (topology.type === 'Unknown') foundSet = undefined
+    failIfWrongSet()
   })
   client.on('serverHeartbeatFailed', ({ connectionId, failure }) => {
     const servers = [...(topology?.servers.values() ?? [])]
     if (!servers.every(({ address, error }) => error || address === connectionId)) return
-    const error = Object.assign(new Error(`no server is reachable: ${errorMessage(failure)}`, { cause: failure }), {
-      name: 'MongoServerSelectionError',
-    })
+    const reason = errorMessage(failure)
+    const hint =
+      client.options.tls && NO_TLS.test(reason) ? '; if the server has no TLS, set tls (or ssl) to false' : ''
+    const error = selectionError(`no server is reachable: ${reason}${hint}`, { cause: failure })
     for (const fail of pending) fail(error)
   })
   return {
@@ -108,6 +141,7 @@ function connectingDatabase(client: MongoClient, databaseName: string): MongodbD
         // The driver connects by itself only once, even if that attempt fails.
         const reply = client.connect().then(() => db.command(command, { ...options, signal }))
         reply.finally(finish).then(resolve, reject)
+        failIfWrongSet()
       }),
   }
 }

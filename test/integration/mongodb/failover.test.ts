@@ -30,6 +30,17 @@ test('a holder writes to a majority, and reads no view that lacks its own grant'
   assert.ok(reads.at(-1).afterClusterTime.greaterThanOrEqual(writes[0]))
 })
 
+test('the name of another replica set is refused', async () => {
+  const [, host] = /\/\/([^,/]+)/.exec(set.url) ?? []
+  for (const query of ['', '&directConnection=true']) {
+    const inspect = async () => {
+      await using leases = await connect(`mongodb://${host}/app?replicaSet=other${query}`, { ttlMs: 120_000 })
+      await leases.inspect('key')
+    }
+    await assert.rejects(inspect, /not a member of the replica set "other" \(it belongs to "/)
+  }
+})
+
 test('the loss of the primary under load causes no second holder and no lower fence', async (t) => {
   const clients = await Promise.all(
     [1, 2, 3].map(() => connect(set.url, { ttlMs: 20_000, waitForStore: true, onWarning() {} })),

@@ -1,5 +1,7 @@
 /** Errors, privileges, network faults and the CLI, on one server that requires a login. */
 import assert from 'node:assert/strict'
+import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MongoClient } from 'mongodb'
@@ -10,7 +12,7 @@ import { createLeases, type LeaseWarning } from '../../../src/index.js'
 import { keyHash } from '../../../src/stores/cas.js'
 import { mongodbStore } from '../../../src/stores/mongodb.js'
 import { freePort } from '../../../src/torture/servers/ports.js'
-import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
+import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
 import { checkSimultaneousCallers } from '../../support/liveness-checks.js'
 import { mongodbServer } from '../../support/servers/mongodb.js'
 import { until } from '../../support/until.js'
@@ -116,7 +118,7 @@ describe('errors', () => {
       [url('nobody', secrets), 69, /Authentication failed\. Check the user, the password and authSource/],
       [server.url(), 69, /requires authentication/],
       [url('app', secrets, await freePort()), 69, /no server is reachable: .*ECONNREFUSED/],
-      [url('app', `${secrets}&colection=x`), 64, /unsupported options|colection is not supported/],
+      [url('app', `${secrets}&collection=s3cret`), 64, /options: "collection"; did you mean holdfast-collection\?/],
     ] as const) {
       const {
         code: got,
@@ -128,6 +130,27 @@ describe('errors', () => {
       assert.match(stderr, expected)
       assert.doesNotMatch(stderr, /s3cret/)
     }
+  })
+
+  test('a wrong replica set or TLS setting is named, on every call', async (t) => {
+    for (const [query, message] of [
+      ['&replicaSet=other', /not a member of the replica set "other" \(it belongs to none\)/],
+      ['&ssl=true', /if the server has no TLS, set tls \(or ssl\) to false/],
+    ] as const) {
+      const { store } = await open(t, url('app', query))
+      for (const _ of [1, 2]) await assert.rejects(store.probe(call()), { message })
+    }
+  })
+
+  test('an old driver is told from a missing one', async () => {
+    const root = join(MAIN, '../../../..')
+    const copy = join(cli.directory, 'old-driver')
+    for (const path of ['package.json', 'dist/bundle']) cpSync(join(root, path), join(copy, path), { recursive: true })
+    mkdirSync(join(copy, 'node_modules/mongodb'), { recursive: true })
+    writeFileSync(join(copy, 'node_modules/mongodb/package.json'), '{ "version": "6.3.0" }')
+    const args = [join(copy, 'dist/bundle/cli/main.js'), 'ls', '--store', url('app')]
+    const { stderr } = await cli.spawn(process.execPath, args).ended
+    assert.match(stderr, /6\.13 or later, but found 6\.3\.0; run "npm install mongodb@latest"/)
   })
 
   test("an application's client that never connected gets advice", async (t) => {
