@@ -180,8 +180,11 @@ export class Ledger {
     if (latest === undefined) return
     this.#reported = latest
     this.#jobs.emit(this.#key, latest, { outcome: 'missed', count: unreported.length })
+    const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
+    const count = `${unreported.length >= MAX_COUNTED_MISSES ? 'at least ' : ''}${unreported.length}`
+    const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
     const message =
-      `The job ${JSON.stringify(this.#key)} missed its run at ${new Date(latest).toISOString()}: within the catch-up ` +
+      `The job ${JSON.stringify(this.#key)} missed ${runs}: within the catch-up ` +
       'window, no replica could reach the store and find the key free. Later misses appear only in its history.'
     this.#jobs.host.settings.warn('HOLDFAST_SCHEDULE_MISSED', message, this.#key)
   }

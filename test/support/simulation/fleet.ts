@@ -21,6 +21,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     intercept: (_call: { method: string; name: string; args: unknown[]; replica }): unknown => undefined,
     starts: [] as { key: string; plannedAt: number; attempt: number; at: number; replica: string }[],
     warnings: [] as string[],
+    messages: [] as string[],
     events: [] as core.JobEvent[],
     now: () => env.clock.wall(),
     until: (time: string | number) => env.advance(new Date(time).getTime() - env.clock.wall()),
@@ -63,7 +64,10 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       close: async () => {},
       ...Object.fromEntries(CALLS.map((each) => [each, link(each)])),
     }
-    const onWarning = ({ code }) => fleet.warnings.push(code)
+    const onWarning = ({ code, message }) => {
+      fleet.warnings.push(code)
+      fleet.messages.push(message)
+    }
     const leases = code.createLeases(store, { label: name, onWarning, ...options, environment: machine })
     leases.observeJobs((event) => fleet.events.push(event))
     const self = {

@@ -141,6 +141,7 @@ test('a job is overdue when every replica is dead, and only its latest time is c
     [18],
   )
   assert.ok(fleet.warnings.includes('HOLDFAST_SCHEDULE_MISSED'))
+  assert.match(fleet.messages.join(), /missed 18 runs, from 2030-01-02T02:30:00.000Z to 2030-01-19T02:30:00.000Z/)
 })
 
 test('a miss names the store error that caused it', async () => {
