@@ -2,7 +2,7 @@ import { hostname } from 'node:os'
 import type { LeaseEvent } from '../../core/events.js'
 import { type Clock, systemEnvironment } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
-import { errorMessage } from '../../util/error-message.js'
+import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { describeHolding } from '../output/holdings.js'
 import { isLive } from '../output/live-terminal.js'
@@ -93,7 +93,9 @@ export class Progress {
     const { location } = this.#target
     if (previous?.kind === 'unavailable') say(`${location} is available again`)
     if (current.kind === 'unavailable')
-      return say(`${location} is unavailable (${current.error}); still trying to acquire ${this.#name}`)
+      return say(
+        `${location} is unavailable (${stripLocation(current.error, location)}); still trying to acquire ${this.#name}`,
+      )
     if (current.kind === 'not-ready') {
       this.#isWaiting = true
       return say(

@@ -7,7 +7,7 @@ import { ScheduledJob, type ScheduledRun, type ScheduleOptions, type Turn } from
 import { AcquireTimeoutError, StoreUnsafeError } from '../../errors.js'
 import { sleep, systemEnvironment } from '../../runtime/environment.js'
 import { onAbort } from '../../util/cancellation.js'
-import { errorMessage } from '../../util/error-message.js'
+import { errorMessage, stripLocation } from '../../util/error-message.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { CliError, EXIT, exitCodeOf, signalExitCode, signalName } from '../exit.js'
 import { say } from '../output/output.js'
@@ -103,7 +103,9 @@ export class ScheduledCommand {
     } catch (error) {
       if (error instanceof StoreUnsafeError) this.#fail(error)
       else if (!signals.interrupted.aborted)
-        say(`${request.target.location} is unavailable (${errorMessage(error)}); the schedule keeps trying`)
+        say(
+          `${request.target.location} is unavailable (${stripLocation(errorMessage(error), request.target.location)}); the schedule keeps trying`,
+        )
     }
   }
 

@@ -20,7 +20,10 @@ export type Sdk = Record<`${Operation}Command`, new (input: object) => Command>
 
 type SdkError = Error & { readonly $metadata?: { readonly httpStatusCode?: number; readonly attempts?: number } }
 type Agent = { readonly freeSockets?: Record<string, { destroy(): void }[]> }
-type Config = { readonly requestHandler?: { httpHandlerConfigs?(): { httpAgent?: Agent; httpsAgent?: Agent } } }
+type Config = {
+  region?(): Promise<string>
+  readonly requestHandler?: { httpHandlerConfigs?(): { httpAgent?: Agent; httpsAgent?: Agent } }
+}
 
 /** A request without a response is sent again after this time, which doubles with each try. */
 const STALL_MS = 1_000
@@ -30,8 +33,11 @@ const SUSPECT_MS = 250
 const THROTTLED = /^(?:ProvisionedThroughputExceeded|Throttling|RequestLimitExceeded)/
 const CHECK_LOGIN = 'check the AWS credentials'
 /** Failures that retrying does not fix, by the error's name and message. */
-const REMEDIES: readonly [RegExp, (operation: Operation) => string][] = [
-  [/^ResourceNotFound/, () => 'the table does not exist in this account and region; create it, or check its name'],
+const REMEDIES: readonly [RegExp, (operation: Operation, region: string) => string][] = [
+  [
+    /^ResourceNotFound/,
+    (_, region) => `the table does not exist in this account and ${region}; create it, or check its name`,
+  ],
   [/^Validation.*\bkey\b/i, () => 'the table must have the string partition key "id" and no sort key'],
   [/^AccessDenied/, (operation) => `allow dynamodb:${operation} on the table`],
   [/^(?:UnrecognizedClient|InvalidSignature|IncompleteSignature|MissingAuthenticationToken)/, () => CHECK_LOGIN],
@@ -79,7 +85,8 @@ export class Requests {
       } catch (error) {
         const isAnswered = (error as SdkError).$metadata?.httpStatusCode !== undefined
         const isCutOff = controller.signal.aborted && (!isAnswered || (error as Error).name === 'AbortError')
-        if (!isCutOff) throw explain(error as SdkError, operation, limitMs === STALL_MS)
+        if (!isCutOff)
+          throw explain(error as SdkError, operation, limitMs === STALL_MS, await this.#describeRegion(isAnswered))
       } finally {
         timer.cancel()
         signal.removeEventListener('abort', giveUp)
@@ -114,6 +121,12 @@ export class Requests {
       }
     }
 
+  /** The SDK has resolved the region if it has received a response. */
+  async #describeRegion(isAnswered: boolean): Promise<string> {
+    const config = this.#client.config as Config | undefined
+    return isAnswered && typeof config?.region === 'function' ? `region ${await config.region()}` : 'region'
+  }
+
   /** Connections usually fall silent together, and each would otherwise cost one request its time. */
   #closeIdleConnections(): void {
     const { httpAgent, httpsAgent } = (this.#client.config as Config)?.requestHandler?.httpHandlerConfigs?.() ?? {}
@@ -122,13 +135,13 @@ export class Requests {
   }
 }
 
-function explain(error: SdkError, operation: Operation, isFirstTry: boolean): Error {
+function explain(error: SdkError, operation: Operation, isFirstTry: boolean, region: string): Error {
   if (error.name === 'ConditionalCheckFailedException') return error
   const { httpStatusCode: status = 0, attempts } = error.$metadata ?? {}
   // The SDK adds lines of debugging advice to some messages.
   const [message] = errorMessage(error).split('\n')
   const text = status && error.name !== 'Error' ? `${error.name}: ${message}` : `${message}`
-  const remedy = REMEDIES.find(([pattern]) => pattern.test(text))?.[1](operation)
+  const remedy = REMEDIES.find(([pattern]) => pattern.test(text))?.[1](operation, region)
   const isForeign = status > 0 && status < 500 && /^(?:Syntax|Unknown)(?:Error)?$/.test(error.name)
   const advice = remedy ?? (isForeign && `the response (HTTP ${status}) is not from DynamoDB; check the endpoint`)
   // An earlier copy of a refused request may have been executed.

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { build } from 'esbuild'
+import { freePort } from '../../../src/torture/servers/ports.js'
 import { cliFixture, ONE_LINE } from '../../support/cli/fixture.js'
 import { dynamodbServer } from '../../support/servers/dynamodb.js'
 
@@ -40,6 +41,15 @@ test('a missing region is named', async () => {
   assert.equal(code, 69, stderr)
   assert.match(stderr, ONE_LINE)
   assert.match(stderr, /set AWS_REGION/)
+})
+
+test('elect names an unavailable store once', async () => {
+  const HOLDFAST_STORE = `dynamodb://holdfast?endpoint=${server.endpoint(await freePort())}`
+  const elect = cli.start(['elect', 'job', '--', 'true'], { env: { ...env, HOLDFAST_STORE } })
+  const [line] = await elect.waitForOutput(/.*is unavailable.*still trying/)
+  elect.process.kill()
+  await elect.ended
+  assert.equal(line.match(/DynamoDB table/g)?.length, 1, line)
 })
 
 test('the CLI does not contain the SDK, and gives its install command', () => {

@@ -52,7 +52,7 @@ test('a misconfiguration gives a clear error and grants nothing', async (t) => {
   const denyWrites = (operation) => (operation === 'PutItem' ? refusal('AccessDeniedException') : {})
   for (const [{ leases }, message] of [
     [open(t, await freePort()), /ECONNREFUSED/],
-    [open(t, server.port, 'missing'), /table missing.*does not exist/],
+    [open(t, server.port, 'missing', { region: 'eu-west-3' }), /table missing.*does not exist.*region eu-west-3/],
     [open(t, server.port, 'other-key'), /string partition key "id"/],
     [await front(t, () => refusal('UnrecognizedClientException')), /check the AWS credentials/],
     [await front(t, denyWrites), /allow dynamodb:PutItem/],
