@@ -85,7 +85,7 @@ function createClient(description: MongodbDescription, location: string): MongoC
 function wrongSet({ type, setName, servers }: TopologyDescription, found: string | undefined): string | undefined {
   if (!setName || found === setName || !(servers.size === 0 || (type === 'Single' && found))) return undefined
   const actual = found ? `it belongs to ${JSON.stringify(found)}` : 'it belongs to none'
-  return `the server is not a member of the replica set ${quoteInput(setName)} (${actual}); check the replicaSet parameter`
+  return `the server is not a member of the replica set ${quoteInput(setName)} (${actual}); check replicaSet`
 }
 
 /** `Commands` does not retry an error with this name. */

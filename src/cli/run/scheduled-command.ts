@@ -104,7 +104,8 @@ export class ScheduledCommand {
       if (error instanceof StoreUnsafeError) this.#fail(error)
       else if (!signals.interrupted.aborted)
         say(
-          `${request.target.location} is unavailable (${stripLocation(errorMessage(error), request.target.location)}); the schedule keeps trying`,
+          `${request.target.location} is unavailable ` +
+            `(${stripLocation(errorMessage(error), request.target.location)}); the schedule keeps trying`,
         )
     }
   }

@@ -1,4 +1,4 @@
-/** Counts the requests of idle clients. The tests run on MariaDB and MySQL, as a user with only the usual privileges. */
+/** Counts the requests of idle clients. The tests run on MariaDB and MySQL, with only the usual privileges. */
 import assert from 'node:assert/strict'
 import { before, describe, type TestContext, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
