@@ -144,6 +144,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#split = new SplitVote(this.#context, {
         votes: this.#votes,
         requests: this.#requests,
+        label: this.#claim.label,
         startedAt: this.#startedAt,
         timeoutMs: this.#timeoutMs,
         isWaiter: this.#wantsQueue,
@@ -285,7 +286,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     const hadClaims = this.#state.claimed !== 0
     if (shouldRelease) {
       this.#context.releaseEverywhere(this.#state)
-      this.#requests.abandon()
+      this.#requests.abandon(this.#votes.countExpected(this.#context.members.all) > 0 ? this.#timeoutMs : 0)
     }
     if (outage) return this.#reject(outage)
     try {

@@ -16,6 +16,7 @@ const LASTING = { timeouts: 1.1, maxMs: 550 }
 export interface Contender {
   readonly votes: Votes
   readonly requests: VoteRequests
+  readonly label: string | undefined
   readonly startedAt: number
   readonly timeoutMs: number
   /** A waiter only retries until its timeout, because it makes another attempt if every contender gives up. */
@@ -78,12 +79,18 @@ export class SplitVote {
     const refusers = this.#refusers()
     // Other owners can keep a majority busy with short leases, none of which lasts.
     if (refusers.length >= majority && this.#runningMs >= this.#ageMs + this.#reactionMs) return true
-    for (const member of refusers) {
+    const rivals = refusers.map((member) => {
       const rival = this.#rivals.get(member)
-      const isEarlier = rival !== undefined && this.#isEarlier(member, rival)
-      if (!rival || !(isEarlier ? rival.ageMs >= this.#ageMs : this.#hasStayed(rival))) possible++
-      // An older lease may be a leftover, so it only rules out this member's vote.
-      else if (isEarlier && rival.isContender) return true
+      return { rival, label: rival?.holding?.label, isEarlier: rival !== undefined && this.#isEarlier(member, rival) }
+    })
+    for (const { rival, label, isEarlier } of rivals) {
+      // A contender that comes first keeps all its votes. It may never hear of one, so this does not rule out other
+      // rivals' votes. If it has heard only of a later one, it is about to give way, which is worth a short wait.
+      const waitMs = this.#ageMs + (isEarlier ? 0 : this.#reactionMs / 2)
+      const isKept = rivals.some(
+        (other) => other.label === label && other.isEarlier && other.rival?.isContender && other.rival.ageMs >= waitMs,
+      )
+      if (!rival || !(isKept || (isEarlier ? rival.ageMs >= this.#ageMs : this.#hasStayed(rival)))) possible++
     }
     return possible < majority
   }
@@ -132,13 +139,15 @@ export class SplitVote {
     this.#contender.onChange()
   }
 
-  /** Compares a rival with each of this attempt's grants, by fencing token and then by server. */
+  /** Compares a rival with each of this attempt's grants, by fencing token, then by label, then by server. */
   #isEarlier(at: Member, { holding }: Rival): boolean {
     if (holding?.state !== 'held') return true
     return this.#context.members.all.every((member) => {
       const vote = this.#contender.votes.get(member)
       if (vote?.kind !== 'granted') return true
-      return holding.fence === vote.fence ? at.id < member.id : holding.fence < vote.fence
+      if (holding.fence !== vote.fence) return holding.fence < vote.fence
+      const [{ label: theirs = '' }, { label: ours = '' }] = [holding, this.#contender]
+      return theirs === ours ? at.id < member.id : theirs < ours
     })
   }
 

@@ -76,8 +76,8 @@ export class VoteRequests implements MemberRequest<AcquireOutcome> {
 
   #dispatch(member: Member, request: MemberRequest<AcquireOutcome> = this): void {
     // Once this attempt or a later one has won, another request could recreate a lease that was revoked since.
-    if (this.#state.isAcquired && !this.#wasAcquired) {
-      const error = new StoreError('request not sent: the lease is already acquired', 'none')
+    if (this.#state.isReleased || (this.#state.isAcquired && !this.#wasAcquired)) {
+      const error = new StoreError('request not sent: the attempt has ended', 'none')
       queueMicrotask(this.onError.bind(this, member, error))
     } else member.send(request)
   }
@@ -97,12 +97,14 @@ export class VoteRequests implements MemberRequest<AcquireOutcome> {
   }
 
   /**
-   * Cancels unsent requests. A request in flight can be overtaken by its release, so closing the store waits for the
-   * reply and for the second release that a late grant triggers.
+   * Cancels the requests after `graceMs`. A request in flight can be overtaken by its release, and only its reply
+   * triggers a second one. Closing the store waits for both.
    */
-  abandon(): void {
-    this.call.abort(ABANDONED)
-    this.#context.background.track(this.#state.requests.whenIdle())
+  abandon(graceMs: number): void {
+    const cancel = () => this.call.abort(ABANDONED)
+    const timer = graceMs > 0 ? this.#context.environment.clock.timer(graceMs, cancel) : undefined
+    if (!timer) cancel()
+    this.#context.background.track(this.#state.requests.whenIdle().then(() => timer?.cancel()))
   }
 
   onError(member: Member, error: unknown): void {

@@ -44,6 +44,13 @@ export class Votes {
     return count
   }
 
+  /** Counts the refusals that name the same holder as this member's. */
+  countHeldLike(member: Member): number {
+    const model = this.get(member)
+    return this.#votes.filter((vote) => vote?.kind === 'held' && model?.kind === 'held' && vote.holder === model.holder)
+      .length
+  }
+
   /** Counts the pending votes of members that are not known to be unresponsive. */
   countExpected(all: readonly Member[]): number {
     return all.filter((member) => !member.isUnresponsive && this.get(member) === null).length
@@ -109,7 +116,7 @@ export function nextAction(attempt: AttemptState): Action {
   return arbiterLease ? 'wait' : 'inspect-arbiter'
 }
 
-function withoutMajority({ members, votes, arbiters, defers }: AttemptState, isRefused: boolean): Action {
+function withoutMajority({ members, votes, arbiter, arbiters, defers }: AttemptState, isRefused: boolean): Action {
   const { all, majority } = members
   const { granted, pending } = votes
   const held = votes.count('held')
@@ -121,7 +128,10 @@ function withoutMajority({ members, votes, arbiters, defers }: AttemptState, isR
   }
   // A waiter tries again, so it can always give way. Any other attempt must be sure that the arbiter's choice will not.
   const isArbiterShared = arbiters.length === all.length && held >= majority
-  if (isRefused && (defers || isArbiterShared))
+  // The arbiter's choice may never hear of its vote, so while the votes are scattered, one other contender stays.
+  const deputy = arbiters[(arbiters.indexOf(arbiter) + 1) % arbiters.length]
+  const isDeputy = deputy && votes.get(deputy)?.kind === 'granted' && votes.countHeldLike(arbiter) < majority
+  if (isRefused && (defers || (isArbiterShared && !isDeputy)))
     return granted + votes.countExpected(all) >= majority ? 'wait-briefly' : 'lose'
   if (granted > 0) return 'resolve-split'
   // The contenders that have votes will resolve any split, and a pending vote could make this attempt one of them.

@@ -1,7 +1,7 @@
 /** When concurrent contenders split the vote, exactly one of them must still acquire the key. */
 import assert from 'node:assert/strict'
 import { delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
-import { createLeases, type Lease } from '../../../src/index.js'
+import { createLeases, type Lease, sleep } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
@@ -10,6 +10,7 @@ import { virtualTest } from './virtual-test.js'
 
 /** Enough keys for every member, including the unresponsive one, to be an arbiter. */
 const KEYS = Array.from({ length: 8 }, (_, number) => `key ${number}`)
+const UNCANCELLED = { signal: new AbortController().signal }
 
 virtualTest('one contender wins when two members split the vote and the third is unresponsive', async (environment) => {
   const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
@@ -35,30 +36,25 @@ virtualTest('one contender wins when two members split the vote and the third is
   await Promise.all(leases.map((lease) => lease.release()))
 })
 
-virtualTest('a member remains the arbiter after a request to it was cancelled', async (environment) => {
+virtualTest('a member remains the arbiter after an attempt has ended without its vote', async (environment) => {
   const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
   /** Connects with a delay per member, in ms. Cancelled requests reject immediately, as with a real driver. */
   const client = (...delays: number[]) => {
-    let cancelled = 0
     const members = servers.map((server, index): Store => {
       const plan = () => delayRequest(delays[index] ?? 0)
       const slow = faultyStore(server.connect(), { clock: environment.clock, plan })
-      const acquire: Store['acquire'] = (claim, call) => {
-        const reply = awaitResponse(slow.acquire(claim, call), call.signal)
-        reply.catch(() => cancelled++)
-        return reply
-      }
+      const acquire: Store['acquire'] = (claim, call) => awaitResponse(slow.acquire(claim, call), call.signal)
       return { ...slow, acquire }
     })
     const leases = createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment })
-    return { leases, delays, cancelled: () => cancelled }
+    return { leases, delays }
   }
   const [first, second] = [client(0, 0, 30), client(20, 20, 40)]
   /** Returns whether the attempt lost before the third member replied. */
   const isRefusedEarly = async (key: string) => {
-    const before = first.cancelled()
+    const before = environment.clock.now()
     await assert.rejects(first.leases.acquire(key, { waitMs: 0 }), { code: 'ERR_LEASE_HELD' })
-    return first.cancelled() > before
+    return environment.clock.now() - before < 30
   }
   const taken = KEYS.map((key) => `taken ${key}`)
   const held = await Promise.all(taken.map((key) => second.leases.acquire(key)))
@@ -78,4 +74,52 @@ virtualTest('a member remains the arbiter after a request to it was cancelled', 
   }
   await Promise.all(held.map((lease) => lease.release()))
   await Promise.all([first, second].map(({ leases }) => leases.close()))
+})
+
+/** Connects a client with a label of its own. `delayOf` returns how long an acquire request takes to reach a member. */
+function connectTo(servers, environment, label: string, delayOf: (index: number) => number) {
+  const members = servers.map((server, index): Store => {
+    const plan = (operation) => (operation === 'acquire' ? delayRequest(delayOf(index)) : pass)
+    const slow = faultyStore(server.connect(), { clock: environment.clock, plan })
+    // A request that has been sent arrives even if it is cancelled.
+    return { ...slow, acquire: (claim, call) => awaitResponse(slow.acquire(claim, UNCANCELLED), call.signal) }
+  })
+  return createLeases(quorumStore(members, { allowLocalMembers: true, environment }), { environment, label })
+}
+
+for (const lost of [0, 1, 2]) {
+  virtualTest(`one contender wins when a third never hears of its vote at member ${lost}`, async (environment) => {
+    const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
+    const delays = (nearest: number) => (index: number) => (index === lost ? 100 : index === nearest ? 0 : 40)
+    const clients = [0, 1, 2]
+      .filter((nearest) => nearest !== lost)
+      .map((nearest) => connectTo(servers, environment, `near ${nearest}`, delays(nearest)))
+    for (const leases of clients) await leases.run('warm-up', () => {})
+    for (const name of KEYS) {
+      const durations = { ttlMs: 10_000, lockDelayMs: 0, minHoldMs: 0 }
+      const claim = { key: { namespace: 'default', name }, owner: name, label: 'deaf', fenceFloor: 0n, queue: false }
+      await servers[lost].connect().acquire({ ...claim, ...durations }, UNCANCELLED)
+      const winners = (await Promise.all(clients.map((leases) => leases.tryAcquire(name)))).filter(Boolean)
+      assert.equal(winners.length, 1, name)
+      await winners[0].release()
+    }
+    await Promise.all(clients.map((leases) => leases.close()))
+  })
+}
+
+virtualTest('a losing attempt leaves no vote behind when its release overtakes its request', async (environment) => {
+  const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
+  const holder = connectTo(servers, environment, 'holder', () => 0)
+  const loser = connectTo(servers, environment, 'loser', (index) => (index === 2 ? 50 : 0))
+  await loser.run('warm-up', () => {})
+  for (const name of KEYS) {
+    const lease = await holder.acquire(name)
+    const refusal = loser.tryAcquire(name)
+    await sleep(environment.clock, 10)
+    await lease.release()
+    await (await refusal)?.release()
+    await sleep(environment.clock, 200)
+    assert.equal(await servers[2].connect().inspect({ namespace: 'default', name }, UNCANCELLED), null, name)
+  }
+  await Promise.all([holder.close(), loser.close()])
 })
