@@ -11,6 +11,14 @@ import { formatNumber, table } from './support/table.js'
 export const summary = '10,000 keys at once and 10,000 waiters for one key, from a cold start: [kind…, all]'
 
 const WORKER = fileURLToPath(new URL('./support/burst-worker.js', import.meta.url))
+/** These stores send two requests for every renewal, so they cannot hold thousands of keys. */
+const UNBATCHED = { keys: 200, waiters: 1_000 }
+const SIZES: Partial<Record<Kind, typeof UNBATCHED>> = {
+  redis: { keys: 100_000, waiters: 10_000 },
+  kubernetes: UNBATCHED,
+  mongodb: UNBATCHED,
+  dynamodb: UNBATCHED,
+}
 
 export async function run(kinds: readonly string[]): Promise<void> {
   const unknown = kinds.find((kind) => !KINDS.includes(kind as Kind))
@@ -23,8 +31,8 @@ export async function run(kinds: readonly string[]): Promise<void> {
       // Wait for the restart grace period.
       await using leases = await connect(urls.length > 1 ? urls : urls[0], { onWarning() {} })
       await leases.run('ready', () => {})
-      rows.push(await measure(kind, 'keys', kind === 'redis' ? 100_000 : 10_000, urls))
-      rows.push(await measure(kind, 'waiters', 10_000, urls))
+      for (const [shape, count] of Object.entries(SIZES[kind as Kind] ?? { keys: 10_000, waiters: 10_000 }))
+        rows.push(await measure(kind, shape, count, urls))
     } catch (error) {
       console.error(`${kind} failed: ${error}`)
       process.exitCode = 1
