@@ -62,6 +62,8 @@ export function parseMongodbUrl(url: string, srv: boolean): MongodbDescription {
     PARAMETERS,
   )
   const others = [...given].filter(([name]) => !isOurs(name))
+  if (others.some(([name]) => !/^\w+$/.test(name)))
+    throw invalidUrl(url, 'a parameter name can contain only letters, digits and hyphens')
   const driverParameters = Object.fromEntries(
     others.map(([name, value]) => [name, value && FILE.test(name) ? resolvePath(value) : value]),
   )

@@ -12,6 +12,34 @@ const host = (name: string, port: number) => ({ host: name, port })
 
 describe('parses store URLs', () => {
   const cases: [string, ParsedStoreUrl][] = [
+    [
+      'mongodb://u:p%40@h1,h2:5/app?replicaSet=rs&holdfast-collection=locks',
+      {
+        kind: 'mongodb',
+        srv: false,
+        endpoints: [host('h1', 27017), host('h2', 5)],
+        credentials: { username: 'u', password: 'p@' },
+        database: 'app',
+        parameters: { collection: 'locks' },
+        driverParameters: { replicaSet: 'rs' },
+      },
+    ],
+    [
+      'mongodb+srv://h/app?max-clock-skew=2s',
+      {
+        kind: 'mongodb',
+        srv: true,
+        endpoints: [host('h', 27017)],
+        credentials: null,
+        database: 'app',
+        parameters: { maxClockSkewMs: 2_000 },
+        driverParameters: {},
+      },
+    ],
+    [
+      'dynamodb://Leases?region=eu-west-1&endpoint=http://127.0.0.1:8000',
+      { kind: 'dynamodb', table: 'Leases', parameters: { region: 'eu-west-1', endpoint: 'http://127.0.0.1:8000' } },
+    ],
     ['sqlite:/a/b.db', { kind: 'sqlite', path: '/a/b.db' }],
     ['sqlite:///a/b.db', { kind: 'sqlite', path: '/a/b.db' }],
     ['sqlite:b.db', { kind: 'sqlite', path: resolve('b.db') }],
