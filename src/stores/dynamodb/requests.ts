@@ -25,7 +25,10 @@ type Config = {
   readonly requestHandler?: { httpHandlerConfigs?(): { httpAgent?: Agent; httpsAgent?: Agent } }
 }
 
-/** A request without a response is sent again after this time, which doubles with each try. */
+/**
+ * A request is sent again if no request gets a response for this time, which doubles with each try. While others get
+ * one, the server is probably overloaded, and more requests and new connections would add to that.
+ */
 const STALL_MS = 1_000
 /** A request that is given up after this time casts doubt on the other connections. */
 const SUSPECT_MS = 250
@@ -51,6 +54,7 @@ export class Requests {
   readonly #table: string
   readonly #clock: Clock
   readonly #inFlight = new Set<() => void>()
+  #responses = 0
   #isClosed = false
 
   constructor(client: DynamodbClientLike, sdk: Sdk | Promise<Sdk>, table: string, clock: Clock) {
@@ -73,11 +77,17 @@ export class Requests {
       command.middlewareStack.add(this.#observeAttempt, { step: 'deserialize', priority: 'high' })
       const controller = new AbortController()
       const sentAt = this.#clock.now()
+      let responses = this.#responses
       const giveUp = () => {
-        if (this.#clock.now() - sentAt >= SUSPECT_MS) this.#closeIdleConnections()
+        if (responses === this.#responses && this.#clock.now() - sentAt >= SUSPECT_MS) this.#closeIdleConnections()
         controller.abort()
       }
-      const timer = this.#clock.timer(limitMs, giveUp, { afterIo: true })
+      const onStall = () => {
+        if (responses === this.#responses) return giveUp()
+        responses = this.#responses
+        timer = this.#clock.timer(limitMs, onStall, { afterIo: true })
+      }
+      let timer = this.#clock.timer(limitMs, onStall, { afterIo: true })
       signal.addEventListener('abort', giveUp)
       this.#inFlight.add(giveUp)
       try {
@@ -107,6 +117,7 @@ export class Requests {
     async (args) => {
       try {
         const result = await next(args)
+        this.#responses++
         Object.assign(result.output, { nowMs: Date.parse(result.response.headers?.date ?? '') })
         return result
       } catch (error) {

@@ -9,8 +9,11 @@ import { connect } from '../../../src/connect/index.js'
 import { adapterFor, parseStoreUrl } from '../../../src/connect/store-url.js'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { createLeases } from '../../../src/index.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { keyHash } from '../../../src/stores/cas.js'
 import { dynamodbStore } from '../../../src/stores/dynamodb.js'
 import { freePort } from '../../../src/torture/servers/ports.js'
+import { deferred } from '../../../src/util/async.js'
 import { dynamodbServer } from '../../support/servers/dynamodb.js'
 import { until } from '../../support/until.js'
 
@@ -120,6 +123,34 @@ test('calls succeed after every socket of the client has fallen silent', async (
     const results = Array.from({ length: callers }, (_, index) => leases.run(`${index}`, () => 'ran'))
     assert.deepEqual(await Promise.all(results), Array(callers).fill('ran'))
   }
+})
+
+test('a slow request is not repeated while others are answered', async (t) => {
+  const client = new DynamoDBClient({ endpoint: server.endpoint() })
+  t.after(() => client.destroy())
+  const environment = virtualEnvironment(1)
+  const slow = deferred()
+  let slowRequests = 0
+  const send = (command, options) => {
+    if (!command.input.Key.id.S.endsWith(keyHash({ namespace: 'n', name: 'slow' })))
+      return client.send(command, options)
+    slowRequests++
+    const aborted = once(options.abortSignal, 'abort').then(() => Promise.reject(options.abortSignal.reason))
+    return Promise.race([aborted, slow.promise.then(() => client.send(command, options))])
+  }
+  const store = dynamodbStore({ send }, { table: server.table, environment })
+  const inspect = (name: string) => store.inspect({ namespace: 'n', name }, { signal: new AbortController().signal })
+  const result = inspect('slow')
+  for (let step = 0; step < 8; step++) {
+    await inspect('quick')
+    await environment.advance(500)
+  }
+  assert.equal(slowRequests, 1)
+  await environment.advance(2_500)
+  assert.equal(slowRequests, 2, 'the request was not repeated in silence')
+  slow.resolve()
+  assert.equal(await result, null)
+  await store.close()
 })
 
 test('close() ends a request that hangs', async (t) => {
