@@ -30,7 +30,7 @@ const TIERS: Readonly<Record<string, string>> = {
 const LONG =
   /^(?:package|matrix)\/|\/(?:docs|table|leak|exit-codes|metrics-file|latency)\.test|^compat\/(?:cli|redis|mysql)/
 /** These require a steady load to be served in time, so they run last, one for each core. */
-const LOAD_TEST = /torture-service\.test/
+const LOAD_TEST = /(?:torture-service|heartbeat-thread|distant-patterns)\.test/
 /** No delay can fail these, so they run at the lowest priority, in the CPU time that the load tests leave. */
 const PATIENT = /^simulation\/|^compat\/declarations/
 

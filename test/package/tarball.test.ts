@@ -322,6 +322,8 @@ describe('B023: strict TypeScript projects', () => {
 })
 
 describe('bundles', () => {
+  /** `holdfast/dynamodb` imports it. That store's own tests bundle it. */
+  const AWS_SDK = '@aws-sdk/client-dynamodb'
   const BANNER = "import { createRequire } from 'module'; const require = createRequire(import.meta.url);"
 
   async function esbuild(format: 'esm' | 'cjs', outfile: string): Promise<void> {
@@ -331,6 +333,7 @@ describe('bundles', () => {
       platform: 'node',
       format,
       outfile,
+      external: [AWS_SDK],
       banner: { js: format === 'esm' ? BANNER : '' },
     })
     assert.deepEqual(warnings, [])
@@ -353,7 +356,8 @@ describe('bundles', () => {
       'cjs.cjs': `${REQUIRES}${SCENARIO}\nscenario().then(console.log)`,
       'build.cjs': `
         const entry = { esm: './esm.mjs', cjs: './cjs.cjs' }
-        const config = { entry, target: 'node', mode: 'production', optimization: { minimize: false } }
+        const externals = { '${AWS_SDK}': 'commonjs ${AWS_SDK}' }
+        const config = { entry, externals, target: 'node', mode: 'production', optimization: { minimize: false } }
         require(process.argv[2])(config, (error, stats) => console.log(error ?? stats.toString('errors-warnings')))`,
     })
     assert.equal(await node(['build.cjs', consumerTool('webpack')], cwd), 'webpack compiled successfully\n')

@@ -20,7 +20,7 @@ describe('npm run bench', () => {
       .exec(stdout)?.[1]
       ?.split('|')
       .map((cell) => Number(cell.replace(',', '')))
-    assert.equal(cells?.length, 6, stdout)
+    assert.equal(cells?.length, 7, stdout)
     assert.ok(
       cells.every((cell) => cell > 0),
       stdout,

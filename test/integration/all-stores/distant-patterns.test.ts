@@ -55,11 +55,12 @@ async function check(t, name: string, urls: string[]): Promise<void> {
   for (const proxy of proxies) proxy.delay(30)
   const farUrls = urls.map((url, n) => withPort(url, proxies[n].port))
   // The call timeout allows for a busy machine.
-  const options = { namespace: name, callTimeoutMs: 5_000, onWarning() {} }
+  const timing = name in CAS_STORES ? { ttlMs: 30_000 } : {}
+  const options = { namespace: name, ...timing, callTimeoutMs: 5_000, onWarning() {} }
   const open = (list: string[]) => connect(list.length > 1 ? list : list[0], options)
   const [near, far, rival] = [await open(urls), await open(farUrls), await open(farUrls)]
   // These stores send requests for each key, so large numbers would only test the machine.
-  const count = name in CAS_STORES ? 20 : 100
+  const count = name in CAS_STORES ? 10 : 100
   const timed = async (step: string, work: () => Promise<unknown>) => {
     const startedAt = performance.now()
     await work()

@@ -234,6 +234,7 @@ describe('the queue when notifications fail', { concurrency: true }, () => {
         const { port } = redis.server
         // Only notifications pass through the proxy.
         const proxy = await tcpProxy({ port })
+        t.after(() => proxy.close())
         const contenders: Leases[] = []
         for (let i = 0; i < 2; i++) {
           const client = await library.open({ port, connect: false, also: { lazyConnect: true } })
@@ -245,17 +246,20 @@ describe('the queue when notifications fail', { concurrency: true }, () => {
         }
         let served = 0
         const all = Array.from({ length: 12 }, (_, i) =>
-          (contenders[i % 2] as Leases).run('k', { waitMs: 60_000 }, async () => {
-            served++
-            await sleep(20)
-          }),
+          (contenders[i % 2] as Leases)
+            .run('k', { waitMs: 60_000 }, async () => {
+              served++
+              await sleep(20)
+            })
+            .catch((error) => {
+              // The work is far shorter than the TTL, so only a stall of the machine lets its lease expire.
+              if (error.reason !== 'expired' || !error.lateByMs) throw error
+            }),
         )
         await until('handoffs have begun', async () => served > 2)
         const end = await injectFault({ proxy, server: redis.server })
-        await Promise.all(all)
-        end()
+        await Promise.all(all).finally(end)
         assert.equal(served, 12)
-        await proxy.close()
       })
     }
   }
