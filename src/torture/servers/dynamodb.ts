@@ -1,21 +1,17 @@
 /** Launches dynalite, a DynamoDB emulator, on a loopback port. */
-import { existsSync } from 'node:fs'
-import { delimiter, isAbsolute, join } from 'node:path'
+import { join } from 'node:path'
 import { resolveOptionalModule } from '../../runtime/optional-module.js'
 import { type SteppedClock, withClock } from './clock.js'
 import { launch, remove, Server, temporaryDirectory, waitUntilReady } from './process.js'
+import { notFound, searchPath } from './programs.js'
 
 const REGION = 'us-east-1'
 const TABLE = 'holdfast'
 
-function findDynalite(): string {
-  const directories = (process.env.PATH ?? '').split(delimiter).filter(isAbsolute)
-  const found =
-    directories.map((directory) => join(directory, 'dynalite')).find(existsSync) ??
-    resolveOptionalModule('dynalite/cli.js')
-  if (found) return found
-  throw new Error('dynalite was not found; install it (npm install --global dynalite), or add its directory to PATH')
-}
+const findDynalite = (): string =>
+  searchPath(['dynalite']) ??
+  resolveOptionalModule('dynalite/cli.js') ??
+  notFound('dynalite', 'npm install --global dynalite')
 
 export class DynamodbServer extends Server {
   readonly port: number

@@ -9,7 +9,7 @@ import { kubernetesAdapter } from '../../connect/kubernetes.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { freePort } from './ports.js'
 import { launch, Server, waitUntilReady } from './process.js'
-import { findProgram } from './programs.js'
+import { notFound, searchPath } from './programs.js'
 
 /** The server does not become ready with fewer API groups. Leaving out the rest halves the CPU time of startup. */
 const API_GROUPS = [
@@ -24,16 +24,9 @@ const API_GROUPS = [
   'storage',
 ]
 
-export function findApiServer(): string {
-  try {
-    return findProgram(['kube-apiserver'], '')
-  } catch {
-    throw new Error(
-      'kube-apiserver was not found; install it (micromamba install -c conda-forge kubernetes-server, or the binary ' +
-        'from https://kubernetes.io/releases/download/), and add its directory to PATH',
-    )
-  }
-}
+export const findApiServer = (): string =>
+  searchPath(['kube-apiserver']) ??
+  notFound('kube-apiserver', 'conda install -c conda-forge kubernetes-server, or https://kubernetes.io/releases')
 
 export class ApiServer extends Server {
   readonly port: number

@@ -6,7 +6,7 @@ import { until } from '../time.js'
 import type { SteppedClock } from './clock.js'
 import { freePort } from './ports.js'
 import { launch, Server, waitUntilReady } from './process.js'
-import { findProgram } from './programs.js'
+import { notFound, searchPath } from './programs.js'
 
 const ARGS = [
   '--bind_ip=127.0.0.1',
@@ -17,16 +17,9 @@ const ARGS = [
 ]
 const SET_ARGS = ['--replSet=holdfast', '--oplogSize=64']
 
-export function mongod(): string {
-  try {
-    return findProgram(['mongod'], '')
-  } catch {
-    throw new Error(
-      'mongod was not found; Debian and Ubuntu have no package, so install MongoDB Community Server from mongodb.com ' +
-        'or run "conda install -c conda-forge mongodb", and add its directory to PATH',
-    )
-  }
-}
+export const mongod = (): string =>
+  searchPath(['mongod']) ??
+  notFound('mongod', 'conda install -c conda-forge mongodb, or MongoDB Community Server from mongodb.com')
 
 export class MongodbServer extends Server {
   readonly port: number

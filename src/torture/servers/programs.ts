@@ -6,9 +6,19 @@ export const notInstalled = (what: string, debianPackage: string, alternative: s
   new Error(`${what} was not found; install it (Debian and Ubuntu: apt install ${debianPackage}), or ${alternative}`)
 
 /** Returns the path of the first of `names` on the PATH or in `directories`. */
-export function findProgram(names: readonly string[], debianPackage: string, directories: string[] = []): string {
+export function searchPath(names: readonly string[], directories: string[] = []): string | undefined {
   const searched = [...(process.env.PATH ?? '').split(delimiter).filter(isAbsolute), ...directories]
-  const found = searched.flatMap((directory) => names.map((name) => join(directory, name))).find(existsSync)
+  return searched.flatMap((directory) => names.map((name) => join(directory, name))).find(existsSync)
+}
+
+/** For a program that Debian does not package. `source` says how to install it. */
+export function notFound(name: string, source: string): never {
+  throw new Error(`${name} was not found; install it (${source}), or add its directory to PATH`)
+}
+
+/** Like `searchPath`, but names the Debian package if the program is missing. */
+export function findProgram(names: readonly string[], debianPackage: string, directories: string[] = []): string {
+  const found = searchPath(names, directories)
   if (!found) throw notInstalled(names.join(' or '), debianPackage, 'add its directory to PATH')
   return found
 }
