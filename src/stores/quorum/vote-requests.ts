@@ -75,6 +75,7 @@ export class VoteRequests implements MemberRequest<AcquireOutcome> {
   }
 
   #dispatch(member: Member, request: MemberRequest<AcquireOutcome> = this): void {
+    // After a release, a request would leave a vote behind.
     // Once this attempt or a later one has won, another request could recreate a lease that was revoked since.
     if (this.#state.isReleased || (this.#state.isAcquired && !this.#wasAcquired)) {
       const error = new StoreError('request not sent: the attempt has ended', 'none')
