@@ -28,6 +28,8 @@ interface ClientEvents {
 
 interface MongoClient {
   readonly options: { readonly tls?: boolean }
+  /** Internal to the driver. */
+  readonly topology?: { close?(): void }
   db(name: string): MongodbDatabase
   connect(): Promise<unknown>
   close(): Promise<void>
@@ -156,5 +158,7 @@ export function openMongodb(description: MongodbDescription): Store {
     // A connection attempt that is still resolving names or reading files would outlive the close.
     client.on('topologyOpening', () => queueMicrotask(() => void client.close().catch(() => {})))
     await resultWithin(clock, CLOSE_TIMEOUT_MS, client.close())
+    // The driver first ends its sessions on the server. Until that fails, it keeps opening connections.
+    client.topology?.close?.()
   })
 }
