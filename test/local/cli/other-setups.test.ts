@@ -1,18 +1,20 @@
 /** Installations and systems that differ from npm on Linux. macOS is imitated by withholding the start time. */
 import assert from 'node:assert/strict'
-import { cpSync, mkdirSync, readFileSync, renameSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdirSync, readFileSync, renameSync, statSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { ProcessTree } from '../../../src/cli/process/tree.js'
-import { alive, eventually, isolatedTest, MAIN, pidsIn } from '../../support/cli/fixture.js'
+import { alive, eventually, isolatedLinuxTest, isolatedTest, MAIN, pidsIn } from '../../support/cli/fixture.js'
+import { listHelpers } from '../../support/cli/run-losses.js'
 
 const ROOT = join(dirname(MAIN), '../../..')
+const stderrOf = (pid) => statSync(`/proc/${pid}/fd/2`, { throwIfNoEntry: false })?.ino
 
 test("Yarn Plug'n'Play is asked to unpack the package, because the watchdog needs plain files", () => {
   assert.equal(JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).preferUnplugged, true)
 })
 
-isolatedTest('run says once that its watchdog cannot start, and keeps trying', async (cli) => {
+isolatedLinuxTest('run says once that its watchdog cannot start, and keeps trying', async (cli) => {
   const copy = join(cli.directory, 'package')
   const programs = join(copy, 'dist/bundle/cli')
   mkdirSync(copy)
@@ -24,6 +26,11 @@ isolatedTest('run says once that its watchdog cannot start, and keeps trying', a
   await run.waitForOutput(/could not start the watchdog .*exited with code 1.*the command can outlive its lease/)
   await run.waitForOutput(/^pid/)
   renameSync(join(programs, 'hidden'), join(programs, 'watchdog-main.js'))
+  // The replacements of a crashed watchdog have no stderr until one of them has replied.
+  await eventually('a watchdog has started', () => {
+    const helpers = listHelpers(run.pid)
+    return helpers.length === 2 && helpers.every(({ pid }) => stderrOf(pid) === stderrOf(run.pid))
+  })
   run.process.kill('SIGKILL')
   const { stderr } = await run.ended
   assert.equal(stderr.match(/could not start|code: 'MODULE_NOT_FOUND'/g)?.length, 2, stderr)

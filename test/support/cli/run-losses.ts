@@ -163,15 +163,17 @@ export async function killHelper(holdfast: number, name: 'watchdog' | 'backup'):
   await eventually(`the ${name} is dead`, () => !alive(pid))
 }
 
+/** Returns holdfast's helper processes, oldest first. One that is being replaced is listed with its replacement. */
+export const listHelpers = (holdfast: number) =>
+  (readOrEmpty(`/proc/${holdfast}/task/${holdfast}/children`).match(/\d+/g) ?? []).flatMap((pid) => {
+    const line = readOrEmpty(`/proc/${pid}/cmdline`)
+    if (!line.includes('watchdog-main')) return []
+    return [{ name: line.startsWith('/bin/sh') ? 'backup' : 'watchdog', pid: Number(pid) }]
+  })
+
 /** Returns the PIDs of holdfast's helper processes, with 0 for one that is not running. */
 export function findHelpers(holdfast: number): { watchdog: number; backup: number } {
-  const found = { watchdog: 0, backup: 0 }
-  for (const entry of readOrEmpty(`/proc/${holdfast}/task/${holdfast}/children`).match(/\d+/g) ?? []) {
-    const line = readOrEmpty(`/proc/${entry}/cmdline`)
-    if (!line.includes('watchdog-main')) continue
-    found[line.startsWith('/bin/sh') ? 'backup' : 'watchdog'] = Number(entry)
-  }
-  return found
+  return { watchdog: 0, backup: 0, ...Object.fromEntries(listHelpers(holdfast).map(({ name, pid }) => [name, pid])) }
 }
 
 function readOrEmpty(path: string): string {
