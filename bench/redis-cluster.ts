@@ -1,8 +1,6 @@
 import { redisCluster } from '../src/torture/servers/redis-cluster.js'
 import { loopbackOptions, onlyAmong, type RedisOptions, USAGE } from './support/redis-options.js'
 import { ThroughputBench } from './support/redis-throughput.js'
-import { middle } from './support/rounds.js'
-import { formatNumber } from './support/table.js'
 
 export const summary = `total throughput of several client processes, on a Redis Cluster of three masters: ${USAGE}`
 
@@ -21,15 +19,7 @@ export async function measure(options: RedisOptions): Promise<void> {
     await bench.warmUp()
     for (const inFlight of options.inFlight) {
       const title = `Cluster of ${masters} masters, ${PROCESSES} processes with ${inFlight} in flight each`
-      const rounds = (await bench.measure(title, inFlight)).get('holdfast')
-      if (!rounds) continue
-      const perClient = 1e6 / middle(rounds, (each) => each.cpuUs)
-      const perMaster = 1e6 / middle(rounds, (each) => each.serverCpuUs)
-      console.log(
-        `\nProjection from CPU per lease, not a measurement: ${formatNumber(perClient)} leases/s per client core, ` +
-          `${formatNumber(perMaster)} per master, ` +
-          `${formatNumber(Math.min(PROCESSES * perClient, masters * perMaster))} with a core for each process.`,
-      )
+      await bench.measure(title, inFlight)
     }
   } finally {
     await bench.end()
