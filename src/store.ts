@@ -81,6 +81,11 @@ export interface CallOptions {
    * that a connection is dead.
    */
   readonly timeoutMs?: number | undefined
+  /**
+   * Reports that the servers are responding, but that `acquire` needs further requests to reach its result. The core
+   * then waits twice as long for this call.
+   */
+  reportProgress?(): void
 }
 
 export interface ProbeOptions extends CallOptions {

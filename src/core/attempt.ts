@@ -86,6 +86,10 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
     return this.#context !== undefined
   }
 
+  get hasProgress(): boolean {
+    return this.#context?.hasProgress ?? false
+  }
+
   submit(lane: Lane, timeoutMs: number, now: number): void {
     this.#call = this.#dispatcher.submit(lane, this, timeoutMs, now)
   }

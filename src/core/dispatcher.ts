@@ -28,6 +28,8 @@ export interface StoreRequest<T = unknown> {
   onResponse(response: T, call: Call): void
   /** Called when the call times out, is dropped or is rejected. A rejection can follow a timeout. */
   onError(error: unknown, call: Call): void
+  /** Whether the store has reported progress, which doubles the timeout. */
+  readonly hasProgress?: boolean
   /** Called on the first queued acquisition while renewals use all of the store's capacity. */
   onOverload?(): void
 }
@@ -51,6 +53,7 @@ export class Call implements TimerTarget {
   timeoutMs: number
   /** A clock reading from before the store was called. */
   sentAt = Number.NaN
+  isExtended = false
   /** The position in the lane's queue or, after sending, the timeout. */
   readonly node: ListNode<Call> = new ListNode(this)
   readonly #dispatcher: Dispatcher
@@ -156,6 +159,11 @@ export class Dispatcher {
   }
 
   onTimeout(call: Call): void {
+    if (call.request.hasProgress && !call.isExtended) {
+      call.isExtended = true
+      call.timeoutMs *= 2
+      return this.#setTimeout(call)
+    }
     this.abandon(call)
     // If one shard hangs, its calls fill the lane. The leases on other shards must not expire in the queue.
     if (call.lane === this.renewals) while (this.renewals.queue.size > 0) this.#sendNext(this.renewals)
@@ -197,9 +205,13 @@ export class Dispatcher {
     // Bound methods take half the memory of closures.
     response.then(call.onResponse.bind(call), call.onRejection.bind(call))
     // The timeout is set after sending, so that its cost overlaps with the round trip.
-    const timeouts = request.keepAlive ? this.#timeouts : this.#backgroundTimeouts
-    if (call.state === 'sent') timeouts.set(call.node, now + call.timeoutMs, toleranceOf(call.timeoutMs))
+    if (call.state === 'sent') this.#setTimeout(call)
     if (++this.#sentSinceTurnCheck === CALLS_PER_TURN_CHECK) this.#checkTurn(now)
+  }
+
+  #setTimeout({ request, node, sentAt, timeoutMs }: Call): void {
+    const timeouts = request.keepAlive ? this.#timeouts : this.#backgroundTimeouts
+    timeouts.set(node, sentAt + timeoutMs, toleranceOf(timeoutMs))
   }
 
   #settle(call: Call): void {

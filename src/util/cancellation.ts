@@ -66,6 +66,7 @@ export class CallContext extends LazyAbortController implements ReleaseOptions {
   readonly keepMs: number
   readonly timeoutMs: number | undefined
   declare readonly signal: AbortSignal
+  hasProgress = false
 
   /** `keepMs` applies only to releases. */
   constructor(keepMs = 0, timeoutMs?: number) {
@@ -83,6 +84,10 @@ export class CallContext extends LazyAbortController implements ReleaseOptions {
 
   get cancellation(): Cancellation {
     return this
+  }
+
+  reportProgress(): void {
+    this.hasProgress = true
   }
 }
 

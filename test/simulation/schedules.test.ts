@@ -1,7 +1,7 @@
 /** Runs the core and the quorum store through random fault schedules. Use `holdfast simulate` for longer runs. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { ASSUMPTIONS, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
+import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
 import { simulate } from '../support/simulation/simulated-schedules.js'
 
 describe('random faults never break mutual exclusion or token order', () => {
@@ -17,6 +17,14 @@ describe('random faults never break mutual exclusion or token order', () => {
     }
   }
   test('an even number of members', async () => void (await simulate({ members: 4, memory: 'lost' }, 50)))
+})
+
+describe('split votes that are too rare for the seeds above', () => {
+  for (const [seed, memory, description] of [
+    [28_885, 'lost', 'the last request of a rival that gave way completes a majority'],
+    [11_795, 'kept', 'a loser needs more than the call timeout to see that the winner stays'],
+  ] as const)
+    test(description, async () => assert.deepEqual(check(await play(scheduleOf(seed, { members: 3, memory }))), []))
 })
 
 describe('a broken assumption causes overlaps, but fencing rejects every stale write', () => {

@@ -25,6 +25,7 @@ const ARBITER_GRACE = { roundTrips: 20, ms: 10 }
 export class QuorumAcquire implements VoteListener, TimerTarget {
   readonly #context: QuorumContext
   readonly #claim: Claim
+  readonly #call: CallOptions
   readonly #requests: VoteRequests
   readonly #state: QuorumLeaseState
   readonly #wantsQueue: boolean
@@ -54,6 +55,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
 
   constructor(context: QuorumContext, claim: Claim, call: CallOptions, now: number) {
     this.#context = context
+    this.#call = call
     this.#state = context.begin(claim)
     this.#attempt = ++this.#state.attempts
     this.#startedAt = now
@@ -114,6 +116,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       arbiters: this.#arbiters,
       defers: this.#defers,
       isTimedOut: this.#isTimedOut,
+      isLateInSplit: this.#split?.isLate ?? false,
       arbiterLease: this.#arbiterLease,
     })
     switch (action) {
@@ -152,6 +155,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       })
       this.#startTimeout(true, this.#now(), this.#split.limitMs)
       this.#startGrace()
+      if (!this.#wantsQueue) this.#call.reportProgress?.()
     }
     if (this.#split.shouldYield()) this.#lose()
   }

@@ -66,6 +66,11 @@ export class SplitVote {
     this.#schedule(1)
   }
 
+  /** Whether this attempt's own votes may be lasting. */
+  get isLate(): boolean {
+    return this.#context.environment.clock.now() - this.#contender.startedAt >= this.#ageMs
+  }
+
   onVote(member: Member): void {
     this.#asking &= ~member.bit
   }

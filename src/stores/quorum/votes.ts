@@ -80,6 +80,8 @@ export interface AttemptState {
   readonly defers: boolean
   /** The member timeout has passed, so pending votes are no longer awaited. */
   readonly isTimedOut: boolean
+  /** Rivals may have given way to this attempt by now, and their last requests can still take votes. */
+  readonly isLateInSplit: boolean
   /** The status of the lease for which the arbiter refused, if it is being checked. */
   readonly arbiterLease: 'checking' | 'live' | 'stale' | undefined
 }
@@ -116,7 +118,8 @@ export function nextAction(attempt: AttemptState): Action {
   return arbiterLease ? 'wait' : 'inspect-arbiter'
 }
 
-function withoutMajority({ members, votes, arbiter, arbiters, defers }: AttemptState, isRefused: boolean): Action {
+function withoutMajority(attempt: AttemptState, isRefused: boolean): Action {
+  const { members, votes, arbiter, arbiters, defers, isLateInSplit } = attempt
   const { all, majority } = members
   const { granted, pending } = votes
   const held = votes.count('held')
@@ -131,7 +134,7 @@ function withoutMajority({ members, votes, arbiter, arbiters, defers }: AttemptS
   // The arbiter's choice may never hear of its vote, so while the votes are scattered, one other contender stays.
   const deputy = arbiters[(arbiters.indexOf(arbiter) + 1) % arbiters.length]
   const isDeputy = deputy && votes.get(deputy)?.kind === 'granted' && votes.countHeldLike(arbiter) < majority
-  if (isRefused && (defers || (isArbiterShared && !isDeputy)))
+  if (isRefused && (defers || (isArbiterShared && !isDeputy && !isLateInSplit)))
     return granted + votes.countExpected(all) >= majority ? 'wait-briefly' : 'lose'
   if (granted > 0) return 'resolve-split'
   // The contenders that have votes will resolve any split, and a pending vote could make this attempt one of them.

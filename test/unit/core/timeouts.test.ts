@@ -37,6 +37,27 @@ test('the first call may spend a timeout on connecting, even without a wait', as
   await assert.rejects(env.runUntil(leases.tryAcquire('second')), { code: 'ERR_LEASE_UNAVAILABLE' })
 })
 
+test('a store that reports progress gets twice the timeout for its one request, and no more', async () => {
+  const env = virtualEnvironment(1)
+  const memory = memoryStore({ environment: env })
+  const requests = []
+  async function acquire(claim, call) {
+    const [ms, reports] = claim.key.name.split(' ')
+    requests.push(claim.key.name)
+    for (let step = 0; step < 10; step++) {
+      if (reports) call.reportProgress()
+      await sleep(env.clock, Number(ms) / 10)
+    }
+    return memory.acquire(claim, call)
+  }
+  const leases = createLeases({ ...memory, acquire }, { environment: env, callTimeoutMs: 1_000 })
+  const lease = await env.runUntil(leases.tryAcquire('1900 reports'))
+  assert.ok(lease.remainingMs <= 10_000 - 1_900, 'the TTL counts from the request')
+  for (const key of ['1900', '2100 reports'])
+    await assert.rejects(env.runUntil(leases.tryAcquire(key)), { code: 'ERR_LEASE_UNAVAILABLE' })
+  assert.deepEqual(requests, ['1900 reports', '1900', '2100 reports'])
+})
+
 for (const [options, stalls] of [
   [{}, 4],
   [{ callTimeoutMs: 6_000 }, 3],
