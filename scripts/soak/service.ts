@@ -21,7 +21,7 @@ const FAULTS_OF = {
   'mysql-table': ['silence', 'open-transaction', 'read-only'],
   etcd: ['silence', 'minority-down'],
   zookeeper: ['silence', 'minority-down'],
-  kubernetes: ['silence'],
+  kubernetes: ['silence', 'minority-down'],
   mongodb: ['silence', 'minority-down'],
   dynamodb: ['silence'],
 } as const satisfies Partial<Record<Kind, readonly FaultName[]>>
