@@ -3,7 +3,7 @@
  *
  *     node dist/scripts/test.js TIER[,TIER...] [FILTER...] [--concurrency N] [--verbose]
  *
- * `all` stands for every tier, and `extended` for those that `npm test` leaves out.
+ * `all` stands for every tier. What `npm test` leaves out is divided into `extended`, which CI runs, and `slow`.
  * A filter selects the directory of that name or, if there is none, the files whose path contains it.
  */
 import { readdirSync } from 'node:fs'
@@ -33,6 +33,15 @@ const LONG =
 const LOAD_TEST = /(?:torture-service|heartbeat-thread|distant-patterns)\.test/
 /** No delay can fail these, so they run at the lowest priority, in the CPU time that the load tests leave. */
 const PATIENT = /^simulation\/|^compat\/declarations/
+/** CI leaves these out to stay within 20 minutes. They take features that CI tests to further setups or lengths. */
+const SLOW = [
+  /^package\/install\./,
+  /^matrix\/(?:better-sqlite|mysql-table|postgres|redis)\./,
+  /^integration\/(?:mysql|zookeeper)\/torture-service\./,
+  /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
+  /^simulation\/every-order\./,
+]
+const isSlow = (file: string) => SLOW.some((pattern) => pattern.test(file))
 
 const EXTENDED = Object.keys(TIERS).filter((tier) => tier !== 'local' && tier !== 'unit')
 
@@ -69,7 +78,7 @@ const { values, positionals } = parseArgs({
   options: { concurrency: { type: 'string' }, verbose: { type: 'boolean', default: false } },
 })
 const [tierList = 'all', ...filters] = positionals
-const tiers = { all: Object.keys(TIERS), extended: EXTENDED }[tierList] ?? tierList.split(',')
+const tiers = { all: Object.keys(TIERS), extended: EXTENDED, slow: EXTENDED }[tierList] ?? tierList.split(',')
 for (const tier of tiers) {
   if (!Object.hasOwn(TIERS, tier)) usageError(`Unknown tier "${tier}". Valid tiers: ${Object.keys(TIERS).join(', ')}.`)
 }
@@ -77,7 +86,9 @@ for (const tier of tiers) {
 const concurrency = Number(values.concurrency ?? Math.min(3 * availableParallelism(), 12))
 if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency must be a positive integer.')
 
-const files = selectFiles(tiers, filters).sort((a, b) => Number(LONG.test(b)) - Number(LONG.test(a)))
+const files = selectFiles(tiers, filters)
+  .filter((file) => tierList !== (isSlow(file) ? 'extended' : 'slow'))
+  .sort((a, b) => Number(LONG.test(b)) - Number(LONG.test(a)))
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
 if (tiers.some((tier) => tier !== 'simulation' && EXTENDED.includes(tier)) && !(await installBetterSqlite()))
   process.exit(1)
@@ -136,4 +147,5 @@ console.log(`${passed} passed, ${failures.length} failed, ${skipped} skipped`)
 const notRun = Object.entries(TIERS).filter(([tier]) => !tiers.includes(tier))
 if (notRun.length > 0) console.log('\nTiers not run by this command (npm run test:all runs every tier):')
 for (const [tier, summary] of notRun) console.log(`  ${tier.padEnd(13)}${summary}`)
+if (tierList === 'extended') console.log('Slow tests are left out too; npm run test:slow runs them.')
 process.exitCode = failures.length > 0 || passed === 0 ? 1 : 0
