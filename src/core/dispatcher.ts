@@ -162,7 +162,7 @@ export class Dispatcher {
     if (call.request.hasProgress && !call.isExtended) {
       call.isExtended = true
       call.timeoutMs *= 2
-      return this.#setTimeout(call)
+      return this.#startTimer(call)
     }
     this.abandon(call)
     // If one shard hangs, its calls fill the lane. The leases on other shards must not expire in the queue.
@@ -205,11 +205,11 @@ export class Dispatcher {
     // Bound methods take half the memory of closures.
     response.then(call.onResponse.bind(call), call.onRejection.bind(call))
     // The timeout is set after sending, so that its cost overlaps with the round trip.
-    if (call.state === 'sent') this.#setTimeout(call)
+    if (call.state === 'sent') this.#startTimer(call)
     if (++this.#sentSinceTurnCheck === CALLS_PER_TURN_CHECK) this.#checkTurn(now)
   }
 
-  #setTimeout({ request, node, sentAt, timeoutMs }: Call): void {
+  #startTimer({ request, node, sentAt, timeoutMs }: Call): void {
     const timeouts = request.keepAlive ? this.#timeouts : this.#backgroundTimeouts
     timeouts.set(node, sentAt + timeoutMs, toleranceOf(timeoutMs))
   }

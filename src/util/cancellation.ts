@@ -66,7 +66,7 @@ export class CallContext extends LazyAbortController implements ReleaseOptions {
   readonly keepMs: number
   readonly timeoutMs: number | undefined
   declare readonly signal: AbortSignal
-  hasProgress = false
+  #hasProgress = false
 
   /** `keepMs` applies only to releases. */
   constructor(keepMs = 0, timeoutMs?: number) {
@@ -86,8 +86,12 @@ export class CallContext extends LazyAbortController implements ReleaseOptions {
     return this
   }
 
+  get hasProgress(): boolean {
+    return this.#hasProgress
+  }
+
   reportProgress(): void {
-    this.hasProgress = true
+    this.#hasProgress = true
   }
 }
 
