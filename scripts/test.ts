@@ -33,7 +33,7 @@ const LONG =
 const LOAD_TEST = /(?:torture-service|heartbeat-thread|distant-patterns)\.test/
 /** No delay can fail these, so they run at the lowest priority, in the CPU time that the load tests leave. */
 const PATIENT = /^simulation\/|^compat\/declarations/
-/** CI leaves these out to stay within 20 minutes. They take features that CI tests to further setups or lengths. */
+/** CI leaves these out to stay within 20 minutes. Most cover further setups of a feature that CI tests. */
 const SLOW = [
   /^package\/install\./,
   /^matrix\/(?:better-sqlite|mysql-table|postgres|redis)\./,
@@ -87,7 +87,8 @@ const concurrency = Number(values.concurrency ?? Math.min(3 * availableParalleli
 if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency must be a positive integer.')
 
 const files = selectFiles(tiers, filters)
-  .filter((file) => tierList !== (isSlow(file) ? 'extended' : 'slow'))
+  .filter((file) => tierList !== 'extended' || !isSlow(file))
+  .filter((file) => tierList !== 'slow' || isSlow(file))
   .sort((a, b) => Number(LONG.test(b)) - Number(LONG.test(a)))
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
 if (tiers.some((tier) => tier !== 'simulation' && EXTENDED.includes(tier)) && !(await installBetterSqlite()))

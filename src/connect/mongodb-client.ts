@@ -158,7 +158,7 @@ export function openMongodb(description: MongodbDescription): Store {
     // A connection attempt that is still resolving names or reading files would outlive the close.
     client.on('topologyOpening', () => queueMicrotask(() => void client.close().catch(() => {})))
     await resultWithin(clock, CLOSE_TIMEOUT_MS, client.close())
-    // The driver first ends its sessions on the server. Until that fails, it keeps opening connections.
+    // `close()` first ends the sessions on the server. If that is silent, the driver would keep opening connections.
     client.topology?.close?.()
   })
 }

@@ -53,6 +53,7 @@ export class Call implements TimerTarget {
   timeoutMs: number
   /** A clock reading from before the store was called. */
   sentAt = Number.NaN
+  /** The timeout has been doubled, which happens at most once. */
   isExtended = false
   /** The position in the lane's queue or, after sending, the timeout. */
   readonly node: ListNode<Call> = new ListNode(this)

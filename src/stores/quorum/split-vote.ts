@@ -66,7 +66,7 @@ export class SplitVote {
     this.#schedule(1)
   }
 
-  /** Whether this attempt's own votes may be lasting. */
+  /** Whether this attempt's votes are old enough for a rival to give way to them. */
   get isLate(): boolean {
     return this.#context.environment.clock.now() - this.#contender.startedAt >= this.#ageMs
   }
