@@ -115,6 +115,11 @@ export type AcquireOutcome =
       readonly holder?: string
       /** When a retry is likely to succeed. A queued caller must retry within this time to keep its queue entry. */
       readonly retryAfterMs?: number
+      /**
+       * The refusal is uncertain, because the other owner may be giving up too. A caller that does not wait asks once
+       * more after this time, with a new owner token.
+       */
+      readonly confirmAfterMs?: number
     }
   /** The store responds but must not grant leases yet, for example because it has just lost its data in a restart. */
   | {

@@ -60,7 +60,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
   #attempts = 0
   #attemptedAt: number
   #retries: RetryScheduler | undefined
-  /** Enforces `waitMs` while the request is queued in this process. */
+  /** Enforces `waitMs` while the request is queued in this process, or delays the confirmation of a refusal. */
   #waitTimer: Timer | undefined
   #deadlockCheck: { readonly holder: object; readonly timer: Timer } | undefined
 
@@ -228,7 +228,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
       this.localKey.failQueued(failure)
       return this.fail(failure)
     }
-    if (this.#now() >= this.#endsAt) return this.fail(failure)
+    if (this.#now() >= this.#endsAt) return this.#confirmOrFail(failure)
     if (failure.kind === 'unavailable') this.#warnAboutRetry(failure.error)
     // A warning listener may have cancelled the acquisition.
     if (this.#isDone) return
@@ -239,6 +239,13 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
       this.#checkForDeadlock()
     }
     this.#retries.schedule(failure, this.#attemptedAt, this.#queued)
+  }
+
+  #confirmOrFail(failure: Failure): void {
+    const delayMs = failure.kind === 'held' && this.#request.waitMs === 0 ? failure.confirmAfterMs : undefined
+    if (delayMs === undefined || this.#attempts > 1) return this.fail(failure)
+    const retry = () => this.#startAttempt(this.#now())
+    this.#waitTimer = this.options.environment.clock.timer(delayMs, retry, { keepAlive: true })
   }
 
   /**

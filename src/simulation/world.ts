@@ -151,14 +151,10 @@ class World {
 
   /** Races for one key with a healthy majority, and for another without. */
   async #runRaces(callers: readonly Client[]): Promise<void> {
-    const { seed, healsAt, members, incidents } = this.#schedule
+    const { seed, healsAt, members } = this.#schedule
     await this.#root.advance(Math.max(healsAt + this.#restartGraceMs * 1.01 - this.#now(), 0))
     const random = this.#root.random.fork('races')
     scatter(this.#links.values(), random)
-    // With more than three members, a contender can have several votes, of which a rival may not see the lowest. Such a
-    // split can remain unresolved, so these callers must all reach the same servers.
-    const cut = incidents.flatMap(({ what, isPermanent }) => (isPermanent && what.kind === 'cut' ? [what.server] : []))
-    if (members > 3) for (const server of new Set(cut)) this.#fail('hang', server)
     for (const hasMajority of [true, false]) {
       if (!hasMajority) {
         const first = random.below(members)

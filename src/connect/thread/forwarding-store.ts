@@ -4,6 +4,9 @@ import { MEMBERS } from './members.js'
 import type { StoreCall } from './protocol.js'
 import type { Thread } from './thread.js'
 
+/** The call options that a message cannot carry. */
+const LOCAL_OPTIONS = ['signal', 'cancellation', 'reportProgress']
+
 /** Returns a method that forwards to the store on the thread that `running` returns. */
 export function forwardingMethod(method: keyof Store, running: () => Thread): unknown {
   if (MEMBERS[method] === 'call') return async (...args: unknown[]) => call(running(), method, args)
@@ -17,7 +20,7 @@ function start(thread: Thread, type: 'call' | 'iterate' | 'watch', method: keyof
   const signal = cancellationOf(given)
   if (signal.aborted) throw cancelledError(signal)
   // Reading `signal` would create one.
-  const names = Object.keys(given).filter((name) => name !== 'signal' && name !== 'cancellation')
+  const names = Object.keys(given).filter((name) => !LOCAL_OPTIONS.includes(name))
   const options = Object.fromEntries(names.map((name) => [name, Reflect.get(given, name)]))
   const storeCall: StoreCall = { method, args: args.slice(0, -1), options }
   const id = thread.nextId()
@@ -28,8 +31,12 @@ function start(thread: Thread, type: 'call' | 'iterate' | 'watch', method: keyof
 }
 
 function call(thread: Thread, method: keyof Store, args: readonly unknown[]): Promise<unknown> {
-  const { reply, stopListening } = start(thread, 'call', method, args)
-  return reply.finally(stopListening)
+  const { id, reply, stopListening } = start(thread, 'call', method, args)
+  thread.hintListeners.set(id, () => (args.at(-1) as CallOptions).reportProgress?.())
+  return reply.finally(() => {
+    thread.hintListeners.delete(id)
+    stopListening()
+  })
 }
 
 async function* iterate(running: () => Thread, method: keyof Store, args: readonly unknown[]): AsyncGenerator<unknown> {

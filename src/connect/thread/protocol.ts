@@ -63,4 +63,5 @@ export type Report =
   | Notice
   | { readonly type: 'reply'; readonly id: number; readonly value: unknown }
   | { readonly type: 'failure'; readonly id: number; readonly error: EncodedError }
+  /** For a watch, the key may have changed. For a call, the store has reported progress. */
   | { readonly type: 'hint'; readonly id: number }

@@ -157,7 +157,8 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#startGrace()
       if (!this.#wantsQueue) this.#call.reportProgress?.()
     }
-    if (this.#split.shouldYield()) this.#lose()
+    const verdict = this.#split.verdict()
+    if (verdict !== 'stay') this.#lose(verdict === 'try-again')
   }
 
   #checkArbiter(isStale: Promise<boolean>): void {
@@ -274,7 +275,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     this.#resolve({ kind: 'granted', fence, ttlMs })
   }
 
-  #lose(): void {
+  #lose(isUncertain = false): void {
     this.#finish()
     const arbiterVote = this.#votes.get(this.#arbiter)
     const outage = this.#votes.requested === 1 ? this.#outage : undefined
@@ -299,7 +300,8 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       const outcome = explainDefeat(votes, majority, this.#arbiter, shouldRelease && hadClaims, isUnresolved)
       // After `not-ready`, a queued waiter would reuse the owner token that was just released (invariant I4).
       if (outcome.kind === 'not-ready' && this.#state.queuedAt) throw new StoreError(outcome.why, 'released')
-      this.#resolve(outcome)
+      const confirmAfterMs = isUncertain || isUnresolved ? this.#split?.settleMs : undefined
+      this.#resolve(outcome.kind === 'held' && confirmAfterMs ? { ...outcome, confirmAfterMs } : outcome)
     } catch (error) {
       this.#reject(error)
     }

@@ -21,7 +21,7 @@ export interface Contender {
   readonly timeoutMs: number
   /** A waiter only retries until its timeout, because it makes another attempt if every contender gives up. */
   readonly isWaiter: boolean
-  /** Called when `shouldYield` may have changed. */
+  /** Called when the verdict may have changed. */
   onChange(): void
 }
 
@@ -36,6 +36,21 @@ interface Rival {
   /** The lease was not yet lasting when this attempt began. */
   readonly isContender: boolean
 }
+
+interface RankedRival extends Rival {
+  /** Its fencing token is lower than those of all this attempt's votes. */
+  readonly isEarlier: boolean
+}
+
+/**
+ * - `held`: another owner has a majority or comes first. Contenders cannot all conclude this of each other.
+ * - `try-again`: the attempt cannot win, but its rivals may be giving up too.
+ */
+type Verdict = 'stay' | 'held' | 'try-again'
+
+/** Members do not reveal owner tokens, and processes can share a label, so the fencing tokens must match too. */
+const isSameLease = ({ holding: a }: Rival, { holding: b }: Rival): boolean =>
+  a !== null && a.fence === b?.fence && a.label === b.label
 
 /**
  * Resolves an attempt that has some votes, while other owners have the ones that it lacks. A refusal does not say
@@ -75,40 +90,61 @@ export class SplitVote {
     this.#asking &= ~member.bit
   }
 
-  /** Returns whether the attempt should release its votes and report the key as held. */
-  shouldYield(): boolean {
+  /** How long it takes for this attempt's votes to be released, and for a rival that stays to take them. */
+  get settleMs(): number {
+    return MAX_RETRY_DELAY_MS + this.#context.members.patienceMs / 2
+  }
+
+  verdict(): Verdict {
     const { all, majority } = this.#context.members
     const { votes, isWaiter } = this.#contender
-    let possible = votes.granted + votes.countExpected(all)
-    if (isWaiter || possible >= majority) return false
+    const missing = majority - votes.granted - votes.countExpected(all)
+    if (isWaiter || missing <= 0) return 'stay'
     const refusers = this.#refusers()
-    // Other owners can keep a majority busy with short leases, none of which lasts.
-    if (refusers.length >= majority && this.#runningMs >= this.#ageMs + this.#reactionMs) return true
-    const rivals = refusers.map((member) => {
+    const rivals = refusers.flatMap((member) => {
       const rival = this.#rivals.get(member)
-      return { rival, label: rival?.holding?.label, isEarlier: rival !== undefined && this.#isEarlier(member, rival) }
+      return rival ? [{ ...rival, isEarlier: this.#isEarlier(member, rival) }] : []
     })
-    for (const { rival, label, isEarlier } of rivals) {
-      // A contender that comes first keeps all its votes. It may never hear of one, so this does not rule out other
-      // rivals' votes. If it has heard only of a later one, it is about to give way, which is worth a short wait.
-      const waitMs = this.#ageMs + (isEarlier ? 0 : this.#reactionMs / 2)
-      const isKept = rivals.some(
-        (other) => other.label === label && other.isEarlier && other.rival?.isContender && other.rival.ageMs >= waitMs,
-      )
-      if (!rival || !(isKept || (isEarlier ? rival.ageMs >= this.#ageMs : this.#hasStayed(rival)))) possible++
-    }
-    return possible < majority
+    // Once this attempt is late, the majority may belong to a rival that has just given way to it.
+    if (!this.isLate && rivals.some((one) => rivals.filter((other) => isSameLease(one, other)).length >= majority))
+      return 'held'
+    const isBlockedBy = (isLost: (rival: RankedRival) => boolean) =>
+      refusers.length - rivals.filter(isLost).length < missing
+    if (isBlockedBy((rival) => this.#hasPrecedence(rival))) return 'held'
+    // Other owners can keep a majority busy with short leases, none of which lasts.
+    const isBusy = refusers.length >= majority && this.#runningMs >= this.#ageMs + this.#reactionMs
+    const isStuck = isBlockedBy(
+      (rival) => this.#hasPrecedence(rival) || this.#hasStayed(rival) || this.#isKept(rival, rivals),
+    )
+    return isBusy || isStuck ? 'try-again' : 'stay'
   }
 
   stop(): void {
     this.#timer?.cancel()
   }
 
-  /** Returns whether a rival with a higher token would have given way by now, if it were a contender. */
-  #hasStayed({ isContender, ageMs, firstSeenAt, lastSeenAt }: Rival): boolean {
-    if (!isContender) return ageMs >= this.#ageMs + this.#reactionMs
+  /** Returns whether the lease lasts, and comes first or is too old to be a contender's. */
+  #hasPrecedence({ isEarlier, isContender, ageMs }: RankedRival): boolean {
+    return isEarlier ? ageMs >= this.#ageMs : !isContender && ageMs >= this.#ageMs + this.#reactionMs
+  }
+
+  /** Returns whether a contender with a higher token should have given way by now. */
+  #hasStayed({ isEarlier, isContender, firstSeenAt, lastSeenAt }: RankedRival): boolean {
     // It starts to give way once this attempt's own votes are lasting.
-    return lastSeenAt - Math.max(firstSeenAt, this.#ageMs) >= Math.max(this.#reactionMs, this.#contender.timeoutMs)
+    const stayedMs = lastSeenAt - Math.max(firstSeenAt, this.#ageMs)
+    return !isEarlier && isContender && stayedMs >= Math.max(this.#reactionMs, this.#contender.timeoutMs)
+  }
+
+  /**
+   * Returns whether the lease has the label of a contender that comes first, and so keeps all its votes. If that one
+   * has heard only of a later vote, it is about to give way, which is worth a short wait.
+   */
+  #isKept({ holding, isEarlier }: RankedRival, rivals: readonly RankedRival[]): boolean {
+    const waitMs = this.#ageMs + (isEarlier ? 0 : this.#reactionMs / 2)
+    return rivals.some(
+      (other) =>
+        other.holding?.label === holding?.label && other.isEarlier && other.isContender && other.ageMs >= waitMs,
+    )
   }
 
   /** How long a rival with a higher token may need to notice that it must give way, and to release. */

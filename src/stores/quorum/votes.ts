@@ -44,13 +44,6 @@ export class Votes {
     return count
   }
 
-  /** Counts the refusals that name the same holder as this member's. */
-  countHeldLike(member: Member): number {
-    const model = this.get(member)
-    return this.#votes.filter((vote) => vote?.kind === 'held' && model?.kind === 'held' && vote.holder === model.holder)
-      .length
-  }
-
   /** Counts the pending votes of members that are not known to be unresponsive. */
   countExpected(all: readonly Member[]): number {
     return all.filter((member) => !member.isUnresponsive && this.get(member) === null).length
@@ -119,7 +112,7 @@ export function nextAction(attempt: AttemptState): Action {
 }
 
 function withoutMajority(attempt: AttemptState, isRefused: boolean): Action {
-  const { members, votes, arbiter, arbiters, defers, isLateInSplit } = attempt
+  const { members, votes, arbiters, defers, isLateInSplit } = attempt
   const { all, majority } = members
   const { granted, pending } = votes
   const held = votes.count('held')
@@ -131,14 +124,21 @@ function withoutMajority(attempt: AttemptState, isRefused: boolean): Action {
   }
   // A waiter tries again, so it can always give way. Any other attempt must be sure that the arbiter's choice will not.
   const isArbiterShared = arbiters.length === all.length && held >= majority
-  // The arbiter's choice may never hear of its vote, so while the votes are scattered, one other contender stays.
-  const deputy = arbiters[(arbiters.indexOf(arbiter) + 1) % arbiters.length]
-  const isDeputy = deputy && votes.get(deputy)?.kind === 'granted' && votes.countHeldLike(arbiter) < majority
-  if (isRefused && (defers || (isArbiterShared && !isDeputy && !isLateInSplit)))
+  if (isRefused && (defers || (isArbiterShared && !isLateInSplit && isRefusedByDeputies(attempt))))
     return granted + votes.countExpected(all) >= majority ? 'wait-briefly' : 'lose'
   if (granted > 0) return 'resolve-split'
   // The contenders that have votes will resolve any split, and a pending vote could make this attempt one of them.
   return votes.countExpected(arbiters) > 0 ? 'wait-briefly' : 'lose'
+}
+
+/**
+ * The deputies are the members after the arbiter, as many as may fail. The votes of a minority can belong to callers
+ * that never use them, so a live contender has the vote of the arbiter or of a deputy, and that one stays.
+ */
+function isRefusedByDeputies({ members, votes, arbiter, arbiters }: AttemptState): boolean {
+  const next = arbiters.indexOf(arbiter) + 1
+  const deputies = [...arbiters, ...arbiters].slice(next, next + members.all.length - members.majority)
+  return deputies.every((member) => votes.get(member)?.kind === 'held')
 }
 
 /**

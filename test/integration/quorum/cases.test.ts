@@ -5,8 +5,11 @@ import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
+import { parseStoreUrl } from '../../../src/connect/store-url.js'
+import { threadStore } from '../../../src/connect/thread/connect.js'
 import { sqliteGuard } from '../../../src/fencing/index.js'
 import type { QuorumOptions } from '../../../src/stores/quorum.js'
+import { plainClaim } from '../../support/claims.js'
 import { now, ownerAt } from '../../support/redis/fixture.js'
 import {
   establishedServers,
@@ -243,6 +246,21 @@ describe('a quorum', { concurrency: 6 }, () => {
     const leases = await quorum.leases({}, { quorum: { allowFewer: true } })
     await assert.rejects(leases.acquire('k', { waitMs: 0 }), UNAVAILABLE)
     await until('the vote is released', async () => (await owners(quorum)).every((owner) => owner === null))
+  })
+
+  test('the progress of a split vote reaches the caller of a heartbeat thread', async (t) => {
+    const quorum = await startQuorum(t, 3)
+    const ports = quorum.servers.map(({ port }) => port)
+    const rival = await quorum.connected({}, { ports: ports.slice(0, 1), quorum: { allowFewer: true } })
+    await quorum.held(rival, 'k')
+    await quorum.servers[2]?.kill()
+    const members = ports.map((port) => parseStoreUrl(`redis://127.0.0.1:${port}`))
+    const store = await threadStore({ members, quorum: { memberTimeoutMs: 10_000 }, maxBlockedMs: 60_000 })
+    quorum.atEnd(() => store.close())
+    let reports = 0
+    const call = { signal: new AbortController().signal, reportProgress: () => reports++ }
+    const { kind } = await store.acquire(plainClaim('caller', { ttlMs: 30_000 }), call)
+    assert.deepEqual([kind, reports], ['held', 1])
   })
 
   test('every member hangs after the acquisition: the work is aborted and run settles', async (t) => {

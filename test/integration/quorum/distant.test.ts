@@ -45,24 +45,29 @@ describe('members at a round trip of 60 ms', { concurrency: true }, () => {
     })
   }
 
-  test('one of two replicas gets a free key although a third caller never uses its vote', async (t) => {
-    const quorum = await redisQuorum(t, establishedServers(3))
-    const third = await quorum.leases(
-      { waitForStore: true, label: 'third' },
-      { ports: [quorum.servers[0].port], quorum: { allowFewer: true } },
-    )
-    const replicas = await Promise.all(
-      [1, 2].map(async (i) => quorum.connected({ ...PATIENT, label: `replica ${i}` }, await distantPorts(quorum, i))),
-    )
-    const races = KEYS.map(async (key, number) => {
-      await sleep(number * 100)
-      await quorum.held(third, key, { heartbeat: false })
-      const winners = (await Promise.all(replicas.map((leases) => leases.tryAcquire(key)))).filter(Boolean)
-      await Promise.all(winners.map((lease) => lease.release()))
-      return winners.length
+  for (const labels of ['own', 'shared']) {
+    test(`${labels} labels: one of two replicas gets a free key although a third never uses its vote`, async (t) => {
+      const quorum = await redisQuorum(t, establishedServers(3))
+      const label = (own: string) => (labels === 'own' ? own : 'shared')
+      const third = await quorum.leases(
+        { waitForStore: true, label: label('third') },
+        { ports: [quorum.servers[0].port], quorum: { allowFewer: true } },
+      )
+      const replicas = await Promise.all(
+        [1, 2].map(async (i) =>
+          quorum.connected({ ...PATIENT, label: label(`replica ${i}`) }, await distantPorts(quorum, i)),
+        ),
+      )
+      const races = KEYS.map(async (key, number) => {
+        await sleep(number * 100)
+        await quorum.held(third, key, { heartbeat: false })
+        const winners = (await Promise.all(replicas.map((leases) => leases.tryAcquire(key)))).filter(Boolean)
+        await Promise.all(winners.map((lease) => lease.release()))
+        return winners.length
+      })
+      assert.deepEqual(new Set(await Promise.all(races)), new Set([1]))
     })
-    assert.deepEqual(new Set(await Promise.all(races)), new Set([1]))
-  })
+  }
 
   test('a bare majority with one member down is held, and with two down the quorum is unavailable', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))

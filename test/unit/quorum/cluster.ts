@@ -5,9 +5,9 @@ import { quorumStore } from '../../../src/stores/quorum.js'
 /** Enough keys for every member to be an arbiter. */
 export const KEYS = Array.from({ length: 9 }, (_, number) => `key ${number}`)
 
-/** Three simulated servers, and clients with a given round-trip time to each. */
-export function cluster(environment: VirtualEnvironment) {
-  const servers = ['a', 'b', 'c'].map(
+/** Simulated servers, and clients with a given round-trip time to each. */
+export function cluster(environment: VirtualEnvironment, size = 3) {
+  const servers = [...'abcde'.slice(0, size)].map(
     (name) => new SimulatedServer(name, environment.machine(name), { memory: 'kept', silenceMs: 0 }),
   ) as [SimulatedServer, SimulatedServer, SimulatedServer]
   let clients = 0

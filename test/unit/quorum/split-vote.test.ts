@@ -1,11 +1,13 @@
 /** When concurrent contenders split the vote, exactly one of them must still acquire the key. */
 import assert from 'node:assert/strict'
-import { delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
+import { delayReply, delayRequest, faultyStore, hang, pass } from '../../../src/faults/index.js'
 import { createLeases, type Lease, sleep } from '../../../src/index.js'
 import type { Store } from '../../../src/store.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { awaitResponse } from '../../../src/util/cancellation.js'
+import { plainClaim } from '../../support/claims.js'
+import { cluster } from './cluster.js'
 import { virtualTest } from './virtual-test.js'
 
 /** Enough keys for every member, including the unresponsive one, to be an arbiter. */
@@ -105,6 +107,32 @@ for (const lost of [0, 1, 2]) {
     }
     await Promise.all(clients.map((leases) => leases.close()))
   })
+}
+
+for (const labels of ['own', 'shared']) {
+  virtualTest(
+    `${labels} labels: a vote that is never used stops no contender whose own arrives last`,
+    async (environment) => {
+      const { servers, client } = cluster(environment)
+      const label = (name: string) => (labels === 'own' ? name : 'shared')
+      const clients = [1, 2].map((nearest) => {
+        const isNearest = (index: number) => index === nearest
+        const slow = (member: Store, index: number) =>
+          faultyStore(member, {
+            clock: environment.clock,
+            plan: (operation) =>
+              operation !== 'acquire' ? pass : isNearest(index) ? delayReply(60) : delayRequest(50),
+          })
+        return client([2, 2, 2], { label: label(`near ${nearest}`) }, slow).leases
+      })
+      for (const name of KEYS) {
+        const claim = plainClaim(name, { key: { namespace: 'default', name }, ttlMs: 10_000, label: label('dead') })
+        await servers[0].store.acquire(claim, UNCANCELLED)
+        const winners = (await Promise.all(clients.map((leases) => leases.tryAcquire(name)))).filter(Boolean)
+        assert.equal(winners.length, 1, name)
+      }
+    },
+  )
 }
 
 virtualTest('a losing attempt leaves no vote behind when its release overtakes its request', async (environment) => {

@@ -23,6 +23,7 @@ export class Calls {
 
   async call(id: number, { method, args, options }: StoreCall): Promise<unknown> {
     const context = this.#open(id, options)
+    context.reportProgress = () => this.#report({ type: 'hint', id })
     try {
       if (method === 'acquire') return await this.#acquire(args[0] as Claim, context)
       if (method === 'release' || method === 'detach') {

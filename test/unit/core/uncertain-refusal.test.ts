@@ -1,0 +1,44 @@
+/** A store can ask a caller that does not wait to confirm a refusal. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { createLeases } from '../../../src/index.js'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+
+/** A store whose first `refusals` answers are uncertain. */
+function unsureStore(refusals: number) {
+  const env = virtualEnvironment(1)
+  const memory = memoryStore({ environment: env })
+  const owners = []
+  const acquire = async (claim, call) =>
+    owners.push(claim.owner) > refusals
+      ? memory.acquire(claim, call)
+      : { kind: 'held', queued: false, confirmAfterMs: 100 }
+  return { env, owners, leases: createLeases({ ...memory, acquire }, { environment: env }) }
+}
+
+test('a second attempt follows after the delay, with a new owner token', async () => {
+  const { env, owners, leases } = unsureStore(1)
+  const lease = leases.tryAcquire('k')
+  await env.advance(99)
+  assert.equal(owners.length, 1)
+  assert.ok(await env.runUntil(lease))
+  assert.equal(new Set(owners).size, 2)
+})
+
+test('the second refusal is final', async () => {
+  const { env, owners, leases } = unsureStore(2)
+  assert.equal(await env.runUntil(leases.tryAcquire('k')), null)
+  assert.equal(owners.length, 2)
+})
+
+test('a call that is aborted during the delay sends nothing more', async () => {
+  const { env, owners, leases } = unsureStore(1)
+  const controller = new AbortController()
+  const refused = assert.rejects(leases.tryAcquire('k', { signal: controller.signal }), { name: 'AbortError' })
+  await env.advance(50)
+  controller.abort()
+  await env.advance(1_000)
+  await refused
+  assert.equal(owners.length, 1)
+})
