@@ -26,8 +26,6 @@ export type LeaseEvent = EventBase &
         readonly ttlMs?: number
         /** With `held`: whether the caller is in the wait queue. */
         readonly queued?: boolean
-        /** With `held`: the refusal is uncertain, and a caller that does not wait asks once more after this time. */
-        readonly confirmAfterMs?: number
         readonly error?: unknown
       }
     | { readonly type: 'acquired'; readonly fence: bigint; readonly waitedMs: number; readonly attempts: number }

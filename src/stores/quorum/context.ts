@@ -14,6 +14,8 @@ const TIMEOUT_MS = { min: 5, max: 1_500, withoutTtl: 1_000 }
 const RAISED_TIMEOUT = { perTtl: 6, maxMs: 5_000 }
 /** Expired lease states are swept only once there are this many. */
 const MIN_SWEEP_SIZE = 1_024
+/** A token is used again promptly or not at all, so only the latest defeats are kept: this many, or up to twice that. */
+const RECENT_DEFEATS = 1_024
 
 /** The state shared by all operations of one quorum store: members, timeouts, leases and background work. */
 export class QuorumContext {
@@ -27,6 +29,9 @@ export class QuorumContext {
   readonly #states = new Map<string, QuorumLeaseState>()
   /** The states of further keys under the same token, by `stateId`, which is slower to compute. */
   readonly #furtherStates = new Map<string, QuorumLeaseState>()
+  /** The lost attempts that sent releases, by owner token, in two generations. */
+  #defeats = new Map<string, QuorumLeaseState>()
+  #olderDefeats = new Map<string, QuorumLeaseState>()
   readonly contention = new Contention()
   #sweepAt = MIN_SWEEP_SIZE
   #latestTtlMs = Number.POSITIVE_INFINITY
@@ -72,6 +77,9 @@ export class QuorumContext {
       return existing
     }
     const state = new QuorumLeaseState(claim, this.members.all.length)
+    // The core does not reuse a refused token, but an outer quorum does, and so can a retry that crosses the refusal.
+    const defeat = this.#defeats.get(claim.owner) ?? this.#olderDefeats.get(claim.owner)
+    if (defeat && stateId(defeat) === stateId(claim)) state.spent = defeat.spent
     this.register(state)
     return state
   }
@@ -96,6 +104,10 @@ export class QuorumContext {
   /** Retires an owner token and releases it, in the background, at every member that may have a claim. */
   releaseEverywhere(state: QuorumLeaseState): void {
     this.retire(state)
+    if (state.claimed === 0) return
+    state.spent |= state.claimed
+    if (this.#defeats.size >= RECENT_DEFEATS) [this.#olderDefeats, this.#defeats] = [this.#defeats, new Map()]
+    this.#defeats.set(state.owner, state)
     for (const member of this.members.select(state.claimed)) this.background.track(member.releaseQuietly(state))
   }
 

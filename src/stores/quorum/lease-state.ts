@@ -31,6 +31,8 @@ export class QuorumLeaseState implements ClaimRef {
   releasing = 0
   /** A bit set of the members whose grant arrived while that release was in flight. */
   grantedLate = 0
+  /** A bit set of the members that were sent a release by an earlier attempt, which could still remove a new grant. */
+  spent = 0
   /** For each member that lost the lease, the earliest time at which it may be acquired there again. */
   repairAfter: Map<Member, number> | undefined
   /** The fencing token of the lease, once selected. */

@@ -87,7 +87,7 @@ async function repairMember(
   if (!member.server) await context.members.admit(member)
   const { ttlMs, lockDelayMs, fence: fenceFloor, life = state.claim.life } = held
   const claim = { ...state.claim, ttlMs, lockDelayMs, minHoldMs: 0, fenceFloor, queue: false, life }
-  if (state.isReleased || state.isDetached) return
+  if (state.isReleased || state.isDetached || state.spent & member.bit) return
   state.recordRequest(member)
   const call = new CallContext()
   const outcome = await member.request(call, (store) => store.acquire(claim, call))

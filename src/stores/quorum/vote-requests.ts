@@ -77,8 +77,10 @@ export class VoteRequests implements MemberRequest<AcquireOutcome> {
   #dispatch(member: Member, request: MemberRequest<AcquireOutcome> = this): void {
     // After a release, a request would leave a vote behind.
     // Once this attempt or a later one has won, another request could recreate a lease that was revoked since.
-    if (this.#state.isReleased || (this.#state.isAcquired && !this.#wasAcquired)) {
-      const error = new StoreError('request not sent: the attempt has ended', 'none')
+    const hasEnded = this.#state.isReleased || (this.#state.isAcquired && !this.#wasAcquired)
+    if (hasEnded || this.#state.spent & member.bit) {
+      const why = hasEnded ? 'the attempt has ended' : 'the owner token was released there'
+      const error = new StoreError(`request not sent: ${why}`, 'none')
       queueMicrotask(this.onError.bind(this, member, error))
     } else member.send(request)
   }

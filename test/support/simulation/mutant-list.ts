@@ -141,6 +141,7 @@ export const MUTANTS: readonly Mutant[] = [
     check: 'exclusion',
     edits: [
       edit('core/acquisition.js', 'else if (owner.needsRelease || !this.#queued)', 'else if (owner.needsRelease)'),
+      edit('stores/quorum/context.js', 'state.spent = defeat.spent', 'state.spent = 0'),
     ],
     bias: addFaults(
       { at: 600, what: { kind: 'crash', server: 0, forMs: 10 } },

@@ -67,6 +67,26 @@ describe('one member receives a release late', () => {
     })
 })
 
+test('a refused owner token that is used again counts no vote that its late release can remove', async () => {
+  // A quorum repeats a refused request with the same token, and its member can be another quorum.
+  for (const { slow, name } of CASES) {
+    const { env, servers, connect } = fixture(slow)
+    const key = { namespace: 'default', name }
+    const [claim, rival] = ['owner', 'rival'].map((owner) => plainClaim(owner, { key, ttlMs: 10_000 }))
+    const [first, second] = servers.filter((_, index) => index !== slow).map((server) => server.connect())
+    const store = connect()
+    for (const member of [first, second]) await member.acquire(rival, call)
+    assert.equal((await env.runUntil(store.acquire(claim, call))).kind, 'held')
+    await first.release(rival, call)
+    const outcome = await env.runUntil(store.acquire(claim, call))
+    await env.advance(100)
+    const votes = servers.filter((server) => server.truth(key)?.owner === 'owner').length
+    assert.ok(outcome.kind !== 'granted' || votes >= 2, `${name}, member ${slow} is slow: granted with one vote`)
+    await second.release(rival, call)
+    if (outcome.kind === 'held') assert.equal((await env.runUntil(connect().acquire(rival, call))).kind, 'granted')
+  }
+})
+
 describe('a grant arrives after the release was sent', () => {
   const SCENARIOS = [
     { name: 'the release removed it', acquire: delayReply(20), release: delayReply(30), releases: 1 },
