@@ -116,10 +116,12 @@ export type AcquireOutcome =
       /** When a retry is likely to succeed. A queued caller must retry within this time to keep its queue entry. */
       readonly retryAfterMs?: number
       /**
-       * The refusal is uncertain, because the other owner may be giving up too. A caller that does not wait asks once
-       * more after this time, with a new owner token.
+       * The other owner is a contender that may be giving up too. A caller that does not wait asks once more, with a new
+       * owner token.
        */
-      readonly confirmAfterMs?: number
+      readonly uncertain?: boolean
+      /** The other owner needs this long to take over what the caller gave up. The call pauses before it continues. */
+      readonly pauseMs?: number
     }
   /** The store responds but must not grant leases yet, for example because it has just lost its data in a restart. */
   | {

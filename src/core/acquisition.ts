@@ -60,7 +60,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
   #attempts = 0
   #attemptedAt: number
   #retries: RetryScheduler | undefined
-  /** Enforces `waitMs` while the request is queued in this process, or delays the confirmation of a refusal. */
+  /** Enforces `waitMs` while the request is queued in this process, or ends the pause after a refusal. */
   #waitTimer: Timer | undefined
   #deadlockCheck: { readonly holder: object; readonly timer: Timer } | undefined
 
@@ -170,7 +170,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     if (this.#isDone) return
     this.#attempt = undefined
     const status = this.#handleResult(result, owner)
-    if ('kind' in status) return this.#retryOrFail(status, owner)
+    if ('kind' in status) return this.#afterPause(status, owner)
     this.#end()
     this.#trace?.end(this.#attempts)
     this.#resolve(new ActiveLease(this, owner, status))
@@ -220,6 +220,12 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     return outcome
   }
 
+  #afterPause(failure: Failure, owner: Owner): void {
+    if (failure.kind !== 'held' || !failure.pauseMs) return this.#retryOrFail(failure, owner)
+    const resume = () => this.#retryOrFail(failure, owner)
+    this.#waitTimer = this.options.environment.clock.timer(failure.pauseMs, resume, { keepAlive: true })
+  }
+
   #retryOrFail(failure: Failure, owner: Owner): void {
     this.localKey.lastFailure = failure
     if (failure.kind === 'not-ready' && failure.restartGrace)
@@ -228,7 +234,9 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
       this.localKey.failQueued(failure)
       return this.fail(failure)
     }
-    if (this.#now() >= this.#endsAt) return this.#confirmOrFail(failure)
+    if (failure.kind === 'held' && failure.uncertain && this.#request.waitMs === 0 && this.#attempts === 1)
+      return this.#startAttempt(this.#now())
+    if (this.#now() >= this.#endsAt) return this.fail(failure)
     if (failure.kind === 'unavailable') this.#warnAboutRetry(failure.error)
     // A warning listener may have cancelled the acquisition.
     if (this.#isDone) return
@@ -239,13 +247,6 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
       this.#checkForDeadlock()
     }
     this.#retries.schedule(failure, this.#attemptedAt, this.#queued)
-  }
-
-  #confirmOrFail(failure: Failure): void {
-    const delayMs = failure.kind === 'held' && this.#request.waitMs === 0 ? failure.confirmAfterMs : undefined
-    if (delayMs === undefined || this.#attempts > 1) return this.fail(failure)
-    const retry = () => this.#startAttempt(this.#now())
-    this.#waitTimer = this.options.environment.clock.timer(delayMs, retry, { keepAlive: true })
   }
 
   /**

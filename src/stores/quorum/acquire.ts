@@ -7,7 +7,7 @@ import type { QuorumContext } from './context.js'
 import { fanOut } from './fan-out.js'
 import { max, type QuorumLeaseState } from './lease-state.js'
 import type { Member } from './member.js'
-import { SplitVote } from './split-vote.js'
+import { SplitVote, type Verdict } from './split-vote.js'
 import { type VoteListener, VoteRequests } from './vote-requests.js'
 import { type AttemptState, discountGrant, explainDefeat, nextAction, type Vote, Votes } from './votes.js'
 
@@ -155,10 +155,10 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       })
       this.#startTimeout(true, this.#now(), this.#split.limitMs)
       this.#startGrace()
-      if (!this.#wantsQueue) this.#call.reportProgress?.()
+      this.#call.reportProgress?.()
     }
     const verdict = this.#split.verdict()
-    if (verdict !== 'stay') this.#lose(verdict === 'try-again')
+    if (verdict !== 'stay') this.#lose(verdict)
   }
 
   #checkArbiter(isStale: Promise<boolean>): void {
@@ -275,7 +275,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     this.#resolve({ kind: 'granted', fence, ttlMs })
   }
 
-  #lose(isUncertain = false): void {
+  #lose(verdict: Verdict = 'held'): void {
     this.#finish()
     const arbiterVote = this.#votes.get(this.#arbiter)
     const outage = this.#votes.requested === 1 ? this.#outage : undefined
@@ -300,8 +300,9 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       const outcome = explainDefeat(votes, majority, this.#arbiter, shouldRelease && hadClaims, isUnresolved)
       // After `not-ready`, a queued waiter would reuse the owner token that was just released (invariant I4).
       if (outcome.kind === 'not-ready' && this.#state.queuedAt) throw new StoreError(outcome.why, 'released')
-      const confirmAfterMs = isUncertain || isUnresolved ? this.#split?.settleMs : undefined
-      this.#resolve(outcome.kind === 'held' && confirmAfterMs ? { ...outcome, confirmAfterMs } : outcome)
+      const uncertain = verdict === 'give-up' || isUnresolved
+      const pauseMs = uncertain || verdict === 'give-way' ? this.#split?.handoverMs : undefined
+      this.#resolve(outcome.kind === 'held' && pauseMs ? { ...outcome, pauseMs, uncertain } : outcome)
     } catch (error) {
       this.#reject(error)
     }

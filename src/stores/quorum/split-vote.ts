@@ -8,8 +8,8 @@ import type { Votes } from './votes.js'
 /** The retry delay doubles from 1 ms to this, and is then reduced by a random part of up to a half. */
 const MAX_RETRY_DELAY_MS = 64
 /**
- * The age at which a rival's lease counts as lasting. Waiters and clients of earlier releases give up after
- * one member timeout, so it is slightly more than that. If the timeout is longer, they are still there to take over.
+ * The age at which a rival's lease counts as lasting. Clients of earlier releases give up after one member
+ * timeout, so it is slightly more than that. If the timeout is longer, they are still there to take over.
  */
 const LASTING = { timeouts: 1.1, maxMs: 550 }
 
@@ -19,7 +19,7 @@ export interface Contender {
   readonly label: string | undefined
   readonly startedAt: number
   readonly timeoutMs: number
-  /** A waiter only retries until its timeout, because it makes another attempt if every contender gives up. */
+  /** A waiter stays for a shorter time, because it makes another attempt if every contender gives up. */
   readonly isWaiter: boolean
   /** Called when the verdict may have changed. */
   onChange(): void
@@ -43,10 +43,11 @@ interface RankedRival extends Rival {
 }
 
 /**
- * - `held`: another owner has a majority or comes first. Contenders cannot all conclude this of each other.
- * - `try-again`: the attempt cannot win, but its rivals may be giving up too.
+ * - `held`: another owner has a majority.
+ * - `give-way`: another owner comes first. Contenders cannot all conclude this of each other.
+ * - `give-up`: the attempt cannot win, but its rivals may be giving up too.
  */
-type Verdict = 'stay' | 'held' | 'try-again'
+export type Verdict = 'stay' | 'held' | 'give-way' | 'give-up'
 
 /** Members do not reveal owner tokens, and processes can share a label, so the fencing tokens must match too. */
 const isSameLease = ({ holding: a }: Rival, { holding: b }: Rival): boolean =>
@@ -77,7 +78,8 @@ export class SplitVote {
     this.#context = context
     this.#contender = contender
     this.#ageMs = Math.min(timeoutMs * LASTING.timeouts, LASTING.maxMs)
-    this.limitMs = isWaiter ? timeoutMs : this.#ageMs + this.#reactionMs + 2 * timeoutMs
+    const decidedMs = this.#ageMs + this.#reactionMs
+    this.limitMs = isWaiter ? Math.max(decidedMs, timeoutMs) : decidedMs + 2 * timeoutMs
     this.#schedule(1)
   }
 
@@ -90,16 +92,17 @@ export class SplitVote {
     this.#asking &= ~member.bit
   }
 
-  /** How long it takes for this attempt's votes to be released, and for a rival that stays to take them. */
-  get settleMs(): number {
-    return MAX_RETRY_DELAY_MS + this.#context.members.patienceMs / 2
+  /** How long a rival needs to take the votes that this attempt releases. A caller in a loop would take them back. */
+  get handoverMs(): number {
+    return Math.min(MAX_RETRY_DELAY_MS, this.#ageMs) + this.#context.members.patienceMs / 2
   }
 
   verdict(): Verdict {
     const { all, majority } = this.#context.members
-    const { votes, isWaiter } = this.#contender
+    const { votes, timeoutMs } = this.#contender
     const missing = majority - votes.granted - votes.countExpected(all)
-    if (isWaiter || missing <= 0) return 'stay'
+    if (missing <= 0) return 'stay'
+    if (this.#isWaitingForHolder) return this.#runningMs >= timeoutMs ? 'held' : 'stay'
     const refusers = this.#refusers()
     const rivals = refusers.flatMap((member) => {
       const rival = this.#rivals.get(member)
@@ -110,21 +113,28 @@ export class SplitVote {
       return 'held'
     const isBlockedBy = (isLost: (rival: RankedRival) => boolean) =>
       refusers.length - rivals.filter(isLost).length < missing
-    if (isBlockedBy((rival) => this.#hasPrecedence(rival))) return 'held'
+    if (isBlockedBy((rival) => this.#hasPrecedence(rival))) return 'give-way'
     // Other owners can keep a majority busy with short leases, none of which lasts.
     const isBusy = refusers.length >= majority && this.#runningMs >= this.#ageMs + this.#reactionMs
     const isStuck = isBlockedBy(
       (rival) => this.#hasPrecedence(rival) || this.#hasStayed(rival) || this.#isKept(rival, rivals),
     )
-    return isBusy || isStuck ? 'try-again' : 'stay'
+    return isBusy || isStuck ? 'give-up' : 'stay'
   }
 
   stop(): void {
     this.#timer?.cancel()
   }
 
-  /** Returns whether the lease lasts, and comes first or is too old to be a contender's. */
-  #hasPrecedence({ isEarlier, isContender, ageMs }: RankedRival): boolean {
+  /** A waiter that a majority refuses is probably next after the holder, so it keeps its place for a while. */
+  get #isWaitingForHolder(): boolean {
+    return this.#contender.isWaiter && this.#contender.votes.count('held') >= this.#context.members.majority
+  }
+
+  /** Returns whether the lease has a queue behind it, or lasts and either comes first or is no contender's. */
+  #hasPrecedence({ holding, isEarlier, isContender, ageMs }: RankedRival): boolean {
+    // The member will pass its vote from waiter to waiter. Waiters ignore queues, as theirs may be at another member.
+    if (holding?.waiters?.length && !this.#contender.isWaiter) return true
     return isEarlier ? ageMs >= this.#ageMs : !isContender && ageMs >= this.#ageMs + this.#reactionMs
   }
 
@@ -162,7 +172,7 @@ export class SplitVote {
         if (!(this.#asking & member.bit)) this.#contender.requests.repeat(member)
         this.#asking |= member.bit
         // The first inspection finds an established holder. A new lease needs time to become one.
-        if (!this.#contender.isWaiter && (limitMs === 1 || limitMs >= this.#ageMs / 16)) void this.#inspect(member)
+        if (!this.#isWaitingForHolder && (limitMs === 1 || limitMs >= this.#ageMs / 16)) void this.#inspect(member)
       }
     })
   }

@@ -69,6 +69,24 @@ describe('members at a round trip of 60 ms', { concurrency: true }, () => {
     })
   }
 
+  test('a member is down: waiters and callers that do not wait all get a busy key', async (t) => {
+    const quorum = await redisQuorum(t, establishedServers(3))
+    const replicas = await Promise.all(
+      [0, 1, 0, 1].map(async (i) => quorum.connected(PATIENT, await distantPorts(quorum, i))),
+    )
+    await quorum.servers[2]?.kill()
+    const runs = replicas.map(() => 0)
+    const endsAt = performance.now() + 60_000
+    const loops = replicas.map(async (leases, i) => {
+      const work = () => runs[i]++
+      // Each stops after three turns, because a queue that is never empty keeps the others out.
+      while (runs[i] < 3 && performance.now() < endsAt)
+        await (i < 2 ? leases.run('k', { waitMs: 60_000 }, work) : leases.tryRun('k', work))
+    })
+    await Promise.all(loops)
+    assert.deepEqual(runs, [3, 3, 3, 3])
+  })
+
   test('a bare majority with one member down is held, and with two down the quorum is unavailable', async (t) => {
     const quorum = await redisQuorum(t, establishedServers(3))
     const [first, , third] = quorum.servers

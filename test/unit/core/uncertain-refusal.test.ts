@@ -1,4 +1,4 @@
-/** A store can ask a caller that does not wait to confirm a refusal. */
+/** A store can ask its caller to confirm a refusal. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeases } from '../../../src/index.js'
@@ -13,26 +13,22 @@ function unsureStore(refusals: number) {
   const acquire = async (claim, call) =>
     owners.push(claim.owner) > refusals
       ? memory.acquire(claim, call)
-      : { kind: 'held', queued: false, confirmAfterMs: 100 }
+      : { kind: 'held', queued: false, uncertain: true, pauseMs: 100 }
   return { env, owners, leases: createLeases({ ...memory, acquire }, { environment: env }) }
 }
 
-test('a second attempt follows after the delay, with a new owner token', async () => {
-  const { env, owners, leases } = unsureStore(1)
-  const lease = leases.tryAcquire('k')
-  await env.advance(99)
-  assert.equal(owners.length, 1)
-  assert.ok(await env.runUntil(lease))
-  assert.equal(new Set(owners).size, 2)
-})
+for (const waitMs of [0, 1_000]) {
+  test(`waitMs ${waitMs}: a second attempt follows after the pause, with a new owner token`, async () => {
+    const { env, owners, leases } = unsureStore(1)
+    const lease = leases.acquire('k', { waitMs })
+    await env.advance(99)
+    assert.equal(owners.length, 1)
+    assert.ok(await env.runUntil(lease))
+    assert.equal(new Set(owners).size, 2)
+  })
+}
 
-test('the second refusal is final', async () => {
-  const { env, owners, leases } = unsureStore(2)
-  assert.equal(await env.runUntil(leases.tryAcquire('k')), null)
-  assert.equal(owners.length, 2)
-})
-
-test('a call that is aborted during the delay sends nothing more', async () => {
+test('a call that is aborted during the pause sends nothing more', async () => {
   const { env, owners, leases } = unsureStore(1)
   const controller = new AbortController()
   const refused = assert.rejects(leases.tryAcquire('k', { signal: controller.signal }), { name: 'AbortError' })
@@ -41,4 +37,10 @@ test('a call that is aborted during the delay sends nothing more', async () => {
   await env.advance(1_000)
   await refused
   assert.equal(owners.length, 1)
+})
+
+test('the second refusal is final', async () => {
+  const { env, owners, leases } = unsureStore(2)
+  assert.equal(await env.runUntil(leases.tryAcquire('k')), null)
+  assert.equal(owners.length, 2)
 })

@@ -65,8 +65,35 @@ for (const fault of ['crash', 'hang'] as const) {
       timed(assert.rejects(other.leases.acquire(key, { waitMs: 0 }), { code: 'ERR_LEASE_HELD', holder: 'the holder' }))
     // A new lease looks like the vote of another contender.
     for (const { ms } of await Promise.all(KEYS.map(refusal))) assert.ok(ms < 700, `${ms} ms`)
-    for (const key of KEYS) assert.ok((await refusal(key)).ms < 10, key)
+    // An old one costs only the pause in which a contender could take the released vote.
+    for (const key of KEYS) assert.ok((await refusal(key)).ms < 80, key)
   })
+}
+
+for (const waiters of [1, 3]) {
+  virtualTest(
+    `${waiters} waiting and four other callers share a busy key while a member is silent`,
+    async (environment) => {
+      const { clock, random } = environment
+      const { servers, client } = cluster(environment)
+      const all = Array.from({ length: waiters + 4 }, (_, i) => client(NEAR, { label: `${i}` }))
+      for (const link of all.flatMap(({ links }) => links))
+        link.weather = { delayMs: [0.8, 1.2], loss: 0, duplicates: 0 }
+      await Promise.all(all.map(({ leases }) => leases.inspect('k')))
+      servers[1].hang()
+      const runs = all.map(() => 0)
+      const endsAt = clock.now() + 20_000
+      const loops = all.map(async ({ leases }, i) => {
+        const work = () => sleep(clock, 2).then(() => runs[i]++)
+        while (runs.includes(0) && clock.now() < endsAt) {
+          await (i < waiters ? leases.run('k', { waitMs: 20_000 }, work) : leases.tryRun('k', work))
+          await sleep(clock, random.next() * 16)
+        }
+      })
+      await Promise.all(loops)
+      assert.ok(!runs.includes(0), `runs: ${runs}`)
+    },
+  )
 }
 
 virtualTest('a lease on one member does not stop a caller that has the other two', async (environment) => {
