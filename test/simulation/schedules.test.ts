@@ -22,6 +22,8 @@ describe('random faults never break mutual exclusion or token order', () => {
 describe('split votes that are too rare for the seeds above', () => {
   for (const [seed, memory, description] of [
     [28_885, 'lost', 'the last request of a rival that gave way completes a majority'],
+    [18_437, 'kept', 'inspections at different times show a majority for a rival that has left'],
+    [12_419, 'lost', 'a rival that has left gets a majority without the arbiter'],
     [11_795, 'kept', 'a loser needs more than the call timeout to see that the winner stays'],
   ] as const)
     test(description, async () => assert.deepEqual(check(await play(scheduleOf(seed, { members: 3, memory }))), []))

@@ -147,6 +147,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#split = new SplitVote(this.#context, {
         votes: this.#votes,
         requests: this.#requests,
+        arbiter: this.#arbiters.length === this.#context.members.all.length ? this.#arbiter : undefined,
         label: this.#claim.label,
         startedAt: this.#startedAt,
         timeoutMs: this.#timeoutMs,

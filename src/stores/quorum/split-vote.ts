@@ -16,6 +16,8 @@ const LASTING = { timeouts: 1.1, maxMs: 550 }
 export interface Contender {
   readonly votes: Votes
   readonly requests: VoteRequests
+  /** The key's arbiter, if it was selected from all members, so that other contenders select the same one. */
+  readonly arbiter: Member | undefined
   readonly label: string | undefined
   readonly startedAt: number
   readonly timeoutMs: number
@@ -43,7 +45,7 @@ interface RankedRival extends Rival {
 }
 
 /**
- * - `held`: another owner has a majority.
+ * - `held`: another owner has a majority, and stays.
  * - `give-way`: another owner comes first. Contenders cannot all conclude this of each other.
  * - `give-up`: the attempt cannot win, but its rivals may be giving up too.
  */
@@ -99,7 +101,7 @@ export class SplitVote {
 
   verdict(): Verdict {
     const { all, majority } = this.#context.members
-    const { votes, timeoutMs } = this.#contender
+    const { votes, timeoutMs, arbiter } = this.#contender
     const missing = majority - votes.granted - votes.countExpected(all)
     if (missing <= 0) return 'stay'
     if (this.#isWaitingForHolder) return this.#runningMs >= timeoutMs ? 'held' : 'stay'
@@ -108,9 +110,12 @@ export class SplitVote {
       const rival = this.#rivals.get(member)
       return rival ? [{ ...rival, isEarlier: this.#isEarlier(member, rival) }] : []
     })
-    // Once this attempt is late, the majority may belong to a rival that has just given way to it.
-    if (!this.isLate && rivals.some((one) => rivals.filter((other) => isSameLease(one, other)).length >= majority))
-      return 'held'
+    const hasMajority = (one: Rival, ageMs = 0) =>
+      rivals.filter((rival) => isSameLease(rival, one) && rival.ageMs >= ageMs).length >= majority
+    // A rival's last requests can complete a majority after it has given way. Only the arbiter's choice never gives way
+    // before this attempt is late.
+    const chosen = arbiter && refusers.includes(arbiter) && !this.isLate ? this.#rivals.get(arbiter) : undefined
+    if (chosen && hasMajority(chosen)) return 'held'
     const isBlockedBy = (isLost: (rival: RankedRival) => boolean) =>
       refusers.length - rivals.filter(isLost).length < missing
     if (isBlockedBy((rival) => this.#hasPrecedence(rival))) return 'give-way'
@@ -119,7 +124,8 @@ export class SplitVote {
     const isStuck = isBlockedBy(
       (rival) => this.#hasPrecedence(rival) || this.#hasStayed(rival) || this.#isKept(rival, rivals),
     )
-    return isBusy || isStuck ? 'give-up' : 'stay'
+    if (!isBusy && !isStuck) return 'stay'
+    return rivals.some((rival) => hasMajority(rival, this.#ageMs + this.#reactionMs / 2)) ? 'held' : 'give-up'
   }
 
   stop(): void {
