@@ -14,7 +14,7 @@ const TIMEOUT_MS = { min: 5, max: 1_500, withoutTtl: 1_000 }
 const RAISED_TIMEOUT = { perTtl: 6, maxMs: 5_000 }
 /** Expired lease states are swept only once there are this many. */
 const MIN_SWEEP_SIZE = 1_024
-/** A token is used again promptly or not at all, so only the latest defeats are kept: this many, or up to twice that. */
+/** A token is used again promptly or not at all, so only the latest defeats are kept: up to twice this many. */
 const RECENT_DEFEATS = 1_024
 
 /** The state shared by all operations of one quorum store: members, timeouts, leases and background work. */
