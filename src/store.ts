@@ -116,8 +116,8 @@ export type AcquireOutcome =
       /** When a retry is likely to succeed. A queued caller must retry within this time to keep its queue entry. */
       readonly retryAfterMs?: number
       /**
-       * The other owner is a contender that may be giving up too. A caller that does not wait asks once more, with a
-       * new owner token.
+       * The other owner is a contender that may be giving up too. A caller that does not wait asks again with a new
+       * owner token, at most twice.
        */
       readonly uncertain?: boolean
       /** The other owner needs this long to take over what the caller gave up. The call pauses before it continues. */

@@ -28,6 +28,8 @@ import type { WaitTrace } from './tracing.js'
 
 /** How long timeouts are retried if the store has never responded, regardless of `callTimeoutMs`. */
 const FIRST_RESPONSE_MS = 3_000
+/** How many attempts a call that does not wait makes, if the store is unsure of each refusal. */
+const MAX_UNCERTAIN_ATTEMPTS = 3
 
 /** An acquisition that ended without a lease. The caller creates the error, so that its stack trace is useful. */
 export interface Refusal {
@@ -234,8 +236,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
       this.localKey.failQueued(failure)
       return this.fail(failure)
     }
-    if (failure.kind === 'held' && failure.uncertain && this.#request.waitMs === 0 && this.#attempts === 1)
-      return this.#startAttempt(this.#now())
+    const isUncertain = failure.kind === 'held' && failure.uncertain && this.#request.waitMs === 0
+    if (isUncertain && this.#attempts < MAX_UNCERTAIN_ATTEMPTS) return this.#startAttempt(this.#now())
     if (this.#now() >= this.#endsAt) return this.fail(failure)
     if (failure.kind === 'unavailable') this.#warnAboutRetry(failure.error)
     // A warning listener may have cancelled the acquisition.

@@ -26,7 +26,7 @@ export type LeaseEvent = EventBase &
         readonly ttlMs?: number
         /** With `held`: whether the caller is in the wait queue. */
         readonly queued?: boolean
-        /** With `held`: the other owner may be giving up too, so a caller that does not wait asks once more. */
+        /** With `held`: the other owner may be giving up too, so a caller that does not wait asks again. */
         readonly uncertain?: boolean
         /** With `held`: how long the call pauses, so that another contender can complete its attempt. */
         readonly pauseMs?: number

@@ -118,7 +118,9 @@ export class SplitVote {
     if (chosen && hasMajority(chosen)) return 'held'
     const isBlockedBy = (isLost: (rival: RankedRival) => boolean) =>
       refusers.length - rivals.filter(isLost).length < missing
-    if (isBlockedBy((rival) => this.#hasPrecedence(rival))) return 'give-way'
+    // Among several rivals, one may have left at the start, with a release that is still on its way.
+    if (rivals.some((one) => isBlockedBy((rival) => isSameLease(rival, one) && this.#hasPrecedence(rival))))
+      return 'give-way'
     // Other owners can keep a majority busy with short leases, none of which lasts.
     const isBusy = refusers.length >= majority && this.#runningMs >= this.#ageMs + this.#reactionMs
     const isStuck = isBlockedBy(
@@ -156,6 +158,8 @@ export class SplitVote {
    * has heard only of a later vote, it is about to give way, which is worth a short wait.
    */
   #isKept({ holding, isEarlier }: RankedRival, rivals: readonly RankedRival[]): boolean {
+    // A label that this attempt has too is shared, and identifies nobody.
+    if (holding?.label === this.#contender.label) return false
     const waitMs = this.#ageMs + (isEarlier ? 0 : this.#reactionMs / 2)
     return rivals.some(
       (other) =>

@@ -39,8 +39,8 @@ test('a call that is aborted during the pause sends nothing more', async () => {
   assert.equal(owners.length, 1)
 })
 
-test('the second refusal is final', async () => {
-  const { env, owners, leases } = unsureStore(2)
+test('the third refusal is final', async () => {
+  const { env, owners, leases } = unsureStore(3)
   assert.equal(await env.runUntil(leases.tryAcquire('k')), null)
-  assert.equal(owners.length, 2)
+  assert.equal(owners.length, 3)
 })

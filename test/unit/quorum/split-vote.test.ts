@@ -135,6 +135,22 @@ for (const labels of ['own', 'shared']) {
   )
 }
 
+virtualTest('a contender that stays gets the key although a rival is slow to release', async (environment) => {
+  const { servers, client, timed } = cluster(environment)
+  const { leases } = client([2, 2, 2])
+  const stayed = []
+  for (const name of KEYS) {
+    const key = { namespace: 'default', name }
+    const claims = ['dead', 'leaving'].map((label) => plainClaim(label, { key, label, ttlMs: 10_000 }))
+    for (const [index, claim] of claims.entries()) await servers[index].store.acquire(claim, UNCANCELLED)
+    environment.clock.timer(650, () => void servers[1].store.release(claims[1], UNCANCELLED))
+    const { value, ms } = await timed(leases.tryAcquire(name))
+    // For the other keys, the two rivals have the arbiter and its deputy.
+    if (ms > 500) stayed.push(value !== null)
+  }
+  assert.deepEqual(new Set(stayed), new Set([true]))
+})
+
 virtualTest('a losing attempt leaves no vote behind when its release overtakes its request', async (environment) => {
   const servers = ['a', 'b', 'c'].map((name) => memoryServer({ environment: environment.machine(name) }))
   const holder = connectTo(servers, environment, 'holder', () => 0)
