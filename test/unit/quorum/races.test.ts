@@ -7,6 +7,7 @@ import { plainClaim } from '../../support/claims.js'
 import { cluster } from './cluster.js'
 import { call } from './fixture.js'
 
+/** Set `RACE_SEEDS` for a longer search after changing the rules for split votes. */
 const SEEDS = Number(process.env.RACE_SEEDS ?? 40)
 const FAULTS = ['no fault', 'silent members', 'cut links', 'lost replies', 'votes of a dead caller']
 
