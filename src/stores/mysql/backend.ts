@@ -4,7 +4,7 @@ import { type MysqlConnect, open } from './driver.js'
 import { describeError, errnoOf, isReadOnlyError, isServerLimit } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
 import { findSessionMismatches } from './other-clients.js'
-import { combine, lockOperations, MAX_CHECKS } from './queries.js'
+import { combine, lockOperations, MAX_CHECKS, readHolderId } from './queries.js'
 import { isLockConflict, sessionRecords } from './records.js'
 import { inspectServer } from './server-info.js'
 
@@ -22,6 +22,8 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
   isServerLimit,
   isReadOnlyError,
   combine,
+  findHolder: (session, lock) => readHolderId(session, lock.id).then((pid) => (pid === null ? null : Number(pid))),
+  terminate: (session, { pid }) => session.run({ text: `KILL ${pid}` }).then(() => {}),
   records: sessionRecords,
   findMismatches: findSessionMismatches,
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },

@@ -7,7 +7,7 @@ import { SESSIONS } from './keys.js'
 import type { Settings } from './options.js'
 import { findSessionMismatches } from './other-clients.js'
 import { describeSharedSession, isPreparedStatementError } from './poolers.js'
-import { combine, lockOperations, MAX_CHECKS } from './queries.js'
+import { combine, inspectLock, lockOperations, MAX_CHECKS } from './queries.js'
 import { sessionRecords, sessionRunner } from './records.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
 
@@ -26,6 +26,15 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   combine,
   isServerLimit,
   isLockTableFull: (error) => codeOf(error) === SQLSTATE.outOfMemory,
+  findHolder: async (session, lock) => (await session.submit(inspectLock, lock)).holderPid,
+  async terminate(session, { pid, serverTimeMs }) {
+    // A pooler hands the backend to another client. Without one, a backend that reuses the ID has started later.
+    if (settings.pooler) return
+    await session.run({
+      text: `select pg_terminate_backend(pid) from pg_stat_activity
+        where pid = ${pid} and floor(extract(epoch from backend_start) * 1000) <= ${serverTimeMs}`,
+    })
+  },
   records: (session) => sessionRecords(session, settings.schema),
   findMismatches(session, usage) {
     const { timeline } = session.server as PostgresServerInfo

@@ -1,5 +1,5 @@
 import { StoreError } from '../../errors.js'
-import { type Clock, sleep } from '../../runtime/environment.js'
+import type { Clock } from '../../runtime/environment.js'
 import type { AcquireOutcome, Cancellation, Claim, ClaimRef } from '../../store.js'
 import {
   awaitResponse,
@@ -9,14 +9,13 @@ import {
   unlessAborted,
 } from '../../util/cancellation.js'
 import { keyId } from '../shared/key-id.js'
+import type { AbandonedLocks } from './abandoned-locks.js'
 import type { QueueEntry, WaitQueue } from './backend.js'
 import { type Backend, FenceTableLockedError } from './backend.js'
 import type { HeldLock, HeldLocks, LockManager } from './held-locks.js'
 import type { Lock, LockOf } from './operations.js'
 import type { Session } from './session.js'
 
-/** The server takes a moment to release the locks of a closed connection. */
-const SESSION_CLEANUP = { pollMs: 10, timeoutMs: 1_000 }
 /** How soon a waiter tries again after it has found the fence table locked. */
 const TABLE_LOCKED_RETRY_MS = 500
 
@@ -29,6 +28,7 @@ interface AcquirerContext {
   readonly lockOf: LockOf
   readonly getSession: (signal: Cancellation, claim: Claim) => Promise<Session>
   readonly heldLocks: HeldLocks
+  readonly abandoned: AbandonedLocks
   readonly locks: LockManager
   readonly queue: WaitQueue
 }
@@ -40,6 +40,7 @@ export class Acquirer {
   readonly #lockOf: LockOf
   readonly #getSession: AcquirerContext['getSession']
   readonly #heldLocks: HeldLocks
+  readonly #abandoned: AbandonedLocks
   readonly #locks: LockManager
   readonly #queue: WaitQueue
   /** The wake-up callbacks of queued waiters, by owner token. */
@@ -47,12 +48,13 @@ export class Acquirer {
   /** The calls in progress, by owner token and key. */
   readonly #calls = new Map<string, Set<LazyAbortController>>()
 
-  constructor({ clock, backend, lockOf, getSession, heldLocks, locks, queue }: AcquirerContext) {
+  constructor({ clock, backend, lockOf, getSession, heldLocks, abandoned, locks, queue }: AcquirerContext) {
     this.#clock = clock
     this.#backend = backend
     this.#lockOf = lockOf
     this.#getSession = getSession
     this.#heldLocks = heldLocks
+    this.#abandoned = abandoned
     this.#locks = locks
     this.#queue = queue
   }
@@ -92,6 +94,9 @@ export class Acquirer {
     if (leftMs > 0)
       return { kind: 'not-ready', why: session.server.why, retryAfterMs: Math.ceil(leftMs), restartGrace: true }
     const lock = this.#lockOf(claim.key)
+    // A waiter can queue behind this store's own lost connection. Any other caller would take it for a holder.
+    if (this.#abandoned.has(lock))
+      await (claim.queue ? this.#abandoned.tryFree(lock, signal) : this.#abandoned.free(lock, signal))
     const held = this.#heldLocks.at(lock)
     if (held?.owner === claim.owner) return this.#repeatAcquire(held, claim, signal)
     // This store is already releasing the key, so wait for that instead of reporting it as held.
@@ -136,8 +141,8 @@ export class Acquirer {
 
   /** Handles a repeated request from an owner that may already hold the lock. */
   async #repeatAcquire(held: HeldLock, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
-    // The lock may have been granted and the reply lost. Ending the session releases it either way.
-    if (this.#locks.endIfStalled(held.session)) return this.#acquireAfterSessionEnd(claim, signal)
+    // The lock may have been granted and the reply lost. Ending the session gives it up either way.
+    if (this.#locks.endIfStalled(held.session)) return this.#acquire(claim, signal)
     await unlessAborted(held.settled, signal, cancelledInFlightError)
     const { lock, fence } = held
     if (held.error instanceof FenceTableLockedError) throw held.error
@@ -146,16 +151,6 @@ export class Acquirer {
     if (await this.#locks.confirm(held, claim.ttlMs, signal)) return { kind: 'granted', fence, ttlMs: claim.ttlMs }
     // The session has lost the lock, so the key may be free.
     return this.#acquire(claim, signal)
-  }
-
-  /** Retries until the server has released the locks of a session that this store has just ended. */
-  async #acquireAfterSessionEnd(claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
-    const until = this.#clock.now() + SESSION_CLEANUP.timeoutMs
-    for (;;) {
-      const outcome = await this.#acquire({ ...claim, queue: false }, signal)
-      if (outcome.kind !== 'held' || this.#clock.now() >= until || signal.aborted) return outcome
-      await sleep(this.#clock, SESSION_CLEANUP.pollMs, { signal, keepAlive: true })
-    }
   }
 
   async #acquireQueued(entry: QueueEntry, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {

@@ -6,6 +6,7 @@ import type { Usage } from '../shared/other-clients.js'
 import type { RecordTable } from '../shared/record-table.js'
 import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './driver.js'
 import type { Executor, Lock } from './operations.js'
+import type { ServerInfo } from './server-info.js'
 import type { Session } from './session.js'
 
 /** A statement that waits for a lock delays the session's renewals. This exceeds the longest such wait. */
@@ -30,6 +31,10 @@ export interface Backend extends Dialect {
   /** Returns whether an error means that the server has run out of connections or locks. */
   isServerLimit(error: unknown): boolean
   isLockTableFull?(error: unknown): boolean
+  /** Returns the ID of the session that holds the lock. */
+  findHolder(session: Executor, lock: Lock): Promise<number | null>
+  /** Terminates an earlier session of this store on the same server, unless another client may be using it by now. */
+  terminate(session: Executor, earlier: ServerInfo): Promise<void>
   records(session: Executor): RecordTable
   /** Describes the live clients that use a lease table or another schema. */
   findMismatches(session: Session, usage: Usage): Promise<readonly string[]>

@@ -143,6 +143,11 @@ export class HeldLocks {
     for (const held of [...(this.#bySession.get(session)?.all ?? [])]) this.lose(held, 'session')
   }
 
+  /** Returns the locks that the session has requested without an answer so far. */
+  unanswered(session: Session): Lock[] {
+    return [...(this.#bySession.get(session)?.all ?? [])].filter(({ fence }) => fence === null).map(({ lock }) => lock)
+  }
+
   /** Returns whether the session has a granted lease that has not expired. */
   hasLiveLease(session: Session): boolean {
     const now = this.#clock.now()

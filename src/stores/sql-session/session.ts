@@ -166,6 +166,11 @@ export class Session implements Executor {
     this.#configure()
   }
 
+  /** How long the server keeps the session after its last statement. */
+  get idleTimeoutMs(): number {
+    return Math.ceil(this.#longestTtlMs * IDLE_TIMEOUT_MARGIN.rate) + IDLE_TIMEOUT_MARGIN.ms
+  }
+
   /** The shortest TTL that has been requested on this session. */
   get shortestTtlMs(): number {
     return this.#shortestTtlMs
@@ -189,7 +194,7 @@ export class Session implements Executor {
       this.#scheduleKeepalive()
       return this.#dialect.configure({
         setup,
-        idleTimeoutMs: Math.ceil(this.#longestTtlMs * IDLE_TIMEOUT_MARGIN.rate) + IDLE_TIMEOUT_MARGIN.ms,
+        idleTimeoutMs: this.idleTimeoutMs,
         label: this.#server?.isNamed ? undefined : this.#label,
       })
     })

@@ -30,6 +30,7 @@ import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import { scanRecords } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
+import { AbandonedLocks } from './abandoned-locks.js'
 import { Acquirer } from './acquire.js'
 import type { Admin, Backend, WaitQueue } from './backend.js'
 import type { Statement } from './driver.js'
@@ -69,6 +70,7 @@ export class SessionStore implements Store {
   readonly #time: Statement
   readonly #sessions: SessionManager
   readonly #heldLocks: HeldLocks
+  readonly #abandoned: AbandonedLocks
   readonly #locks: LockManager
   readonly #acquirer: Acquirer
   readonly #queue: WaitQueue
@@ -97,6 +99,7 @@ export class SessionStore implements Store {
     this.#time = backend.time
     this.#sessions = new SessionManager(backend, clock, {
       ended: (session) => {
+        this.#abandoned.add(session, this.#heldLocks.unanswered(session), !this.#heldLocks.hasLiveLease(session))
         this.#heldLocks.loseAll(session)
         this.#queue.leaveAll(session)
       },
@@ -105,6 +108,7 @@ export class SessionStore implements Store {
       },
     })
     this.#heldLocks = new HeldLocks(clock, (held) => void this.#locks.expire(held))
+    this.#abandoned = new AbandonedLocks(clock, backend, (signal) => this.#use(signal))
     const getSession = async (preferred: Session | null) =>
       preferred?.isUsable ? preferred : this.#use(NEVER_CANCELLED)
     this.#queue = createQueue(getSession, this.#sessions)
@@ -115,6 +119,7 @@ export class SessionStore implements Store {
       lockOf,
       getSession: (signal, claim) => this.#use(signal, claim),
       heldLocks: this.#heldLocks,
+      abandoned: this.#abandoned,
       locks: this.#locks,
       queue: this.#queue,
     })
@@ -213,9 +218,11 @@ export class SessionStore implements Store {
     this.#acquirer.cancel(ref)
     const entry = this.#queue.findEntry(ref)
     if (entry) this.#queue.leave(entry)
-    const held = this.#heldLocks.of(ref, this.#lockOf(ref.key))
-    if (!held) return ABSENT
-    return (await awaitResponse(this.#locks.release(held), signal)) ? RELEASED : ABSENT
+    const lock = this.#lockOf(ref.key)
+    const held = this.#heldLocks.of(ref, lock)
+    if (held && (await awaitResponse(this.#locks.release(held), signal))) return RELEASED
+    if (this.#abandoned.has(lock)) await this.#abandoned.free(lock, signal)
+    return ABSENT
   }
 
   async inspect(key: Key, call: CallOptions): Promise<Holding | null> {

@@ -8,6 +8,7 @@ import { type MysqlOptions, mysqlStore } from '../../../src/stores/mysql.js'
 import { plainClaim } from '../../support/claims.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { connectionTests } from '../../support/sql-session/connections.js'
+import { unansweredTests } from '../../support/sql-session/unanswered.js'
 import { until } from '../../support/until.js'
 
 const fixture = await mysqlFixture()
@@ -47,6 +48,7 @@ function client(t: TestContext, options: MysqlOptions = {}) {
 }
 
 connectionTests(fixture.server.database)
+unansweredTests(fixture.server.database)
 
 describe('maxConnections', () => {
   test('waiting for 200 keys takes 10 connections, and the idle ones are closed afterwards', async (t) => {

@@ -9,6 +9,7 @@ import { postgresFixture } from '../../support/postgres/fixture.js'
 import { TRUST_RESTART } from '../../support/postgres/harness.js'
 import { pgbouncer } from '../../support/servers/pgbouncer.js'
 import { postgresStandby } from '../../support/servers/postgres.js'
+import { unansweredFixture } from '../../support/sql-session/unanswered.js'
 import { until } from '../../support/until.js'
 
 const call = { signal: new AbortController().signal }
@@ -34,6 +35,18 @@ describe('a pooler', () => {
       assert.deepEqual(timeout, ['0'], 'the refused client left no setting on a pooled backend')
     })
   }
+
+  test('a pooled backend that kept an unanswered grant is reported, and not terminated', async (t) => {
+    const pooler = await pgbouncer(fixture.server, 'session')
+    const { database } = fixture.server
+    const pooled = { ...database, config: { ...database.config, port: pooler.port } }
+    const { store, other, claimOf, isGranted, loseGrant } = await unansweredFixture(t, pooled, { pooler: 'session' })
+    t.after(() => pooler.end())
+    await loseGrant(claimOf('pooled'))
+    await assert.rejects(store.release(claimOf('pooled'), call), { effect: 'unknown', message: /still locked/ })
+    await assert.rejects(store.acquire(claimOf('pooled', 'next'), call), /still locked/)
+    assert.ok(!(await isGranted(other, claimOf('pooled', 'next'))))
+  })
 
   test("B125: in declared session mode, a killed holder's key is freed before its TTL ends", async (t) => {
     const pooler = await pgbouncer(fixture.server, 'session')

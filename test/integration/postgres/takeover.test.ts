@@ -4,6 +4,7 @@ import { describe, test } from 'node:test'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { connectionTests } from '../../support/sql-session/connections.js'
 import { cutOff, measureTakeovers } from '../../support/sql-session/takeover.js'
+import { unansweredTests } from '../../support/sql-session/unanswered.js'
 
 const TTL_MS = 3_000
 const fixture = await postgresFixture()
@@ -25,3 +26,4 @@ describe('takeover on PostgreSQL', () => {
 })
 
 connectionTests(fixture.server.database)
+unansweredTests(fixture.server.database)

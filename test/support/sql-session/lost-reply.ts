@@ -15,10 +15,18 @@ export async function lostReply(serverPort: number, open: (port: number) => Stor
   // This follows the search for other clients, which the first lease has started.
   await store.probe(call)
   const close = store.close.bind(store)
+  let holdBack: NodeJS.Timeout | undefined
   return {
     store: Object.assign(store, { close: () => close().then(() => proxy.close()) }),
     // Delay the reply past the caller's timeout. Dropping bytes would break the connection and lose every lease.
-    lose: () => proxy.delay({ replies: 1_500 }),
-    heal: () => proxy.heal(),
+    lose() {
+      proxy.delay({ replies: 1_500 })
+      // If this process stalls, the caller gives up late, and the reply must still not arrive before that.
+      holdBack = setTimeout(() => proxy.hang(), 1_000)
+    },
+    heal() {
+      clearTimeout(holdBack)
+      proxy.heal()
+    },
   }
 }
