@@ -14,6 +14,7 @@ import {
   backlogError,
   describeRestartGrace,
   describeSelfDeadlock,
+  describeUncertainRefusal,
   describeUnreachable,
   heldError,
   lateResponseError,
@@ -238,6 +239,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     }
     const isUncertain = failure.kind === 'held' && failure.uncertain && this.#request.waitMs === 0
     if (isUncertain && this.#attempts < MAX_UNCERTAIN_ATTEMPTS) return this.#startAttempt(this.#now())
+    if (isUncertain)
+      this.options.warn('HOLDFAST_UNCERTAIN_REFUSAL', describeUncertainRefusal(this.#key.name, this.#attempts))
     if (this.#now() >= this.#endsAt) return this.fail(failure)
     if (failure.kind === 'unavailable') this.#warnAboutRetry(failure.error)
     // A warning listener may have cancelled the acquisition.

@@ -142,7 +142,7 @@ export class Leases implements AsyncDisposable {
   }
 
   /**
-   * Makes one attempt to acquire the key. Resolves with `null` if it is held or other waiters are queued for it.
+   * Acquires the key without waiting. Resolves with `null` if it is held or other waiters are queued for it.
    * @throws {StoreUnavailableError} if the store call failed. The key may be either free or held.
    * @example
    * ```ts
@@ -220,7 +220,7 @@ export class Leases implements AsyncDisposable {
   }
 
   /**
-   * Like `run()`, but makes one attempt, and skips the work if the key is held. A store error is always thrown.
+   * Like `run()`, but does not wait, and skips the work if the key is held. A store error is always thrown.
    * @example
    * ```ts
    * import { createLeases } from 'holdfast'

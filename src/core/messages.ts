@@ -94,6 +94,10 @@ export const describeSelfDeadlock = (key: string, waitedMs: number): string =>
   'same Leases instance holds. If the call is nested in the work that holds the key, pass the lease down or set ' +
   'reentrant: true in createLeases().'
 
+export const describeUncertainRefusal = (key: string, attempts: number): string =>
+  `${JSON.stringify(key)} was reported as held after ${attempts} attempts that found no definite holder, so its work ` +
+  `may not have run anywhere. Check the store's servers for stalls, or set ${optionName('waitMs')}.`
+
 export const SHARED_STORE =
   'Several requests use one store. On Cloudflare Workers, timers and connections end with the request that created ' +
   'them, so a lease can expire without aborting its signal. Create the store and the Leases instance in each request.'

@@ -72,7 +72,7 @@ export interface TryAcquireOptions {
 }
 
 export interface AcquireOptions extends TryAcquireOptions {
-  /** How long to wait for the lease. `0` makes a single attempt. Default `Infinity`. */
+  /** How long to wait for the lease. `0` does not wait for a holder. Default `Infinity`. */
   readonly waitMs?: number
 }
 

@@ -14,17 +14,20 @@ function unsureStore(refusals: number) {
     owners.push(claim.owner) > refusals
       ? memory.acquire(claim, call)
       : { kind: 'held', queued: false, uncertain: true, pauseMs: 100 }
-  return { env, owners, leases: createLeases({ ...memory, acquire }, { environment: env }) }
+  const warnings = []
+  const onWarning = ({ code }) => warnings.push(code)
+  return { env, owners, warnings, leases: createLeases({ ...memory, acquire }, { environment: env, onWarning }) }
 }
 
 for (const waitMs of [0, 1_000]) {
   test(`waitMs ${waitMs}: a second attempt follows after the pause, with a new owner token`, async () => {
-    const { env, owners, leases } = unsureStore(1)
+    const { env, owners, warnings, leases } = unsureStore(1)
     const lease = leases.acquire('k', { waitMs })
     await env.advance(99)
     assert.equal(owners.length, 1)
     assert.ok(await env.runUntil(lease))
     assert.equal(new Set(owners).size, 2)
+    assert.deepEqual(warnings, [])
   })
 }
 
@@ -39,8 +42,9 @@ test('a call that is aborted during the pause sends nothing more', async () => {
   assert.equal(owners.length, 1)
 })
 
-test('the third refusal is final', async () => {
-  const { env, owners, leases } = unsureStore(3)
+test('the third refusal is final, and is reported', async () => {
+  const { env, owners, warnings, leases } = unsureStore(3)
   assert.equal(await env.runUntil(leases.tryAcquire('k')), null)
   assert.equal(owners.length, 3)
+  assert.deepEqual(warnings, ['HOLDFAST_UNCERTAIN_REFUSAL'])
 })
