@@ -8,7 +8,8 @@ import type { Connections } from './connections.js'
 import { MAX_BATCH, type TableBackend } from './dialect.js'
 
 const GAP_MS = 5
-const SLOW = { ttlShare: 1 / 6, maxMs: 2_000 }
+/** The wait is timed in steps, so that a pause of this process counts as one step and is not blamed on the pool. */
+const SLOW = { ttlShare: 1 / 6, maxMs: 2_000, steps: 4 }
 
 /** Combines renewals into few statements, and warns if they wait for a connection. */
 export class Renewals {
@@ -36,12 +37,16 @@ export class Renewals {
   submit(held: HeldRef, submission: Submission): Promise<RenewOutcome> {
     const outcome = this.#batcher.submit(held, submission)
     if (this.#slowTimer) return outcome
-    const slowMs = Math.min(SLOW.maxMs, held.ttlMs * SLOW.ttlShare)
-    this.#slowTimer = this.#connections.clock.timer(slowMs, () => this.#warnIfExhausted(slowMs), { afterIo: true })
+    this.#timeWait(Math.min(SLOW.maxMs, held.ttlMs * SLOW.ttlShare), SLOW.steps)
     return outcome.finally(() => {
       this.#slowTimer?.cancel()
       this.#slowTimer = undefined
     })
+  }
+
+  #timeWait(slowMs: number, stepsLeft: number): void {
+    const next = () => (stepsLeft > 1 ? this.#timeWait(slowMs, stepsLeft - 1) : this.#warnIfExhausted(slowMs))
+    this.#slowTimer = this.#connections.clock.timer(slowMs / SLOW.steps, next, { afterIo: true })
   }
 
   #warnIfExhausted(waitedMs: number): void {

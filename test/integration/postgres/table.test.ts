@@ -221,6 +221,22 @@ test('an exhausted pool causes a warning', async () => {
   assert.equal((await renewal).kind, 'renewed')
 })
 
+test('a pause of the process is not blamed on a pool that is briefly full', async () => {
+  const single = openPool(server, { max: 1 })
+  const paused = postgresTableStore(single)
+  const codes: string[] = []
+  paused.onWarning?.(({ code }) => codes.push(code))
+  const held = await grant(paused, claimOf('paused'))
+  const borrowed = await single.connect()
+  const renewal = paused.renew({ ...held, ttlMs: 12_000 }, call)
+  await sleep(10)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_100)
+  await sleep(20)
+  assert.deepEqual(codes, [])
+  borrowed.release()
+  assert.equal((await renewal).kind, 'renewed')
+})
+
 describe('refusals', () => {
   test('a connection inside a transaction, without aborting it', async (t) => {
     const client = await connect(t)
