@@ -108,11 +108,13 @@ async function steadily(perSecond: number, seconds: number, call: (i: number) =>
 
 export function lockedRowTests(database: TableDatabase): void {
   test('an uncommitted change to one row affects only that key', async (t) => {
+    // A hook that fails skips the later ones, and an open transaction would block the other tests.
+    let rollBack: () => unknown = () => {}
+    t.after(() => rollBack())
     const { open, namespace, warnings } = tableClients(t, database)
     const { leases, query } = await open({ isShared: true, ttlMs: 6_000, roundTripMs: 60 })
     const [locked, ...others] = await Promise.all(['k', 'a', 'b', 'c'].map((key) => leases.acquire(key, WAIT)))
-    const rollBack = await database.begin(database.deleteRow(idOf({ namespace, name: 'k' })))
-    t.after(rollBack)
+    rollBack = await database.begin(database.deleteRow(idOf({ namespace, name: 'k' })))
     const follower = leases.acquire('k', WAIT)
     const errors = await steadily(10, 8, async (i) => {
       await Promise.all([leases.run(`free ${i}`, WAIT, () => {}), query('SELECT 1')])

@@ -104,11 +104,11 @@ describe('three Redis servers', () => {
   })
 
   test('one server under two names exits 78', async () => {
-    const twice = [...urls.slice(0, 2), `redis://localhost:${servers[0]?.port}`]
+    // A majority needs both names. With a third member, a slow name would be treated as down.
+    const twice = ['--allow-fewer', ...storeArgs([urls[0], `redis://localhost:${servers[0]?.port}`])]
     for (const args of [
-      // A long TTL gives both names time to reply. Otherwise a slow one would be treated as down.
-      ['run', '--ttl', '20s', ...storeArgs(twice), 'k', '--', 'true'],
-      ['show', ...storeArgs(twice), 'k'],
+      ['run', '--ttl', '20s', ...twice, 'k', '--', 'true'],
+      ['show', ...twice, 'k'],
     ]) {
       const { code, stderr } = await cli.run(args)
       assert.equal(code, 78, stderr)
