@@ -1,6 +1,7 @@
 /** The table store on MariaDB. */
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
+import { tcpProxy } from '../../../src/faults/index.js'
 import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { likeTidb } from '../../support/mysql/hosted.js'
 import {
@@ -39,6 +40,24 @@ test('a store that is used once prunes before it closes', async () => {
     await pool.end()
   }
   assert.deepEqual(await fixture.server.sql("SELECT 1 FROM holdfast_leases WHERE name = 'cron:1'"), [])
+})
+
+test("the application's pool.end() settles although a statement is on a silent connection", async (t) => {
+  const proxy = await tcpProxy({ port: fixture.server.port, latencyMs: 60 })
+  t.after(() => proxy.close())
+  const pool = fixture.server.pool({ port: proxy.port, connectionLimit: 1 })
+  const store = mysqlTableStore(pool)
+  const key = { namespace: 'default', name: 'silent' }
+  await store.inspect(key, { signal: new AbortController().signal })
+  proxy.silence()
+  store.inspect(key, { signal: new AbortController().signal, timeoutMs: 2_000 }).catch(() => {})
+  await until('a statement is lost', async () => proxy.counts.lostRequestBytes > 0)
+  let isSettled = false
+  void Promise.allSettled([pool.end()]).then(() => {
+    isSettled = true
+  })
+  await until('pool.end() has settled', async () => isSettled)
+  await store.close()
 })
 
 test('a server that reports Galera is refused', async () => {

@@ -39,6 +39,7 @@ interface Client {
   promise?(): Client
   readonly pool?: Client
   readonly config?: Config & { readonly connectionConfig?: Config; readonly connectionLimit?: number }
+  readonly _closed?: boolean
   readonly _connectionQueue?: { readonly length: number }
   readonly _freeConnections?: { readonly length: number }
   getConnection?(): Promise<PoolConnection>
@@ -72,10 +73,8 @@ export function adaptClient(given: unknown): TableClient<TableReply> {
   }
 }
 
-function adaptPool(
-  promised: Client,
-  { _freeConnections: idle, config }: Client,
-): ConnectionPool<TableReply> | undefined {
+function adaptPool(promised: Client, inner: Client): ConnectionPool<TableReply> | undefined {
+  const { _freeConnections: idle, config } = inner
   const getConnection = promised.getConnection?.bind(promised)
   if (!getConnection || !idle) return undefined
   return {
@@ -86,7 +85,8 @@ function adaptPool(
       const lent = await getConnection()
       const discard = () => {
         abortSocket(lent.connection.stream)
-        lent.destroy()
+        // destroy() drops pending commands without an error, so a pool.end() in progress would never settle.
+        if (!inner._closed) lent.destroy()
       }
       let isBroken = false
       const onError = (error: unknown) => {
