@@ -42,6 +42,8 @@ interface Backend {
 }
 
 const FRESH = { trustRestart: true }
+/** The tests beside a connection attempt force garbage collections, which block the event loop. */
+const PATIENT = { ...FRESH, connectTimeoutMs: 30_000 }
 const BACKENDS: Record<string, () => Promise<Backend>> = {
   async sqlite() {
     const directory = mkdtempSync(join(tmpdir(), 'holdfast-context-'))
@@ -69,7 +71,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
     const server = await postgresServer()
     return {
       detachableUrl: `${server.url()}?locks=table`,
-      open: () => postgresStore(() => server.client(), FRESH),
+      open: () => postgresStore(() => server.client(), PATIENT),
       end: () => server.end(),
       async demote() {
         const [directory] = await server.sql('SHOW data_directory')
@@ -85,7 +87,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
     await server.sql("CREATE USER app@'127.0.0.1'", "GRANT ALL ON test.* TO app@'127.0.0.1'")
     return {
       detachableUrl: `mysql://app@127.0.0.1:${server.port}/test?locks=table`,
-      open: () => mysqlStore(() => createConnection(`mysql://app@127.0.0.1:${server.port}/test`), FRESH),
+      open: () => mysqlStore(() => createConnection(`mysql://app@127.0.0.1:${server.port}/test`), PATIENT),
       end: () => server.end(),
       async demote() {
         await server.sql('SET GLOBAL read_only = ON', 'KILL USER app')
@@ -136,7 +138,7 @@ const request = new AsyncLocalStorage<{ readonly id: string }>()
 
 function open(t: TestContext, name: string, options: LeasesOptions = {}): Leases {
   const backend = backends.get(name) ?? assert.fail(name)
-  const leases = createLeases(backend.open(), { callTimeoutMs: 5000, ...options })
+  const leases = createLeases(backend.open(), { callTimeoutMs: 5000, waitForStore: true, ...options })
   t.after(() => leases.close())
   return leases
 }

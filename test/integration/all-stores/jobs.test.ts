@@ -102,7 +102,7 @@ async function check(t, name: string, urls: string[], addReader): Promise<void> 
     schedule(leases, 'plain', { cron: '* * * * * *' }, (_, { plannedAt }) =>
       starts.push(`plain ${plannedAt.getTime()}`),
     ),
-    schedule(leases, 'retried', { cron: '*/6 * * * * *', retries: 1 }, (_, { plannedAt, attempt }) => {
+    schedule(leases, 'retried', { cron: '*/12 * * * * *', retries: 1 }, (_, { plannedAt, attempt }) => {
       starts.push(`retried ${plannedAt.getTime()} #${attempt}`)
       if (attempt === 1) throw new Error('the first attempt fails')
     }),
