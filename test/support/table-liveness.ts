@@ -112,11 +112,11 @@ export function lockedRowTests(database: TableDatabase): void {
     let rollBack: () => unknown = () => {}
     t.after(() => rollBack())
     const { open, namespace, warnings } = tableClients(t, database)
-    const { leases, query } = await open({ isShared: true, ttlMs: 6_000, roundTripMs: 60 })
+    const { leases, query } = await open({ isShared: true, ttlMs: 9_000, roundTripMs: 60 })
     const [locked, ...others] = await Promise.all(['k', 'a', 'b', 'c'].map((key) => leases.acquire(key, WAIT)))
     rollBack = await database.begin(database.deleteRow(idOf({ namespace, name: 'k' })))
     const follower = leases.acquire('k', WAIT)
-    const errors = await steadily(10, 8, async (i) => {
+    const errors = await steadily(10, 12, async (i) => {
       await Promise.all([leases.run(`free ${i}`, WAIT, () => {}), query('SELECT 1')])
     })
     assert.deepEqual(errors, [])
