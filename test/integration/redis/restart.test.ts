@@ -143,6 +143,10 @@ describe('a server that was restarted without its data', { concurrency: true }, 
 describe('a server that writes each change to disk', { concurrency: true }, () => {
   const killedWhileHeld = async ({ server, holder, holderLog }: Scenario, start = {}) => {
     const lease = await holder.leases.acquire('k')
+    // With `everysec`, Redis replies before it writes to the AOF if a background fsync is still running.
+    await until('the grant is in the AOF', async () =>
+      /^aof_buffer_length:0\b/m.test(String(await server.send('INFO', 'persistence'))),
+    )
     const startedAt = await killAndStart(server, start)
     return { lease, startedAt, renewals: () => holderLog.count('renewed', startedAt) }
   }
