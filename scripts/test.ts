@@ -14,6 +14,7 @@ import { parseArgs } from 'node:util'
 import { installBetterSqlite } from './test/better-sqlite.js'
 import { describeSteps, pendingSteps, SEARCH_PATH } from './test/prerequisites.js'
 import { type FileResult, runFile } from './test/run-file.js'
+import { keepTemporaryFilesInMemory } from './test/temporary-files.js'
 
 const TIERS: Readonly<Record<string, string>> = {
   simulation: 'long simulations and mutants',
@@ -100,6 +101,9 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
   process.env.HOLDFAST_TEST_NPM_CA_CERTS = process.env.NODE_EXTRA_CA_CERTS
   delete process.env.NODE_EXTRA_CA_CERTS
 }
+
+// The SQLite store depends on the file system's behaviour, such as the reuse of inodes, so its tier stays on disk.
+if (!tiers.includes('local')) keepTemporaryFilesInMemory()
 
 process.env.PATH = SEARCH_PATH
 // Tests use short TTLs on a busy machine, and many expect no warnings.

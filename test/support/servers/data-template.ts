@@ -2,12 +2,12 @@
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync, lstatSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { promisify } from 'node:util'
 
 const run = promisify(execFile)
-const CACHE = join(tmpdir(), `holdfast-test-templates-${process.getuid?.()}`)
+/** Not in `TMPDIR`, which the test runner may remove after each run. */
+const CACHE = `/var/tmp/holdfast-test-templates-${process.getuid?.()}`
 const templates = new Map<string, Promise<string>>()
 
 export interface Template {

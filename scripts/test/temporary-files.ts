@@ -1,0 +1,32 @@
+/**
+ * Moves the temporary files of a test run into memory. Many servers share one disk, so a sync can take longer than a
+ * test's TTL. Tests crash processes and never the machine, so nothing that they check depends on a sync.
+ */
+import { chmodSync, existsSync, mkdtempSync, readFileSync, rmSync, statfsSync } from 'node:fs'
+import { constants, freemem } from 'node:os'
+import { join } from 'node:path'
+
+const MEMORY = '/dev/shm'
+const REQUIRED_BYTES = 8 * 2 ** 30
+
+/** Containers often make it small, or forbid programs on it. The package tests run what they install. */
+function isMemoryUsable(): boolean {
+  if (process.platform !== 'linux' || !existsSync(MEMORY)) return false
+  const mounts = readFileSync('/proc/mounts', 'utf8').split('\n')
+  const options = mounts.map((line) => line.split(' ')).findLast(([, path]) => path === MEMORY)?.[3]
+  if (options === undefined || /\b(?:noexec|ro)\b/.test(options)) return false
+  const { bavail, bsize } = statfsSync(MEMORY)
+  return Math.min(bavail * bsize, freemem()) >= REQUIRED_BYTES
+}
+
+/** Sets `TMPDIR`, unless the user has set it or memory is short. The directory is removed when this process exits. */
+export function keepTemporaryFilesInMemory(): void {
+  if (process.env.TMPDIR !== undefined || !isMemoryUsable()) return
+  const directory = mkdtempSync(join(MEMORY, 'hf-'))
+  // Servers run as other users.
+  chmodSync(directory, 0o1777)
+  process.env.TMPDIR = directory
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 10 }))
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+    process.once(signal, () => process.exit(128 + constants.signals[signal]))
+}
