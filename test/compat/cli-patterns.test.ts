@@ -32,10 +32,10 @@ async function election(cli: Recorder): Promise<void> {
   leader.process.kill('SIGTERM')
   await follower.waitForOutput(/^null$/m)
   follower.process.kill('SIGTERM')
-  for (const [name, running] of Object.entries({ leader, follower })) {
-    const { code, signal } = await running.ended
-    cli.facts.push(`${name} stopped: ${code} ${signal}`)
-  }
+  const [stopped, followed] = await Promise.all([leader.ended, follower.ended])
+  cli.facts.push(`leader stopped: ${stopped.code} ${stopped.signal}`)
+  // 81c43c6 dies from a signal that arrives just after a write. A shell reports both endings as 143.
+  cli.facts.push(`follower stopped: ${followed.signal === 'SIGTERM' ? 143 : followed.code}`)
   for (const line of follower.stdout().trim().split('\n')) cli.facts.push(...fieldFacts('follow', JSON.parse(line)))
   cli.recordLog()
 }

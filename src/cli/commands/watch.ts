@@ -26,7 +26,8 @@ interface WatchSource<T> {
 
 const DEFAULT_INTERVAL_MS = 1_000
 const MIN_INTERVAL_MS = 100
-const REDRAW_TIMEOUT_MS = 2_000
+/** How long a signal waits for a write to finish. */
+const WRITE_TIMEOUT_MS = 2_000
 /** Exit codes of the errors that are retried after the first successful poll. */
 const RETRYABLE: readonly (number | null)[] = [EXIT.unavailable, EXIT.held, EXIT.unsafe]
 
@@ -59,15 +60,14 @@ export async function watch<T>(source: WatchSource<T>, intervalMs: number, json:
 
 /**
  * Resolves with the exit code for the first signal. Node.js cannot exit while a write is blocked on a full pipe, so
- * during a write the signal is raised again with its default action.
+ * if the write does not finish, the signal is raised again with its default action.
  */
 export function untilSignal(isWriting: () => boolean): Promise<number> {
   return new Promise((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const) {
       process.once(signal, async () => {
-        // On a terminal, let the redraw finish, because the default action would not restore the screen.
         const { clock } = systemEnvironment()
-        const deadline = clock.now() + (isatty(1) ? REDRAW_TIMEOUT_MS : 0)
+        const deadline = clock.now() + WRITE_TIMEOUT_MS
         while (isWriting() && clock.now() < deadline) await sleep(clock, 5, { keepAlive: true })
         if (!isWriting()) return resolve(signalExitCode(constants.signals[signal]))
         process.removeAllListeners(signal)

@@ -1,7 +1,7 @@
 /** Tests `ls --watch` and `show --watch` with redirected output. */
 import assert from 'node:assert/strict'
 import { readdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
-import { constants } from 'node:os'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -20,14 +20,6 @@ const release = async (holder: Running): Promise<void> => {
 }
 const FAST = ['--watch', '--interval', '100ms']
 const lines = (running: Running): string[] => running.stdout().split('\n').slice(0, -1)
-/**
- * Returns the exit status as a shell reports it. During a write, the process dies from the signal instead of exiting.
- */
-async function exitStatus(watch: Running): Promise<number | null> {
-  const { code } = await watch.ended
-  const { signalCode } = watch.process
-  return signalCode ? 128 + constants.signals[signalCode] : code
-}
 
 describe('--json --watch: one line for each change', () => {
   test('ls prints arrays and ignores renewals', async () => {
@@ -47,7 +39,7 @@ describe('--json --watch: one line for each change', () => {
     const keys = lines(watch).map((line) => (JSON.parse(line) as { key: string }[]).map(({ key }) => key).join())
     assert.deepEqual(keys, ['a', 'a,b', 'a', ''])
     watch.process.kill('SIGINT')
-    assert.deepEqual([await exitStatus(watch), watch.stderr()], [130, ''])
+    assert.deepEqual([(await watch.ended).code, watch.stderr()], [130, ''])
   })
 
   test('show: an object, or null', async () => {
@@ -61,7 +53,7 @@ describe('--json --watch: one line for each change', () => {
     const states = lines(watch).map((line) => (JSON.parse(line) as { state: string } | null)?.state ?? null)
     assert.deepEqual([states[0], states[1], states.at(-1)], [null, 'held', null])
     watch.process.kill('SIGTERM')
-    assert.equal(await exitStatus(watch), 143)
+    assert.equal((await watch.ended).code, 143)
   })
 })
 
@@ -89,21 +81,35 @@ describe('pipe handling', () => {
     assert.deepEqual([stdout, stderr], ['[]\n', 'code 0\n'])
   })
 
-  test('a signal ends the watch while the reader is stalled', LINUX_ONLY, async () => {
-    const holder = await hold('p')
-    const script = `exec "${process.execPath}" ${MAIN} ls --watch --interval 100ms 1>&9`
-    const fill = 'dd if=/dev/zero of=f bs=4096 oflag=nonblock'
-    const watch = cli.spawn('sh', ['-c', `mkfifo f; exec 9<>f; ${fill}; ${script} 9>&-`])
+  /** Starts a watch whose first write stalls on a full pipe, the file `fifo`. */
+  async function stalledWatch(fifo: string): Promise<Running> {
+    const script = `exec "${process.execPath}" ${MAIN} ls --json --watch --interval 100ms 1>&9`
+    const fill = `dd if=/dev/zero of=${fifo} bs=4096 oflag=nonblock`
+    const watch = cli.spawn('sh', ['-c', `mkfifo ${fifo}; exec 9<>${fifo}; ${fill}; ${script} 9>&-`])
     await watch.waitForOutput(/records out/)
-    // holdfast reopens stdout for its first write, which then stalls on the full pipe.
-    const { ino } = statSync(join(cli.directory, 'f'))
+    // holdfast reopens stdout for its first write.
+    const { ino } = statSync(join(cli.directory, fifo))
     const fds = `/proc/${watch.pid}/fd`
     const isPipe = (fd: string) => statSync(join(fds, fd), { throwIfNoEntry: false })?.ino === ino
     await eventually('it writes', () => readdirSync(fds).some((fd) => Number(fd) > 10 && isPipe(fd)))
+    return watch
+  }
+
+  test('a signal ends the watch while the reader is stalled', LINUX_ONLY, async () => {
+    const watch = await stalledWatch('stalled')
     watch.process.kill('SIGTERM')
     await watch.exited
     assert.equal(watch.process.signalCode, 'SIGTERM', 'terminated by the signal itself')
-    await release(holder)
+  })
+
+  test('a signal during a write lets the line finish, and gives the usual exit code', LINUX_ONLY, async () => {
+    const watch = await stalledWatch('slow')
+    const reader = await open(join(cli.directory, 'slow'))
+    watch.process.kill('SIGTERM')
+    await delay(100)
+    const output = await reader.readFile('utf8').finally(() => reader.close())
+    assert.equal(await watch.exited, 143)
+    assert.match(output.replaceAll('\0', ''), /^\[.*\]\n$/)
   })
 })
 
@@ -126,7 +132,7 @@ describe('store outages', () => {
       await eventually('the watch resumes', () => lines(watch).length === 2)
       await release(again)
       watch.process.kill('SIGTERM')
-      assert.equal(await exitStatus(watch), 143)
+      assert.equal((await watch.ended).code, 143)
       assert.match(watch.stderr(), /^holdfast: [^\n]+; retrying every 100ms\nholdfast: [^\n]+ is available again\n$/)
     })
   }
