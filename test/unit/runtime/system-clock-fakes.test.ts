@@ -38,8 +38,9 @@ Object.assign(globalThis, {
   },
 })
 performance.now = () => now
-const { systemEnvironment } = await import('../../../src/runtime/environment.js')
-const { clock } = systemEnvironment()
+const { SystemClock } = await import('../../../src/runtime/system-clock.js')
+// No suspend meter: the real boot clock advances while the fake monotonic clock stands, which looks like a suspend.
+const clock = new SystemClock(null)
 Object.assign(globalThis, {
   setTimeout: original.setTimeout,
   clearTimeout: original.clearTimeout,
