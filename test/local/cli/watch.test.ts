@@ -85,7 +85,7 @@ describe('pipe handling', () => {
   async function stalledWatch(fifo: string): Promise<Running> {
     const script = `exec "${process.execPath}" ${MAIN} ls --json --watch --interval 100ms 1>&9`
     const fill = `dd if=/dev/zero of=${fifo} bs=4096 oflag=nonblock`
-    const watch = cli.spawn('sh', ['-c', `mkfifo ${fifo}; exec 9<>${fifo}; ${fill}; ${script} 9>&-`])
+    const watch = cli.spawn('sh', ['-c', `mkfifo ${fifo}; exec 9<>${fifo}; ${fill}; ${script}`])
     await watch.waitForOutput(/records out/)
     // holdfast reopens stdout for its first write.
     const { ino } = statSync(join(cli.directory, fifo))
