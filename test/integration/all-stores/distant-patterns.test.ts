@@ -67,7 +67,13 @@ async function check(t, name: string, urls: string[]): Promise<void> {
     t.diagnostic(`${step}: ${Math.round(performance.now() - startedAt)} ms`)
   }
   try {
-    await using _blockers = await near.acquireAll(['held', permitKey('held', 1), 'key 5x'])
+    await using _blockers = await near.acquireAll([
+      'held',
+      'held job',
+      'held pool',
+      permitKey('held pool', 1),
+      'key 5x',
+    ])
     await far.run('warm', () => {})
     const keys = times(3 * count, (n) => `key ${n}`)
     await timed('free keys', () => far.runAll(keys, { waitMs: 0 }, (group) => group.assertHeld()))
@@ -87,15 +93,16 @@ async function check(t, name: string, urls: string[]): Promise<void> {
       timed('3 of 5 permits', () => checkSeveralPermits([far, rival], near)),
     ])
     if (!/^(?:postgres|mysql|zookeeper)$/.test(name)) await checkShortening(near, far, 30_000)
-    // The holder never releases, so only `waitMs` can end these.
+    // The holder never releases, so only `waitMs` can end these. Each call has its own key: one that waits behind
+    // another in this process reports an unavailable store if the first response takes longer than `waitMs`.
     await timed('held keys, waitMs 500', async () => {
       const wait = { waitMs: 500 }
       const refused = [
         far.run('held', wait, mustNotRun),
         far.runAll([...keys.slice(0, 20), 'key 5x'], wait, mustNotRun),
-        far.semaphore('held', { limit: 2 }).run(wait, mustNotRun),
+        far.semaphore('held pool', { limit: 2 }).run(wait, mustNotRun),
       ].map((call) => assert.rejects(call, { code: 'ERR_LEASE_HELD' }))
-      const [slot] = await Promise.all([far.once('held', { ...wait, slot: 'a' }, mustNotRun), ...refused])
+      const [slot] = await Promise.all([far.once('held job', { ...wait, slot: 'a' }, mustNotRun), ...refused])
       assert.deepEqual([slot, far.heldKeys()], [{ ran: false, reason: 'held' }, []])
     })
   } finally {
