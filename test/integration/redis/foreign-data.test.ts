@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, test } from 'node:test'
 import { StoreUnavailableError } from '../../../src/index.js'
-import { waitForLoss } from '../../support/redis/events.js'
+import { assertRenewalsFailed, waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, type RedisFixture, redisFixture, untilRenewed } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
@@ -109,7 +109,7 @@ describe('foreign data', { concurrency: true }, async () => {
       const repairedAt = now()
       const loss = await waitForLoss(lasting)
       assert.equal(loss.reason, 'expired')
-      assert.match(String(lasting.signal.reason), /the last renewal failed: .* does not contain a valid lease/)
+      assertRenewalsFailed(lasting, fixture.events, /does not contain a valid lease/)
       assert.ok(loss.lastHeldAt > repairedAt)
       assert.ok(repaired.held)
       await untilRenewed(fixture.events, repaired.key)

@@ -8,7 +8,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Leases, StoreUnavailableError, StoreUnsafeError } from '../../../src/index.js'
 import { freePort } from '../../../src/torture/servers/ports.js'
 import type { RawConnection } from '../../../src/torture/servers/resp.js'
-import { EventLog, waitForLoss } from '../../support/redis/events.js'
+import { assertRenewalsFailed, EventLog, waitForLoss } from '../../support/redis/events.js'
 import { now, ownerAt, redisFixture, SHORT_TTL } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
@@ -166,7 +166,7 @@ describe('temporary server errors', { concurrency: 6 }, () => {
       const lease = await fixture.leases.acquire('held')
       await server.send('CONFIG', 'SET', 'min-replicas-to-write', '1')
       assert.equal((await waitForLoss(lease)).reason, 'expired')
-      assert.match(String(lease.signal.reason), /the last renewal failed: .*NOREPLICAS/)
+      assertRenewalsFailed(lease, fixture.events, /NOREPLICAS/)
     } finally {
       await fixture.end()
       await server.end()

@@ -1,4 +1,5 @@
 /** Records when lease events and losses happen, on the test's monotonic clock. */
+import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Lease, LeaseEvent } from '../../../src/index.js'
 import { now } from './fixture.js'
@@ -47,4 +48,16 @@ export async function waitForLoss(lease: Lease): Promise<Loss> {
     await sleep(5)
   }
   return { lastHeldAt, reason: (lease.signal.reason as { reason?: string } | undefined)?.reason }
+}
+
+/**
+ * Asserts that renewals failed with `pattern`, and that the loss names the last failure. On a busy machine that can be
+ * a timeout, because renewals get less time as the deadline nears.
+ */
+export function assertRenewalsFailed(lease: Lease, events: readonly LeaseEvent[], pattern: RegExp): void {
+  const failures = events.flatMap((event) =>
+    event.type === 'at-risk' && event.key === lease.key ? [(event.error as Error).message] : [],
+  )
+  assert.match(failures.findLast((message) => !message.startsWith('timed out')) ?? '', pattern)
+  assert.equal(String(lease.signal.reason).split('; the last renewal failed: ')[1], failures.at(-1))
 }
