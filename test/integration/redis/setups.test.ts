@@ -208,10 +208,11 @@ test('connections that are being opened survive a blocked event loop', async (t)
     CLUSTER_CLIENTS[1]?.open({ ports: cluster.ports.slice(0, 1) }) as Client,
   ]
   const calls = clients.flatMap((client) => {
-    const { store } = openLeases(t, client)
+    // After the block, the connections get half of this time again.
+    const { store } = openLeases(t, client, { connectTimeoutMs: 4_000 })
     return [store.probe(call()), store.watch?.(plainClaim('owner'), () => {}, call())]
   })
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4_500)
   assert.deepEqual(
     (await Promise.allSettled(calls)).filter(({ status }) => status === 'rejected'),
     [],
