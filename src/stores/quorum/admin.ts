@@ -94,7 +94,10 @@ export function revoke(
   mode: { readonly force: boolean },
   call: CallOptions,
 ): Promise<RevokeOutcome> {
-  const { all } = context.members
+  const { all, majority } = context.members
+  // Those members alone can renew the lease, even if one of them has yet to receive the grant.
+  if (!mode.force && all.filter(({ store }) => store.traits.revoke === 'force-only').length >= majority)
+    return refuseUnlessFree(context, key, call)
   const revokeMember = (member: Member) =>
     context.requestTracked(member, call, (store) => store.revoke?.(key, mode, call) ?? unsupported('revoke'))
   const decide = (replies: Replies<RevokeOutcome>) => {
@@ -119,6 +122,11 @@ export function revoke(
     return { kind: done ?? ('absent' as const), ...(alsoFreed.length > 0 && { alsoFreed: [...new Set(alsoFreed)] }) }
   }
   return fanOut(context, all, context.timeoutMs(), revokeMember, decide, untilMajority)
+}
+
+async function refuseUnlessFree(context: QuorumContext, key: Key, call: CallOptions): Promise<RevokeOutcome> {
+  if (!(await inspect(context, key, call))) return { kind: 'absent' }
+  throw new StoreError('most members support only forced revocation; revoke with force, or stop the holder', 'none')
 }
 
 /**
