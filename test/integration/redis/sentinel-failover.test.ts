@@ -61,7 +61,8 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     await set.waitUntilSettled()
     // Use a TTL that outlasts a slow failover.
     const { leases, store } = openContender({ waitReplicas: 2 }, { ttlMs: 30_000 })
-    const lease = await leases.acquire('moved')
+    // A replica is listed as online before it has loaded its copy and can acknowledge writes.
+    const lease = await acquireSoon(leases, 'moved')
     const before = await store.probe(call())
     const next = await set.failover()
     await lease.renew()
@@ -153,7 +154,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
   test('B053: waitReplicas releases an unacknowledged grant and rejects an unacknowledged renewal', async () => {
     await set.waitUntilSettled()
     const enough = openContender({ waitReplicas: 2 })
-    const lease = await enough.leases.acquire('waited', { ttlMs: 6_000 })
+    const lease = await acquireSoon(enough.leases, 'waited', { ttlMs: 6_000 })
     await lease.renew()
     const tooMany = openContender({ waitReplicas: 3 }, { ttlMs: 30_000, callTimeoutMs: 10_000 })
     await assert.rejects(tooMany.leases.tryAcquire('k'), {
