@@ -9,7 +9,7 @@ import { join } from 'node:path'
 const MEMORY = '/dev/shm'
 const REQUIRED_BYTES = 8 * 2 ** 30
 
-/** Containers often make it small, or forbid programs on it. The package tests run what they install. */
+/** Containers often make `/dev/shm` small, or mount it `noexec`. The package tests run programs that they install. */
 function isMemoryUsable(): boolean {
   if (process.platform !== 'linux' || !existsSync(MEMORY)) return false
   const mounts = readFileSync('/proc/mounts', 'utf8').split('\n')

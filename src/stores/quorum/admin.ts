@@ -95,9 +95,10 @@ export function revoke(
   call: CallOptions,
 ): Promise<RevokeOutcome> {
   const { all, majority } = context.members
-  // Those members alone can renew the lease, even if one of them has yet to receive the grant.
-  if (!mode.force && all.filter(({ store }) => store.traits.revoke === 'force-only').length >= majority)
-    return refuseUnlessFree(context, key, call)
+  // The traits decide, not the replies: a member that has yet to receive the grant can still renew it later.
+  const count = (trait: StoreTraits['revoke']) => all.filter(({ store }) => store.traits.revoke === trait).length
+  if (!mode.force && count('force-only') >= majority) return refuseUnlessFree(context, key, call)
+  const canHolderRenew = all.length - count('refuses-renewal') >= majority
   const revokeMember = (member: Member) =>
     context.requestTracked(member, call, (store) => store.revoke?.(key, mode, call) ?? unsupported('revoke'))
   const decide = (replies: Replies<RevokeOutcome>) => {
@@ -119,7 +120,8 @@ export function revoke(
     }
     requireMajority(replies, ({ kind }) => kind)
     const alsoFreed = replies.values.flatMap((outcome) => outcome.alsoFreed ?? [])
-    return { kind: done ?? ('absent' as const), ...(alsoFreed.length > 0 && { alsoFreed: [...new Set(alsoFreed)] }) }
+    const kind: RevokeOutcome['kind'] = done === 'refusing' && canHolderRenew ? 'asked' : (done ?? 'absent')
+    return { kind, ...(alsoFreed.length > 0 && { alsoFreed: [...new Set(alsoFreed)] }) }
   }
   return fanOut(context, all, context.timeoutMs(), revokeMember, decide, untilMajority)
 }

@@ -1,45 +1,65 @@
+/** Revocation without force on a quorum whose members differ in what they can enforce. */
 import assert from 'node:assert/strict'
+import { faultyStore } from '../../../src/faults/index.js'
 import { StoreError } from '../../../src/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { call, hold, key } from './fixture.js'
 import { virtualTest } from './virtual-test.js'
 
-/** Makes a store revoke as MySQL's session locks do. */
-function forceOnly(store) {
+const [PLAIN, FORCED] = [{ force: false }, { force: true }]
+
+/** Imitates session locks: those of MySQL (`force-only`), or of PostgreSQL with a paused holder (`asks`). */
+function withRevokeTrait(store, trait) {
+  if (trait === 'refuses-renewal') return store
   const revoke = async (key, how, call) => {
-    if (!how.force && (await store.inspect(key, call))) throw new StoreError('only forced revocation', 'none')
-    return store.revoke(key, how, call)
+    if (how.force || !(await store.inspect(key, call))) return store.revoke(key, how, call)
+    if (trait === 'asks') return { kind: 'asked' }
+    throw new StoreError('only forced revocation', 'none')
   }
-  const changes = { traits: { ...store.traits, revoke: 'force-only' }, revoke }
+  const changes = { traits: { ...store.traits, revoke: trait }, revoke }
   return new Proxy(store, { get: (_, name) => changes[name] ?? store[name]?.bind?.(store) ?? store[name] })
 }
 
-function cluster(environment, forceOnlyCount: number) {
-  const servers = [0, 1, 2].map((index) => memoryServer({ environment: environment.machine(`${index}`) }))
-  const members = servers.map((server, index) =>
-    index < forceOnlyCount ? forceOnly(server.connect()) : server.connect(),
-  )
+/** Returns a quorum of members that are 60 ms away. */
+function cluster(environment, traits) {
+  const members = traits.map((trait, index) => {
+    const store = memoryServer({ environment: environment.machine(`${index}`) }).connect()
+    const link = faultyStore(withRevokeTrait(store, trait), { clock: environment.clock })
+    link.delayReplies(60)
+    return link
+  })
   return { members, store: quorumStore(members, { allowLocalMembers: true, environment }) }
 }
 
-for (const isGrantMissing of [false, true]) {
-  const when = isGrantMissing ? 'one of them lacks the grant' : 'all have the grant'
-  virtualTest(`a majority that can only force refuses a plain revoke if ${when}`, async (environment) => {
-    const { members, store } = cluster(environment, 2)
+const CONDITIONS = {
+  'has the grant': () => {},
+  // A grant that is still on its way looks the same, and completes the holder's majority when it arrives.
+  'lacks the grant': (member, held) => member.release(held, call),
+  'is gone': (member) => member.hang(),
+}
+
+for (const [condition, cause] of Object.entries(CONDITIONS)) {
+  virtualTest(`a majority that can only force refuses if one of them ${condition}`, async (environment) => {
+    const { members, store } = cluster(environment, ['force-only', 'force-only', 'refuses-renewal'])
     const held = await hold(store, 'holder')
-    // A grant that is still on its way looks the same, and completes the holder's majority when it arrives.
-    if (isGrantMissing) await members[0].release(held, call)
-    await assert.rejects(store.revoke(key, { force: false }, call), { effect: 'none', message: /revoke with force/ })
+    await cause(members[0], held)
+    await assert.rejects(store.revoke(key, PLAIN, call), { effect: 'none', message: /revoke with force/ })
     assert.equal((await members[2].inspect(key, call)).state, 'held')
-    assert.equal((await store.revoke(key, { force: true }, call)).kind, 'freed')
-    assert.equal((await store.revoke(key, { force: false }, call)).kind, 'absent')
+    assert.equal((await store.revoke(key, FORCED, call)).kind, 'freed')
+    assert.equal((await store.revoke(key, PLAIN, call)).kind, 'absent')
   })
 }
 
-virtualTest('a minority that can only force does not prevent a plain revoke', async (environment) => {
-  const { store } = cluster(environment, 1)
-  const held = await hold(store, 'holder')
-  assert.equal((await store.revoke(key, { force: false }, call)).kind, 'refusing')
-  assert.deepEqual(await store.renew(held, call), { kind: 'lost', reason: 'revoked' })
-})
+for (const [traits, revocation, renewal] of [
+  [['force-only', 'refuses-renewal', 'refuses-renewal'], 'refusing', 'lost'],
+  [['refuses-renewal', 'asks', 'asks'], 'asked', 'renewed'],
+  [['refuses-renewal', 'asks', 'force-only'], 'asked', 'renewed'],
+]) {
+  virtualTest(`members ${traits} report "${revocation}"`, async (environment) => {
+    const { store } = cluster(environment, traits)
+    const held = await hold(store, 'holder')
+    const { kind } = await store.revoke(key, PLAIN, call)
+    assert.deepEqual([kind, (await store.renew(held, call)).kind], [revocation, renewal])
+  })
+}
