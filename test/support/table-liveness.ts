@@ -47,7 +47,7 @@ export const postgresDatabase = (server: PostgresServer): TableDatabase => ({
     Number(await server.sql("select count(*) from pg_locks where not granted and waitstart < now() - interval '3 s'")),
 })
 
-export const mysqlDatabase = (server: MariadbServer): TableDatabase => ({
+export const mysqlDatabase = (server: MariadbServer, { locksGaps = false } = {}): TableDatabase => ({
   port: server.port,
   url: (port) => `mysql://app@127.0.0.1:${port}/test?locks=table`,
   share(t, port) {
@@ -57,7 +57,9 @@ export const mysqlDatabase = (server: MariadbServer): TableDatabase => ({
   },
   async begin(statement) {
     const pool = server.pool({ connectionLimit: 1 })
-    for (const text of ['BEGIN', statement]) await pool.query(text)
+    // Under REPEATABLE READ, InnoDB sometimes extends a row lock to the gap before the row, which blocks new keys.
+    const isolate = `SET TRANSACTION ISOLATION LEVEL ${locksGaps ? 'REPEATABLE READ' : 'READ COMMITTED'}`
+    for (const text of [isolate, 'BEGIN', statement]) await pool.query(text)
     return () => pool.end().catch(() => {})
   },
   deleteRow: (id) => `DELETE FROM holdfast_leases WHERE id = x'${id}'`,
@@ -130,6 +132,25 @@ export function lockedRowTests(database: TableDatabase): void {
     assert.equal(await database.countWaiting(), 0)
     await rollBack()
     await Promise.all([await follower, ...others].map((lease) => lease.release()))
+  })
+}
+
+/** For MariaDB. Needs a database that locks gaps, and must run alone, because a gap spans all namespaces. */
+export function lockedGapTest(database: TableDatabase): void {
+  test('a locked gap delays a new key, names it, and spares the keys that have a row', async (t) => {
+    let rollBack: () => unknown = () => {}
+    t.after(() => rollBack())
+    const { open, namespace, warnings } = tableClients(t, database)
+    const { leases } = await open({ isShared: true, roundTripMs: 60 })
+    const held = await Promise.all(['a', 'b', 'c'].map((key) => leases.acquire(key, WAIT)))
+    rollBack = await database.begin(database.deleteRow(idOf({ namespace, name: 'new' })))
+    const follower = leases.acquire('new', WAIT)
+    assert.deepEqual(await steadily(10, 2, (i) => held[i % held.length]?.renew()), [])
+    await until('the key is named', async () =>
+      warnings.some(({ code, message }) => code === 'HOLDFAST_ROW_LOCKED' && message.includes('key "new"')),
+    )
+    await rollBack()
+    await Promise.all([await follower, ...held].map((lease) => lease.release()))
   })
 }
 

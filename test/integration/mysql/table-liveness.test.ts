@@ -1,12 +1,13 @@
 import { after } from 'node:test'
 import { mariadbServer } from '../../support/servers/mariadb.js'
-import { livenessTests, mysqlDatabase, readOnlyPeriodTest } from '../../support/table-liveness.js'
+import { livenessTests, lockedGapTest, mysqlDatabase, readOnlyPeriodTest } from '../../support/table-liveness.js'
 
 const server = await mariadbServer()
 after(() => server.end())
 const database = mysqlDatabase(server)
 
 livenessTests(database)
+lockedGapTest(mysqlDatabase(server, { locksGaps: true }))
 readOnlyPeriodTest(database, async (t) => {
   const replica = await mariadbServer(['read-only'])
   t.after(() => replica.end())
