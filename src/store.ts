@@ -170,6 +170,8 @@ export interface Holding {
   readonly namespace: string
   readonly key: string
   readonly fence: bigint
+  /** Set if `fence` may differ from the holder's, because the members of a quorum have different tokens. */
+  readonly fenceIsEstimate?: true
   /** `revoked` means that renewals are rejected. `kept` means released, but locked for a minimum hold or lock delay. */
   readonly state: 'held' | 'revoked' | 'kept'
   readonly label?: string

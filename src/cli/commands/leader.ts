@@ -11,7 +11,7 @@ import { untilSignal } from './watch.js'
 type Format = (leader: Leader | null) => string
 
 const asText: Format = (leader) => (leader ? `${printable(leader.label)}\t${leader.fence}\n` : '-\n')
-const asJson: Format = (leader) => `${JSON.stringify(leader && { label: leader.label, fence: String(leader.fence) })}\n`
+const asJson: Format = (leader) => `${JSON.stringify(leader && { ...leader, fence: String(leader.fence) })}\n`
 
 /** `holdfast leader`: prints the holder of a key. Exits with 1 if there is none. */
 export async function leader(parsed: Parsed): Promise<number> {

@@ -25,8 +25,11 @@ export const formatHoldingTable = (holdings: readonly Entry[], width: number | n
 /** Returns `null` for 0, which means that the fencing token is disabled or unknown. */
 const formatFence = (fence: bigint): string | null => (fence === 0n ? null : String(fence))
 
+const displayFence = ({ fence, fenceIsEstimate }: Holding): string | null =>
+  fenceIsEstimate ? `~${fence}` : formatFence(fence)
+
 /** No holder ever sees the fencing token of a slot. */
-const fenceOf = ({ fence, slotOf }: Entry): string | null => (slotOf === undefined ? formatFence(fence) : null)
+const fenceOf = (entry: Entry): string | null => (entry.slotOf === undefined ? displayFence(entry) : null)
 
 const durationCell = (ms: number | undefined): string => (ms === undefined ? '-' : formatDuration(ms))
 
@@ -55,6 +58,7 @@ export function holdingToJson(holding: Entry, wall: number): Record<string, unkn
     namespace,
     key,
     fence: formatFence(fence),
+    fenceIsEstimate: holding.fenceIsEstimate,
     state,
     label,
     heldForMs: roundMs(heldForMs),
@@ -114,7 +118,7 @@ export function formatHoldingDetails(
   wall: number,
   lastRun?: string,
 ): string {
-  const { label, heldForMs, remainingMs, fence, waiters } = holding ?? {}
+  const { label, heldForMs, remainingMs, waiters } = holding ?? {}
   // A host-local store reports the hold time only if the holder shares this host's clock.
   const isLocal = store.traits.scope === 'host' && heldForMs !== undefined
   const fields: [string, string | undefined][] = [
@@ -125,7 +129,7 @@ export function formatHoldingDetails(
     ['held for', heldForMs === undefined ? undefined : formatDuration(heldForMs)],
     ['since', heldForMs === undefined ? undefined : fullTime(wall - heldForMs)],
     ['ttl left', remainingMs === undefined ? undefined : formatDuration(remainingMs)],
-    ['fence', fence === undefined ? undefined : (formatFence(fence) ?? undefined)],
+    ['fence', (holding && displayFence(holding)) ?? undefined],
     ['waiting', waiters ? waiters.join(', ') || 'none' : holding ? 'unknown' : undefined],
     ...readers.map((reader): [string, string] => ['reader', describeReader(reader)]),
     ['last run', lastRun],
@@ -170,6 +174,6 @@ export function describeHolding(holding: Holding, wallMs = systemEnvironment().c
   const since = heldForMs === undefined ? '' : `, since ${localTime(wallMs - heldForMs, wallMs)}`
   const revoked = state === 'revoked' ? ', revoked' : ''
   const until = left === null ? '' : `, free in ${left}${revoked ? ' at the latest' : ' unless it is renewed'}`
-  const text = formatFence(fence)
+  const text = displayFence(holding)
   return `${name} is held${by}${heldFor}${text === null ? '' : ` (fence ${text})`}${since}${revoked}${until}`
 }

@@ -13,6 +13,8 @@ export interface Leader {
   /** The holder's label, or `''` if the store does not know it. */
   readonly label: string
   readonly fence: bigint
+  /** Set if `fence` may differ from the holder's, because the members of a quorum have different tokens. */
+  readonly fenceIsEstimate?: true
 }
 
 export interface LeadersOptions {
@@ -67,5 +69,8 @@ export async function* leaders(
 }
 
 /** A revoked or released lease can still lock the key, but its holder no longer leads. */
-const toLeader = (holding: Holding | null): Leader | null =>
-  holding?.state === 'held' ? withJson({ label: holding.label ?? '', fence: holding.fence }) : null
+function toLeader(holding: Holding | null): Leader | null {
+  if (holding?.state !== 'held') return null
+  const { label = '', fence, fenceIsEstimate } = holding
+  return withJson({ label, fence, ...(fenceIsEstimate && { fenceIsEstimate }) })
+}

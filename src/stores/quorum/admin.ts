@@ -4,6 +4,7 @@ import type { CallOptions, Finding, Holding, Key, Probe, RevokeOutcome, StoreTra
 import { errorMessage } from '../../util/error-message.js'
 import type { QuorumContext } from './context.js'
 import { fanOut, type Replies, untilMajority } from './fan-out.js'
+import { mergeHoldings } from './holdings.js'
 import { type Member, unsupported } from './member.js'
 import { noMajorityError } from './votes.js'
 
@@ -12,7 +13,7 @@ export function inspect(context: QuorumContext, key: Key, call: CallOptions): Pr
   const decide = (replies: Replies<Holding | null>) => {
     if (!replies.isFinal) return undefined
     requireMajority(replies, (holding) => (holding ? 'held' : 'free'))
-    return mergeHoldings(replies.values, context)
+    return mergeHoldings(replies.values, context.members)
   }
   return fanOut(context, context.members.all, context.inspectTimeoutMs, inspectMember, decide, untilMajority)
 }
@@ -49,7 +50,7 @@ export async function* list(
   for (const name of [...names].sort()) {
     const holding = mergeHoldings(
       lists.map((each) => each.get(name) ?? null),
-      context,
+      context.members,
     )
     if (holding) yield holding
   }
@@ -57,35 +58,6 @@ export async function* list(
 
 /** Listing gets this many member timeouts, since its duration grows with the number of keys. */
 const LIST_TIMEOUT_FACTOR = 10
-
-/**
- * Merges the members' views of a key, for display only. Returns `null` if a majority reports it free or no member
- * reports a lease; a member that did not respond may still have it. The highest fencing token is reported, which can
- * exceed the lease's own if a member granted late.
- */
-function mergeHoldings(
-  holdings: readonly (Holding | null)[],
-  { members: { all, majority } }: QuorumContext,
-): Holding | null {
-  const present = holdings.filter((holding) => holding !== null)
-  const free = holdings.length - present.length
-  if (free >= majority || present.length === 0) return null
-  const state = (['revoked', 'kept'] as const).find(
-    (each) => present.filter((one) => one.state === each).length > all.length - majority,
-  )
-  const newest = present.reduce((a, b) => (b.fence > a.fence ? b : a))
-  // The key becomes available when it has expired on enough members to form a majority.
-  const ends = present.map(({ remainingMs }) => remainingMs ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
-  const remainingMs = ends[majority - free - 1]
-  const waiters = present.map((each) => each.waiters ?? []).reduce((a, b) => (b.length > a.length ? b : a))
-  const { remainingMs: _, waiters: __, ...rest } = newest
-  return {
-    ...rest,
-    state: state ?? 'held',
-    ...(remainingMs !== undefined && Number.isFinite(remainingMs) && { remainingMs }),
-    ...(waiters.length > 0 && { waiters }),
-  }
-}
 
 /** Revokes a lease. A majority is enough, because the holder cannot renew without at least one of those members. */
 export function revoke(

@@ -1,7 +1,7 @@
 /** Derives what `history()` reports from the stored records. */
 import type { Holding } from '../../../store.js'
 import type { SlotRecord } from '../slot-record.js'
-import { type Registration, type StoredRun, slotId } from './format.js'
+import { type Registration, type StoredRun, shorten, slotId } from './format.js'
 import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS } from './record.js'
 
 /**
@@ -59,9 +59,12 @@ const STATES = {
   missed: 'overdue',
 } as const satisfies Record<RunOutcome, JobStatus['state']>
 
-/** Stores without fencing tokens report 0. */
-export const isHeldBy = (run: StoredRun, holding: Holding | null): boolean =>
-  holding !== null && holding.state !== 'kept' && (holding.fence === 0n || String(holding.fence) === run.fence)
+export function isHeldBy(run: StoredRun, holding: Holding | null): boolean {
+  if (!holding || holding.state === 'kept') return false
+  // Stores without fencing tokens report 0.
+  if (holding.fence === 0n || String(holding.fence) === run.fence) return true
+  return holding.fenceIsEstimate === true && shorten(holding.label ?? '') === run.label
+}
 
 /** Returns `null` if there is nothing to report. `isRunning` decides about an entry that has no recorded end. */
 export function statusOf(

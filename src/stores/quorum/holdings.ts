@@ -1,0 +1,45 @@
+/** Merges the members' views of a key, for display only. */
+import type { Holding } from '../../store.js'
+
+/** Grants whose ages differ by less than this count as simultaneous. */
+const SAME_AGE_MS = 100
+
+/**
+ * Returns `null` if a majority reports the key free or no member reports a lease; a member that did not respond may
+ * still have it.
+ */
+export function mergeHoldings(
+  holdings: readonly (Holding | null)[],
+  { all, majority }: { readonly all: readonly unknown[]; readonly majority: number },
+): Holding | null {
+  const present = holdings.filter((holding) => holding !== null)
+  const free = holdings.length - present.length
+  if (free >= majority || present.length === 0) return null
+  const state = (['revoked', 'kept'] as const).find(
+    (each) => present.filter((one) => one.state === each).length > all.length - majority,
+  )
+  // The key becomes available when it has expired on enough members to form a majority.
+  const ends = present.map(({ remainingMs }) => remainingMs ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
+  const remainingMs = ends[majority - free - 1]
+  const waiters = present.map((each) => each.waiters ?? []).reduce((a, b) => (b.length > a.length ? b : a))
+  const { remainingMs: _, waiters: __, ...grant } = decidingGrant(present, majority)
+  return {
+    ...grant,
+    state: state ?? 'held',
+    ...(present.some(({ fence }) => fence !== grant.fence) && { fenceIsEstimate: true }),
+    ...(remainingMs !== undefined && Number.isFinite(remainingMs) && { remainingMs }),
+    ...(waiters.length > 0 && { waiters }),
+  }
+}
+
+/**
+ * Members store only their own tokens. The holder took the highest one once a majority had granted, so a grant that is
+ * younger than that majority does not count. It is late, a repair, or the vote of a contender.
+ */
+function decidingGrant(grants: readonly Holding[], majority: number): Holding {
+  const ageOf = ({ heldForMs }: Holding) => heldForMs ?? Number.POSITIVE_INFINITY
+  const majorityAgeMs = grants.map(({ heldForMs = 0 }) => heldForMs).sort((a, b) => b - a)[majority - 1] ?? 0
+  return grants
+    .filter((each) => ageOf(each) > majorityAgeMs - SAME_AGE_MS)
+    .reduce((a, b) => (b.fence > a.fence ? b : a))
+}

@@ -1,0 +1,47 @@
+/** A member that rejoins grants a token of its own, which must not make the holder look like another one. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
+import { until } from '../../support/until.js'
+
+test('at 60 ms and under load, a job stays running when a member rejoins and another one fails', async (t) => {
+  const quorum = await redisQuorum(t, establishedServers(3))
+  const [first, , late] = quorum.servers
+  const proxies = await quorum.proxies()
+  for (const proxy of proxies) proxy.delay(30)
+  const link = { ports: proxies.map(({ port }) => port), quorum: { memberTimeoutMs: 4_000 } }
+  const settings = { callTimeoutMs: 10_000, waitForStore: true }
+  const observer = await quorum.connected(settings, link)
+  await late.kill()
+  const holder = await quorum.leases({ ...settings, label: 'worker' }, link)
+  await holder.run('warm-up', { waitMs: 20_000 }, () => {})
+
+  let [isLoaded, jobs] = [true, 0]
+  const load = (async () => {
+    for (; isLoaded; await sleep(50)) await holder.run(`load ${jobs}`, { waitMs: 20_000 }, () => jobs++)
+  })()
+  const result = holder.once('job', { slot: 'a' }, async (lease) => {
+    await until('the run is recorded', async () => (await observer.history('job'))?.state === 'running')
+    await sleep(1_000)
+    await late.start()
+    await until('the observer sees a second token', async () => {
+      await lease.renew()
+      return (await observer.inspect('job'))?.fenceIsEstimate === true
+    })
+    for await (const leader of observer.leaders('job')) {
+      assert.deepEqual(leader, { label: 'worker', fence: lease.fence, fenceIsEstimate: true })
+      break
+    }
+    assert.equal((await observer.history('job'))?.state, 'running')
+
+    // Only a renewal lets the new grant count for the job's record.
+    await lease.renew()
+    await first.kill()
+    const { fence, fenceIsEstimate } = await observer.inspect('job')
+    assert.deepEqual([fence > lease.fence, fenceIsEstimate], [true, true])
+    assert.equal((await observer.history('job'))?.state, 'running')
+  })
+  const [{ ran }] = await Promise.all([result.finally(() => (isLoaded = false)), load])
+  assert.deepEqual([ran, jobs > 0], [true, true])
+})

@@ -1,0 +1,39 @@
+/** What a quorum shows when its members have different tokens. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { describeHolding, formatHoldingTable, holdingToJson } from '../../../src/cli/output/holdings.js'
+import { mergeHoldings } from '../../../src/stores/quorum/holdings.js'
+
+const grant = (fence, heldForMs, label = 'holder') => ({
+  namespace: 'default',
+  key: 'k',
+  state: 'held',
+  fence,
+  label,
+  heldForMs,
+})
+const merge = (holdings) => mergeHoldings(holdings, { all: [1, 2, 3], majority: 2 })
+
+for (const [name, holdings, fenceIsEstimate] of [
+  ['equal tokens', [grant(5n, 900), grant(5n, 900), grant(5n, 100)], undefined],
+  ['a member without the lease', [grant(5n, 900), grant(5n, 900), null], undefined],
+  ['simultaneous grants', [grant(4n, 900), grant(4n, 890), grant(5n, 860)], true],
+  ['a late grant', [grant(5n, 900), grant(5n, 900), grant(9n, 600)], true],
+  ['a late grant that completed the majority', [grant(4n, 900), grant(5n, 300)], true],
+  ["a contender's vote", [grant(5n, 900), grant(5n, 900), grant(9n, 0, 'contender')], true],
+  ['a leftover', [grant(1n, 5_000, 'earlier'), grant(5n, 900), grant(5n, 900)], true],
+  ['members that report no age', [grant(4n, 900), grant(4n, undefined), grant(5n, undefined)], true],
+]) {
+  test(`${name}: the holder's token is shown, in any order of members`, () => {
+    for (const merged of [merge(holdings), merge(holdings.toReversed())])
+      assert.deepEqual([merged.fence, merged.label, merged.fenceIsEstimate], [5n, 'holder', fenceIsEstimate])
+  })
+}
+
+test('the CLI marks an estimate', () => {
+  const merged = merge([grant(5n, 900), grant(5n, 900), grant(9n, 0)])
+  assert.match(formatHoldingTable([merged]), / ~5 /)
+  assert.match(describeHolding(merged), /fence ~5/)
+  const { fence, fenceIsEstimate } = holdingToJson(merged, 0)
+  assert.deepEqual([fence, fenceIsEstimate], ['5', true])
+})
