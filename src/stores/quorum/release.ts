@@ -53,8 +53,8 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
     this.#state = state
     this.#ref = { key: ref.key, owner: ref.owner }
     this.#arbiter = arbiter
-    // Without local state this may be a repeated release, and a single member may merely have missed the first one.
-    this.#enough = state ? 1 : this.majority
+    // A minority may merely have missed an earlier release or a revocation. Only a waiter's claim needs no majority.
+    this.#enough = state && !state.isAcquired ? 1 : this.majority
   }
 
   protected request(member: Member): void {
@@ -91,13 +91,14 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
   }
 
   protected isEnough(): boolean {
-    const isCertain = this.#released >= this.#enough || !this.#mayHaveBeenHeld()
+    // A holder does not wait long for a silent member that could only show that the lease had been lost.
+    const isLikely = this.#isCertain() || (this.#state !== undefined && this.#released > 0)
     const keeps = (this.call.keepMs ?? 0) > 0
-    return this.#isCleared() && isCertain && (!keeps || this.#released >= this.majority)
+    return this.#isCleared() && isLikely && (!keeps || this.#released >= this.majority)
   }
 
   protected decide(): ReleaseOutcome | undefined {
-    if (!this.isFinal && (!this.isEnough() || this.#awaitsArbiter())) return undefined
+    if (!this.isFinal && (!this.isEnough() || !this.#isCertain() || this.#awaitsArbiter())) return undefined
     if (this.#isCleared()) return this.#released > 0 && this.#mayHaveBeenHeld() ? RELEASED : ABSENT
     const reports = this.reports(({ kind }) => kind)
     throw noMajorityError(reports, this.majority, 'unknown')
@@ -105,6 +106,10 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
 
   #isCleared(): boolean {
     return this.#context.members.all.length - this.#unconfirmed >= this.majority
+  }
+
+  #isCertain(): boolean {
+    return this.#released >= this.#enough || !this.#mayHaveBeenHeld()
   }
 
   #mayHaveBeenHeld(): boolean {

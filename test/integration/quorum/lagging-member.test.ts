@@ -1,4 +1,4 @@
-/** A member that rejoins grants a token of its own, which must not make the holder look like another one. */
+/** What a quorum reports when a member has missed a grant or a revocation. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -44,4 +44,26 @@ test('at 60 ms and under load, a job stays running when a member rejoins and ano
   })
   const [{ ran }] = await Promise.all([result.finally(() => (isLoaded = false)), load])
   assert.deepEqual([ran, jobs > 0], [true, true])
+})
+
+test('at 60 ms, concurrent holders learn at release of a forced revocation that one member missed', async (t) => {
+  const quorum = await redisQuorum(t, establishedServers(3))
+  const proxies = await quorum.proxies()
+  // The lagging member replies last by far, so that a pause of another one does not make that one count as silent.
+  for (const [index, proxy] of proxies.entries()) proxy.delay(index === 0 ? 200 : 30)
+  const link = { ports: proxies.map(({ port }) => port), quorum: { memberTimeoutMs: 4_000 } }
+  const holder = await quorum.connected({ callTimeoutMs: 10_000 }, link)
+  const members = await Promise.all(
+    quorum.servers.slice(1).map(({ port }) => quorum.connected({}, { ports: [port], quorum: { allowFewer: true } })),
+  )
+  const outcomes = Array.from({ length: 20 }, async (_, i) => {
+    await sleep(i * 50)
+    const lease = await holder.acquire(`k${i}`, { waitMs: 20_000, heartbeat: false })
+    for (const member of members) {
+      await until('the member has the grant', async () => (await member.inspect(lease.key)) !== null)
+      if (i % 2 === 1) await member.revoke(lease.key, { force: true })
+    }
+    assert.equal(await lease.release(), i % 2 === 1 ? 'lost' : 'released')
+  })
+  await Promise.all(outcomes)
 })
