@@ -38,8 +38,11 @@ async function assertAdoption(newer: Leases, older: Leases): Promise<void> {
   const waiter = older.run('adopted', { waitMs: 25_000 }, ({ fence }) => fence)
   const lease = await newer.adopt(token, { label: 'adopter' })
   assert.equal(await older.tryAcquire(lease.key), null)
-  const holding = await older.inspect(lease.key)
-  assert.deepEqual([holding?.fence, holding?.label], [lease.fence, 'adopter'])
+  // A quorum's slowest member may not have the new label yet.
+  await until('the adopter is shown with its token', async () => {
+    const holding = await older.inspect(lease.key)
+    return holding?.fence === lease.fence && holding.label === 'adopter'
+  })
   await lease.renew()
   await older.revoke(lease.key)
   await assert.rejects(lease.renew(), { reason: 'revoked' })
