@@ -112,7 +112,7 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     t.after(resume)
     for (const each of set.sentinels.slice(0, 2)) each.pause()
     const refused = { code: 'ERR_LEASE_UNAVAILABLE', message: /fewer than half of the sentinels/ }
-    const fresh = openContender({}, { ttlMs: 30_000, callTimeoutMs: 10_000 })
+    const fresh = openContender({ connectTimeoutMs: 10_000 }, { ttlMs: 30_000, callTimeoutMs: 10_000 })
     await assert.rejects(fresh.leases.tryAcquire('k'), refused)
     if (lease.held) await once(lease.signal, 'abort')
     assert.equal((lease.signal.reason as { reason: string }).reason, 'expired')
