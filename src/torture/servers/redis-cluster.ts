@@ -145,9 +145,18 @@ export class RedisCluster {
     await master.send('CLIENT', 'KILL', 'TYPE', 'replica')
   }
 
-  /** Resolves when every living node is in the cluster and each replica follows its master. */
+  /** Resolves when every living node is in the cluster, knows the others' roles, and follows its master. */
   async waitUntilSettled(): Promise<void> {
-    for (const server of this.servers.filter(({ pid }) => pid !== 0))
+    const alive = this.servers.filter(({ pid }) => pid !== 0)
+    const rolesSeenBy = async (server: RedisServer) => {
+      const nodes = await this.nodes(server, 5_000)
+      return alive.map(({ port }) => nodes.find((node) => node.port === port)?.masterId).join()
+    }
+    // Only a master announces its promotion. If it fails first, the others may be unable to replace it.
+    await until('the nodes agree on their roles', async () => {
+      return new Set(await Promise.all(alive.map(rolesSeenBy))).size <= 1
+    })
+    for (const server of alive)
       await until(`${server.port} has settled`, async () => {
         if (!/cluster_state:ok/.test(`${await server.send('CLUSTER', 'INFO')}`)) return false
         const replication = `${await server.send('INFO', 'replication')}`
