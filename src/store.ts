@@ -170,7 +170,7 @@ export interface Holding {
   readonly namespace: string
   readonly key: string
   readonly fence: bigint
-  /** Set if `fence` may differ from the holder's, because the members of a quorum have different tokens. */
+  /** Set if `fence` may differ from the holder's, because a quorum knows only its members' tokens. */
   readonly fenceIsEstimate?: true
   /** `revoked` means that renewals are rejected. `kept` means released, but locked for a minimum hold or lock delay. */
   readonly state: 'held' | 'revoked' | 'kept'

@@ -25,11 +25,12 @@ export const formatHoldingTable = (holdings: readonly Entry[], width: number | n
 /** Returns `null` for 0, which means that the fencing token is disabled or unknown. */
 const formatFence = (fence: bigint): string | null => (fence === 0n ? null : String(fence))
 
-const displayFence = ({ fence, fenceIsEstimate }: Holding): string | null =>
-  fenceIsEstimate ? `~${fence}` : formatFence(fence)
+/** For sentences and `show`. A table cell has only the number, because scripts split rows at spaces. */
+const describeFence = ({ fence, fenceIsEstimate }: Holding): string | null =>
+  fenceIsEstimate && fence !== 0n ? `${fence} (estimate)` : formatFence(fence)
 
 /** No holder ever sees the fencing token of a slot. */
-const fenceOf = (entry: Entry): string | null => (entry.slotOf === undefined ? displayFence(entry) : null)
+const fenceOf = ({ fence, slotOf }: Entry): string | null => (slotOf === undefined ? formatFence(fence) : null)
 
 const durationCell = (ms: number | undefined): string => (ms === undefined ? '-' : formatDuration(ms))
 
@@ -129,7 +130,7 @@ export function formatHoldingDetails(
     ['held for', heldForMs === undefined ? undefined : formatDuration(heldForMs)],
     ['since', heldForMs === undefined ? undefined : fullTime(wall - heldForMs)],
     ['ttl left', remainingMs === undefined ? undefined : formatDuration(remainingMs)],
-    ['fence', (holding && displayFence(holding)) ?? undefined],
+    ['fence', (holding && describeFence(holding)) ?? undefined],
     ['waiting', waiters ? waiters.join(', ') || 'none' : holding ? 'unknown' : undefined],
     ...readers.map((reader): [string, string] => ['reader', describeReader(reader)]),
     ['last run', lastRun],
@@ -168,12 +169,13 @@ export function describeHolding(holding: Holding, wallMs = systemEnvironment().c
   const left = remainingMs === undefined ? null : formatDuration(remainingMs)
   if (state === 'kept') {
     const until = left === null ? '' : `, free in ${left}`
-    return `${name} was released${by} but is still locked (--min-hold or --lock-delay; fence ${fence})${until}`
+    const token = describeFence(holding) ?? fence
+    return `${name} was released${by} but is still locked (--min-hold or --lock-delay; fence ${token})${until}`
   }
   const heldFor = heldForMs === undefined ? '' : ` for ${formatDuration(heldForMs)}`
   const since = heldForMs === undefined ? '' : `, since ${localTime(wallMs - heldForMs, wallMs)}`
   const revoked = state === 'revoked' ? ', revoked' : ''
   const until = left === null ? '' : `, free in ${left}${revoked ? ' at the latest' : ' unless it is renewed'}`
-  const text = displayFence(holding)
+  const text = describeFence(holding)
   return `${name} is held${by}${heldFor}${text === null ? '' : ` (fence ${text})`}${since}${revoked}${until}`
 }

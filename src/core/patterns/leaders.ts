@@ -13,7 +13,7 @@ export interface Leader {
   /** The holder's label, or `''` if the store does not know it. */
   readonly label: string
   readonly fence: bigint
-  /** Set if `fence` may differ from the holder's, because the members of a quorum have different tokens. */
+  /** Set if `fence` may differ from the holder's, because a quorum knows only its members' tokens. */
   readonly fenceIsEstimate?: true
 }
 

@@ -13,7 +13,7 @@ export function inspect(context: QuorumContext, key: Key, call: CallOptions): Pr
   const decide = (replies: Replies<Holding | null>) => {
     if (!replies.isFinal) return undefined
     requireMajority(replies, (holding) => (holding ? 'held' : 'free'))
-    return mergeHoldings(replies.values, context.members)
+    return mergeHoldings(replies.values, context)
   }
   return fanOut(context, context.members.all, context.inspectTimeoutMs, inspectMember, decide, untilMajority)
 }
@@ -50,7 +50,7 @@ export async function* list(
   for (const name of [...names].sort()) {
     const holding = mergeHoldings(
       lists.map((each) => each.get(name) ?? null),
-      context.members,
+      context,
     )
     if (holding) yield holding
   }

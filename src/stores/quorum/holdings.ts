@@ -1,5 +1,6 @@
 /** Merges the members' views of a key, for display only. */
 import type { Holding } from '../../store.js'
+import type { QuorumContext } from './context.js'
 
 /** Grants whose ages differ by less than this count as simultaneous. */
 const SAME_AGE_MS = 100
@@ -10,7 +11,7 @@ const SAME_AGE_MS = 100
  */
 export function mergeHoldings(
   holdings: readonly (Holding | null)[],
-  { all, majority }: { readonly all: readonly unknown[]; readonly majority: number },
+  { members: { all, majority }, isFenced }: QuorumContext,
 ): Holding | null {
   const present = holdings.filter((holding) => holding !== null)
   const free = holdings.length - present.length
@@ -23,10 +24,12 @@ export function mergeHoldings(
   const remainingMs = ends[majority - free - 1]
   const waiters = present.map((each) => each.waiters ?? []).reduce((a, b) => (b.length > a.length ? b : a))
   const { remainingMs: _, waiters: __, ...grant } = decidingGrant(present, majority)
+  // Without fencing, the holder's token is 0 whatever the members have.
+  const isEstimate = isFenced ? present.some(({ fence }) => fence !== grant.fence) : grant.fence !== 0n
   return {
     ...grant,
     state: state ?? 'held',
-    ...(present.some(({ fence }) => fence !== grant.fence) && { fenceIsEstimate: true }),
+    ...(isEstimate && { fenceIsEstimate: true }),
     ...(remainingMs !== undefined && Number.isFinite(remainingMs) && { remainingMs }),
     ...(waiters.length > 0 && { waiters }),
   }

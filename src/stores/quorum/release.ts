@@ -53,7 +53,7 @@ class ReleaseRound extends Round<ReleaseOutcome, ReleaseOutcome> implements Memb
     this.#state = state
     this.#ref = { key: ref.key, owner: ref.owner }
     this.#arbiter = arbiter
-    // A minority may merely have missed an earlier release or a revocation. Only a waiter's claim needs no majority.
+    // One member can still have a lease that the majority has lost. A waiter has a claim at only one member.
     this.#enough = state && !state.isAcquired ? 1 : this.majority
   }
 

@@ -12,7 +12,8 @@ const grant = (fence, heldForMs, label = 'holder') => ({
   label,
   heldForMs,
 })
-const merge = (holdings) => mergeHoldings(holdings, { all: [1, 2, 3], majority: 2 })
+const merge = (holdings, isFenced = true) =>
+  mergeHoldings(holdings, { members: { all: [1, 2, 3], majority: 2 }, isFenced })
 
 for (const [name, holdings, fenceIsEstimate] of [
   ['equal tokens', [grant(5n, 900), grant(5n, 900), grant(5n, 100)], undefined],
@@ -30,10 +31,14 @@ for (const [name, holdings, fenceIsEstimate] of [
   })
 }
 
-test('the CLI marks an estimate', () => {
+test("without fencing, even a token that all members have is not the holder's", () => {
+  assert.equal(merge([grant(5n, 900), grant(5n, 900), grant(5n, 900)], false).fenceIsEstimate, true)
+})
+
+test('the CLI marks an estimate, and keeps the column of `ls` a number', () => {
   const merged = merge([grant(5n, 900), grant(5n, 900), grant(9n, 0)])
-  assert.match(formatHoldingTable([merged]), / ~5 /)
-  assert.match(describeHolding(merged), /fence ~5/)
+  assert.match(formatHoldingTable([merged]), /^k +5 +held/m)
+  assert.match(describeHolding(merged), /fence 5 \(estimate\)/)
   const { fence, fenceIsEstimate } = holdingToJson(merged, 0)
   assert.deepEqual([fence, fenceIsEstimate], ['5', true])
 })
