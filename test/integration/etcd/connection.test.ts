@@ -71,6 +71,17 @@ describe('etcd connections', { concurrency: true }, () => {
     assert.equal(await lease.release(), 'released')
   })
 
+  test('a member that had no leader is asked again while another is silent', async (t) => {
+    const silent = await fixture.proxy(t)
+    silent.hole()
+    const { endpoints, rules, count } = await grpcProxy(t, port, { Status: { error: [14, 'etcdserver: no leader'] } })
+    const acquired = fixture.store(t, { endpoints: [silent.endpoints, endpoints] }).acquire(claimOf('elected'), call())
+    // The first refusals go to the check of the cluster's ID and to the first attempt.
+    await until('the member has refused', async () => count('Status') >= 2)
+    rules.Status = {}
+    assert.equal((await acquired).kind, 'granted')
+  })
+
   test('known faults in renewals and reads are reported up to the release that fixes them', () => {
     const counts = (...versions: string[]) => versions.map((version) => versionFindings(version).length)
     assert.deepEqual(counts('3.4.37', '3.4.38', '3.4.42'), [2, 1, 0])

@@ -170,6 +170,8 @@ export class Client {
 const STAGGER_MS = 150
 /** Backoff between further connection attempts. An unresponsive member may still accept a new connection. */
 const REDIAL = { baseMs: 500, capMs: 1_000 }
+/** While a member is silent, one that refused is asked again after this long. All refuse during an election. */
+const ASK_AGAIN_MS = 250
 
 interface DialOptions {
   /** The members, in the order in which to try them. */
@@ -198,8 +200,9 @@ function dial({ addresses, clock, connect, isClosed }: DialOptions): Promise<Con
       await connection.ready()
     }
     let timer: Timer | undefined
+    const retries = new Map<number, Timer>()
     const settle = () => {
-      timer?.cancel()
+      for (const each of [timer, ...retries.values()]) each?.cancel()
       for (const other of trying) other.end()
       trying.clear()
     }
@@ -208,7 +211,9 @@ function dial({ addresses, clock, connect, isClosed }: DialOptions): Promise<Con
       const at = attempt % addresses.length
       const waitMs = attempt + 1 < addresses.length ? STAGGER_MS : backoff(attempt + 1 - addresses.length, 1, REDIAL)
       timer = clock.timer(waitMs, () => begin(attempt + 1))
-      if (failures.has(at) || loggingIn.get(at)?.isUsable) return
+      if (!failures.has(at) && !loggingIn.get(at)?.isUsable) tryMember(at, () => begin(attempt + 1))
+    }
+    const tryMember = (at: number, onFailure?: () => void) => {
       const connection = connect(addresses[at] as Address)
       trying.add(connection)
       prepare(connection, at).then(
@@ -221,9 +226,14 @@ function dial({ addresses, clock, connect, isClosed }: DialOptions): Promise<Con
           if (!trying.delete(connection)) return
           connection.end()
           failures.set(at, toStoreError(connection.location, error))
-          if (failures.size < addresses.length && !isClosed()) return begin(attempt + 1)
-          settle()
-          reject(unreachableError([...failures.values()]))
+          if (failures.size === addresses.length || isClosed()) {
+            settle()
+            return reject(unreachableError([...failures.values()]))
+          }
+          retries.get(at)?.cancel()
+          const retry = clock.timer(ASK_AGAIN_MS, () => isClosed() || tryMember(at))
+          retries.set(at, retry)
+          onFailure?.()
         },
       )
     }

@@ -1,11 +1,11 @@
 /** Finds a responsive server, without waiting out the handshake timeout of each silent one. */
-import type { Clock, Timer } from '../../../runtime/environment.js'
+import { type Clock, sleep, type Timer } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import type { Connection } from './connection.js'
 import { DisconnectedError } from './errors.js'
 import type { ConnectResponse } from './messages.js'
 
-/** If a server has not started a session after this long, the next one is tried in parallel. */
+/** While a server is silent, another one is tried in parallel after this long, and one that refused is asked again. */
 const STAGGER_MS = 250
 
 export interface DialOptions {
@@ -26,57 +26,109 @@ export interface Dialled {
   readonly sentAt: number
 }
 
+interface Turn {
+  readonly server: Address
+  readonly withinMs: number
+}
+
 /** Starts a session on the first server that responds. Sessions that the others start stay empty and expire. */
 export function startSession({ servers, clock, timeoutMs, open, handshake }: DialOptions): Promise<Dialled> {
   return new Promise((resolve, reject) => {
     const failures = new Map<Address, unknown>()
     const trying = new Set<Connection>()
+    const retries = new Map<Address, Timer>()
     let next = 0
     let timer: Timer | undefined
+    let isSettled = false
+    const settle = () => {
+      isSettled = true
+      for (const each of [timer, ...retries.values()]) each?.cancel()
+      for (const other of trying) other.end('another server responded first')
+    }
     const tryServer = async (server: Address) => {
       const sentAt = clock.now()
-      const connection = open(server)
-      trying.add(connection)
-      const response = await handshake(connection, timeoutMs)
-      if (!trying.delete(connection)) return
-      next = servers.length
-      timer?.cancel()
-      for (const other of trying) other.end('another server responded first')
-      trying.clear()
-      resolve({ server, connection, response, sentAt })
+      try {
+        const connection = open(server)
+        trying.add(connection)
+        const response = await handshake(connection, timeoutMs).finally(() => trying.delete(connection))
+        if (isSettled) return connection.end('another server responded first')
+        settle()
+        resolve({ server, connection, response, sentAt })
+      } catch (error) {
+        if (isSettled) return
+        const isFirstFailure = !failures.has(server)
+        if (failures.set(server, error).size === servers.length) {
+          settle()
+          return reject(unreachableError(failures))
+        }
+        const retry = clock.timer(STAGGER_MS, () => void tryServer(server))
+        retries.set(server, retry)
+        if (isFirstFailure) tryNext()
+      }
     }
     const tryNext = () => {
       timer?.cancel()
       const server = servers[next++]
       if (!server) return
       timer = clock.timer(STAGGER_MS, tryNext)
-      tryServer(server).catch((error) => {
-        tryNext()
-        if (failures.set(server, error).size === servers.length) reject(unreachableError(failures))
-      })
+      void tryServer(server)
     }
     tryNext()
   })
 }
 
 /**
- * Resumes a session. Servers are tried one at a time, because each handshake takes the session away from the previous
- * connection. Each first gets `promptMs`, and those that were merely too slow then get the whole timeout.
+ * Resumes a session. Each handshake takes the session away from the previous connection, so servers are tried one at a
+ * time. Each first gets `promptMs`, and those that were merely too slow then get the whole timeout. Meanwhile, those
+ * that refused are asked again: during an election, the silent server is the old leader and the others will soon serve.
  */
 export async function resumeSession(options: DialOptions, promptMs: number): Promise<Dialled> {
   const { servers, clock, timeoutMs, open, handshake } = options
   const failures = new Map<Address, unknown>()
+  /** The servers that have refused, with the time that each gets next. The one to ask next comes first. */
+  const refusers: Turn[] = []
+
+  function begin({ server, withinMs }: Turn) {
+    const sentAt = clock.now()
+    const connection = open(server)
+    const result = handshake(connection, withinMs).then(
+      (response): Dialled => ({ server, connection, response, sentAt }),
+      (error) => void failures.set(server, error),
+    )
+    return { connection, result, elapsedMs: () => clock.now() - sentAt }
+  }
+  const askAgain = (server: Address, tookMs: number) =>
+    refusers.push({ server, withinMs: Math.min(2 * tookMs + promptMs, timeoutMs) })
+
+  async function awaitSlow(slow: ReturnType<typeof begin>): Promise<Dialled | undefined> {
+    const settled = new AbortController()
+    void slow.result.then(() => settled.abort())
+    while (refusers.length > 0) {
+      await sleep(clock, STAGGER_MS / refusers.length, { signal: settled.signal })
+      if (settled.signal.aborted) break
+      const turn = refusers.shift() as Turn
+      const attempt = begin(turn)
+      const dialled = await attempt.result
+      if (dialled) {
+        slow.connection.end('another server responded first')
+        if (!(await slow.result)) return dialled
+        // Both have responded, and either may have the session now.
+        dialled.connection.end('two servers responded')
+        return begin({ server: turn.server, withinMs: timeoutMs }).result
+      }
+      askAgain(turn.server, attempt.elapsedMs())
+    }
+    return slow.result
+  }
+
   const firstMs = servers.length > 1 ? Math.min(promptMs, timeoutMs) : timeoutMs
   const turns = servers.map((server) => ({ server, withinMs: firstMs }))
   for (const { server, withinMs } of turns) {
-    const sentAt = clock.now()
-    const connection = open(server)
-    try {
-      return { server, connection, response: await handshake(connection, withinMs), sentAt }
-    } catch (error) {
-      failures.set(server, error)
-      if (withinMs < timeoutMs && clock.now() - sentAt >= withinMs) turns.push({ server, withinMs: timeoutMs })
-    }
+    const attempt = begin({ server, withinMs })
+    const dialled = await (withinMs < timeoutMs ? attempt.result : awaitSlow(attempt))
+    if (dialled) return dialled
+    if (attempt.elapsedMs() < withinMs) askAgain(server, attempt.elapsedMs())
+    else if (withinMs < timeoutMs) turns.push({ server, withinMs: timeoutMs })
   }
   throw unreachableError(failures)
 }
