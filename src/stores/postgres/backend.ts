@@ -71,10 +71,11 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
 
 /**
  * Overrides role and database defaults, and makes the session reachable by other holdfast processes. Plans are cached
- * because planning a batch takes about three times as long as executing it.
+ * because planning a batch takes about three times as long as executing it. Only a warning reveals that a commit has
+ * not waited for the standby.
  */
 const sessionSetup = (pid: number): string => `
-  set client_min_messages = error; set ${STATEMENT_TIMEOUT}; set lock_timeout = ${LOCK_WAIT_MS};
+  set client_min_messages = warning; set ${STATEMENT_TIMEOUT}; set lock_timeout = ${LOCK_WAIT_MS};
   set idle_in_transaction_session_timeout = 0;
   set plan_cache_mode = force_generic_plan; set jit = off;
   set default_transaction_isolation = 'read committed'; set default_transaction_read_only = off;

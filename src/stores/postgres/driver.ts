@@ -3,6 +3,7 @@ import { StoreUnsafeError } from '../../errors.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
 import { useTableStore } from '../sql-session/remedies.js'
+import { unconfirmedCommit } from './replication.js'
 
 /** An unconnected `Client` from `pg` 8 or later. */
 export interface PgClientLike {
@@ -67,6 +68,10 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
   client.on('error', (error) => events.ended(error))
   client.on('end', () => events.ended(new Error('the connection was closed')))
   client.on('notification', ({ payload }: { payload?: string }) => events.notified(payload ?? ''))
+  let unconfirmed: Error | null = null
+  client.on('notice', (notice) => {
+    unconfirmed ??= unconfirmedCommit(notice)
+  })
   const socket = client.connection?.stream
   return {
     location: formatLocation(client),
@@ -80,8 +85,12 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
       return client.processID ?? undefined
     },
     connect: async () => client.connect(),
-    query: async ({ text, values, name }) =>
-      toQueryResult(await client.query({ text, rowMode: 'array', ...(values && { values }), ...(name && { name }) })),
+    async query({ text, values, name }) {
+      unconfirmed = null
+      const result = await client.query({ text, rowMode: 'array', ...(values && { values }), ...(name && { name }) })
+      if (unconfirmed) throw unconfirmed
+      return toQueryResult(result)
+    },
     keepProcessAlive: (keepsRunning) => (keepsRunning ? client.ref?.() : client.unref?.()),
     close: () => void Promise.resolve(client.end()).catch(() => {}),
     destroy() {

@@ -16,6 +16,7 @@ export const SQLSTATE = {
   tooManyConnections: '53300',
   notInPrerequisiteState: '55000',
   lockNotAvailable: '55P03',
+  queryCanceled: '57014',
 }
 
 /** Returns the SQLSTATE of a server error, or `null` for a connection or driver error. */

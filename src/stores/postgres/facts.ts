@@ -3,6 +3,7 @@ import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { Executor } from '../sql-session/operations.js'
 import { DISK_SETTINGS, type DurabilityFacts, distributedProduct, MIN_VERSION } from './classify.js'
 import { SQLSTATE, sqlStateOf } from './errors.js'
+import { CAN_AWAIT_STANDBY, HAS_SYNCHRONOUS_STANDBY } from './replication.js'
 
 export interface Facts extends DurabilityFacts {
   readonly pid: number
@@ -15,6 +16,10 @@ export interface Facts extends DurabilityFacts {
   readonly startedMs: number
   /** `null` if no server-wide statistics are available. */
   readonly statsResetMs: number | null
+  /** When the former primary made the last commit that this server replayed, if it has been promoted while running. */
+  readonly replayedMs: number | null
+  readonly hasSynchronousStandby: boolean
+  readonly canAwaitStandby: boolean
   readonly timeMs: number
   readonly named: boolean
 }
@@ -24,6 +29,7 @@ export const STATEMENT_TIMEOUT = 'statement_timeout = 1600'
 
 const TIMELINE = `case when not pg_is_in_recovery()
   then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end`
+const REPLAYED = 'ceil(extract(epoch from pg_last_xact_replay_timestamp()) * 1000)'
 
 /**
  * A crash of any backend drops all locks without changing the postmaster's start time. Crash recovery does reset the
@@ -32,12 +38,13 @@ const TIMELINE = `case when not pg_is_in_recovery()
 const STATISTICS = ['pg_stat_wal', 'pg_stat_bgwriter', 'pg_stat_archiver'] as const
 const resetTimeOf = (view: string): string => `(select floor(extract(epoch from stats_reset) * 1000) from ${view})`
 
-const factsSql = (timeline: string, statsReset: string): string => `json_build_object(
+const factsSql = (timeline: string, statsReset: string, replayed: string): string => `json_build_object(
   'pid', pg_backend_pid(), 'version', current_setting('server_version'),
   'named', current_setting('application_name') <> '', 'standby', pg_is_in_recovery(),
   'database', (select oid::bigint from pg_database where datname = current_database()),
   'system', (select system_identifier::text from pg_control_system()),
-  'timeline', ${timeline}, 'statsResetMs', ${statsReset},
+  'timeline', ${timeline}, 'statsResetMs', ${statsReset}, 'replayedMs', ${replayed},
+  'hasSynchronousStandby', ${HAS_SYNCHRONOUS_STANDBY}, 'canAwaitStandby', ${CAN_AWAIT_STANDBY},
   'startedMs', floor(extract(epoch from pg_postmaster_start_time()) * 1000),
   'timeMs', floor(extract(epoch from clock_timestamp()) * 1000),
   ${DISK_SETTINGS},
@@ -65,10 +72,10 @@ const select = (session: Executor, expression: string): Promise<string> =>
 
 /** @throws StoreUnsafeError if the server is not PostgreSQL 14 or later. */
 export async function readFacts(session: Executor): Promise<Facts> {
-  const read = async (timeline: string, statsReset: string) =>
-    JSON.parse(await select(session, factsSql(timeline, statsReset))) as Facts
+  const read = async (...expressions: Parameters<typeof factsSql>) =>
+    JSON.parse(await select(session, factsSql(...expressions))) as Facts
   try {
-    return await read(TIMELINE, resetTimeOf(STATISTICS[0]))
+    return await read(TIMELINE, resetTimeOf(STATISTICS[0]), REPLAYED)
   } catch (error) {
     if (!isUnavailable(error)) throw error
   }
@@ -83,7 +90,8 @@ export async function readFacts(session: Executor): Promise<Facts> {
   try {
     if (!(Number(await select(session, "current_setting('server_version_num')")) >= MIN_VERSION)) throw unsupported()
     const timeline = await firstAvailable(session, [TIMELINE])
-    return await read(timeline, await firstAvailable(session, STATISTICS.map(resetTimeOf)))
+    const statsReset = await firstAvailable(session, STATISTICS.map(resetTimeOf))
+    return await read(timeline, statsReset, timeline === TIMELINE ? await firstAvailable(session, [REPLAYED]) : 'null')
   } catch (cause) {
     if (stateOf(cause) !== SQLSTATE.insufficientPrivilege)
       throw isUnavailable(cause) ? unsupported(undefined, { cause }) : cause

@@ -25,6 +25,7 @@ import { isServerLimit } from './errors.js'
 import { describeLocked, fenceTable, isLockTimeout, LOCK_WAIT_MS } from './fences.js'
 import type { Settings } from './options.js'
 import { describeSharedSession, isPreparedStatementError, sharedSessionError } from './poolers.js'
+import { AWAIT_STANDBY } from './replication.js'
 import type { PostgresServerInfo } from './server-info.js'
 
 /** A queue ticket: the server's time in milliseconds, truncated to 31 bits. */
@@ -59,10 +60,17 @@ export const BUCKET = `((id >> 1) & ${BUCKETS - 1})::smallint`
  */
 export const TIMELINE_BITS = 36n
 
-/** NOTIFY makes a commit wait for the disk. Notifications need no durability, so their transactions skip the wait. */
-export const ASYNC_COMMIT = "set_config('synchronous_commit', 'off', true)"
+/**
+ * NOTIFY makes a commit wait for the disk. Notifications need no durability, so their transactions skip the wait,
+ * unless an earlier part of the statement has written something: a renewal must still wait for the standby.
+ */
+export const ASYNC_COMMIT = `case when pg_current_xact_id_if_assigned() is null
+  then set_config('synchronous_commit', 'off', true) else '' end`
 
-/** A release must not notify a queue entry that its own statement removes. It comes last, because it can fail. */
+/**
+ * A release must not notify a queue entry that its own statement removes. It comes last, because it can fail, and
+ * because {@link ASYNC_COMMIT} must follow the check.
+ */
 const EXPRESSIONS = {
   leave: { order: 0 },
   check: { order: 1, isRepeatable: true },
@@ -147,12 +155,13 @@ const FLOOR = ['floor', 'bigint'] as const
  * Takes each lock that is free, provided that no other session is queued for it or the caller has a reservation.
  *
  * The same transaction durably raises the token to `max(stored + 1, clock, floor)`. Rows are locked in order, so
- * concurrent batches cannot deadlock.
+ * concurrent batches cannot deadlock. That write waits for a synchronous standby; without it, `awaitStandby` does.
  */
 const acquire = (
   table: string,
   timeline: number,
   isFenced: boolean,
+  awaitStandby: string,
 ): BatchStatement<AcquireRequest, AcquireResult | 'blocked'> => ({
   name: 'acquire',
   columns: [ID, FLOOR, ['hasReservation', 'boolean'], ['wantsHolder', 'boolean']],
@@ -167,7 +176,9 @@ const acquire = (
       then (select application_name from pg_stat_activity where pid = ${HOLDER}::int) end, '')`
     if (!isFenced)
       return `with ${attempts}
-          select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i) from attempts`
+          select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i)
+            || case when bool_or(got) then ${awaitStandby} else '' end
+          from attempts`
     return `with ${attempts}, raised as (
         insert into ${table} as f (bucket, step, fence)
         select bucket, count(*), greatest(${MICROSECONDS} + ${offset}, max(floor) - 1) + count(*)
@@ -202,7 +213,7 @@ const release: BatchStatement<ReleaseRequest, boolean> = {
       from ${requests}
     )
     select string_agg(case when was_held then 'y' else 'n' end || case when awaited then coalesce((
-      select case when ${ASYNC_COMMIT} = 'off'
+      select case when ${ASYNC_COMMIT} is not null
         and pg_notify('holdfast_' || pid, 'turn ' || id || ' ' || objid) is not null then ' notified' end
       from (
         select pid, objid from entries where classid = queueId::oid
@@ -227,16 +238,17 @@ export const MAX_CHECKS = 16_384
 export const OWN_LOCKS = `select ${LOCK_ID} as held from pg_locks
   where locktype = 'advisory' and objsubid = 1 and granted and pid = pg_backend_pid()`
 
-const check: BatchStatement<Lock, boolean> = {
+const check = (awaitStandby: string): BatchStatement<Lock, boolean> => ({
   name: 'check',
   expression: EXPRESSIONS.check,
   maxBatchSize: MAX_CHECKS,
   columns: [ID],
   sql: (requests) => `with mine as materialized (${OWN_LOCKS})
     select string_agg(case when id in (select held from mine) then 'y' else 'n' end, E'\\n' order by i)
+      || ${awaitStandby}
     from ${requests}`,
   decode: (line) => line === 'y',
-}
+})
 
 const raiseFence = (table: string): BatchStatement<FenceRequest, void> => ({
   name: 'raise',
@@ -270,14 +282,16 @@ const fenceRows = (schema: string): FenceRowOperations => ({
 
 /** Creates the operations for a session. An unknown timeline counts as the first. */
 export function lockOperations(
-  { pid, timeline }: PostgresServerInfo,
+  { pid, timeline, canAwaitStandby }: PostgresServerInfo,
   { isFenced, schema, pooler }: Settings,
 ): LockOperations {
   const table = fenceTable(schema)
   const backendPid = pooler ? pid : undefined
+  // The server checks the privilege even if the function is not called.
+  const awaitStandby = canAwaitStandby ? AWAIT_STANDBY : "''"
   const releaseAndNotify = defineOperation(release, backendPid)
   const unlockOnly = defineOperation(unlock, backendPid)
-  const acquireOrBlock = defineOperation(acquire(table, timeline ?? 1, isFenced), backendPid)
+  const acquireOrBlock = defineOperation(acquire(table, timeline ?? 1, isFenced, awaitStandby), backendPid)
   const raise = defineOperation(raiseFence(table))
   const locked = ({ location }: Executor, cause?: unknown) =>
     Promise.reject(new FenceTableLockedError(location, describeLocked(schema), { cause }))
@@ -289,7 +303,7 @@ export function lockOperations(
         (results) => results.map((result) => (result === 'blocked' ? locked(session) : (result as AcquireResult))),
         explain(session),
       ),
-    check: defineOperation(check, backendPid),
+    check: defineOperation(check(awaitStandby), backendPid),
     release: operation({ isExpression: true }, (session, requests) =>
       releaseAndNotify(session, requests).catch((error: unknown) => {
         if (!isServerLimit(error)) throw error

@@ -11,10 +11,12 @@ import { type Facts, readFacts, STATEMENT_TIMEOUT } from './facts.js'
 import { prepareFenceTable } from './fences.js'
 import type { Settings } from './options.js'
 import { claimBackend, describePooler, type Endpoint } from './poolers.js'
+import { CANNOT_AWAIT_STANDBY } from './replication.js'
 
 export interface PostgresServerInfo extends ServerInfo {
   /** The WAL timeline, which increases with each promotion. `null` if the server does not reveal it. */
   readonly timeline: number | null
+  readonly canAwaitStandby: boolean
 }
 
 export const SERVER_TIME: Statement = { text: 'select floor(extract(epoch from clock_timestamp()) * 1000)' }
@@ -33,9 +35,7 @@ export async function inspectServer(
   if (settings.pooler) await session.run({ text: `set ${STATEMENT_TIMEOUT}` })
   const facts = await readFacts(session)
   const refusal = await checkSafety(session, facts, endpoint, settings)
-  const receivedAt = settings.environment.clock.now()
-  const locksLostMs = Math.max(facts.startedMs, facts.statsResetMs ?? 0)
-  const readiness = restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', receivedAt, settings)
+  const readiness = initialGrace(facts, settings)
   const { notDurable, doubt } = classifyDurability(facts)
   return {
     pid: facts.pid,
@@ -46,10 +46,28 @@ export async function inspectServer(
     serverTimeMs: facts.timeMs,
     isDurable: !notDurable && !doubt,
     isNamed: facts.named,
+    canAwaitStandby: facts.canAwaitStandby,
     refusal,
     ...readiness,
     findings: collectFindings(facts, refusal, readiness.readyAt, location, settings),
+    warnings:
+      facts.hasSynchronousStandby && !facts.canAwaitStandby
+        ? [{ code: 'HOLDFAST_UNSUPPORTED_SERVER', message: `${location}: ${CANNOT_AWAIT_STANDBY}` }]
+        : [],
   }
+}
+
+/**
+ * Without a fence table, nothing records when a promotion was first seen. A synchronous standby has replayed every
+ * grant and renewal, however, so the grace period can start at the last replayed commit, by the former primary's clock.
+ */
+function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'readyAt' | 'why'> {
+  const now = settings.environment.clock.now()
+  const locksLostMs = Math.max(facts.startedMs, facts.statsResetMs ?? 0)
+  const replayedMs = !settings.isFenced && (facts.timeline ?? 1) > 1 ? (facts.replayedMs ?? 0) : 0
+  return replayedMs > locksLostMs
+    ? restartGrace(facts.timeMs - replayedMs, 'last heard from its former primary', now, settings)
+    : restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', now, settings)
 }
 
 /** Ensures that the fence table exists, and extends the restart grace period if it shows a recent promotion. */

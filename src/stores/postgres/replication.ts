@@ -1,0 +1,32 @@
+/**
+ * Makes session locks depend on the synchronous standby. Locks are not replicated, so a primary that has been cut off
+ * would go on confirming them after its standby was promoted. Only a commit that writes WAL waits for the standby.
+ */
+import { SQLSTATE } from './errors.js'
+
+export const HAS_SYNCHRONOUS_STANDBY = "current_setting('synchronous_standby_names') <> ''"
+
+/** Every role may call the function unless that has been revoked. PostgreSQL 17 added a parameter. */
+export const CAN_AWAIT_STANDBY = `exists(select from pg_proc where proname = 'pg_logical_emit_message'
+  and proargtypes[2] = 'text'::regtype and has_function_privilege(oid, 'execute'))`
+
+/**
+ * Evaluates to the empty string, and makes the commit wait for the synchronous standby if one is configured at that
+ * moment. A logical decoding message needs no table, so it cannot wait for a lock.
+ */
+export const AWAIT_STANDBY = `case when ${HAS_SYNCHRONOUS_STANDBY}
+  then left(pg_logical_emit_message(true, 'holdfast', ''::text)::text, 0) else '' end`
+
+export const CANNOT_AWAIT_STANDBY =
+  'the role may not call pg_logical_emit_message, so renewals do not wait for the synchronous standby, and a key can ' +
+  'have two holders for as long as a partition lasts. Ask an administrator to grant EXECUTE on that function'
+
+/**
+ * If its wait for the standby is cancelled, a commit succeeds with only a warning. Returns the error that such a notice
+ * stands for. The message is not compared, because the server may translate it.
+ */
+export function unconfirmedCommit(notice: { readonly routine?: string }): Error | null {
+  if (notice.routine !== 'SyncRepWaitForLSN') return null
+  const error = new Error('the wait for the synchronous standby was cancelled, so the commit may not be replicated')
+  return Object.assign(error, { code: SQLSTATE.queryCanceled, severity: 'ERROR' })
+}

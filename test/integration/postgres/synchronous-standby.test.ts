@@ -1,0 +1,134 @@
+/** With a synchronous standby, a primary that cannot reach it confirms no session lock. */
+import assert from 'node:assert/strict'
+import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Store } from '../../../src/index.js'
+import { PostgresFixture, postgresFixture } from '../../support/postgres/fixture.js'
+import { setStandbyNames, WAITING_COMMITS } from '../../support/postgres/synchronous.js'
+import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
+import { call, claimOf, hold } from '../../support/sql-session/scenarios.js'
+import { until } from '../../support/until.js'
+
+const fixture = await postgresFixture()
+const { server } = fixture
+await server.sql('create role weak login; alter role weak set synchronous_commit = off')
+await server.sql('alter role weak set client_min_messages = error; grant create on database postgres to weak')
+const WEAK = { user: 'weak' }
+
+describe('after the standby is promoted', { concurrency: true }, () => {
+  for (const fencing of [{}, { fencing: 'none' }] as const)
+    test(`the old lease ends before the next begins: ${JSON.stringify(fencing)}`, async (t) => {
+      const primary = await postgresServer()
+      t.after(() => primary.end())
+      const standby = await postgresStandby(primary)
+      t.after(() => standby.end())
+      await setStandbyNames(primary, '*')
+      const options = { ...fencing, maxTtlMs: 3_000 }
+      const distant = await new PostgresFixture(primary).proxy(t)
+      distant.delay(30)
+      const old = await new PostgresFixture(primary)
+        .leases(t, { ttlMs: 3_000 }, options, { port: distant.port })
+        .acquire('key')
+      // The standby's own start must not be what delays the next holder.
+      await sleep(4_500)
+      assert.equal(old.held, true, 'renewals succeed while the standby answers')
+
+      await standby.promote()
+      const leases = new PostgresFixture(standby).leases(t, { ttlMs: 3_000 }, { ...options, trustRestart: false })
+      const next = await leases.acquire('key', { waitMs: 20_000 })
+      assert.equal(old.held, false)
+      assert.ok('fencing' in fencing || next.fence > old.fence)
+    })
+})
+
+/** Asserts that the request waits for the standby, and that it fails if the wait is cancelled. */
+async function assertNeedsStandby(t: TestContext, send: () => Promise<unknown>): Promise<void> {
+  t.after(() => setStandbyNames(server, ''))
+  await setStandbyNames(server, 'absent')
+  let result: unknown
+  void send().then(
+    (outcome) => (result = outcome),
+    (error) => (result = error),
+  )
+  await until('it waits or ends', async () => result !== undefined || (await server.sql(WAITING_COMMITS)).length > 0)
+  assert.equal(result, undefined)
+  // A renewal whose shared statement fails is repeated on its own.
+  await until('it ends', async () => {
+    await server.sql(`select pg_cancel_backend(pid) from (${WAITING_COMMITS}) waiting`)
+    return result !== undefined
+  })
+  assert.match(String(result), /wait for the synchronous standby was cancelled/)
+  await setStandbyNames(server, '')
+}
+
+async function queueBehind(store: Store, name: string) {
+  const claim = { ...claimOf(name), queue: true }
+  assert.deepEqual((await store.acquire(claim, call)).kind, 'held')
+  return claim
+}
+
+describe('a standby that is configured after the session opened, for a role that commits asynchronously', () => {
+  test('a renewal needs it, and the lease survives a cancelled wait', async (t) => {
+    const store = fixture.store(t, {}, WEAK)
+    const held = await hold(store, 'renewal')
+    await assertNeedsStandby(t, () => store.renew(held, call))
+    assert.equal((await store.renew(held, call)).kind, 'renewed')
+  })
+
+  test('a renewal needs it in the statement of a release that notifies a waiter', async (t) => {
+    const store = fixture.store(t, {}, WEAK)
+    const [kept, released] = [await hold(store, 'kept'), await hold(store, 'released')]
+    await queueBehind(fixture.store(t), 'released')
+    await assertNeedsStandby(t, () => {
+      store.release(released, call).catch(() => {})
+      return store.renew(kept, call)
+    })
+  })
+
+  test('a repeated grant needs it', async (t) => {
+    const store = fixture.store(t, {}, WEAK)
+    const held = await hold(store, 'repeated')
+    await assertNeedsStandby(t, () => store.acquire({ ...claimOf('repeated'), owner: held.owner }, call))
+  })
+
+  for (const options of [{}, { fencing: 'none' }] as const) {
+    test(`a grant needs it: ${JSON.stringify(options)}`, async (t) => {
+      const store = fixture.store(t, options, WEAK)
+      await hold(store, 'first')
+      await assertNeedsStandby(t, () => store.acquire(claimOf('second'), call))
+      await hold(fixture.store(t), 'second')
+    })
+
+    test(`a handoff needs it: ${JSON.stringify(options)}`, async (t) => {
+      const [holder, store] = [fixture.store(t), fixture.store(t, options, WEAK)]
+      const held = await hold(holder, 'handoff')
+      const claim = await queueBehind(store, 'handoff')
+      await holder.release(held, call)
+      await assertNeedsStandby(t, () => store.acquire(claim, call))
+    })
+  }
+})
+
+test('without a synchronous standby, renewals and grants without a token write nothing', async (t) => {
+  const store = fixture.store(t, { fencing: 'none' })
+  const nextTransaction = () => fixture.number('select pg_snapshot_xmax(pg_current_snapshot())')
+  const before = await nextTransaction()
+  for (let i = 0; i < 20; i++) assert.equal((await store.renew(await hold(store, `quiet ${i}`), call)).kind, 'renewed')
+  // Autovacuum may use a few.
+  assert.ok((await nextTransaction()) - before < 10)
+})
+
+test('a role that may not write the message keeps working, with a warning', async (t) => {
+  await server.sql('create database limited')
+  const config = { ...WEAK, database: 'limited' }
+  await server.sql('revoke execute on function pg_logical_emit_message(boolean, text, text) from public', {
+    database: 'limited',
+  })
+  t.after(() => setStandbyNames(server, ''))
+  await setStandbyNames(server, 'absent')
+  const store = fixture.store(t, { fencing: 'none' }, config)
+  const warnings: string[] = []
+  store.onWarning?.(({ message }) => warnings.push(message))
+  assert.equal((await store.renew(await hold(store, 'limited'), call)).kind, 'renewed')
+  assert.match(warnings.join(), /grant EXECUTE/)
+})
