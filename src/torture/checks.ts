@@ -18,8 +18,10 @@ const describe = ({ worker, fence, isShared }: Hold) =>
   `${workerName(worker)}${isShared ? ' (reader)' : fence === null ? '' : ` (fence ${fence})`}`
 
 export function findAnomalies(history: History): Finding[] {
-  const findWaiver: FindWaiver = (check, from, until) =>
-    history.waivers.findLast((each) => each.checks.includes(check) && each.from <= until && each.until >= from)?.fault
+  const findWaiver: FindWaiver = (check, from, until, endedAt = -Infinity) =>
+    history.waivers
+      .filter(({ checks, overlapsUntil = Infinity }) => checks.includes(check) && endedAt <= overlapsUntil)
+      .findLast((each) => each.from <= until && each.until >= from)?.fault
   const holds = history.holds.toSorted((a, b) => a.from - b.from)
   const valid = holds.filter(({ from, until }) => until > from)
   const byKey = [...new Set(valid.map(({ key }) => key))].map((key) => valid.filter((hold) => hold.key === key))
@@ -51,9 +53,11 @@ function* overlaps(holds: readonly Hold[], findWaiver: FindWaiver): Generator<Fi
   for (const hold of holds) {
     const longest = hold.isShared ? longestExclusive : longestOfAll
     if (longest && longest.until > hold.from) {
-      const ms = (Math.min(longest.until, hold.until) - hold.from).toFixed(1)
+      const endedAt = Math.min(longest.until, hold.until)
+      const ms = (endedAt - hold.from).toFixed(1)
       const message = `${describe(longest)} and ${describe(hold)} both held "${hold.key}" for ${ms} ms`
-      yield { check: 'exclusion', at: hold.from, message, waivedBy: findWaiver('exclusion', longest.from, hold.from) }
+      const waivedBy = findWaiver('exclusion', longest.from, hold.from, endedAt)
+      yield { check: 'exclusion', at: hold.from, message, waivedBy }
     }
     if (hold.until > (longestOfAll?.until ?? -Infinity)) longestOfAll = hold
     if (!hold.isShared && hold.until > (longestExclusive?.until ?? -Infinity)) longestExclusive = hold

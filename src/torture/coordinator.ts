@@ -79,7 +79,7 @@ export class Coordinator {
   /** Starts a worker, or replaces a dead one. */
   async startWorker(index: number): Promise<void> {
     const { deployment, worker, latencyMs, isService } = this.#options
-    const { urls, ttlMs } = deployment
+    const { ttlMs } = deployment
     const [jobPeriodMs, maxBlockedMs] = [this.history.job?.periodMs, this.history.maxBlockedMs ?? undefined]
     await this.workers[index]?.proxy.close()
     this.#assertRunning()
@@ -88,7 +88,7 @@ export class Coordinator {
       program: worker?.program ?? new URL('./worker/main.js', import.meta.url),
       args: worker?.args ?? [],
       config: {
-        urls,
+        urls: deployment.urlsOf?.(index) ?? deployment.urls,
         ttlMs,
         isService,
         jobPeriodMs,
@@ -97,7 +97,7 @@ export class Coordinator {
         label: workerName(index),
       },
       latencyMs: latencyMs?.[index] ?? 0,
-      route: (destination) => deployment.route?.(destination) ?? destination,
+      route: (destination) => deployment.route?.(destination, index) ?? destination,
       onEvent: (source, event) => this.#onEvent(source, event),
       onExit: (source, status) => this.#onExit(source, status),
     })

@@ -1,28 +1,18 @@
 /** Injects and heals each kind of fault. Faults last until their effect is seen, so they also hit on a slow machine. */
 
-import type { Coordinator, Holder, Trap } from './coordinator.js'
 import type { Deployment, Restore, ServerFault, ServerFaultName } from './deployments/deployment.js'
-import { ALL_FAULTS, FAULTS, type FaultName, LASTING_FAULTS } from './names.js'
-import type { Step } from './schedule.js'
+import type { FaultContext } from './fault-context.js'
+import { FAULTS, type FaultName, isReplicationFault, LASTING_FAULTS } from './names.js'
+import { injectReplicationFault, replicationFault } from './partitions/faults.js'
 import { SHORT_BLOCK_TTLS } from './thread.js'
 import { delay, now } from './time.js'
-import type { WorkerProcess } from './worker-process.js'
-
-export interface FaultContext extends Step {
-  readonly coordinator: Coordinator
-  readonly deployment: Deployment
-  readonly holder: Holder
-  readonly waiter: WorkerProcess
-  /** Catches the next other worker that gets the holder's key. */
-  readonly successor: Trap
-  /** Records that the fault starts now, and returns the time. */
-  begin(worker: WorkerProcess | null): number
-}
 
 type Inject = (context: FaultContext) => Promise<void>
 
 /** Every lease expires during a read-only period, so every client has tried to reconnect. */
 const READ_ONLY_TTLS = 1.2
+
+const NO_REPLICAS = 'only with --launch of Sentinel, Cluster, PostgreSQL, MySQL, etcd, ZooKeeper or MongoDB'
 
 /** A store need not make progress during a fault, so reaching this limit only ends the fault. */
 export const limitMs = ({ ttlMs, sessionMs = 0 }: Deployment) => 3 * ttlMs + sessionMs + 3_000
@@ -148,22 +138,32 @@ export function serverFault({ faults }: Deployment, name: FaultName): ServerFaul
   return typeof fault === 'object' ? fault : undefined
 }
 
+/** Returns what a fault needs beforehand, and what it does to the store's promises. */
+export function faultTraits(deployment: Deployment, name: FaultName): Omit<ServerFault, 'inject'> {
+  const { replication, ttlMs } = deployment
+  if (replication && isReplicationFault(name)) return replicationFault(replication, name, ttlMs)
+  return serverFault(deployment, name) ?? {}
+}
+
 export const isLasting = (name: FaultName): boolean => LASTING_FAULTS.some((each) => each === name)
 
-export const defaultFaults = (isService = false): readonly FaultName[] => (isService ? ALL_FAULTS : FAULTS)
+export const defaultFaults = (isService = false): readonly FaultName[] =>
+  isService ? [...FAULTS, ...LASTING_FAULTS] : FAULTS
 
 /** Returns how long after a fault the store may withhold keys, in addition to one TTL. */
 export function graceMs(deployment: Deployment, name: FaultName): number {
   const { ttlMs, sessionMs = 0 } = deployment
   const killsWorker = name.startsWith('kill-') || name === 'minority-down'
-  return Math.max(serverFault(deployment, name)?.graceMs ?? 0, killsWorker ? sessionMs - ttlMs : 0)
+  return Math.max(faultTraits(deployment, name).graceMs ?? 0, killsWorker ? sessionMs - ttlMs : 0)
 }
 
 /** Resolves when the fault has ended, or only its lasting part remains. */
 export async function inject(context: FaultContext): Promise<Restore | undefined> {
   const fault = serverFault(context.deployment, context.fault)
   if (fault && isLasting(context.fault)) return injectLastingFault(fault, context)
-  await (fault ? injectServerFault(fault, context) : CLIENT_FAULTS[context.fault]?.(context))
+  const { replication } = context.deployment
+  if (replication && isReplicationFault(context.fault)) await injectReplicationFault(replication, context)
+  else await (fault ? injectServerFault(fault, context) : CLIENT_FAULTS[context.fault]?.(context))
   return undefined
 }
 
@@ -175,6 +175,7 @@ export function unavailableFaults(
   const reason = (name: FaultName) => {
     if (name in PROCESS_FAULTS) return undefined
     if (deployment.isFile) return 'there is no server'
+    if (isReplicationFault(name)) return deployment.replication ? undefined : NO_REPLICAS
     return name in NETWORK_FAULTS ? undefined : (deployment.faults[name as ServerFaultName] ?? 'only with --launch')
   }
   return Object.fromEntries(faults.map((name) => [name, reason(name)]).filter(([, why]) => typeof why === 'string'))

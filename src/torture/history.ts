@@ -78,6 +78,16 @@ export interface Cycle {
   healedAt: number
   /** When the lasting part was removed, or recovery under it had been checked. */
   lastedUntil?: number
+  /** Set when an isolated primary has been replaced. */
+  partition?: Partition
+}
+
+export interface Partition {
+  /** The workers that reach only the old primary's side, and only the other side. */
+  readonly isolated: number
+  readonly majority: number
+  /** When the harness saw the new primary. */
+  readonly promotedAt: number
 }
 
 export const hitHolder = ({ hold, worker, from }: Cycle): boolean =>
@@ -93,6 +103,8 @@ export interface Waiver {
   readonly checks: readonly CheckName[]
   readonly from: number
   until: number
+  /** An overlap that lasts beyond this time is not waived. */
+  overlapsUntil?: number
 }
 
 /** A call of the service workload that does not wait: on a key that is used only once, or for a slot of the job. */
@@ -161,8 +173,8 @@ export interface Finding extends Anomaly {
   readonly waivedBy: FaultName | undefined
 }
 
-/** Returns the fault that waived `check` at some time between `from` and `until`. */
-export type FindWaiver = (check: CheckName, from: number, until: number) => FaultName | undefined
+/** Returns the fault that waived `check` at some time between `from` and `until`, for an overlap up to `endedAt`. */
+export type FindWaiver = (check: CheckName, from: number, until: number, endedAt?: number) => FaultName | undefined
 
 export class History {
   startedAt = 0

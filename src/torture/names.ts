@@ -37,10 +37,18 @@ export const FAULTS = [
 ] as const
 /** Faults whose effect remains while recovery is checked. Only the service workload has them by default. */
 export const LASTING_FAULTS = ['silence', 'minority-down', 'open-transaction', 'read-only'] as const
-export const ALL_FAULTS = [...FAULTS, ...LASTING_FAULTS] as const
+/** Faults between servers. They run only when they are named, because the servers must be launched behind relays. */
+export const REPLICATION_FAULTS = ['isolate-primary', 'lagging-replica', 'stalled-replica'] as const
+export const ALL_FAULTS = [...FAULTS, ...LASTING_FAULTS, ...REPLICATION_FAULTS] as const
+export const REPLICATION_MODES = ['async', 'sync'] as const
 export const WORKLOAD_CHOICES = [...ALL_WORKLOADS, 'service'] as const
 export const HEARTBEATS = ['event-loop', 'thread'] as const
 
 export type Kind = (typeof KINDS)[number]
 export type Workload = (typeof ALL_WORKLOADS)[number]
 export type FaultName = (typeof ALL_FAULTS)[number]
+export type ReplicationFaultName = (typeof REPLICATION_FAULTS)[number]
+export type ReplicationMode = (typeof REPLICATION_MODES)[number]
+
+export const isReplicationFault = (name: FaultName): name is ReplicationFaultName =>
+  REPLICATION_FAULTS.some((each) => each === name)

@@ -3,7 +3,8 @@
 import { findAnomalies } from './checks.js'
 import { type Cycle, type History, hitHolder, nextGrant, type Write } from './history.js'
 import { jobResult } from './job/checks.js'
-import { ALL_FAULTS, EXTRA_WORKLOADS, type FaultName, WORKLOADS } from './names.js'
+import { ALL_FAULTS, EXTRA_WORKLOADS, type FaultName, type ReplicationMode, WORKLOADS } from './names.js'
+import { partitionsResult } from './partitions/result.js'
 import { readWriteResult } from './read-write.js'
 import { serviceResult } from './service/result.js'
 import { threadResult } from './thread.js'
@@ -19,6 +20,8 @@ export interface Summary extends Result {
   readonly ttlMs: number
   /** The time added to the round trips of each worker. */
   readonly latencyMs: readonly number[] | null
+  /** Set if the servers were launched for faults between them. */
+  readonly replication?: ReplicationMode
   readonly command: string
   readonly skipped: Partial<Record<FaultName, string>>
 }
@@ -103,6 +106,7 @@ export function judge(history: History) {
     violations,
     outsideAssumptions,
     service,
+    ...(cycles.some(({ partition }) => partition) && { partitions: partitionsResult(history) }),
     ...(history.job && { schedule: jobResult(holds, history.job) }),
     ...(history.writerWaitsMs && { readWrite: readWriteResult(holds, history.writerWaitsMs) }),
     ...(history.maxBlockedMs !== null && { thread: threadResult(history) }),

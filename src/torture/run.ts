@@ -4,7 +4,7 @@ import { StoreError } from '../errors.js'
 import { errorMessage } from '../util/error-message.js'
 import { formatDuration } from '../util/format-duration.js'
 import { Coordinator, type CoordinatorOptions, type Holder } from './coordinator.js'
-import { defaultFaults, graceMs, inject, isLasting, serverFault, unavailableFaults } from './faults.js'
+import { defaultFaults, faultTraits, graceMs, inject, isLasting, serverFault, unavailableFaults } from './faults.js'
 import {
   type CheckName,
   type Cycle,
@@ -16,7 +16,7 @@ import {
   workerName,
 } from './history.js'
 import { Job } from './job/job.js'
-import { type FaultName, WORKLOADS, type Workload } from './names.js'
+import { type FaultName, isReplicationFault, WORKLOADS, type Workload } from './names.js'
 import { probeReadWrite } from './read-write.js'
 import { type Step, schedule } from './schedule.js'
 import { Service, type ServiceOptions } from './service/load.js'
@@ -41,7 +41,7 @@ export interface RunOptions extends CoordinatorOptions, ServiceOptions {
 const SETTLE_MS = 150
 const MAX_JITTER_MS = 1_000
 const INSPECT_EVERY_MS = 250
-/** How long a fault waits for the leader's turn before it hits another holder. */
+/** How long a fault waits for the turn of the worker that it aims at, before it hits another holder. */
 const LEADER_TURN_MS = 3_000
 
 /** Returns the history, even of a run that ends early. The caller ends the deployment. */
@@ -102,7 +102,8 @@ class Run {
       this.#options.onCycle?.(step, history)
       await this.#cycle(step)
       if (step.workload === 'read-write') await this.#probeReadWrite()
-      await this.#detectFailover(serverFault(deployment, step.fault) === serverFault(deployment, 'failover'))
+      const isFailover = serverFault(deployment, step.fault) === serverFault(deployment, 'failover')
+      await this.#detectFailover(isFailover || history.cycles.at(-1)?.partition !== undefined)
     }
     await this.#finalChecks()
   }
@@ -135,7 +136,7 @@ class Run {
     const { history, workers } = coordinator
     const { deployment } = this.#options
     const { fault, random } = step
-    const { prepare, waives = [] } = serverFault(deployment, fault) ?? {}
+    const { prepare, waives = [] } = faultTraits(deployment, fault)
     await prepare?.()
     const holder = await this.#catchHolder(step)
     const { hold } = holder
@@ -150,7 +151,8 @@ class Run {
       history.cycles.push({ fault, hold, worker: worker?.index ?? null, from, healedAt: Infinity })
       return from
     }
-    const restore = await inject({ ...step, coordinator, deployment, holder, waiter, successor, begin })
+    const parties = { coordinator, deployment, holder, waiter, successor }
+    const restore = await inject({ ...step, ...parties, waiver, timeoutMs: this.#timeoutMs, begin })
     const cycle = history.cycles.at(-1) as Cycle
     cycle.healedAt = now()
     // The holder must renew its lease under the fault.
@@ -182,10 +184,12 @@ class Run {
   }
 
   /** Keeps a worker in its critical section until a random point of its heartbeat interval. */
-  async #catchHolder({ workload, random }: Step): Promise<Holder> {
+  async #catchHolder({ fault, occurrence, workload, random }: Step): Promise<Holder> {
     await this.#switchTo(workload)
     const anyoneFrom = now() + LEADER_TURN_MS
-    const isWanted = (worker: number) => worker === (this.#service?.leader ?? worker) || now() > anyoneFrom
+    // The workers' URLs can differ, so each worker is isolated in turn.
+    const inTurn = isReplicationFault(fault) ? occurrence % WORKERS : undefined
+    const isWanted = (worker: number) => worker === (this.#service?.leader ?? inTurn ?? worker) || now() > anyoneFrom
     const isShared = workload === 'read-write' && random.chance(0.5)
     const matches = (hold: Hold) => hold.workload === workload && !!hold.isShared === isShared && isWanted(hold.worker)
     // The run that showed the last recovery saves waiting for another planned time.

@@ -20,6 +20,9 @@ const WEIGHTS: Partial<Record<FaultName, number>> = {
   'clock-step': 1,
   'minority-down': 1,
   'read-only': 1,
+  'isolate-primary': 1,
+  'lagging-replica': 1,
+  'stalled-replica': 1,
 }
 const DEFAULT_WEIGHT = 5
 

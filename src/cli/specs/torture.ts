@@ -5,6 +5,8 @@ import {
   HEARTBEATS,
   KINDS,
   LASTING_FAULTS,
+  REPLICATION_FAULTS,
+  REPLICATION_MODES,
   WORKLOAD_CHOICES,
   WORKLOADS,
 } from '../../torture/names.js'
@@ -40,6 +42,12 @@ export const TORTURE: CommandSpec = {
       help: `inject only some of: ${ALL_FAULTS.join(', ')}; or none, with the service workload`,
     },
     {
+      name: 'replication',
+      value: 'MODE',
+      choice: REPLICATION_MODES,
+      help: 'whether a Redis or SQL primary waits for a replica in faults between servers: async (default) or sync',
+    },
+    {
       name: 'workloads',
       value: 'LIST',
       choice: ALL_WORKLOADS,
@@ -61,7 +69,7 @@ export const TORTURE: CommandSpec = {
     {
       name: 'ttl',
       value: 'DURATION',
-      help: 'TTL of the leases (default: 1s to 2s with --launch, 3s with --store, more with --latency; service: 10s)',
+      help: 'TTL of the leases (default: 1s to 2s with --launch, 3s with --store, 5s for faults between servers, more with --latency; service: 10s)',
     },
     { name: 'label', value: 'TEXT', help: 'name of this run in the output' },
     { name: 'report', value: 'FILE', choice: 'file', help: 'write an HTML report with a timeline' },
@@ -73,12 +81,15 @@ export const TORTURE: CommandSpec = {
       'for overlapping leases, fencing tokens out of order, lost updates, progress and leftovers.',
     'The service workload adds a leader, a job every second and 50 short leases a second. From one TTL plus 5s after ' +
       `each fault, that work must get done. Other workloads get ${LASTING_FAULTS.join(', ')} only with --faults.`,
+    `The faults between servers are ${REPLICATION_FAULTS.join(', ')}. They run only if --faults names them, and ` +
+      'need --launch, Linux, and a kind that has replicas.',
     'With --store, the workers use a random namespace, and faults affect only them and their connections.',
   ],
   examples: [
     ['holdfast torture --launch sqlite --duration 10s', 'needs no server'],
     ['holdfast torture --launch redlock --report redlock.html', 'test a quorum of five Redis servers'],
     ['holdfast torture --launch etcd --workload service --latency 60ms', 'check that work gets done'],
+    ['holdfast torture --launch postgres --faults isolate-primary --replication sync', 'cut off the primary'],
     ['holdfast torture --store redis://localhost --cycles 20', 'test your own server without restarting it'],
   ],
 }

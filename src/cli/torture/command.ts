@@ -77,6 +77,7 @@ async function execute(options: Options, progress: Progress, signal: AbortSignal
     seed,
     ttlMs: deployment.ttlMs,
     latencyMs: options.latencyMs ?? null,
+    ...(options.replication && { replication: options.replication }),
     command: repeatCommand(options, history.cycles.length),
     ...judge(history),
     skipped: options.faults ? {} : unavailable,
@@ -84,12 +85,16 @@ async function execute(options: Options, progress: Progress, signal: AbortSignal
   return { summary, history }
 }
 
-async function prepare({ source, ttlMs }: Options): Promise<{ deployment: Deployment; version: string | null }> {
+async function prepare({
+  source,
+  ttlMs,
+  replication,
+}: Options): Promise<{ deployment: Deployment; version: string | null }> {
   if (typeof source !== 'string') {
     const deployment = existingDeployment(source.members, ttlMs)
     return { deployment, version: await probeVersion(deployment) }
   }
-  const deployment = await launchDeployment(source, ttlMs).catch((cause) => {
+  const deployment = await launchDeployment(source, ttlMs, undefined, replication).catch((cause) => {
     throw new CliError(`could not launch ${source}: ${errorMessage(cause)}`, { exitCode: EXIT.unavailable, cause })
   })
   // Servers that have only just started on a busy machine may miss a timeout. The workers retry.
@@ -105,6 +110,7 @@ function repeatCommand(options: Options, cycles: number): string {
     ...['--seed', `${seed}`],
     ...(ttlMs ? ['--ttl', formatExactDuration(ttlMs)] : []),
     ...(faults ? ['--faults', faults.join() || 'none'] : []),
+    ...(options.replication ? ['--replication', options.replication] : []),
     ...(workloads ? ['--workloads', workloads.join()] : []),
     ...(isService ? ['--workload', 'service'] : []),
     ...(hasThread ? ['--heartbeat', 'thread'] : []),

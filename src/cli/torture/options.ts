@@ -3,7 +3,18 @@ import { formatExactDuration, parseDuration } from '../../connect/duration.js'
 import { DEFAULTS } from '../../core/options.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { WORKERS } from '../../torture/history.js'
-import { ALL_FAULTS, type FaultName, HEARTBEATS, KINDS, WORKLOAD_CHOICES } from '../../torture/names.js'
+import {
+  ALL_FAULTS,
+  type FaultName,
+  HEARTBEATS,
+  isReplicationFault,
+  KINDS,
+  type Kind,
+  REPLICATION_FAULTS,
+  REPLICATION_MODES,
+  type ReplicationMode,
+  WORKLOAD_CHOICES,
+} from '../../torture/names.js'
 import { usageError } from '../exit.js'
 import { getOption, has, type Parsed } from '../parser/args.js'
 import { isFile, resolveTarget, type Target } from '../stores/target.js'
@@ -14,6 +25,10 @@ const MAX_LATENCY_MS = 500
 /** A call takes several round trips, and times out after a fraction of the TTL. */
 const TTL_IN_ROUND_TRIPS = { min: 20, default: 50 }
 const MIN_DEFAULT_TTL_WITH_LATENCY_MS = 3_000
+
+/** A shorter lease would end before the launched servers have replaced a primary, whatever the store did. */
+const REPLICATION_TTL_MS = 5_000
+const CONSENSUS_KINDS: readonly Kind[] = ['etcd', 'zookeeper', 'mongodb']
 
 export type Options = ReturnType<typeof parseOptions>
 
@@ -39,11 +54,14 @@ export function parseOptions(parsed: Parsed) {
   const latencyMs = read('latency', parseLatency)
   if (latencyMs && (typeof source === 'string' ? source === 'sqlite' : isFile(source)))
     throw usageError('--latency needs a network store, but SQLite is a local file')
+  const replication = chooseReplication(read('replication', oneOf(REPLICATION_MODES)), source, faults ?? [])
+  const ttlMs = chooseTtl(read('ttl', parseDuration), Math.max(...(latencyMs ?? [0])), isService)
   return {
     source,
+    replication,
     cycles,
     durationMs,
-    ttlMs: chooseTtl(read('ttl', parseDuration), Math.max(...(latencyMs ?? [0])), isService),
+    ttlMs: ttlMs ?? (replication && REPLICATION_TTL_MS),
     latencyMs,
     seed: read('seed', wholeNumber(0)) ?? Math.floor(systemEnvironment().random.next() * 1_000_000),
     faults,
@@ -54,6 +72,20 @@ export function parseOptions(parsed: Parsed) {
     report: getOption(parsed, 'report'),
     json: has(parsed, 'json'),
   }
+}
+
+/** Returns `undefined` if no fault needs relays between the servers. */
+function chooseReplication(
+  given: ReplicationMode | undefined,
+  source: Kind | Target,
+  faults: readonly FaultName[],
+): ReplicationMode | undefined {
+  const isNeeded = faults.some(isReplicationFault)
+  if (given && !isNeeded) throw usageError(`--replication needs --faults with one of ${REPLICATION_FAULTS.join(', ')}`)
+  if (!isNeeded || typeof source !== 'string') return undefined
+  if (!CONSENSUS_KINDS.includes(source)) return given ?? 'async'
+  if (given === 'async') throw usageError(`the ${source} store always waits for a majority; remove --replication async`)
+  return 'sync'
 }
 
 /** Returns `undefined` for the deployment's default. */

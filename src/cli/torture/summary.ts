@@ -20,11 +20,13 @@ export function describeVerdict({ verdict, reason, violations, outsideAssumption
   return `${found} ${service && cycles === 0 ? 'without faults' : `in ${plural(cycles, 'fault')}`}${waived}`
 }
 
-export function describeRun({ label, store, version, ttlMs, latencyMs, durationMs, seed }: Summary): string {
+export function describeRun(summary: Summary): string {
+  const { label, store, version, replication, ttlMs, latencyMs, durationMs, seed } = summary
   const subject = `${label ? `${label}: ` : ''}${store}${version ? ` (${version})` : ''}`
   const added = new Set(latencyMs).size === 1 ? latencyMs?.slice(0, 1) : latencyMs
   const latency = added ? `, latency ${added.join('/')} ms` : ''
-  return `${subject}, TTL ${formatDuration(ttlMs)}${latency}, seed ${seed}, ran for ${formatDuration(durationMs)}`
+  const mode = replication ? `, ${replication} replication` : ''
+  return `${subject}${mode}, TTL ${formatDuration(ttlMs)}${latency}, seed ${seed}, ran for ${formatDuration(durationMs)}`
 }
 
 /** What the reader must know to interpret the verdict. */
@@ -49,8 +51,28 @@ export const faultRows = ({ faults }: Summary): string[][] =>
     ...(failoverMs ? [failoverMs.median, failoverMs.max].map(formatDuration) : ['-', '-']),
   ])
 
-function featureNotes({ schedule, readWrite, thread }: Summary): string[] {
+function describePartitions(partitions: NonNullable<Summary['partitions']>): string {
+  const longest = (name: 'overlapMs' | 'oldLeaseMs' | 'newPrimaryMs' | 'newHolderMs') =>
+    Math.max(...partitions.map((each) => each[name] ?? Infinity))
+  const [overlapMs, newHolderMs] = [longest('overlapMs'), longest('newHolderMs')]
+  const outlasted = partitions.some(({ keptLease }) => keptLease)
   return [
+    overlapMs > 0
+      ? `Isolated primary: a key had two holders for up to ${formatDuration(overlapMs)}.`
+      : 'Isolated primary: no key had two holders.',
+    outlasted
+      ? 'The isolated holder kept its lease until the test ended it.'
+      : `The isolated holder's lease ended within ${formatDuration(longest('oldLeaseMs'))} of the cut.`,
+    `There was a new primary within ${formatDuration(longest('newPrimaryMs'))},`,
+    newHolderMs === Infinity
+      ? 'but it did not always grant a lease.'
+      : `and a new holder within ${formatDuration(newHolderMs)}.`,
+  ].join(' ')
+}
+
+function featureNotes({ partitions, schedule, readWrite, thread }: Summary): string[] {
+  return [
+    partitions && describePartitions(partitions),
     schedule &&
       `Schedule: ${schedule.started} of ${plural(schedule.planned, 'planned time')} started, ` +
         `${schedule.late} of them late; ` +

@@ -1,12 +1,14 @@
 /** etcd and ZooKeeper, with three members each. A majority always keeps its data, so no check is waived. */
 import { join } from 'node:path'
 import { type EtcdMember, etcdMembers } from '../servers/etcd.js'
+import type { Peer } from '../servers/network.js'
 import { remove, temporaryDirectory } from '../servers/process.js'
 import { zookeeperEnsemble } from '../servers/zookeeper-ensemble.js'
 import { delay, until } from '../time.js'
 import { type Deployment, hostList, maxTtl, NO_ADDRESS, NO_TABLE, type ServerFault } from './deployment.js'
+import type { Relayed, Replication } from './replication.js'
 
-interface Member {
+interface Member extends Peer {
   kill(): Promise<void>
 }
 
@@ -17,19 +19,49 @@ interface Group<M extends Member> {
   isLeader(member: M): Promise<boolean>
   /** Resolves when the member serves requests. */
   start(member: M): Promise<void>
+  /** The same, for a member that is running. */
+  joined(member: M): Promise<void>
   startEmpty(member: M, leader: M): Promise<void>
 }
 
-export function consensusFaults<M extends Member>(group: Group<M>): Deployment['faults'] {
-  const { members, graceMs, isLeader, start, startEmpty } = group
-  const leader = async () => {
-    let index = -1
-    await until('the servers have a leader', async () => {
-      index = (await Promise.all(members.map((member) => isLeader(member).catch(() => false)))).indexOf(true)
-      return index !== -1
-    })
-    return members[index] as M
+async function leaderOf<M extends Member>({ members, isLeader }: Pick<Group<M>, 'members' | 'isLeader'>): Promise<M> {
+  let leaders: M[] = []
+  await until('the servers have one leader', async () => {
+    const leads = await Promise.all(members.map((member) => isLeader(member).catch(() => false)))
+    leaders = members.filter((_, index) => leads[index])
+    return leaders.length === 1
+  })
+  return leaders[0] as M
+}
+
+export const consensusFaults = <M extends Member>(
+  group: Group<M>,
+  relayed: Relayed | undefined,
+): Pick<Deployment, 'faults' | 'replication'> => ({
+  faults: serverFaults(group),
+  replication: relayed && replicationOf(group, relayed),
+})
+
+function replicationOf<M extends Member>(group: Group<M>, { network }: Relayed): Replication {
+  const { members, graceMs, joined } = group
+  const others = (leader: M) => members.filter((member) => member !== leader)
+  return {
+    network,
+    acknowledgements: 1,
+    waives: [],
+    graceMs,
+    prepare: () => Promise.all(members.map(joined)),
+    groups: () => leaderOf(group).then((primary) => [{ primary, replicas: others(primary) }]),
+    async isolate() {
+      const leader = await leaderOf(group)
+      return { minority: [leader], replace: () => leaderOf({ ...group, members: others(leader) }) }
+    },
   }
+}
+
+function serverFaults<M extends Member>(group: Group<M>): Deployment['faults'] {
+  const { members, graceMs, start, startEmpty } = group
+  const leader = () => leaderOf(group)
   const killLeader = (restore: (old: M) => Promise<void>): ServerFault => ({
     graceMs,
     async inject() {
@@ -65,38 +97,42 @@ export function consensusFaults<M extends Member>(group: Group<M>): Deployment['
   }
 }
 
-export async function launchEtcd(ttlMs: number): Promise<Deployment> {
+export async function launchEtcd(ttlMs: number, relayed?: Relayed): Promise<Deployment> {
   const home = temporaryDirectory('etcd')
   // The strict check would refuse to replace a member within five seconds of a restart.
-  const members = await etcdMembers(home, 3, ['--strict-reconfig-check=false'])
-  const start = async (member: EtcdMember, ...args: string[]) => {
-    await member.start(...args)
+  const members = await etcdMembers(home, 3, ['--strict-reconfig-check=false'], undefined, relayed?.network)
+  const joined = async (member: EtcdMember) => {
     const canRead = async () => 'header' in (await member.post('kv/range', { key: btoa('ready') }))
     await until('etcd serves requests', async () => member.exited || canRead())
     if (member.exited) throw new Error(`etcd ended: ${member.log}`)
   }
+  const start = (member: EtcdMember, ...args: string[]) => member.start(...args).then(() => joined(member))
   await Promise.all(members.map((member) => start(member)))
   return {
     urls: [`etcd://${hostList(members)}`],
     ttlMs,
-    faults: consensusFaults({
-      members,
-      graceMs: ttlMs,
-      start: (member) => start(member),
-      async isLeader(member) {
-        const { leader, header } = await member.post('maintenance/status', {})
-        return leader === (header as { member_id: string }).member_id
+    ...consensusFaults(
+      {
+        members,
+        joined,
+        graceMs: ttlMs,
+        start: (member) => start(member),
+        async isLeader(member) {
+          const { leader, header } = await member.post('maintenance/status', {})
+          return leader === (header as { member_id: string }).member_id
+        },
+        async startEmpty(member, leader) {
+          await replaceEtcdMember(
+            member,
+            leader,
+            members.filter((each) => each !== member),
+          )
+          remove(member.data)
+          await start(member, '--initial-cluster-state=existing')
+        },
       },
-      async startEmpty(member, leader) {
-        await replaceEtcdMember(
-          member,
-          leader,
-          members.filter((each) => each !== member),
-        )
-        remove(member.data)
-        await start(member, '--initial-cluster-state=existing')
-      },
-    }),
+      relayed,
+    ),
     end: () => Promise.all(members.map((member) => member.kill())).then(() => remove(home)),
   }
 }
@@ -116,24 +152,28 @@ async function replaceEtcdMember({ peerUrl }: EtcdMember, leader: EtcdMember, ot
   })
 }
 
-export async function launchZookeeper(ttlMs: number): Promise<Deployment> {
+export async function launchZookeeper(ttlMs: number, relayed?: Relayed): Promise<Deployment> {
   const sessionMs = Math.ceil(1.5 * ttlMs)
   const settings = [`maxSessionTimeout=${Math.max(sessionMs, 1_000)}`, 'initLimit=80', 'syncLimit=20']
-  const ensemble = await zookeeperEnsemble({ tickMs: 250, settings })
+  const ensemble = await zookeeperEnsemble({ tickMs: 250, settings }, { network: relayed?.network })
   return {
     urls: [`zookeeper://${ensemble.servers}?${maxTtl(sessionMs)}`],
     ttlMs,
     sessionMs,
-    faults: consensusFaults({
-      members: ensemble.members,
-      graceMs: sessionMs,
-      isLeader: async (member) => (await member.mode()) === 'leader',
-      start: (member) => member.start(),
-      startEmpty(member) {
-        remove(join(member.home, 'data'))
-        return member.start()
+    ...consensusFaults(
+      {
+        members: ensemble.members,
+        graceMs: sessionMs,
+        isLeader: async (member) => (await member.mode()) === 'leader',
+        start: (member) => member.start(),
+        joined: (member) => until('the member serves requests', async () => (await member.mode()) !== 'none'),
+        startEmpty(member) {
+          remove(join(member.home, 'data'))
+          return member.start()
+        },
       },
-    }),
+      relayed,
+    ),
     end: () => ensemble.end(),
   }
 }

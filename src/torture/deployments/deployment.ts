@@ -4,6 +4,7 @@ import type { Key } from '../../store.js'
 import type { CheckName } from '../history.js'
 import type { FaultName } from '../names.js'
 import { delay } from '../time.js'
+import type { Replication } from './replication.js'
 
 export type ServerFaultName = Extract<
   FaultName,
@@ -19,7 +20,7 @@ export interface ServerFault {
   /** How long the store may withhold keys after this fault, to protect earlier holders. */
   readonly graceMs?: number
   /** Does slow work before a holder is chosen. */
-  readonly prepare?: () => Promise<void>
+  readonly prepare?: () => Promise<unknown>
   /**
    * Resolves when the servers can serve `key` again. May return a function that restores the rest. The `restart` fault
    * leaves the servers down for `downMs`, and `read-only` redirects new connections at once and for that long.
@@ -31,6 +32,8 @@ export interface ServerFault {
 export interface Deployment {
   /** One store URL, or those of a quorum. They may contain passwords. */
   readonly urls: readonly string[]
+  /** Gives a worker other URLs for the same store. */
+  urlsOf?(worker: number): readonly string[]
   readonly ttlMs: number
   /** How long a dead client's session lasts, if that does not depend on the TTL. */
   readonly sessionMs?: number
@@ -38,7 +41,9 @@ export interface Deployment {
   /** A string explains why the fault is unavailable. */
   readonly faults: Partial<Record<ServerFaultName, ServerFault | string>>
   /** Redirects new connections, like a virtual IP address after a failover. */
-  route?(destination: Destination): Destination
+  route?(destination: Destination, worker: number): Destination
+  /** Set if the servers were launched for faults between them. */
+  readonly replication?: Replication | undefined
   /** For servers that can fail over by themselves: returns a value that changes when they do. */
   epoch?(): Promise<string>
   end(): Promise<unknown>

@@ -8,7 +8,7 @@ import { faketimeClock } from '../servers/clock.js'
 import { remove } from '../servers/process.js'
 import { DURABLE_ARGS, findRedis, type RedisServer, redisServer, type StartOptions } from '../servers/redis.js'
 import { redisCluster } from '../servers/redis-cluster.js'
-import { MASTER, sentinelSet } from '../servers/redis-sentinel.js'
+import { MASTER, type Sentinel, sentinelSet } from '../servers/redis-sentinel.js'
 import { delay, until } from '../time.js'
 import {
   clockStep,
@@ -23,12 +23,26 @@ import {
   readOnlyPeriod,
   type ServerFault,
 } from './deployment.js'
+import type { Relayed, Replication } from './replication.js'
 
 /** Long enough that a restart or a busy machine rarely causes a failover. */
 const DOWN_AFTER_MS = 2_500
 const APPEND_ONLY = ['--appendonly', 'yes']
 /** Replication is asynchronous, so a failover can lose leases and records. */
 const FAILOVER_WAIVES = ['exclusion', 'once'] as const
+
+/** With these, a master grants nothing that no replica has. It needs two replicas, so that its successor has one. */
+const SYNCHRONOUS = { args: ['--min-replicas-to-write', '1'], parameters: '&wait-replicas=1' }
+/** How long a store goes on using a master after the sentinels, or the other masters, have last confirmed it. */
+const TRUST_MS = 1_000
+
+const settingsFor = (relayed: Relayed | undefined) =>
+  relayed?.isSynchronous ? SYNCHRONOUS : { args: [], parameters: '' }
+
+function promisesOf({ network, isSynchronous }: Relayed, ttlMs: number) {
+  const limits = isSynchronous ? { waives: [] } : { waives: FAILOVER_WAIVES, overlapMs: TRUST_MS + ttlMs }
+  return { ...limits, network, acknowledgements: isSynchronous ? 1 : 0, graceMs: gracePeriodMs(ttlMs) }
+}
 
 interface Topology {
   readonly servers: readonly RedisServer[]
@@ -118,15 +132,39 @@ export async function launchRedis(
   }
 }
 
-export async function launchSentinel(ttlMs: number, clockFor = faketimeClock): Promise<Deployment> {
-  const group = await sentinelSet({ downAfterMs: DOWN_AFTER_MS, args: APPEND_ONLY, clock: () => clockFor(findRedis()) })
+export async function launchSentinel(ttlMs: number, clockFor = faketimeClock, relayed?: Relayed): Promise<Deployment> {
+  const { args, parameters } = settingsFor(relayed)
+  const group = await sentinelSet({
+    downAfterMs: DOWN_AFTER_MS,
+    args: [...APPEND_ONLY, ...args],
+    clock: () => clockFor(findRedis()),
+    network: relayed?.network,
+  })
   const { servers, sentinels } = group
   // The launcher polls faster, which would waste CPU time in a long run.
   for (const sentinel of sentinels) await sentinel.send('SENTINEL', 'DEBUG', 'info-period', 1_000)
   const settle = () => group.waitUntilSettled()
   const choose = async () => [await group.master()]
+  const urls = (listed: readonly Sentinel[]) => [
+    `redis+sentinel://${hostList(listed)}/${MASTER}?${maxTtl(ttlMs)}${parameters}`,
+  ]
+  const replication: Replication | undefined = relayed && {
+    ...promisesOf(relayed, ttlMs),
+    prepare: settle,
+    async groups() {
+      const primary = await group.master()
+      return [{ primary, replicas: servers.filter((server) => server !== primary) }]
+    },
+    async isolate(_key, worker) {
+      const master = await group.master()
+      return { minority: [master, sentinels[worker] as Sentinel], replace: () => group.replaced(master) }
+    },
+  }
   return {
-    urls: [`redis+sentinel://${hostList(sentinels)}/${MASTER}?${maxTtl(ttlMs)}`],
+    urls: urls(sentinels),
+    // Each worker has a nearest sentinel, and the first lists no other.
+    urlsOf: (worker) => urls(relayed && worker === 0 ? sentinels.slice(0, 1) : sentinels),
+    replication,
     ttlMs,
     faults: {
       ...commonFaults(ttlMs, { servers, choose, start: { args: group.masterArgs }, settle }),
@@ -143,8 +181,10 @@ export async function launchSentinel(ttlMs: number, clockFor = faketimeClock): P
         prepare: settle,
         async inject() {
           const master = await group.master()
-          await Promise.all([sentinels[0]?.kill(), servers.find((server) => server !== master)?.kill()])
-          return async () => sentinels[0]?.start().then(settle)
+          // A worker may depend on the first sentinel alone.
+          const sentinel = sentinels[relayed ? 1 : 0]
+          await Promise.all([sentinel?.kill(), servers.find((server) => server !== master)?.kill()])
+          return async () => sentinel?.start().then(settle)
         },
       },
     },
@@ -153,11 +193,14 @@ export async function launchSentinel(ttlMs: number, clockFor = faketimeClock): P
   }
 }
 
-export async function launchCluster(ttlMs: number, clockFor = faketimeClock): Promise<Deployment> {
+export async function launchCluster(ttlMs: number, clockFor = faketimeClock, relayed?: Relayed): Promise<Deployment> {
+  const { args, parameters } = settingsFor(relayed)
   const cluster = await redisCluster({
     nodeTimeoutMs: DOWN_AFTER_MS,
-    args: APPEND_ONLY,
+    replicas: relayed?.isSynchronous ? 2 : 1,
+    args: [...APPEND_ONLY, ...args],
     clock: () => clockFor(findRedis()),
+    network: relayed?.network,
   })
   const { servers } = cluster
   const slotOf = (key: Key) => BUCKET_SLOTS[bucketOf(key)] ?? 0
@@ -171,8 +214,21 @@ export async function launchCluster(ttlMs: number, clockFor = faketimeClock): Pr
       return () => old.start().then(settle)
     },
   }
+  const replication: Replication | undefined = relayed && {
+    ...promisesOf(relayed, ttlMs),
+    prepare: settle,
+    async groups() {
+      const all = servers.map(async (primary) => ({ primary, replicas: await cluster.replicasOf(primary) }))
+      return (await Promise.all(all)).filter(({ replicas }) => replicas.length > 0)
+    },
+    async isolate(key) {
+      const master = await cluster.masterOf(slotOf(key))
+      return { minority: [master], replace: () => cluster.replaced(slotOf(key), master) }
+    },
+  }
   return {
-    urls: [`redis+cluster://${hostList(servers)}?${maxTtl(ttlMs)}`],
+    urls: [`redis+cluster://${hostList(servers)}?${maxTtl(ttlMs)}${parameters}`],
+    replication,
     ttlMs,
     faults: {
       ...commonFaults(ttlMs, { servers, choose: async (key) => [await cluster.masterOf(slotOf(key))], settle }),

@@ -19,17 +19,22 @@ import {
   readOnlyPeriod,
   type ServerFault,
 } from './deployment.js'
+import type { Relayed } from './replication.js'
+import { type Promises, type SqlPair, sqlReplication } from './sql-replication.js'
 
 type Locks = 'session' | 'table'
 
 interface Engine<Server> {
   createClock(): SteppedClock | undefined
   readonly failoverWaives: readonly CheckName[]
+  /** What holds if the primary is isolated. */
+  readonly promises: Promises
   create(port: number): Server
   url(server: Server): string
   crash(server: Server): Promise<void>
-  /** Starts `replica` and waits until it has caught up. `reset` gives a server an empty data directory. */
-  replicate(replica: Server, primary: Server, reset: (server: Server) => Promise<unknown>): Promise<void>
+  /** Starts `replica`, which follows `port`, and lets it catch up. `reset` gives a server an empty data directory. */
+  replicate(replica: Server, primary: Server, port: number, reset: (server: Server) => Promise<unknown>): Promise<void>
+  readonly setSynchronous: SqlPair<Server>['setSynchronous']
   promote(replica: Server): Promise<unknown>
   /** Makes a replica refuse the workers' writes, if it does not already. */
   forbidWrites?(replica: Server): Promise<unknown>
@@ -40,35 +45,56 @@ interface Engine<Server> {
 /** The text whose hash identifies a row. The workers' keys are ASCII and contain no quotes. */
 const rowName = ({ namespace, name }: Key): string => `${namespace.length}:${namespace}${name}`
 
-export function launchPostgres(ttlMs: number, locks: Locks, clockFor = faketimeClock): Promise<Deployment> {
+/** Without a synchronous standby, an isolated primary goes on granting. */
+const SPLIT_BRAIN = ['exclusion', 'fences', 'once'] as const
+
+export function launchPostgres(
+  ttlMs: number,
+  locks: Locks,
+  clockFor = faketimeClock,
+  relayed?: Relayed,
+): Promise<Deployment> {
   const bin = findPostgres()
-  return launchSql<PostgresServer>(ttlMs, locks, {
+  return launchSql<PostgresServer>(ttlMs, locks, relayed, {
     createClock: () => clockFor(join(bin, 'postgres')),
     // The session store detects a promotion and observes its grace period.
     failoverWaives: locks === 'session' ? ['once'] : ['exclusion', 'once'],
+    promises: { waives: relayed?.isSynchronous ? [] : SPLIT_BRAIN, hasHigherTokens: true },
     create: (port) => new PostgresServer(bin, port, ['shared_buffers=16MB', 'dynamic_shared_memory_type=mmap']),
     url: (server) => `${server.url()}?sslmode=disable&`,
     crash: (server) => server.stopNow(),
-    replicate: (replica, primary) => replica.follow(primary).then(() => replica.start()),
+    replicate: (replica, _primary, port) => replica.follow({ port }).then(() => replica.start()),
+    async setSynchronous(primary, isOn) {
+      await primary.sql(`alter system set synchronous_standby_names = '${isOn ? '*' : ''}'`)
+      await primary.sql('select pg_reload_conf()')
+      const isSet = async () => (await primary.sql('select sync_state from pg_stat_replication')).includes('sync')
+      if (isOn) await until('the standby is synchronous', isSet)
+    },
     promote: (replica) => replica.promote(),
     deleteLease: (key) => `DELETE FROM holdfast.leases WHERE id = sha256('${rowName(key)}')`,
   })
 }
 
-export function launchMysql(ttlMs: number, locks: Locks, clockFor = faketimeClock): Promise<Deployment> {
+export function launchMysql(
+  ttlMs: number,
+  locks: Locks,
+  clockFor = faketimeClock,
+  relayed?: Relayed,
+): Promise<Deployment> {
   const program = findMysql()
   const replication = ['log-bin=binlog', 'sync-binlog=1', 'binlog-format=ROW', 'log-slave-updates']
-  return launchSql<MysqlServer>(ttlMs, locks, {
+  return launchSql<MysqlServer>(ttlMs, locks, relayed, {
     createClock: () => clockFor(program),
     failoverWaives: locks === 'session' ? ['exclusion', 'fences', 'once'] : ['exclusion', 'once'],
+    promises: { waives: relayed?.isSynchronous && locks === 'table' ? [] : SPLIT_BRAIN },
     create: (port) => new MysqlServer(program, port, [`server-id=${port}`, ...replication]),
     url: ({ port }) => `mysql://root@127.0.0.1:${port}/test?`,
     crash: (server) => server.kill(),
-    async replicate(replica, primary, reset) {
+    async replicate(replica, primary, port, reset) {
       await reset(replica)
       await replica.start()
       const [source, word] = replica.isMariadb ? ['MASTER', 'MASTER'] : ['REPLICATION SOURCE', 'SOURCE']
-      const address = `${word}_HOST = '127.0.0.1', ${word}_PORT = ${primary.port}, ${word}_USER = 'root'`
+      const address = `${word}_HOST = '127.0.0.1', ${word}_PORT = ${port}, ${word}_USER = 'root'`
       // Replaying the whole binary log is much faster without a disk flush for each commit.
       const flush = (on: number) => `SET GLOBAL sync_binlog = ${on}, GLOBAL innodb_flush_log_at_trx_commit = ${on}`
       await replica.sql(flush(0), `CHANGE ${source} TO ${address}`, 'START REPLICA')
@@ -77,7 +103,13 @@ export function launchMysql(ttlMs: number, locks: Locks, clockFor = faketimeCloc
       await until('the replica has caught up', async () => (await replica.sql('SHOW DATABASES')).includes(marker))
       await replica.sql(flush(1))
     },
-    promote: (replica) => replica.sql('STOP REPLICA', 'RESET REPLICA ALL'),
+    setSynchronous: setSemiSynchronous,
+    async promote(replica) {
+      // A semi-synchronous replica acknowledges a transaction before it applies it.
+      const states = () => replica.sql('SELECT state FROM information_schema.processlist')
+      await until('the replica has applied its log', async () => /has read all relay log/.test(`${await states()}`))
+      await replica.sql('STOP REPLICA', 'RESET REPLICA ALL')
+    },
     // The workers connect as root, whom `read_only` alone does not stop.
     forbidWrites: (replica) =>
       replica.isMariadb
@@ -87,12 +119,39 @@ export function launchMysql(ttlMs: number, locks: Locks, clockFor = faketimeCloc
   })
 }
 
+/** A primary falls back to asynchronous commits after a timeout, and when it has no replica, unless told otherwise. */
+async function setSemiSynchronous(primary: MysqlServer, isOn: boolean, replica: MysqlServer): Promise<void> {
+  const [source, target] = primary.isMariadb ? ['master', 'slave'] : ['source', 'replica']
+  const set = (name: string, value: number | string) => `SET GLOBAL rpl_semi_sync_${name} = ${value}`
+  if (!isOn) return void (await primary.sql(set(`${source}_enabled`, 0)))
+  const install = async (server: MysqlServer, role: string) => {
+    const plugin = `rpl_semi_sync_${role}`
+    if (server.isMariadb || (await server.sql('SHOW PLUGINS')).includes(plugin)) return
+    await server.sql(`INSTALL PLUGIN ${plugin} SONAME 'semisync_${role}.so'`)
+  }
+  await Promise.all([install(primary, source), install(replica, target)])
+  await replica.sql(set(`${target}_enabled`, 1), 'STOP REPLICA IO_THREAD')
+  await primary.sql(
+    set(`${source}_timeout`, 2 ** 32 - 1),
+    set(`${source}_wait_point`, 'AFTER_SYNC'),
+    set(`${source}_enabled`, 1),
+  )
+  await replica.sql('START REPLICA IO_THREAD')
+  // This commit waits for the replica.
+  await primary.sql(`CREATE DATABASE acknowledged_${replica.port}`)
+}
+
 async function launchSql<Server extends PostgresServer | MysqlServer>(
   ttlMs: number,
   locks: Locks,
+  relayed: Relayed | undefined,
   engine: Engine<Server>,
 ): Promise<Deployment> {
-  const create = async () => Object.assign(engine.create(await freePort()), { clock: engine.createClock() })
+  const create = async () => {
+    const server = Object.assign(engine.create(await freePort()), { clock: engine.createClock() })
+    await relayed?.network.add(server)
+    return server
+  }
   const template = temporaryDirectory('template')
   const reset = ({ data }: Server) => {
     remove(data)
@@ -113,9 +172,14 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
       await primary.start()
       return undefined
     }
-  const startReplica = async () => {
+  const startReplica = async (relay?: (from: Server) => Promise<number>) => {
     replica = await create()
-    await engine.replicate(replica, primary, reset)
+    await engine.replicate(replica, primary, (await relay?.(replica)) ?? primary.port, reset)
+    return replica
+  }
+  const promote = async () => {
+    await engine.promote(replica)
+    primary = replica
   }
   const readOnly = readOnlyPeriod(async () => {
     await startReplica()
@@ -131,7 +195,11 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
     },
   }
   const graceMs = locks === 'session' ? gracePeriodMs(ttlMs) : 0
+  const { setSynchronous, promises } = engine
+  const pair = { graceMs, primary: () => primary, startStandby: startReplica, setSynchronous, promote }
+  const replication = relayed && sqlReplication(relayed, pair, promises)
   return {
+    replication,
     urls: [`${engine.url(primary)}locks=${locks}&${maxTtl(ttlMs)}`],
     ttlMs,
     faults: {
@@ -144,12 +212,11 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
       failover: {
         waives: engine.failoverWaives,
         graceMs,
-        prepare: startReplica,
+        prepare: () => startReplica(),
         async inject() {
           const old = primary
           await engine.crash(old)
-          await engine.promote(replica)
-          primary = replica
+          await promote()
           return () => old.end()
         },
       },
@@ -158,7 +225,8 @@ async function launchSql<Server extends PostgresServer | MysqlServer>(
       'open-transaction': locks === 'table' ? openTransaction : NO_TABLE,
       'read-only': readOnly.fault,
     },
-    route: () => readOnly.destination() ?? { host: '127.0.0.1', port: primary.port },
-    end: () => Promise.all([primary.end(), replica.end()]).then(() => remove(template)),
+    route: (_, worker) =>
+      readOnly.destination() ?? { host: '127.0.0.1', port: (replication?.serverFor(worker) ?? primary).port },
+    end: () => Promise.all([primary.end(), replica.end(), replication?.end()]).then(() => remove(template)),
   }
 }

@@ -92,12 +92,15 @@ export async function primaryOf(members: readonly MongodbServer[]): Promise<Mong
 }
 
 /** Starts the members, and resolves when all of them serve. Elections begin after 2 s instead of the default 10 s. */
-export async function startReplicaSet(members: readonly MongodbServer[]): Promise<void> {
+export async function startReplicaSet(
+  members: readonly MongodbServer[],
+  announced: readonly { readonly port: number }[] = members,
+): Promise<void> {
   await Promise.all(members.map((member) => member.start()))
   await members[0]?.command({
     replSetInitiate: {
       _id: 'holdfast',
-      members: members.map(({ port }, _id) => ({ _id, host: `127.0.0.1:${port}` })),
+      members: announced.map(({ port }, _id) => ({ _id, host: `127.0.0.1:${port}` })),
       settings: { electionTimeoutMillis: 2_000, heartbeatIntervalMillis: 500 },
     },
   })

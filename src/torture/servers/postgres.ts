@@ -58,10 +58,6 @@ export class PostgresServer extends Server {
     return join(this.#bin, name)
   }
 
-  get pid(): number {
-    return this.launched?.pid ?? 0
-  }
-
   url(user = 'postgres', database = 'postgres'): string {
     return `postgres://${user}@127.0.0.1:${this.port}/${database}`
   }
@@ -103,9 +99,20 @@ export class PostgresServer extends Server {
     await runTool(...unprivileged(this.program('initdb'), ['-D', join(chownToServer(home), 'data'), ...INITDB_ARGS]))
   }
 
-  /** Initializes the data directory as a streaming standby of `primary`. */
-  async follow(primary: PostgresServer): Promise<void> {
-    const args = ['-d', primary.url(), '-D', this.data, '-R', '-X', 'stream', '-c', 'fast', '--no-sync']
+  /** Initializes the data directory as a streaming standby of the server on `port`. */
+  async follow({ port }: { readonly port: number }): Promise<void> {
+    const args = [
+      '-d',
+      `postgres://postgres@127.0.0.1:${port}/postgres`,
+      '-D',
+      this.data,
+      '-R',
+      '-X',
+      'stream',
+      '-c',
+      'fast',
+      '--no-sync',
+    ]
     await runTool(...unprivileged(this.program('pg_basebackup'), args))
   }
 

@@ -96,6 +96,11 @@ export class Server {
     return this.launched?.log() ?? ''
   }
 
+  /** The process ID, or 0 if the server is not running. */
+  get pid(): number {
+    return this.launched && !this.launched.exited ? this.launched.pid : 0
+  }
+
   get exited(): boolean {
     return this.launched?.exited ?? true
   }

@@ -8,9 +8,9 @@ const SLOTS = 16_384
 const MASTERS = 3
 const NODE_TIMEOUT_MS = 800
 
-export interface RedisClusterOptions extends Pick<RedisServerOptions, 'args' | 'password' | 'clock'> {
-  /** Whether each master has a replica. Default `true`. */
-  readonly replicas?: boolean
+export interface RedisClusterOptions extends Pick<RedisServerOptions, 'args' | 'password' | 'clock' | 'network'> {
+  /** How many replicas each master has. `true`, the default, means one. */
+  readonly replicas?: boolean | number
   /** Default: short enough for a quick failover. Raise it if a stalled node must not count as failed. */
   readonly nodeTimeoutMs?: number
 }
@@ -69,16 +69,21 @@ export class RedisCluster {
         if (!flags.includes('fail') && slots.some(([first, last]) => slot >= first && slot <= last))
           votes.set(port, (votes.get(port) ?? 0) + 1)
     const [port] = [...votes].sort(([, a], [, b]) => b - a)[0] ?? []
-    const found = this.servers.find((server) => server.port === port)
+    const found = this.servers.find((server) => server.announcedPort === port)
     if (!found) throw new Error(`no node serves slot ${slot}`)
     return found
   }
 
+  /** Returns the replicas that a node knows it has. */
+  async replicasOf(master: RedisServer): Promise<RedisServer[]> {
+    const nodes = await this.nodes(master, 5_000)
+    const id = nodes.find(({ flags }) => flags.includes('myself'))?.id
+    const replicas = nodes.filter(({ masterId, flags }) => masterId === id && !flags.includes('fail'))
+    return this.servers.filter(({ announcedPort }) => replicas.some(({ port }) => port === announcedPort))
+  }
+
   async replicaOf(master: RedisServer): Promise<RedisServer> {
-    const nodes = await this.nodes(master)
-    const id = nodes.find(({ port }) => port === master.port)?.id
-    const port = nodes.find(({ masterId, flags }) => masterId === id && !flags.includes('fail'))?.port
-    const found = this.servers.find((server) => server.port === port)
+    const [found] = await this.replicasOf(master)
     if (!found) throw new Error(`${master.port} has no replica`)
     return found
   }
@@ -150,7 +155,7 @@ export class RedisCluster {
     const alive = this.servers.filter(({ pid }) => pid !== 0)
     const rolesSeenBy = async (server: RedisServer) => {
       const nodes = await this.nodes(server, 5_000)
-      return alive.map(({ port }) => nodes.find((node) => node.port === port)?.masterId).join()
+      return alive.map(({ announcedPort }) => nodes.find(({ port }) => port === announcedPort)?.masterId).join()
     }
     // Only a master announces its promotion. If it fails first, the others may be unable to replace it.
     await until('the nodes agree on their roles', async () => {
@@ -182,7 +187,7 @@ export async function redisCluster(options: RedisClusterOptions = {}): Promise<R
   const { replicas = true, nodeTimeoutMs = NODE_TIMEOUT_MS, ...serverOptions } = options
   const servers: RedisServer[] = []
   try {
-    const launched = Array.from({ length: replicas ? 2 * MASTERS : MASTERS }, () =>
+    const launched = Array.from({ length: (1 + Number(replicas)) * MASTERS }, () =>
       clusterNode(serverOptions, nodeTimeoutMs),
     )
     for (const each of await Promise.allSettled(launched))
@@ -209,7 +214,11 @@ async function clusterNode(options: RedisServerOptions, nodeTimeoutMs: number) {
     ...(options.args ?? []),
   ]
   const server = await redisServer({ ...options, args })
-  return { server, bus }
+  if (!options.network) return { server, bus }
+  const announced = await options.network.relay(server, { port: bus })
+  await server.kill()
+  await server.start({ args: [...args, '--cluster-announce-bus-port', `${announced}`] })
+  return { server, bus: announced }
 }
 
 async function join(servers: readonly RedisServer[], buses: readonly number[]): Promise<void> {
@@ -219,7 +228,7 @@ async function join(servers: readonly RedisServer[], buses: readonly number[]): 
     await server.send('CLUSTER', 'ADDSLOTSRANGE', first, last)
   }
   const meet = (by: RedisServer) =>
-    Promise.all(servers.map(({ port }, i) => by.send('CLUSTER', 'MEET', '127.0.0.1', port, buses[i] ?? 0)))
+    Promise.all(servers.map((each, i) => by.send('CLUSTER', 'MEET', '127.0.0.1', each.announcedPort, buses[i] ?? 0)))
   for (const server of servers) await meet(server)
   for (const server of servers)
     await until('the node knows all other nodes', async () => {
@@ -227,5 +236,5 @@ async function join(servers: readonly RedisServer[], buses: readonly number[]): 
       return known.filter(({ flags }) => !flags.includes('handshake')).length === servers.length
     })
   for (const [i, replica] of servers.slice(MASTERS).entries())
-    await replica.send('CLUSTER', 'REPLICATE', `${await servers[i]?.send('CLUSTER', 'MYID')}`)
+    await replica.send('CLUSTER', 'REPLICATE', `${await servers[i % MASTERS]?.send('CLUSTER', 'MYID')}`)
 }

@@ -10,7 +10,7 @@ import { type Reply, rawConnection, sendOnce } from './resp.js'
 export const MASTER = 'mymaster'
 const DOWN_AFTER_MS = 1_200
 
-export interface SentinelSetOptions extends Pick<RedisServerOptions, 'args' | 'clock'> {
+export interface SentinelSetOptions extends Pick<RedisServerOptions, 'args' | 'clock' | 'network'> {
   /** The password of the Redis servers. */
   readonly password?: string
   readonly sentinelPassword?: string
@@ -86,7 +86,7 @@ export class SentinelSet {
     const epochOf = (facts: Map<string, string> | null) => Number(facts?.get('config-epoch') ?? -1)
     const latest = known.reduce((one, other) => (epochOf(other) > epochOf(one) ? other : one), null)
     const port = Number(latest?.get('port'))
-    const master = this.servers.find((each) => each.port === port)
+    const master = this.servers.find((each) => each.announcedPort === port)
     if (!master) throw new Error(`no server has port ${port}`)
     return master
   }
@@ -116,8 +116,9 @@ export class SentinelSet {
   /** Resolves when a majority of sentinels reports a new master, and that server has the master role. */
   async replaced(old: RedisServer): Promise<RedisServer> {
     await until(`master ${old.port} is replaced`, async () => {
-      const ports = await Promise.all(this.sentinels.map((each) => each.masterPort().catch(() => old.port)))
-      return ports.filter((port) => port !== old.port).length > ports.length / 2 && (await this.master()) !== old
+      const ports = await Promise.all(this.sentinels.map((each) => each.masterPort().catch(() => null)))
+      const others = ports.filter((port) => port !== null && port !== old.announcedPort)
+      return others.length > ports.length / 2 && (await this.master()) !== old
     })
     const next = await this.master()
     await until(`${next.port} is a master`, async () => /role:master/.test(`${await next.send('INFO', 'replication')}`))
@@ -144,7 +145,7 @@ export class SentinelSet {
     for (const server of this.servers) {
       if (server.pid !== 0) continue
       const master = await this.master()
-      await server.start({ args: [...this.masterArgs, '--replicaof', '127.0.0.1', `${master.port}`] })
+      await server.start({ args: [...this.masterArgs, '--replicaof', '127.0.0.1', `${master.announcedPort}`] })
     }
     await until('there is one master with two online replicas', async () => {
       const names = await Promise.all(this.sentinels.map((each) => each.master().catch(() => null)))
@@ -174,16 +175,17 @@ export async function sentinelSet({
   downAfterMs = DOWN_AFTER_MS,
   args = [],
   clock,
+  network,
 }: SentinelSetOptions = {}): Promise<SentinelSet> {
   const directory = temporaryDirectory('sentinel')
-  const common = { clock, ...(password !== undefined && { password }) }
+  const common = { clock, network, ...(password !== undefined && { password }) }
   const commonArgs = [
     ...['--repl-diskless-sync-delay', '0', '--repl-ping-replica-period', '1'],
     ...(password === undefined ? [] : ['--masterauth', password]),
     ...args,
   ]
   const master = await redisServer({ ...common, args: commonArgs })
-  const follow = [...commonArgs, '--replicaof', '127.0.0.1', `${master.port}`]
+  const follow = [...commonArgs, '--replicaof', '127.0.0.1', `${master.announcedPort}`]
   const replicas = await Promise.all([
     redisServer({ ...common, args: follow }),
     redisServer({ ...common, args: follow }),
@@ -195,9 +197,11 @@ export async function sentinelSet({
     for (let n = 0; n < 3; n++) {
       const port = await freePort()
       const file = join(directory, `sentinel-${n}.conf`)
+      const sentinel = new Sentinel(port, file, sentinelPassword)
       const lines = [
         ...[`port ${port}`, 'bind 127.0.0.1', `dir ${JSON.stringify(directory)}`],
-        `sentinel monitor ${MASTER} 127.0.0.1 ${master.port} 2`,
+        `sentinel monitor ${MASTER} 127.0.0.1 ${master.announcedPort} 2`,
+        ...(network ? [`sentinel announce-port ${await network.add(sentinel)}`] : []),
         `sentinel down-after-milliseconds ${MASTER} ${downAfterMs}`,
         ...[`sentinel failover-timeout ${MASTER} 4000`, `sentinel parallel-syncs ${MASTER} 2`],
         ...(password === undefined ? [] : [`sentinel auth-pass ${MASTER} ${password}`]),
@@ -206,7 +210,7 @@ export async function sentinelSet({
           : [`requirepass ${sentinelPassword}`, `sentinel sentinel-pass ${sentinelPassword}`]),
       ]
       writeFileSync(file, `${lines.join('\n')}\n`)
-      sentinels.push(new Sentinel(port, file, sentinelPassword))
+      sentinels.push(sentinel)
     }
     await Promise.all(sentinels.map((each) => each.start()))
     await set.waitUntilSettled()

@@ -2,6 +2,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { SteppedClock } from './clock.js'
+import type { Network } from './network.js'
 import { freePort } from './ports.js'
 import { launch, remove, Server, temporaryDirectory, waitUntilReady } from './process.js'
 import { findProgram } from './programs.js'
@@ -10,6 +11,8 @@ import type { CertificateSource, Certificates } from './tls.js'
 
 /** The settings with which a restart loses nothing. */
 export const DURABLE_ARGS = ['--appendonly', 'yes', '--appendfsync', 'always', '--no-appendfsync-on-rewrite', 'no']
+
+const ANNOUNCE_ARGS = ['--replica-announce-port', '--cluster-announce-port']
 
 export const findRedis = (): string => findProgram(['redis-server', 'valkey-server'], 'redis-server')
 
@@ -24,6 +27,8 @@ export interface RedisServerOptions {
   readonly clock?: ((directory: string) => SteppedClock | undefined) | undefined
   /** Default: the server on the PATH. */
   readonly program?: string | undefined
+  /** Makes the server announce the port of a relay. */
+  readonly network?: Network | undefined
 }
 
 export interface StartOptions {
@@ -37,6 +42,8 @@ export interface StartOptions {
 
 export class RedisServer extends Server {
   readonly port: number
+  /** The port by which other servers know this one. */
+  announcedPort: number
   /** `undefined` without `tls`. */
   readonly tlsPort: number | undefined
   /** The CA certificate in PEM format, or `undefined` without `tls`. */
@@ -53,6 +60,7 @@ export class RedisServer extends Server {
   constructor(home: string, ports: { port: number; tlsPort: number | undefined }, options: RedisServerOptions) {
     super()
     this.port = ports.port
+    this.announcedPort = ports.port
     this.tlsPort = ports.tlsPort
     this.#home = home
     this.#program = options.program ?? findRedis()
@@ -62,11 +70,6 @@ export class RedisServer extends Server {
     this.#certificates = options.tls?.(home)
     this.ca = this.#certificates?.ca
     this.#clock = options.clock?.(home)
-  }
-
-  /** The process ID, or 0 if the server is not running. */
-  get pid(): number {
-    return this.launched && !this.launched.exited ? this.launched.pid : 0
   }
 
   /** `redis://…`, or `rediss://localhost…` with `tls`. */
@@ -131,6 +134,7 @@ export class RedisServer extends Server {
             ...['--tls-cert-file', tls.certFile, '--tls-key-file', tls.keyFile],
           ]
         : []),
+      ...(this.announcedPort === this.port ? [] : ANNOUNCE_ARGS.flatMap((name) => [name, `${this.announcedPort}`])),
       ...this.#args,
     ]
   }
@@ -142,6 +146,7 @@ export async function redisServer(options: RedisServerOptions = {}): Promise<Red
     const ports = { port: await freePort(), tlsPort: options.tls ? await freePort() : undefined }
     const server = new RedisServer(temporaryDirectory('redis'), ports, options)
     try {
+      if (options.network) server.announcedPort = await options.network.add(server)
       await server.start()
       return server
     } catch (error) {

@@ -1,5 +1,6 @@
 /** Starts an ensemble of ZooKeeper servers. */
 import { type TcpProxy, tcpProxy } from '../../faults/tcp-proxy.js'
+import type { Network } from './network.js'
 import { freePort } from './ports.js'
 import { type ZookeeperOptions, ZookeeperServer } from './zookeeper.js'
 
@@ -31,10 +32,18 @@ export class ZookeeperEnsemble {
   }
 }
 
-/** Resolves when all members are ready. With `proxyLastMember`, the last is a follower connected through `links`. */
+interface EnsembleOptions {
+  readonly count?: number
+  /** Makes the last member a follower that is connected through `links`. */
+  readonly proxyLastMember?: boolean
+  /** Makes all members reach each other through relays. */
+  readonly network?: Network | undefined
+}
+
+/** Resolves when all members are ready. */
 export async function zookeeperEnsemble(
   options: ZookeeperOptions = {},
-  { proxyLastMember = false, count = 3 } = {},
+  { proxyLastMember = false, count = 3, network }: EnsembleOptions = {},
 ): Promise<ZookeeperEnsemble> {
   const ports = async () => ({ quorum: await freePort(), election: await freePort() })
   const peers = await Promise.all(Array.from({ length: count }, ports))
@@ -44,18 +53,28 @@ export async function zookeeperEnsemble(
     links.push(link)
     return link.port
   }
-  const direct = peers.map(({ quorum, election }, index) => `server.${index + 1}=127.0.0.1:${quorum}:${election}`)
-  const proxied: string[] = []
-  for (const [index, { quorum, election }] of proxyLastMember ? peers.entries() : []) {
-    const isItself = index === count - 1
-    const [q, e] = isItself ? [quorum, election] : [await proxyPort(quorum), await proxyPort(election)]
-    proxied.push(`server.${index + 1}=127.0.0.1:${q}:${e}`)
-  }
   const members: ZookeeperServer[] = []
-  for (let number = 1; number <= count; number++) {
+  // The ports at which the other members, or only the last, reach each member.
+  const relayed = [...peers]
+  for (const [index, own] of peers.entries()) {
+    const isLast = index === count - 1
+    const lines = () =>
+      (network || isLast ? relayed.with(index, own) : peers).map(
+        ({ quorum, election }, at) => `server.${at + 1}=127.0.0.1:${quorum}:${election}`,
+      )
     const port = await freePort()
-    const member = { number, peers: proxyLastMember && number === count ? proxied : direct }
-    members.push(new ZookeeperServer(port, options.tls ? await freePort() : port, options, member))
+    const member = new ZookeeperServer(port, options.tls ? await freePort() : port, options, {
+      number: index + 1,
+      lines,
+    })
+    members.push(member)
+    if (network) {
+      await network.add(member)
+      // A member asks one with a higher number to connect back, and gives its own address for that.
+      const election = await network.relay(member, { port: own.election, rewritesGreeting: true })
+      relayed[index] = { quorum: await network.relay(member, { port: own.quorum }), election }
+    } else if (proxyLastMember && !isLast)
+      relayed[index] = { quorum: await proxyPort(own.quorum), election: await proxyPort(own.election) }
   }
   const ensemble = new ZookeeperEnsemble(members, links)
   try {

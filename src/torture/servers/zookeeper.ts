@@ -35,7 +35,8 @@ export interface ZookeeperOptions {
 
 interface Member {
   readonly number: number
-  readonly peers: readonly string[]
+  /** Returns the lines of `zoo.cfg` that list the members. */
+  lines(): readonly string[]
 }
 
 export class ZookeeperServer extends Server {
@@ -143,7 +144,7 @@ export class ZookeeperServer extends Server {
             'ssl.clientAuth=none',
           ]
         : []),
-      ...(this.#member?.peers ?? []),
+      ...(this.#member?.lines() ?? []),
       ...(this.#options.settings ?? []),
     ]
     writeFileSync(join(this.home, 'zoo.cfg'), `${lines.join('\n')}\n`)

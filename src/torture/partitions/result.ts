@@ -1,0 +1,31 @@
+import { conflicts, type History, type Hold } from '../history.js'
+
+/** Measures each cycle that isolated a primary. Times count from the cut. */
+export function partitionsResult({ cycles, holds, endedAt }: History) {
+  return cycles.flatMap(({ fault, hold, from, healedAt, partition }, index) => {
+    if (!partition) return []
+    const { isolated, promotedAt } = partition
+    const nextFaultAt = cycles[index + 1]?.from ?? endedAt
+    const affected = holds.filter((each) => each.until >= from && each.from < nextFaultAt)
+    const next = affected.find((each) => each.worker !== isolated && each.from > from && conflicts(each, hold))
+    const since = (at: number) => Math.round(Math.min(at, endedAt) - from)
+    return {
+      fault,
+      workload: hold.workload,
+      newPrimaryMs: since(promotedAt),
+      newHolderMs: next && next.from < healedAt ? since(next.from) : null,
+      oldLeaseMs: Math.max(since(hold.until), 0),
+      keptLease: hold.state !== 'lost',
+      overlapMs: Math.round(longestOverlapMs(affected)),
+      healedMs: since(healedAt),
+    }
+  })
+}
+
+function longestOverlapMs(holds: readonly Hold[]): number {
+  let longest = 0
+  for (const [index, one] of holds.entries())
+    for (const other of holds.slice(0, index).filter((each) => conflicts(each, one)))
+      longest = Math.max(longest, Math.min(one.until, other.until) - Math.max(one.from, other.from))
+  return longest
+}

@@ -1,0 +1,117 @@
+/**
+ * Relays the traffic of a deployment's servers, so that it can be cut or delayed without root. Each server announces
+ * the port of a relay in place of its own. The harness itself uses the real ports, and always reaches every server.
+ */
+import { once } from 'node:events'
+import { createServer, type Server as Listener, type Socket } from 'node:net'
+import type { FlowPolicy } from '../../faults/tcp-flow.js'
+import { type Destination, Link } from '../../faults/tcp-link.js'
+import { systemEnvironment } from '../../runtime/environment.js'
+import { WORKERS } from '../history.js'
+import { freePort } from './ports.js'
+import { findSender } from './sender.js'
+
+/** A server. Clients connect to `port`. */
+export interface Peer {
+  readonly port: number
+  readonly pid: number
+}
+
+/** A server, the index of a worker, or a sender that could not be identified. */
+export type Endpoint = Peer | number | undefined
+
+/** Returns how long traffic takes in one direction. `Infinity` holds it back until the rule changes. */
+export type Rule = (from: Endpoint, to: Endpoint) => number
+
+export interface RelayOptions {
+  /** The port to relay to. Default: the one for clients. */
+  readonly port?: number
+  /** The only sender that uses this relay. Otherwise, the sender of each connection is looked up. */
+  readonly from?: Peer | number
+  /** For a protocol whose first message contains the sender's real address, which would bypass the relays. */
+  readonly rewritesGreeting?: boolean
+}
+
+export const UNDISTURBED: Rule = () => 0
+
+export class Network {
+  readonly #peers = new Set<Peer>()
+  readonly #listeners: Listener[] = []
+  readonly #links = new Set<Link>()
+  /** The port that is announced for each real port. */
+  readonly #announced = new Map<number, number>()
+  /** The relay of each worker, by the real or announced port of a server. */
+  readonly #workerRelays = new Map<number, readonly number[]>()
+  #rule = UNDISTURBED
+
+  /** Adds a server, and returns the port that it must announce. */
+  async add(peer: Peer): Promise<number> {
+    this.#peers.add(peer)
+    const announced = await this.relay(peer)
+    const relays = await Promise.all(Array.from({ length: WORKERS }, (_, from) => this.relay(peer, { from })))
+    for (const port of [peer.port, announced]) this.#workerRelays.set(port, relays)
+    return announced
+  }
+
+  /** Starts a further relay to a server, and returns its port. */
+  async relay(to: Peer, { port = to.port, from, rewritesGreeting }: RelayOptions = {}): Promise<number> {
+    const relayPort = await freePort()
+    const listener = createServer({ allowHalfOpen: true }, (socket) => {
+      const sender = from ?? findSender(socket, this.#peers)
+      const link = () => this.#link(socket, sender, to).route({ host: '127.0.0.1', port })
+      if (rewritesGreeting) this.#rewriteGreeting(socket, link)
+      else link()
+    })
+    this.#listeners.push(listener)
+    await once(listener.listen(relayPort, '127.0.0.1').unref(), 'listening')
+    if (from === undefined) this.#announced.set(port, relayPort)
+    return relayPort
+  }
+
+  /** Returns where a worker must connect to reach a server. */
+  route(destination: Destination, worker: number): Destination {
+    const port = 'port' in destination ? this.#workerRelays.get(destination.port)?.[worker] : undefined
+    return port === undefined ? destination : { host: '127.0.0.1', port }
+  }
+
+  /** Applies to existing and new connections. Traffic that was held back is delivered, as TCP would retransmit it. */
+  apply(rule: Rule): void {
+    this.#rule = rule
+    for (const link of [...this.#links]) link.applyPolicy()
+  }
+
+  close(): void {
+    for (const listener of this.#listeners) listener.close()
+    for (const link of [...this.#links]) link.reset()
+  }
+
+  #link(socket: Socket, client: Endpoint, server: Peer): Link {
+    const policy = (from: Endpoint, to: Endpoint): FlowPolicy => {
+      const delayMs = this.#rule(from, to)
+      return delayMs === Infinity ? { kind: 'hang', delayMs: 0 } : { kind: 'pass', delayMs }
+    }
+    const link = new Link(socket, {
+      clock: systemEnvironment().clock,
+      requests: () => policy(client, server),
+      replies: () => policy(server, client),
+      keepsClients: () => false,
+      count() {},
+      onReconnect() {},
+      onClosed: (closed) => this.#links.delete(closed),
+    })
+    this.#links.add(link)
+    return link
+  }
+
+  /** Every port has five digits, so the message keeps its length. */
+  #rewriteGreeting(socket: Socket, then: () => void): void {
+    const announce = (address: string, port: string) => address.replace(port, `${this.#announced.get(+port) ?? port}`)
+    socket.on('error', () => {})
+    socket.once('data', (greeting) => {
+      const text = greeting.toString('latin1').replace(/127\.0\.0\.1:(\d{5})/, announce)
+      socket.pause().unshift(Buffer.from(text, 'latin1'))
+      then()
+      socket.resume()
+    })
+  }
+}
