@@ -16,6 +16,8 @@ export const KINDS = [
   'mongodb',
   'dynamodb',
 ] as const
+/** These always wait for a majority of their members. */
+export const CONSENSUS_KINDS = ['etcd', 'zookeeper', 'mongodb'] as const
 export const WORKLOADS = ['lease', 'election', 'once', 'semaphore'] as const
 /** These run only when they are named. */
 export const EXTRA_WORKLOADS = ['schedule', 'read-write'] as const

@@ -5,6 +5,7 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import { WORKERS } from '../../torture/history.js'
 import {
   ALL_FAULTS,
+  CONSENSUS_KINDS,
   type FaultName,
   HEARTBEATS,
   isReplicationFault,
@@ -28,7 +29,6 @@ const MIN_DEFAULT_TTL_WITH_LATENCY_MS = 3_000
 
 /** A shorter lease would end before the launched servers have replaced a primary, whatever the store did. */
 const REPLICATION_TTL_MS = 5_000
-const CONSENSUS_KINDS: readonly Kind[] = ['etcd', 'zookeeper', 'mongodb']
 
 export type Options = ReturnType<typeof parseOptions>
 
@@ -83,7 +83,7 @@ function chooseReplication(
   const isNeeded = faults.some(isReplicationFault)
   if (given && !isNeeded) throw usageError(`--replication needs --faults with one of ${REPLICATION_FAULTS.join(', ')}`)
   if (!isNeeded || typeof source !== 'string') return undefined
-  if (!CONSENSUS_KINDS.includes(source)) return given ?? 'async'
+  if (!CONSENSUS_KINDS.some((kind) => kind === source)) return given ?? 'async'
   if (given === 'async') throw usageError(`the ${source} store always waits for a majority; remove --replication async`)
   return 'sync'
 }

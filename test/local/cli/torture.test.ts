@@ -7,8 +7,8 @@ import { resolveTarget } from '../../../src/cli/stores/target.js'
 import { parseOptions } from '../../../src/cli/torture/options.js'
 import { existingDeployment } from '../../../src/torture/deployments/existing.js'
 import { launchDeployment } from '../../../src/torture/deployments/launch.js'
-import { unavailableFaults } from '../../../src/torture/faults.js'
-import { ALL_FAULTS } from '../../../src/torture/names.js'
+import { defaultFaults, unavailableFaults } from '../../../src/torture/faults.js'
+import { ALL_FAULTS, isReplicationFault } from '../../../src/torture/names.js'
 import { judge } from '../../../src/torture/result.js'
 import { runTorture } from '../../../src/torture/run.js'
 import { cliFixture, MAIN, ONE_LINE } from '../../support/cli/fixture.js'
@@ -41,6 +41,9 @@ test('invalid options are usage errors', () => {
     ['--launch redis --workloads lease,service', /cannot be combined/],
     ['--launch redis --workload service --workloads lease', /either --workload or --workloads/],
     ['--launch redis --heartbeat yes', /--heartbeat accepts event-loop, thread/],
+    ['--launch postgres --replication sync', /--replication needs --faults with one of isolate-primary/],
+    ['--launch postgres --faults isolate-primary --replication on', /--replication accepts async, sync/],
+    ['--launch etcd --faults isolate-primary --replication async', /always waits for a majority/],
     ['--launch redis --latency 1ms,2ms', /one for each of the 3 workers/],
     ['--launch redis --latency 1s', /at most 500ms/],
     ['--launch redis --latency 60ms --ttl 1s', /--ttl must be at least 1s200ms/],
@@ -61,11 +64,20 @@ test('the default TTL follows the workload and the latency', () => {
   assert.deepEqual(read('--workloads service --ttl 2s'), [2_000, undefined, true])
 })
 
+test('faults between servers run only when they are named', () => {
+  const modeOf = (line: string) => parseOptions(parse(TORTURE, line.split(' '))).replication
+  assert.deepEqual([...defaultFaults(false), ...defaultFaults(true)].filter(isReplicationFault), [])
+  assert.equal(modeOf('--launch postgres --faults failover'), undefined)
+  assert.equal(modeOf('--launch postgres --faults failover,stalled-replica'), 'async')
+  assert.equal(modeOf('--launch etcd --faults isolate-primary'), 'sync')
+})
+
 test("no fault changes a user's own server", () => {
   const deployment = existingDeployment(resolveTarget(parse(TORTURE, ['--store', 'postgres://localhost/app'])).members)
   assert.deepEqual(Object.keys(unavailableFaults(deployment, ALL_FAULTS)), [
     ...['restart', 'restart-empty', 'failover', 'clock-step'],
     ...['minority-down', 'open-transaction', 'read-only'],
+    ...['isolate-primary', 'lagging-replica', 'stalled-replica'],
   ])
 })
 

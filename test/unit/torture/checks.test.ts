@@ -48,6 +48,27 @@ test('a waiver covers only its own checks and period', () => {
   assert.deepEqual([times(outsideAssumptions), times(violations)], [['exclusion 5'], ['fences 5', 'exclusion 22']])
 })
 
+test('an overlap after a promotion is waived only up to its limit, and is measured either way', () => {
+  const withOldLeaseUntil = (until: number) => {
+    const old = hold(1n, 0, until, { state: 'lost' })
+    const partition = { isolated: 0, majority: 1, promotedAt: 20 }
+    return judged({
+      holds: [old, hold(2n, 25, 90, { worker: 1 })],
+      cycles: [{ fault: 'isolate-primary', hold: old, worker: null, from: 5, healedAt: 100, partition }],
+      waivers: [{ fault: 'isolate-primary', checks: ['exclusion'], from: 5, until: 100, overlapsUntil: 40 }],
+      endedAt: 110,
+    })
+  }
+  const [within, beyond] = [withOldLeaseUntil(40), withOldLeaseUntil(41)]
+  assert.deepEqual([within.verdict, within.outsideAssumptions.length, beyond.verdict], ['pass', 1, 'fail'])
+  assert.deepEqual(beyond.partitions, [
+    {
+      ...{ fault: 'isolate-primary', workload: 'lease', newPrimaryMs: 15, newHolderMs: 20 },
+      ...{ oldLeaseMs: 36, keptLease: false, overlapMs: 16, healedMs: 95 },
+    },
+  ])
+})
+
 test('a run passes only if it was complete and a fault hit a holder', () => {
   const cycle = { fault: 'delay', hold: hold(1n, 0, 10), worker: 0, from: 5, healedAt: 20 } as const
   assert.equal(judged({ cycles: [cycle] }).verdict, 'pass')

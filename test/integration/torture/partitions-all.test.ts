@@ -1,0 +1,11 @@
+/** Every fault between servers, on each deployment that promises one holder. */
+import { describe } from 'node:test'
+import { REPLICATION_FAULTS } from '../../../src/torture/names.js'
+import { testPartition } from '../../support/torture/partitions.js'
+
+describe('faults between servers', { concurrency: 2 }, () => {
+  for (const kind of ['sentinel', 'cluster', 'postgres', 'postgres-table', 'mysql-table'] as const)
+    testPartition(kind, 'sync', 'none', REPLICATION_FAULTS)
+  for (const kind of ['etcd', 'zookeeper', 'mongodb'] as const) testPartition(kind, 'sync', 'none', REPLICATION_FAULTS)
+  testPartition('cluster', 'async', 'limited', REPLICATION_FAULTS)
+})
