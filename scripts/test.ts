@@ -44,6 +44,9 @@ const SLOW = [
   /^simulation\/every-order\./,
 ]
 const isSlow = (file: string) => SLOW.some((pattern) => pattern.test(file))
+/** CI runs these with the first and the latest release only. The slow tier runs them again with every release. */
+const PARTLY_SLOW =
+  /^compat\/(?:cli|cli-patterns|dynamodb|etcd|kubernetes|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./
 
 const EXTENDED = Object.keys(TIERS).filter((tier) => tier !== 'local' && tier !== 'unit')
 
@@ -90,7 +93,7 @@ if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency
 
 const files = selectFiles(tiers, filters)
   .filter((file) => tierList !== 'extended' || !isSlow(file))
-  .filter((file) => tierList !== 'slow' || isSlow(file))
+  .filter((file) => tierList !== 'slow' || isSlow(file) || PARTLY_SLOW.test(file))
   .sort((a, b) => Number(LONG.test(b)) - Number(LONG.test(a)))
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
 if (tiers.some((tier) => tier !== 'simulation' && EXTENDED.includes(tier)) && !(await installBetterSqlite()))
@@ -107,6 +110,7 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
 if (!tiers.includes('local')) keepTemporaryFilesInMemory()
 
 process.env.PATH = SEARCH_PATH
+if (tierList === 'extended') process.env.HOLDFAST_TEST_OUTER_RELEASES = '1'
 // Tests use short TTLs on a busy machine, and many expect no warnings.
 process.env.HOLDFAST_TTL_WARNINGS = '0'
 if (tierList === 'all' && filters.length === 0 && reportMissingPrerequisites()) process.exit(1)

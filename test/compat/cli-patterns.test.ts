@@ -1,10 +1,10 @@
-/** Like `cli.test.ts`, for detached leases, elections, slots, permits, `tune` and `torture`. */
+/** Like `cli.test.ts`, for the patterns, jobs, `tune` and `torture`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { freePort } from '../../src/torture/servers/ports.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { fieldFacts, metricFacts } from './snapshot.js'
-import { bothOrders, current } from './versions.js'
+import { costlyOrders, current } from './versions.js'
 
 /** A long period, so that its end is very unlikely to fall within a test. */
 const ONCE = '--once-per 24d'
@@ -52,6 +52,22 @@ async function slotsAndPermits(cli: Recorder): Promise<void> {
   cli.recordLog()
 }
 
+async function jobs(cli: Recorder): Promise<void> {
+  await cli.expect(1, 'history --json k')
+  await cli.expect(0, `run ${ONCE} --overdue-after 24d --retain 60d k -- true`)
+  await cli.expect(0, 'jobs --check')
+  await cli.expect(1, 'run --slot a --retry failing -- false')
+  await cli.expect(1, 'jobs --check --json')
+  cli.facts.push(...metricFacts(await cli.expect(0, 'jobs --metrics')))
+  await cli.expect(0, 'history --json k')
+  await cli.expect(0, 'history --clear k')
+  const cron = cli.start(['cron', '--json-log', 'log', 'c', '* * * * * *', '--', 'env'])
+  await cli.logged('released')
+  cron.process.kill('SIGTERM')
+  const { stdout } = await cron.ended
+  cli.facts.push(...(stdout.match(/^HOLDFAST_(?:ATTEMPT=.*|PLANNED_AT=.*)/gm) ?? []).map((v) => v.replace(/\d/g, '0')))
+}
+
 async function tune(cli: Recorder): Promise<void> {
   await cli.expect(0, 'tune --json --duration 100ms')
   await cli.expect(1, 'tune --json --failover 1ms -- node -e 0')
@@ -65,15 +81,19 @@ async function torture(cli: Recorder): Promise<void> {
 compare('exit codes and JSON of acquire, renew and release', /outcome: "released"/, detachedLease, 'detach')
 compare('exit codes, output and metrics of elect and leader', /^one\tFENCE$/m, election, 'elect')
 compare('exit codes and JSON log of --once-per and --limit', /outcome: "done"/, slotsAndPermits, 'once')
+compare('exit codes, JSON and metrics of jobs, history and cron', /^HOLDFAST_PLANNED_AT=0/m, jobs, 'history')
 compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune, 'tune')
 compare('exit code and JSON of torture', /verdict: "pass"/, torture, 'torture')
 
 const RELEASED_TORTURE_VALUES = {
-  launch: 'sqlite redis sentinel cluster redlock postgres postgres-table mysql mysql-table etcd zookeeper',
-  workloads: 'lease election once semaphore',
+  launch:
+    'sqlite redis sentinel cluster redlock postgres postgres-table mysql mysql-table etcd zookeeper kubernetes ' +
+    'mongodb dynamodb',
+  workloads: 'lease election once semaphore schedule read-write service',
+  heartbeat: 'event-loop thread',
   faults:
     'kill-holder kill-waiter pause-holder pause-waiter block-holder partition lose-requests lose-replies delay ' +
-    'restart restart-empty failover clock-step',
+    'restart restart-empty failover clock-step silence minority-down open-transaction read-only',
 }
 
 test('the stores, workloads and faults of torture', async (t) => {
@@ -88,7 +108,7 @@ test('the stores, workloads and faults of torture', async (t) => {
   }
 })
 
-for (const order of bothOrders('detach')) {
+for (const order of costlyOrders('detach')) {
   test(`${order[0].name} acquires, ${order[1].name} renews and releases`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     const script = await first.expect(0, 'acquire --namespace n --ttl 10m --lock-delay 1s k')
@@ -104,7 +124,7 @@ for (const order of bothOrders('detach')) {
   })
 }
 
-for (const order of bothOrders('once')) {
+for (const order of costlyOrders('once')) {
   test(`${order[0].name} uses up a period and a permit, and ${order[1].name} respects both`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     await first.expect(0, `run ${ONCE} k -- true`)
@@ -116,7 +136,18 @@ for (const order of bothOrders('once')) {
   })
 }
 
-for (const order of bothOrders('elect')) {
+for (const order of costlyOrders('readWrite')) {
+  test(`${order[0].name} runs with --read, which admits the readers of ${order[1].name} but no writer`, async (t) => {
+    const [first, second] = sharingOneStore(t, order)
+    const reader = await first.hold('--read')
+    await second.expect(0, 'run -n --read k -- true')
+    await second.expect(75, 'run -n --write k -- true')
+    reader.process.stdin?.end()
+    assert.equal((await reader.ended).code, 0)
+  })
+}
+
+for (const order of costlyOrders('elect')) {
   test(`${order[0].name} is elected, ${order[1].name} reports it and takes over`, async (t) => {
     const [first, second] = sharingOneStore(t, order)
     const incumbent = await first.lead('--label', 'one')

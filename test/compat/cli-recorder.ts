@@ -5,7 +5,7 @@ import { type TestContext, test } from 'node:test'
 import { CliFixture, CODE_CACHE, type Options, type Running } from '../support/cli/fixture.js'
 import { until } from '../support/until.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
-import type { Feature, Order, Version } from './versions.js'
+import { costlyReleases, type Feature, type Order, type Version } from './versions.js'
 
 /** Runs one version in a temporary home directory, and records facts about each command. */
 export class Recorder extends CliFixture {
@@ -94,6 +94,7 @@ export function compare(
         return cli.facts
       },
       feature,
+      costlyReleases(feature),
     ),
   )
 }

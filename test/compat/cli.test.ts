@@ -7,7 +7,7 @@ import { freePort } from '../../src/torture/servers/ports.js'
 import { redisServer } from '../support/servers/redis.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { metricFacts } from './snapshot.js'
-import { bothOrders, current } from './versions.js'
+import { costlyOrders, current } from './versions.js'
 
 compare('commands and flags', /^run -E is --conflict-exit-code$.*^completion$/ms, async (cli) => {
   await cli.expect(0, '--version')
@@ -93,7 +93,7 @@ const TLS = 'ca cert key tls-verify'
 const SQL = 'locks max-ttl fencing max-connections connect-timeout trust-restart location'
 const REDIS =
   `max-ttl prefix allow-eviction wait-replicas connect-timeout trust-restart server-checks hash-tag family socket ` +
-  `database tls ${TLS}`
+  `database tls tls-server-name ${TLS}`
 const RELEASED_URL_PARAMETERS = {
   'redis rediss redis+cluster rediss+cluster valkey valkeys': REDIS,
   'redis+unix unix': 'max-ttl prefix database',
@@ -107,6 +107,9 @@ const RELEASED_URL_PARAMETERS = {
     'enableCleartextPlugin',
   'etcd etcds': `prefix ${TLS}`,
   zookeeper: `max-ttl max-session-bytes tls ${TLS}`,
+  kubernetes: 'kubeconfig context server ca token-file max-clock-skew',
+  'mongodb mongodb+srv': 'holdfast-collection max-clock-skew',
+  dynamodb: 'region endpoint max-clock-skew',
 }
 
 test('store URL schemes and parameters', async (t) => {
@@ -115,8 +118,9 @@ test('store URL schemes and parameters', async (t) => {
   const port = await freePort()
   for (const [schemes, parameters] of Object.entries(RELEASED_URL_PARAMETERS)) {
     for (const scheme of schemes.split(' ')) {
-      const path = /sentinel|postgres|mysql/.test(schemes) ? '/name' : ''
-      const place = scheme.endsWith('unix') ? join(cli.directory, 'socket') : `127.0.0.1:${port}${path}`
+      const path = /sentinel|postgres|mysql|mongodb/.test(schemes) ? '/name' : ''
+      const host = /kubernetes|dynamodb|srv/.test(scheme) ? 'localhost' : `127.0.0.1:${port}`
+      const place = scheme.endsWith('unix') ? join(cli.directory, 'socket') : `${host}${path}`
       // The error for an unknown parameter lists the valid ones. Nothing connects.
       const { stderr } = await cli.run(['ls', '--store', `${scheme}://${place}?unheard-of=1`])
       for (const name of parameters.split(' ')) assert.ok(stderr.split(/[^\w-]+/).includes(name), `${name}: ${stderr}`)
@@ -124,7 +128,7 @@ test('store URL schemes and parameters', async (t) => {
   }
 })
 
-for (const [first, second] of bothOrders()) {
+for (const [first, second] of costlyOrders()) {
   test(`on the default store, ${second.name} takes over only when the ${first.name} process dies`, async (t) => {
     const [holding, waiting] = sharingOneStore(t, [first, second])
     const holder = await holding.hold('--ttl', '10m')

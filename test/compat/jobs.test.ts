@@ -1,8 +1,9 @@
-/** A fleet in which some replicas call `once()` of a release, and the others `schedule()`. */
+/** Fleets in which some replicas run a release, and the others the current version. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
-import { current, releases } from './versions.js'
+import { assertPreserved, fieldFacts } from './snapshot.js'
+import { bothOrders, current, releases, type Version } from './versions.js'
 
 for (const release of releases('once')) {
   test(`${release.name} and schedule() run each time once, and no miss is reported`, async () => {
@@ -29,7 +30,112 @@ for (const release of releases('once')) {
     }
     const newRuns = fleet.starts.map(({ plannedAt }) => new Date(plannedAt).getUTCHours())
     assert.deepEqual([oldRuns, newRuns, fleet.warnings], [[2, 4, 5, 6, 8], [1, 3, 7], []])
-    const outcomes = [8, 7, 6, 5, 4, 3, 2, 1].map((hour) => (oldRuns.includes(hour) ? 'unrecorded' : 'succeeded'))
+    const isRecorded = (hour: number) => releases('history').includes(release) || !oldRuns.includes(hour)
+    const outcomes = [8, 7, 6, 5, 4, 3, 2, 1].map((hour) => (isRecorded(hour) ? 'succeeded' : 'unrecorded'))
     assert.deepEqual(await fleet.outcomes(), outcomes)
   })
 }
+
+const codeOf = async (version: Version) => ({ ...(await version.load('.')), ...(await version.load('./cron')) })
+
+/** `upgrade` selects the version of later replicas, and of the operator who reads the history. */
+async function mixedFleet(version: Version) {
+  const code = await codeOf(version)
+  const upgrade = async (next: Version) => void Object.assign(code, await codeOf(next))
+  return { fleet: createFleet('2030-01-01T00:30Z', { code }), upgrade }
+}
+
+const HOURLY = { cron: '@hourly', timeZone: 'Europe/Berlin', catchUpMs: 10 * MINUTE, retries: 2 }
+const fail = () => Promise.reject(new RangeError('the work failed'))
+
+/** Leaves a success, a failure with a retry, three misses and a dead run in the history. */
+async function eventfulNight(fleet: ReturnType<typeof createFleet>): Promise<void> {
+  const early = fleet.replica()
+  early.schedule({ ...HOURLY, onError() {} }, (_lease, { plannedAt, attempt }) =>
+    plannedAt.getUTCHours() === 2 && attempt === 1 ? fail() : early.sleep(5_000),
+  )
+  await fleet.until('2030-01-01T02:30Z')
+  void early.kill()
+  await fleet.until('2030-01-01T05:30Z')
+  fleet.replica().schedule(HOURLY, (_lease, _run, self) => self.kill())
+  await fleet.until('2030-01-01T06:01Z')
+}
+
+for (const [first, second] of bothOrders('schedule')) {
+  test(`${first.name} and ${second.name} share a schedule, and run each time once`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const ahead = fleet.replica({ skewMs: 1_000 })
+    ahead.schedule(HOURLY)
+    await upgrade(second)
+    fleet.replica().schedule(HOURLY)
+    await fleet.until('2030-01-01T02:30Z')
+    void ahead.kill()
+    await fleet.until('2030-01-01T04:30Z')
+    assert.deepEqual(
+      fleet.starts.map(({ plannedAt, replica }) => `${new Date(plannedAt).getUTCHours()} ${replica}`),
+      ['1 replica 1', '2 replica 1', '3 replica 2', '4 replica 2'],
+    )
+    assert.deepEqual([await fleet.outcomes(), fleet.warnings], [Array(4).fill('succeeded'), []])
+  })
+
+  test(`${first.name} registers a schedule, and ${second.name} catches up on it`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const replica = fleet.replica()
+    replica.schedule(HOURLY)
+    await fleet.until('2030-01-01T00:40Z')
+    void replica.kill()
+    await upgrade(second)
+    await fleet.until('2030-01-01T02:05Z')
+    assert.equal((await fleet.history()).state, 'overdue')
+    fleet.replica().schedule(HOURLY)
+    await fleet.until('2030-01-01T02:30Z')
+    assert.deepEqual([fleet.started(), await fleet.outcomes()], [['2030-01-01T02:00'], ['succeeded', 'missed']])
+  })
+
+  test(`${second.name} reads the history of ${first.name}`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    await eventfulNight(fleet)
+    const before = await fleet.history()
+    await upgrade(second)
+    const after = await fleet.history()
+    const summary = ({ runs, schedule, lastSuccessAt, nextRunAt, overdueAt }) => ({
+      runs: runs.map((run) => ['slot', 'outcome', 'label', 'attempt', 'count', 'error', 'endedAt'].map((f) => run[f])),
+      times: [schedule.cron, schedule.timeZone, lastSuccessAt, nextRunAt, overdueAt],
+    })
+    assert.deepEqual(summary(after), summary(before))
+    assert.deepEqual(await fleet.outcomes(), ['unknown', 'missed', 'succeeded', 'failed', 'succeeded'])
+  })
+
+  test(`${second.name} retries a run of ${first.name} only as often as remains`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    fleet.replica().schedule(HOURLY, (_lease, { attempt }, self) => (attempt === 1 ? fail() : self.kill()))
+    await fleet.until('2030-01-01T01:01Z')
+    await upgrade(second)
+    fleet.replica().schedule(HOURLY, fail)
+    await fleet.until('2030-01-01T01:30Z')
+    const attempts = fleet.starts.map(({ attempt, replica }) => `${attempt} ${replica}`)
+    assert.deepEqual(attempts, ['1 replica 1', '2 replica 1', '3 replica 2'])
+  })
+}
+
+test('the fields of a stored history, of its status and of job events', () =>
+  assertPreserved(
+    /^stored.runs\[\].previous: number$.*^stored.plan.overdueAfterMs: number$/ms,
+    async (version) => {
+      const { fleet } = await mixedFleet(version)
+      const facts: string[] = []
+      fleet.intercept = ({ method, name, args }) => {
+        if (!name.endsWith('#holdfast-history')) return
+        if (method === 'acquire') facts.push(`${name} is locked as ${args[0].label}`)
+        if (method === 'writeRecord') facts.push(...fieldFacts('stored', JSON.parse(args[1].value)))
+      }
+      await eventfulNight(fleet)
+      const { leases } = fleet.replica()
+      const options = { everyMs: 24 * HOUR, timeZone: 'Asia/Tokyo', overdueAfterMs: 25 * HOUR }
+      await fleet.env.runUntil(leases.once('daily', options, () => {}))
+      await fleet.env.runUntil(leases.once('x'.repeat(1_024), { slot: 'n'.repeat(100) }, () => {}))
+      for (const key of ['job', 'daily']) facts.push(...fieldFacts(key, await fleet.history(key)))
+      return [...facts, ...fieldFacts('events', fleet.events)]
+    },
+    'history',
+  ))

@@ -5,7 +5,7 @@ import type { Lease, Leases } from '../../src/index.js'
 import { checkSeveralPermits } from '../support/shared-lease-checks.js'
 import { until } from '../support/until.js'
 import { KEYS, type OpenStore, pairTest, WAIT } from './pair.js'
-import { bothOrders, current } from './versions.js'
+import { costlyOrders, current, type Feature } from './versions.js'
 
 const YEAR_MS = 365 * 86_400_000
 
@@ -17,7 +17,7 @@ export async function runSlot(leases: Leases, key: string, slot: string | Date |
 }
 
 /** Resolves when the store next tells the client that a key is held. */
-async function refusal(leases: Leases): Promise<void> {
+export async function refusal(leases: Leases): Promise<void> {
   let isRefused = false
   const unsubscribe = leases.observe((event) => {
     isRefused ||= event.type === 'attempt' && event.outcome === 'held'
@@ -25,8 +25,10 @@ async function refusal(leases: Leases): Promise<void> {
   await until('an attempt is refused', async () => isRefused).finally(unsubscribe)
 }
 
-export function patternChecks(open: OpenStore): void {
-  pairTest(open, bothOrders('once'), 'FIRST records slots, SECOND skips them and adds its own', async (pair) => {
+export function patternChecks(open: OpenStore, store?: Feature): void {
+  const orders = (feature: Feature) => costlyOrders(feature, store)
+
+  pairTest(open, orders('once'), 'FIRST records slots, SECOND skips them and adds its own', async (pair) => {
     const { first, second } = pair
     for (const key of KEYS) {
       assert.deepEqual([await runSlot(first, key, key), await runSlot(second, key, key)], ['ran', 'done'], key)
@@ -41,7 +43,7 @@ export function patternChecks(open: OpenStore): void {
     for (const slot of [...earlier, ...later]) assert.equal(await runSlot(first, 'slots', slot), 'done')
   })
 
-  pairTest(open, bothOrders('once'), 'FIRST fails a slot, SECOND retries it', async ({ first, second }) => {
+  pairTest(open, orders('once'), 'FIRST fails a slot, SECOND retries it', async ({ first, second }) => {
     const options = { slot: 'a', retry: true, ...WAIT }
     const failing = first.once('k', options, async () => {
       assert.deepEqual(await second.once('k', { slot: 'a' }, () => {}), { ran: false, reason: 'held' })
@@ -52,7 +54,7 @@ export function patternChecks(open: OpenStore): void {
     assert.equal(await runSlot(first, 'k', 'a'), 'done')
   })
 
-  pairTest(open, bothOrders('semaphore'), 'FIRST holds permits, SECOND gets only the rest', async (pair) => {
+  pairTest(open, orders('semaphore'), 'FIRST holds permits, SECOND gets only the rest', async (pair) => {
     // The permits of a key that is longer than 1,000 bytes are named after its hash.
     const limits = { k: 10, ['\u00e9'.repeat(500)]: 2, ['\u00e9'.repeat(501)]: 2 }
     for (const [key, limit] of Object.entries(limits)) {
@@ -70,7 +72,7 @@ export function patternChecks(open: OpenStore): void {
     }
   })
 
-  const releasedFirst = bothOrders('semaphore').filter(([, second]) => second === current)
+  const releasedFirst = orders('semaphore').filter(([, second]) => second === current)
   pairTest(open, releasedFirst, 'FIRST takes single permits, SECOND takes 3 of 5 and is not starved', async (pair) => {
     await checkSeveralPermits([pair.second, await pair.connect(current)], pair.first)
   })
@@ -84,7 +86,7 @@ export function patternChecks(open: OpenStore): void {
     await write.run(WAIT, async (lease) => assert.ok(lease.fence > fence && !(await pair.first.tryAcquire('k'))))
   })
 
-  pairTest(open, bothOrders('runAll'), 'FIRST takes a group of keys, SECOND cannot deadlock it', async (pair) => {
+  pairTest(open, orders('runAll'), 'FIRST takes a group of keys, SECOND cannot deadlock it', async (pair) => {
     // These are in the order of their UTF-16 code units. A locale reverses the first group, and UTF-8 the second.
     for (const [low, high] of [
       ['B', 'a'],
@@ -105,7 +107,7 @@ export function patternChecks(open: OpenStore): void {
     }
   })
 
-  pairTest(open, bothOrders('detach'), 'FIRST detaches, SECOND adopts and passes the lease back', async (pair) => {
+  pairTest(open, orders('detach'), 'FIRST detaches, SECOND adopts and passes the lease back', async (pair) => {
     const { first, second, traits } = pair
     if (!traits.detachable) {
       const refusal = { code: 'ERR_LEASE_UNSUPPORTED' }
@@ -127,7 +129,7 @@ export function patternChecks(open: OpenStore): void {
     await second.run(key, WAIT, ({ fence }) => assert.ok(fence > original.fence))
   })
 
-  pairTest(open, bothOrders('elect'), 'FIRST leads, SECOND sees it and takes over', async (pair) => {
+  pairTest(open, orders('elect'), 'FIRST leads, SECOND sees it and takes over', async (pair) => {
     const terms: Lease[] = []
     const overlaps: boolean[] = []
     const lead = (lease: Lease) => {

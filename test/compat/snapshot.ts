@@ -7,11 +7,11 @@ export async function assertPreserved(
   example: RegExp,
   snapshot: (version: Version) => Promise<string[]>,
   feature?: Feature,
+  baselines = releases(feature),
 ): Promise<void> {
-  const baselines = releases(feature)
   const [after = [], ...before] = await Promise.all([current, ...baselines].map((version) => snapshot(version)))
   const missing = before.flatMap((facts, index) => {
-    assert.match(facts.join('\n'), example)
+    assert.match([...new Set(facts)].join('\n'), example)
     return [...new Set(facts)]
       .filter((fact) => !after.includes(fact))
       .map((fact) => `${baselines[index]?.name}: ${fact}`)

@@ -5,9 +5,10 @@ import { test } from 'node:test'
 import type { Leases, Store, StoreTraits } from '../../src/index.js'
 import { plainClaim } from '../support/claims.js'
 import { until } from '../support/until.js'
+import { historyChecks } from './history-checks.js'
 import { assertExclusion, assertTurns, listKeys, type OpenStore, openPair, type Pair, pairTest } from './pair.js'
 import { patternChecks } from './pattern-checks.js'
-import { bothOrders, current, type Feature, orderName, releases } from './versions.js'
+import { costlyOrders, current, type Feature, orderName } from './versions.js'
 
 export interface StoreCheckOptions {
   /** Leaves out the releases that do not have the store. */
@@ -54,7 +55,7 @@ export function storeChecks(
   open: OpenStore,
   { feature, url, countWaiters, takesTurns = true }: StoreCheckOptions = {},
 ): void {
-  const newerFirst = releases(feature).map((release) => [current, release] as const)
+  const newerFirst = costlyOrders(feature).filter(([first]) => first === current)
   // This comes first, so that the other checks run on a server where both features have been used.
   pairTest(open, newerFirst, 'SECOND keeps working where FIRST uses once and adopt', async (pair) => {
     await assertOnce(pair.first, pair.second, pair.traits)
@@ -67,7 +68,7 @@ export function storeChecks(
     )
   }
 
-  for (const order of bothOrders(feature)) {
+  for (const order of costlyOrders(feature)) {
     const check = (name: string, run: (pair: Pair) => Promise<void>) =>
       pairTest(open, [order], `FIRST holds, SECOND ${name}`, run)
 
@@ -152,9 +153,10 @@ export function storeChecks(
     })
   }
 
-  patternChecks(open)
+  patternChecks(open, feature)
+  historyChecks(open, feature)
 
-  for (const order of url ? bothOrders('connect') : []) {
+  for (const order of url ? costlyOrders('connect', feature) : []) {
     test(`${order[0].name} opens the store itself, ${order[1].name} finds it by its URL`, async (t) => {
       const { first, namespace } = await openPair(t, open, order)
       const second = await (await order[1].load('./connect')).connect(url?.(orderName(order)), { namespace })

@@ -10,7 +10,7 @@ import { until } from '../support/until.js'
 import { assertExclusion, assertTurns, listKeys, type OpenStore, openPair, pairTest, WAIT } from './pair.js'
 import { runSlot } from './pattern-checks.js'
 import { storeChecks } from './store-checks.js'
-import { bothOrders, current, orderName, releases } from './versions.js'
+import { costlyOrders, current, orderName, releases } from './versions.js'
 
 interface Tables {
   readonly open: OpenStore
@@ -25,7 +25,7 @@ interface Tables {
 export function tableChecks({ open, port, url, openRestricted, countRows }: Tables): void {
   storeChecks(open, { feature: 'tables', url })
 
-  for (const order of bothOrders('tables')) {
+  for (const order of costlyOrders('tables')) {
     test(`${order[0].name} holds, ${order[1].name} waits from 60 ms away, gives up, then gets a turn`, async (t) => {
       const { first, namespace } = await openPair(t, open, order)
       const proxy = await tcpProxy({ port })
@@ -51,7 +51,7 @@ export function tableChecks({ open, port, url, openRestricted, countRows }: Tabl
     })
   }
 
-  pairTest(open, bothOrders('tables'), 'SECOND prunes only what FIRST no longer needs', async (pair) => {
+  pairTest(open, costlyOrders('tables'), 'SECOND prunes only what FIRST no longer needs', async (pair) => {
     const { first, order } = pair
     const held = await first.acquire('held')
     const revoked = await first.acquire('revoked', { heartbeat: false })

@@ -22,18 +22,27 @@ const RELEASES = [
       'torture',
     ],
   },
+  {
+    commit: 'a59c0fdb8bd4c80d9fe92e3f0b8f9f45f148b2fb',
+    introduced: ['history', 'schedule', 'readWrite', 'severalPermits', 'cas', 'kubernetes', 'mongodb', 'dynamodb'],
+  },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
 
 interface EntryPoints {
   '.': typeof import('../../src/index.js')
+  './cas': typeof import('../../src/stores/cas.js')
   './conformance': typeof import('../../src/conformance/index.js')
   './connect': typeof import('../../src/connect/index.js')
+  './cron': typeof import('../../src/cron/index.js')
+  './dynamodb': typeof import('../../src/stores/dynamodb.js')
   './etcd': typeof import('../../src/stores/etcd.js')
   './fencing': typeof import('../../src/fencing/index.js')
+  './kubernetes': typeof import('../../src/stores/kubernetes.js')
   './memory': typeof import('../../src/stores/memory.js')
   './metrics': typeof import('../../src/metrics/index.js')
+  './mongodb': typeof import('../../src/stores/mongodb.js')
   './mysql': typeof import('../../src/stores/mysql.js')
   './node-cron': typeof import('../../src/node-cron/index.js')
   './observed': typeof import('../../src/stores/observed.js')
@@ -83,19 +92,35 @@ export const current = new Version('current', ROOT)
 
 const built = RELEASES.map(({ commit }) => new Version(commit.slice(0, 7), buildRelease(commit)))
 
-/** Returns the releases that have the feature, oldest first. */
-export const releases = (feature: Feature = 'leases'): Version[] =>
-  built.slice(RELEASES.findIndex(({ introduced }) => introduced.some((each) => each === feature)))
+const introductionOf = (feature: Feature = 'leases'): number =>
+  RELEASES.findIndex(({ introduced }) => introduced.some((each) => each === feature))
+
+/** Returns the releases that have all the features, oldest first. */
+export const releases = (...features: (Feature | undefined)[]): Version[] =>
+  built.slice(Math.max(0, ...features.map(introductionOf)))
 
 /** The version that acts first, and the one that follows it. */
 export type Order = readonly [Version, Version]
 
+const withCurrent = (release: Version): Order[] => [
+  [release, current],
+  [current, release],
+]
+
 /** Pairs the current version with each release that has the feature. */
-export const bothOrders = (feature?: Feature): Order[] =>
-  releases(feature).flatMap((release): Order[] => [
-    [release, current],
-    [current, release],
-  ])
+export const bothOrders = (feature?: Feature): Order[] => releases(feature).flatMap(withCurrent)
+
+/**
+ * Like {@link releases}, for the checks that start processes or are repeated on every store. CI limits them to the
+ * first and the latest release, and the slow tier runs them on all.
+ */
+export const costlyReleases = (...features: (Feature | undefined)[]): Version[] =>
+  releases(...features).filter(
+    (release) => !process.env.HOLDFAST_TEST_OUTER_RELEASES || release === built[0] || release === built.at(-1),
+  )
+
+export const costlyOrders = (...features: (Feature | undefined)[]): Order[] =>
+  costlyReleases(...features).flatMap(withCurrent)
 
 /** Returns a name that is valid in paths and as an SQL identifier. */
 export const orderName = ([first, second]: Order): string => `from_${first.name}_to_${second.name}`

@@ -1,0 +1,37 @@
+/** What must hold for each store on the compare-and-swap engine. */
+import { test } from 'node:test'
+import type { Store } from '../../src/index.js'
+import { assertPreserved, fieldFacts } from './snapshot.js'
+import { storeChecks } from './store-checks.js'
+import type { Feature, Version } from './versions.js'
+
+interface CasServer {
+  readonly feature: Feature
+  /** The URL of the place that `open` uses by default. */
+  readonly url: string
+  /** With `place`, the store has a namespace, database or table of that name to itself. */
+  open(version: Version, place?: string): Promise<Store>
+  /** Returns the entries and anything else that the store has created in that place, by name. */
+  dump(place: string): Promise<Record<string, unknown>>
+}
+
+export function casChecks({ feature, url, open, dump }: CasServer): void {
+  storeChecks((version) => open(version), { feature, url: () => url })
+
+  test('the names and fields on the server', (t) =>
+    assertPreserved(
+      /\.lease\.fence: string$/m,
+      async (version) => {
+        const place = `format-${version.name}`
+        const leases = (await version.load('.')).createLeases(await open(version, place), { ttlMs: 60_000 })
+        t.after(() => leases.close())
+        await leases.once('recorded', { slot: 'a' }, () => {})
+        const stored = await leases.runAll(['plain', 'Not a/DNS name, and longer than the slug'], () => dump(place))
+        const entries = JSON.parse(JSON.stringify(stored), (_name, value) =>
+          typeof value === 'string' && value.startsWith('{"v":') ? JSON.parse(value) : value,
+        )
+        return fieldFacts('entries', entries)
+      },
+      feature,
+    ))
+}

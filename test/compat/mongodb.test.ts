@@ -1,0 +1,22 @@
+import { after } from 'node:test'
+import { MongoClient } from 'mongodb'
+import { mongodbServer } from '../support/servers/mongodb.js'
+import { casChecks } from './cas-checks.js'
+
+const server = await mongodbServer()
+const client = await new MongoClient(server.url()).connect()
+after(() => client.close().finally(() => server.end()))
+
+casChecks({
+  feature: 'mongodb',
+  url: server.url(),
+  open: async (version, place) => (await version.load('./mongodb')).mongodbStore(client.db(place)),
+  async dump(place) {
+    const collection = client.db(place).collection('holdfast_leases')
+    const [documents, indexes] = [await collection.find().toArray(), await collection.indexes()]
+    return Object.fromEntries([
+      ...documents.map((document) => [document._id, document]),
+      ...indexes.map((index) => [`${index.name} expires after ${index.expireAfterSeconds}`, index.key]),
+    ])
+  },
+})
