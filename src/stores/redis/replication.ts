@@ -1,12 +1,12 @@
-/** Implements the `waitReplicas` option. */
+/**
+ * Implements the `waitReplicas` option. An unacknowledged write fails with effect `unknown`. The store must not release
+ * such a grant: the core may already have sent a retry with the same owner token (invariant I22).
+ */
 import { StoreError } from '../../errors.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatMs, optionName } from '../../util/message-style.js'
 import type { Connection } from './connection.js'
 import type { ReplyHandler } from './drivers/driver.js'
-
-/** The master executed the command, but fewer than `waitReplicas` replicas acknowledged it. */
-export class TooFewReplicasError extends StoreError {}
 
 interface ReplicatedReplyHandler {
   onReply(reply: unknown, replicationError: StoreError | null): void
@@ -54,7 +54,7 @@ export class ReplicatedCommand implements ReplyHandler {
     const replicationError =
       count >= this.#replicas
         ? null
-        : new TooFewReplicasError(
+        : new StoreError(
             `${this.#connection.location}: only ${count} of ${this.#replicas} replicas ` +
               `(${optionName('waitReplicas')}) ` +
               `acknowledged the write within ${formatMs(waitMs)}. Check that the replicas are connected and in sync`,
@@ -66,6 +66,6 @@ export class ReplicatedCommand implements ReplyHandler {
   #onWaitError(error: unknown): void {
     if (this.#failed) return
     const message = `${errorMessage(error)} (while running WAIT for ${optionName('waitReplicas')})`
-    this.#handler.onReply(this.#reply, new TooFewReplicasError(message, 'unknown', { cause: error }))
+    this.#handler.onReply(this.#reply, new StoreError(message, 'unknown', { cause: error }))
   }
 }

@@ -1,4 +1,3 @@
-import { StoreError } from '../../errors.js'
 import type {
   AcquireOutcome,
   Adoption,
@@ -38,7 +37,6 @@ import type { MismatchCheck } from './mismatch.js'
 import { createOperations, type Operation } from './operations.js'
 import { createTraits, type Settings } from './options.js'
 import { decodeRecord, unusableReplyError } from './protocol.js'
-import { TooFewReplicasError } from './replication.js'
 import type { Notifications } from './subscriber.js'
 import { Waiters } from './waiters.js'
 
@@ -105,17 +103,7 @@ export class RedisStore implements Store {
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    const outcome = this.#request(this.#operations.acquire, claim.key, claim, call)
-    return this.#settings.waitReplicas === 0 ? outcome : this.#releaseUnlessReplicated(claim, outcome)
-  }
-
-  #releaseUnlessReplicated(claim: Claim, outcome: Promise<AcquireOutcome>): Promise<AcquireOutcome> {
-    return outcome.catch((error) => {
-      if (!(error instanceof TooFewReplicasError)) throw error
-      // The effect 'released' stops the core from reusing this owner token, so a late release cannot end a new lease.
-      this.release({ key: claim.key, owner: claim.owner }, BACKGROUND_CALL).catch(() => {})
-      throw new StoreError(`${error.message}. The lease was released`, 'released', { cause: error })
-    })
+    return this.#request(this.#operations.acquire, claim.key, claim, call)
   }
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {

@@ -159,12 +159,13 @@ describe('Sentinel', { concurrency: 1 }, async () => {
     const tooMany = openContender({ waitReplicas: 3 }, { ttlMs: 30_000, callTimeoutMs: 10_000 })
     await assert.rejects(tooMany.leases.tryAcquire('k'), {
       code: 'ERR_LEASE_UNAVAILABLE',
-      message: /2 of 3 replicas \(waitReplicas\) acknowledged .*The lease was released$/,
+      message: /2 of 3 replicas \(waitReplicas\) acknowledged /,
     })
+    await until('it is free again', async () => (await ownerAt(await set.master(), 'k')) === null)
     const claim = plainClaim('me', { ttlMs: 30_000 })
     const effect = (effect: string) => (error: unknown) => error instanceof StoreError && error.effect === effect
-    await assert.rejects(tooMany.store.acquire(claim, call()), effect('released'))
-    await until('it is free again', async () => (await ownerAt(await set.master(), 'k')) === null)
+    await assert.rejects(tooMany.store.acquire(claim, call()), effect('unknown'))
+    await tooMany.store.release(claim, call())
     const { findings } = await tooMany.store.probe(call())
     assert.ok(findings.some(({ message }) => /waitReplicas is 3, .*connected replicas is 2/.test(message)))
 
