@@ -37,7 +37,7 @@ export { type RedisSentinelOptions, redisSentinel } from './redis/sentinel/drive
  */
 export function redisStore(client: RedisClientLike, options: RedisOptions = {}): Store {
   const settings = validateOptions(options)
-  const source = detectClient(client, settings.database)
+  const source = detectClient(client, settings)
   if ('seeds' in source) return new ClusterStore(source, settings)
   const keys = new KeySpace(settings.prefix, settings.hashTag ? SINGLE_TAG : undefined)
   const mismatch = new MismatchCheck(source.location, settings)

@@ -75,6 +75,15 @@ export class Batch implements ReplyHandler {
 
   /** If `replicationError` is set, successful writes are rejected with it. */
   onReply(reply: unknown, replicationError: StoreError | null = null): void {
+    const confirming = SCRIPTS[this.operation.script].isReplicated && this.transmission?.connection.confirmMaster?.()
+    if (!confirming) return this.#onConfirmedReply(reply, replicationError)
+    confirming.then(
+      () => this.#onConfirmedReply(reply, replicationError),
+      (error) => this.#onConfirmedReply(reply, replicationError ?? error),
+    )
+  }
+
+  #onConfirmedReply(reply: unknown, replicationError: StoreError | null): void {
     const transmission = this.#endTransmission()
     const { connection } = transmission
     try {

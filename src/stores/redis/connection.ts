@@ -69,6 +69,7 @@ const UNKNOWN_MARKER = '-'
  */
 export class Connection {
   readonly location: string
+  readonly confirmMaster: RedisClient['confirmMaster']
   readonly #clock: Clock
   readonly #driver: DriverConnection
   readonly #ready: Promise<unknown>
@@ -104,6 +105,7 @@ export class Connection {
     onMessage: (channel: string, text: string) => void = () => {},
   ) {
     this.location = client.location
+    this.confirmMaster = client.confirmMaster
     this.#clock = clock
     this.#onEnd = onEnd
     this.#responsiveness = new Responsiveness(clock.now())

@@ -35,6 +35,7 @@ export class BucketRouter implements ConnectionProvider {
   async use(signal: Cancellation): Promise<Connection> {
     if (!this.#topology.owner(this.#bucket)) await unlessAborted(this.#topology.refresh(), signal)
     const node = this.#owner()
+    this.#topology.refreshIfStale(this.#bucket)
     try {
       return await node.connections.use(signal)
     } catch (error) {

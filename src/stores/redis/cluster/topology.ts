@@ -7,11 +7,11 @@ import { formatMs } from '../../../util/message-style.js'
 import { closedError } from '../../shared/outcomes.js'
 import { ConnectionManager } from '../connection-manager.js'
 import type { RedisClient, ReplyHandler } from '../drivers/driver.js'
-import { replyToList, replyToText } from '../errors.js'
 import type { Settings } from '../options.js'
 import { Subscriber } from '../subscriber.js'
 import { type ClusterSource, parseNodeAddress } from './drivers.js'
-import { BUCKET_SLOTS } from './slots.js'
+import { parseSlotMap, type SlotMap } from './slot-map.js'
+import { Standing, Witnesses } from './witnesses.js'
 
 const SLOT_MAP_TIMEOUT_MS = 1_000
 /** If a node has not returned the slot map after this long, the next node is queried in parallel. */
@@ -31,6 +31,7 @@ export interface ClusterNode {
   readonly asking: ConnectionManager
   /** Receives this node's sharded Pub/Sub messages. */
   readonly subscriber: Subscriber
+  readonly standing: Standing
 }
 
 /** Tracks the nodes of a cluster and which node serves each bucket. */
@@ -41,6 +42,7 @@ export class ClusterTopology {
   readonly #source: ClusterSource
   readonly #settings: Settings
   readonly #nodes = new Map<string, ClusterNode>()
+  readonly #witnesses: Witnesses<ClusterNode>
   #map: SlotMap | null = null
   #id: string | undefined
   /** The node of each bucket, from the slot map and later MOVED replies. */
@@ -59,6 +61,18 @@ export class ClusterTopology {
       { location: this.location, connect: (...args) => this.#nextClient().connect(...args) },
       settings,
     )
+    this.#witnesses = new Witnesses({
+      location: this.location,
+      clock: this.clock,
+      masters: () => (this.#map?.masters ?? []).map((address) => this.#node(address)),
+      fetchMap: async (node) => {
+        if (this.#closed) throw closedError(this.location)
+        const map = await this.#fetchMap(node, Math.max(SLOT_MAP_TIMEOUT_MS, settings.connectTimeoutMs))
+        if (this.#isOutdated(map)) return
+        this.#accept(map)
+        this.#refreshedAt = this.clock.now()
+      },
+    })
   }
 
   get clock(): Clock {
@@ -71,9 +85,11 @@ export class ClusterTopology {
     return address && this.#node(address)
   }
 
-  /** Refreshes an old map in the background. A partitioned master cannot report that it has been replaced. */
+  /** Checks a bucket's node in the background. A partitioned master cannot report that it has been replaced. */
   refreshIfStale(bucket: number): void {
-    if (this.clock.now() - this.#refreshedAt >= REFRESH_INTERVAL_MS) this.refresh(this.owner(bucket)).catch(() => {})
+    const owner = this.owner(bucket)
+    if (owner) this.#witnesses.prepare(owner)
+    if (this.clock.now() - this.#refreshedAt >= REFRESH_INTERVAL_MS) this.refresh(owner).catch(() => {})
   }
 
   /** Returns the node named in a MOVED or ASK error, or `null` if the error has no valid address. */
@@ -137,17 +153,23 @@ export class ClusterTopology {
 
   #node(address: Address): ClusterNode {
     const name = formatAddress(address)
-    let node = this.#nodes.get(name)
-    if (!node) {
-      const client = this.#source.node(address)
-      node = {
-        address,
-        connections: new ConnectionManager(client, this.#settings, null),
-        asking: new ConnectionManager(withAsking(client), this.#settings, null),
-        subscriber: new Subscriber(client, this.#settings),
-      }
-      this.#nodes.set(name, node)
+    const known = this.#nodes.get(name)
+    if (known) return known
+    const client = this.#source.node(address)
+    const manage = (each: RedisClient, isImporting: boolean) =>
+      new ConnectionManager(
+        { ...each, confirmMaster: () => this.#witnesses.confirm(node, isImporting) },
+        this.#settings,
+        null,
+      )
+    const node: ClusterNode = {
+      address,
+      connections: manage(client, false),
+      asking: manage(withAsking(client), true),
+      subscriber: new Subscriber(client, this.#settings),
+      standing: new Standing(),
     }
+    this.#nodes.set(name, node)
     return node
   }
 
@@ -164,7 +186,10 @@ export class ClusterTopology {
         const node = nodes[next++]
         if (!node) return
         timer = this.clock.timer(STAGGER_MS, queryNext)
-        this.#fetchMap(node).then(
+        // The first request to a node includes connecting to it.
+        const timeoutMs = node.connections.usable ? SLOT_MAP_TIMEOUT_MS : this.#settings.connectTimeoutMs
+        const accepted = this.#fetchMap(node, timeoutMs).then((map) => this.#accept(map))
+        accepted.then(
           (map) => {
             completed++
             known = map
@@ -195,10 +220,8 @@ export class ClusterTopology {
     return [...all]
   }
 
-  async #fetchMap(node: ClusterNode): Promise<SlotMap> {
+  async #fetchMap(node: ClusterNode, timeoutMs: number): Promise<SlotMap> {
     const timeout = new AbortController()
-    // The first request to a node includes connecting to it.
-    const timeoutMs = node.connections.usable ? SLOT_MAP_TIMEOUT_MS : this.#settings.connectTimeoutMs
     const timer = this.clock.timer(
       timeoutMs,
       () => timeout.abort(new Error(`no response within ${formatMs(timeoutMs)}`)),
@@ -209,23 +232,30 @@ export class ClusterTopology {
       if (!connection.server.isClusterNode && connection.server.unsafeError)
         throw connection.retireIfOutdated() ?? connection.server.unsafeError
       const query = (subcommand: string) => connection.request(['CLUSTER', subcommand], SLOT_MAP_TIMEOUT_MS)
+      const askedAt = this.clock.now()
       const both = Promise.all([query('SLOTS'), query('INFO')])
       timeout.signal.addEventListener('abort', () => connection.abandonRequest())
       const [slots, info] = await unlessAborted(both, timeout.signal)
-      return this.#accept(parseSlotMap(slots, info, node.address, this.#source.translate))
+      const map = parseSlotMap(slots, info, node.address, this.#source.translate)
+      if (askedAt >= node.standing.view.askedAt) node.standing.view = { masterIds: new Set(map.masterIds), askedAt }
+      for (const [i, address] of map.masters.entries()) this.#node(address).standing.id = map.masterIds[i]
+      return map
     } finally {
       timer.cancel()
     }
   }
 
+  #isOutdated(map: SlotMap): boolean {
+    return this.#map !== null && map.epoch < this.#map.epoch && this.clock.now() - this.#acceptedAt < STALE_MS
+  }
+
   #accept(map: SlotMap): SlotMap {
-    const now = this.clock.now()
-    if (this.#map && map.epoch < this.#map.epoch && now - this.#acceptedAt < STALE_MS)
+    if (this.#isOutdated(map))
       throw new StoreError(`${this.location}: a node returned an outdated slot map (epoch ${map.epoch})`, 'none')
     this.#map = map
     // Include the previous ID, because a failed node disappears from the map and may return.
     this.#id = [...map.ids, ...(this.#id ? [this.#id] : [])].sort()[0]
-    this.#acceptedAt = now
+    this.#acceptedAt = this.clock.now()
     this.#owners = [...map.owners]
     this.#removeDepartedNodes(map)
     return map
@@ -250,58 +280,6 @@ export class ClusterTopology {
     return new StoreError(message, 'none', {
       cause: first.cause,
     })
-  }
-}
-
-/** The assignment of buckets to nodes, as reported by one node. */
-interface SlotMap {
-  /** Increases with failovers and slot migrations, so a higher epoch means a newer map. */
-  readonly epoch: number
-  /** The master of each bucket, or `undefined` if its slot is unassigned. */
-  readonly owners: readonly (Address | undefined)[]
-  /** Masters that serve at least one slot. */
-  readonly masters: readonly Address[]
-  readonly replicas: readonly Address[]
-  /** The sorted node IDs of masters and replicas. */
-  readonly ids: readonly string[]
-}
-
-/** Parses the replies to CLUSTER SLOTS and CLUSTER INFO. An empty or unknown host refers to the queried node. */
-function parseSlotMap(
-  slots: unknown,
-  info: unknown,
-  queried: Address,
-  translate: (address: Address) => Address,
-): SlotMap {
-  const owners: (Address | undefined)[] = BUCKET_SLOTS.map(() => undefined)
-  const masters = new Map<string, Address>()
-  const replicas = new Map<string, Address>()
-  const ids = new Set<string>()
-  for (const range of replyToList(slots)) {
-    const [first, last, ...nodes] = replyToList(range)
-    const addresses = nodes.map((node) => {
-      const [host, port, id] = replyToList(node)
-      ids.add(replyToText(id))
-      const announced = host === null ? '' : replyToText(host)
-      return translate({
-        host: announced === '' || announced === '?' ? queried.host : announced,
-        port: Number(replyToText(port)),
-      })
-    })
-    const [master, ...others] = addresses
-    if (!master) continue
-    masters.set(formatAddress(master), master)
-    for (const other of others) replicas.set(formatAddress(other), other)
-    BUCKET_SLOTS.forEach((slot, bucket) => {
-      if (slot >= Number(replyToText(first)) && slot <= Number(replyToText(last))) owners[bucket] = master
-    })
-  }
-  return {
-    epoch: Number(/cluster_current_epoch:(\d+)/.exec(replyToText(info))?.[1] ?? 0),
-    owners,
-    masters: [...masters.values()],
-    replicas: [...replicas.values()],
-    ids: [...ids].sort(),
   }
 }
 

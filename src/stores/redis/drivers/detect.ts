@@ -5,6 +5,7 @@ import {
   isNodeRedisCluster,
   nodeRedisCluster,
 } from '../cluster/drivers.js'
+import type { Settings } from '../options.js'
 import { sentinelClient } from '../sentinel/connection.js'
 import { ioredisSentinel, SentinelDescription } from '../sentinel/drivers.js'
 import type { RedisClient } from './driver.js'
@@ -20,10 +21,10 @@ const unsupported = (description: string): TypeError =>
  * Identifies the driver and topology of the application's client and returns an adapter for it.
  * @throws TypeError for an unsupported client, so that the mistake is not reported later as an outage (B016).
  */
-export function detectClient(client: unknown, database?: number): RedisClient | ClusterSource {
+export function detectClient(client: unknown, { database, warnings }: Settings): RedisClient | ClusterSource {
   if (typeof client !== 'object' || client === null) throw unsupported(client === null ? 'null' : typeof client)
   const members = client as Record<string, unknown>
-  if (client instanceof SentinelDescription) return sentinelClient(client.source(database))
+  if (client instanceof SentinelDescription) return sentinelClient(client.source(database), warnings)
   if (typeof members.then === 'function') throw unsupported('a promise; await it first')
   if ('shaScripts' in members && 'keyData' in members)
     throw unsupported("an ioredis-mock client. In tests, use testLeases() from 'holdfast/testing' instead")
@@ -45,7 +46,9 @@ export function detectClient(client: unknown, database?: number): RedisClient | 
     if ('dropBufferSupport' in members.options) throw unsupported('a client from ioredis 4 or older')
     if (members.options.role === 'slave')
       throw unsupported(`a client for replicas (role: 'slave'). Only a master can grant leases; remove that option`)
-    return members.options.sentinels ? sentinelClient(ioredisSentinel(members, database)) : ioredis(members, database)
+    return members.options.sentinels
+      ? sentinelClient(ioredisSentinel(members, database), warnings)
+      : ioredis(members, database)
   }
   if (isNodeRedis(members)) return nodeRedis(members, database)
   throw unsupported(

@@ -30,7 +30,7 @@ export interface Script {
   readonly usesCounter?: boolean
   /** Whether it waits for the restart grace period. Adoption does, because a restart can undo an earlier adoption. */
   readonly createsHolder?: boolean
-  /** Whether `waitReplicas` applies. */
+  /** Whether a failover must not lose its effect: `waitReplicas` applies, and a Cluster confirms the master. */
   readonly isReplicated?: boolean
 }
 

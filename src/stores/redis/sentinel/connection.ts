@@ -6,6 +6,7 @@
 
 import type { Clock } from '../../../runtime/environment.js'
 import { type Address, formatAddress } from '../../../util/address.js'
+import type { StoreWarnings } from '../../../util/warnings.js'
 import { Responsiveness } from '../../shared/responsiveness.js'
 import type { DriverConnection, DriverEvents, OpeningConnection, RedisClient, ReplyHandler } from '../drivers/driver.js'
 import { redactError, redactedMessage } from '../errors.js'
@@ -23,8 +24,8 @@ const FAILOVER_WARNING =
   'a failover can lose a recent lease, leaving two holders until the first one next renews. ' +
   'Use the fencing token to protect writes; waitReplicas reduces the risk'
 
-export function sentinelClient(source: SentinelSource): RedisClient {
-  const tracker = new MasterTracker(source)
+export function sentinelClient(source: SentinelSource, warnings: StoreWarnings): RedisClient {
+  const tracker = new MasterTracker(source, warnings)
   const location = formatSentinelLocation(source)
   return {
     location,
@@ -46,9 +47,9 @@ class MasterTracker {
   #confirmedUntil = Number.NEGATIVE_INFINITY
   #checking: Promise<void> | null = null
 
-  constructor(source: SentinelSource) {
+  constructor(source: SentinelSource, warnings: StoreWarnings) {
     this.source = source
-    this.discovery = new MasterDiscovery(source)
+    this.discovery = new MasterDiscovery(source, warnings)
   }
 
   connect(events: DriverEvents, clock: Clock): OpeningConnection {
@@ -58,9 +59,8 @@ class MasterTracker {
   }
 
   async master(clock: Clock): Promise<Address> {
-    const sentAt = clock.now()
-    const address = await this.discovery.findMaster(clock)
-    this.#confirmedUntil = Math.max(this.#confirmedUntil, sentAt + CONFIRMATION_TTL_MS)
+    const { address, askedAt, validMs } = await this.discovery.findMaster(clock)
+    this.#confirmedUntil = Math.max(this.#confirmedUntil, askedAt + Math.min(validMs, CONFIRMATION_TTL_MS))
     return address
   }
 

@@ -3,96 +3,41 @@ import type { Clock, Timer } from '../../../runtime/environment.js'
 import type { Finding } from '../../../store.js'
 import { type Address, formatAddress } from '../../../util/address.js'
 import { formatMs } from '../../../util/message-style.js'
-import { Responsiveness } from '../../shared/responsiveness.js'
+import type { StoreWarnings } from '../../../util/warnings.js'
 import { resultWithin } from '../../shared/within.js'
-import type { DriverConnection } from '../drivers/driver.js'
-import { describeDisconnect, replyToList, replyToText } from '../errors.js'
+import { describeDisconnect } from '../errors.js'
+import { DEPARTED_MS, judgeContact, requiredReports } from './contact.js'
 import type { SentinelSource } from './drivers.js'
+import { countDistinct, type MasterReport, SentinelConnection } from './report.js'
 
 /** The time limit for the remaining sentinels if enough of them have reported the master. */
 const RESPONSE_TIMEOUT_MS = 500
 /** The time limit otherwise. It allows for connecting to distant sentinels, and for a delay in this process or host. */
 const FIRST_RESPONSE_TIMEOUT_MS = 1_500
-/** Limits a request that is still pending after the other sentinels have decided the result. */
-const REQUEST_TIMEOUT_MS = 5_000
 
-/** A reusable connection to one sentinel. */
-class SentinelConnection {
-  readonly #driver: DriverConnection
-  readonly #ready: Promise<unknown>
-  readonly #closed: Promise<never>
-  readonly #rejectClosed: (error: unknown) => void
-  readonly responsiveness: Responsiveness
-  ended = false
-
-  constructor(source: SentinelSource, to: Address, clock: Clock) {
-    this.responsiveness = new Responsiveness(clock.now())
-    let rejectClosed: (error: unknown) => void = () => {}
-    this.#closed = new Promise((_, reject) => {
-      rejectClosed = reject
-    })
-    this.#closed.catch(() => {})
-    this.#rejectClosed = rejectClosed
-    const { driver, ready } = source.open(to, 'sentinel', { ended: (error) => this.end(error), message: () => {} })
-    this.#driver = driver
-    this.#ready = ready
-    ready.catch((error) => this.end(error))
-  }
-
-  master(name: string, clock: Clock): Promise<MasterReport | null> {
-    const timer = clock.timer(
-      REQUEST_TIMEOUT_MS,
-      () => this.end(new Error(`no response within ${formatMs(REQUEST_TIMEOUT_MS)}`)),
-      { afterIo: true },
-    )
-    return this.#queryMaster(name, clock).finally(() => {
-      timer.cancel()
-      this.unref()
-    })
-  }
-
-  /** Lets the process exit while this connection is open. */
-  unref(): void {
-    if (!this.ended) this.#driver.keepProcessAlive(false)
-  }
-
-  async #queryMaster(name: string, clock: Clock): Promise<MasterReport | null> {
-    await Promise.race([this.#ready, this.#closed])
-    this.#driver.keepProcessAlive(true)
-    const sentAt = clock.now()
-    const replies = ['GET-MASTER-ADDR-BY-NAME', 'MASTER'].map((command) => this.#send(['SENTINEL', command, name]))
-    // For an unknown master name, the first command returns null and the second fails.
-    replies[1]?.catch(() => {})
-    const address = await Promise.race([replies[0], this.#closed])
-    this.responsiveness.recordReply(sentAt, clock.now())
-    return address === null ? null : parseMasterReport(address, await Promise.race([replies[1], this.#closed]))
-  }
-
-  #send(args: readonly string[]): Promise<unknown> {
-    return new Promise((onReply, onError) => this.#driver.send(args, { onReply, onError }))
-  }
-
-  end(error: unknown): void {
-    if (this.ended) return
-    this.ended = true
-    this.#rejectClosed(error)
-    this.#driver?.destroy()
-  }
+export interface Discovery {
+  readonly address: Address
+  /** When the sentinels were asked. */
+  readonly askedAt: number
+  /** How long after `askedAt` their contact with the other sentinels counts. */
+  readonly validMs: number
 }
 
 export class MasterDiscovery {
   readonly #source: SentinelSource
   readonly #connections: (SentinelConnection | undefined)[]
-  #pending: Promise<Address> | null = null
-  #knownSentinels = 0
+  readonly #warnings: StoreWarnings
+  #pending: Promise<Discovery> | null = null
+  #findings: readonly Finding[] = []
 
-  constructor(source: SentinelSource) {
+  constructor(source: SentinelSource, warnings: StoreWarnings) {
     this.#source = source
+    this.#warnings = warnings
     this.#connections = source.sentinels.map(() => undefined)
   }
 
   /** Returns the address of the current master. On failure, the error lists the result from each sentinel. */
-  findMaster(clock: Clock): Promise<Address> {
+  findMaster(clock: Clock): Promise<Discovery> {
     if (this.#pending) return this.#pending
     const pending = this.#queryAll(clock).finally(() => {
       if (this.#pending === pending) this.#pending = null
@@ -109,14 +54,53 @@ export class MasterDiscovery {
   }
 
   findings(): readonly Finding[] {
-    const configured = this.#source.sentinels.length
-    if (this.#knownSentinels <= configured) return []
-    const message = `only ${configured} of ${this.#knownSentinels} sentinels are configured; list all of them`
-    return [{ level: 'info', message }]
+    return this.#findings
   }
 
-  #queryAll(clock: Clock): Promise<Address> {
+  /**
+   * Returns how long the reports are valid, given that other sentinels may exist.
+   * @throws Error if those could have replaced the master without the knowledge of the ones that responded.
+   */
+  #checkContact(results: readonly SentinelResult[]): number {
     const { sentinels, master } = this.#source
+    const reports = results.filter(isReport)
+    const known = 1 + Math.max(...reports.map(({ others }) => others))
+    const configured = countDistinct(sentinels)
+    const responded = countDistinct(sentinels.filter((_, i) => isReport(results[i] ?? 'waiting')))
+    const partial = `only ${configured} of ${known} sentinels are configured`
+    const reset = `run SENTINEL RESET ${JSON.stringify(master)} on each sentinel`
+    const risk = 'In a partition, a key can have two holders for as long as it lasts'
+    this.#findings = known > configured ? [{ level: 'info', message: `${partial}; list all of them` }] : []
+    if (requiredReports(configured) >= requiredReports(known)) return Number.POSITIVE_INFINITY
+    const contact = judgeContact(reports)
+    if (contact.kind === 'denied')
+      this.#warn(
+        `${partial}, and they refuse SENTINEL SENTINELS. ${risk}. ` +
+          'List every sentinel, or allow +sentinel|sentinels +sentinel|replicas',
+      )
+    else if (responded >= requiredReports(known)) return Number.POSITIVE_INFINITY
+    else if (contact.kind === 'confirmed') return contact.validMs
+    else if (contact.kind === 'departed')
+      this.#warn(
+        `most of the ${known} known sentinels are not responding, some for over ${formatMs(DEPARTED_MS)}. ${risk}. ` +
+          `If they were removed, ${reset}`,
+      )
+    else
+      throw new Error(
+        `could not confirm the master: fewer than half of the sentinels are in contact (${contact.heard} of ${known}), ` +
+          `so the others may have replaced it. Check the network, or if they were removed, ${reset}`,
+      )
+    return Number.POSITIVE_INFINITY
+  }
+
+  #warn(message: string): void {
+    this.#findings = [{ level: 'warning', message }]
+    this.#warnings.warn('HOLDFAST_REDIS_SENTINEL_MINORITY', `${formatSentinelLocation(this.#source)}: ${message}.`)
+  }
+
+  #queryAll(clock: Clock): Promise<Discovery> {
+    const { sentinels, master } = this.#source
+    const askedAt = clock.now()
     return new Promise((resolve, reject) => {
       const results: SentinelResult[] = sentinels.map(() => 'waiting')
       let timer: Timer | undefined
@@ -124,7 +108,8 @@ export class MasterDiscovery {
         timer?.cancel()
         for (const connection of this.#connections) connection?.unref()
         try {
-          resolve(selectMaster(sentinels, results, master))
+          const address = selectMaster(sentinels, results, master)
+          resolve({ address, askedAt, validMs: this.#checkContact(results) })
         } catch (error) {
           reject(error)
         }
@@ -163,7 +148,6 @@ export class MasterDiscovery {
     try {
       const report = await this.#requestReport(sentinel, i, clock)
       if (report === null) return new UnknownMasterError(`unknown master ${JSON.stringify(this.#source.master)}`)
-      this.#knownSentinels = Math.max(this.#knownSentinels, report.others + 1)
       return report
     } catch (error) {
       return new Error(describeDisconnect(error, false))
@@ -192,33 +176,7 @@ export const formatSentinelLocation = ({ sentinels, master, database }: Sentinel
   `redis sentinel at ${sentinels.map(formatAddress).join(',')}, ` +
   `master ${JSON.stringify(master)}${database ? `, database ${database}` : ''}`
 
-/** One sentinel's view of the master. */
-export interface MasterReport {
-  readonly address: Address
-  /** The configuration version. Every failover gets a new, higher one. */
-  readonly epoch: number
-  /** The number of other sentinels that this sentinel knows. */
-  readonly others: number
-}
-
-/** Parses the replies to SENTINEL GET-MASTER-ADDR-BY-NAME and MASTER. Returns `null` for an unknown master. */
-export function parseMasterReport(addressReply: unknown, masterReply: unknown): MasterReport | null {
-  if (addressReply === null) return null
-  const [host, port] = replyToList(addressReply).map(replyToText)
-  const flat = replyToList(masterReply).map((each) => (Array.isArray(each) ? '' : replyToText(each)))
-  const fields = new Map(flat.flatMap((name, i) => (i % 2 === 0 ? [[name, flat[i + 1] ?? ''] as const] : [])))
-  const address = { host: host ?? '', port: Number(port) }
-  const epoch = Number(fields.get('config-epoch'))
-  const others = Number(fields.get('num-other-sentinels'))
-  // The sentinel that leads a failover reports the new address before it updates its epoch.
-  const isAhead = fields.get('ip') !== address.host || Number(fields.get('port')) !== address.port
-  return { address, epoch: isAhead ? epoch + 1 : epoch, others }
-}
-
 export type SentinelResult = MasterReport | Error | 'waiting'
-
-/** A failover needs a majority of the sentinels, and any half of them overlaps every majority. */
-export const requiredReports = (sentinels: number): number => Math.ceil(sentinels / 2)
 
 /** Whether discovery can finish: all sentinels have responded, or a majority has and all reports agree. */
 export function isSettled(results: readonly SentinelResult[]): boolean {

@@ -1,0 +1,140 @@
+/**
+ * Confirms that a master has not been replaced. A partitioned master accepts writes until `cluster-node-timeout`, which
+ * is about when its replica takes over. A failover needs the votes of a majority of the masters, so the master and its
+ * witnesses must be at least half of them.
+ */
+import { StoreError } from '../../../errors.js'
+import type { Clock } from '../../../runtime/environment.js'
+import { type Address, formatAddress } from '../../../util/address.js'
+import { errorMessage } from '../../../util/error-message.js'
+
+/** How long a witness's slot map counts, from the time of the request. */
+const CONFIRMATION_TTL_MS = 1_000
+/** A master that is in use is confirmed again after this long, so that its replies do not have to wait. */
+const RECONFIRM_MS = 500
+/** If the preferred witnesses have not replied after this long, all masters are queried. */
+const STAGGER_MS = 100
+
+const NEVER = Number.NEGATIVE_INFINITY
+
+/** What the store has learned from a node and about it. */
+export class Standing {
+  /** The node's ID. Nodes can know each other under different addresses. */
+  id: string | undefined
+  /** The IDs of the masters in the node's latest slot map, and when that was requested. */
+  view: { readonly masterIds: ReadonlySet<string>; readonly askedAt: number } = { masterIds: new Set(), askedAt: NEVER }
+  confirmedAt = NEVER
+  isReconfirming = false
+  fetching: Promise<unknown> | undefined
+}
+
+interface Member {
+  readonly address: Address
+  readonly standing: Standing
+}
+
+interface Cluster<Node> {
+  readonly location: string
+  readonly clock: Clock
+  /** The masters in the current slot map. */
+  masters(): readonly Node[]
+  /** Updates the node's `view`. */
+  fetchMap(node: Node): Promise<unknown>
+}
+
+export class Witnesses<Node extends Member> {
+  readonly #cluster: Cluster<Node>
+
+  constructor(cluster: Cluster<Node>) {
+    this.#cluster = cluster
+  }
+
+  /** Called before a request to `node`, so that the confirmation travels at the same time. */
+  prepare(node: Node): void {
+    const { standing } = node
+    const since = this.#cluster.clock.now() - RECONFIRM_MS
+    if (standing.confirmedAt > since || standing.isReconfirming) return
+    standing.isReconfirming = true
+    const finish = () => {
+      standing.isReconfirming = false
+    }
+    this.#gather(node, since, false).then(finish, finish)
+  }
+
+  /**
+   * Called when `node` has replied to a write. Returns `null` if the node is already confirmed. A node that
+   * `isImporting` a slot may not be in any slot map yet.
+   * @throws StoreError with effect `unknown`.
+   */
+  confirm(node: Node, isImporting: boolean): Promise<void> | null {
+    const since = this.#cluster.clock.now() - CONFIRMATION_TTL_MS
+    return node.standing.confirmedAt > since ? null : this.#gather(node, since, isImporting)
+  }
+
+  /** Resolves when enough other masters have listed `node` as a master after `since`. */
+  #gather(node: Node, since: number, isImporting: boolean): Promise<void> {
+    const { clock } = this.#cluster
+    const masters = this.#cluster.masters()
+    const needed = Math.ceil(masters.length / 2) - 1
+    if (needed <= 0) {
+      node.standing.confirmedAt = clock.now()
+      return Promise.resolve()
+    }
+    // Prefer the witnesses that replied most recently.
+    const others = masters
+      .filter(({ standing }) => standing !== node.standing && standing.id !== node.standing.id)
+      .sort((a, b) => b.standing.view.askedAt - a.standing.view.askedAt || 0)
+    const agrees = ({ view }: Standing) =>
+      view.askedAt > since && (isImporting || view.masterIds.has(node.standing.id ?? ''))
+    return new Promise((resolve, reject) => {
+      const times: number[] = []
+      const failures: string[] = []
+      const unasked = [...others]
+      const ask = (count: number) => {
+        for (const witness of unasked.splice(0, count))
+          this.#ask(witness, agrees).then(onAgreement, (error) => onFailure(witness, error))
+      }
+      const timer = clock.timer(STAGGER_MS, () => ask(unasked.length))
+      const stopAsking = () => {
+        timer.cancel()
+        unasked.length = 0
+      }
+      const onAgreement = (askedAt: number) => {
+        if (times.push(askedAt) !== needed) return
+        stopAsking()
+        if (!isImporting) node.standing.confirmedAt = Math.max(node.standing.confirmedAt, Math.min(...times))
+        resolve()
+      }
+      const onFailure = ({ address }: Node, error: unknown) => {
+        failures.push(`${formatAddress(address)}: ${errorMessage(error)}`)
+        if (others.length - failures.length >= needed) return ask(1)
+        stopAsking()
+        reject(this.#unconfirmedError(node, masters.length, failures))
+      }
+      ask(needed)
+    })
+  }
+
+  /** Returns the time of the witness's agreement. A request that was already pending may be too old to give it. */
+  async #ask(witness: Node, agrees: (witness: Standing) => boolean): Promise<number> {
+    const { standing } = witness
+    if (!agrees(standing) && standing.fetching) await standing.fetching
+    if (!agrees(standing)) {
+      standing.fetching ??= this.#cluster.fetchMap(witness).finally(() => {
+        standing.fetching = undefined
+      })
+      await standing.fetching
+    }
+    if (!agrees(standing)) throw new Error('does not list it as a master')
+    return standing.view.askedAt
+  }
+
+  #unconfirmedError({ address }: Node, masters: number, failures: readonly string[]): StoreError {
+    return new StoreError(
+      `${this.#cluster.location}: could not confirm the master ${formatAddress(address)}: ` +
+        `fewer than half of the ${masters} masters reported it (${failures.slice(0, 3).join('; ')}). ` +
+        'It may have been replaced; check that the other masters are running and reachable',
+      'unknown',
+    )
+  }
+}
