@@ -10,6 +10,7 @@ import { describeSharedSession, isPreparedStatementError } from './poolers.js'
 import { combine, inspectLock, lockOperations, MAX_CHECKS } from './queries.js'
 import { sessionRecords, sessionRunner } from './records.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
+import { encodeName, setName } from './session-name.js'
 
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
   name: 'postgres',
@@ -61,10 +62,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
       tcp_keepalives_count: 3,
     }
     const text = Object.entries(parameters).map(([name, value]) => `set_config('${name}', '${value}', false)`)
-    if (label !== undefined) {
-      const hex = Buffer.from(label.replace(/[^ -~]/g, '?').slice(0, 63)).toString('hex')
-      text.push(`set_config('application_name', convert_from(decode('${hex}', 'hex'), 'SQL_ASCII'), false)`)
-    }
+    if (label !== undefined) text.push(setName(`'${encodeName(label)}'`))
     return { text: `${setup} select ${text.join(', ')}` }
   },
 })

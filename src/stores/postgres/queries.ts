@@ -27,6 +27,7 @@ import type { Settings } from './options.js'
 import { describeSharedSession, isPreparedStatementError, sharedSessionError } from './poolers.js'
 import { AWAIT_STANDBY } from './replication.js'
 import type { PostgresServerInfo } from './server-info.js'
+import { encodeName, setName } from './session-name.js'
 
 /** A queue ticket: the server's time in milliseconds, truncated to 31 bits. */
 const TICKET = '((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647)'
@@ -164,12 +165,12 @@ const acquire = (
   awaitStandby: string,
 ): BatchStatement<AcquireRequest, AcquireResult | 'blocked'> => ({
   name: 'acquire',
-  columns: [ID, FLOOR, ['hasReservation', 'boolean'], ['wantsHolder', 'boolean']],
+  columns: [ID, FLOOR, ['hasReservation', 'boolean'], ['wantsHolder', 'boolean'], ['label', 'text']],
   sql(requests) {
     const offset = BigInt(timeline) << TIMELINE_BITS
     const attempts = `${LOCKS}, attempts as materialized (
-        select i, id, floor, wantsHolder, case when hasReservation or pg_try_advisory_xact_lock(id | 1)
-          then pg_try_advisory_lock(id) else false end as got
+        select i, id, floor, wantsHolder, case when label is not null then ${setName('label')} end,
+          case when hasReservation or pg_try_advisory_xact_lock(id | 1) then pg_try_advisory_lock(id) else false end as got
         from ${requests}
       )`
     const holder = `'h ' || coalesce(case when wantsHolder
@@ -201,6 +202,13 @@ const acquire = (
   },
   undo: 'select count(pg_advisory_unlock(id)) from unnest($1::bigint[]) as t (id)',
 })
+
+/** The session is named before it takes a lock, so the batch's first row carries the label of its last request. */
+function withLatestLabel(requests: readonly AcquireRequest[]): AcquireRequest[] {
+  const latest = requests.at(-1)?.label
+  const first = latest === undefined ? 'null' : encodeName(latest)
+  return requests.map((request, index) => ({ ...request, label: index === 0 ? first : 'null' }))
+}
 
 /** Releases each lock and notifies its first waiter, if any. */
 const release: BatchStatement<ReleaseRequest, boolean> = {
@@ -299,7 +307,7 @@ export function lockOperations(
     isLockTimeout(error) ? locked(session, error) : Promise.reject(error)
   return {
     acquire: (session, requests) =>
-      acquireOrBlock(session, requests).then(
+      acquireOrBlock(session, withLatestLabel(requests)).then(
         (results) => results.map((result) => (result === 'blocked' ? locked(session) : (result as AcquireResult))),
         explain(session),
       ),

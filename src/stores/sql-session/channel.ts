@@ -34,7 +34,7 @@ export class Channel implements Executor {
   /** What operations use, so that their statements continue a batch. */
   readonly #inBatch: Executor
   #inFlight: readonly PendingStatement[] = []
-  #buildSettings: (() => Statement) | null = null
+  #buildSetup: (() => Statement) | null = null
   #isScheduled = false
   #isStalled = false
   #stallTimer: Timer | undefined
@@ -126,9 +126,9 @@ export class Channel implements Executor {
     return this.#enqueue(statement, stallMs, false)
   }
 
-  /** Sends a statement ahead of all others, and ends the connection if it fails. Replaces one that is still unsent. */
-  applySettings(build: () => Statement): void {
-    this.#buildSettings = build
+  /** Sends a statement ahead of all others, and ends the connection if it fails. Call it once, or renewals can starve. */
+  setUp(build: () => Statement): void {
+    this.#buildSetup = build
     this.#schedule()
   }
 
@@ -154,8 +154,8 @@ export class Channel implements Executor {
   }
 
   #take(): PendingStatement[] {
-    const statement = this.#buildSettings?.()
-    this.#buildSettings = null
+    const statement = this.#buildSetup?.()
+    this.#buildSetup = null
     if (!statement) return this.#queue.take()
     return [{ statement, stallMs: STALL_MS, resolve() {}, reject: (error) => this.end((error as Error).cause) }]
   }
@@ -192,7 +192,7 @@ export class Channel implements Executor {
     this.#isStalled = false
     this.#stallTimer?.cancel()
     this.#connection.keepProcessAlive(false)
-    if (this.#buildSettings || !this.#queue.isEmpty) this.#schedule()
+    if (this.#buildSetup || !this.#queue.isEmpty) this.#schedule()
     return true
   }
 

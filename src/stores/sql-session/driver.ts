@@ -25,7 +25,7 @@ export interface SessionConfiguration {
   /** The server ends the session after this much inactivity. */
   readonly idleTimeoutMs: number
   /** The session name that other clients see. */
-  readonly label: string | undefined
+  readonly label?: string | undefined
 }
 
 export interface QueryResult {

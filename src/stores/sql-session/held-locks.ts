@@ -205,11 +205,12 @@ export class LockManager {
   ): Promise<Extract<AcquireOutcome, { kind: 'granted' | 'held' }>> {
     const held = new HeldLock(claim, lock, session, this.#clock.now())
     this.#heldLocks.add(held)
-    session.coverTtl(claim.ttlMs)
+    const covered = session.coverTtl(claim.ttlMs)
     session.setLabel(claim.label)
     const wantsHolder = this.#heldLocks.size <= MAX_LOCKS_FOR_LOOKUP
-    const request = { id: lock.id, floor: claim.fenceFloor, hasReservation, wantsHolder }
-    const pending = this.#writeFence(held, session.operations.acquire, request, signal).then(
+    const request = { id: lock.id, floor: claim.fenceFloor, hasReservation, wantsHolder, label: session.label }
+    const answered = this.#writeFence(held, session.operations.acquire, request, signal)
+    const pending = (covered ? answered.then((result) => covered.then(() => result)) : answered).then(
       (result) => {
         if (result.kind === 'granted') this.#heldLocks.grant(held, result.fence)
         else this.#heldLocks.remove(held)
@@ -252,8 +253,9 @@ export class LockManager {
   async confirm(held: HeldLock, ttlMs: number, signal: Cancellation): Promise<boolean> {
     const { lock, session } = held
     const now = this.#clock.now()
-    session.coverTtl(ttlMs)
+    const covered = session.coverTtl(ttlMs)
     const isHeld = await awaitResponse(session.submit(session.operations.check, lock, signal), signal)
+    if (covered && isHeld) await awaitResponse(covered, signal)
     // A lock stays in the table until its release has ended, which could otherwise free the next owner's lock.
     if (!isHeld && !held.releasing) this.#heldLocks.lose(held, 'missing')
     // If the lease expired during the check, its release has already been requested.

@@ -58,6 +58,8 @@ export interface AcquireRequest extends FenceRequest {
   readonly hasReservation: boolean
   /** If false, a refusal need not name the holder. */
   readonly wantsHolder: boolean
+  /** The name that other clients should see for the session from now on. */
+  readonly label: string | undefined
 }
 
 export type AcquireResult =

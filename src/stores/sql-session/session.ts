@@ -4,7 +4,7 @@ import type { Cancellation } from '../../store.js'
 import { HISTORY_SUFFIX } from '../../util/history-suffix.js'
 import { Channel } from './channel.js'
 import type { Dialect, DriverConnection, QueryResult, Statement } from './driver.js'
-import type { Executor, LockOperations, Operation } from './operations.js'
+import { type Executor, type LockOperations, type Operation, operation } from './operations.js'
 import type { ServerInfo } from './server-info.js'
 
 /** The shared connection is closed after it has been unused for this long. */
@@ -33,8 +33,8 @@ export class Session implements Executor {
   #longestTtlMs = MIN_COVERED_TTL_MS
   #shortestTtlMs = Number.POSITIVE_INFINITY
   #label: string | undefined
-  /** The settings to send with the next change: `null` before `setUp`, and empty once they have been sent. */
-  #setup: string | null = null
+  /** The TTL that the server's idle timeout covers. Until the initial settings are sent, they will cover any. */
+  #coveredTtlMs = Number.POSITIVE_INFINITY
   #keepaliveTimer: Timer | undefined
   #idleTimer: Timer | undefined
   #closesWhenIdle = false
@@ -150,21 +150,41 @@ export class Session implements Executor {
   }
 
   /** Applies the initial settings, with the idle timeout and the label, before any further statement. */
-  setUp(settings: string): void {
-    this.#setup = settings
-    this.#configure()
+  setUp(setup: string): void {
+    this.#channel.setUp(() => {
+      this.#coveredTtlMs = this.#longestTtlMs
+      this.#scheduleKeepalive()
+      return this.#dialect.configure({ setup, idleTimeoutMs: this.idleTimeoutMs, label: this.label })
+    })
   }
 
   /**
-   * Raises the server-side idle timeout to slightly more than `ttlMs`, before any further statement. The server then
-   * frees the locks of a hung or unreachable client, but only after the client considers its leases expired.
+   * Raises the server-side idle timeout to slightly more than `ttlMs`. The server then frees the locks of a hung or
+   * unreachable client, but only after the client considers its leases expired. The statement takes its turn, so that
+   * it cannot starve renewals, and a lease must not rely on `ttlMs` until the promise resolves.
+   * @returns `null` if the timeout is long enough already.
    */
-  coverTtl(ttlMs: number): void {
+  coverTtl(ttlMs: number): Promise<void> | null {
     if (ttlMs > 0 && ttlMs < this.#shortestTtlMs) this.#shortestTtlMs = ttlMs
-    if (ttlMs <= this.#longestTtlMs) return
-    this.#longestTtlMs = ttlMs
-    this.#configure()
+    if (ttlMs > this.#longestTtlMs) this.#longestTtlMs = ttlMs
+    if (ttlMs <= this.#coveredTtlMs) return null
+    const covered = this.submit(this.#raiseIdleTimeout, undefined)
+    // A failure ends the session, so a caller that gets no lease need not wait for it.
+    covered.catch(() => {})
+    return covered
   }
+
+  readonly #raiseIdleTimeout = operation<void, void>({ maxBatchSize: Infinity }, async (executor, requests) => {
+    const ttlMs = this.#longestTtlMs
+    if (ttlMs <= this.#coveredTtlMs) return requests
+    await executor.run(this.#dialect.configure({ setup: '', idleTimeoutMs: this.idleTimeoutMs })).catch((error) => {
+      this.end(error.cause)
+      throw error
+    })
+    this.#coveredTtlMs = ttlMs
+    this.#scheduleKeepalive()
+    return requests
+  })
 
   /** How long the server keeps the session after its last statement. */
   get idleTimeoutMs(): number {
@@ -177,27 +197,16 @@ export class Session implements Executor {
   }
 
   /**
-   * Names the session after its latest lease, unless the application has named it. The lease on a job's history does
-   * not count, because other clients would then show its label as that of the job's holder.
+   * Names the session after its latest lease. The name travels with the next acquisition. The lease on a job's history
+   * does not count, because other clients would then show its label as that of the job's holder.
    */
   setLabel(label = 'holdfast'): void {
-    if (label === this.#label || label === HISTORY_SUFFIX || this.#server?.isNamed) return
-    this.#label = label
-    this.#configure()
+    if (label !== HISTORY_SUFFIX) this.#label = label
   }
 
-  #configure(): void {
-    if (this.#setup === null || this.hasEnded) return
-    this.#channel.applySettings(() => {
-      const setup = this.#setup ?? ''
-      this.#setup = ''
-      this.#scheduleKeepalive()
-      return this.#dialect.configure({
-        setup,
-        idleTimeoutMs: this.idleTimeoutMs,
-        label: this.#server?.isNamed ? undefined : this.#label,
-      })
-    })
+  /** The name that the session should have, unless the application has named it. */
+  get label(): string | undefined {
+    return this.#server?.isNamed ? undefined : this.#label
   }
 
   submit<Request, Result>(
@@ -234,6 +243,7 @@ export class Session implements Executor {
   /** Pings the server often enough to avoid its idle timeout, and closes a connection that stays unused. */
   #scheduleKeepalive(): void {
     this.#keepaliveTimer?.cancel()
+    if (this.hasEnded) return
     this.#keepaliveTimer = this.#clock.timer(this.#keepaliveMs, () => {
       // The server does not count a session with a running statement as idle.
       if (this.#channel.isBusy) return this.#scheduleKeepalive()

@@ -16,18 +16,25 @@ const MAX_OVERTAKES = 3
 /**
  * Decides what a connection sends next. All waiting expressions, which include renewals and releases, travel in one
  * statement. That statement takes turns with the others, and a batch that needs several statements sends them in a row.
+ * Single statements take turns with batches, because their number has no limit and some renewals need a batch.
  */
 export class StatementQueue {
   readonly #expressions: PendingStatement[] = []
   readonly #expressionBatches: StartBatch[] = []
   /** The statements of batches that have started. */
   readonly #continuations: PendingStatement[] = []
-  readonly #others: (PendingStatement | StartBatch)[] = []
+  readonly #batches: StartBatch[] = []
+  readonly #singles: PendingStatement[] = []
   #overtakes = 0
   #isTurnOfOthers = false
+  #isTurnOfSingles = false
 
   get isEmpty(): boolean {
-    return !this.#hasExpressions && this.#continuations.length === 0 && this.#others.length === 0
+    return !this.#hasExpressions && this.#continuations.length === 0 && !this.#hasOthers
+  }
+
+  get #hasOthers(): boolean {
+    return this.#batches.length > 0 || this.#singles.length > 0
   }
 
   get #hasExpressions(): boolean {
@@ -37,12 +44,12 @@ export class StatementQueue {
   add(pending: PendingStatement, isContinuation: boolean): void {
     if (pending.statement.expression) this.#expressions.push(pending)
     else if (isContinuation) this.#continuations.push(pending)
-    else this.#others.push(pending)
+    else this.#singles.push(pending)
   }
 
   addBatch(start: StartBatch, isExpression: boolean): void {
     if (isExpression) this.#expressionBatches.push(start)
-    else this.#others.push(start)
+    else this.#batches.push(start)
   }
 
   /** Lets nothing more overtake the expressions, for example because a statement has waited for a lock in vain. */
@@ -53,7 +60,7 @@ export class StatementQueue {
   /** Removes one statement, or all expressions in their order of evaluation. Empty if nothing is left to send. */
   take(): PendingStatement[] {
     while (!this.isEmpty) {
-      const canOvertake = this.#continuations.length > 0 || (this.#isTurnOfOthers && this.#others.length > 0)
+      const canOvertake = this.#continuations.length > 0 || (this.#isTurnOfOthers && this.#hasOthers)
       const isTurnOfExpressions = this.#hasExpressions && (!canOvertake || this.#overtakes >= MAX_OVERTAKES)
       const taken = isTurnOfExpressions ? this.#takeExpressions() : this.#takeStatement()
       if (taken.length > 0) return taken
@@ -71,10 +78,11 @@ export class StatementQueue {
 
   #takeStatement(): PendingStatement[] {
     if (this.#continuations.length === 0) {
-      const next = this.#others.shift()
+      const start = this.#isTurnOfSingles && this.#singles.length > 0 ? undefined : this.#batches.shift()
       this.#isTurnOfOthers = false
-      if (typeof next === 'function') next()
-      else if (next) this.#continuations.push(next)
+      if (start) start()
+      else this.#continuations.push(...this.#singles.splice(0, 1))
+      this.#isTurnOfSingles = start !== undefined && this.#singles.length > 0
     }
     if (this.#hasExpressions) this.#overtakes++
     return this.#continuations.splice(0, 1)
@@ -83,7 +91,7 @@ export class StatementQueue {
   /** Empties the queue and returns the statements that were never sent. */
   clear(): PendingStatement[] {
     this.#expressionBatches.length = 0
-    const all = [...this.#expressions.splice(0), ...this.#continuations.splice(0), ...this.#others.splice(0)]
-    return all.filter((each) => typeof each !== 'function')
+    this.#batches.length = 0
+    return [...this.#expressions.splice(0), ...this.#continuations.splice(0), ...this.#singles.splice(0)]
   }
 }

@@ -138,3 +138,19 @@ test("a job's holder keeps its label while the history is written", async (t) =>
   })
   assert.equal(ran, true)
 })
+
+test('each acquisition names the session without a statement of its own', async (t) => {
+  const sent: string[] = []
+  const [store, other] = [onSession(noting(sent)), fixture.store(t)]
+  t.after(() => store.close())
+  await hold(store, 'unnamed')
+  sent.length = 0
+  const labels = ['first', `it's "{a,b}" \\ $1`, 'null', '', 'last']
+  for (const label of labels) {
+    await store.acquire({ ...claimOf(`named ${label}`), label }, call)
+    const outcome = await other.acquire(claimOf(`named ${label}`), call)
+    assert.deepEqual(outcome, { kind: 'held', queued: false, ...(label && { holder: label }) })
+  }
+  assert.deepEqual(sent, Array(labels.length).fill('acquire'))
+  assert.equal((await other.inspect?.(claimOf('named first').key, call))?.label, 'first')
+})

@@ -97,6 +97,58 @@ export function livenessTests(server: Server): void {
       assert.equal(wire.replies, product.setupStatements + product.acquireStatements, wire.sent.join('\n'))
     })
 
+    for (const [what, optionsOf] of [
+      ['label', (i: number) => ({ label: `job ${i}` })],
+      ['longer TTL', (i: number) => ({ ttlMs: 30_001 + i })],
+    ] as const)
+      test(`a new ${what} with every call delays neither renewals nor grants`, async (t) => {
+        const { store, wire } = await open(t, 60, { maxTtlMs: 60_000 })
+        const leader = await hold(store, `${what} leader`)
+        const pending: Promise<unknown>[] = []
+        let granted = 0
+        const load = setInterval(() => {
+          const claim = { ...claimOf(`${what} ${pending.length}`), ...optionsOf(pending.length) }
+          pending.push(store.acquire(claim, call).then(({ kind }) => kind === 'granted' && granted++))
+        }, 10)
+        t.after(() => clearInterval(load))
+        for (let renewals = 0; renewals < 5; renewals++) {
+          const before = wire.replies
+          let kind: string | undefined
+          pending.push(store.renew(leader, call).then((outcome) => (kind = outcome.kind)))
+          await until('it is renewed or starves', async () => kind !== undefined || wire.replies > before + 12)
+          assert.equal(kind, 'renewed')
+        }
+        await until('keys are granted under load', async () => granted > 0)
+        clearInterval(load)
+        await Promise.all(pending)
+        assert.equal(granted, pending.length - 5)
+      })
+
+    test('a renewal that raises its floor and TTL does not wait for a backlog of single statements', async (t) => {
+      const { store, wire } = await open(t, 60, { maxTtlMs: 60_000 })
+      const held = await hold(store, 'behind a backlog')
+      for (let i = 0; i < 100; i++) store.probe({ ...call, brief: true }).catch(() => {})
+      await sleep(0)
+      const before = wire.replies
+      const outcome = await store.renew({ ...held, ttlMs: 60_000, fenceFloor: held.fence + 1n }, call)
+      assert.equal(outcome.kind, 'renewed')
+      assert.ok(wire.replies - before <= 12, `${wire.replies - before} round trips`)
+    })
+
+    test('a longer TTL is confirmed only after the server has raised its idle timeout', async (t) => {
+      const { store, wire } = await open(t, 60, { maxTtlMs: 200_000 })
+      const held = await hold(store, 'covered')
+      const isConfirmed = (ttlMs: number) => {
+        const ms = ttlMs * 1.02 + 1_000
+        const setting = kind === 'mysql' ? `wait_timeout = ${ms / 1_000}` : `'idle_session_timeout', '${ms}'`
+        return wire.sent.slice(0, wire.replies).some((text) => text.includes(setting))
+      }
+      assert.equal((await store.renew({ ...held, ttlMs: 50_000 }, call)).kind, 'renewed')
+      assert.ok(isConfirmed(50_000))
+      assert.equal((await store.acquire({ ...claimOf('longer'), ttlMs: 100_000 }, call)).kind, 'granted')
+      assert.ok(isConfirmed(100_000))
+    })
+
     test('under steady load with renewals and records, the median lease takes at most five round trips', async (t) => {
       const { store, wire } = await open(t, 60)
       const leases = createLeases(store, PATIENT)
