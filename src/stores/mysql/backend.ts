@@ -1,11 +1,13 @@
 import type { Backend } from '../sql-session/backend.js'
 import type { SessionSettings } from '../sql-session/options.js'
+import { assertCommitsFinish } from '../sql-session/stuck-commits.js'
 import { type MysqlConnect, open } from './driver.js'
 import { describeError, errnoOf, isReadOnlyError, isServerLimit } from './errors.js'
 import { ensureFenceTable, isFenceTableUnavailable } from './fences.js'
 import { findSessionMismatches } from './other-clients.js'
 import { combine, lockOperations, MAX_CHECKS, readHolderId } from './queries.js'
 import { isLockConflict, sessionRecords } from './records.js'
+import { IS_COMMITTING, REPLICA_WATCH } from './replication.js'
 import { inspectServer } from './server-info.js'
 
 export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): Backend => ({
@@ -23,7 +25,12 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
   isReadOnlyError,
   combine,
   findHolder: (session, lock) => readHolderId(session, lock.id).then((pid) => (pid === null ? null : Number(pid))),
-  terminate: (session, { pid }) => session.run({ text: `KILL ${pid}` }).then(() => {}),
+  async terminate(session, { pid }) {
+    const text = `SELECT id AS a FROM information_schema.processlist WHERE id = ${pid} AND ${IS_COMMITTING}`
+    if ((await session.run({ text })) !== '') return false
+    await session.run({ text: `KILL ${pid}` })
+    return true
+  },
   records: sessionRecords,
   findMismatches: findSessionMismatches,
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },
@@ -32,6 +39,8 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
     await connection.connect()
     const server = await inspectServer(session, connection.pid, settings)
     session.begin(server, lockOperations(settings.isFenced), async (isRepair) => {
+      if (server.hasWaitingCommits && settings.isFenced)
+        await assertCommitsFinish(session, REPLICA_WATCH, settings.environment.clock)
       if (isRepair && settings.isFenced) await ensureFenceTable(session)
       return server
     })

@@ -20,11 +20,18 @@ import {
 import { ERRNO, errnoOf } from './errors.js'
 import { LOCK_WAIT_S } from './fences.js'
 import { SESSION_LOCK } from './keys.js'
+import { hasWaitingCommits, REPLICATION_STATUS } from './replication.js'
 
 /** A statement timeout would interrupt a blocking `GET_LOCK`. MariaDB has the first variable, and MySQL the second. */
 const STATEMENT_TIMEOUTS = ['max_statement_time', 'max_execution_time']
 /** `pseudo_thread_id` is the connection ID, and `timestamp` the server's time in seconds. */
 const SESSION_VARIABLES = [...VARIABLES, ...STATEMENT_TIMEOUTS, 'pseudo_thread_id', 'timestamp']
+
+const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
+
+export interface MysqlServerInfo extends ServerInfo {
+  readonly hasWaitingCommits: boolean
+}
 
 /** Overrides the server's defaults, and takes the session lock. */
 const sessionSetup = (facts: Facts): string =>
@@ -49,8 +56,7 @@ function requireNamedLocks(location: string, version: string): void {
 
 /** An ordinary server needs one statement. Any other is asked for its version and its connection ID as well. */
 async function readVariables(session: Executor, announcedId: number | undefined): Promise<Facts> {
-  const names = SESSION_VARIABLES.map((name) => `'${name}'`).join(', ')
-  const reading = readFacts(session, `SHOW SESSION VARIABLES WHERE Variable_name IN (${names})`)
+  const reading = readFacts(session, `SHOW SESSION VARIABLES ${named(SESSION_VARIABLES)}`)
   const facts = await reading.catch(() => null)
   const isDirect = facts?.has('timestamp') && facts.get('pseudo_thread_id') === String(announcedId)
   if (facts && isDirect && !distributedProduct(facts.get('version') ?? '')) return facts
@@ -75,7 +81,7 @@ export async function inspectServer(
   session: Session,
   announcedId: number | undefined,
   settings: SessionSettings,
-): Promise<ServerInfo> {
+): Promise<MysqlServerInfo> {
   const { location } = session
   const sessionFacts = await readVariables(session, announcedId)
   const factsAt = settings.environment.clock.now()
@@ -84,7 +90,8 @@ export async function inspectServer(
   const replica = await isReplica(session, facts)
   let refusal = detectProxy(pid, announcedId, location) ?? checkSafety(facts, replica, location, settings)
   if (!refusal) session.setUp(sessionSetup(facts))
-  const uptime = (await readFacts(session, "SHOW GLOBAL STATUS LIKE 'Uptime'")).get('uptime') ?? ''
+  const status = await readFacts(session, `SHOW GLOBAL STATUS ${named(['Uptime', ...REPLICATION_STATUS])}`)
+  const uptime = status.get('uptime') ?? ''
   const receivedAt = settings.environment.clock.now()
   const serverTimeMs = Math.floor(Number(facts.get('timestamp')) * 1_000 + receivedAt - factsAt)
   const upS = /^\d+$/.test(uptime) ? Number(uptime) : null
@@ -121,6 +128,7 @@ export async function inspectServer(
     serverTimeMs,
     isDurable: notDurable === null,
     isNamed: true,
+    hasWaitingCommits: hasWaitingCommits(status),
     refusal,
     ...readiness,
     findings,

@@ -30,11 +30,13 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   findHolder: async (session, lock) => (await session.submit(inspectLock, lock)).holderPid,
   async terminate(session, { pid, serverTimeMs }) {
     // A pooler hands the backend to another client. Without one, a backend that reuses the ID has started later.
-    if (settings.pooler) return
-    await session.run({
-      text: `select pg_terminate_backend(pid) from pg_stat_activity
+    if (settings.pooler) return true
+    const result = await session.run({
+      text: `select case when wait_event = 'SyncRep' then 'spared' else pg_terminate_backend(pid)::text end
+        from pg_stat_activity
         where pid = ${pid} and floor(extract(epoch from backend_start) * 1000) <= ${serverTimeMs}`,
     })
+    return result !== 'spared'
   },
   records: (session) => sessionRecords(session, settings.schema),
   findMismatches(session, usage) {

@@ -3,7 +3,7 @@ import { StoreError, StoreUnsafeError } from '../../errors.js'
 import type { Executor } from '../sql-session/operations.js'
 import { DISK_SETTINGS, type DurabilityFacts, distributedProduct, MIN_VERSION } from './classify.js'
 import { SQLSTATE, sqlStateOf } from './errors.js'
-import { CAN_AWAIT_STANDBY, HAS_SYNCHRONOUS_STANDBY } from './replication.js'
+import { CAN_AWAIT_STANDBY, HAS_SYNCHRONOUS_STANDBY, LONGEST_STANDBY_WAIT } from './replication.js'
 
 export interface Facts extends DurabilityFacts {
   readonly pid: number
@@ -20,6 +20,7 @@ export interface Facts extends DurabilityFacts {
   readonly replayedMs: number | null
   readonly hasSynchronousStandby: boolean
   readonly canAwaitStandby: boolean
+  readonly standbyWaitMs: number | null
   readonly timeMs: number
   readonly named: boolean
 }
@@ -45,6 +46,7 @@ const factsSql = (timeline: string, statsReset: string, replayed: string): strin
   'system', (select system_identifier::text from pg_control_system()),
   'timeline', ${timeline}, 'statsResetMs', ${statsReset}, 'replayedMs', ${replayed},
   'hasSynchronousStandby', ${HAS_SYNCHRONOUS_STANDBY}, 'canAwaitStandby', ${CAN_AWAIT_STANDBY},
+  'standbyWaitMs', ${LONGEST_STANDBY_WAIT},
   'startedMs', floor(extract(epoch from pg_postmaster_start_time()) * 1000),
   'timeMs', floor(extract(epoch from clock_timestamp()) * 1000),
   ${DISK_SETTINGS},

@@ -170,7 +170,8 @@ const acquire = (
     const offset = BigInt(timeline) << TIMELINE_BITS
     const attempts = `${LOCKS}, attempts as materialized (
         select i, id, floor, wantsHolder, case when label is not null then ${setName('label')} end,
-          case when hasReservation or pg_try_advisory_xact_lock(id | 1) then pg_try_advisory_lock(id) else false end as got
+          case when hasReservation or pg_try_advisory_xact_lock(id | 1)
+          then pg_try_advisory_lock(id) else false end as got
         from ${requests}
       )`
     const holder = `'h ' || coalesce(case when wantsHolder

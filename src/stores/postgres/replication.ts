@@ -2,7 +2,9 @@
  * Makes session locks depend on the synchronous standby. Locks are not replicated, so a primary that has been cut off
  * would go on confirming them after its standby was promoted. Only a commit that writes WAL waits for the standby.
  */
+import type { CommitWatch } from '../sql-session/stuck-commits.js'
 import { SQLSTATE } from './errors.js'
+import { SESSIONS } from './keys.js'
 
 export const HAS_SYNCHRONOUS_STANDBY = "current_setting('synchronous_standby_names') <> ''"
 
@@ -29,4 +31,18 @@ export function unconfirmedCommit(notice: { readonly routine?: string }): Error 
   if (notice.routine !== 'SyncRepWaitForLSN') return null
   const error = new Error('the wait for the synchronous standby was cancelled, so the commit may not be replicated')
   return Object.assign(error, { code: SQLSTATE.queryCanceled, severity: 'ERROR' })
+}
+
+/** The server shows only the waits of roles whose privileges the session has. */
+export const LONGEST_STANDBY_WAIT = `case when ${HAS_SYNCHRONOUS_STANDBY} then (
+  select floor(max(extract(epoch from clock_timestamp() - coalesce(query_start, backend_start))) * 1000)
+  from pg_stat_activity where wait_event = 'SyncRep' and pid in (
+    select pid from pg_locks
+    where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32) | objid::bigint = ${SESSIONS})) end`
+
+export const STANDBY_WATCH: CommitWatch = {
+  longestWait: { text: `select ${LONGEST_STANDBY_WAIT}` },
+  explanation:
+    'commits are waiting for a synchronous standby that does not answer, so no lease can be granted or renewed; ' +
+    'check pg_stat_replication, and restore the standby or change synchronous_standby_names',
 }

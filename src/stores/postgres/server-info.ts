@@ -6,17 +6,20 @@ import type { Statement } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
 import { useTableStore } from '../sql-session/remedies.js'
 import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-session/server-info.js'
+import { assertCommitsFinish, isSuspect } from '../sql-session/stuck-commits.js'
 import { classifyDurability } from './classify.js'
 import { type Facts, readFacts, STATEMENT_TIMEOUT } from './facts.js'
 import { prepareFenceTable } from './fences.js'
 import type { Settings } from './options.js'
 import { claimBackend, describePooler, type Endpoint } from './poolers.js'
-import { CANNOT_AWAIT_STANDBY } from './replication.js'
+import { CANNOT_AWAIT_STANDBY, STANDBY_WATCH } from './replication.js'
 
 export interface PostgresServerInfo extends ServerInfo {
   /** The WAL timeline, which increases with each promotion. `null` if the server does not reveal it. */
   readonly timeline: number | null
   readonly canAwaitStandby: boolean
+  /** Whether another session had long been waiting for the standby when this one connected. */
+  readonly hasSuspectCommits: boolean
 }
 
 export const SERVER_TIME: Statement = { text: 'select floor(extract(epoch from clock_timestamp()) * 1000)' }
@@ -47,6 +50,7 @@ export async function inspectServer(
     isDurable: !notDurable && !doubt,
     isNamed: facts.named,
     canAwaitStandby: facts.canAwaitStandby,
+    hasSuspectCommits: isSuspect(facts.standbyWaitMs ?? 0),
     refusal,
     ...readiness,
     findings: collectFindings(facts, refusal, readiness.readyAt, location, settings),
@@ -70,12 +74,16 @@ function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'ready
     : restartGrace(facts.timeMs - locksLostMs, 'started or recovered from a crash', now, settings)
 }
 
-/** Ensures that the fence table exists, and extends the restart grace period if it shows a recent promotion. */
+/**
+ * Ensures that commits can finish and that the fence table exists. Extends the restart grace period if the table shows
+ * a recent promotion.
+ */
 export async function prepareToGrant(
   session: Executor,
   server: PostgresServerInfo,
   settings: Settings,
 ): Promise<PostgresServerInfo> {
+  if (server.hasSuspectCommits) await assertCommitsFinish(session, STANDBY_WATCH, settings.environment.clock)
   if (!settings.isFenced) return server
   const ageMs = await prepareFenceTable(session, settings.schema, server.timeline)
   if (ageMs === null) return server

@@ -1,6 +1,6 @@
 /** The session's `application_name`, which other clients show as the label of a holder or waiter. */
 
-/** The server keeps 63 printable ASCII characters. The prefix keeps an empty label from being an empty array element. */
+/** The server keeps 63 printable ASCII characters. The prefix is there because an array element cannot be empty. */
 export const encodeName = (label: string): string =>
   `x${Buffer.from(label.replace(/[^ -~]/g, '?').slice(0, 63)).toString('hex')}`
 

@@ -80,10 +80,13 @@ export class AbandonedLocks {
       return true
     }
     if (!ended.mayTerminate) return false
-    ended.terminating ??= this.#backend.terminate(session, ended.server).catch(() => {
+    ended.terminating ??= this.#backend
+      .terminate(session, ended.server)
       // The session has usually ended by itself. Otherwise the next check tries again.
-      ended.terminating = null
-    })
+      .catch(() => false)
+      .then((isDone) => {
+        if (!isDone) ended.terminating = null
+      })
     await awaitResponse(ended.terminating, signal)
     return false
   }

@@ -33,8 +33,12 @@ export interface Backend extends Dialect {
   isLockTableFull?(error: unknown): boolean
   /** Returns the ID of the session that holds the lock. */
   findHolder(session: Executor, lock: Lock): Promise<number | null>
-  /** Terminates an earlier session of this store on the same server, unless another client may be using it by now. */
-  terminate(session: Executor, earlier: ServerInfo): Promise<void>
+  /**
+   * Terminates an earlier session of this store on the same server, unless another client may be using it by now.
+   * Returns `false` if it must be asked again later. A commit that waits for a replica is spared, because ending it
+   * would publish what has not been replicated, and hide the replica's absence from new sessions.
+   */
+  terminate(session: Executor, earlier: ServerInfo): Promise<boolean>
   records(session: Executor): RecordTable
   /** Describes the live clients that use a lease table or another schema. */
   findMismatches(session: Session, usage: Usage): Promise<readonly string[]>

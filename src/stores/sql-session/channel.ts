@@ -126,7 +126,7 @@ export class Channel implements Executor {
     return this.#enqueue(statement, stallMs, false)
   }
 
-  /** Sends a statement ahead of all others, and ends the connection if it fails. Call it once, or renewals can starve. */
+  /** Sends a statement ahead of all others, and ends the connection if it fails. Repeated use would starve renewals. */
   setUp(build: () => Statement): void {
     this.#buildSetup = build
     this.#schedule()

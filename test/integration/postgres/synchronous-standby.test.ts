@@ -6,6 +6,7 @@ import type { Store } from '../../../src/index.js'
 import { PostgresFixture, postgresFixture } from '../../support/postgres/fixture.js'
 import { setStandbyNames, WAITING_COMMITS } from '../../support/postgres/synchronous.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
+import { absentReplicaTests } from '../../support/sql-session/absent-replica.js'
 import { call, claimOf, hold } from '../../support/sql-session/scenarios.js'
 import { until } from '../../support/until.js'
 
@@ -107,6 +108,12 @@ describe('a standby that is configured after the session opened, for a role that
       await assertNeedsStandby(t, () => store.acquire(claim, call))
     })
   }
+})
+
+absentReplicaTests({
+  database: server.database,
+  requireReplica: (isRequired) => setStandbyNames(server, isRequired ? 'absent' : ''),
+  countStuck: async () => (await server.sql(WAITING_COMMITS)).length,
 })
 
 test('without a synchronous standby, renewals and grants without a token write nothing', async (t) => {
