@@ -13,7 +13,7 @@ export interface CasOptions {
    * Exclusion depends on it, and an abandoned lease ends this much later. Default 1,000.
    */
   readonly maxClockSkewMs?: number | undefined
-  /** Provides timers and write IDs. Its wall clock is never used. Default: the system environment. */
+  /** Provides timers, write IDs and the clocks that reveal skew. Default: the system environment. */
   readonly environment?: Environment | undefined
 }
 
@@ -50,5 +50,5 @@ export function casStore<V>(backend: CasBackend<V>, options: CasOptions = {}): S
   for (const method of ['read', 'write'] as const) check.callable(`backend.${method}`, backend?.[method])
   for (const name of ['name', 'location'] as const) check.text(`backend.${name}`, backend[name], 65_536)
   check.duration('backend.clockResolutionMs', backend.clockResolutionMs, MAX_MARGIN_MS)
-  return createCasStore(backend, environment, backend.clockResolutionMs + maxClockSkewMs)
+  return createCasStore(backend, environment, maxClockSkewMs)
 }

@@ -10,10 +10,12 @@ import { closedError } from '../shared/outcomes.js'
 import { resultWithin } from '../shared/within.js'
 import type { CasBackend } from './backend.js'
 import { decode, encode, type Snapshot, type State } from './entry.js'
+import { ServerClocks, type ServerTime } from './server-clocks.js'
 
 const PRUNE = { everyMs: 60_000, finishMs: 1_000 }
+const BACKGROUND_MS = 30_000
 
-interface Prune {
+interface Task {
   readonly done: Promise<void>
   readonly controller: AbortController
   readonly timer: Timer
@@ -32,15 +34,19 @@ export type Decide<T> = (snapshot: Snapshot) => Decision<T> | Promise<Decision<T
 export class Entries<V> {
   readonly warnings = new StoreWarnings()
   readonly marginMs: number
+  readonly clocks: ServerClocks
   readonly #backend: CasBackend<V>
   readonly #environment: Environment
-  readonly #prunes = new Map<string, Prune>()
+  readonly #prunes = new Map<string, Task>()
+  readonly #background = new Set<Task>()
   #closing: Promise<void> | undefined
 
-  constructor(backend: CasBackend<V>, environment: Environment, marginMs: number) {
+  constructor(backend: CasBackend<V>, environment: Environment, maxSkewMs: number) {
+    const { location, clockResolutionMs } = backend
     this.#backend = backend
     this.#environment = environment
-    this.marginMs = marginMs
+    this.marginMs = clockResolutionMs + maxSkewMs
+    this.clocks = new ServerClocks(environment.clock, location, clockResolutionMs, maxSkewMs, this.warnings.warn)
   }
 
   /** Sends a request that changes nothing. */
@@ -53,11 +59,13 @@ export class Entries<V> {
     }
   }
 
-  read(key: Key, call: CallOptions): Promise<Snapshot<V>> {
+  read(key: Key, call: CallOptions): Promise<Snapshot<V> & { readonly time: ServerTime }> {
     return this.query(call, async (signal) => {
+      const compare = this.clocks.begin()
       const { nowMs, entry } = await this.#backend.read(key, signal)
       if (entry && entry.version === undefined) throw markPermanent(new Error('the entry has no version'))
-      return decode(entry, serverTime(nowMs), this.marginMs)
+      const time = compare(serverTime(nowMs))
+      return { ...decode(entry, nowMs + time.behindMs, this.marginMs, nowMs - time.aheadMs), time }
     })
   }
 
@@ -104,17 +112,29 @@ export class Entries<V> {
     }
   }
 
+  /** Runs work whose outcome does not matter. `close()` waits briefly for it. */
+  inBackground(work: (call: CallOptions) => Promise<unknown>): void {
+    const controller = new AbortController()
+    const timer = this.#environment.clock.timer(BACKGROUND_MS, () => controller.abort())
+    const finish = () => {
+      timer.cancel()
+      this.#background.delete(task)
+    }
+    const task: Task = { controller, timer, done: work({ signal: controller.signal }).then(finish, finish) }
+    this.#background.add(task)
+  }
+
   close(): Promise<void> {
     this.#closing ??= this.#close()
     return this.#closing
   }
 
   async #close(): Promise<void> {
-    const prunes = [...this.#prunes.values()]
+    const tasks = [...this.#prunes.values(), ...this.#background]
     // A short-lived process would otherwise cut off its pruning every time.
-    if (prunes.length > 0)
-      await resultWithin(this.#environment.clock, PRUNE.finishMs, Promise.all(prunes.map(({ done }) => done)))
-    for (const { controller, timer } of prunes) {
+    if (tasks.length > 0)
+      await resultWithin(this.#environment.clock, PRUNE.finishMs, Promise.all(tasks.map(({ done }) => done)))
+    for (const { controller, timer } of tasks) {
       controller.abort()
       timer.cancel()
     }
@@ -167,7 +187,8 @@ export class Entries<V> {
   }
 
   #assertUsable(signal: AbortSignal): void {
-    if (this.#closing) throw closedError(this.#backend.location)
+    const isBackground = () => [...this.#background].some(({ controller }) => controller.signal === signal)
+    if (this.#closing && !isBackground()) throw closedError(this.#backend.location)
     if (signal.aborted) throw cancelledError(signal)
   }
 

@@ -61,7 +61,8 @@ export function keyHash({ namespace, name }: Key): string {
 
 export const micros = (ms: number): bigint => BigInt(Math.floor(ms)) * 1000n
 
-export function decode<V>(entry: CasEntry<V> | undefined, now: number, marginMs: number): Snapshot<V> {
+/** If the servers' clocks differ, new durations count from the latest time, `now`, and end by the `earliest`. */
+export function decode<V>(entry: CasEntry<V> | undefined, now: number, marginMs: number, earliest = now): Snapshot<V> {
   // A new counter starts above every clock reading that a deleted one can have used.
   let state: State =
     entry?.value === undefined ? { key: entry?.key, counter: String(micros(now + marginMs)), freeAt: 0 } : parse(entry)
@@ -70,8 +71,8 @@ export function decode<V>(entry: CasEntry<V> | undefined, now: number, marginMs:
     const freeAt = Number.isFinite(expiresAtMs) ? expiresAtMs + marginMs : Number.POSITIVE_INFINITY
     state = { ...state, lease: { owner: '', fence: '0', label: label || undefined }, freeAt }
   }
-  if (state.freeAt <= now) state = { ...state, lease: undefined }
-  if (state.record && state.record.until <= now) state = { ...state, record: undefined }
+  if (state.freeAt <= earliest) state = { ...state, lease: undefined }
+  if (state.record && state.record.until <= earliest) state = { ...state, record: undefined }
   return { state, now, version: entry?.version, isForeign: Boolean(entry?.foreign) }
 }
 

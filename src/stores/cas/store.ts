@@ -24,6 +24,7 @@ import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import type { CasBackend } from './backend.js'
 import { type Decide, Entries } from './entries.js'
 import { micros, type State, type StoredLease, sha256, toHolding } from './entry.js'
+import { Floors } from './floors.js'
 import { Turns } from './turns.js'
 
 const TRAITS: StoreTraits = {
@@ -59,8 +60,10 @@ function lossOf({ lease }: State, fence: bigint, ...owners: string[]): Lost | un
   return lease.revoked && lost('revoked')
 }
 
-export function createCasStore<V>(backend: CasBackend<V>, environment: Environment, marginMs: number): Store {
-  const entries = new Entries(backend, environment, marginMs)
+export function createCasStore<V>(backend: CasBackend<V>, environment: Environment, maxSkewMs: number): Store {
+  const entries = new Entries(backend, environment, maxSkewMs)
+  const { marginMs } = entries
+  const floors = new Floors(entries, backend.location)
   const turns = new Turns(entries, environment)
   const traits = { ...TRAITS, listsNames: backend.list !== undefined }
   /** The owners whose acquire request may still take effect. */
@@ -89,9 +92,12 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     const { key, label, ttlMs } = claim
     const owner = sha256(claim.owner)
     const turn = turns.open(key, claim.queue, call)
+    const seen = floors.highestSeen(key)
+    let onGranted: ((fence: bigint) => void) | undefined
     const outcome = await entries.update<AcquireOutcome>(key, call, async (snapshot) => {
       const { state, now } = snapshot
       const { lease } = state
+      floors.remember(key, BigInt(state.counter), now)
       const freeAt = after(now, Math.max(ttlMs + claim.lockDelayMs, claim.minHoldMs))
       const grant = (fence: string, change: Partial<State>) => {
         unsettled.add(claim.owner)
@@ -102,20 +108,28 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
         return grant(lease.fence, { freeAt: Math.max(state.freeAt, freeAt) })
       await turn.observe(snapshot)
       if (lease) {
-        const retryAfterMs = turn.retryAfter(state.freeAt - now)
+        const retryAfterMs = turn.retryAfter(state.freeAt > now ? state.freeAt - now : TUNING.maxPollMs)
         const holder = lease.label !== undefined && { holder: lease.label }
         return {
           result: { kind: 'held', queued: false, ...holder, ...(Number.isFinite(retryAfterMs) && { retryAfterMs }) },
         }
       }
       const taken = await turn.take(snapshot)
-      const fence = highest(BigInt(state.counter) + 1n, claim.fenceFloor, micros(now))
+      const next = BigInt(highest(BigInt(state.counter) + 1n, claim.fenceFloor, micros(now)))
+      const fence = highest(next, seen + 1n)
+      onGranted = (granted) => {
+        if (next <= seen) floors.warnOfRepeat(key, seen)
+        floors.remember(key, granted, now)
+        floors.publish(claim.fenceFloor, now)
+      }
       return (
         taken && grant(fence, { counter: fence, lease: { owner, fence, label, grantedAt: now }, freeAt, turn: taken })
       )
     })
     unsettled.delete(claim.owner)
-    if (outcome.kind === 'granted') turn.onGranted()
+    if (outcome.kind !== 'granted') return outcome
+    turn.onGranted()
+    onGranted?.(outcome.fence)
     return outcome
   }
 
@@ -213,10 +227,14 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
         return { result: { kind: 'written' }, change: { record: { value, until: after(now, retainMs) } } }
       }),
     async probe(call) {
-      const { now } = await entries.read({ namespace: '', name: 'probe' }, call)
-      const findings = await entries.query(call, async (signal) => (await backend.check?.(signal)) ?? [])
+      const { time } = await entries.read({ namespace: '', name: 'probe' }, call)
+      const checks = await Promise.all([
+        entries.query(call, async (signal) => (await backend.check?.(signal)) ?? []),
+        call.brief ? [] : floors.findings(call),
+      ])
+      const findings = [...checks.flat(), ...entries.clocks.findings(time)]
       const id = backend.location
-      return { id, anonymous: true, incarnation: id, serverTimeMs: now, traits, findings }
+      return { id, anonymous: true, incarnation: id, serverTimeMs: time.nowMs, traits, findings }
     },
     onWarning(listener) {
       const stops = [entries.warnings.subscribe(listener), backend.onWarning?.(listener)]

@@ -1,0 +1,76 @@
+/**
+ * A token is normally the server's time, so it rises even if a restore brings back an older entry. A floor ahead of
+ * the clock ends that: the counter is then the only record of the tokens that have been used.
+ */
+import type { CallOptions, Finding, Key } from '../../store.js'
+import type { Entries } from './entries.js'
+import { keyHash, micros, type Snapshot } from './entry.js'
+
+/** The counter of this entry is the highest floor that was ahead of the clock. Only `probe()` depends on it. */
+const FLOOR: Key = { namespace: '', name: 'fence floor' }
+const MAX_KEYS = 1_024
+const ADVICE = 'set fenceFloor above every token that was issued before the restore'
+
+export class Floors<V> {
+  readonly #entries: Entries<V>
+  readonly #location: string
+  /** The highest counters of the keys that were last seen ahead of the clock. */
+  readonly #counters = new Map<string, bigint>()
+  #published = 0n
+
+  constructor(entries: Entries<V>, location: string) {
+    this.#entries = entries
+    this.#location = location
+  }
+
+  /** Returns the highest counter of the key that this store has seen ahead of the clock, or 0. */
+  highestSeen(key: Key): bigint {
+    return (this.#counters.size > 0 && this.#counters.get(keyHash(key))) || 0n
+  }
+
+  /** Remembers a counter that the server has stored. */
+  remember(key: Key, counter: bigint, now: number): void {
+    if (!this.#isAhead(counter, now) || counter <= this.highestSeen(key)) return
+    const name = keyHash(key)
+    this.#counters.delete(name)
+    this.#counters.set(name, counter)
+    if (this.#counters.size > MAX_KEYS) this.#counters.delete(this.#counters.keys().next().value as string)
+  }
+
+  warnOfRepeat(key: Key, seen: bigint): void {
+    this.#entries.warnings.warn(
+      'HOLDFAST_FENCE_WENT_BACK',
+      `The fencing token of ${JSON.stringify(key.name)} at ${this.#location} went back after reaching ${seen}, as it ` +
+        `does when a backup is restored or an entry is deleted. Other keys and processes can repeat tokens; ${ADVICE}.`,
+    )
+  }
+
+  /** Records a floor for `findings`, without delaying the lease. */
+  publish(floor: bigint, now: number): void {
+    // One record serves until the clock has passed it, so a floor that keeps rising costs no further requests.
+    if (!this.#isAhead(floor, now) || this.#isAhead(this.#published, now)) return
+    this.#published = floor
+    this.#entries.inBackground((call) =>
+      this.#entries.update(FLOOR, call, ({ state }) => ({
+        result: true,
+        ...(BigInt(state.counter) < floor && { change: { counter: String(floor) } }),
+      })),
+    )
+  }
+
+  async findings(call: CallOptions): Promise<Finding[]> {
+    const { state, now }: Snapshot = await this.#entries.read(FLOOR, call)
+    if (!this.#isAhead(BigInt(state.counter), now)) return []
+    const date = new Date(Number(BigInt(state.counter) / 1000n))
+    const until = Number.isNaN(date.getTime()) ? '' : ` until ${date.toISOString()}`
+    const message =
+      `the fence floor ${state.counter} is ahead of the server's clock${until}, so restoring a backup would repeat ` +
+      `fencing tokens; after a restore, ${ADVICE}`
+    return [{ level: 'warning', message }]
+  }
+
+  /** A new entry's counter starts one margin ahead, and servers differ by up to another. */
+  #isAhead(token: bigint, now: number): boolean {
+    return token > micros(now + 2 * this.#entries.marginMs + 1_000)
+  }
+}
