@@ -7,6 +7,7 @@ import type { CasBackend, CasRead } from '../cas/backend.js'
 import { keyHash, sha256 } from '../cas/entry.js'
 import { resultWithin } from '../shared/within.js'
 import { findProblems, hasTtlIndex, indexAdvice, TTL_INDEX } from './checks.js'
+import { CollectionGuard } from './collection.js'
 import { CODES, Commands, codeOf, type MongodbDatabase } from './commands.js'
 
 export const DEFAULT_COLLECTION = 'holdfast_leases'
@@ -46,6 +47,7 @@ export function mongodbBackend(
     )
   const commands = new Commands(db, location, clock)
   const warnings = new StoreWarnings()
+  const guard = new CollectionGuard(commands, db.databaseName, collection, clock, warnings.warn)
   let seenTime: Timestamp | undefined
   let indexing: Promise<void> | undefined
 
@@ -101,7 +103,9 @@ export function mongodbBackend(
     location,
     clockResolutionMs: 1,
     read: (key, signal) => read(keyHash(key), signal),
-    async write(key, version, { id, value, deleteAfterMs }, signal) {
+    async write(key, version, { id, value, deleteAfterMs, holder }, signal) {
+      // A holder may still release its lease in a collection that has become unsafe.
+      if (holder || version === undefined) await guard.assertSafe(signal)
       const _id = keyHash(key)
       const entry = { _id, ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
       const command =

@@ -1,5 +1,6 @@
 /** The findings of `probe()` and `holdfast doctor`. They change nothing on the server. */
 import type { Finding } from '../../store.js'
+import { judgeCollection } from './collection.js'
 import { CODES, type Commands, codeOf } from './commands.js'
 
 export const TTL_INDEX = { name: 'deleteAfter_1', key: { deleteAfter: 1 }, expireAfterSeconds: 0 }
@@ -12,6 +13,7 @@ interface Index {
 interface Hello {
   readonly setName?: string
   readonly msg?: string
+  readonly secondary?: boolean
   readonly arbiters?: readonly string[]
 }
 
@@ -38,13 +40,14 @@ export async function findProblems(
   collection: string,
   signal: AbortSignal,
 ): Promise<Finding[]> {
-  const [hello, login, isIndexed] = await Promise.all([
+  const [hello, login, isIndexed, verdict] = await Promise.all([
     commands.send<Hello>({ hello: 1 }, signal),
     // The strict Stable API does not have this command.
     commands.send<Login>({ connectionStatus: 1, showPrivileges: true }, signal).catch(() => undefined),
     hasTtlIndex(commands, collection, signal).catch((error) =>
       codeOf(error) === CODES.noCollection ? 'new' : 'unknown',
     ),
+    judgeCollection(commands, database, collection, signal),
   ])
   const applies = ({ resource }: Privilege) =>
     resource.anyResource ||
@@ -53,7 +56,7 @@ export async function findProblems(
   const lacks = (action: string) =>
     Boolean(login?.authInfo.authenticatedUsers.length) && !actions.includes(action) && !actions.includes('anyAction')
   const missing = ['insert', 'update'].filter(lacks)
-  const findings: Finding[] = []
+  const findings: Finding[] = verdict ? [verdict] : []
   const add = (level: Finding['level'], message: string) => findings.push({ level, message })
   if (missing.length > 0)
     add(
@@ -65,6 +68,12 @@ export async function findProblems(
     add(
       'warning',
       `${database}.${collection} has no TTL index, so unused entries accumulate; ${indexAdvice(collection)}`,
+    )
+  if (hello.secondary)
+    add(
+      'warning',
+      'the client is connected directly to a secondary, which grants no leases and can show outdated holders; ' +
+        'remove directConnection',
     )
   if (hello.arbiters?.length)
     add(

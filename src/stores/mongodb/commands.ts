@@ -22,6 +22,8 @@ export const CODES = {
   invalidOptions: 72,
   indexConflict: [85, 86],
   duplicateKey: 11_000,
+  /** The user, the strict Stable API or the provider does not allow a command. Atlas uses 8000. */
+  refused: [13, 59, 115, 303, 323, 8_000],
 }
 /** The waves of pings add up to more than the driver's default pool of 100 connections. */
 const SWEEP = { waves: [4, 8, 16, 32, 64], everyMs: 50, timeoutMs: 1_000 }

@@ -41,6 +41,18 @@ test('the name of another replica set is refused', async () => {
   }
 })
 
+test('a direct connection to a secondary grants nothing, and the probe says why', async (t) => {
+  const primary = await primaryOf(set.members)
+  const { port } = set.members.find((member) => member !== primary)
+  const client = await MongoClient.connect(`mongodb://127.0.0.1:${port}/app?directConnection=true`)
+  t.after(() => client.close())
+  const store = mongodbStore(client.db())
+  await using leases = createLeases(store, { ttlMs: 120_000 })
+  await assert.rejects(leases.tryAcquire('direct'), /not primary/)
+  const { findings } = await store.probe({ signal: AbortSignal.timeout(20_000) })
+  assert.match(findings.map(({ message }) => message).join(), /directly to a secondary/)
+})
+
 test('the loss of the primary under load causes no second holder and no lower fence', async (t) => {
   const clients = await Promise.all(
     [1, 2, 3].map(() => connect(set.url, { ttlMs: 20_000, waitForStore: true, onWarning() {} })),

@@ -8,7 +8,7 @@ import { MongoClient } from 'mongodb'
 import { mongodbAdapter } from '../../../src/connect/mongodb.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import { tcpProxy } from '../../../src/faults/index.js'
-import { createLeases, type LeaseWarning } from '../../../src/index.js'
+import { createLeases, type LeaseWarning, systemEnvironment } from '../../../src/index.js'
 import { keyHash } from '../../../src/stores/cas.js'
 import { mongodbStore } from '../../../src/stores/mongodb.js'
 import { freePort } from '../../../src/torture/servers/ports.js'
@@ -18,7 +18,11 @@ import { mongodbServer } from '../../support/servers/mongodb.js'
 import { until } from '../../support/until.js'
 
 const cli = cliFixture()
-const server = await mongodbServer(['--auth', '--setParameter=scramSHA256IterationCount=5000'])
+const server = await mongodbServer([
+  '--auth',
+  '--setParameter=scramSHA256IterationCount=5000',
+  '--setParameter=ttlMonitorSleepSecs=1',
+])
 const url = (user: string, query = '', port = server.port) =>
   `mongodb://${user}:s3cret@127.0.0.1:${port}/app?authSource=admin${query}`
 await server.member.command({ createUser: 'root', pwd: 's3cret', roles: ['root'] })
@@ -91,6 +95,95 @@ describe('the collection', () => {
     const keys = []
     for await (const { key } of leases.list()) keys.push(key)
     assert.deepEqual(keys, ['last'])
+  })
+
+  test('is refused if it is capped, a time series or a view, whatever the privileges', async (t) => {
+    for (const [name, options, message] of [
+      ['capped', { capped: true, size: 4_096, max: 1 }, /app\.capped is capped/],
+      ['series', { timeseries: { timeField: 'deleteAfter' } }, /app\.series is a time series/],
+      ['view', { viewOn: 'other', pipeline: [] }, /app\.view is a view/],
+    ] as const) {
+      const collection = await root.db().createCollection(name, options)
+      const users = await Promise.all(
+        ['root', 'minimal'].map((user) => open(t, url(user, `&holdfast-collection=${name}`))),
+      )
+      for (const { leases, store } of users) {
+        await assert.rejects(leases.tryAcquire('key'), { code: 'ERR_LEASE_UNSAFE', message })
+        assert.match((await store.probe(call())).findings.find(({ level }) => level === 'unsafe')?.message, message)
+      }
+      assert.equal(await collection.countDocuments(), 0)
+      await collection.drop()
+      for (const { leases } of users) assert.equal(await leases.run('key', () => 'ran'), 'ran')
+    }
+  })
+
+  test('is refused within a minute of becoming capped, but a holder can release', async (t) => {
+    const system = systemEnvironment()
+    let skippedMs = 0
+    const now = () => system.clock.now() + skippedMs
+    const clock = { now, wall: () => system.clock.wall(), timer: system.clock.timer.bind(system.clock) }
+    const store = mongodbStore(root.db(), { collection: 'converted', environment: { ...system, clock } })
+    const leases = createLeases(store, { ttlMs: 120_000, onWarning() {} })
+    t.after(() => leases.close())
+    const lease = await leases.acquire('held')
+    // The server refuses this while it builds the TTL index.
+    await until('the collection is capped', () =>
+      root
+        .db()
+        .command({ convertToCapped: 'converted', size: 1e6 })
+        .then(Boolean, () => false),
+    )
+    skippedMs = 60_000
+    const isRefused = () =>
+      leases
+        .tryRun('key', () => {})
+        .then(
+          () => false,
+          ({ code }) => code === 'ERR_LEASE_UNSAFE',
+        )
+    await until('the store refuses', isRefused)
+    assert.equal(await lease.release(), 'released')
+  })
+
+  test('is checked once, however many calls start together', async () => {
+    const db = root.db()
+    let checks = 0
+    const command = (...args: Parameters<typeof db.command>) => {
+      if ('listCollections' in args[0]) checks++
+      return db.command(...args)
+    }
+    await using leases = createLeases(mongodbStore({ databaseName: 'app', command }), { ttlMs: 120_000 })
+    for (const _ of [1, 2]) await Promise.all(['a', 'b', 'c'].map((key) => leases.run(key, () => {})))
+    assert.equal(checks, 1)
+  })
+
+  test('works with a warning if its kind cannot be checked', async () => {
+    const db = root.db()
+    const refusal = Object.assign(new Error('not allowed'), { code: 8_000 })
+    const command = (...args: Parameters<typeof db.command>) =>
+      'listCollections' in args[0] ? Promise.reject(refusal) : db.command(...args)
+    const codes: string[] = []
+    const store = mongodbStore({ databaseName: 'app', command }, { collection: 'unchecked' })
+    await using leases = createLeases(store, { ttlMs: 120_000, onWarning: ({ code }) => codes.push(code) })
+    assert.equal(await leases.run('key', () => 'ran'), 'ran')
+    assert.deepEqual(codes, ['HOLDFAST_COLLECTION_UNCHECKED'])
+  })
+
+  test('keeps a held entry under any TTL index, clustered expiry or collation', async (t) => {
+    const db = root.db()
+    await db.createCollection('clustered', { clusteredIndex: { key: { _id: 1 }, unique: true }, expireAfterSeconds: 1 })
+    await db.createCollection('collated', { collation: { locale: 'en', strength: 1, numericOrdering: true } })
+    for (const field of ['ns', 'version', 'value', 'deleteAfter'])
+      await db.collection('collated').createIndex({ [field]: 1 }, { expireAfterSeconds: 0 })
+    const held = []
+    for (const name of ['clustered', 'collated']) {
+      const { leases } = await open(t, url('app', `&holdfast-collection=${name}&w=0&readPreference=secondary`))
+      held.push(await leases.acquire('key'), await leases.acquire('KEY'))
+    }
+    const passes = async () => (await db.admin().serverStatus()).metrics.ttl.passes
+    const before = await passes()
+    await until('the server has deleted what has expired', async () => (await passes()) >= before + 3)
+    for (const lease of held) assert.equal(await lease.release(), 'released')
   })
 
   test('fails at once if another unique index rejects the entry', async (t) => {
