@@ -3,7 +3,8 @@ import type { Finding } from '../../store.js'
 import { errorMessage, stripLocation } from '../../util/error-message.js'
 import type { CasBackend } from '../cas/backend.js'
 import { type ApiClient, NO_NAMESPACE, TUNING, type Verb } from './client.js'
-import { hasPlainName, type Lease, leaseName, selectorOf, toEntry, toLease } from './lease.js'
+import { hasPlainName, type Lease, leaseName, selectorOf, toLease } from './lease.js'
+import { OtherHolders } from './other-holders.js'
 
 interface LeaseList {
   readonly metadata: { readonly continue?: string }
@@ -14,6 +15,7 @@ const PAGE_SIZE = '500'
 const PROBE = leaseName({ namespace: '', name: 'probe' })
 
 export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
+  const others = new OtherHolders(client)
   let isNamespaceChecked = false
   return {
     name: 'kubernetes',
@@ -23,7 +25,7 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
     async read(key, signal) {
       const { nowMs, object } = await client.call<Lease>('get', `/${leaseName(key)}`, signal)
       if (object) isNamespaceChecked = true
-      return { nowMs, entry: object && toEntry(object) }
+      return { nowMs, entry: object && (await others.toEntry(object, nowMs, signal)) }
     },
     async write(key, previous, next, signal) {
       const lease = toLease(key, previous, next)
@@ -41,7 +43,9 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
         page = (await nextPage()).object
         leases.push(...(page?.items ?? []))
       }
-      return { nowMs, entries: leases.map(toEntry) }
+      const entries = []
+      for (const lease of leases) entries.push(await others.toEntry(lease, nowMs, signal))
+      return { nowMs, entries }
     },
     async delete(key, { metadata: { uid, resourceVersion } }, signal) {
       if (hasPlainName(key)) return
@@ -55,7 +59,7 @@ export function kubernetesBackend(client: ApiClient): CasBackend<Lease> {
       })
       isNamespaceChecked = true
     },
-    check: (signal) => tryVerbs(client, signal),
+    check: async (signal) => (await Promise.all([tryVerbs(client, signal), others.findings(signal)])).flat(),
     onWarning: (listener) => client.warnings.subscribe(listener),
     close: async () => client.close(),
   }

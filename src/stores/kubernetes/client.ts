@@ -39,6 +39,7 @@ export class ApiClient {
   readonly warnings = new StoreWarnings()
   readonly #cluster: Cluster
   readonly #clock: Clock
+  readonly #root: string
   readonly #leases: string
   readonly #agent = new Agent({ keepAlive: true, timeout: IDLE_MS, maxSockets: MAX_CONNECTIONS })
   /** When each connection last delivered a reply. */
@@ -50,7 +51,8 @@ export class ApiClient {
     this.location = `kubernetes namespace ${namespace} at ${server.host}`
     this.#cluster = cluster
     this.#clock = clock
-    this.#leases = `${server.href.replace(/\/$/, '')}/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases`
+    this.#root = server.href.replace(/\/$/, '')
+    this.#leases = `${this.#root}/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases`
   }
 
   /** Returns no `object` if the Lease is missing or a precondition has failed. `nowMs` is NaN without a Date header. */
@@ -62,7 +64,7 @@ export class ApiClient {
   ): Promise<{ nowMs: number; object?: T }> {
     let mayHaveRun = false
     for (;;) {
-      const reply = await this.#send(verb, path, signal, content)
+      const reply = await this.#send(verb, this.#leases + path, signal, content)
       mayHaveRun ||= !reply
       if (!reply) continue
       const { statusCode: status = 0, headers } = reply.response
@@ -85,6 +87,15 @@ export class ApiClient {
     }
   }
 
+  /** Returns 24 for Kubernetes 1.24, 0 if the server will not say, and `undefined` if it may say next time. */
+  async minorVersion(signal: AbortSignal): Promise<number | undefined> {
+    const reply = await this.#send('get', `${this.#root}/version`, signal)
+    if (!reply) return this.minorVersion(signal)
+    const { statusCode: status = 0 } = reply.response
+    if (status === 429 || status >= 500) return undefined
+    return Number(/^v1\.(\d+)/.exec((reply.body as { gitVersion?: string } | null)?.gitVersion ?? '')?.[1] ?? 0)
+  }
+
   close(): void {
     this.#isClosed = true
     this.#agent.destroy()
@@ -96,7 +107,7 @@ export class ApiClient {
   }
 
   /** Resolves with `undefined` if the server had closed the idle connection. Every request is safe to repeat. */
-  async #send(verb: Verb, path: string, signal: AbortSignal, content?: object): Promise<Reply | undefined> {
+  async #send(verb: Verb, url: string, signal: AbortSignal, content?: object): Promise<Reply | undefined> {
     const payload = content ? JSON.stringify(content) : ''
     const headers = {
       accept: 'application/json',
@@ -111,7 +122,7 @@ export class ApiClient {
     const sentAt = this.#clock.now()
     // The agent's own timeout has not yet fired if the process was frozen.
     this.#dropConnectionsIdleSince(sentAt - IDLE_MS)
-    const sent = request(this.#leases + path, options)
+    const sent = request(url, options)
     let linger: Timer | undefined
     const stopListening = onAbort(signal, () => {
       if (!sent.socket) return void sent.destroy()

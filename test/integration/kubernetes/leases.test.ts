@@ -81,6 +81,48 @@ describe('Lease objects', { concurrency: true }, () => {
     assert.deepEqual(listed, ['ahead'])
   })
 
+  // Before 1.25, a renewal left the time in managedFields as it was. A later server keeps it until the next renewal.
+  for (const [name, gitVersion, isBehind] of [
+    ['Kubernetes 1.24', 'v1.24.17-eks-1', true],
+    ['a server that hides its version', undefined, true],
+    ['a server that has just been upgraded', 'v1.25.0', false],
+  ] as const) {
+    test(`on ${name}, another program's Lease is taken only after it stays unchanged`, async (t) => {
+      const { options } = await fixture.namespace()
+      let [renewals, nowMs] = [0, Date.UTC(2030, 0)]
+      let renewedAtMs = nowMs
+      const front = await fixture.front(t, ({ method, url }, response) => {
+        const reply = (status: number, body: object) =>
+          response.writeHead(status, { date: new Date(nowMs).toUTCString() }).end(JSON.stringify(body))
+        if (url === '/version') return reply(gitVersion ? 200 : 403, { gitVersion })
+        const managedFields = [{ time: '2029-01-01T00:00:00Z' }]
+        const metadata = { name: 'shared', uid: 'u', resourceVersion: String(renewals), managedFields }
+        const renewTime = new Date(isBehind ? 0 : renewedAtMs).toISOString()
+        const spec = { holderIdentity: 'node', leaseDurationSeconds: 15, renewTime }
+        reply(200, { kind: 'Lease', metadata, ...(method === 'GET' && { spec }) })
+      })
+      const store = fixture.store(t, { ...options, server: front })
+      const attemptAfter = async (seconds: number) => {
+        nowMs += seconds * 1_000
+        return (await store.acquire(claimOf('shared'), call)).kind
+      }
+      for (const _ of [1, 2, 3]) {
+        renewals++
+        renewedAtMs = nowMs
+        assert.deepEqual([await attemptAfter(0), await attemptAfter(16)], ['held', 'held'])
+      }
+      assert.equal(await attemptAfter(1), 'granted')
+    })
+  }
+
+  test("a new process takes another program's expired Lease at its first attempt", async (t) => {
+    const { options, path } = await fixture.namespace()
+    const spec = { holderIdentity: 'node', renewTime: '2001-01-01T00:00:00.000000Z', leaseDurationSeconds: 1 }
+    await api('POST', path, { metadata: { name: 'dead' }, spec })
+    const attempt = async () => (await fixture.store(t, options).acquire(claimOf('dead'), call)).kind === 'granted'
+    await until('the Lease is taken', attempt)
+  })
+
   test('a listing follows every page', async (t) => {
     const { options } = await fixture.namespace()
     const front = await fixture.front(t, (request, _, forward) => {
