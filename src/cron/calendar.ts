@@ -1,14 +1,13 @@
 /** Computes planned times. Croner runs no timers here. */
 import { Cron } from 'croner'
 import { dateFormatOf } from '../core/patterns/slot-plan.js'
-import { errorMessage } from '../util/error-message.js'
+import { optionName } from '../util/message-style.js'
 import * as check from '../util/validate.js'
+import { CRONER_OPTIONS, otherMeaning, splitZone, toCronerPattern } from './expression.js'
 
 /** Leaves room for several schedules in a history. */
 const MAX_EXPRESSION_BYTES = 200
 const MAX_PERIODS = 8
-const OPTIONS = { mode: '5-or-6-parts' } as const
-const FIELD_NAMES: Record<string, string> = { day: 'day of month', dayOfWeek: 'day of week' }
 
 /** Times are in milliseconds since the Unix epoch. */
 export class Calendar {
@@ -18,12 +17,15 @@ export class Calendar {
   /** Recent planned times, each with its successor, because a computation in a time zone is slow. */
   readonly #periods = new Map<number, number>()
 
+  /** `timeZone` defaults to the zone that the expression names, and otherwise to UTC. */
   constructor(cron: unknown, timeZone: unknown, wallMs: number) {
     check.text('cron', cron, MAX_EXPRESSION_BYTES)
-    dateFormatOf(timeZone)
-    this.cron = cron.trim().replace(/\s+/g, ' ')
-    this.timeZone = timeZone as string
-    this.#croner = parse(this.cron, this.timeZone)
+    const { cron: expression, zone } = splitZone(cron)
+    if (timeZone !== undefined) dateFormatOf(timeZone)
+    this.cron = expression
+    this.timeZone = zone ?? (timeZone as string | undefined) ?? 'UTC'
+    if (zone !== undefined) checkNamedZone(zone, timeZone)
+    this.#croner = new Cron(toCronerPattern(expression), { ...CRONER_OPTIONS, timezone: this.timeZone })
     if (!this.#croner.nextRun(new Date(wallMs)))
       throw new RangeError(`the cron expression "${this.cron}" never matches: its month has no such day of month`)
   }
@@ -46,21 +48,31 @@ export class Calendar {
     return latest
   }
 
+  /** Returns a warning with the next three times, if another scheduler would compute other ones. */
+  describeAmbiguity(wallMs: number): string | undefined {
+    const meaning = otherMeaning(this.cron)
+    if (meaning === undefined) return undefined
+    const format = new Intl.DateTimeFormat('en-GB', { timeZone: this.timeZone, dateStyle: 'full', timeStyle: 'medium' })
+    const times = this.#croner.nextRuns(3, new Date(wallMs)).map((time) => format.format(time))
+    return (
+      `The cron expression "${this.cron}" means something else in another scheduler. ` +
+      `Its next times in ${this.timeZone} are ${times.join('; ')}. ${meaning}.`
+    )
+  }
+
   #remember(from: number, to: number): void {
     const [oldest = from] = this.#periods.set(from, to).keys()
     if (this.#periods.size > MAX_PERIODS) this.#periods.delete(oldest)
   }
 }
 
-function parse(cron: string, timezone: string): Cron {
-  const invalid = (reason: string) =>
-    new RangeError(`the cron expression ${JSON.stringify(cron)} is invalid: ${reason}`)
-  const fields = cron.split(' ').length
-  // Croner would take text with a colon for a single date.
-  if (cron.includes(':') || (cron.startsWith('@') ? fields !== 1 : fields < 5 || fields > 6))
-    throw invalid('write five fields, as in "30 2 * * *", six with seconds first, or a nickname such as @daily')
-  const result = Cron.validate(cron, OPTIONS)
-  if (result.valid) return new Cron(cron, { ...OPTIONS, timezone })
-  const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
-  throw invalid(result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason)
+function checkNamedZone(zone: string, option: unknown): void {
+  const subject = `the cron expression names the zone ${JSON.stringify(zone)}`
+  if (option !== undefined && option !== zone)
+    throw new RangeError(`${subject}, but ${optionName('timeZone')} is ${JSON.stringify(option)}; remove one of them`)
+  try {
+    dateFormatOf(zone)
+  } catch {
+    throw new RangeError(`${subject}, which is not an IANA name such as Europe/Berlin`)
+  }
 }

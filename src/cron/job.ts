@@ -18,7 +18,7 @@ import { begin, delayRetry, PlannedTime, type ScheduleContext } from './starter.
 export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
   /** Five fields, six with seconds first, or a nickname such as `@daily`. */
   readonly cron: string
-  /** An IANA name. Default `'UTC'`, whatever the zone of the host. */
+  /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
   readonly timeZone?: string
   /** How late a run or a retry may start, but never at or after the next planned time. Default 1 hour. */
   readonly catchUpMs?: number
@@ -86,7 +86,7 @@ export class ScheduledJob implements AsyncDisposable {
   constructor(jobs: Jobs, key: string, options: ScheduleOptions, runner: Runner) {
     check.key(key)
     checkCallOptions('schedule', options, [...OPTIONS, ...LEASE_OPTIONS])
-    const { cron, timeZone = 'UTC', catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, ...rest } = options
+    const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, ...rest } = options
     const calendar = new Calendar(cron, timeZone, jobs.clock.wall())
     if (catchUpMs !== Number.POSITIVE_INFINITY)
       check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
@@ -95,6 +95,8 @@ export class ScheduledJob implements AsyncDisposable {
     const request = jobs.host.options.resolve('try', rest)
     jobs.assertSupported('schedule()')
     jobs.host.assertNotClosing()
+    const ambiguity = calendar.describeAmbiguity(jobs.clock.wall())
+    if (ambiguity) jobs.host.settings.warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
     const stopped = this.#stop.signal
     const ledger = new Ledger(jobs, key, calendar, catchUpMs, request.options)
     this.#context = { jobs, calendar, ledger, retries, request: { ...request, signal: stopped }, stopped }

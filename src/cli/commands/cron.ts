@@ -6,8 +6,10 @@ import { systemEnvironment } from '../../runtime/environment.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import { getOption, type Parsed } from '../parser/args.js'
 import { assertExecutable } from '../process/child.js'
+import { checkCronDefaults } from '../run/cron-warnings.js'
 import { openLog, prepareToRun } from '../run/runner.js'
 import { type CronOptions, IdleReport, ScheduledCommand } from '../run/scheduled-command.js'
+import { CRON } from '../specs/jobs.js'
 import { closeWithTimeout } from './common.js'
 
 /** `holdfast cron`: runs the command at each planned time, until a signal arrives. */
@@ -21,6 +23,7 @@ export async function cron(parsed: Parsed): Promise<number> {
     try {
       // Otherwise this host would use up the first planned time, which may be weeks away.
       assertExecutable(parsed.command[0] ?? '')
+      checkCronDefaults(parsed, session, systemEnvironment().clock.wall())
       exitCode = await new ScheduledCommand(session, options, report, log).run()
       return exitCode
     } finally {
@@ -36,8 +39,11 @@ export async function cron(parsed: Parsed): Promise<number> {
 }
 
 function parseOptions(parsed: Parsed): CronOptions {
-  const zone = getOption(parsed, 'time-zone') ?? 'UTC'
-  const { cron, timeZone } = asUsage(() => new Calendar(parsed.positionals[1], zone, systemEnvironment().clock.wall()))
+  const [key = '', expression = ''] = parsed.positionals
+  if (CRON.lastPattern?.test(key) && !CRON.lastPattern.test(expression))
+    throw usageError(`the key comes before the cron expression; usage: ${CRON.usage}`)
+  const zone = getOption(parsed, 'time-zone')
+  const { cron, timeZone } = asUsage(() => new Calendar(expression, zone, systemEnvironment().clock.wall()))
   const retries = getOption(parsed, 'retries') ?? '0'
   if (!/^\d+$/.test(retries) || Number(retries) > MAX_RETRIES)
     throw usageError(`--retries must be an integer from 0 to ${MAX_RETRIES}, but got ${JSON.stringify(retries)}`)

@@ -42,14 +42,12 @@ export const EXIT_CODES: readonly ExitCode[] = [
     commands: ['cron', 'elect', ...STORE_COMMANDS, ...OFFLINE_COMMANDS],
     meaning: 'success',
   },
-  {
-    code: `${EXIT.no}`,
-    commands: ['jobs', 'history', 'leader', 'show', 'revoke', 'simulate', 'tune', 'torture'],
-    meaning:
-      '`jobs --check` failed, the job has no history, the key is not held, ' +
-      '`revoke --force` was not confirmed, `tune --failover` cannot be met, ' +
-      'the command of `tune` failed, or `simulate` or `torture` found a violation',
-  },
+  { code: `${EXIT.no}`, commands: ['jobs'], meaning: '`--check` failed' },
+  { code: `${EXIT.no}`, commands: ['history'], meaning: 'the job has no history' },
+  { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
+  { code: `${EXIT.no}`, commands: ['revoke'], meaning: 'the key is not held, or `--force` was not confirmed' },
+  { code: `${EXIT.no}`, commands: ['tune'], meaning: '`--failover` cannot be met, or the command failed' },
+  { code: `${EXIT.no}`, commands: ['simulate', 'torture'], meaning: 'a violation was found' },
   { code: `${EXIT.usage}`, meaning: 'invalid usage, or the store does not support the operation' },
   {
     code: `${EXIT.unavailable}`,

@@ -10,8 +10,12 @@ export const CRON: CommandSpec = {
   choice: 'key',
   wraps: true,
   extraHint: " (quote the expression, as in '30 2 * * *')",
-  lastPattern: /^@|^\S+(?:\s+\S+){4,5}$/,
-  refused: { '--retry': 'is an option of run; for cron, use --retries N' },
+  lastPattern: /^\s*(?:(?:CRON_)?TZ=\S+\s+)?(?:@|\S+(?:\s+\S+){4,5}\s*$)/,
+  refused: {
+    '--retry': 'is an option of run; for cron, use --retries N',
+    '--timeout': 'is not an option of cron; to limit a run, use --max-hold DURATION',
+    '--tz': 'is not an option of cron; use --time-zone ZONE',
+  },
   options: [
     { name: 'time-zone', value: 'ZONE', help: 'the zone of the expression, such as Europe/Berlin (default: UTC)' },
     {

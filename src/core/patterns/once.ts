@@ -5,6 +5,7 @@ import { coreOf, type Lease } from '../lease.js'
 import { describeCurrentTimeSlot } from '../messages.js'
 import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../options.js'
 import { releaseAfterWork, type Work } from '../run.js'
+import { noteCall } from './early-calls.js'
 import { JOBS, type Jobs } from './history/jobs.js'
 import type { HistoryRecord } from './history/record.js'
 import { RunRecorder } from './history/run.js'
@@ -40,6 +41,7 @@ export async function once<T>(jobs: Jobs, key: string, options: OnceOptions, wor
   const { slot, everyMs, timeZone, retry, retainMs, history, overdueAfterMs, waitMs = 0, ...rest } = options
   if (overdueAfterMs !== undefined) jobs.assertSupported('overdueAfterMs')
   if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
+  const warnIfEarly = noteCall(host.settings.warn, key, plan)
   const request = { ...host.options.resolve('wait', { ...rest, waitMs }), slot: slotText(plan.slot) }
   const active = leaseOrNull(await acquireUnlessClosing(host, key, request))
   if (overdueAfterMs !== undefined) jobs.watch(key)
@@ -52,6 +54,7 @@ export async function once<T>(jobs: Jobs, key: string, options: OnceOptions, wor
     throw error
   }
   if (run) return { ran: true, value: await finishRun(host, active, run, work) }
+  warnIfEarly()
   const [, result] = await Promise.all([releaseAfterWork(active), skip(jobs, key, plan, 'done')])
   return result
 }

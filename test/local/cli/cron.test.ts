@@ -81,7 +81,9 @@ describe('cron', { concurrency: 2 }, () => {
     const check = await cli.run(['jobs', '--check'])
     assert.equal(check.code, 1)
     assert.match(check.stderr, /did not start, and no process has reported since/)
-    const replica = cli.start(['cron', '-q', '--catch-up', '1m', 'k', cron, '--', 'echo', 'ran'])
+    const replica = cli.start(['cron', '-q', '--catch-up', '1m', 'k', cron, '--', 'echo', 'ran'], {
+      env: { HOLDFAST_STORE: `sqlite:${cli.db}` },
+    })
     await replica.waitForOutput(/missed the run of "k"/)
     await waitForStatus(cli, 'k', ({ nextRunAt }) => Date.parse(nextRunAt) > Date.now())
     replica.process.kill('SIGTERM')
@@ -90,11 +92,31 @@ describe('cron', { concurrency: 2 }, () => {
     assert.match(stderr, ONE_LINE)
   })
 
+  isolatedTest('warns, even with -q, about the default store and a zone that the host does not use', async (cli) => {
+    const store = `--store=sqlite:${cli.db}`
+    const cases = [
+      [['a', '0 3 */2 * 1'], 'Europe/London', ['DEFAULT_STORE', 'DEFAULT_TIME_ZONE', 'CRON_AMBIGUOUS']],
+      [['b', '0 3 * * *', store], 'UTC', []],
+      [['c', '*/5 * * * *', store], 'Europe/Berlin', []],
+      [['d', 'CRON_TZ=Asia/Tokyo 0 3 * * *', store], 'Europe/Berlin', []],
+    ] as const
+    for (const [args, TZ, expected] of cases) {
+      const replica = cli.start(['cron', '-q', ...args, '--', 'true'], { env: { TZ } })
+      await waitForStatus(cli, args[0], () => true)
+      replica.process.kill('SIGTERM')
+      const { stderr } = await replica.ended
+      assert.deepEqual(stderr.match(/(?<=\[HOLDFAST_)\w+/g) ?? [], expected, stderr)
+    }
+  })
+
   isolatedTest('bad input ends it at once, and stores nothing', async (cli) => {
     writeFileSync(join(cli.directory, 'plain'), 'this is neither a program nor a database\n'.repeat(50))
     const cases = [
       [['k', '61 * * * *', '--', 'true'], 64, /check the minute field/],
       [['k', '30', '2', '--', 'true'], 64, /quote the expression/],
+      [['30 2 * * *', 'k', '--', 'true'], 64, /the key comes before the cron expression/],
+      [['--timeout', '1h', 'k', '@daily', '--', 'true'], 64, /use --max-hold/],
+      [['--tz=UTC', 'k', '@daily', '--', 'true'], 64, /use --time-zone/],
       [['--time-zone=Mars', 'k', '@daily', '--', 'true'], 64, /--time-zone must be an IANA name/],
       [['--retries=-1', 'k', '@daily', '--', 'true'], 64, /--retries must be an integer/],
       [['--catch-up=0', 'k', '@daily', '--', 'true'], 64, /--catch-up must be at least 1s/],

@@ -1,0 +1,89 @@
+/** Reads a cron expression, and rewrites it in the form for which Croner computes the intended times. */
+import { Cron, CronPattern } from 'croner'
+import { errorMessage } from '../util/error-message.js'
+
+export const CRONER_OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcard' } as const
+
+const FIELD_NAMES: Record<string, string> = { day: 'day of month', dayOfWeek: 'day of week' }
+/** The last value of each field from the seconds to the month. Schedulers disagree on where a week ends. */
+const LAST_VALUES = [59, 59, 23, 31, 12]
+const FULL_NAMES = new RegExp(
+  'january|february|march|april|june|july|august|september|october|november|december|' +
+    '(?:sun|mon|tues|wednes|thurs|fri|satur)day',
+  'gi',
+)
+/** A step from one value, such as `0/15`. */
+const OPEN_STEP = /(?<=^|,)(\d+|[a-z]{3})(?=\/)/gi
+
+/** Separates a leading `CRON_TZ=` or `TZ=` from the expression, whose white space is normalized. */
+export function splitZone(text: string): { cron: string; zone: string | undefined } {
+  const words = text.trim().replace(/\s+/g, ' ')
+  const [, zone, cron = words] = /^(?:CRON_)?TZ=(\S*) (.*)/.exec(words) ?? []
+  return { cron, zone: zone?.replace(/^(["'])(.*)\1$/, '$2') }
+}
+
+/** Returns six fields, with the seconds first, or nothing for a nickname. */
+function fieldsOf(cron: string): string[] {
+  const fields = cron.startsWith('@') ? [] : cron.split(' ')
+  return fields.length === 5 ? ['0', ...fields] : fields
+}
+
+/** @throws {RangeError} if the expression is invalid. */
+export function toCronerPattern(cron: string): string {
+  const invalid = (reason: string) =>
+    new RangeError(`the cron expression ${JSON.stringify(cron)} is invalid: ${reason}`)
+  if (cron.toLowerCase() === '@reboot')
+    throw invalid('it names no time. To keep one process running among several hosts, use elect')
+  const given = fieldsOf(cron)
+  // Croner would take text with a colon for a single date.
+  if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6))
+    throw invalid('write five fields, as in "30 2 * * *", six with seconds first, or a nickname such as @daily')
+  const fields = given.map((field, index) => {
+    const short = field.replace(FULL_NAMES, (name) => name.slice(0, 3))
+    return index in LAST_VALUES ? short.replace(OPEN_STEP, `$1-${LAST_VALUES[index]}`) : short
+  })
+  const pattern = fields.join(' ') || cron
+  const result = Cron.validate(pattern, CRONER_OPTIONS)
+  if (result.valid) return hasFixedTimes(given) ? withListedTimes(fields) : pattern
+  const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
+  const field = result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason
+  throw invalid(isFromEventBridge(given) ? `${field}. ${EVENT_BRIDGE}` : field)
+}
+
+/**
+ * As in Debian's cron, a job has fixed times unless a time field begins with a star. When the clocks change, such a job
+ * neither skips nor repeats a time. `0/15` counts as a starred step.
+ */
+const hasFixedTimes = (fields: readonly string[]): boolean =>
+  fields.length > 0 && !fields.slice(0, 3).some((field) => /^(?:[*?]|\d+\/)/.test(field))
+
+/** Croner takes any step, such as `0-23/2`, for an interval. */
+function withListedTimes(fields: readonly string[]): string {
+  const { second, minute, hour } = new CronPattern(fields.join(' '))
+  const lists = [second, minute, hour].map((flags) => flags.flatMap((isSet, value) => (isSet ? value : [])).join())
+  return [...lists, ...fields.slice(3)].join(' ')
+}
+
+const EVENT_BRIDGE =
+  'Six fields begin with the seconds here, but end with the year in Amazon EventBridge. ' +
+  'To convert from there, remove the last field, and write * for ? and names for weekdays'
+
+/** EventBridge requires `?` in one of its two day fields, which are the hour and the month here. */
+const isFromEventBridge = ([, , hour, , month]: readonly string[]): boolean => hour === '?' || month === '?'
+
+/** Explains how another scheduler reads a valid expression, if that gives other times. */
+export function otherMeaning(cron: string): string | undefined {
+  const fields = fieldsOf(cron)
+  const [, , , day = '*', , weekday = '*'] = fields
+  const hasSeconds = cron.split(' ').length === 6
+  if (hasSeconds && isFromEventBridge(fields)) return EVENT_BRIDGE
+  if (hasSeconds && day === '?' && /(?:^|[,-])\d/.test(weekday))
+    return 'Weekdays count from Monday as 1 here, but from Sunday as 1 in Quartz. Write names, such as FRI'
+  const days = [day, weekday]
+  if (days.some((field) => field.startsWith('*/')) && !days.some((field) => /^(?:[*?]$|\+)/.test(field)))
+    return (
+      "A day must match either day field here, but both in Debian's cron, because one begins with a star. " +
+      'To require both, put + before the day of the week. To keep either, write the step with a range, as in 1-31/2'
+    )
+  return undefined
+}

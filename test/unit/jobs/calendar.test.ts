@@ -1,0 +1,150 @@
+/** The meaning of cron expressions: clock changes, other schedulers' syntax, and the warnings about it. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Calendar } from '../../../src/cron/calendar.js'
+import { schedule } from '../../../src/cron/index.js'
+import { SeededRandom } from '../../../src/simulation/random.js'
+import { testLeases } from '../../../src/testing/index.js'
+
+const MINUTE = 60_000
+const NEW_YEAR = '2027-01-01T00:00Z'
+const iso = (time: number) => new Date(time).toISOString().slice(5, 16)
+
+function times(cron: string, zone: string | undefined, from: string, count: number): string[] {
+  let time = Date.parse(from)
+  const calendar = new Calendar(cron, zone, time)
+  return Array.from({ length: count }, () => {
+    time = calendar.next(time)
+    return iso(time)
+  })
+}
+
+function leasesWithWarnings(now: string) {
+  const warnings = []
+  return { warnings, clock: testLeases({ now: Date.parse(now), onWarning: (warning) => warnings.push(warning) }) }
+}
+
+test('a job with several fixed times runs once on both days on which the clocks change', async () => {
+  for (const [now, expected] of [
+    ['2027-03-27T22:00Z', ['03-28T01:00', '03-28T12:30']],
+    ['2027-10-30T22:00Z', ['10-31T00:30', '10-31T13:30']],
+  ] as const)
+    for (const cron of ['30 2,14 * * *', '30 2-14/12 * * *', '0 30 2,14 * * *']) {
+      const { clock } = leasesWithWarnings(now)
+      const ran = []
+      schedule(clock.leases, 'job', { cron, timeZone: 'Europe/Berlin' }, (_, run) => ran.push(iso(+run.plannedAt)))
+      await clock.advance(20 * 60 * MINUTE)
+      await clock.close()
+      assert.deepEqual(ran, expected, cron)
+    }
+})
+
+test('around a clock change, the times are those of a daemon that wakes up every minute', () => {
+  const random = new SeededRandom(1)
+  const some = (values: number[]) => values.filter((_, index) => index === values.length - 1 || random.chance(0.5))
+  for (const [zone, day] of [
+    ['Europe/Berlin', '2027-03-27T18:00Z'],
+    ['Europe/Berlin', '2027-10-30T18:00Z'],
+    ['America/Santiago', '2027-09-04T22:00Z'],
+    ['America/Santiago', '2027-04-03T22:00Z'],
+    ['Australia/Lord_Howe', '2027-10-02T10:00Z'],
+    ['Australia/Lord_Howe', '2027-04-03T10:00Z'],
+  ] as const) {
+    const format = new Intl.DateTimeFormat('sv-SE', { timeZone: zone, dateStyle: 'short', timeStyle: 'short' })
+    const ticks = Array.from({ length: 48 }, (_, index) => Date.parse(day) + index * 15 * MINUTE)
+    const locals = ticks.map((time) => Date.parse(`${format.format(time).replace(' ', 'T')}Z`))
+    for (let round = 0; round < 8; round++) {
+      const [minutes, hours] = [some([0, 30, 45, 15]), some([23, 0, 1, 3, 2])]
+      const isFixed = round % 4 !== 0
+      const cron = isFixed ? `${minutes} ${hours} * * *` : `*/15 ${hours} * * *`
+      const matches = (local: number) =>
+        hours.includes(new Date(local).getUTCHours()) && (!isFixed || minutes.includes(new Date(local).getUTCMinutes()))
+      // A fixed time runs when the local clock first reaches or passes it.
+      let reached = locals[0]
+      const expected = ticks.slice(1).filter((_, index) => {
+        let isDue = false
+        for (; reached < locals[index + 1]; reached += 15 * MINUTE) isDue ||= matches(reached + 15 * MINUTE)
+        return isFixed ? isDue : matches(locals[index + 1])
+      })
+      assert.deepEqual(times(cron, zone, day, expected.length), expected.map(iso), `${cron} in ${zone}`)
+      for (const time of ticks.filter((each) => each >= expected[0] && random.chance(0.2))) {
+        const latest = new Calendar(cron, zone, time).latest(time)
+        assert.equal(iso(latest), iso(expected.findLast((each) => each <= time)), `${cron} in ${zone} at ${iso(time)}`)
+      }
+    }
+  }
+})
+
+test("accepts other schedulers' steps, names and zone prefix", () => {
+  for (const [given, same, zone] of [
+    ['0/15 * * * *', '*/15 * * * *'],
+    ['5/20 1/12 * * *', '5,25,45 1,13 * * *'],
+    ['0 0 10/10 FEB/6 *', '0 0 10,20,30 2,8 *'],
+    ['0 0 * July,september Wednesday-FRIDAY', '0 0 * 7,9 3-5'],
+    ['CRON_TZ=Asia/Tokyo 30 2 * * *', '30 2 * * *', 'Asia/Tokyo'],
+    [' TZ="Asia/Tokyo"\t@daily', '0 0 * * *', 'Asia/Tokyo'],
+  ])
+    assert.deepEqual(times(given, undefined, NEW_YEAR, 12), times(same, zone, NEW_YEAR, 12), given)
+  const { cron, timeZone } = new Calendar('CRON_TZ=Asia/Tokyo 30 2 * * *', 'Asia/Tokyo', 0)
+  assert.deepEqual([cron, timeZone], ['30 2 * * *', 'Asia/Tokyo'])
+})
+
+test('explains what it refuses', () => {
+  for (const [cron, zone, message] of [
+    ['CRON_TZ=Asia/Tokyo 30 2 * * *', 'UTC', /names the zone "Asia\/Tokyo", but timeZone is "UTC"/],
+    ['CRON_TZ=Mars 30 2 * * *', undefined, /names the zone "Mars", which is not an IANA name/],
+    ['@reboot', undefined, /use elect/],
+    ['0 2 ? * MON *', undefined, /EventBridge/],
+    // Schedulers disagree on whether this includes Sunday.
+    ['0 0 * * 1/2', undefined, /day of week field/],
+    ['70/15 * * * *', undefined, /minute field/],
+  ] as const)
+    assert.throws(() => new Calendar(cron, zone, 0), { name: 'RangeError', message })
+})
+
+test('warns, with the next three times, if another scheduler reads the expression differently', async () => {
+  for (const [cron, message] of [
+    ['0 3 */2 * 1', /Friday,? 1 January 2027 at 03:00:00; Sunday,? 3 .*; Monday,? 4 .*Debian/],
+    ['0 0 1 * */1', /Debian/],
+    ['0 2 * * ? *', /00:02:00; .*01:02:00; .*02:02:00.*EventBridge/],
+    ['0 2 ? * * *', /EventBridge/],
+    ['0 15 10 ? * 6#3', /Saturday,? 16 January.*Quartz/],
+    ...['0 3 */2 * *', '0 3 1-31/2 * 1', '0 3 */2 * +1', '0 15 10 ? * FRI#3', '0 0 2 */2 * ?', '@daily'].map((each) => [
+      each,
+    ]),
+  ] as const) {
+    const { clock, warnings } = leasesWithWarnings(NEW_YEAR)
+    const job = schedule(clock.leases, 'job', { cron }, () => {})
+    assert.ok(job.nextRun)
+    await clock.close()
+    assert.deepEqual(
+      warnings.map(({ code }) => code),
+      message ? ['HOLDFAST_CRON_AMBIGUOUS'] : [],
+      cron,
+    )
+    if (message) assert.match(warnings[0].message, message)
+  }
+  // The remedy that the warning names has Debian's meaning.
+  assert.deepEqual(times('0 0 */2 * +1', undefined, NEW_YEAR, 2), ['01-11T00:00', '01-25T00:00'])
+})
+
+test('once() warns about a timer that fires early, but not about polling or a second caller', async () => {
+  const period = 30 * MINUTE
+  for (const [gaps, expected] of [
+    [[period - 1_000], ['HOLDFAST_EARLY_CALL']],
+    [[period - 17_000], ['HOLDFAST_EARLY_CALL']],
+    [[period - 50, period, 1_000], []],
+    [Array(120).fill(20_000), []],
+  ]) {
+    const { clock, warnings } = leasesWithWarnings(NEW_YEAR)
+    for (const gap of [0, ...gaps]) {
+      await clock.advance(gap)
+      await clock.leases.once('job', { everyMs: period }, () => {})
+    }
+    await clock.close()
+    assert.deepEqual(
+      warnings.map(({ code }) => code),
+      expected,
+    )
+  }
+})
