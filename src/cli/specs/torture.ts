@@ -69,7 +69,9 @@ export const TORTURE: CommandSpec = {
     {
       name: 'ttl',
       value: 'DURATION',
-      help: 'TTL of the leases (default: 1s to 2s with --launch, 3s with --store, 5s for faults between servers, more with --latency; service: 10s)',
+      help:
+        'TTL of the leases (default: 1s to 2s with --launch, 3s with --store, 5s for faults between servers, ' +
+        'more with --latency; service: 10s)',
     },
     { name: 'label', value: 'TEXT', help: 'name of this run in the output' },
     { name: 'report', value: 'FILE', choice: 'file', help: 'write an HTML report with a timeline' },

@@ -26,7 +26,8 @@ export function describeRun(summary: Summary): string {
   const added = new Set(latencyMs).size === 1 ? latencyMs?.slice(0, 1) : latencyMs
   const latency = added ? `, latency ${added.join('/')} ms` : ''
   const mode = replication ? `, ${replication} replication` : ''
-  return `${subject}${mode}, TTL ${formatDuration(ttlMs)}${latency}, seed ${seed}, ran for ${formatDuration(durationMs)}`
+  const settings = `${mode}, TTL ${formatDuration(ttlMs)}${latency}`
+  return `${subject}${settings}, seed ${seed}, ran for ${formatDuration(durationMs)}`
 }
 
 /** What the reader must know to interpret the verdict. */

@@ -25,8 +25,8 @@ export function noteCall(warn: Warn, key: string, { slot, wallMs, job }: SlotPla
     if (planSlot({ everyMs, ...(timeZone && { timeZone }) }, wallMs + earlyMs).slot === slot) return
     warn(
       'HOLDFAST_EARLY_CALL',
-      `once(${JSON.stringify(key)}) was called less than ${formatDuration(earlyMs)} before the next period, and found ` +
-        'the current one done. If a timer fired early, the next period may get no run. ' +
+      `once(${JSON.stringify(key)}) was called less than ${formatDuration(earlyMs)} before the next period, ` +
+        'and found the current one done. If a timer fired early, the next period may get no run. ' +
         'Use schedule() from holdfast/cron, or pass the planned time as slot.',
     )
   }
