@@ -1,6 +1,8 @@
 /** What replication means for leases. Named locks are not replicated, and a renewal of one writes nothing. */
+import type { Finding } from '../../store.js'
+import { UNBOUNDED_OVERLAP, useTableStore } from '../sql-session/remedies.js'
 import type { CommitWatch } from '../sql-session/stuck-commits.js'
-import type { Facts } from './classify.js'
+import { type Facts, isOn } from './classify.js'
 
 /** MySQL 8.0.26 renamed the variables of semi-synchronous replication. */
 const bothSpellings = (suffix: string): string[] =>
@@ -10,7 +12,12 @@ const semiSync = (facts: Facts, suffix: string): string | undefined =>
     .map((name) => facts.get(name))
     .find((value) => value !== undefined)
 
-export const REPLICATION_STATUS = bothSpellings('wait_sessions')
+export const REPLICATION_VARIABLES = [
+  ...['enabled', 'timeout', 'wait_point', 'wait_no_slave', 'wait_no_replica'].flatMap(bothSpellings),
+  'group_replication_unreachable_majority_timeout',
+]
+/** Only MariaDB counts its replicas for a user without privileges. */
+export const REPLICATION_STATUS = [...bothSpellings('wait_sessions'), 'Slaves_connected']
 
 /** Whether a commit is waiting for a replica, according to the server's status variables. */
 export const hasWaitingCommits = (status: Facts): boolean => Number(semiSync(status, 'wait_sessions')) > 0
@@ -29,4 +36,45 @@ export const REPLICA_WATCH: CommitWatch = {
   explanation:
     'commits are waiting for a semi-synchronous replica that does not answer, so no fencing token can be issued; ' +
     'restore the replica, or turn semi-synchronous replication off',
+}
+
+/** After its timeout, semi-synchronous replication becomes asynchronous. A day outlasts any partition that matters. */
+const LASTING_TIMEOUT_MS = 86_400_000
+
+/** Whether no commit is visible or confirmed before a replica has it. */
+const waitsForReplica = (facts: Facts): boolean =>
+  isOn(semiSync(facts, 'enabled')) &&
+  Number(semiSync(facts, 'timeout')) >= LASTING_TIMEOUT_MS &&
+  semiSync(facts, 'wait_point') === 'after_sync' &&
+  isOn(semiSync(facts, 'wait_no_slave') ?? semiSync(facts, 'wait_no_replica'))
+
+/** Tells `holdfast doctor` whether a partition can give a key two holders. `facts` includes the status variables. */
+export function failoverFindings(facts: Facts, locks: 'session' | 'table', location: string): Finding[] {
+  const finding = (level: Finding['level'], text: string) => [{ level, message: `${location}: ${text}` }]
+  if (!isOn(facts.get('log_bin'))) return []
+  if (isOn(facts.get('group_replication_group_name'))) {
+    if (locks === 'table') return []
+    const seconds = Number(facts.get('group_replication_unreachable_majority_timeout'))
+    const risk =
+      seconds > 0
+        ? `a key can have two holders for about ${seconds} s plus one TTL; `
+        : `${UNBOUNDED_OVERLAP}; limit that with group_replication_unreachable_majority_timeout, or `
+    return finding(
+      'warning',
+      `named locks are not replicated. If the group elects another primary, ${risk}${useTableStore('mysql')}`,
+    )
+  }
+  const isSynchronous = waitsForReplica(facts)
+  if (isSynchronous && locks === 'table') return []
+  const hasReplicas = isOn(semiSync(facts, 'enabled')) || Number(facts.get('slaves_connected')) > 0
+  const prefix = `rpl_semi_sync_${facts.has('rpl_semi_sync_source_enabled') ? 'source' : 'master'}`
+  const settings =
+    `use semi-synchronous replication that never falls back (${prefix}_enabled = ON, ${prefix}_timeout = 4294967295, ` +
+    `${prefix}_wait_point = AFTER_SYNC, and ${prefix}_wait_no_${prefix.endsWith('source') ? 'replica' : 'slave'} = ON)`
+  const remedies = [...(locks === 'session' ? [useTableStore('mysql')] : []), ...(isSynchronous ? [] : [settings])]
+  const cause = locks === 'session' ? 'named locks are not replicated' : 'commits need not reach a replica'
+  return finding(
+    hasReplicas ? 'warning' : 'info',
+    `${cause}. If a replica is promoted, ${UNBOUNDED_OVERLAP}; ${remedies.join(', and ')}`,
+  )
 }

@@ -20,12 +20,18 @@ import {
 import { ERRNO, errnoOf } from './errors.js'
 import { LOCK_WAIT_S } from './fences.js'
 import { SESSION_LOCK } from './keys.js'
-import { hasWaitingCommits, REPLICATION_STATUS } from './replication.js'
+import { failoverFindings, hasWaitingCommits, REPLICATION_STATUS, REPLICATION_VARIABLES } from './replication.js'
 
 /** A statement timeout would interrupt a blocking `GET_LOCK`. MariaDB has the first variable, and MySQL the second. */
 const STATEMENT_TIMEOUTS = ['max_statement_time', 'max_execution_time']
 /** `pseudo_thread_id` is the connection ID, and `timestamp` the server's time in seconds. */
-const SESSION_VARIABLES = [...VARIABLES, ...STATEMENT_TIMEOUTS, 'pseudo_thread_id', 'timestamp']
+const SESSION_VARIABLES = [
+  ...VARIABLES,
+  ...REPLICATION_VARIABLES,
+  ...STATEMENT_TIMEOUTS,
+  'pseudo_thread_id',
+  'timestamp',
+]
 
 const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
 
@@ -112,6 +118,7 @@ export async function inspectServer(
       'cannot check whether the server is a replica, which would not share locks with its primary; ' +
         'grant REPLICATION CLIENT (MariaDB: REPLICA MONITOR), or check it yourself',
     )
+  if (!refusal) findings.push(...failoverFindings(new Map([...facts, ...status]), 'session', location))
   const { notDurable, isPercona } = classify(facts)
   if (notDurable) add('warning', `${notDurable}, so fencing tokens can repeat after a host crash; set it to 1`)
   const grace = restartGraceFinding(readiness.readyAt, settings.environment.clock.now(), settings)

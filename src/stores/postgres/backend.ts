@@ -2,6 +2,7 @@ import type { Backend } from '../sql-session/backend.js'
 import { type Connect, open } from './driver.js'
 import { codeOf, describeError, isServerLimit, SQLSTATE, sqlStateOf } from './errors.js'
 import { STATEMENT_TIMEOUT } from './facts.js'
+import { failoverFindings } from './failover.js'
 import { isFenceTableUnavailable, isLockTimeout, LOCK_WAIT_MS } from './fences.js'
 import { SESSIONS } from './keys.js'
 import type { Settings } from './options.js'
@@ -43,6 +44,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
     const { timeline } = session.server as PostgresServerInfo
     return findSessionMismatches(sessionRunner(session), { schema: settings.schema, timeline }, usage)
   },
+  checkFailover: (session) => failoverFindings(sessionRunner(session), session.location),
   time: SERVER_TIME,
 
   async begin(session, connection) {

@@ -7,3 +7,6 @@ export const useTableStore = (database: 'postgres' | 'mysql'): string =>
     library: `${database}TableStore (locks=table in a URL)`,
     cli: 'table leases with the URL parameter locks=table',
   })}`
+
+/** Completes "If a replica is promoted, ...". */
+export const UNBOUNDED_OVERLAP = 'a key can have two holders for as long as clients still reach the old primary'

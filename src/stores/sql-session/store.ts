@@ -33,7 +33,6 @@ import { ServerLimits } from '../shared/server-limits.js'
 import { AbandonedLocks } from './abandoned-locks.js'
 import { Acquirer } from './acquire.js'
 import type { Admin, Backend, WaitQueue } from './backend.js'
-import type { Statement } from './driver.js'
 import { type HeldLock, HeldLocks, LockManager } from './held-locks.js'
 import type { LockOf } from './operations.js'
 import { SessionRecords } from './records.js'
@@ -67,7 +66,7 @@ export class SessionStore implements Store {
   readonly #location: string
   readonly #clock: Clock
   readonly #lockOf: LockOf
-  readonly #time: Statement
+  readonly #backend: Backend
   readonly #sessions: SessionManager
   readonly #heldLocks: HeldLocks
   readonly #abandoned: AbandonedLocks
@@ -96,7 +95,7 @@ export class SessionStore implements Store {
     this.#location = location ?? backend.name
     this.#clock = clock
     this.#lockOf = lockOf
-    this.#time = backend.time
+    this.#backend = backend
     this.#sessions = new SessionManager(backend, clock, {
       ended: (session) => {
         this.#abandoned.add(session, this.#heldLocks.unanswered(session), !this.#heldLocks.hasLiveLease(session))
@@ -261,9 +260,10 @@ export class SessionStore implements Store {
     const session = await this.#sessions.use(cancellationOf(call))
     const { id, incarnation, version, isDurable, warnings = [] } = session.server
     const findings = [...session.server.findings, ...(await this.#others.findings(call))]
+    if (!call.brief && !session.server.refusal) findings.push(...((await this.#backend.checkFailover?.(session)) ?? []))
     for (const { message } of warnings) findings.push({ level: 'warning', message })
     // A quorum compares its members' clocks, so the time read when connecting is too old.
-    const serverTimeMs = Number(await session.run(this.#time))
+    const serverTimeMs = Number(await session.run(this.#backend.time))
     const fencing = isDurable || this.traits.fencing === 'none' ? this.traits.fencing : 'volatile'
     return { id, incarnation, serverTimeMs, version, findings, traits: { ...this.traits, fencing } }
   }

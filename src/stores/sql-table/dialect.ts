@@ -111,6 +111,8 @@ export interface TableDialect {
   inspectServer(purpose?: 'probe'): Promise<TableServer>
   /** Describes the live clients that use session locks or another schema. Only called after `inspectServer`. */
   findMismatches(usage: Usage): Promise<readonly string[]>
+  /** Describes the risks of a failover, if `inspectServer` cannot without another statement. */
+  checkFailover?(): Promise<readonly Finding[]>
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */
   acquire(batch: readonly TableClaim[]): Promise<TableGrant[]>
   /** Writes the reservations of distinct keys, except where another store has a live one for a longer wait. */

@@ -233,7 +233,8 @@ export class TableStore implements Store {
     return this.#run(call, async () => {
       const probe = await this.#checks.probe(call.timeoutMs)
       if (probe.findings.some(({ level }) => level === 'unsafe')) return probe
-      return { ...probe, findings: [...probe.findings, ...(await this.#others.findings(call))] }
+      const failover = call.brief ? [] : await this.#connections.run({ run: async (sql) => sql.checkFailover?.() })
+      return { ...probe, findings: [...probe.findings, ...(failover ?? []), ...(await this.#others.findings(call))] }
     })
   }
 

@@ -6,6 +6,7 @@ import { mysqlTableStore } from '../../../src/stores/mysql.js'
 import { MysqlFixture } from '../../support/mysql/fixture.js'
 import { claimOf, hold, unsafe } from '../../support/mysql/table-fixture.js'
 import { mysqlServer } from '../../support/servers/mariadb.js'
+import { call } from '../../support/sql-session/scenarios.js'
 import { until } from '../../support/until.js'
 
 const server = await mysqlServer('mysql8', [
@@ -38,6 +39,13 @@ test('the primary of a single-primary group is accepted', async (t) => {
   )
   await until('it is writable', async () => (await server.sql('SELECT @@read_only'))[0] === '0')
   for (const user of USERS) assert.equal(await run(t, user), 'ran')
+})
+
+test('a probe says how long named locks can overlap after an election', async (t) => {
+  const risks = async () => JSON.stringify((await fixture.store(t, {}, { user: 'ordinary' }).probe(call)).findings)
+  assert.match(await risks(), /for as long as .*group_replication_unreachable_majority_timeout/)
+  await server.sql('SET GLOBAL group_replication_unreachable_majority_timeout = 7')
+  assert.match(await risks(), /two holders for about 7 s plus one TTL/)
 })
 
 test('a member of a multi-primary group is refused, whatever the privileges of the user', async (t) => {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Store } from '../../../src/index.js'
+import { cliFixture } from '../../support/cli/fixture.js'
 import { PostgresFixture, postgresFixture } from '../../support/postgres/fixture.js'
 import { setStandbyNames, WAITING_COMMITS } from '../../support/postgres/synchronous.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
@@ -138,4 +139,28 @@ test('a role that may not write the message keeps working, with a warning', asyn
   store.onWarning?.(({ message }) => warnings.push(message))
   assert.equal((await store.renew(await hold(store, 'limited'), call)).kind, 'renewed')
   assert.match(warnings.join(), /grant EXECUTE/)
+})
+
+const cli = cliFixture()
+
+test('doctor warns of an asynchronous standby for both kinds of lock, and still passes', async (t) => {
+  const primary = await postgresServer()
+  t.after(() => primary.end())
+  await primary.sql('create role app login; grant create on database postgres to app')
+  const diagnose = (query: string) =>
+    cli.run(['doctor', '--store', primary.url('app') + query]).then(({ code, stdout }) => {
+      assert.equal(code, 0, stdout)
+      return stdout.split('\n').find((line) => line.includes('is promoted')) ?? ''
+    })
+  const both = () => Promise.all(['', '?locks=table&holdfast-schema=tables'].map(diagnose))
+  assert.deepEqual(await both(), ['', ''])
+  const standby = await postgresStandby(primary)
+  t.after(() => standby.end())
+  await until('it streams', async () => (await primary.sql('select state from pg_stat_replication'))[0] === 'streaming')
+  for (const line of await both())
+    assert.match(line, /^ {2}warning: .* for as long as .*set synchronous_standby_names$/)
+  await setStandbyNames(primary, '*')
+  assert.deepEqual(await both(), ['', ''])
+  await primary.sql('revoke select on pg_stat_replication from public')
+  for (const line of await both()) assert.match(line, /^ {2}info: .*cannot check for standbys/)
 })

@@ -5,14 +5,15 @@ import type { Finding } from '../../../store.js'
 import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
+import { failoverFindings, REPLICATION_STATUS, REPLICATION_VARIABLES } from '../replication.js'
 import { idOf, stableStartTime } from '../server-info.js'
 import type { TableReply } from './client.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'
 import { LEASES, NOW, PRUNED } from './statements.js'
 
 const named = (names: readonly string[]) => `WHERE Variable_name IN (${names.map((name) => `'${name}'`).join(', ')})`
-const SETTINGS = `SHOW GLOBAL VARIABLES ${named(VARIABLES)}`
-const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running'])}`
+const SETTINGS = `SHOW GLOBAL VARIABLES ${named([...VARIABLES, ...REPLICATION_VARIABLES])}`
+const STATUS = `SHOW GLOBAL STATUS ${named(['Uptime', 'Slave_running', 'Slaves_running', ...REPLICATION_STATUS])}`
 /**
  * Always returns one row, whose last column names a table that is not stored in InnoDB, and its engine. Vitess replaces
  * `@@version` with its own version even in a statement that it forwards.
@@ -60,6 +61,7 @@ export class TableServerInspector {
         'cannot rule out that the server is a writable replica, which would grant leases independently of its ' +
           'primary; grant REPLICATION CLIENT (MariaDB: REPLICA MONITOR), or check it yourself',
       )
+    if (!refusal && this.hasNamedLocks) findings.push(...failoverFindings(facts, 'table', location))
     // TiDB's nodes share their data, so they must not count as distinct servers.
     const id = isTidb ? 'tidb' : idOf(facts)
     const { notDurable } = server

@@ -1,4 +1,4 @@
-import type { Adoption, ClaimRef, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
+import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
 import type { Usage } from '../../shared/other-clients.js'
@@ -13,6 +13,7 @@ import {
   type TableGrant,
   type TableServer,
 } from '../../sql-table/dialect.js'
+import { failoverFindings } from '../failover.js'
 import { findTableMismatches } from '../other-clients.js'
 import { PostgresRecords } from '../records.js'
 import { fromHex, identify, rowId, toColumns, toHex, type Values } from './encoding.js'
@@ -85,6 +86,10 @@ export class PostgresTableDialect implements TableDialect {
 
   inspectServer(purpose?: 'probe'): Promise<TableServer> {
     return this.#inspector.inspect(this.#executor, purpose === 'probe')
+  }
+
+  checkFailover(): Promise<readonly Finding[]> {
+    return failoverFindings(this.#executor, this.#executor.location)
   }
 
   async findMismatches(usage: Usage): Promise<readonly string[]> {
