@@ -40,6 +40,7 @@ const SLOW = [
   /^matrix\/(?:better-sqlite|mysql-table|postgres|redis)\./,
   /^integration\/(?:mysql|zookeeper)\/torture-service\./,
   /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
+  /^integration\/mysql\/semi-synchronous\./,
   /^integration\/torture\/partitions-all\./,
   /^simulation\/every-order\./,
 ]
