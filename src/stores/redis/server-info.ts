@@ -47,6 +47,7 @@ export interface ServerInfo extends GracePeriod {
 
 type SendCommand = (...args: string[]) => Promise<unknown>
 
+const MIN_REPLICAS = 'min-replicas-to-write'
 const RUN_ID = /^[0-9a-f]+$/
 
 export async function inspectServer(
@@ -60,10 +61,11 @@ export async function inspectServer(
   const sentAt = clock.now()
   // One round trip. Providers often forbid CONFIG, and the scripts report a counter of the wrong type, so neither
   // failure is an error here.
-  const [{ info, infoError }, timeReply, config, value, durableSince] = await Promise.all([
+  const [{ info, infoError }, timeReply, config, replication, value, durableSince] = await Promise.all([
     readInfo(send),
     send('TIME').then(replyToList),
     send('CONFIG', 'GET', '*append*').then(parsePairs, ignoreRejection),
+    send('CONFIG', 'GET', MIN_REPLICAS).then(parsePairs, ignoreRejection),
     counter && send('GET', counter.value).then(textOrNull, ignoreRejection),
     counter && send('GET', counter.durableSince).then(textOrNull, ignoreRejection).then(runIdOrNull),
   ])
@@ -77,6 +79,7 @@ export async function inspectServer(
     location,
     info,
     config,
+    minReplicas: replication?.has(MIN_REPLICAS) ? Number(replication.get(MIN_REPLICAS)) : null,
     receivedAt,
     serverTimeMs: timeUs / 1000,
     clockSkewMs: timeUs / 1000 - settings.environment.clock.wall(),
@@ -204,6 +207,8 @@ interface ServerFacts extends UptimeReading {
   readonly info: ReadonlyMap<string, string>
   /** `null` if CONFIG is forbidden. */
   readonly config: ReadonlyMap<string, string> | null
+  /** The value of `min-replicas-to-write`, or `null` if CONFIG is forbidden. */
+  readonly minReplicas: number | null
   readonly serverTimeMs: number
   readonly inCluster: boolean
   /** Whether the fence counter and a persistence marker from an earlier run both exist. */
@@ -253,14 +258,28 @@ function collectFindings(
       'warning',
       `the server and local clocks are ${formatMs(Math.abs(clockSkewMs))} apart; synchronize them with NTP`,
     )
-  const replicas = Number(info.get('connected_slaves') ?? 0)
-  if (replicas < settings.waitReplicas)
-    add(
-      'warning',
-      `no leases can be granted: ${optionName('waitReplicas')} is ${settings.waitReplicas}, ` +
-        `but the number of connected replicas is ${replicas}`,
-    )
-  if (replicas > 0)
-    add('warning', 'the server has replicas, and a failover can lose leases; use the fencing token to protect writes')
+  for (const message of replicaWarnings(facts, settings)) add('warning', message)
   return findings
+}
+
+/** A promoted replica has one replica fewer than its master had, until that master returns. */
+function replicaWarnings({ info, minReplicas }: ServerFacts, { waitReplicas }: Settings): string[] {
+  const replicas = Number(info.get('connected_slaves') ?? 0)
+  const warnings: string[] = []
+  const check = (required: number, setting: string) => {
+    if (replicas < required)
+      warnings.push(`no leases can be granted: ${setting}, but the number of connected replicas is ${replicas}`)
+    else if (replicas === required && required > 0)
+      warnings.push(
+        `no leases can be granted after a failover: ${setting}, and the new master would have ${replicas - 1} ` +
+          `of the ${replicas} connected replicas. Add a replica`,
+      )
+  }
+  check(waitReplicas, `${optionName('waitReplicas')} is ${waitReplicas}`)
+  // INFO has this field only while the setting is in effect.
+  if (info.has('min_slaves_good_slaves') && info.get('role') === 'master')
+    check(minReplicas ?? 1, `min-replicas-to-write is ${minReplicas ?? 'at least 1'}`)
+  if (replicas > 0)
+    warnings.push('the server has replicas, and a failover can lose leases; use the fencing token to protect writes')
+  return warnings
 }

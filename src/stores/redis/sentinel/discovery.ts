@@ -87,8 +87,9 @@ export class MasterDiscovery {
       )
     else
       throw new Error(
-        `could not confirm the master: fewer than half of the sentinels are in contact (${contact.heard} of ${known}), ` +
-          `so the others may have replaced it. Check the network, or if they were removed, ${reset}`,
+        'could not confirm the master: fewer than half of the sentinels are in contact ' +
+          `(${contact.heard} of ${known}), so the others may have replaced it. ` +
+          `Check the network, or if they were removed, ${reset}`,
       )
     return Number.POSITIVE_INFINITY
   }
