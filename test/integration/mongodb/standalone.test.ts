@@ -108,7 +108,7 @@ describe('the collection', () => {
         ['root', 'minimal'].map((user) => open(t, url(user, `&holdfast-collection=${name}`))),
       )
       for (const { leases, store } of users) {
-        await assert.rejects(leases.tryAcquire('key'), { code: 'ERR_LEASE_UNSAFE', message })
+        await assert.rejects(leases.tryRun('key', String), { code: 'ERR_LEASE_UNSAFE', message })
         assert.match((await store.probe(call())).findings.find(({ level }) => level === 'unsafe')?.message, message)
       }
       assert.equal(await collection.countDocuments(), 0)

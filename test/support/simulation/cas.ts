@@ -62,7 +62,13 @@ export async function simulateCas(seed: number, defects: Defects = {}) {
   function open(name: string) {
     const machine = env.machine(name, { wallMs: 1e12 + random.below(1e8), rate: 0.999 + random.next() * 0.002 })
     const link = { isCut: false }
-    const store = casStore(connect(machine, link), { maxClockSkewMs, environment: machine })
+    // A store that notices skew makes up for a missing margin. It cannot notice while its wall clock keeps going back.
+    let wallMs = 0
+    const wall = () => (wallMs -= 1e6)
+    const clock = { now: () => machine.clock.now(), wall, timer: machine.clock.timer.bind(machine.clock) }
+    const lacksMargin = maxClockSkewMs < SKEW_MS || clockResolutionMs < RESOLUTION_MS
+    const environment = lacksMargin ? { clock, host: machine.host, random: machine.random } : machine
+    const store = casStore(connect(machine, link), { maxClockSkewMs, environment })
     return { machine, link, leases: createLeases(store, { ttlMs: TTL_MS, environment: machine, onWarning() {} }) }
   }
 
