@@ -37,7 +37,7 @@ const PATIENT = /^simulation\/|^compat\/declarations/
 /** CI leaves these out to stay within 20 minutes. Most cover further setups of a feature that CI tests. */
 const SLOW = [
   /^package\/install\./,
-  /^matrix\/(?:better-sqlite|mysql-table|postgres|redis)\./,
+  /^matrix\/(?:better-sqlite|mysql-table|mysql-table-failover|postgres|redis)\./,
   /^integration\/(?:mysql|zookeeper)\/torture-service\./,
   /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
   /^integration\/mysql\/semi-synchronous\./,

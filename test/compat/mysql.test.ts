@@ -53,6 +53,7 @@ describe('the table store', () => {
       await server.sql(`CREATE USER ${site}`, ...grants)
       return (await current.load('./mysql')).mysqlTableStore(poolFor(site, site), options)
     },
+    promote: () => server.sql('SET GLOBAL server_id = @@server_id + 1'),
     countRows: async (site, name) =>
       (await server.sql(`SELECT fence FROM ${site}.holdfast_leases WHERE name = '${name}'`)).length,
   })

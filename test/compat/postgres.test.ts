@@ -1,3 +1,5 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { after, describe } from 'node:test'
 import pg from 'pg'
 import { postgresServer } from '../support/servers/postgres.js'
@@ -51,6 +53,12 @@ describe('the table store', () => {
       await poolFor(site).query(`create role ${site} login; grant usage on schema holdfast to ${site};
         grant select, insert, update, delete on all tables in schema holdfast to ${site}`)
       return (await current.load('./postgres')).postgresTableStore(poolFor(site, site), options)
+    },
+    async promote() {
+      await server.stopNow()
+      writeFileSync(join(server.data, 'standby.signal'), '')
+      await server.start()
+      await server.promote()
     },
     countRows: async (site, name) =>
       (await poolFor(site).query('select from holdfast.leases where name = $1', [Buffer.from(name)])).rows.length,

@@ -20,9 +20,11 @@ interface Tables {
   openRestricted(site: string): Promise<Store>
   /** Counts the rows of the key name in the lease table. */
   countRows(site: string, name: string): Promise<number>
+  /** Makes the server look like a promoted standby. */
+  promote(): Promise<unknown>
 }
 
-export function tableChecks({ open, port, url, openRestricted, countRows }: Tables): void {
+export function tableChecks({ open, port, url, openRestricted, countRows, promote }: Tables): void {
   storeChecks(open, { feature: 'tables', url })
 
   for (const order of costlyOrders('tables')) {
@@ -96,4 +98,20 @@ export function tableChecks({ open, port, url, openRestricted, countRows }: Tabl
       assert.deepEqual([await runSlot(second, 'k', 'a'), await runSlot(second, 'k', 'b')], ['done', 'ran'])
     })
   }
+
+  test('after a promotion, which only current adds to its tokens, all versions share one sequence', async (t) => {
+    const openHere: OpenStore = (version) => open(version, 'promoted')
+    const before = await openPair(t, openHere, [current, current])
+    const fence = await before.first.run('k', (lease) => lease.fence)
+    await promote()
+    for (const release of releases('tables')) {
+      const { first, second } = await openPair(t, openHere, [current, release])
+      await first.run('k', (lease) => assert.ok(lease.fence > fence + 2n ** 36n))
+      await assertExclusion(first, second)
+      await assertExclusion(second, first)
+      await assertTurns([first, second])
+    }
+    // The releases have pruned the tables meanwhile.
+    await before.first.run('new', WAIT, (lease) => assert.ok(lease.fence > fence + 2n ** 36n))
+  })
 }

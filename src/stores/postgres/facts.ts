@@ -28,7 +28,8 @@ export interface Facts extends DurabilityFacts {
 /** Overrides the role's or database's timeout. It is just below the default call timeout. */
 export const STATEMENT_TIMEOUT = 'statement_timeout = 1600'
 
-const TIMELINE = `case when not pg_is_in_recovery()
+/** Unlike the timeline of `pg_control_checkpoint()`, this changes at the moment of a promotion. */
+export const TIMELINE = `case when not pg_is_in_recovery()
   then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int end`
 const REPLAYED = 'ceil(extract(epoch from pg_last_xact_replay_timestamp()) * 1000)'
 

@@ -10,6 +10,8 @@ export interface BatchPolicy<Request, Result> {
   /** The number of batches in flight. Default 2. */
   readonly concurrency?: number
   readonly isRenewal?: boolean
+  /** Whether the commit may wait for a synchronous standby. */
+  readonly isWrite?: boolean
   /** The minimum time since the previous batch, in which requests accumulate. */
   gapMs?(first: Request): number
 }
@@ -85,7 +87,9 @@ export class PoolBatcher<Request, Result> {
         const timeouts = batch.flatMap(({ submission }) => submission.timeoutMs ?? [])
         if (timeouts.length > 0) job.timeoutMs = Math.min(...timeouts)
         const requests = batch.map(({ request }) => request)
-        return batch.length > 0 ? this.#policy.send(dialect, requests) : []
+        if (batch.length === 0) return []
+        const send = () => this.#policy.send(dialect, requests)
+        return this.#policy.isWrite ? this.#connections.stalledCommits.guard(dialect, send) : send()
       },
       onVacated: () => {
         this.#inFlight--

@@ -4,6 +4,7 @@ import type { PooledConnection, Query } from './client.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
 import { PoolHealth } from './pool-health.js'
 import { Slots } from './slots.js'
+import { StalledCommits } from './stalled-commits.js'
 
 /** The timeout of work whose caller has none. It equals the core's longest default. */
 export const DEFAULT_TIMEOUT_MS = 5_000
@@ -42,6 +43,7 @@ interface Waits {
  */
 export class Connections<Reply = unknown> {
   readonly clock: Clock
+  readonly stalledCommits: StalledCommits
   readonly #backend: TableBackend<Reply>
   readonly #slots: Slots
   readonly #health: PoolHealth
@@ -52,6 +54,7 @@ export class Connections<Reply = unknown> {
     this.#backend = backend
     this.#slots = new Slots(backend.client.pool)
     this.#health = new PoolHealth(clock, backend.client.pool)
+    this.stalledCommits = new StalledCommits(backend.location, this.#slots.size)
   }
 
   /** The most jobs that run at once. */
@@ -156,6 +159,7 @@ export class Connections<Reply = unknown> {
     const sentAt = this.clock.now()
     const result = await waits.watch(reply, (waitedMs) => {
       this.#health.onSilence(sentAt, waitedMs)
+      this.stalledCommits.onSilence(waitedMs)
       onSilence(waitedMs)
     })
     this.#health.onReply(sentAt, connection)

@@ -137,6 +137,8 @@ export interface TableDialect {
   prune(limit: number): Promise<number>
   /** Returns whether another transaction has locked each key's row, or `false` if the server cannot tell. */
   findLocked(keys: readonly Key[]): Promise<boolean[]>
+  /** Counts the user's commits that have waited for about `minMs` or longer. Returns 0 if the server cannot tell. */
+  countStalledCommits(minMs: number): Promise<number>
 }
 
 /** The most keys that one statement renews or reads. */

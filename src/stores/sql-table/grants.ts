@@ -39,9 +39,9 @@ export class Grants {
     this.#rowLocks = rowLocks
     this.#location = location
     this.#connections = connections
-    const byKey = { maxSize: MAX_BATCH, idOf: ({ key }: ClaimRef) => keyId(key) }
+    const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
-    const byClaim = { maxSize: MAX_BATCH, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
+    const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
     this.#acquires = new PoolBatcher(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) })
     this.#releases = new PoolBatcher(connections, { ...byKey, send: (sql, batch) => sql.release(batch) })
     this.#keeps = new PoolBatcher(connections, { ...byKey, send: (sql, batch) => sql.keep(batch) })

@@ -20,6 +20,7 @@ export const recordReader = (connections: Connections): PoolBatcher<HeldRef, Rea
 export const recordWriter = (connections: Connections): PoolBatcher<RecordWrite, WriteRecordOutcome> =>
   new PoolBatcher(connections, {
     ...BY_KEY,
+    isWrite: true,
     async send(dialect, batch) {
       const stored = await dialect.records.write(batch)
       const reasons = stored.includes(false) ? await dialect.check(batch).catch(failAfterWrite) : []

@@ -149,7 +149,7 @@ export class TableStore implements Store {
       // A crash may have undone an earlier adoption whose holder is still running.
       const notReady = this.#checks.notReady(server, adoption)
       if (notReady) throw new StoreError(`${this.location}: ${notReady.why}`, 'none')
-      await this.#single(submission, (sql) => sql.transfer(adoption))
+      await this.#singleWrite(submission, (sql) => sql.transfer(adoption))
       return this.#confirmAdoption(adoption, this.#checks.needsGrace(server), call).catch((cause: unknown) => {
         throw new StoreError(errorMessage(cause), 'unknown', { cause })
       })
@@ -217,7 +217,7 @@ export class TableStore implements Store {
   revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
     return this.#runOnRow(key, call, async (each) => {
       await this.#checks.recent(each.timeoutMs)
-      if (!(await this.#single(each, (sql) => sql.revoke(key, force)))) return ABSENT
+      if (!(await this.#singleWrite(each, (sql) => sql.revoke(key, force)))) return ABSENT
       if (force) this.#poller.onFreed(key)
       return { kind: force ? 'freed' : 'refusing' }
     })
@@ -259,7 +259,7 @@ export class TableStore implements Store {
   #prune(pruner: Pruner, prune: (sql: TableDialect, limit: number) => Promise<number>): void {
     if (this.#isClosed) return
     pruner.onWrite((limit) =>
-      this.#connections.inLull(() => this.#single({ timeoutMs: PRUNE_TIMEOUT_MS }, (sql) => prune(sql, limit))),
+      this.#connections.inLull(() => this.#singleWrite({ timeoutMs: PRUNE_TIMEOUT_MS }, (sql) => prune(sql, limit))),
     )
   }
 
@@ -288,6 +288,10 @@ export class TableStore implements Store {
 
   #single<T>(submission: Submission, operation: (sql: TableDialect) => Promise<T>): Promise<T> {
     return this.#singles.submit(operation, submission) as Promise<T>
+  }
+
+  #singleWrite<T>(submission: Submission, operation: (sql: TableDialect) => Promise<T>): Promise<T> {
+    return this.#single(submission, (sql) => this.#connections.stalledCommits.guard(sql, () => operation(sql)))
   }
 
   #read<T>(call: CallOptions, operation: (submission: Submission) => Promise<T>): Promise<T> {

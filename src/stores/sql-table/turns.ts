@@ -30,6 +30,7 @@ export class Turns {
     this.#writes = new PoolBatcher(connections, {
       maxSize: MAX_BATCH,
       concurrency: 1,
+      isWrite: true,
       idOf: ({ key }) => keyId(key),
       send: (sql, batch) => sql.reserve(batch, this.#id).then(() => batch.map(() => null)),
     })

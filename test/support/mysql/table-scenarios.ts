@@ -151,7 +151,7 @@ export function stallTests(fixture: TableFixture): void {
       await dialect.release([claimOf(name, 'a')])
     }
     await dialect.prune(100)
-    assert.deepEqual(await fixture.server.sql('SELECT 1 FROM holdfast_leases'), [])
+    assert.deepEqual(await fixture.server.sql("SELECT 1 FROM holdfast_leases WHERE name <> 'primary'"), [])
   })
 
   test('a stalled deletion spares rows that were used again', async () => {

@@ -23,6 +23,7 @@ import { findTableMismatches } from '../other-clients.js'
 import { tableRecords } from '../records.js'
 import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
 import type { Statement } from './lock-waits.js'
+import { knownPromotions, recordPrimary } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
 import * as sql from './statements.js'
 
@@ -92,7 +93,11 @@ export class MysqlTableDialect implements TableDialect {
   async #acquire(batch: readonly Attempt[]): Promise<void> {
     const undecided = () => batch.filter(({ result }) => !result)
     const turnIds = batch.map(({ key, yieldsExceptTo }) => (yieldsExceptTo ? sql.idOf(reservationKey(key)) : ''))
-    let rows = await this.#rowsById(sql.read([...batch.map(({ id }) => id), ...turnIds.filter(Boolean)]))
+    const ids = [...batch.map(({ id }) => id), ...turnIds.filter(Boolean)]
+    const { hasOneWriter } = this.#inspector
+    let rows = await this.#rowsById(hasOneWriter ? sql.readWithServerId([...ids, sql.PRIMARY_ID]) : sql.read(ids))
+    const primary = rows.get(sql.PRIMARY_ID)
+    let promotions = hasOneWriter ? knownPromotions(primary) : 0n
     for (const [i, attempt] of batch.entries()) {
       const turn = rows.get(turnIds[i] ?? '')?.holding
       if (turn && turn.label !== attempt.yieldsExceptTo && !rows.get(attempt.id)?.holding)
@@ -108,19 +113,28 @@ export class MysqlTableDialect implements TableDialect {
       }
       if (writers.size === 0) return
       await pauseAfterConflict(this.#environment.clock, rounds)
-      const version = await this.#writeGrants([...writers.values()], rows)
+      promotions ??= await recordPrimary(this.#executor, primary !== undefined, this.#newVersion())
+      const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) return
+      const seen = rows
       rows = await this.#rowsById(sql.readCommitted([...writers.keys()]))
       for (const attempt of writers.values()) {
         const row = rows.get(attempt.id)
-        if (row && (row.version === version || isRenewedSince(attempt.first ?? row, row, attempt)))
+        if (!row) continue
+        // Another call's write can be visible before a semi-synchronous replica has it. Our own has waited.
+        const wasRenewed = seen.get(attempt.id)?.holding?.fence === row.fence
+        if (row.version === version || (wasRenewed && isRenewedSince(attempt.first ?? row, row, attempt)))
           attempt.result = { kind: 'granted', fence: row.fence }
       }
     }
   }
 
   /** Grants free keys, and renews the leases of repeated requests. Returns the version of the rows that changed. */
-  async #writeGrants(attempts: readonly Attempt[], rows: ReadonlyMap<string, sql.LeaseRow>): Promise<string> {
+  async #writeGrants(
+    attempts: readonly Attempt[],
+    rows: ReadonlyMap<string, sql.LeaseRow>,
+    promotions: bigint,
+  ): Promise<string> {
     const inserted = { version: this.#newVersion(), fence: 0n, fenceFloor: 0n, holding: null }
     const missing = attempts.filter(({ id }) => !rows.has(id))
     await this.#writeBatch(sql.insert, missing, inserted.version)
@@ -131,7 +145,7 @@ export class MysqlTableDialect implements TableDialect {
     const version = this.#newVersion()
     if (free.length > 0) {
       const reportsBase = this.#isDedicated && this.#executor.canCount
-      const { affectedRows, insertId } = await this.#executor.write(sql.grant(free, version, reportsBase))
+      const { affectedRows, insertId } = await this.#executor.write(sql.grant(free, version, reportsBase, promotions))
       if (reportsBase && insertId && affectedRows === free.length)
         for (const each of free) each.attempt.result = { kind: 'granted', fence: sql.grantedFence(each, insertId) }
     }
@@ -271,6 +285,13 @@ export class MysqlTableDialect implements TableDialect {
     const others = ids.filter((id) => !unlocked.has(id))
     const existing = others.length > 0 ? await this.#rowsById(sql.read(others)) : undefined
     return ids.map((id) => existing?.has(id) ?? false)
+  }
+
+  async countStalledCommits(minMs: number): Promise<number> {
+    const rows = await this.#executor
+      .select(sql.countStalledCommits(minMs))
+      .catch((error: unknown) => (serverErrno(error) === 0 ? Promise.reject(error) : []))
+    return Number(rows[0]?.[0] ?? 0)
   }
 
   /** Returns `null` if the server cannot skip locked rows. */

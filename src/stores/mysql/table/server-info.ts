@@ -28,6 +28,8 @@ const REPLICATION = ['SHOW REPLICA STATUS', 'SHOW SLAVE STATUS']
 export class TableServerInspector {
   /** Whether other clients could be using named locks on this server. */
   hasNamedLocks = false
+  /** Whether a change of `server_id` means a promotion. The nodes of a cluster write the same tables at once. */
+  hasOneWriter = false
   /** These statements are not repeated, because some clients log every error. */
   readonly #unavailable = new Set<string>()
   readonly #isDedicated: boolean
@@ -48,6 +50,7 @@ export class TableServerInspector {
     const sources = await this.#show(executor, REPLICATION)
     const isReplica = Boolean(sources?.length) || isOn(facts.get('slave_running')) || isOn(facts.get('slaves_running'))
     const server = classify(facts, version)
+    this.hasOneWriter = !distributedProduct(version) && !server.isPercona
     const wrongServer = checkTopology(server, isReplica)
     const obstacle = wrongServer ?? checkEngine(otherEngine)
     const refusal = obstacle ? new StoreUnsafeError(`${location} ${obstacle}`) : uncommitted

@@ -8,6 +8,7 @@
 import type { Adoption, Claim, ClaimRef, HeldRef, Holding } from '../../../store.js'
 import { keyHash, sha256 } from '../../shared/key-hash.js'
 import type { KeepRequest, Reservation } from '../../sql-table/dialect.js'
+import { PROMOTION_US } from '../../sql-table/promotions.js'
 import { forUpdate, type NoWaitSyntax, type Statement, select, write } from './lock-waits.js'
 
 export const LEASES = 'holdfast_leases'
@@ -66,6 +67,8 @@ export interface LeaseRow {
   readonly expiresAtUs: number
   /** The server's time when it read the row. */
   readonly readAtUs: number
+  /** The ID of the server that read the row. Only from `readWithServerId`. */
+  readonly serverId: bigint | undefined
   /** `null` if the key is free. */
   readonly holding: (Holding & { readonly remainingMs: number }) | null
 }
@@ -73,7 +76,7 @@ export interface LeaseRow {
 /** Numbers are selected as text, because drivers round large integers. */
 const ROWS =
   'HEX(id) AS a, HEX(version) AS b, HEX(owner) AS c, HEX(namespace) AS d, HEX(name) AS e, HEX(label) AS f, ' +
-  `CONCAT_WS(' ', state, fence, fence_floor, granted_at, expires_at, ${NOW}) AS g FROM`
+  `CONCAT_WS(' ', state, fence, fence_floor, granted_at, expires_at, ${NOW}) AS g`
 
 export function parseRow(columns: readonly string[]): LeaseRow {
   const [id = '', version = '', owner = ''] = columns.slice(0, 3).map((hex) => hex.toLowerCase())
@@ -88,21 +91,26 @@ export function parseRow(columns: readonly string[]): LeaseRow {
     state === 'free' || remainingMs <= 0
       ? null
       : { namespace, key, fence, state, heldForMs, remainingMs, ...(label ? { label } : {}) }
-  return { id, version, owner, fence, fenceFloor: BigInt(floor), expiresAtUs, readAtUs, holding }
+  const serverId = columns[7] ? BigInt(columns[7]) : undefined
+  return { id, version, owner, fence, fenceFloor: BigInt(floor), expiresAtUs, readAtUs, serverId, holding }
 }
 
-const rowsById = (ids: readonly string[]): string => `${ROWS} ${BY_ID} WHERE ${idIn(ids)} LIMIT ${ids.length}`
+const rowsById = (ids: readonly string[], columns = ROWS): string =>
+  `${columns} FROM ${BY_ID} WHERE ${idIn(ids)} LIMIT ${ids.length}`
 
 export const read = (ids: readonly string[]): Statement => select(rowsById(ids))
 
 /** Sees only committed rows at every isolation level, and is sent to the primary by proxies that split reads. */
 export const readCommitted = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE')
 
+export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): Statement =>
+  select(rowsById(ids, `${ROWS}, CONCAT(@@server_id) AS h`), lock)
+
 export const findUnlocked = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE SKIP LOCKED')
 
 export const list = (namespace: string, prefix: string): Statement =>
   select(
-    `${ROWS} ${LEASES} WHERE ${IS_LIVE} AND namespace = ${bytes(namespace)} ` +
+    `${ROWS} FROM ${LEASES} WHERE ${IS_LIVE} AND namespace = ${bytes(namespace)} ` +
       `${prefix && `AND LEFT(name, ${Buffer.byteLength(prefix)}) = ${bytes(prefix)} `}${ALL_ROWS}`,
   )
 
@@ -131,6 +139,28 @@ const update = (batch: readonly Identified[], set: string, filter: string | ((sy
     return `${BY_ID} SET ${set} WHERE ${rows}${tryLocks} AND ${typeof filter === 'string' ? filter : filter(syntax)}`
   })
 
+/** The row that has the number of promotions as its `fence`, and the primary's ID as its `fence_floor`. */
+const PRIMARY = { namespace: '', name: 'primary' }
+export const PRIMARY_ID = idOf(PRIMARY)
+export const NO_SERVER = -1n
+
+/** The row is free and never expires, so every release leaves it alone. */
+export const insertPrimary = (version: string): Statement =>
+  write(
+    'INSERT',
+    () =>
+      `INTO ${LEASES} (id, namespace, name, version, fence_floor, expires_at) VALUES (x'${PRIMARY_ID}', ` +
+      `${bytes(PRIMARY.namespace)}, ${bytes(PRIMARY.name)}, x'${version}', ${NO_SERVER}, ${Number.MAX_SAFE_INTEGER}) ` +
+      'ON DUPLICATE KEY UPDATE state = state',
+  )
+
+export const updatePrimary = (row: LeaseRow, promotions: bigint, serverId: bigint): Statement =>
+  update(
+    [row],
+    `fence = ${promotions}, fence_floor = ${serverId}`,
+    `fence = ${row.fence} AND fence_floor = ${row.fenceFloor} LIMIT 1`,
+  )
+
 /** A request, with what was seen in its row. */
 type SeenClaim = Claim & { readonly id: string; readonly row: Pick<LeaseRow, 'version' | 'fence' | 'fenceFloor'> }
 
@@ -139,9 +169,15 @@ type SeenClaim = Claim & { readonly id: string; readonly row: Pick<LeaseRow, 've
  * the pruned fence that it reads covers every earlier row of the key.
  * With `reportsBase`, the insert ID of the reply is the part of the tokens that the client cannot know.
  */
-export function grant(batch: readonly SeenClaim[], version: string, reportsBase: boolean): Statement {
+export function grant(
+  batch: readonly SeenClaim[],
+  version: string,
+  reportsBase: boolean,
+  promotions: bigint,
+): Statement {
+  const clock = `${NOW} + ${promotions * PROMOTION_US}`
   const pruned = `COALESCE((SELECT p.fence FROM ${PRUNED} p WHERE p.id = 0), 0)`
-  const base = batch.some(({ row }) => row.fence === 0n) ? `GREATEST(${NOW}, ${pruned} + 1)` : NOW
+  const base = batch.some(({ row }) => row.fence === 0n) ? `GREATEST(${clock}, ${pruned} + 1)` : clock
   const floor = perRow(batch, ({ fenceFloor }) => BigInt(fenceFloor))
   return update(
     batch,
@@ -220,6 +256,12 @@ export const revoke = (row: LeaseRow, force: boolean, version: string): Statemen
   force
     ? update([row], setFree(version), `fence = ${row.fence}`)
     : update([row], `state = ${REVOKED}, version = x'${version}'`, `fence = ${row.fence} AND state = ${HELD}`)
+
+/** Only the leader of a group commit waits for the semi-synchronous replica. The others wait for that leader. */
+export const countStalledCommits = (minMs: number): string =>
+  'SELECT CONCAT(COUNT(*)) AS a FROM information_schema.processlist ' +
+  `WHERE user = SUBSTRING_INDEX(USER(), '@', 1) AND time >= ${Math.floor(minMs / 1_000)} ` +
+  "AND (state LIKE '%semi-sync ACK%' OR state LIKE '%commit%')"
 
 export const findEnded = (limit: number): Statement =>
   select(

@@ -18,7 +18,7 @@ import { findTableMismatches } from '../other-clients.js'
 import { PostgresRecords } from '../records.js'
 import { fromHex, identify, rowId, toColumns, toHex, type Values } from './encoding.js'
 import type { TableExecutor } from './executor.js'
-import type { ServerInspector } from './server-info.js'
+import { isUnavailable, type ServerInspector } from './server-info.js'
 import type { tableStatements } from './statements.js'
 import { LEASE_TABLES, RECORD_TABLES, Tables } from './tables.js'
 
@@ -103,7 +103,7 @@ export class PostgresTableDialect implements TableDialect {
       const turn = yieldsExceptTo && rowId(reservationKey(key))
       return [...identify(claim), ms, fenceFloor, turn, ...[key.namespace, key.name, label, yieldsExceptTo].map(toHex)]
     })
-    const rows = await this.#tables.runOrCreate<AcquireRow>(this.#sql.acquire, toColumns(values))
+    const rows = await this.#grant(toColumns(values))
     const xid = rows.find((row) => row[0] === 'granted')?.[3]
     if (xid) await this.#executor.confirm(xid)
     const results = new Map(rows.map((row) => [row[1] - 1, toGrant(row)]))
@@ -111,6 +111,17 @@ export class PostgresTableDialect implements TableDialect {
     const labels = new Map(winners.map(({ key, label }) => [keyId(key), label]))
     // A request has no row if another owner won the key, in this batch or after the statement took its snapshot.
     return batch.map(({ key }, i) => results.get(i) ?? heldBy(labels.get(keyId(key))))
+  }
+
+  async #grant(values: Values): Promise<AcquireRow[]> {
+    if (this.#inspector.hasTimeline) {
+      try {
+        return await this.#tables.runOrCreate<AcquireRow>(this.#sql.acquire, values)
+      } catch (error) {
+        if (!isUnavailable(error) || (await this.#inspector.testTimeline(this.#executor))) throw error
+      }
+    }
+    return this.#tables.runOrCreate<AcquireRow>(this.#sql.acquireWithoutTimeline, values)
   }
 
   async reserve(batch: readonly Reservation[], storeId: string): Promise<void> {
@@ -184,6 +195,12 @@ export class PostgresTableDialect implements TableDialect {
     const ids = keys.map(rowId)
     const locked = new Set(await this.#tables.run<string>(this.#sql.findLocked, [ids.join()]))
     return ids.map((id) => locked.has(id))
+  }
+
+  countStalledCommits(minMs: number): Promise<number> {
+    return this.#executor
+      .one<number>(this.#sql.countStalledCommits, [String(minMs)])
+      .catch((error: unknown) => (isUnavailable(error) ? 0 : Promise.reject(error)))
   }
 
   /** Returns whether the statement changed a row, after confirming its commit. */

@@ -7,6 +7,7 @@ import {
   hasOriginalQuery,
   type PooledConnection,
 } from '../../sql-table/client.js'
+import { unconfirmedCommit } from '../replication.js'
 import { SET_LOCK_TIMEOUT } from './statements.js'
 
 export interface TableReply {
@@ -20,13 +21,17 @@ interface ReadyForQuery {
   readonly status?: string
 }
 
+type Notice = Parameters<typeof unconfirmedCommit>[0]
+
 interface PgPoolClient {
   query(text: string, values?: string[]): Promise<unknown>
   /** Only in recent versions. */
   getTransactionStatus?(): string | null
   release(destroy?: boolean): void
   on(event: 'error', listener: () => void): void
+  on(event: 'notice', listener: (notice: Notice) => void): void
   off(event: 'error', listener: () => void): void
+  off(event: 'notice', listener: (notice: Notice) => void): void
   /** Absent with the native bindings. */
   readonly connection?: {
     readonly stream?: Parameters<typeof abortSocket>[0]
@@ -64,6 +69,11 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     status = message.status
   }
   client.connection?.on?.('readyForQuery', onReady)
+  let unconfirmed: Error | null = null
+  const onNotice = (notice: Notice) => {
+    unconfirmed ??= unconfirmedCommit(notice)
+  }
+  client.on('notice', onNotice)
   const discard = () => {
     client.release(true)
     abortSocket(client.connection?.stream)
@@ -73,7 +83,9 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     async query(text, values) {
       try {
         status = undefined
+        unconfirmed = null
         const response = await send(client, text, values)
+        if (unconfirmed) throw unconfirmed
         return { response, isCommitted: (client.getTransactionStatus?.() ?? status) === 'I' }
       } catch (error) {
         if ((error as { severity?: unknown } | undefined)?.severity !== 'ERROR') onError()
@@ -83,6 +95,7 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
     release() {
       if (isBroken) return discard()
       client.off('error', onError)
+      client.off('notice', onNotice)
       client.connection?.off?.('readyForQuery', onReady)
       client.release()
     },

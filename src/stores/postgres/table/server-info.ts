@@ -1,6 +1,7 @@
-/** The server checks of the table store. They use no WAL function or statistics view, which Aurora lacks. */
+/** The server checks of the table store. They need no WAL function or statistics view, which Aurora lacks. */
 
 import { StoreUnsafeError } from '../../../errors.js'
+import type { Finding } from '../../../store.js'
 import { markReadable, type TableServer } from '../../sql-table/dialect.js'
 import {
   classifyDurability,
@@ -10,6 +11,7 @@ import {
   MIN_VERSION,
 } from '../classify.js'
 import { codeOf, SQLSTATE } from '../errors.js'
+import { TIMELINE } from '../facts.js'
 import { CAN_SEARCH } from '../other-clients.js'
 import {
   describeExposure,
@@ -24,7 +26,21 @@ import { readOnlyError, type TableExecutor, transactionError } from './executor.
 
 const UNTESTED =
   'is not supported: each node judges expiry by its own clock, so a key can have two holders if the clocks differ'
-const UNAVAILABLE = [SQLSTATE.insufficientPrivilege, SQLSTATE.undefinedFunction, SQLSTATE.featureNotSupported]
+const NO_TIMELINE =
+  'this role cannot read the WAL timeline with pg_walfile_name(pg_current_wal_lsn()), so after a promotion, ' +
+  "a holder on the former primary can have a higher fencing token than the new primary's"
+
+const UNAVAILABLE = [
+  SQLSTATE.insufficientPrivilege,
+  SQLSTATE.undefinedFunction,
+  SQLSTATE.featureNotSupported,
+  SQLSTATE.notInPrerequisiteState,
+]
+export const isUnavailable = (error: unknown): boolean => UNAVAILABLE.includes(codeOf(error))
+
+/** Aurora has both functions, but they fail. */
+const MAY_READ_TIMELINE = `(select count(*) = 2 and to_regproc('aurora_version') is null from pg_proc
+  where proname in ('pg_walfile_name', 'pg_current_wal_lsn') and has_function_privilege(oid, 'execute'))`
 
 /** Longer than a tick of a coarse server clock, such as PGlite's, which counts milliseconds. */
 const CLOCK_TICK_MS = 20
@@ -45,7 +61,8 @@ const FACTS = `select json_build_object(
     and current_setting('synchronous_standby_names') = 'walproposer',
   'unlogged', (select min(c.oid::regclass::text) from pg_class c join pg_namespace n on n.oid = relnamespace
     where nspname = $1::text and relname in ('leases', 'lease_fences') and relpersistence <> 'p'),
-  'secured', ${securedTables()}, 'exposures', ${EXPOSURES}, 'canSearch', ${CAN_SEARCH}
+  'secured', ${securedTables()}, 'exposures', ${EXPOSURES}, 'canSearch', ${CAN_SEARCH},
+  'mayReadTimeline', ${MAY_READ_TIMELINE}
 )::text as result`
 
 const SYSTEM = 'select to_json(system_identifier::text)::text as result from pg_control_system()'
@@ -62,11 +79,17 @@ interface Facts extends DurabilityFacts {
   readonly secured: readonly SecuredTable[]
   readonly exposures: readonly Exposure[]
   readonly canSearch: boolean
+  readonly mayReadTimeline: boolean
 }
 
 export class ServerInspector {
   /** Whether the role may search for clients with another configuration. */
   canSearch = false
+  /** Whether grants can read the server's timeline, as far as is known. */
+  hasTimeline = false
+  /** The start time of the server that was checked last, and of one whose timeline proved to be unreadable. */
+  #startedMs = 0
+  #startedMsWithoutTimeline: number | undefined
   readonly #schema: string
   #system: { readonly startedMs: number; readonly id: string } | undefined
 
@@ -89,7 +112,11 @@ export class ServerInspector {
     // Stop before any statement that could fail and abort the application's transaction.
     if (facts.transaction === transaction) throw transactionError(location)
     this.canSearch = facts.canSearch && !distributed
+    this.#startedMs = facts.startedMs
+    this.hasTimeline = facts.mayReadTimeline && !distributed && facts.startedMs !== this.#startedMsWithoutTimeline
     const { notDurable, doubt } = classifyDurability(facts)
+    const finding = (level: Finding['level'], text: string | null) =>
+      text ? [{ level, message: `${location}: ${text}` }] : []
     const warning = (code: string, text: string | null) => (text ? [{ code, message: `${location}: ${text}` }] : [])
     return {
       id: needsId ? `postgres ${await this.#systemId(executor, facts)}, database ${facts.database}` : '',
@@ -100,7 +127,10 @@ export class ServerInspector {
       notDurable,
       isInDoubt: doubt !== null,
       refusal: refusalOf(facts, location),
-      findings: doubt ? [{ level: 'warning', message: `${location}: ${doubt}` }] : [],
+      findings: [
+        ...finding('warning', doubt),
+        ...finding('info', this.hasTimeline || distributed ? null : NO_TIMELINE),
+      ],
       warnings: [
         ...warning('HOLDFAST_TABLE_ACCESS', hidesLeases(facts) ? null : describeRowSecurity(facts.secured)),
         ...warning('HOLDFAST_TABLE_ACCESS', describeExposure(facts.exposures, this.#schema)),
@@ -109,11 +139,24 @@ export class ServerInspector {
     }
   }
 
+  /** Returns whether the timeline is readable. If not, grants do without it until the server restarts or changes. */
+  async testTimeline(executor: TableExecutor): Promise<boolean> {
+    try {
+      await executor.one(`select json_build_array(${TIMELINE})::text as result`)
+      return true
+    } catch (error) {
+      if (!isUnavailable(error)) throw error
+      this.#startedMsWithoutTimeline = this.#startedMs
+      this.hasTimeline = false
+      return false
+    }
+  }
+
   /** If the system identifier is hidden, the start time still tells servers apart. */
   async #systemId(executor: TableExecutor, { startedMs }: Facts): Promise<string> {
     if (this.#system?.startedMs === startedMs) return this.#system.id
     const id = await executor.one<string>(SYSTEM).catch((error: unknown) => {
-      if (UNAVAILABLE.includes(codeOf(error))) return `started at ${startedMs}`
+      if (isUnavailable(error)) return `started at ${startedMs}`
       throw error
     })
     this.#system = { startedMs, id }

@@ -1,5 +1,7 @@
 /** The SQL of the table store. `docs/internals/formats/sql-table.md` explains the locking. */
 
+import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
+import { TIMELINE } from '../facts.js'
 import { quoteSchema } from '../schema.js'
 
 /** Unlike `now()`, this advances while a statement waits for a lock. */
@@ -46,9 +48,15 @@ const lockLive = (leases: string, from: string) => `with locked as materialized 
 /** The end of the duration that `from` has for the row `l`. Like `lookUp`, this avoids a join. */
 const requestedEnd = (from: string) => fromNow(`((select jsonb_object_agg(id::text, ms) from ${from}) ->> l.id::text)`)
 
-/** Makes this commit durable whatever the session's default, without weakening a stricter setting. */
-export const DURABLE = `case when current_setting('synchronous_commit') in ('off', 'local')
-  then set_config('synchronous_commit', 'on', true) end`
+/**
+ * Makes this commit wait for the disk and any synchronous standby whatever the session's default, without weakening a
+ * stricter setting. Only a warning reveals that the wait was cancelled, so warnings are turned on too.
+ */
+export const DURABLE = `concat(
+  case when current_setting('synchronous_commit') in ('off', 'local')
+    then set_config('synchronous_commit', 'on', true) end,
+  case when current_setting('client_min_messages') = 'error'
+    then set_config('client_min_messages', 'warning', true) end)`
 export const XID = 'pg_current_xact_id()::text'
 
 /** If a crash undoes a release, the key stays locked until it expires. That is acceptable only for short leases. */
@@ -77,12 +85,15 @@ on conflict (id) do update
 set label = excluded.label, granted_at = excluded.granted_at, expires_at = excluded.expires_at
 where l.expires_at <= ${NOW} or l.label = excluded.label or l.granted_at > excluded.granted_at`
 
+/** Each grant reads the timeline itself, because a pool can reconnect to a promoted standby without any error. */
+const TIMELINE_OFFSET = `(select least(${TIMELINE} - 1, ${MAX_PROMOTIONS})::bigint * ${PROMOTION_US})`
+
 /**
  * The snapshot is only trusted to refuse. Both upserts work on the latest row versions, and the lock on the counter
  * lasts until the commit, so grants of a key commit in the order of their fencing tokens.
  * The keys of one batch that share a counter get the same token.
  */
-const acquire = (leases: string, fences: string) => `with attempts as materialized (
+const acquire = (leases: string, fences: string, offset: string) => `with attempts as materialized (
   select r.*, l.label as holder, coalesce(l.expires_at, ${reservedUntil(leases)}) as held_until
   from ${requests('owner', 'ms', 'floor', 'turn', 'namespace', 'name', 'label', 'store')} left join ${lookUp(leases)}
   on l.expires_at > ${NOW} and (l.revoked or l.owner is distinct from decode(r.owner, 'hex'))
@@ -91,7 +102,7 @@ const acquire = (leases: string, fences: string) => `with attempts as materializ
   order by id, i
 ), counter as (
   insert into ${fences} as f (bucket, fence)
-  select bucket, greatest(max(floor::bigint), (date_part('epoch', ${NOW}) * 1000000)::bigint)
+  select bucket, greatest(max(floor::bigint), (date_part('epoch', ${NOW}) * 1000000)::bigint + ${offset})
   from wanted group by bucket order by bucket
   on conflict (bucket) do update set fence = greatest(f.fence + 1, excluded.fence)
   returning bucket, fence
@@ -156,7 +167,8 @@ export function tableStatements(schema: string) {
   const revocation = `where id = ${bytes(1)} and ${isLive} and ${BRIEFLY}
     returning json_build_array(${XID}, ${DURABLE})::text as result`
   return {
-    acquire: acquire(leases, fences),
+    acquire: acquire(leases, fences, TIMELINE_OFFSET),
+    acquireWithoutTimeline: acquire(leases, fences, '0'),
     reserve: reserve(leases),
     renew: renew(leases),
     transfer: transfer(leases),
@@ -174,6 +186,8 @@ export function tableStatements(schema: string) {
       where namespace = ${bytes(1)} and substr(name, 1, length(${bytes(2)})) = ${bytes(2)} and ${isLive}`,
     revoke: `update ${leases} set revoked = true ${revocation}`,
     free: `delete from ${leases} ${revocation}`,
+    countStalledCommits: `select to_json(count(*))::text as result from pg_stat_activity
+      where wait_event = 'SyncRep' and usename = session_user and query_start < ${fromNow('-$1::text')}`,
     prune: `delete from ${leases} where id = any(array(
         select id from ${leases} where expires_at <= ${NOW} limit $1::text::int for update skip locked))
       returning 'true'::text as result`,

@@ -1,0 +1,3 @@
+import { failoverTests } from '../../support/mysql/table-failover.js'
+
+failoverTests('mariadb')

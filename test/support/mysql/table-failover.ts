@@ -1,0 +1,168 @@
+/** The MySQL table store on replicated servers. */
+import assert from 'node:assert/strict'
+import { after, afterEach, describe, type TestContext, test } from 'node:test'
+import type { Pool, PoolOptions } from 'mysql2/promise'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { type MariadbServer, type MysqlFlavor, mysqlServer } from '../servers/mariadb.js'
+import {
+  assertBackendsBounded,
+  assertNewSideWins,
+  assertWritesWait,
+  call,
+  claimOf,
+  hold,
+  nextFence,
+} from '../table-failover.js'
+import { until } from '../until.js'
+import { rowsOnly } from './table-fixture.js'
+
+const settingsOf = (id: number) => [`server-id=${id}`, 'log-bin=binlog', 'sync-binlog=1', 'performance-schema=OFF']
+
+function poolOn(t: TestContext, server: MariadbServer, options: PoolOptions = {}): Pool {
+  const pool = server.pool({ user: 'ordinary', connectionLimit: 4, ...options })
+  t.after(() => pool.end().catch(() => {}))
+  return pool
+}
+
+export function failoverTests(flavor: MysqlFlavor): void {
+  const isMariadb = flavor === 'mariadb'
+
+  describe(`${flavor} with replication`, async () => {
+    const [primary, replica] = await Promise.all([1, 2].map((id) => mysqlServer(flavor, settingsOf(id))))
+    after(() => Promise.all([primary.end(), replica.end()]))
+    for (const server of [primary, replica])
+      await server.sql('CREATE USER ordinary', 'GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON *.* TO ordinary')
+
+    const detach = (server: MariadbServer) => server.sql('STOP REPLICA', 'RESET REPLICA ALL')
+    afterEach(() => Promise.all([primary, replica].map(detach)))
+
+    async function follow(follower: MariadbServer, source: MariadbServer): Promise<void> {
+      const [statement, role] = isMariadb ? ['MASTER', 'MASTER'] : ['REPLICATION SOURCE', 'SOURCE']
+      await source.sql(isMariadb ? 'RESET MASTER' : 'RESET BINARY LOGS AND GTIDS')
+      const address = `${role}_HOST = '127.0.0.1', ${role}_PORT = ${source.port}, ${role}_USER = 'root'`
+      const position = `${role}_LOG_FILE = 'binlog.000001', ${role}_LOG_POS = 4`
+      await follower.sql(`CHANGE ${statement} TO ${address}, ${position}`, 'START REPLICA')
+    }
+
+    let markers = 0
+    async function promote(follower: MariadbServer, source: MariadbServer): Promise<void> {
+      const marker = `marker_${++markers}`
+      await source.sql(`CREATE DATABASE ${marker}`)
+      await until('the replica has caught up', async () => (await follower.sql('SHOW DATABASES')).includes(marker))
+      await detach(follower)
+    }
+
+    for (const format of ['ROW', 'STATEMENT'])
+      test(`the new primary's tokens are higher, also after a second promotion: ${format}`, async (t) => {
+        const database = `by_${format}`.toLowerCase()
+        for (const server of [primary, replica])
+          await server.sql(`SET GLOBAL binlog_format = '${format}'`, `CREATE DATABASE ${database}`)
+        const pools = [primary, replica].map((server) => poolOn(t, server, { database }))
+        const [first, second] = pools.map((pool) => mysqlTableStore(pool))
+        await follow(replica, primary)
+        let target = pools[0]
+        const redirected = mysqlTableStore(rowsOnly({ query: (text) => target.query(text) }))
+        const clock = BigInt(Date.now()) * 1_000n
+        assert.ok((await nextFence(redirected, 'k')) < clock + 2n ** 32n, 'tokens follow the clock until then')
+        const survivor = await hold(first)
+
+        await promote(replica, primary)
+        await follow(primary, replica)
+        target = pools[1]
+        assert.ok((await nextFence(redirected, 'unnoticed')) > clock + 2n ** 36n)
+        assert.equal((await second.renew(survivor, call)).kind, 'renewed')
+
+        await promote(primary, replica)
+        await assertNewSideWins(second, first)
+        assert.ok((await nextFence(first)) < clock + 3n * 2n ** 36n, 'each promotion counts once')
+      })
+
+    test('reads that a proxy sends to a replica are not mistaken for promotions', async (t) => {
+      for (const server of [primary, replica]) await server.sql('CREATE DATABASE split')
+      const [writer, reader] = [primary, replica].map((server) => poolOn(t, server, { database: 'split' }))
+      await follow(replica, primary)
+      const fence = await nextFence(mysqlTableStore(writer))
+      await promote(replica, primary)
+      const isPlainRead = (text: string) => /FORCE INDEX/.test(text) && !/UPDATE|DELETE/.test(text)
+      const split = mysqlTableStore({ query: (text) => (isPlainRead(text) ? reader : writer).query(text) })
+      for (let round = 0; round < 3; round++) assert.ok((await nextFence(split)) < fence + 2n ** 32n)
+    })
+
+    test('the former primary keeps granting, and loses to the promoted replica', async (t) => {
+      const [former, promoted] = [primary, replica].map((server) => mysqlTableStore(poolOn(t, server)))
+      await follow(replica, primary)
+      await nextFence(former, 'k')
+      await promote(replica, primary)
+      await assertNewSideWins(former, promoted)
+    })
+
+    describe('with semi-synchronous replication and no replica', async () => {
+      const set = (name: string, value: unknown) =>
+        `SET GLOBAL rpl_semi_sync_${isMariadb ? 'master' : 'source'}_${name} = ${value}`
+      if (!isMariadb) await primary.sql("INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
+      await primary.sql(set('timeout', 2 ** 32 - 1))
+      const standby = {
+        setAbsent: (isAbsent: boolean) => primary.sql(set('enabled', Number(isAbsent))),
+        countWaiting: async () => {
+          const active = "SELECT id FROM information_schema.processlist WHERE user = 'ordinary' AND state RLIKE"
+          return (await primary.sql(`${active} 'semi-sync|[Cc]ommit'`)).length
+        },
+      }
+
+      for (const point of ['AFTER_SYNC', 'AFTER_COMMIT'])
+        test(`writes wait for the replica: ${point}`, async (t) => {
+          await primary.sql(set('wait_point', point))
+          const pool = poolOn(t, primary)
+          await assertWritesWait(() => mysqlTableStore(pool), standby, 100)
+        })
+
+      if (isMariadb)
+        test("a user's max_statement_time does not end the wait", async (t) => {
+          await primary.sql('ALTER USER ordinary WITH MAX_STATEMENT_TIME 0.3')
+          t.after(() => primary.sql('ALTER USER ordinary WITH MAX_STATEMENT_TIME 0'))
+          const pool = poolOn(t, primary)
+          await assertWritesWait(() => mysqlTableStore(pool), standby, 500)
+        })
+
+      test('a repeated request does not rely on the unacknowledged grant of the first', async (t) => {
+        // In this format, a statement that changes no row is not logged, and so does not wait.
+        await primary.sql(set('wait_point', 'AFTER_COMMIT'), "SET GLOBAL binlog_format = 'ROW'")
+        const pool = poolOn(t, primary)
+        const [earlier, first, claim] = [mysqlTableStore(pool), mysqlTableStore(pool), claimOf()]
+        // The key needs a free row, so it is released only after pruning has ended.
+        const held = await hold(earlier, claimOf(claim.key.name))
+        await earlier.close()
+        await first.release(held, call)
+        let overtaking: Promise<unknown> | undefined
+        const second = mysqlTableStore(
+          rowsOnly(pool, async (text) => {
+            if (overtaking || !/UPDATE .* SET fence = GREATEST/.test(text)) return text
+            await standby.setAbsent(true)
+            overtaking = first.acquire(claim, call)
+            await until('the first request waits', async () => (await standby.countWaiting()) > 0)
+            return text
+          }),
+        )
+        let result: unknown
+        const repeated = second.acquire(claim, call).then((outcome) => (result = outcome))
+        try {
+          await until('both requests wait', async () => result !== undefined || (await standby.countWaiting()) > 1)
+          assert.equal(result, undefined)
+        } finally {
+          await standby.setAbsent(false)
+        }
+        assert.deepEqual(await repeated, await overtaking)
+      })
+
+      test('a store 60 ms away leaves few threads, and then recovers', async (t) => {
+        await primary.sql(set('wait_point', 'AFTER_SYNC'))
+        const proxy = await tcpProxy({ port: primary.port })
+        const pool = poolOn(t, primary, { port: proxy.port })
+        t.after(() => proxy.close())
+        proxy.delay(30)
+        await assertBackendsBounded(mysqlTableStore(pool), standby)
+      })
+    })
+  })
+}
