@@ -34,13 +34,13 @@ const FAILOVER_WAIVES = ['exclusion', 'once'] as const
 /** With these, a master grants nothing that no replica has. It needs two replicas, so that its successor has one. */
 const SYNCHRONOUS = { args: ['--min-replicas-to-write', '1'], parameters: '&wait-replicas=1' }
 /** How long a store goes on using a master after the sentinels, or the other masters, have last confirmed it. */
-const TRUST_MS = 1_000
+const TRUST_MS = { sentinel: 2_000, cluster: 1_000 }
 
 const settingsFor = (relayed: Relayed | undefined) =>
   relayed?.isSynchronous ? SYNCHRONOUS : { args: [], parameters: '' }
 
-function promisesOf({ network, isSynchronous }: Relayed, ttlMs: number) {
-  const limits = isSynchronous ? { waives: [] } : { waives: FAILOVER_WAIVES, overlapMs: TRUST_MS + ttlMs }
+function promisesOf({ network, isSynchronous }: Relayed, ttlMs: number, trustMs: number) {
+  const limits = isSynchronous ? { waives: [] } : { waives: FAILOVER_WAIVES, overlapMs: trustMs + ttlMs }
   return { ...limits, network, acknowledgements: isSynchronous ? 1 : 0, graceMs: gracePeriodMs(ttlMs) }
 }
 
@@ -149,7 +149,7 @@ export async function launchSentinel(ttlMs: number, clockFor = faketimeClock, re
     `redis+sentinel://${hostList(listed)}/${MASTER}?${maxTtl(ttlMs)}${parameters}`,
   ]
   const replication: Replication | undefined = relayed && {
-    ...promisesOf(relayed, ttlMs),
+    ...promisesOf(relayed, ttlMs, TRUST_MS.sentinel),
     prepare: settle,
     async groups() {
       const primary = await group.master()
@@ -215,7 +215,7 @@ export async function launchCluster(ttlMs: number, clockFor = faketimeClock, rel
     },
   }
   const replication: Replication | undefined = relayed && {
-    ...promisesOf(relayed, ttlMs),
+    ...promisesOf(relayed, ttlMs, TRUST_MS.cluster),
     prepare: settle,
     async groups() {
       const all = servers.map(async (primary) => ({ primary, replicas: await cluster.replicasOf(primary) }))

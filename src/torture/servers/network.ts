@@ -9,7 +9,7 @@ import { type Destination, Link } from '../../faults/tcp-link.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { WORKERS } from '../history.js'
 import { freePort } from './ports.js'
-import { findSender } from './sender.js'
+import { readSenders } from './sender.js'
 
 /** A server. Clients connect to `port`. */
 export interface Peer {
@@ -43,6 +43,8 @@ export class Network {
   /** The relay of each worker, by the real or announced port of a server. */
   readonly #workerRelays = new Map<number, readonly number[]>()
   #rule = UNDISTURBED
+  /** Shared by the lookups of one turn of the event loop. */
+  #senders: ReturnType<typeof readSenders<Peer>> | undefined
 
   /** Adds a server, and returns the port that it must announce. */
   async add(peer: Peer): Promise<number> {
@@ -57,7 +59,11 @@ export class Network {
   async relay(to: Peer, { port = to.port, from, rewritesGreeting }: RelayOptions = {}): Promise<number> {
     const relayPort = await freePort()
     const listener = createServer({ allowHalfOpen: true }, (socket) => {
-      const sender = from ?? findSender(socket, this.#peers)
+      let known: { readonly sender: Endpoint } | undefined
+      const sender = () => {
+        known ??= { sender: from ?? this.#findSender(socket) }
+        return known.sender
+      }
       const link = () => this.#link(socket, sender, to).route({ host: '127.0.0.1', port })
       if (rewritesGreeting) this.#rewriteGreeting(socket, link)
       else link()
@@ -85,15 +91,26 @@ export class Network {
     for (const link of [...this.#links]) link.reset()
   }
 
-  #link(socket: Socket, client: Endpoint, server: Peer): Link {
-    const policy = (from: Endpoint, to: Endpoint): FlowPolicy => {
-      const delayMs = this.#rule(from, to)
+  #findSender(socket: Socket): Peer | undefined {
+    if (!this.#senders) {
+      this.#senders = readSenders(this.#peers)
+      queueMicrotask(() => {
+        this.#senders = undefined
+      })
+    }
+    return this.#senders(socket)
+  }
+
+  /** The client is not looked up until a rule needs it. */
+  #link(socket: Socket, client: () => Endpoint, server: Peer): Link {
+    const policy = (delayOf: () => number): FlowPolicy => {
+      const delayMs = this.#rule === UNDISTURBED ? 0 : delayOf()
       return delayMs === Infinity ? { kind: 'hang', delayMs: 0 } : { kind: 'pass', delayMs }
     }
     const link = new Link(socket, {
       clock: systemEnvironment().clock,
-      requests: () => policy(client, server),
-      replies: () => policy(server, client),
+      requests: () => policy(() => this.#rule(client(), server)),
+      replies: () => policy(() => this.#rule(server, client())),
       keepsClients: () => false,
       count() {},
       onReconnect() {},

@@ -7,24 +7,26 @@ const SOCKET_TABLES = ['/proc/net/tcp', '/proc/net/tcp6']
 
 export const canFindSenders = (): boolean => SOCKET_TABLES.some((table) => existsSync(table))
 
-/** Returns the candidate that opened an accepted connection, unless it has closed its end already. */
-export function findSender<T extends { readonly pid: number }>(
-  accepted: Socket,
+/**
+ * Reads the state of all sockets, which is slow on a busy host. The result gives the candidate that opened an accepted
+ * connection, unless it has closed its end already.
+ */
+export function readSenders<T extends { readonly pid: number }>(
   candidates: Iterable<T>,
-): T | undefined {
+): (accepted: Socket) => T | undefined {
+  const tables = SOCKET_TABLES.map((table) => unlessGone(() => readFileSync(table, 'latin1'))).join('')
+  const owners = new Map([...candidates].flatMap((each) => openFiles(each.pid).map((file) => [file, each] as const)))
   const hex = (port = 0) => port.toString(16).toUpperCase().padStart(4, '0')
-  // The addresses are followed by the state, five other columns and the inode.
-  const row = new RegExp(`:${hex(accepted.remotePort)} \\w+:${hex(accepted.localPort)} 01(?: +\\S+){5} +(\\d+)`)
-  for (const table of SOCKET_TABLES) {
-    const inode = row.exec(unlessGone(() => readFileSync(table, 'latin1')) ?? '')?.[1]
-    if (inode) return [...candidates].find(({ pid }) => hasOpen(pid, `socket:[${inode}]`))
+  return ({ remotePort, localPort }) => {
+    // The addresses are followed by the state, five other columns and the inode.
+    const row = new RegExp(`:${hex(remotePort)} \\w+:${hex(localPort)} 01(?: +\\S+){5} +(\\d+)`)
+    return owners.get(`socket:[${row.exec(tables)?.[1]}]`)
   }
-  return undefined
 }
 
-function hasOpen(pid: number, target: string): boolean {
+function openFiles(pid: number): (string | undefined)[] {
   const descriptors = unlessGone(() => readdirSync(`/proc/${pid}/fd`)) ?? []
-  return descriptors.some((fd) => unlessGone(() => readlinkSync(`/proc/${pid}/fd/${fd}`)) === target)
+  return descriptors.map((fd) => unlessGone(() => readlinkSync(`/proc/${pid}/fd/${fd}`)))
 }
 
 /** Processes and their descriptors can disappear at any moment. */
