@@ -164,9 +164,13 @@ describe('ZooKeeper client', { concurrency: true }, () => {
     const orders = new Set<string>()
     for (let i = 0; i < 12; i++) {
       tried.length = 0
+      const start = performance.now()
       const raw = await rawClient(server, undefined, { servers })
-      assert.equal(new Set(tried).size, tried.length, 'a server was tried twice')
-      orders.add(tried.join())
+      // A server that has refused is asked again every 250 ms, for as long as the live one takes.
+      const rounds = 1 + Math.floor((performance.now() - start) / 250)
+      for (const number of tried)
+        assert.ok(tried.filter((each) => each === number).length <= rounds, 'a server was tried again too soon')
+      orders.add([...new Set(tried)].join())
       await raw.close()
     }
     assert.ok(orders.size > 3, `only ${[...orders].join(' | ')}`)
