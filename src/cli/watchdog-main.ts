@@ -6,6 +6,8 @@
  */
 import { writeSync } from 'node:fs'
 import { Socket } from 'node:net'
+import type { Readable } from 'node:stream'
+import { ENGINE } from '../runtime/engine.js'
 import { sleep, systemEnvironment } from '../runtime/environment.js'
 import { formatDuration } from '../util/format-duration.js'
 import { detachStderr, flushMessages, say } from './output/output.js'
@@ -15,7 +17,7 @@ import { reportSurvivors } from './process/terminate.js'
 import { ProcessTree } from './process/tree.js'
 import { Guard, type GuardEvents } from './run/guard.js'
 import type { Plan } from './run/plan.js'
-import { ACTING, BACKUP_DONE, BACKUP_PIPE, decodeOrders, type WatchdogOrders } from './watchdog/protocol.js'
+import { ACTING, BACKUP_DONE, BACKUP_PIPE, decodeOrders, senderTime, type WatchdogOrders } from './watchdog/protocol.js'
 
 /** How long to wait for stderr to drain before exiting. */
 const FLUSH_MS = 500
@@ -24,7 +26,8 @@ const FINAL_SCAN_DELAY_MS = 50
 const STDOUT = 1
 /** A smaller change of the deadline is a resend of the same orders, not a renewal. */
 const MIN_RENEWAL_MS = 10
-const { clock, host } = systemEnvironment()
+const environment = systemEnvironment()
+const { clock } = environment
 
 /** The state of the lease as last reported by holdfast. */
 class ReportedLease {
@@ -60,7 +63,7 @@ function handleOrders(line: string): void {
   orders = decodeOrders(line)
   const { deadline, killAt, plan } = orders
   const end = killAt === null ? deadline : killAt + plan.marginMs
-  lease.deadline = clock.now() + end - host.now()
+  lease.deadline = clock.now() + end - senderTime(orders, environment)
   if (guard && before?.killAt === killAt && before.root.pid === orders.root.pid) {
     guard.check()
     if (!isActing && deadline > before.deadline + MIN_RENEWAL_MS) tree?.remember()
@@ -152,7 +155,8 @@ for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGTERM', 'SIGUSR1', 'SIGU
 const [, , line] = process.argv
 if (line === undefined) {
   let text = ''
-  const stdin = new Socket({ fd: 0 })
+  // Bun does not read from a socket that was created from a descriptor.
+  const stdin: Readable = ENGINE === 'bun' ? process.stdin : new Socket({ fd: 0 })
   stdin.setEncoding('utf8').on('data', (chunk: string) => {
     const lines = (text + chunk).split('\n')
     text = lines.pop() ?? ''

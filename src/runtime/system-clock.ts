@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { performance as nodePerformance } from 'node:perf_hooks'
 import { inRootContext } from './async-context.js'
 import type { Clock, Timer, TimerOptions } from './clock.js'
+import { ENGINE } from './engine.js'
 import { PAUSE_RESOLUTION_MS, PauseLog } from './pause-log.js'
 import { type Entry, TimerHeap } from './timer-heap.js'
 
@@ -13,6 +14,8 @@ const realInterval = setInterval
 const afterPoll = setImmediate
 export const stopTimer = clearTimeout
 const { nodeTiming } = nodePerformance
+/** Other runtimes do not measure how long the event loop was idle, so all time counts. */
+const idleTime = ENGINE === 'node' ? () => nodeTiming.idleTime : monotonic
 
 // All callers share these two timers.
 const startTimer = (callback: () => void, ms: number) => inRootContext(() => realTimeout(callback, ms))
@@ -39,12 +42,14 @@ export class SuspendMeter {
   suspended = 0
   readonly #readBoot: () => number
   readonly #readMonotonic: () => number
+  readonly #resolutionMs: number
   #low = Number.NEGATIVE_INFINITY
   #high = Number.POSITIVE_INFINITY
 
-  constructor(readBoot: () => number, readMonotonic: () => number) {
+  constructor(readBoot: () => number, readMonotonic: () => number, resolutionMs = BOOT_RESOLUTION_MS) {
     this.#readBoot = readBoot
     this.#readMonotonic = readMonotonic
+    this.#resolutionMs = resolutionMs
   }
 
   sample(): void {
@@ -53,7 +58,7 @@ export class SuspendMeter {
       const boot = this.#readBoot()
       const after = this.#readMonotonic()
       const low = boot - after
-      const high = boot + BOOT_RESOLUTION_MS - before
+      const high = boot + this.#resolutionMs - before
       // A scheduler pause or a suspend between the readings widens the bounds, so try again.
       if (after - before > 2 && attempt < 2) continue
       if (low > this.#high) {
@@ -232,7 +237,7 @@ class IoTimer implements Timer {
   readonly #ms: number
   readonly #options: TimerOptions
   readonly #due: number
-  readonly #idleBefore = nodeTiming.idleTime
+  readonly #idleBefore = idleTime()
   /** Cleared on cancellation. */
   #callback: (() => void) | undefined
   #timer: Timer
@@ -256,7 +261,7 @@ class IoTimer implements Timer {
     const expire = () => afterPoll(() => this.#callback?.())
     // One poll is not enough after a stall: the request may be unsent, or need several round trips. A stall shows
     // as a late timer or, if it ended just before the timer was due, as a loop that was hardly ever idle.
-    const stalledMs = Math.max(monotonic() - this.#due, halfMs - (nodeTiming.idleTime - this.#idleBefore))
+    const stalledMs = Math.max(monotonic() - this.#due, halfMs - (idleTime() - this.#idleBefore))
     if (stalledMs >= MIN_STALL_MS) this.#timer = this.#clock.timer(Math.min(stalledMs, halfMs), expire, this.#options)
     else expire()
   }

@@ -1,5 +1,6 @@
 import type { ReleaseResult } from '../../core/lease.js'
 import { LeaseLostError } from '../../errors.js'
+import { ENGINE } from '../../runtime/engine.js'
 import { type Environment, nextEventLoopTurn, sleep, systemEnvironment } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import { errorMessage } from '../../util/error-message.js'
@@ -79,6 +80,8 @@ export async function superviseCommand(context: RunContext): Promise<number> {
   const cookie = environment.random.id()
   const watchdog = tryStartWatchdog(lease, plan, cookie, cgroup?.directory ?? null, environment, context.carriers)
   if (!watchdog) return reportNotStarted(context, null, NO_WATCHDOG)
+  // Bun buffers writes to a pipe until the end of the tick. The watchdog needs its orders before the command starts.
+  if (ENGINE !== 'node') await nextEventLoopTurn()
   // The lease may have expired if this process was paused after acquiring it.
   if (!lease.held) {
     await watchdog.stop()

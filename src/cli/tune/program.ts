@@ -38,6 +38,8 @@ export class MeasuredProgram {
   readonly #tree: ProcessTree
   /** The longest time for which a running process did not report. It covers a process that is killed while blocked. */
   #silentMs = 0
+  /** The latest report of each process. `at` only identifies it, because the process may have a private clock. */
+  readonly #reports = new Map<number, { readonly at: number; readonly seenAt: number }>()
   #timer: Timer | undefined
 
   /** @throws CliError (exit 126 or 127) if the command cannot be started. */
@@ -66,6 +68,8 @@ export class MeasuredProgram {
   /** Returns the pauses, after waiting for one that is in progress. */
   async finish(signal: AbortSignal): Promise<Pauses> {
     const { clock, host } = this.#environment
+    // Reports that have already arrived do not show that a pause has ended.
+    this.#oldestReportAt()
     const endedAt = host.now()
     for (let polls = 0; polls * POLL_MS < LAST_PAUSE_MS && !signal.aborted; polls++) {
       if (this.#oldestReportAt() >= endedAt) break
@@ -106,12 +110,15 @@ export class MeasuredProgram {
   #poll(): void {
     const { clock, host } = this.#environment
     this.#silentMs = Math.max(this.#silentMs, host.now() - this.#oldestReportAt() - REPORT_MS)
-    this.#timer = clock.timer(POLL_MS, () => this.#poll())
+    this.#timer = clock.timer(REPORT_MS, () => this.#poll())
   }
 
-  /** Returns Infinity if no measured process is running. */
+  /** Returns when the oldest report of a running process was first seen, or Infinity if there is none. */
   #oldestReportAt(): number {
-    return Math.min(...readSamples(this.#directory).flatMap(({ pid, at }) => (isRunning(pid) ? [at] : [])))
+    const running = readSamples(this.#directory).filter(({ pid }) => isRunning(pid))
+    for (const { pid, at } of running)
+      if (this.#reports.get(pid)?.at !== at) this.#reports.set(pid, { at, seenAt: this.#environment.host.now() })
+    return Math.min(...running.flatMap(({ pid }) => this.#reports.get(pid)?.seenAt ?? []))
   }
 }
 

@@ -17,7 +17,7 @@ export class WatchdogLink {
   readonly #environment: Environment
   readonly #watchdog: Watchdog
   #root: TreeRoot
-  /** On the host's monotonic clock, which all processes share. */
+  /** On the host clock. */
   #deadline = 0
   #killAt: number | null = null
   #registerTimer: Timer | undefined
@@ -77,6 +77,7 @@ export class WatchdogLink {
   }
 
   #sendOrders(): void {
+    const { clock, host } = this.#environment
     this.#watchdog.send({
       key: this.#lease.key,
       holdfast: process.pid,
@@ -84,6 +85,7 @@ export class WatchdogLink {
       plan: this.#plan,
       deadline: this.#deadline,
       killAt: this.#killAt,
+      sent: { wall: clock.wall(), host: host.now(), isPrivate: host.isPrivate === true },
     })
   }
 

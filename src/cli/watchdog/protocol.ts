@@ -1,3 +1,4 @@
+import type { Environment } from '../../runtime/environment.js'
 import type { TreeRoot } from '../process/tree.js'
 import type { Plan } from '../run/plan.js'
 
@@ -13,10 +14,21 @@ export interface WatchdogOrders {
   readonly holdfast: number
   readonly root: TreeRoot
   readonly plan: Plan
-  /** The lease deadline on the host's monotonic clock, which all processes share. */
+  /** The lease deadline on holdfast's host clock. */
   readonly deadline: number
   /** When holdfast will send KILL, or `null` if it is not terminating the command. */
   readonly killAt: number | null
+  /** When the orders were sent. Releases up to 0.3.0 omit it. */
+  readonly sent?: { readonly host: number; readonly wall: number; readonly isPrivate: boolean }
+}
+
+/**
+ * Returns the time on the clock that the orders use. If either process has a private clock, the wall clock measures
+ * how long the orders were on their way. A step of that clock can then delay the watchdog by no more than that time.
+ */
+export function senderTime({ sent }: Pick<WatchdogOrders, 'sent'>, { clock, host }: Environment): number {
+  if (!sent || !(sent.isPrivate || host.isPrivate)) return host.now()
+  return sent.host + Math.max(clock.wall() - sent.wall, 0)
 }
 
 /** The line that the watchdog sends to holdfast before it signals the command. */

@@ -6,9 +6,12 @@
  *
  * The command does not wait for either to start, since their pipes buffer the orders. A helper that dies is replaced.
  */
-import { spawn } from 'node:child_process'
+import { type ChildProcess, type IOType, spawn } from 'node:child_process'
+import type { Stream } from 'node:stream'
 import { fileURLToPath } from 'node:url'
+import { ENGINE } from '../../runtime/engine.js'
 import type { Clock } from '../../runtime/environment.js'
+import { restoreSockets } from '../../runtime/socket-descriptor.js'
 import { say } from '../output/output.js'
 import { canSeeProcesses, readProcess } from '../process/processes.js'
 import { WATCHDOG_PROGRAM } from '../programs.js'
@@ -16,6 +19,8 @@ import { HelperProcess } from './helper-process.js'
 import { ACTING, encodeOrders, type WatchdogOrders } from './protocol.js'
 
 const MAIN = fileURLToPath(WATCHDOG_PROGRAM)
+/** Deno adds these when it spawns itself, but a shell has to name them. */
+const SHELL_FLAGS = ENGINE === 'deno' ? ['run', '--allow-all'] : []
 /**
  * The backup watchdog. It ignores broadcast signals and remembers the last orders. At end of input it stops the
  * command's process group, so that nothing runs while a new watchdog starts. If that fails, for example because an
@@ -27,7 +32,7 @@ const BACKUP_SCRIPT = [
   'while IFS= read -r line; do last=$line; case $line in -*) exit 0 ;; esac; done',
   'group=${last%% *}',
   'case $group in "") exit 0 ;; 0) ;; *) kill -s STOP -- "-$group" 2>/dev/null ;; esac',
-  '"$0" "$1" "$last" && exit 0',
+  '"$0" "$@" "$last" && exit 0',
   'case $group in 0) ;; *) kill -s KILL -- "-$group" ;; esac',
 ].join('\n')
 
@@ -138,27 +143,30 @@ export class Watchdog {
   }
 
   #spawnBackup() {
-    const args = ['-c', BACKUP_SCRIPT, process.execPath, MAIN]
-    return spawn('/bin/sh', args, {
-      ...spawnOptions(),
-      stdio: ['pipe', 'ignore', 'inherit', 'ignore', ...this.#carriers()],
-    })
+    const args = ['-c', BACKUP_SCRIPT, process.execPath, ...SHELL_FLAGS, MAIN]
+    return this.#spawn('/bin/sh', args, ['pipe', 'ignore', 'inherit', 'ignore'])
   }
 
   #spawnWatchdog() {
-    const { pipe } = this.#backup
-    return spawn(process.execPath, [MAIN], {
-      ...spawnOptions(),
-      stdio: ['pipe', 'pipe', this.#isMuted ? 'ignore' : 'inherit', pipe ?? 'ignore', ...this.#carriers()],
-    })
+    const stderr = this.#isMuted ? 'ignore' : 'inherit'
+    return this.#spawn(process.execPath, [MAIN], ['pipe', 'pipe', stderr, this.#backup.pipe ?? 'ignore'])
+  }
+
+  #spawn(file: string, args: readonly string[], stdio: readonly (IOType | Stream)[]): ChildProcess {
+    const carriers = this.#carriers()
+    try {
+      return spawn(file, args, { ...spawnOptions(), stdio: [...stdio, ...carriers] })
+    } finally {
+      restoreSockets(carriers)
+    }
   }
 }
 
 /**
  * Helpers run in their own session, out of reach of Ctrl-C, Ctrl-Z and hangups. They inherit neither the working
- * directory, which may be unmounted, nor Node.js start-up variables that are meant for other programs.
+ * directory, which may be unmounted, nor the runtime's start-up variables that are meant for other programs.
  */
 function spawnOptions() {
-  const { NODE_OPTIONS, NODE_V8_COVERAGE, NODE_EXTRA_CA_CERTS, ...env } = process.env
+  const { NODE_OPTIONS, NODE_V8_COVERAGE, NODE_EXTRA_CA_CERTS, BUN_OPTIONS, ...env } = process.env
   return { cwd: '/', detached: true, env }
 }

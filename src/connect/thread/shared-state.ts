@@ -1,22 +1,27 @@
 /** The memory that the application shares with its heartbeat thread. Both can use it while the other is blocked. */
-import { blockWhileEqual, type Environment } from '../../runtime/environment.js'
+import { blockWhileEqual, type Environment, type HostClock } from '../../runtime/environment.js'
 
 const [PULSES, BATCHES, DEAD] = [0, 1, 2]
 const CELLS = 3
+const [READING, OFFSET] = [0, 1]
+const TIMES = 2
+const UNKNOWN = -(2n ** 63n)
+
+const toMicroseconds = (ms: number): bigint => BigInt(Math.floor(ms * 1_000) - 1)
 
 /** The interval between the application's pulses, and between the worker's checks of them. */
 export const pulseIntervalMs = (maxBlockedMs: number): number => Math.min(Math.max(maxBlockedMs / 10, 10), 250)
 
 export class SharedState {
   readonly memory: SharedArrayBuffer
-  /** A lower bound on how far the application's clock is ahead of the host clock, in microseconds. */
-  readonly #offset: BigInt64Array
+  /** In microseconds: the application's clock, and a lower bound on how far it is ahead of the host clock. */
+  readonly #times: BigInt64Array
   readonly #cells: Int32Array
 
-  constructor(memory = new SharedArrayBuffer(8 + 4 * CELLS)) {
+  constructor(memory = new SharedArrayBuffer(8 * TIMES + 4 * CELLS)) {
     this.memory = memory
-    this.#offset = new BigInt64Array(memory, 0, 1)
-    this.#cells = new Int32Array(memory, 8, CELLS)
+    this.#times = new BigInt64Array(memory, 0, TIMES)
+    this.#cells = new Int32Array(memory, 8 * TIMES, CELLS)
   }
 
   /**
@@ -26,11 +31,18 @@ export class SharedState {
   publishClock({ clock, host }: Environment): void {
     // The order of the readings and the rounding both make the offset too small.
     const now = clock.now()
-    Atomics.store(this.#offset, 0, BigInt(Math.floor((now - host.now()) * 1_000) - 1))
+    Atomics.store(this.#times, OFFSET, host.isPrivate ? UNKNOWN : toMicroseconds(now - host.now()))
+    Atomics.store(this.#times, READING, toMicroseconds(now))
   }
 
-  get clockOffsetMs(): number {
-    return Number(Atomics.load(this.#offset, 0)) / 1_000
+  /**
+   * Returns a lower bound on how far the application's clock is ahead of this thread's `host`. Without a clock that
+   * both threads can read, it is too low by the age of the last reading, which accompanies every request.
+   */
+  clockOffsetMs(host: HostClock): number {
+    const offset = Atomics.load(this.#times, OFFSET)
+    if (offset !== UNKNOWN && !host.isPrivate) return Number(offset) / 1_000
+    return Number(Atomics.load(this.#times, READING)) / 1_000 - host.now()
   }
 
   /** Shows that the application's event loop is running. */

@@ -1,3 +1,5 @@
+import { ENGINE } from '../../runtime/engine.js'
+
 let markers = 0
 
 /**
@@ -11,6 +13,9 @@ export class CallMarker {
   readonly #name = `holdfastCall${++markers}`
 
   call(operation: () => unknown): Promise<void> {
+    // Bun's stack traces show only a name that is in the source text.
+    if (ENGINE === 'bun')
+      return new Function('operation', `return (async function ${this.#name}() { await operation() })()`)(operation)
     const marked = async () => void (await operation())
     return Object.defineProperty(marked, 'name', { value: this.#name })()
   }

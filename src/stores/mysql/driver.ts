@@ -1,5 +1,7 @@
 /** Adapts the `mysql2` driver. */
+
 import { StoreUnsafeError } from '../../errors.js'
+import { type SocketLike, socketDescriptor } from '../../runtime/socket-descriptor.js'
 import { formatAddress } from '../../util/address.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
@@ -19,11 +21,10 @@ export interface MysqlConnectionLike {
  */
 export type MysqlConnect = () => MysqlConnectionLike | Promise<MysqlConnectionLike>
 
-interface Stream {
+interface Stream extends SocketLike {
   ref(): void
   unref(): void
   destroy(): void
-  readonly _handle?: { readonly fd?: number } | null
 }
 
 /** The members of mysql2's callback-style connection that the store uses. */
@@ -67,7 +68,7 @@ export async function open(connect: MysqlConnect, events: ConnectionEvents): Pro
       return connection.threadId ?? undefined
     },
     get descriptor() {
-      return connection.stream?._handle?.fd ?? null
+      return socketDescriptor(connection.stream)
     },
     connect: () =>
       new Promise<void>((resolve, reject) => connection.connect((error) => (error ? reject(error) : resolve()))),

@@ -1,5 +1,7 @@
 /** Adapts the `pg` driver. */
+
 import { StoreUnsafeError } from '../../errors.js'
+import { type SocketLike, socketDescriptor } from '../../runtime/socket-descriptor.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { type ConnectionEvents, type DriverConnection, type QueryResult, rowsAsText } from '../sql-session/driver.js'
 import { useTableStore } from '../sql-session/remedies.js'
@@ -18,10 +20,8 @@ export interface PgClientLike {
 /** Creates a new client on every call: `() => new pg.Client(url)`. May be async, for example to fetch a password. */
 export type Connect = () => PgClientLike | Promise<PgClientLike>
 
-interface Stream {
+interface Stream extends SocketLike {
   destroy(): void
-  /** Undocumented in Node.js, but the only way to obtain the file descriptor. */
-  readonly _handle?: { readonly fd?: number } | null
 }
 
 /** The other members of `pg.Client` that the store uses. */
@@ -79,7 +79,7 @@ export async function open(connect: Connect, events: ConnectionEvents): Promise<
     port: client.port,
     // The original socket still carries the connection after a TLS upgrade.
     get descriptor() {
-      return socket?._handle?.fd ?? null
+      return socketDescriptor(socket)
     },
     get pid() {
       return client.processID ?? undefined

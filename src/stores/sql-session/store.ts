@@ -1,4 +1,5 @@
 import { StoreError } from '../../errors.js'
+import { ENGINE } from '../../runtime/engine.js'
 import type { Clock } from '../../runtime/environment.js'
 import type {
   AcquireOutcome,
@@ -38,6 +39,10 @@ import type { LockOf } from './operations.js'
 import { SessionRecords } from './records.js'
 import type { Session } from './session.js'
 import { type FirstLease, SessionManager } from './session-manager.js'
+
+const NO_CARRIER =
+  "This runtime cannot pass the store's connection to the watchdog, so if holdfast is killed, the key is free before " +
+  'the command is dead. Use Node.js, or Deno with --allow-all and TCP, or add locks=table to the URL of every process.'
 
 type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 
@@ -252,7 +257,9 @@ export class SessionStore implements Store {
   }
 
   carrier(ref: ClaimRef): number | null {
-    return this.#heldLocks.of(ref, this.#lockOf(ref.key))?.session.descriptor ?? null
+    const descriptor = this.#heldLocks.of(ref, this.#lockOf(ref.key))?.session.descriptor
+    if (descriptor === null && ENGINE !== 'node') this.#warn('HOLDFAST_NO_CARRIER', NO_CARRIER, NO_CARRIER)
+    return descriptor ?? null
   }
 
   async probe(call: ProbeOptions): Promise<Probe> {

@@ -5,6 +5,7 @@
 
 import { hostname } from 'node:os'
 import type { Environment } from '../../runtime/environment.js'
+import { UPTIME_RESOLUTION_MS, uptimeMs } from '../../runtime/host-clock.js'
 import type { Key, Life } from '../../store.js'
 import {
   areAllDead,
@@ -31,6 +32,8 @@ export interface ExpiryStatus {
 /** The observation period exceeds the term, to allow for clock drift and timer granularity. */
 const OBSERVATION_RATIO = 1.02
 const OBSERVATION_MARGIN_MS = 50
+/** A smaller disagreement between a row's times and its fencing token does not indicate another clock. */
+const WALL_TOLERANCE_MS = 1_000
 
 export const sameVersion = (
   a: { fence: bigint; renewals: number } | null,
@@ -50,7 +53,8 @@ export class Observer {
   /**
    * Processes that cannot identify their clock share observations by platform and host name. A monotonic clock restarts
    * at boot, so an interval that spans a reboot is measured too short, never too long. Because a name is weaker
-   * evidence than a boot ID, the interval must have passed on the wall clock as well.
+   * evidence than a boot ID, the interval must have passed on the wall clock as well. Processes with a private
+   * clock time their observations on the host's uptime instead, under a name of their own.
    */
   readonly names: ObserverNames
   readonly #environment: Environment
@@ -58,8 +62,8 @@ export class Observer {
   readonly #viewpoint: Viewpoint | null
 
   constructor(environment: Environment) {
-    const { identity } = environment.host
-    const host = identity ?? `${process.platform} ${hostname()}`
+    const { identity, isPrivate } = environment.host
+    const host = identity ?? `${isPrivate ? 'uptime ' : ''}${process.platform} ${hostname()}`
     this.id = identity ?? `process ${environment.random.id()}`
     this.names = { host, wall: identity === null ? `wall ${host}` : null }
     this.#environment = environment
@@ -81,10 +85,26 @@ export class Observer {
    */
   evaluate(row: NamedRow): Snapshot {
     const left = row.expires - this.now()
-    if (row.clock === this.id && left <= row.term)
-      return { row, status: { expired: left <= 0, remainingMs: Math.max(left, 0), foreign: false } }
+    if (row.clock === this.id && left <= row.term) {
+      if (left > 0) return { row, status: { expired: false, remainingMs: left, foreign: false } }
+      const remainingMs = this.#leftOnProcessClock(row, left)
+      return { row, status: { expired: remainingMs === 0, remainingMs, foreign: remainingMs > 0 } }
+    }
     const unobserved = row.term * OBSERVATION_RATIO + OBSERVATION_MARGIN_MS - (this.#observedMs(row) ?? 0)
     return { row, status: { expired: unobserved <= 0, remainingMs: Math.max(unobserved, 0), foreign: true } }
+  }
+
+  /**
+   * Under Bun and Deno, releases up to 0.3.0 write the time since their own start under the host clock's identity, so
+   * their rows seem to have expired. The fencing token dates the grant on the wall clock, which yields the real expiry.
+   * Returns 0 if that agrees with the host clock, has passed, or is more than a term away, as with a raised token.
+   * A wall clock that was set back looks the same, so the row of a dead holder is never extended.
+   */
+  #leftOnProcessClock(row: NamedRow, leftOnHost: number): number {
+    const { fence, granted, expires, term } = row
+    const left = Number(fence / 1000n) + expires - granted - this.#environment.clock.wall()
+    const isPlausible = left - leftOnHost > WALL_TOLERANCE_MS && left <= term + WALL_TOLERANCE_MS
+    return left > 0 && isPlausible && !this.isHolderDead({ row }) ? Math.min(left, term) : 0
   }
 
   /** Whether the row uses a foreign clock and its current version has not been observed yet. */
@@ -94,7 +114,7 @@ export class Observer {
 
   /** Records that this version is being seen now. Requires a write transaction. */
   recordObservation(rows: Rows, row: NamedRow): void {
-    rows.recordObservation(row.key, row, this.now(), this.#environment.clock.wall())
+    rows.recordObservation(row.key, row, this.#observationTime(), this.#environment.clock.wall())
   }
 
   /**
@@ -106,19 +126,25 @@ export class Observer {
     if (row) this.recordObservation(rows, row)
   }
 
+  #observationTime(): number {
+    return this.#environment.host.isPrivate ? uptimeMs() : this.now()
+  }
+
   /** An observation dated in the future is ignored: a clock has gone back, so the period starts again. */
   #observedMs({ since, wallSince }: LeaseRow): number | null {
     if (since === null) return null
-    const onHost = this.now() - since
-    const ms = wallSince === null ? onHost : Math.min(onHost, this.#environment.clock.wall() - wallSince)
-    return ms >= 0 ? ms : null
+    const onHost = this.#observationTime() - since
+    const { clock, host } = this.#environment
+    const onWall = wallSince === null ? Number.POSITIVE_INFINITY : clock.wall() - wallSince
+    if (onHost < 0 || onWall < 0) return null
+    return Math.min(host.isPrivate ? Math.max(onHost - UPTIME_RESOLUTION_MS, 0) : onHost, onWall)
   }
 
   /**
    * Whether the lease is tied to processes that are all certainly dead.
    * @param quick Skips `/proc`, for a quarter of the cost. Zombies and reused PIDs then count as alive.
    */
-  isHolderDead({ row }: Snapshot, quick = false): boolean {
+  isHolderDead({ row }: Pick<Snapshot, 'row'>, quick = false): boolean {
     return areAllDead(this.#lifeOf(row), this.#viewpoint, quick ? checkPid : inspectProcess)
   }
 

@@ -47,7 +47,14 @@ function findings({ identity: { mode }, journalMode, path }: Session, environmen
         'and lets readers block writers',
     })
   }
-  if (environment.host.identity === null) {
+  if (environment.host.isPrivate) {
+    found.push({
+      level: 'info',
+      message:
+        "this runtime cannot read the host's monotonic clock, so the death of a holder is not detected, " +
+        'and its lease ends up to two seconds after the TTL',
+    })
+  } else if (environment.host.identity === null) {
     found.push({
       level: 'info',
       message:

@@ -252,3 +252,18 @@ test('a record survives a wall clock jump and a reboot, then expires and is prun
     assert.equal(count(path, 'holdfast_records'), 1)
   })
 })
+
+test("a row that counts from its writer's start under the host's identity lasts its term", async () => {
+  await withHosts(async (_, open) => {
+    // 0.3.0 under Bun or Deno, which started 50 ms ago.
+    const [writer, host] = [new Host('one', 50), new Host('one')]
+    writer.wallOffset += host.at - writer.at
+    const [a, b] = [open(writer), open(host)]
+    await a.acquire(longClaim({ ttlMs: 10_000 }), call())
+    assert.equal(await retryAfter(b), 10_000)
+    host.at += 9_999
+    assert.equal(await retryAfter(b), 1)
+    host.at += 1
+    assert.equal(await kind(b), 'granted')
+  })
+})

@@ -14,7 +14,7 @@ export class FollowerClock implements Clock {
   }
 
   now(): number {
-    this.#offsetMs = Math.max(this.#offsetMs, this.#shared.clockOffsetMs)
+    this.#offsetMs = Math.max(this.#offsetMs, this.#shared.clockOffsetMs(this.#own.host))
     return this.#own.host.now() + this.#offsetMs
   }
 
