@@ -91,17 +91,20 @@ function condaSteps(): InstallStep[] {
     }))
 }
 
-/** Jest, Vitest, webpack and the package linters. They are not devDependencies, to keep installation from git light. */
-function consumerSteps(): InstallStep[] {
-  const { dependencies } = JSON.parse(readFileSync('tools/consumers/package.json', 'utf8'))
-  if (Object.keys(dependencies).every((name) => existsSync(join('tools/consumers/node_modules', name)))) return []
-  return [
-    { command: ['npm', 'ci', '--ignore-scripts', '--no-audit', '--prefix', 'tools/consumers'], obstacle: undefined },
-  ]
+/** The packages in `tools` are not devDependencies, to keep installation from git light. */
+function npmSteps(directory: string): InstallStep[] {
+  const { dependencies } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'))
+  if (Object.keys(dependencies).every((name) => existsSync(join(directory, 'node_modules', name)))) return []
+  return [{ command: ['npm', 'ci', '--ignore-scripts', '--no-audit', '--prefix', directory], obstacle: undefined }]
 }
 
 /** Lists of steps that do not depend on each other. */
-export const pendingStepLists = (): InstallStep[][] => [debianSteps(), condaSteps(), consumerSteps()]
+export const pendingStepLists = (): InstallStep[][] => [
+  debianSteps(),
+  condaSteps(),
+  npmSteps('tools/consumers'),
+  npmSteps('tools/runtimes'),
+]
 
 export const pendingSteps = (): InstallStep[] => pendingStepLists().flat()
 

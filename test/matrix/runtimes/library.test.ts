@@ -1,0 +1,133 @@
+/** The library on Bun and Deno. */
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, describe } from 'node:test'
+import { ROOT } from '../../compat/build-release.js'
+import { isolatedTest } from '../../support/cli/fixture.js'
+import { establishedPostgres } from '../../support/servers/postgres.js'
+import { establishedRedis } from '../../support/servers/redis.js'
+import { BUN, DENO, LIMITED_DENO, NODE, outputOf, Project } from './project.js'
+
+const project = new Project()
+const [redis, postgres] = await Promise.all([establishedRedis(), establishedPostgres()])
+after(() => Promise.all([redis.end(), postgres.end()]))
+
+const STORES = { Redis: redis.url(), 'session locks': postgres.url(), table: `${postgres.url()}?locks=table` }
+
+const readme = readFileSync(join(ROOT, 'README.md'), 'utf8')
+
+function example(text: string): string {
+  const code = [...readme.matchAll(/^```[jt]s\n(.*?)^```$/gms)].find(([block]) => block.includes(text))?.[1]
+  assert.ok(code, `README.md has no example with ${text}`)
+  return code
+}
+
+const CONNECT = `
+  import { setTimeout as sleep } from 'node:timers/promises'
+  import { connect } from 'holdfast/connect'
+  const open = (options) => connect(process.env.STORE, { namespace: process.env.NAMESPACE, ...options })`
+
+describe('library', { concurrency: 3 }, () => {
+  for (const [index, runtime] of [BUN, DENO, LIMITED_DENO].entries()) {
+    const storeEnv = (url: string, test: string) => ({ env: { STORE: url, NAMESPACE: `${test}-${index}` } })
+
+    isolatedTest(`${runtime.name}: the README's examples run`, async (cli) => {
+      const run = (source: string) => outputOf(project.program(cli, runtime, source))
+      const given = "import { connect } from 'holdfast/connect'\nconst leases = await connect('sqlite:leases.db')\n"
+      assert.match(await run(example('sqliteStore(')), /^sending invoices with fencing token \d+\n$/)
+      await run(`${given}const sendInvoices = () => {}\n${example('schedule(')}await leases.close()`)
+      const source = example('postgres://').replace(/postgres:\/\/[^']+/, STORES.table)
+      assert.match(await run(source), /^fencing token \d+\n$/)
+    })
+
+    isolatedTest(`${runtime.name}: takes turns with Node.js on Redis and PostgreSQL`, async (cli) => {
+      const source = `${CONNECT}
+        import { once } from 'node:events'
+        const leases = await open()
+        console.log('free: ' + (await leases.tryRun('k', () => {})).ran)
+        await leases.run('k', { waitMs: 60_000 }, async (lease) => {
+          console.log('fence ' + lease.fence + '.')
+          await once(process.stdin.resume(), 'end')
+          await lease.renew()
+        })
+        await leases.close()`
+      for (const url of Object.values(STORES)) {
+        const start = (on: typeof runtime) =>
+          project.program(cli, on, source, { ...storeEnv(url, 'turns'), stdin: 'open' })
+        let holder = start(runtime)
+        let [, fence = ''] = await holder.waitForOutput(/fence (\d+)\./)
+        for (const on of [NODE, runtime]) {
+          const waiter = start(on)
+          await waiter.waitForOutput(/free: false/)
+          assert.doesNotMatch(waiter.stdout(), /fence/)
+          holder.process.stdin?.end()
+          await outputOf(holder)
+          const [, next = ''] = await waiter.waitForOutput(/fence (\d+)\./)
+          assert.ok(BigInt(next) > BigInt(fence))
+          holder = waiter
+          fence = next
+        }
+        holder.process.stdin?.end()
+        await outputOf(holder)
+      }
+    })
+
+    isolatedTest(`${runtime.name}: schedule() runs each planned time once beside Node.js`, async (cli) => {
+      const source = `${CONNECT}
+        import { schedule } from 'holdfast/cron'
+        const leases = await open()
+        const job = schedule(leases, 'k', { cron: '* * * * * *' }, (_, run) => console.log(run.plannedAt.getTime()))
+        console.error('scheduled')
+        process.stdin.resume().on('end', () => job.stop().then(() => leases.close()))`
+      const options = { ...storeEnv(STORES.Redis, 'schedule'), stdin: 'open' } as const
+      const first = project.program(cli, runtime, source, options)
+      await first.waitForOutput(/(\d+\n){2}/)
+      const second = project.program(cli, NODE, source, options)
+      await second.waitForOutput(/scheduled/)
+      await Promise.any([first.waitForOutput(/(\d+\n){5}/), second.waitForOutput(/(\d+\n){2}/)])
+      first.process.stdin?.end()
+      await second.waitForOutput(/(\d+\n){2}/)
+      second.process.stdin?.end()
+      const results = await Promise.all([first.ended, second.ended])
+      for (const { code, stderr } of results) assert.equal(code, 0, stderr)
+      const times = results.flatMap(({ stdout }) => stdout.trim().split('\n'))
+      assert.equal(new Set(times).size, times.length, times.join(' '))
+    })
+
+    isolatedTest(`${runtime.name}: a heartbeat thread that starts late renews through a blocked loop`, async (cli) => {
+      const source = `${CONNECT}
+        const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
+        await sleep(4_000)
+        const leases = await open({ heartbeat: 'thread', ttlMs: 3_000 })
+        const other = await open()
+        await leases.run('k', async (lease) => {
+          block(4_500)
+          lease.assertHeld()
+          console.log(lease.remainingMs <= 3_000, await other.tryAcquire('k'))
+        })
+        await Promise.all([leases.close(), other.close()])`
+      const start = (url: string) => outputOf(project.program(cli, runtime, source, storeEnv(url, 'thread')))
+      for (const output of await Promise.all([STORES.Redis, 'sqlite:leases.db'].map(start)))
+        assert.equal(output, 'true null\n')
+    })
+
+    isolatedTest(`${runtime.name}: reentrant calls, and a leader that waits for its own resignation`, async (cli) => {
+      const source = `${CONNECT}
+        const leases = await open({ reentrant: true })
+        await leases.run('k', async (outer) => {
+          await sleep(1)
+          await leases.run('k', (inner) => console.log('same lease: ' + (inner.fence === outer.fence)))
+        })
+        const election = leases.elect('leader', { drainMs: 5_000 }, async () => {
+          await sleep(1)
+          await election.stop()
+          console.log('resigned')
+        })
+        await election.stopped
+        await leases.close()`
+      const output = await outputOf(project.program(cli, runtime, source, storeEnv(STORES.Redis, 'context')))
+      assert.equal(output, 'same lease: true\nresigned\n')
+    })
+  }
+})
