@@ -11,7 +11,7 @@ export type { JobRun, JobStatus, RunOutcome } from './core/patterns/history/stat
 export type { Leader, LeadersOptions } from './core/patterns/leaders.js'
 export type { OnceOptions, OnceResult } from './core/patterns/once.js'
 export type { PermitGroup } from './core/patterns/permit-group.js'
-export type { ReadWriteLock } from './core/patterns/read-write.js'
+export type { ReadWriteLock, ReadWriteOptions } from './core/patterns/read-write.js'
 export type { Semaphore, SemaphoreOptions } from './core/patterns/semaphore.js'
 export type { TryRunResult } from './core/patterns/try-run.js'
 export type { Work } from './core/run.js'

@@ -8,6 +8,7 @@ export interface LeaseCore {
   readonly key: string
   readonly owner: string
   readonly fence: bigint
+  readonly readFence?: bigint
   readonly scope: string
   readonly ttlMs: number
   readonly signal: AbortSignal
@@ -73,6 +74,14 @@ export class Lease implements AsyncDisposable {
     this.scope = core.scope
     this.ttlMs = core.ttlMs
     this.#core = core
+  }
+
+  /**
+   * For a read lease with `fencedReads`: a token above those of earlier writers and below those of later ones. A
+   * guard's `advance()` records it, and no write accepts it. `0n` for every other lease.
+   */
+  get readFence(): bigint {
+    return this.#core.readFence ?? 0n
   }
 
   /** The secret token that proves ownership to the store. It is omitted from `util.inspect` and JSON output. */
@@ -145,8 +154,9 @@ export class Lease implements AsyncDisposable {
 
   /** Omits the owner token. The fencing token becomes a string, because JSON numbers lose precision above 2^53. */
   toJSON(): Record<string, unknown> {
-    const { key, fence, scope, ttlMs, remainingMs } = this
-    return { key, fence: String(fence), ...(scope !== '' && { scope }), ttlMs, remainingMs }
+    const { key, fence, readFence, scope, ttlMs, remainingMs } = this
+    const fences = { fence: String(fence), ...(readFence !== 0n && { readFence: String(readFence) }) }
+    return { key, ...fences, ...(scope !== '' && { scope }), ttlMs, remainingMs }
   }
 
   [inspect.custom](): string {

@@ -42,7 +42,7 @@ import {
 } from './patterns/host.js'
 import { type Leader, type LeadersOptions, leaders } from './patterns/leaders.js'
 import { type OnceOptions, type OnceResult, once } from './patterns/once.js'
-import { type ReadWriteLock, readWrite } from './patterns/read-write.js'
+import { type ReadWriteLock, type ReadWriteOptions, readWrite } from './patterns/read-write.js'
 import { EXCLUSIVE_RUNNER, ReentrantRunner } from './patterns/reentrancy.js'
 import { Semaphore, type SemaphoreOptions } from './patterns/semaphore.js'
 import { type TryRunResult, tryRun } from './patterns/try-run.js'
@@ -372,20 +372,23 @@ export class Leases implements AsyncDisposable {
 
   /**
    * Returns a lock that admits many readers or one writer. A plain lease on the key excludes writers and new readers,
-   * but does not wait for current readers.
+   * but does not wait for current readers. With `fencedReads`, a reader can make a guard reject earlier writers.
    * @example
    * ```ts
    * import { createLeases } from 'holdfast'
    * import { memoryStore } from 'holdfast/memory'
    *
    * await using leases = createLeases(memoryStore())
-   * const catalog = leases.readWrite('catalog')
+   * const catalog = leases.readWrite('catalog', { fencedReads: true })
    * await catalog.read.run(() => console.log('beside other readers'))
    * await catalog.write.run({ waitMs: 60_000 }, ({ fence }) => console.log(`alone, with token ${fence}`))
    * ```
    */
-  readWrite(key: string): ReadWriteLock {
-    return readWrite(this.#host, key)
+  readWrite(key: string, options: ReadWriteOptions | undefined): ReadWriteLock
+  /** Returns a read-write lock whose readers have no fencing token. */
+  readWrite(key: string): ReadWriteLock
+  readWrite(key: string, options?: ReadWriteOptions): ReadWriteLock {
+    return readWrite(this.#host, key, options)
   }
 
   /**

@@ -6,6 +6,8 @@ import { rememberKey, staleError } from './token-keys.js'
 export interface Fenced {
   readonly key: string
   readonly fence: bigint
+  /** The token of a read lease with `fencedReads`, whose `fence` is `0n`. Only `advance` accepts it. */
+  readonly readFence?: bigint
   /** The `fenceScope` of the issuing store. Tokens from different scopes cannot be compared. Default: `''`. */
   readonly scope?: string
 }
@@ -69,11 +71,13 @@ export function resolveFence(lease: Fenced, { resource, ceiling = CEILING }: Gua
     )
   }
   checkName('lease.key', key)
+  if (fence === 0n && lease.readFence)
+    throw new RangeError("a read lease can only be passed to a guard's advance(); write under a write lease")
   if (fence === 0n)
     throw new RangeError(
       'lease.fence is 0 because it is a read lease or its store does not issue fencing tokens; ' +
         'write under a write lease, and use a store that supports fencing. ' +
-        'A reader calls assertHeld() after reading instead',
+        'For a reader to call advance(), use readWrite(key, { fencedReads: true }) or holdfast run --read --fenced',
     )
   if (fence < 0n || fence > ceiling)
     throw new RangeError(
@@ -115,11 +119,14 @@ export function fencedFrom(json: unknown): Fenced {
   const {
     key,
     fence,
+    readFence = '0',
     scope = '',
   } = typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : {}
   if (typeof key !== 'string' || typeof scope !== 'string' || typeof fence !== 'string' || !isDecimal(fence))
     throw new TypeError('fencedFrom: expected the output of JSON.stringify(lease), such as {"key":"k","fence":"34"}')
-  return { key, fence: BigInt(fence), scope }
+  if (typeof readFence !== 'string' || !isDecimal(readFence))
+    throw new TypeError('fencedFrom: readFence must be a string of digits, such as "34"')
+  return { key, fence: BigInt(fence), ...(readFence !== '0' && { readFence: BigInt(readFence) }), scope }
 }
 
 function parseJson(text: string): unknown {

@@ -9,8 +9,8 @@ import { type GuardedDatabase, sqliteGuard } from './sql/sqlite.js'
 export interface FileGuard {
   /**
    * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
-   * between your read and your write, and be overwritten.
-   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * between your read and your write, and be overwritten. A read lease needs `fencedReads`.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
    */
   advance(lease: Fenced): void
   /**
@@ -47,7 +47,7 @@ export function fileGuard(database: GuardedDatabase, path: string, options: SqlG
     advance: (lease) => guard.advance(lease),
     async write(lease, data) {
       // Commit the token first, so that it is recorded even if the process dies between the rename and its commit.
-      guard.advance(lease)
+      guard.write(lease, () => {})
       // A PID or a counter would not be unique across containers and worker threads.
       const temporary = `${file}.${systemEnvironment().random.id()}.tmp`
       try {

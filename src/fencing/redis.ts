@@ -6,6 +6,7 @@ import {
   presentFence,
   validateGuardOptions,
 } from './fenced.js'
+import { advance } from './reader.js'
 
 export interface RedisGuardOptions extends GuardOptions {
   /**
@@ -27,8 +28,8 @@ export interface RedisGuardClient {
 export interface RedisGuard {
   /**
    * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
-   * between your read and your write, and be overwritten.
-   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * between your read and your write, and be overwritten. A read lease needs `fencedReads`.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
    */
   advance(lease: Fenced): Promise<void>
   /**
@@ -113,7 +114,7 @@ export function redisGuard(client: RedisGuardClient, options: RedisGuardOptions 
     return rest
   }
 
-  return { advance: async (lease) => void (await write(lease)), write }
+  return { advance: async (lease) => void (await advance(lease, write)), write }
 }
 
 function encodeArgument(value: unknown): string | Buffer {

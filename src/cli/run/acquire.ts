@@ -55,9 +55,9 @@ export function leaseOptions({ request, signals, store }: Session): AcquireOptio
 
 async function requestGrant(session: Session): Promise<Grant> {
   const { leases, request } = session
-  const { key, limit, side, slot, waitMs } = request
+  const { key, limit, side, fencedReads, slot, waitMs } = request
   const options = { ...leaseOptions(session), waitMs }
-  if (side) return { lease: await leases.readWrite(key)[side].acquire(options) }
+  if (side) return { lease: await leases.readWrite(key, { fencedReads })[side].acquire(options) }
   if (limit > 1) return { lease: await leases.semaphore(key, { limit }).acquire(options) }
   const lease = await leases.acquire(key, options)
   return slot ? beginSlot(session, lease, slot) : { lease }

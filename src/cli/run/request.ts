@@ -19,6 +19,7 @@ export interface Request {
   readonly limit: number
   /** The side of a read-write lease. */
   readonly side: 'read' | 'write' | undefined
+  readonly fencedReads: boolean
   /** With `--once-per` or `--slot`. A run that waits keeps the period in which it began. */
   readonly slot: SlotPlan | undefined
   readonly maxHoldMs: number | undefined
@@ -57,6 +58,7 @@ export function parseRequest(parsed: Parsed): Request {
     target,
     limit: parseLimit(parsed),
     side: (['read', 'write'] as const).find((name) => has(parsed, name)),
+    fencedReads: has(parsed, 'fenced'),
     slot: parseSlot(parsed),
     maxHoldMs: positiveDurationOption(parsed, 'max-hold'),
     cgroup: has(parsed, 'cgroup'),
@@ -87,6 +89,8 @@ const EXCLUSIVE_OPTIONS = [
 ]
 
 function assertCompatible(parsed: Parsed): void {
+  if (has(parsed, 'fenced') && !has(parsed, 'read'))
+    throw usageError('--fenced requires --read; every other command gets its token in HOLDFAST_FENCE')
   for (const group of EXCLUSIVE_OPTIONS) {
     const [first, second] = group.filter((name) => has(parsed, name))
     if (second) throw usageError(`--${first} and --${second} cannot be used together`)

@@ -76,6 +76,8 @@ export async function runGranted(
         ...env,
         HOLDFAST_KEY: lease.key,
         HOLDFAST_FENCE: String(lease.fence),
+        // Always set, or a nested command would inherit the token of another key.
+        HOLDFAST_READ_FENCE: String(lease.readFence),
         HOLDFAST_STORE: request.inheritStore ? request.target.url : 'refuse:',
         HOLDFAST_PARENT_NAMESPACE: namespace,
       },

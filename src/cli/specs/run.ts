@@ -66,6 +66,7 @@ export const RUN: CommandSpec = {
       help: 'holdfast jobs reports the job as overdue when its last success is older than this',
     },
     { name: 'read', help: 'share the key with other --read commands, but not with a --write command' },
+    { name: 'fenced', help: 'with --read: set HOLDFAST_READ_FENCE, with which a guard shuts out earlier writers' },
     { name: 'write', help: 'hold the key alone, once every --read command has ended' },
     { name: 'limit', value: 'N', help: 'let up to N commands run at the same time (default: 1)' },
     { name: 'max-hold', value: 'DURATION', help: 'terminate the command after this long, as if the lease were lost' },

@@ -30,6 +30,11 @@ export const CHILD_VARIABLES: readonly Variable[] = [
     meaning: 'the fencing token, which is greater than that of every earlier holder of the key; 0 with `--read`',
   },
   {
+    name: 'HOLDFAST_READ_FENCE',
+    meaning:
+      "with `--read --fenced`, a token between those of earlier and later writers, for a guard's `advance()`; otherwise 0",
+  },
+  {
     name: 'HOLDFAST_STORE',
     meaning: 'the store URL, for nested `holdfast` calls; `refuse:` with `--no-inherit-store`',
   },

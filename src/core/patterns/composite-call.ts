@@ -55,6 +55,9 @@ export class CompositeCall implements CompositeOrigin {
   readonly partRequest: AcquireRequest
   readonly #cancelled = new AbortController()
   readonly #startedAt: number
+  #waitMs: number
+  /** Why the call gave up, if it did. */
+  #refusal: Refusal | undefined
   #attempts = 0
   #attemptedAt: number
   /** Of the parts that one step requests, only the first that fails is reported. */
@@ -67,6 +70,7 @@ export class CompositeCall implements CompositeOrigin {
     this.key = key
     this.keepAlive = keepAlive
     this.request = request
+    this.#waitMs = request.waitMs
     this.partRequest = partRequest({ ...request, signal: this.signal }, this.observers)
     this.#attemptedAt = this.#startedAt = this.now()
   }
@@ -76,9 +80,27 @@ export class CompositeCall implements CompositeOrigin {
     return this.#cancelled.signal
   }
 
-  /** What is left of `waitMs`. */
+  /** What is left of `waitMs`, or of its extension. */
   get remainingMs(): number {
-    return Math.ceil(Math.max(this.#startedAt + this.request.waitMs - this.now(), 0))
+    return Math.ceil(Math.max(this.#startedAt + this.#waitMs - this.now(), 0))
+  }
+
+  /** Whether the caller's own `waitMs` has passed. */
+  get isOverdue(): boolean {
+    return this.now() >= this.#startedAt + this.request.waitMs
+  }
+
+  extendWait(waitMs: number): void {
+    this.#waitMs = waitMs
+  }
+
+  /** Ends the call as if its wait had run out, with the key held or the store failing. */
+  giveUp(cause: { readonly holder: string | undefined } | { readonly error: unknown }): void {
+    if (this.signal.aborted) return
+    const details = { key: this.key, waitedMs: 0, attempts: this.#attempts }
+    const error = 'error' in cause ? cause.error : new AcquireTimeoutError('it is held', { ...details, ...cause })
+    this.#refusal = { isBusy: 'holder' in cause, toError: () => error }
+    this.#cancelled.abort(error)
   }
 
   /** The request for a key that only decides whose turn it is. No work runs under it. */
@@ -98,7 +120,7 @@ export class CompositeCall implements CompositeOrigin {
     unsubscribe()
     this.observers.clear()
     if (this.signal.aborted && !('isBusy' in result)) await result.release()
-    if (this.signal.aborted) result = failure(this.signal.reason)
+    if (this.signal.aborted) result = this.#refusal ?? failure(this.signal.reason)
     if ('isBusy' in result) {
       const refusal = result.isBusy ? this.#busyRefusal(result, describe) : result
       trace?.end(this.#attempts, refusal)

@@ -1,4 +1,5 @@
 import { type Fenced, resolveFence } from '../fenced.js'
+import { readerToken } from '../reader.js'
 import { staleError } from '../token-keys.js'
 import { fencingToken, HEADER, readFencingToken } from './header.js'
 
@@ -27,6 +28,6 @@ export function fencedFetch(lease: Fenced, fetch: typeof globalThis.fetch = glob
     const current = /^(\d{1,19})(?:;|$)/.exec(reply)?.[1]
     if (current === undefined) return response
     await response.body?.cancel()
-    throw staleError(resolveFence(lease, {}), BigInt(current), readFencingToken(reply)?.key)
+    throw staleError(resolveFence(readerToken(lease) ?? lease, {}), BigInt(current), readFencingToken(reply)?.key)
   }
 }

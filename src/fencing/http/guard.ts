@@ -1,6 +1,7 @@
 import { FenceScopeError, LeaseError, StaleFenceError } from '../../errors.js'
 import * as check from '../../util/validate.js'
 import type { Fenced } from '../fenced.js'
+import { advance } from '../reader.js'
 import { HEADER, MAX_BYTES, readFencingToken } from './header.js'
 
 /** Records the highest fencing token, as the SQL, Redis, file and object guards do. */
@@ -14,7 +15,7 @@ export interface HttpGuardOptions {
    * key is accepted, so clients are trusted to use the right one.
    */
   readonly key?: string | ((request: { readonly method: string; readonly url: string }) => string)
-  /** The methods that need no token. Default: `GET`, `HEAD` and `OPTIONS`. */
+  /** The methods that need no token. Default: `GET`, `HEAD` and `OPTIONS`. A reader's is still recorded. */
   readonly exempt?: readonly string[]
   /** Receives the error when `node` responds with 503. The other adapters pass errors to their framework. */
   readonly onError?: (error: unknown) => void
@@ -47,9 +48,11 @@ export interface HttpGuard {
   readonly fastify: (request: NodeRequest, reply: FastifyReply) => Promise<unknown>
   /** Middleware: `app.use(guard.hono)`. */
   readonly hono: (context: HonoContext, next: () => Promise<void>) => Promise<Response | undefined>
-  /** Returns the token of an accepted request, so that its writes can be guarded. Null for exempt requests. */
+  /** Returns the token of an accepted request, so that its writes can be guarded. Null if it was not checked. */
   fencedOf(request: object): Fenced | null
 }
+
+const SAFE_METHODS = ['GET', 'HEAD', 'OPTIONS']
 
 interface ErrorResponse {
   readonly status: number
@@ -81,7 +84,7 @@ export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): 
   if (typeof keeper?.advance !== 'function')
     throw new TypeError('httpGuard: the first argument must be a guard, such as postgresGuard(pool)')
   check.knownOptions('httpGuard', options, ['key', 'exempt', 'onError'])
-  const { key, exempt = ['GET', 'HEAD', 'OPTIONS'], onError } = options
+  const { key, exempt = SAFE_METHODS, onError } = options
   if (typeof key !== 'function' && key !== undefined) check.key(key)
   const accepted = new WeakMap<object, Fenced>()
 
@@ -92,9 +95,11 @@ export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): 
     url: string,
     value: unknown,
   ): Promise<ErrorResponse | null> {
-    if (exempt.includes(method)) return null
-    if (value === undefined || value === null) return errorResponse(400, 'missing Fencing-Token header')
     const fenced = typeof value === 'string' ? readFencingToken(value) : null
+    if (exempt.includes(method) && !fenced?.readFence) return null
+    if (value === undefined || value === null) return errorResponse(400, 'missing Fencing-Token header')
+    if (fenced?.readFence && !exempt.includes(method) && !SAFE_METHODS.includes(method))
+      return errorResponse(400, `the Fencing-Token header is that of a read lease; send ${method} under a write lease`)
     if (!fenced)
       return errorResponse(
         400,
@@ -109,7 +114,7 @@ export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): 
           `${JSON.stringify(fenced.key)}; guard each resource with one key`,
       )
     try {
-      await keeper.advance(fenced)
+      await advance(fenced, (token) => keeper.advance(token))
     } catch (error) {
       if (error instanceof StaleFenceError) return errorResponse(409, error, { [HEADER]: currentToken(error) })
       if (error instanceof FenceScopeError) return errorResponse(409, error)

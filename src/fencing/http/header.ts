@@ -1,4 +1,5 @@
 import { type Fenced, isDecimal, resolveFence } from '../fenced.js'
+import { readerToken } from '../reader.js'
 
 /** In lower case, as Node.js reports header names. */
 export const HEADER = 'fencing-token'
@@ -10,11 +11,13 @@ const MAX_LENGTH = 4_096
 
 /** One character or escape sequence of `encodeURIComponent` output. */
 const ENCODED_CHAR = "[\\w.!~*'()-]|%[0-9A-F]{2}"
-const HEADER_PATTERN = new RegExp(`^(\\d+); key=((?:${ENCODED_CHAR})+)(?:; scope=((?:${ENCODED_CHAR})*))?$`)
+const HEADER_PATTERN = new RegExp(
+  `^(\\d+); key=((?:${ENCODED_CHAR})+)(?:; scope=((?:${ENCODED_CHAR})*))?(?:; read=([1-9]\\d{0,18}))?$`,
+)
 
 /**
  * Formats the value of the `Fencing-Token` header. The key and scope are percent-encoded, and an empty scope is
- * omitted.
+ * omitted. A read lease with `fencedReads` gives `0; key=KEY; read=TOKEN`, which no service takes for a writer's.
  *
  * @example
  * ```ts
@@ -24,8 +27,10 @@ const HEADER_PATTERN = new RegExp(`^(\\d+); key=((?:${ENCODED_CHAR})+)(?:; scope
  * ```
  */
 export function fencingToken(lease: Fenced): string {
-  const { fence, scope } = resolveFence(lease, {})
-  return `${fence}; key=${encodeURIComponent(lease.key)}${scope === '' ? '' : `; scope=${encodeURIComponent(scope)}`}`
+  const reader = readerToken(lease)
+  const { fence, scope } = resolveFence(reader ?? lease, {})
+  const names = `key=${encodeURIComponent(lease.key)}${scope === '' ? '' : `; scope=${encodeURIComponent(scope)}`}`
+  return reader ? `0; ${names}; read=${fence}` : `${fence}; ${names}`
 }
 
 /**
@@ -41,12 +46,12 @@ export function fencingToken(lease: Fenced): string {
  */
 export function readFencingToken(value: string): Fenced | null {
   if (String(value).length > MAX_LENGTH) return null
-  const [, digits = '', encodedKey = '', encodedScope = ''] = HEADER_PATTERN.exec(value) ?? []
-  if (!isDecimal(digits)) return null
+  const [, digits = '', encodedKey = '', encodedScope = '', read] = HEADER_PATTERN.exec(value) ?? []
+  if (!isDecimal(digits) || (read !== undefined && digits !== '0')) return null
   try {
     const [key, scope] = [decodeURIComponent(encodedKey), decodeURIComponent(encodedScope)]
     if (Buffer.byteLength(key) > MAX_BYTES.key || Buffer.byteLength(scope) > MAX_BYTES.scope) return null
-    return { key, fence: BigInt(digits), scope }
+    return { key, fence: BigInt(digits), ...(read !== undefined && { readFence: BigInt(read) }), scope }
   } catch {
     return null
   }

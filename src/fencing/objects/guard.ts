@@ -10,6 +10,7 @@ import {
   presentFence,
   validateGuardOptions,
 } from '../fenced.js'
+import { advance, readerToken } from '../reader.js'
 import { waitToRetry } from '../retry.js'
 import type { Objects } from './objects.js'
 
@@ -25,8 +26,8 @@ export interface ObjectGuardOptions extends GuardOptions {
 export interface ObjectGuard {
   /**
    * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
-   * between your read and your write, and be overwritten.
-   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * between your read and your write, and be overwritten. A read lease needs `fencedReads`.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
    */
   advance(lease: Fenced): Promise<void>
   /** Returns the current content, or null before the first write. */
@@ -141,7 +142,11 @@ export function objectGuard(objects: Objects, name: string, options: ObjectGuard
   }
 
   return {
-    advance: async (lease) => void (await updatePointer(lease)),
+    async advance(lease) {
+      if (by === 'owner' && readerToken(lease))
+        throw new RangeError("with by: 'owner', a late reader would take the object from a writer; use by: 'fence'")
+      await advance(lease, updatePointer)
+    },
     async read() {
       let last: string | null = null
       for (let attempt = 1; ; attempt++) {

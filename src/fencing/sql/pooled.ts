@@ -10,6 +10,7 @@ import {
   presentFence,
   validateGuardOptions,
 } from '../fenced.js'
+import { advance } from '../reader.js'
 import { waitToRetry } from '../retry.js'
 import { raiseFence } from './check-fence.js'
 import { createTable, FENCE_TABLE } from './fence-table.js'
@@ -23,8 +24,8 @@ export interface SqlGuardOptions extends GuardOptions {
 export interface SqlGuard<Client> {
   /**
    * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
-   * between your read and your write, and be overwritten.
-   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * between your read and your write, and be overwritten. A read lease needs `fencedReads`.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
    */
   advance(lease: Fenced): Promise<void>
   /**
@@ -196,5 +197,5 @@ export function pooledGuard<Client>(
     }
   }
 
-  return { advance: (lease) => write(lease, () => {}), write }
+  return { advance: (lease) => advance(lease, (token) => write(token, () => {})), write }
 }

@@ -1,5 +1,6 @@
 import * as check from '../../util/validate.js'
 import { checkName, type Fenced, type GuardOptions, presentFence, validateGuardOptions } from '../fenced.js'
+import { advance } from '../reader.js'
 import { staleError } from '../token-keys.js'
 import { countMatchedRows, extractRows } from './results.js'
 import {
@@ -37,7 +38,7 @@ export interface RowGuard {
   /**
    * Records the lease's token in the row. Call it before reading the row; see {@link SqlGuard.advance}.
    * @returns False if the row does not exist.
-   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
    */
   advance(lease: Fenced, key: Columns): Promise<boolean>
   /**
@@ -132,7 +133,7 @@ export function rowGuard(options: RowGuardOptions): RowGuard {
   }
 
   return {
-    advance: (lease, key) => write(lease, key, {}),
+    advance: async (lease, key) => (await advance(lease, (token) => write(token, key, {}))) ?? true,
     update: (lease, key, values) => write(lease, key, values),
   }
 }

@@ -1,5 +1,6 @@
 import * as check from '../../util/validate.js'
 import { checkName, type Fenced, presentFence, validateGuardOptions } from '../fenced.js'
+import { advanceSync } from '../reader.js'
 import { assertResultAccepted, createTable, FENCE_TABLE, fenceStatements } from './fence-table.js'
 import type { SqlGuardOptions } from './pooled.js'
 
@@ -16,8 +17,8 @@ export type SynchronousWrite<T> = (() => T) &
 export interface SqliteGuard {
   /**
    * Records the lease's token. Call it before the first read: otherwise a former holder's delayed write can land
-   * between your read and your write, and be overwritten.
-   * @throws {StaleFenceError} If a higher token has been recorded. Nothing is changed.
+   * between your read and your write, and be overwritten. A read lease needs `fencedReads`.
+   * @throws {StaleFenceError} If a higher token has been recorded, unless this is a read lease. Nothing is changed.
    */
   advance(lease: Fenced): void
   /**
@@ -79,7 +80,7 @@ export function sqliteGuard(database: GuardedDatabase, options: SqlGuardOptions 
     }
   }
 
-  return { advance: (lease) => guarded(lease, () => undefined), write: guarded }
+  return { advance: (lease) => advanceSync(lease, (token) => guarded(token, () => undefined)), write: guarded }
 }
 
 function begin(database: GuardedDatabase): void {
