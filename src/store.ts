@@ -345,6 +345,11 @@ export interface Store {
   /** Revokes the current lease without its owner token. With `force`, frees the key immediately. */
   revoke?(key: Key, how: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome>
   /**
+   * Like a forced `revoke`, but atomically with a check that `inspect` would report this fencing token. Any other lease
+   * is left alone, and the result is `absent`. It is `asked` if the store cannot free the lease on its own.
+   */
+  revokeGrant?(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome>
+  /**
    * Subscribes to hints and resolves when the subscription is active. A waiter passes a `ClaimRef`, and gets a hint
    * when the key may be free or its request may have changed state. A holder passes a `HeldRef`, and needs a hint only
    * when its lease may have been revoked or lost.

@@ -144,6 +144,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#limitHold(this.#now())
   }
 
+  /** Makes a heartbeat thread end this lease when it loses another that names the same `group`. */
+  endWith(group: string): void {
+    this.#renewer.endWith?.(group)
+  }
+
   /** Calls the listener synchronously when the lease is lost or its release begins. Cheaper than `signal`. */
   addEndListener(listener: EndListener): void {
     if (this.#state !== 'held') return listener(this)

@@ -46,6 +46,7 @@ import { type ReadWriteLock, type ReadWriteOptions, readWrite } from './patterns
 import { EXCLUSIVE_RUNNER, ReentrantRunner } from './patterns/reentrancy.js'
 import { Semaphore, type SemaphoreOptions } from './patterns/semaphore.js'
 import { type TryRunResult, tryRun } from './patterns/try-run.js'
+import { revokeByForce } from './patterns/writer-revocation.js'
 import { Registry } from './registry.js'
 import { pollBounds } from './retry-scheduler.js'
 import type { Work } from './run.js'
@@ -445,7 +446,8 @@ export class Leases implements AsyncDisposable {
    * Revokes the current lease on the key. The holder is notified and its renewals are rejected, but the key stays
    * locked until the holder releases it or its TTL and lock delay expire.
    *
-   * `force` frees the key immediately. This can break mutual exclusion, because the holder may still be working.
+   * `force` frees the key immediately, and the slots of a `readWrite()` writer with it. This can break mutual
+   * exclusion, because the holder may still be working.
    */
   async revoke(key: string, options: { readonly force?: boolean } = {}): Promise<RevokeOutcome> {
     check.knownOptions('revoke', options, ['force'])
@@ -454,7 +456,15 @@ export class Leases implements AsyncDisposable {
     const ref = this.#resolveKey(key)
     const revoke = this.#store.revoke?.bind(this.#store)
     if (!revoke) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot revoke leases`)
-    return this.#call(`revoke ${JSON.stringify(key)}`, (call) => revoke(ref, { force }, call))
+    const action = `revoke ${JSON.stringify(key)}`
+    const revokeKey = () => this.#call(action, (call) => revoke(ref, { force }, call))
+    if (!force) return revokeKey()
+    const revokeGrant = this.#store.revokeGrant?.bind(this.#store)
+    const freeGrant =
+      revokeGrant &&
+      (({ key: name, fence }: Holding) =>
+        this.#call(`${action} in its writer's slots`, (call) => revokeGrant({ ...ref, name }, fence, call)))
+    return revokeByForce(this.#host, key, { freeKey: revokeKey, freeGrant })
   }
 
   /** Calls `listener` with every later event. Returns a function that unsubscribes. */

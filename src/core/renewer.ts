@@ -84,6 +84,8 @@ export interface Renewer
   remainingMs?(): number
   /** Present if renewals continue while the lease's own timers are blocked. `undefined` removes the limit. */
   setMaxHold?(until: number | undefined): void
+  /** Present in the same case. The loss of one lease in a group ends the renewals of all. */
+  endWith?(group: string): void
 }
 
 export type RenewerArguments = ConstructorParameters<typeof LeaseRenewer>

@@ -174,6 +174,10 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
   }
   const { adopt, detach, list, listRecords, onWarning, peekRecord, readRecord, revoke, watch, writeRecord } = store
   if (onWarning) faulty.onWarning = (listener) => onWarning.call(store, listener)
+  const { revokeGrant } = store
+  if (revokeGrant)
+    faulty.revokeGrant = (key, fence, call) =>
+      intercept('revoke', key, call, (sent) => revokeGrant.call(store, key, fence, sent))
   if (revoke)
     faulty.revoke = (key, forwarded, call) =>
       intercept('revoke', key, call, (sent) => revoke.call(store, key, forwarded, sent))

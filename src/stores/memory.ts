@@ -231,9 +231,9 @@ class LeaseTable {
     return { kind: 'released' }
   }
 
-  revoke(key: Key, force: boolean): RevokeOutcome {
+  revoke(key: Key, force: boolean, fence?: bigint): RevokeOutcome {
     const row = this.row(key)
-    if (!row) return { kind: 'absent' }
+    if (!row || row.fence !== (fence ?? row.fence)) return { kind: 'absent' }
     if (force) this.#rows.delete(keyId(key))
     else row.revoked = true
     this.#notify(key)
@@ -331,6 +331,7 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
       yield* await execute(call, () => table.list(namespace, prefix))
     },
     revoke: (key, { force }, call) => execute(call, () => table.revoke(key, force)),
+    revokeGrant: (key, fence, call) => execute(call, () => table.revoke(key, true, fence)),
     watch: (ref, onHint, call) =>
       execute(call, () => {
         const stop = table.subscribe(ref, onHint)

@@ -112,6 +112,10 @@ export function observedStore(
     store
   if (onWarning) observed.onWarning = (listener) => onWarning.call(store, listener)
   if (carrier) observed.carrier = (ref) => carrier.call(store, ref)
+  const { revokeGrant } = store
+  if (revokeGrant)
+    observed.revokeGrant = (key, fence, call) =>
+      report('revoke', key, () => revokeGrant.call(store, key, fence, call), kind)
   if (revoke)
     observed.revoke = (key, how, call) => report('revoke', key, () => revoke.call(store, key, how, call), kind)
   if (watch)

@@ -2,7 +2,7 @@ import { systemEnvironment } from '../runtime/environment.js'
 import type { CallOptions, Store } from '../store.js'
 import { cancellationOf, cancelledError } from '../util/cancellation.js'
 import { QuorumAcquire } from './quorum/acquire.js'
-import { inspect, list, probe, revoke } from './quorum/admin.js'
+import { inspect, list, probe, revoke, revokeGrant } from './quorum/admin.js'
 import { adopt, detach } from './quorum/adoption.js'
 import { QuorumContext } from './quorum/context.js'
 import { Members } from './quorum/members.js'
@@ -92,6 +92,8 @@ export function quorumStore(members: readonly Store[], options: QuorumOptions = 
   }
   const allSupport = (method: keyof Store) => members.every((member) => member[method] !== undefined)
   if (allSupport('revoke')) store.revoke = (key, mode, call) => run(call, () => revoke(context, key, mode, call))
+  if (allSupport('revokeGrant'))
+    store.revokeGrant = (key, fence, call) => run(call, () => revokeGrant(context, key, fence, call))
   if (allSupport('watch')) store.watch = (ref, onHint, call) => run(call, () => watch(context, ref, onHint, call))
   if (allSupport('readRecord') && allSupport('writeRecord')) {
     store.readRecord = (held, call) => run(call, () => readRecord(context, held, call), held.ttlMs)

@@ -3,9 +3,9 @@ import { isatty } from 'node:tty'
 import type { Leases } from '../../core/leases.js'
 import type { Holding, RevokeOutcome, Store, StoreTraits } from '../../store.js'
 import { EXIT, usageError } from '../exit.js'
-import { describeHolding, readerAdvice } from '../output/holdings.js'
+import { describeHolding, describeLeftovers, mayBeWriters, readerAdvice } from '../output/holdings.js'
 import { print, printable, printError, say } from '../output/output.js'
-import { type Entry, inspectWithReaders } from '../output/read-write.js'
+import { inspectWithReaders, type KeyState } from '../output/read-write.js'
 import { has, type Parsed } from '../parser/args.js'
 import { describeTarget, forceRevokeAdvice, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
@@ -33,11 +33,11 @@ export async function revoke(parsed: Parsed): Promise<number> {
     kept = holding
     return { kind: 'absent' }
   }
-  let reader: Entry | undefined
+  let after: KeyState | undefined
   const outcome = await withLeases(target, async (leases, store) => {
     const result = await attemptRevoke(leases, store)
-    if (result !== 'declined' && result.kind === 'absent' && !has(parsed, 'json'))
-      reader = (await inspectWithReaders(leases, key).catch(() => null))?.readers[0]
+    if (result !== 'declined' && ['absent', 'freed'].includes(result.kind) && !has(parsed, 'json'))
+      after = await inspectWithReaders(leases, key).catch(() => undefined)
     return result
   })
   if (outcome === 'declined') {
@@ -48,10 +48,31 @@ export async function revoke(parsed: Parsed): Promise<number> {
     const result = { key, outcome: outcome.kind, ...('alsoFreed' in outcome && { alsoFreed: outcome.alsoFreed }) }
     await print(`${JSON.stringify(result)}\n`)
   } else if (kept) say(`${describeHolding(kept)}; there is no holder to notify; ${forceRevokeAdvice(target, key)}`)
-  else if (reader)
-    say(`only readers hold ${JSON.stringify(key)}, and none was revoked; ${readerAdvice(reader, target)}`)
-  else say(describeOutcome(outcome, key, target, traits))
+  else say((after && describeSlots(outcome, key, after, target)) ?? describeOutcome(outcome, key, target, traits))
   return outcome.kind === 'absent' ? EXIT.no : EXIT.ok
+}
+
+/** Describes the outcome if slots of a read-write lock are still held, so that the key is not called free. */
+function describeSlots(
+  outcome: RevokeOutcome,
+  key: string,
+  { holding, readers, leftovers }: KeyState,
+  target: Target,
+): string | undefined {
+  const name = JSON.stringify(key)
+  const [reader] = readers
+  const also = outcome.alsoFreed ? ` (also freed: ${outcome.alsoFreed.join(', ')})` : ''
+  const revoked = `revoked the lease on ${name}${also}, but`
+  if (leftovers && outcome.kind === 'freed') return `${revoked} could not free ${describeLeftovers(leftovers)}`
+  if (leftovers) return `${name} is locked by ${describeLeftovers(leftovers)}; ${forceRevokeAdvice(target, key)}`
+  if (!reader || (holding && outcome.kind === 'freed')) return undefined
+  if (mayBeWriters(readers)) {
+    const slots = `${readers.length} of its slots are held, by readers or by a writer that has lost the key`
+    const start = outcome.kind === 'freed' ? revoked : `nothing was revoked: ${name} itself is free, but`
+    return `${start} ${slots}; to end their connection: ${suggestCommand(target, 'revoke', reader.key)} --force`
+  }
+  if (outcome.kind === 'freed') return `${revoked} readers hold it; ${readerAdvice(reader, target)}`
+  return `only readers hold ${name}, and none was revoked; ${readerAdvice(reader, target)}`
 }
 
 /** Prompts for confirmation, and prompts again if the key changed holders in the meantime. */
@@ -59,7 +80,7 @@ async function confirmForce(leases: Leases, key: string): Promise<boolean> {
   if (!isatty(0) || !isatty(2))
     throw usageError('--force frees the key while its holder may still be running; pass --yes to confirm')
   for (let confirmedFence: bigint | null = null; ; ) {
-    const holding = await leases.inspect(key)
+    const holding = (await leases.inspect(key)) ?? (await inspectWithReaders(leases, key)).leftovers?.[0]
     if (!holding || holding.fence === confirmedFence) return true
     const prefix = confirmedFence === null ? '' : 'the holder has changed: '
     const holder = holding.label === undefined ? 'its holder' : holding.label

@@ -3,7 +3,7 @@ import { EXIT } from '../exit.js'
 import { acquireAdvice, formatHoldingDetails, holdingIdentity, keyStateToJson } from '../output/holdings.js'
 import { describeRun } from '../output/jobs.js'
 import { print, say } from '../output/output.js'
-import { inspectWithReaders, type KeyState } from '../output/read-write.js'
+import { inspectWithReaders, isLocked, type KeyState } from '../output/read-write.js'
 import { has, type Parsed } from '../parser/args.js'
 import { describeTarget, resolveTarget, suggestCommand } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
@@ -23,8 +23,8 @@ export async function show(parsed: Parsed): Promise<number> {
   }
   if (intervalMs !== null) {
     const title = `holdfast show ${JSON.stringify(key)}`
-    const identity = ({ holding, readers }: KeyState) =>
-      [holding, ...readers].map((each) => each && holdingIdentity(each))
+    const identity = ({ holding, readers, leftovers = [] }: KeyState) =>
+      [holding, ...readers, ...leftovers].map((each) => each && holdingIdentity(each))
     return withLeases(target, (leases, store) => {
       const text = (state: KeyState) => formatHoldingDetails(key, state, target, store, clock.wall())
       const poll = () => inspectWithReaders(leases, key)
@@ -38,7 +38,7 @@ export async function show(parsed: Parsed): Promise<number> {
     const [inspected, job] = await Promise.all([inspecting, json ? null : leases.history(key).catch(() => null)])
     return { ...inspected, job, store }
   })
-  const isHeld = state.holding !== null || state.readers.length > 0
+  const isHeld = isLocked(state)
   const lastRun = job?.runs[0] && `${describeRun(job.runs[0])}; see ${suggestCommand(target, 'history', key)}`
   if (json) await print(`${JSON.stringify(data(state, wall), null, 2)}\n`)
   else if (isHeld) await print(formatHoldingDetails(key, state, target, store, wall, lastRun))

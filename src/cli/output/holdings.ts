@@ -1,6 +1,7 @@
 /** Formats lease information as tables, messages and JSON. The owner token is never included. */
 import { hostname } from 'node:os'
 import { DEFAULTS } from '../../core/options.js'
+import { SLOTS } from '../../core/patterns/shared-keys.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import type { Holding, Store } from '../../store.js'
 import { formatDuration } from '../../util/format-duration.js'
@@ -72,12 +73,19 @@ export function holdingToJson(holding: Entry, wall: number): Record<string, unkn
 }
 
 /** Converts the result of `show`. A key that only readers hold has no fencing token or label of its own. */
-export function keyStateToJson({ holding, readers }: KeyState, wall: number): Record<string, unknown> | null {
-  const [first] = readers
+export function keyStateToJson(
+  { holding, readers, leftovers }: KeyState,
+  wall: number,
+): Record<string, unknown> | null {
+  const first = readers[0] ?? leftovers?.[0]
   if (!first) return holding && holdingToJson(holding, wall)
-  const { namespace, slotOf: key } = first
-  const own = holding ? holdingToJson(holding, wall) : { namespace, key, fence: null, state: 'held', mode: 'read' }
-  return { ...own, readers: readers.map((reader) => holdingToJson(reader, wall)) }
+  const { namespace, slotOf: key, mode } = first
+  const own = holding ? holdingToJson(holding, wall) : { namespace, key, fence: null, state: 'held', mode }
+  return {
+    ...own,
+    ...(readers.length > 0 && { readers: readers.map((reader) => holdingToJson(reader, wall)) }),
+    ...(leftovers && { leftoverSlots: leftovers.length }),
+  }
 }
 
 const roundMs = (ms: number | undefined): number | undefined => (ms === undefined ? undefined : Math.round(ms))
@@ -100,7 +108,20 @@ const STATES = {
 
 const MODES = { read: 'for reading', write: 'for writing', 'write-pending': 'by a writer that waits for the readers' }
 
-function describeState({ holding, readers }: KeyState): string {
+/** Completes a sentence such as "it is locked by". */
+export function describeLeftovers(slots: readonly Entry[]): string {
+  const remainingMs = Math.max(...slots.map(({ remainingMs = 0 }) => remainingMs))
+  const left = remainingMs > 0 ? `, free in ${formatDuration(remainingMs)} unless renewed` : ''
+  return `${slots.length} of the ${SLOTS} slots, held by a writer that has lost the key${left}`
+}
+
+/** Without a token, the store knows only the holder's connection, and so cannot tell a reader from a writer. */
+export const mayBeWriters = (readers: readonly Entry[]): boolean =>
+  readers.some(({ fence, heldForMs }) => fence === 0n && heldForMs === undefined)
+
+function describeState({ holding, readers, leftovers }: KeyState): string {
+  if (!holding && leftovers) return 'locked by an earlier writer'
+  if (!holding && mayBeWriters(readers)) return `held ${MODES.read}, or by a writer that has lost the key`
   if (!holding) return readers.length > 0 ? `held ${MODES.read}` : 'free'
   return holding.state === 'held' && holding.mode ? `held ${MODES[holding.mode]}` : STATES[holding.state]
 }
@@ -113,18 +134,19 @@ function describeReader({ key, label = 'unknown', state, heldForMs }: Entry): st
 /** Formats the output of `holdfast show`, one field per line. */
 export function formatHoldingDetails(
   key: string,
-  { holding, readers }: KeyState,
+  state: KeyState,
   target: Target,
   store: Store,
   wall: number,
   lastRun?: string,
 ): string {
+  const { holding, readers, leftovers } = state
   const { label, heldForMs, remainingMs, waiters } = holding ?? {}
   // A host-local store reports the hold time only if the holder shares this host's clock.
   const isLocal = store.traits.scope === 'host' && heldForMs !== undefined
   const fields: [string, string | undefined][] = [
     ['key', key],
-    ['state', describeState({ holding, readers })],
+    ['state', describeState(state)],
     ['holder', label],
     ['host', isLocal ? `${hostname()} (this host)` : undefined],
     ['held for', heldForMs === undefined ? undefined : formatDuration(heldForMs)],
@@ -133,15 +155,19 @@ export function formatHoldingDetails(
     ['fence', (holding && describeFence(holding)) ?? undefined],
     ['waiting', waiters ? waiters.join(', ') || 'none' : holding ? 'unknown' : undefined],
     ...readers.map((reader): [string, string] => ['reader', describeReader(reader)]),
+    ['left over', leftovers && describeLeftovers(leftovers)],
     ['last run', lastRun],
     ['store', target.location],
     ['namespace', target.namespace ?? DEFAULTS.namespace],
-    [
-      'next',
-      holding ? nextStep(holding, target) : readers[0] ? readerAdvice(readers[0], target) : acquireAdvice(key, target),
-    ],
+    ['next', adviceFor(key, state, target)],
   ]
   return formatFields(fields)
+}
+
+function adviceFor(key: string, { holding, readers, leftovers }: KeyState, target: Target): string {
+  if (leftovers) return forceRevokeAdvice(target, key)
+  if (holding) return nextStep(holding, target)
+  return readers[0] ? readerAdvice(readers[0], target) : acquireAdvice(key, target)
 }
 
 export const acquireAdvice = (key: string, target: Target): string =>

@@ -64,6 +64,23 @@ export const revokeChecks: readonly Check[] = [
     },
   },
   {
+    name: 'revoke: of one grant frees that lease, and never a later one',
+    applies: (store) => store.revokeGrant !== undefined && store.traits.fencing !== 'none',
+    async run(context) {
+      const store = await context.open()
+      const key = context.key()
+      const shownFence = async () => (await store.inspect(key, context.call))?.fence ?? 0n
+      const earlier = await context.hold(store, key)
+      const fence = await shownFence()
+      await context.release(store, earlier)
+      const later = await context.hold(store, key)
+      assert.equal((await store.revokeGrant?.(key, fence, context.call))?.kind, 'absent')
+      assert.equal((await context.renew(store, later)).kind, 'renewed', 'revoking one grant ended a later one')
+      assert.equal((await store.revokeGrant?.(key, await shownFence(), context.call))?.kind, 'freed')
+      assert.ok(await context.eventually(() => context.isFree(key), context.asyncLimitMs), 'the key must be free')
+    },
+  },
+  {
     name: 'revoke: of a free key is absent, and leaves nothing behind',
     applies: canRevoke,
     async run(context) {

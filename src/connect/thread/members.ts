@@ -45,6 +45,7 @@ export const MEMBERS: {
   inspect: 'call',
   list: 'iterate',
   revoke: 'call',
+  revokeGrant: 'call',
   watch: 'watch',
   readRecord: 'call',
   writeRecord: 'call',

@@ -40,6 +40,7 @@ export type Question =
 export type LeaseCommand =
   | ({ readonly type: 'keep' } & KeptLease)
   | { readonly type: 'stop' | 'dispose'; readonly owner: string }
+  | { readonly type: 'join'; readonly owner: string; readonly group: string }
   | { readonly type: 'set-life'; readonly owner: string; readonly life: Life }
   | { readonly type: 'set-max-hold'; readonly owner: string; readonly until: number | undefined }
 

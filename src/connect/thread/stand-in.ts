@@ -121,6 +121,10 @@ export class StandInRenewer implements Renewer, ReportTarget, TimerTarget {
     this.#thread.post({ type: 'set-max-hold', owner: this.#owner, until })
   }
 
+  endWith(group: string): void {
+    this.#thread.post({ type: 'join', owner: this.#owner, group })
+  }
+
   stop(): void {
     if (this.#isStopped) return
     this.#isStopped = true

@@ -14,6 +14,8 @@ export class Collection {
   readonly #ended = new AbortController()
   readonly #onEnded = (lease: ActiveLease): void => this.#ended.abort(lease.lost ?? releasedError(lease))
   #renewal: Timer | undefined
+  /** Names the parts to a heartbeat thread. */
+  #group: string | undefined
 
   constructor(call: CompositeCall) {
     this.#call = call
@@ -28,6 +30,8 @@ export class Collection {
   add(result: AcquireResult): Refusal | undefined {
     if (!(result instanceof ActiveLease)) return result
     result.suspendHoldLimits()
+    this.#group ??= result.owner
+    result.endWith(this.#group)
     this.leases.push(result)
     result.addEndListener(this.#onEnded)
     return undefined

@@ -168,12 +168,13 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     return outcome
   }
 
-  function revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
+  function revoke(key: Key, call: CallOptions, force: boolean, onlyFence?: bigint): Promise<RevokeOutcome> {
     const result = { kind: force ? 'freed' : 'refusing' } as const
     let target: string | undefined
     return entries.update<RevokeOutcome>(key, call, ({ state: { lease }, now, isForeign }) => {
       // A later round must not revoke the next holder.
       if (!lease || lease.fence !== (target ?? lease.fence)) return { result: target && force ? result : ABSENT }
+      if (onlyFence !== undefined && BigInt(lease.fence) !== onlyFence) return { result: ABSENT }
       if (isForeign) {
         const holder = JSON.stringify(lease.label ?? 'unknown')
         const message = `${backend.location}: the holder (${holder}) does not use holdfast, so it cannot be revoked`
@@ -207,7 +208,8 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     renew: (held, call) => extend(held, { newOwner: held.owner }, call),
     adopt: (adoption, call) => extend(adoption, adoption, call),
     release,
-    revoke,
+    revoke: (key, { force }, call) => revoke(key, call, force),
+    revokeGrant: (key, fence, call) => revoke(key, call, true, fence),
     async inspect(key, call) {
       const snapshot = await entries.read(key, call)
       if (backend.checkLocation && snapshot.version === undefined)

@@ -64,7 +64,7 @@ export class Admin {
     }
   }
 
-  async revoke(key: Key, force: boolean, signal: Cancellation): Promise<RevokeOutcome> {
+  async revoke(key: Key, force: boolean, signal: Cancellation, only?: bigint): Promise<RevokeOutcome> {
     const { all, tombstones } = this.#space.lease(key)
     for (let attempts = 1; ; attempts++) {
       const first = findOccupant(await this.#readAll(all, signal))
@@ -74,6 +74,7 @@ export class Admin {
       // The first waiter does not hold the lease yet. If its entry were marked revoked, it would leave it behind.
       if (!force && record.state === 'waiting') return { kind: 'absent' }
       const fence = fenceOf(entry, record)
+      if (fence !== (only ?? fence)) return { kind: 'absent' }
       const operations = force
         ? [remove({ key: entry.key }), ...(record.state === 'kept' ? [] : [remove(tombstones)])]
         : [put(entry.key, encodeRecord({ ...record, state: 'revoked', fence }), null)]

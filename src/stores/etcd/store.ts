@@ -114,6 +114,10 @@ export class EtcdStore implements Store {
     return this.#admin.revoke(key, force, cancellationOf(call))
   }
 
+  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#admin.revoke(key, true, cancellationOf(call), fence)
+  }
+
   async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)

@@ -44,11 +44,7 @@ export class MysqlAdmin implements Admin {
         'none',
       )
     const local = this.#findLocal(key, pid)
-    if (local) {
-      const releasing = this.#release(local)
-      this.#heldLocks.reportLoss(local, 'missing')
-      return { kind: (await releasing) ? 'freed' : 'absent' }
-    }
+    if (local) return this.#free(local)
     await kill(session, pid)
     const until = this.#clock.now() + TERMINATE_TIMEOUT_MS
     while ((await readHolderId(session, id)) === pid) {
@@ -60,6 +56,21 @@ export class MysqlAdmin implements Admin {
       await sleep(this.#clock, POLL_MS, { keepAlive: true })
     }
     return { kind: 'freed', alsoFreed: [`whatever else connection ${pid} held`] }
+  }
+
+  /** Only the holder knows the token of its lease, and other stores cannot reach it. */
+  async revokeGrant(session: Session, key: Key, fence: bigint): Promise<RevokeOutcome> {
+    const pid = await readHolderId(session, lockOf(key).id)
+    if (pid === null) return { kind: 'absent' }
+    const local = this.#findLocal(key, pid)
+    if (!local) return { kind: 'asked' }
+    return local.fence === fence ? this.#free(local) : { kind: 'absent' }
+  }
+
+  async #free(held: HeldLock): Promise<RevokeOutcome> {
+    const releasing = this.#release(held)
+    this.#heldLocks.reportLoss(held, 'missing')
+    return { kind: (await releasing) ? 'freed' : 'absent' }
   }
 
   #findLocal(key: Key, pid: string): HeldLock | undefined {

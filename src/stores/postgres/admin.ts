@@ -100,6 +100,15 @@ export class PostgresAdmin implements Admin {
     return { kind: 'freed', ...(others.length > 0 && { alsoFreed: others.map(placeholderKey) }) }
   }
 
+  /** Only the holder can compare the token. Release 0.3.0 and earlier ones ignore the request. */
+  async revokeGrant(session: Session, key: Key, fence: bigint): Promise<RevokeOutcome> {
+    const lock = lockOf(key)
+    const { holderPid: pid } = await session.submit(inspectLock, lock)
+    if (pid === null) return { kind: 'absent' }
+    const replies = await this.#send(session, pid, { what: 'free-grant', about: `${lock.id} ${fence}` })
+    return { kind: !replies ? 'asked' : replies.length === 0 ? 'absent' : 'freed' }
+  }
+
   /** A malformed reply counts as no reply. */
   async #requestHoldings(session: Session, pid: number, request: PeerRequest): Promise<readonly unknown[] | null> {
     const replies = await this.#send(session, pid, request)
@@ -118,8 +127,9 @@ export class PostgresAdmin implements Admin {
       return [...this.#heldLocks.all()]
         .filter((held) => isHeld(held) && hashOf(held.key.namespace) === about)
         .map((held) => encodeHolding(held, now))
-    const held = this.#heldLocks.at({ id: about })
-    if (!held || !isHeld(held)) return []
+    const [id = '', fence] = about.split(' ')
+    const held = this.#heldLocks.at({ id })
+    if (!held || !isHeld(held) || (what === 'free-grant' && String(held.fence) !== fence)) return []
     if (what === 'show') return [encodeHolding(held, now)]
     if (what === 'revoke') {
       held.isRevoked = true

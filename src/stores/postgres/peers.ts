@@ -2,7 +2,7 @@ import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Session } from '../sql-session/session.js'
 import { ASYNC_COMMIT } from './queries.js'
 
-const REQUEST_KINDS = ['show', 'revoke', 'free', 'list'] as const
+const REQUEST_KINDS = ['show', 'revoke', 'free', 'free-grant', 'list'] as const
 
 /**
  * A request to a lease holder. The server knows only lock numbers; names, fencing tokens and labels stay with the
@@ -10,7 +10,7 @@ const REQUEST_KINDS = ['show', 'revoke', 'free', 'list'] as const
  */
 export interface PeerRequest {
   readonly what: (typeof REQUEST_KINDS)[number]
-  /** The lock ID or, for `list`, the hash of the namespace. */
+  /** The lock ID. For `free-grant`, a space and a fencing token follow. For `list`, the hash of the namespace. */
   readonly about: string
 }
 

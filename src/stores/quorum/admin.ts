@@ -98,6 +98,46 @@ export function revoke(
   return fanOut(context, all, context.timeoutMs(), revokeMember, decide, untilMajority)
 }
 
+/** Each member has its own token for a lease, so this reads those first, and then frees the grant of each. */
+export async function revokeGrant(
+  context: QuorumContext,
+  key: Key,
+  fence: bigint,
+  call: CallOptions,
+): Promise<RevokeOutcome> {
+  const { all } = context.members
+  const grants = new Map<Member, Holding | null>()
+  const read = (member: Member) =>
+    member.request(call, async (store) => {
+      const holding = await store.inspect(key, call)
+      grants.set(member, holding)
+      return holding
+    })
+  const merge = (replies: Replies<Holding | null>) => {
+    if (!replies.isFinal) return undefined
+    requireMajority(replies, (holding) => (holding ? 'held' : 'free'))
+    return mergeHoldings(replies.values, context)
+  }
+  const lease = await fanOut(context, all, context.inspectTimeoutMs, read, merge, untilMajority)
+  if (lease?.fence !== fence) return { kind: 'absent' }
+  // A young grant with a higher token may be the vote of a contender, which is about to count on it.
+  const isOwn = (grant: Holding) =>
+    grant.label === lease.label && (grant.fence <= fence || (grant.heldForMs ?? 0) > context.timeoutMs())
+  const free = (member: Member) =>
+    context.requestTracked(member, call, async (store): Promise<RevokeOutcome> => {
+      const grant = grants.get(member)
+      if (grant === null) return { kind: 'absent' }
+      return (grant && isOwn(grant) && (await store.revokeGrant?.(key, grant.fence, call))) || { kind: 'asked' }
+    })
+  const decide = (replies: Replies<RevokeOutcome>): RevokeOutcome | undefined => {
+    if (!replies.isFinal) return undefined
+    requireMajority(replies, ({ kind }) => kind)
+    const kinds = replies.values.map(({ kind }) => kind).filter((kind) => kind !== 'asked')
+    return { kind: kinds.length < replies.majority ? 'asked' : kinds.includes('freed') ? 'freed' : 'absent' }
+  }
+  return fanOut(context, all, context.timeoutMs(), free, decide, untilMajority)
+}
+
 async function refuseUnlessFree(context: QuorumContext, key: Key, call: CallOptions): Promise<RevokeOutcome> {
   if (!(await inspect(context, key, call))) return { kind: 'absent' }
   throw new StoreError('most members support only forced revocation; revoke with force, or stop the holder', 'none')

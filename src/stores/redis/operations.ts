@@ -134,6 +134,7 @@ export function createOperations(context: OperationContext) {
     readRecord: { ...plain<'readRecord', HeldRef>('readRecord', () => READ_RECORD), fenceOf },
     writeRecord: { ...plain<'writeRecord', HeldRef & KeyRecord>('writeRecord', encodeRecord), fenceOf },
     revoke: { ...plain('revoke', (force: boolean) => (force ? '1' : '0')), prepare: () => keys.revoked },
+    revokeGrant: { ...plain('revoke', (fence: bigint) => `=${fence}`), prepare: () => keys.revoked },
     overdue: plain('overdue', (entry: string) => entry),
     inspect: plain('inspect', () => ''),
     touch: plain('touch', () => ''),

@@ -151,6 +151,10 @@ export class RedisStore implements Store {
     return this.#request(this.#operations.revoke, key, force, call)
   }
 
+  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#request(this.#operations.revokeGrant, key, fence, call)
+  }
+
   async inspect(key: Key, call: CallOptions): Promise<Holding | null> {
     const reply = await this.#request(this.#operations.inspect, key, null, call)
     return reply.kind === 'found' ? { namespace: key.namespace, key: key.name, ...reply.lease } : null

@@ -100,6 +100,7 @@ export interface WaitQueue {
 export interface Admin {
   inspect(session: Session, key: Key): Promise<Holding | null>
   revoke(session: Session, key: Key, force: boolean): Promise<RevokeOutcome>
+  revokeGrant(session: Session, key: Key, fence: bigint): Promise<RevokeOutcome>
   /** Absent if key names cannot be recovered from their locks. */
   list?(session: Session, namespace: string, prefix: string): Promise<readonly Holding[]>
   handleNotification?(payload: string, session: Session): void

@@ -239,6 +239,10 @@ export class SessionStore implements Store {
     return this.#admin.revoke(await this.#use(cancellationOf(call)), key, force)
   }
 
+  async revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#admin.revokeGrant(await this.#use(cancellationOf(call)), key, fence)
+  }
+
   async watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
     const signal = cancellationOf(call)
     if (signal.aborted) throw cancelledError(signal)

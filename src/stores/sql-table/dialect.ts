@@ -132,7 +132,7 @@ export interface TableDialect {
   /** Returns the leases whose names start with `prefix`, in any order. */
   list(namespace: string, prefix: string): Promise<Holding[]>
   /** Returns whether the key was held. */
-  revoke(key: Key, force: boolean): Promise<boolean>
+  revoke(key: Key, force: boolean, onlyFence?: bigint): Promise<boolean>
   /** Deletes up to `limit` rows of leases that have ended, and returns their number. */
   prune(limit: number): Promise<number>
   /** Returns whether another transaction has locked each key's row, or `false` if the server cannot tell. */

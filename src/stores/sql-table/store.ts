@@ -215,9 +215,17 @@ export class TableStore implements Store {
   }
 
   revoke(key: Key, { force }: { readonly force: boolean }, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#revoke(key, call, force)
+  }
+
+  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#revoke(key, call, true, fence)
+  }
+
+  #revoke(key: Key, call: CallOptions, force: boolean, fence?: bigint): Promise<RevokeOutcome> {
     return this.#runOnRow(key, call, async (each) => {
       await this.#checks.recent(each.timeoutMs)
-      if (!(await this.#singleWrite(each, (sql) => sql.revoke(key, force)))) return ABSENT
+      if (!(await this.#singleWrite(each, (sql) => sql.revoke(key, force, fence)))) return ABSENT
       if (force) this.#poller.onFreed(key)
       return { kind: force ? 'freed' : 'refusing' }
     })

@@ -137,9 +137,13 @@ export class SqliteStore implements Store {
     return outcome
   }
 
-  revoke: NonNullable<Store['revoke']> = async (key, { force }, call) => {
+  revoke: NonNullable<Store['revoke']> = (key, { force }, call) => this.#revoke(key, call, force)
+
+  revokeGrant: NonNullable<Store['revokeGrant']> = (key, fence, call) => this.#revoke(key, call, true, fence)
+
+  async #revoke(key: Key, call: CallOptions, force: boolean, fence?: bigint): Promise<RevokeOutcome> {
     const work = (transaction: Transaction): RevokeOutcome =>
-      transactions.revoke(transaction, this.#observer, key, force)
+      transactions.revoke(transaction, this.#observer, key, force, fence)
     const outcome = await this.#file.write(fileCall(call), 'normal', work, { absent })
     this.#watchers.touch(key)
     return outcome

@@ -160,9 +160,16 @@ export function release(
 }
 
 /** Without `force`, only refuses further renewals. That has no effect on a tombstone, which is never renewed. */
-export function revoke({ rows }: Transaction, observer: Observer, key: Key, force: boolean): RevokeOutcome {
+export function revoke(
+  { rows }: Transaction,
+  observer: Observer,
+  key: Key,
+  force: boolean,
+  fence?: bigint,
+): RevokeOutcome {
   const snapshot = observer.read(rows, key)
   if (!snapshot || snapshot.status.expired) return { kind: 'absent' }
+  if (fence !== undefined && snapshot.row.fence !== fence) return { kind: 'absent' }
   if (force) rows.remove(key)
   else if (snapshot.row.state === 'held') rows.revoke(key)
   return { kind: force ? 'freed' : 'refusing' }

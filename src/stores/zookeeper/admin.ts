@@ -76,6 +76,16 @@ export class Admin {
     }
   }
 
+  /** A znode's name is unique to its owner, so the deletion cannot affect another lease. */
+  async revokeGrant(key: Key, fence: bigint): Promise<RevokeOutcome> {
+    const parentPath = this.#tree.parentPath(key)
+    const [first] = await this.#tree.readQueue(parentPath, true)
+    const path = `${parentPath}/${first}`
+    const node = first === undefined ? null : await this.#tree.node(path)
+    const isGrant = node && this.#describe(key, this.#queue.findByPath(path), node, []).fence === fence
+    return { kind: isGrant && (await this.#tree.delete(path)) ? 'freed' : 'absent' }
+  }
+
   /** Marks a znode as revoked, or returns `false` if it is gone. Renewals then fail because they require version 0. */
   async #markRevoked(path: string, { data }: Node): Promise<boolean> {
     try {

@@ -149,6 +149,10 @@ export class ZookeeperStore implements Store {
     return this.#withSession(call, () => this.#admin.revoke(key, force))
   }
 
+  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#withSession(call, () => this.#admin.revokeGrant(key, fence))
+  }
+
   watch(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch> {
     return this.#withSession(call, async () => {
       const entry = this.#queue.get(ref)

@@ -5,50 +5,13 @@ import { connect } from '../../../src/connect/index.js'
 import { permitKey } from '../../../src/core/patterns/permit-key.js'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { CAS_STORES } from '../../support/servers/cas.js'
-import { etcdCluster } from '../../support/servers/etcd.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
-import { mariadbServer } from '../../support/servers/mariadb.js'
-import { postgresServer } from '../../support/servers/postgres.js'
-import { redisServer } from '../../support/servers/redis.js'
-import { zookeeperServer } from '../../support/servers/zookeeper.js'
 import { checkReadWrite, checkSeveralPermits } from '../../support/shared-lease-checks.js'
 import { checkShortening } from './adoption-checks.js'
+import { SERVERS } from './network-stores.js'
 
-const TRUST = 'trust-restart=yes'
-const redisUrl = (port: number) => `redis://127.0.0.1:${port}?${TRUST}`
-const mysqlUrl = (port: number) => `mysql://root@127.0.0.1:${port}/test`
 const times = <T>(length: number, each: (index: number) => T) => Array.from({ length }, (_, index) => each(index))
 const mustNotRun = () => assert.fail('the work ran')
-
-/** Starts servers, and returns them with the URLs of the stores that they can provide. */
-const SERVERS = {
-  async redis() {
-    const servers = await Promise.all(times(3, () => redisServer()))
-    return {
-      servers,
-      stores: { redis: [redisUrl(servers[0].port)], quorum: servers.map(({ port }) => redisUrl(port)) },
-    }
-  },
-  async postgres() {
-    const server = await postgresServer()
-    const stores = { postgres: [`${server.url()}?${TRUST}`], 'postgres table': [`${server.url()}?locks=table`] }
-    return { servers: [server], stores }
-  },
-  async mysql() {
-    const server = await mariadbServer()
-    const url = mysqlUrl(server.port)
-    return { servers: [server], stores: { mysql: [`${url}?${TRUST}`], 'mysql table': [`${url}?locks=table`] } }
-  },
-  async etcd() {
-    const server = await etcdCluster()
-    return { servers: [server], stores: { etcd: [`etcd://127.0.0.1:${server.port}`] } }
-  },
-  async zookeeper() {
-    const server = await zookeeperServer()
-    return { servers: [server], stores: { zookeeper: [`zookeeper://127.0.0.1:${server.port}`] } }
-  },
-  ...CAS_STORES,
-}
 
 async function check(t, name: string, urls: string[]): Promise<void> {
   const proxies = await Promise.all(urls.map((url) => tcpProxy({ port: portOf(url) })))

@@ -151,7 +151,10 @@ const byTrigger =
     const statement = (set: string) => `UPDATE ${name} SET ${set}lock_version = ? WHERE id = 1`
     return {
       ...rest,
-      advance: ({ fence }) => sql.query(statement(''), [String(fence)]),
+      advance: ({ fence, readFence }) =>
+        readFence
+          ? sql.query(`${statement('')} AND lock_version < ?`, [String(readFence), String(readFence)])
+          : sql.query(statement(''), [String(fence)]),
       write: ({ fence }, value) => sql.query(statement('value = ?, '), [value, String(fence)]),
     }
   }
@@ -276,7 +279,7 @@ const RESOURCES: Record<Kind, Open> = {
       return response.text()
     }
     return {
-      advance: (lease) => fencedFetch(lease)(url, { method: 'POST' }).then(check),
+      advance: (lease) => fencedFetch(lease)(url, { method: lease.readFence ? 'GET' : 'POST' }).then(check),
       read: () => fetch(url).then(check),
       write: (lease, value) => fencedFetch(lease)(url, { method: 'PUT', body: value }).then(check),
       overwrite: (value) => fetch(`${url}?unguarded`, { method: 'PUT', body: value }).then(check),

@@ -19,6 +19,16 @@ interface Kept {
   watchTimer?: BatchedTimer
   watch?: Watch | undefined
   maxHoldTimer?: Timer
+  isStopped?: true
+  loss?: LossReason
+  group?: Group
+}
+
+/** The parts of one composite lease. */
+interface Group {
+  readonly id: string
+  readonly owners: Set<string>
+  loss?: LossReason
 }
 
 /** Renews and watches the application's leases, and reports what happens to them. */
@@ -31,6 +41,7 @@ export class Keeper {
   readonly #warnings = new StoreWarnings()
   /** By owner token. */
   readonly #leases = new Map<string, Kept>()
+  readonly #groups = new Map<string, Group>()
   #hadBacklog = false
 
   constructor(store: Store, environment: Environment, report: (report: Report) => void) {
@@ -46,6 +57,7 @@ export class Keeper {
   execute(command: LeaseCommand): void {
     if (command.type === 'keep') this.#keep(command)
     else if (command.type === 'stop') this.#stop(command.owner)
+    else if (command.type === 'join') this.#join(command.owner, command.group)
     else if (command.type === 'set-life') this.#leases.get(command.owner)?.renewer.setLife(command.life)
     else if (command.type === 'set-max-hold') this.#setMaxHold(command.owner, command.until)
     else this.#dispose(command.owner)
@@ -120,14 +132,36 @@ export class Keeper {
     kept.maxHoldTimer = clock.timer(delayMs, () => this.#lose(owner, 'max-hold'), { prompt: true })
   }
 
+  #join(owner: string, id: string): void {
+    const kept = this.#leases.get(owner)
+    if (!kept) return
+    kept.group = this.#groups.get(id) ?? { id, owners: new Set() }
+    this.#groups.set(id, kept.group)
+    kept.group.owners.add(owner)
+    if (kept.group.loss) this.#lose(owner, kept.group.loss)
+    else if (kept.loss) this.#loseGroup(kept.group, kept.loss)
+  }
+
   #lose(owner: string, reason: LossReason): void {
+    const kept = this.#leases.get(owner)
+    if (!kept || kept.isStopped) return
+    kept.loss = reason
     this.#report({ type: 'lost', owner, reason })
     this.#stop(owner)
+    if (kept.group) this.#loseGroup(kept.group, reason)
+  }
+
+  /** The application would end the other parts, but it may be blocked. */
+  #loseGroup(group: Group, reason: LossReason): void {
+    if (group.loss) return
+    group.loss = reason
+    for (const owner of group.owners) this.#lose(owner, reason)
   }
 
   #stop(owner: string): void {
     const kept = this.#leases.get(owner)
     if (!kept) return
+    kept.isStopped = true
     kept.renewer.stop()
     kept.watchTimer?.remove()
     kept.watch?.close()
@@ -136,7 +170,9 @@ export class Keeper {
   }
 
   #dispose(owner: string): void {
-    this.#leases.get(owner)?.renewer.dispose()
+    const { renewer, group } = this.#leases.get(owner) ?? {}
+    renewer?.dispose()
+    if (group?.owners.delete(owner) && group.owners.size === 0) this.#groups.delete(group.id)
     this.#leases.delete(owner)
   }
 }

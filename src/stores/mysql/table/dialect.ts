@@ -249,9 +249,9 @@ export class MysqlTableDialect implements TableDialect {
     return (await this.#rows(sql.list(namespace, prefix))).flatMap(({ holding }) => holding ?? [])
   }
 
-  async revoke(key: Key, force: boolean): Promise<boolean> {
+  async revoke(key: Key, force: boolean, onlyFence?: bigint): Promise<boolean> {
     const [row] = await this.#rows(sql.readCommitted([sql.idOf(key)]))
-    if (!row?.holding) return false
+    if (!row?.holding || row.fence !== (onlyFence ?? row.fence)) return false
     await this.#executor.write(sql.revoke(row, force, this.#newVersion()))
     return true
   }

@@ -183,7 +183,8 @@ export class PostgresTableDialect implements TableDialect {
     return (await this.#tables.run<HoldingRow>(this.#sql.list, [namespace, prefix].map(toHex))).map(toHolding)
   }
 
-  revoke(key: Key, force: boolean): Promise<boolean> {
+  revoke(key: Key, force: boolean, onlyFence?: bigint): Promise<boolean> {
+    if (onlyFence !== undefined) return this.#write(this.#sql.freeGrant, [rowId(key), String(onlyFence)])
     return this.#write(force ? this.#sql.free : this.#sql.revoke, [rowId(key)])
   }
 

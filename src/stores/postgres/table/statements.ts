@@ -164,7 +164,7 @@ export function tableStatements(schema: string) {
   const leases = `${quoteSchema(schema)}.leases`
   const fences = `${quoteSchema(schema)}.lease_fences`
   const isLive = `expires_at > ${NOW}`
-  const revocation = `where id = ${bytes(1)} and ${isLive} and ${BRIEFLY}
+  const revocation = `id = ${bytes(1)} and ${isLive} and ${BRIEFLY}
     returning json_build_array(${XID}, ${DURABLE})::text as result`
   return {
     acquire: acquire(leases, fences, TIMELINE_OFFSET),
@@ -184,10 +184,11 @@ export function tableStatements(schema: string) {
       and id <> all(array(select id from ${leases} where id = any(${ID_LIST}) for update skip locked))`,
     list: `select ${HOLDING} from ${leases}
       where namespace = ${bytes(1)} and substr(name, 1, length(${bytes(2)})) = ${bytes(2)} and ${isLive}`,
-    revoke: `update ${leases} set revoked = true ${revocation}`,
-    free: `delete from ${leases} ${revocation}`,
     countStalledCommits: `select to_json(count(*))::text as result from pg_stat_activity
       where wait_event = 'SyncRep' and usename = session_user and query_start < ${fromNow('-$1::text')}`,
+    revoke: `update ${leases} set revoked = true where ${revocation}`,
+    free: `delete from ${leases} where ${revocation}`,
+    freeGrant: `delete from ${leases} where fence = $2::text::bigint and ${revocation}`,
     prune: `delete from ${leases} where id = any(array(
         select id from ${leases} where expires_at <= ${NOW} limit $1::text::int for update skip locked))
       returning 'true'::text as result`,

@@ -123,6 +123,10 @@ export class ClusterStore implements Store {
     return this.#bucketFor(key).revoke(key, options, call)
   }
 
+  revokeGrant(key: Key, fence: bigint, call: CallOptions): Promise<RevokeOutcome> {
+    return this.#bucketFor(key).revokeGrant(key, fence, call)
+  }
+
   async inspect(key: Key, call: CallOptions): Promise<Holding | null> {
     const holding = await this.#bucketFor(key).inspect(key, call)
     // A process that only inspects a key may exit next.

@@ -1,13 +1,17 @@
 /** The scripts that need no owner token. Both reply `n` if the key is not held. */
 import { WAIT_QUEUE } from './wait-queue.js'
 
-/** Parameters: force (0 or 1). Channel: for revocations. Replies: `d` deleted, `r` renewals are now refused. */
+/**
+ * Parameters: force (0 or 1), or `=` and the token of the only lease to delete. Channel: for revocations.
+ * Replies: `d` deleted, `r` renewals are now refused.
+ */
 export const REVOKE = `
 ${WAIT_QUEUE}
 local function handle(i)
-  local key, force = KEYS[i], parameters[i] == '1'
+  local key, force = KEYS[i], parameters[i] ~= '0'
   local owner, fence, state, since, label = read_lease(key, 'f')
   if not owner then return 'n' end
+  if #parameters[i] > 1 and parameters[i] ~= '=' .. fence then return 'n' end
   if force then run('f', 'DEL', key)
   elseif state == 'h' then
     run('f', 'SET', key, table.concat({ 'hf1', owner, fence, 'r', since, label }, ' '), 'KEEPTTL')

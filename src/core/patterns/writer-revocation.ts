@@ -1,0 +1,50 @@
+/** A forced revocation of a writer's key leaves the lock taken unless it also frees the writer's slots. */
+import type { Holding, RevokeOutcome } from '../../store.js'
+import { errorMessage } from '../../util/error-message.js'
+import type { PatternHost } from './host.js'
+import { parseSlotKey, slotKeys, WRITER_SLOT } from './shared-keys.js'
+
+export interface Revoker {
+  freeKey(): Promise<RevokeOutcome>
+  /** Absent if the store cannot free one grant without the risk of freeing the next. */
+  readonly freeGrant: ((slot: Holding) => Promise<RevokeOutcome>) | undefined
+}
+
+/**
+ * Frees the key, and then the slots that writers held before that. None of those writers can still have the key. Each
+ * slot is freed by its fencing token, because it may have passed to a reader or a later writer meanwhile.
+ */
+export async function revokeByForce(host: PatternHost, key: string, revoker: Revoker): Promise<RevokeOutcome> {
+  const found = await inspectSlots(host, key).catch((error: unknown) => ({ error }))
+  const outcome = await revoker.freeKey()
+  const warn = (reason: string) =>
+    host.settings.warn(
+      'HOLDFAST_WRITER_SLOTS',
+      `The forced revocation of ${JSON.stringify(key)} may have left slots of a writer, because ${reason}. ` +
+        'A read-write lock on this key stays taken until they are released or expire; "holdfast show" reports them.',
+      key,
+    )
+  if ('error' in found) {
+    warn(`it could not look for any: ${errorMessage(found.error)}`)
+    return outcome
+  }
+  // A lease without a token is known only by its connection, whose name need not be the label of that lease.
+  const unknown = found.filter(({ fence }) => fence === 0n)
+  const slots = found.filter(({ fence, label }) => fence !== 0n && label === WRITER_SLOT)
+  const { freeGrant } = revoker
+  const outcomes = freeGrant ? await Promise.all(slots.map(freeGrant)) : []
+  const remains = async ({ key, label }: Holding) => (await host.inspect(key))?.label === label
+  if ((await Promise.all(unknown.map((slot) => remains(slot).catch(() => true)))).includes(true))
+    warn('the store cannot tell them from those of readers')
+  else if (outcomes.length < slots.length) warn(`${host.storeName} has no revokeGrant()`)
+  else if (outcomes.some(({ kind }) => kind === 'asked')) warn('its process did not respond, or runs an older release')
+  return outcomes.some(({ kind }) => kind === 'freed') ? { ...outcome, kind: 'freed' } : outcome
+}
+
+async function inspectSlots(host: PatternHost, key: string): Promise<Holding[]> {
+  if (parseSlotKey(key) !== null) return []
+  const [first, ...others] = slotKeys(key)
+  // One goes first, so that a store that fails is not sent 64 requests.
+  const slots = [await host.inspect(first as string), ...(await Promise.all(others.map((slot) => host.inspect(slot))))]
+  return slots.filter((slot) => slot !== null)
+}

@@ -1,0 +1,40 @@
+import { CAS_STORES } from '../../support/servers/cas.js'
+import { etcdCluster } from '../../support/servers/etcd.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+import { redisServer } from '../../support/servers/redis.js'
+import { zookeeperServer } from '../../support/servers/zookeeper.js'
+
+const TRUST = 'trust-restart=yes'
+const redisUrl = (port: number) => `redis://127.0.0.1:${port}?${TRUST}`
+const mysqlUrl = (port: number) => `mysql://root@127.0.0.1:${port}/test`
+
+/** Starts servers, and returns them with the URLs of the stores that they can provide. */
+export const SERVERS = {
+  async redis() {
+    const servers = await Promise.all([1, 2, 3].map(() => redisServer()))
+    return {
+      servers,
+      stores: { redis: [redisUrl(servers[0].port)], quorum: servers.map(({ port }) => redisUrl(port)) },
+    }
+  },
+  async postgres() {
+    const server = await postgresServer()
+    const stores = { postgres: [`${server.url()}?${TRUST}`], 'postgres table': [`${server.url()}?locks=table`] }
+    return { servers: [server], stores }
+  },
+  async mysql() {
+    const server = await mariadbServer()
+    const url = mysqlUrl(server.port)
+    return { servers: [server], stores: { mysql: [`${url}?${TRUST}`], 'mysql table': [`${url}?locks=table`] } }
+  },
+  async etcd() {
+    const server = await etcdCluster()
+    return { servers: [server], stores: { etcd: [`etcd://127.0.0.1:${server.port}`] } }
+  },
+  async zookeeper() {
+    const server = await zookeeperServer()
+    return { servers: [server], stores: { zookeeper: [`zookeeper://127.0.0.1:${server.port}`] } }
+  },
+  ...CAS_STORES,
+}
