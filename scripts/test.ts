@@ -42,6 +42,7 @@ const SLOW = [
   /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
   /^integration\/mysql\/semi-synchronous\./,
   /^integration\/torture\/partitions-all\./,
+  /^integration\/all-stores\/read-write\./,
   /^simulation\/every-order\./,
 ]
 const isSlow = (file: string) => SLOW.some((pattern) => pattern.test(file))

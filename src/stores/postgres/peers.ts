@@ -1,4 +1,5 @@
 import type { Clock, Timer } from '../../runtime/environment.js'
+import type { Operation } from '../sql-session/operations.js'
 import type { Session } from '../sql-session/session.js'
 import { ASYNC_COMMIT } from './queries.js'
 
@@ -106,9 +107,16 @@ function parseFields(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-const notify = (session: Session, pid: number, message: RequestMessage | ReplyMessage): Promise<string> =>
-  session.run({
+/** One statement sends all pending messages, because the 64 slots of a writer would otherwise take 64 round trips. */
+const notifyAll: Operation<readonly [pid: number, payload: string], void> = async (session, messages) => {
+  await session.run({
     name: 'holdfast notify',
-    text: `select pg_notify('holdfast_' || $1, $2), ${ASYNC_COMMIT}`,
-    values: [String(pid), JSON.stringify(message)],
+    text: `select count(pg_notify('holdfast_' || (m ->> 0), m ->> 1))::text, ${ASYNC_COMMIT}
+      from json_array_elements($1::text::json) m`,
+    values: [JSON.stringify(messages)],
   })
+  return messages.map(() => undefined)
+}
+
+const notify = (session: Session, pid: number, message: RequestMessage | ReplyMessage): Promise<void> =>
+  session.submit(notifyAll, [pid, JSON.stringify(message)])

@@ -15,7 +15,7 @@ const cli = cliFixture()
 
 test('writers and groups of permits stop renewing, and the other keys of acquireAll() do not', async () => {
   const path = join(cli.directory, 'parts.db')
-  const options = { heartbeat: 'thread', ttlMs: 120_000, renewEveryMs: 300, onWarning() {} }
+  const options = { heartbeat: 'thread', ttlMs: 30_000, renewEveryMs: 300, onWarning() {} }
   await using leases = await connect(`sqlite:${path}`, options)
   const writer = await leases.readWrite('written').write.acquire()
   const permits = await leases.semaphore('pool', { limit: 2 }).acquireMany(2)
@@ -25,7 +25,7 @@ test('writers and groups of permits stop renewing, and the other keys of acquire
   const renewals = (pattern: string) =>
     withRaw(path, (database) =>
       database
-        .prepare('SELECT count(*) AS parts, sum(renewals) AS total FROM leases WHERE CAST(name AS TEXT) LIKE ?')
+        .prepare('SELECT count(*) AS parts, sum(renewals) AS total FROM holdfast_leases WHERE CAST(name AS TEXT) LIKE ?')
         .get(pattern),
     )
   await until('the writer waits for the reader', async () => Number(renewals('awaited#%').parts) === 64)
