@@ -31,8 +31,7 @@ export const CHILD_VARIABLES: readonly Variable[] = [
   },
   {
     name: 'HOLDFAST_READ_FENCE',
-    meaning:
-      "with `--read --fenced`, a token between those of earlier and later writers, for a guard's `advance()`; otherwise 0",
+    meaning: "with `--read --fenced`, a token for a guard's `advance()` that shuts out earlier writers; otherwise 0",
   },
   {
     name: 'HOLDFAST_STORE',

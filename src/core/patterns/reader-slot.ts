@@ -17,7 +17,7 @@ const FULL: Refusal = { isBusy: true, toError: () => undefined }
 /** One slot of a read-write lock, from the search for it until its last reader has left. */
 export class ReaderSlot {
   readonly found: Promise<AcquireResult>
-  /** The token of a lease on the key that overlapped this slot. No writer can have begun since. `0n` if there is none. */
+  /** The token of a lease on the key that overlapped this slot. No writer can have begun since. Otherwise `0n`. */
   readFence = 0n
   readonly #host: PatternHost
   readonly #key: string

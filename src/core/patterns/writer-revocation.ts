@@ -4,6 +4,9 @@ import { errorMessage } from '../../util/error-message.js'
 import type { PatternHost } from './host.js'
 import { parseSlotKey, slotKeys, WRITER_SLOT } from './shared-keys.js'
 
+/** Some stores revoke one key after another, so that the last of 64 calls would time out. */
+const BATCH = 8
+
 export interface Revoker {
   freeKey(): Promise<RevokeOutcome>
   /** Absent if the store cannot free one grant without the risk of freeing the next. */
@@ -32,7 +35,9 @@ export async function revokeByForce(host: PatternHost, key: string, revoker: Rev
   const unknown = found.filter(({ fence }) => fence === 0n)
   const slots = found.filter(({ fence, label }) => fence !== 0n && label === WRITER_SLOT)
   const { freeGrant } = revoker
-  const outcomes = freeGrant ? await Promise.all(slots.map(freeGrant)) : []
+  const outcomes: RevokeOutcome[] = []
+  while (freeGrant && outcomes.length < slots.length)
+    outcomes.push(...(await Promise.all(slots.slice(outcomes.length, outcomes.length + BATCH).map(freeGrant))))
   const remains = async ({ key, label }: Holding) => (await host.inspect(key))?.label === label
   if ((await Promise.all(unknown.map((slot) => remains(slot).catch(() => true)))).includes(true))
     warn('the store cannot tell them from those of readers')

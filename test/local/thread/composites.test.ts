@@ -25,7 +25,7 @@ test('writers and groups of permits stop renewing, and the other keys of acquire
   const renewals = (pattern: string) =>
     withRaw(path, (database) =>
       database
-        .prepare('SELECT count(*) AS parts, sum(renewals) AS total FROM holdfast_leases WHERE CAST(name AS TEXT) LIKE ?')
+        .prepare('SELECT count(*) AS parts, sum(renewals) AS total FROM holdfast_leases WHERE name LIKE ?')
         .get(pattern),
     )
   await until('the writer waits for the reader', async () => Number(renewals('awaited#%').parts) === 64)
