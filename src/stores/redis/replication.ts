@@ -16,13 +16,15 @@ interface ReplicatedReplyHandler {
 /** The timeout of WAIT, as a fraction of the stall threshold. */
 const WAIT_TIMEOUT_RATIO = 0.5
 
-/** Pipelines a command with WAIT and calls the handler when both replies have arrived. */
+/** Sends a command, and calls the handler when its reply and that of a later WAIT have arrived. */
 export class ReplicatedCommand implements ReplyHandler {
   readonly #connection: Connection
   readonly #replicas: number
   readonly #handler: ReplicatedReplyHandler
   #reply: unknown
-  #failed = false
+  #replicationError: StoreError | null = null
+  /** Never reaches 0 if the command fails. */
+  #missingReplies = 2
 
   constructor(connection: Connection, replicas: number, handler: ReplicatedReplyHandler) {
     this.#connection = connection
@@ -31,41 +33,81 @@ export class ReplicatedCommand implements ReplyHandler {
   }
 
   send(command: readonly string[], stallMs: number): void {
-    const waitMs = Math.max(1, Math.floor(stallMs * WAIT_TIMEOUT_RATIO))
-    this.#connection.send(command, stallMs, this)
-    // If the command has already failed, WAIT fails too; `#failed` prevents a second callback.
-    this.#connection.send(['WAIT', String(this.#replicas), String(waitMs)], stallMs, {
-      onReply: (count) => this.#onWaitReply(Number(count), waitMs),
-      onError: (error) => this.#onWaitError(error),
-    })
+    const connection = this.#connection
+    const waits = waitsByConnection.get(connection) ?? new Waits(connection, this.#replicas)
+    waitsByConnection.set(connection, waits)
+    connection.send(command, stallMs, this)
+    waits.add(this, stallMs)
   }
 
   onReply(reply: unknown): void {
     this.#reply = reply
+    this.#countReply()
   }
 
   onError(error: unknown): void {
-    this.#failed = true
     this.#handler.onError(error)
   }
 
-  #onWaitReply(count: number, waitMs: number): void {
-    if (this.#failed) return
-    const replicationError =
-      count >= this.#replicas
-        ? null
-        : new StoreError(
-            `${this.#connection.location}: only ${count} of ${this.#replicas} replicas ` +
-              `(${optionName('waitReplicas')}) ` +
-              `acknowledged the write within ${formatMs(waitMs)}. Check that the replicas are connected and in sync`,
-            'unknown',
-          )
-    this.#handler.onReply(this.#reply, replicationError)
+  onWaitEnded(error: StoreError | null): void {
+    this.#replicationError = error
+    this.#countReply()
   }
 
-  #onWaitError(error: unknown): void {
-    if (this.#failed) return
-    const message = `${errorMessage(error)} (while running WAIT for ${optionName('waitReplicas')})`
-    this.#handler.onReply(this.#reply, new StoreError(message, 'unknown', { cause: error }))
+  #countReply(): void {
+    if (--this.#missingReplies === 0) this.#handler.onReply(this.#reply, this.#replicationError)
+  }
+}
+
+const waitsByConnection = new WeakMap<Connection, Waits>()
+
+/**
+ * Keeps at most one WAIT pending on a connection. WAIT blocks the connection for a round trip to the replicas and
+ * covers all of its earlier writes, so the commands that are sent meanwhile share the next one.
+ */
+class Waits {
+  readonly #connection: Connection
+  readonly #replicas: number
+  #isPending = false
+  readonly #next: ReplicatedCommand[] = []
+  #nextStallMs = Number.POSITIVE_INFINITY
+
+  constructor(connection: Connection, replicas: number) {
+    this.#connection = connection
+    this.#replicas = replicas
+  }
+
+  add(command: ReplicatedCommand, stallMs: number): void {
+    this.#next.push(command)
+    this.#nextStallMs = Math.min(this.#nextStallMs, stallMs)
+    if (!this.#isPending) this.#sendNext()
+  }
+
+  #sendNext(): void {
+    const commands = this.#next.splice(0)
+    const stallMs = this.#nextStallMs
+    this.#nextStallMs = Number.POSITIVE_INFINITY
+    this.#isPending = commands.length > 0
+    if (!this.#isPending) return
+    const waitMs = Math.max(1, Math.floor(stallMs * WAIT_TIMEOUT_RATIO))
+    const end = (error: StoreError | null) => {
+      this.#sendNext()
+      for (const command of commands) command.onWaitEnded(error)
+    }
+    this.#connection.send(['WAIT', String(this.#replicas), String(waitMs)], stallMs, {
+      onReply: (count) => end(Number(count) >= this.#replicas ? null : this.#tooFewError(Number(count), waitMs)),
+      onError(cause) {
+        const message = `${errorMessage(cause)} (while running WAIT for ${optionName('waitReplicas')})`
+        end(new StoreError(message, 'unknown', { cause }))
+      },
+    })
+  }
+
+  #tooFewError(count: number, waitMs: number): StoreError {
+    return new StoreError(
+      `${this.#connection.location}: only ${count} of ${this.#replicas} replicas (${optionName('waitReplicas')}) ` +
+        `acknowledged the write within ${formatMs(waitMs)}. Check that the replicas are connected and in sync`,
+      'unknown',
+    )
   }
 }

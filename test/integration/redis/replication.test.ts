@@ -1,7 +1,9 @@
 /** `waitReplicas` on a healthy master whose replica is slow. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { tcpProxy } from '../../../src/faults/index.js'
+import type { Leases } from '../../../src/index.js'
 import { observedStore } from '../../../src/stores/observed.js'
 import { ownerAt, type RedisFixtureOptions, redisFixture } from '../../support/redis/fixture.js'
 import { redisServer } from '../../support/servers/redis.js'
@@ -46,4 +48,41 @@ test('a grant that the replica confirms only on the retry has one holder', async
   assert.equal(second?.fence, undefined, 'a second client acquired the key')
   assert.equal(await ownerAt(master, 'job'), lease.owner)
   assert.ok(lease.held)
+})
+
+/** Starts a call every 10 ms, each in a tick of its own, and returns the errors. */
+async function runSteadily(leases: Leases, calls: number, waitMs = 0): Promise<string[]> {
+  const results: Promise<string[]>[] = []
+  for (let i = 0; i < calls; i++) {
+    const work = leases.run(`key ${i}`, { waitMs }, () => [])
+    results.push(work.catch((error) => [error.message]))
+    await sleep(10)
+  }
+  return (await Promise.all(results)).flat()
+}
+
+for (const distant of ['master', 'replica'] as const)
+  test(`steady work gets done if the ${distant} is 60 ms away`, async (t) => {
+    const { link, open } = await replicatedMaster(t)
+    const { leases, proxy } = await open({ ttlMs: 12_000 })
+    await using leader = await leases.acquire('leader')
+    ;(distant === 'master' ? proxy : link).delay(30)
+    assert.deepEqual(await runSteadily(leases, 300), [])
+    await leader.renew()
+  })
+
+test('work resumes after a stall of the replica, and no key stays locked', async (t) => {
+  const { master, link, open } = await replicatedMaster(t)
+  const { leases, events } = await open({ ttlMs: 12_000 })
+  await using leader = await leases.acquire('leader')
+  link.hang()
+  const errors = runSteadily(leases, 200, 20_000)
+  await until('an attempt fails', async () =>
+    events.some((event) => event.type === 'attempt' && event.outcome === 'unavailable'),
+  )
+  link.heal()
+  assert.deepEqual(await errors, [])
+  await leader.renew()
+  const isClean = async () => `${await master.send('KEYS', 'holdfast:lease:*')}` === 'holdfast:lease:default:leader'
+  await until('late grants are released', isClean, 6_000)
 })
