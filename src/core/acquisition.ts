@@ -60,6 +60,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
   /** Whether the current owner token is in the store's wait queue. */
   #queued = false
   #attempt: Attempt | undefined
+  #lease: ActiveLease | undefined
   #attempts = 0
   #attemptedAt: number
   #retries: RetryScheduler | undefined
@@ -176,11 +177,19 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     if ('kind' in status) return this.#afterPause(status, owner)
     this.#end()
     this.#trace?.end(this.#attempts)
-    this.#resolve(new ActiveLease(this, owner, status))
+    this.#lease = new ActiveLease(this, owner, status)
+    this.#resolve(this.#lease)
   }
 
   onLateGrant(owner: Owner): void {
     this.#retire(owner)
+  }
+
+  /** The token is the current one, because all earlier ones are retired. */
+  onLateRelease(error: unknown): void {
+    if (this.#lease) this.#lease.end('missing')
+    else if (this.#attempt && !this.#isDone) this.#attempt.fail(error)
+    else this.#retire(this.#owner as Owner)
   }
 
   onOverload(): void {

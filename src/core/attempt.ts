@@ -15,6 +15,8 @@ export class Owner implements ClaimRef {
   retired = false
   /** The store may have a lease or queue entry for this token, so it must be released when it is discarded. */
   needsRelease = false
+  /** The token of the accepted grant. A property named `fence` would make stores take a waiter for a holder. */
+  grantedFence: bigint | undefined
   constructor(key: Key, owner: string) {
     this.key = key
     this.owner = owner
@@ -48,6 +50,8 @@ export interface AttemptListener {
   onAttemptEnded(result: AttemptResult): void
   /** Called if a grant or queue entry arrives after the owner token was retired. Must release it. */
   onLateGrant(owner: Owner): void
+  /** Called if the store reports a release of the token in a request that no longer decides the result. */
+  onLateRelease(error: unknown): void
   /** Called if the request cannot be sent because renewals use all of the store's capacity. */
   onOverload(): void
 }
@@ -69,8 +73,6 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
   #isRetry = false
   /** The first request's timeout. It is reported for the retry too, which may have had only what was left. */
   #timeoutError: unknown
-  /** The token of the grant that ended the attempt, if the store issues tokens. */
-  #fence: bigint | undefined
   #isDone = false
   #pending = 0
   #abortTimer: Timer | undefined
@@ -101,6 +103,12 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
     this.#context?.abort()
   }
 
+  /** Ends the attempt as failed, whatever its requests return. */
+  fail(error: unknown): void {
+    this.#owner.needsRelease = true
+    this.#finish({ kind: 'unavailable', error, needsRelease: true })
+  }
+
   send(call: Call): Promise<AcquireOutcome> {
     if (!this.#context) {
       this.#context = new CallContext(0, call.timeoutMs)
@@ -117,11 +125,11 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
     this.#onSettled()
     const isGranted = outcome.kind === 'granted'
     if (!this.#isDone && (isGranted || call === this.#call)) {
-      if (isGranted && outcome.fence > 0n) this.#fence = outcome.fence
+      if (isGranted && outcome.fence > 0n) this.#owner.grantedFence = outcome.fence
       return this.#finish({ kind: 'response', sentAt: call.sentAt, outcome })
     }
     // Both requests got the same grant. A second release could overtake the lease's own, which would report a loss.
-    if (isGranted && outcome.fence === this.#fence) return
+    if (isGranted && outcome.fence === this.#owner.grantedFence) return
     if (!isGranted && !(outcome.kind === 'held' && outcome.queued)) return
     // This late response reports a lease or queue entry, which must be released when the token is retired.
     this.#owner.needsRelease = true
@@ -130,8 +138,12 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
 
   onError(error: unknown, call: Call): void {
     if (call.state === 'settled') this.#onSettled()
-    if (this.#isDone || call !== this.#call) return
     const effect = call.state === 'dropped' ? 'none' : effectOf(error)
+    if (this.#isDone || call !== this.#call) {
+      // That release can remove what any other request with this token was granted (invariant I4).
+      if (effect === 'released' && !this.#owner.retired) this.#listener.onLateRelease(error)
+      return
+    }
     if (effect === 'none') return this.#finish({ kind: 'unavailable', error, needsRelease: this.#isRetry })
     this.#owner.needsRelease = true
     const now = this.#dispatcher.clock.now()
@@ -140,8 +152,7 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
     if (call.state === 'unanswered') this.#timeoutError ??= error
     const cause = call.state === 'unanswered' ? this.#timeoutError : error
     // The store's own release may have been lost like the request, so the caller must release the token again.
-    if (effect === 'released' || this.#isRetry || this.#budgetMs <= 0)
-      return this.#finish({ kind: 'unavailable', error: cause, needsRelease: true })
+    if (effect === 'released' || this.#isRetry || this.#budgetMs <= 0) return this.fail(cause)
     this.#isRetry = true
     this.submit(this.#dispatcher.others, call.timeoutMs, now)
   }

@@ -56,7 +56,12 @@ async function runAttempt(replies: readonly Reply[], cancelAt = Number.NaN, budg
         resolve({ kind: 'unavailable', error: 'cancelled', needsRelease: owner.needsRelease })
       }
       if (!Number.isNaN(cancelAt)) env.clock.timer(cancelAt, cancel)
-      const listener = { onAttemptSent: () => budgetMs, onAttemptEnded: resolve, onLateGrant: () => lateGrants++ }
+      const listener = {
+        onAttemptSent: () => budgetMs,
+        onAttemptEnded: resolve,
+        onLateGrant: () => lateGrants++,
+        onLateRelease() {},
+      }
       const attempt = new Attempt(dispatcher, claim, owner, listener)
       attempt.submit(dispatcher.acquisitions, CALL_MS, 0)
     }),
