@@ -85,7 +85,7 @@ class Attempt {
     const { leasePool, fences, clock } = this.#claims
     const etcdLease = await this.#ensureEtcdLease()
     this.throwIfReleased()
-    const { queueEntry } = this.#state
+    const { queueEntry, revision: knownRevision } = this.#state
     // Capture the key now: a concurrent request for the same claim may rename the entry.
     const ownKey = queueEntry && this.#state.entry ? this.#state.entry.key : this.#keys.entryKey(this.#state.name.text)
     const fence = fences.plan(this.#keys, this.#claim.fenceFloor)
@@ -105,6 +105,9 @@ class Attempt {
     const { ms, etcdLease: alive } = outcome ? await refreshed : { ms: 0, etcdLease }
     this.throwIfReleased()
     if (!outcome || ms <= 0) return this.#reset(etcdLease)
+    // Another request of this claim may have been granted since this refusal, which must not undo that (invariant I22).
+    const isOvertaken = this.#state.revision !== knownRevision && this.#state.revision > outcome.revision
+    if (isOvertaken && !outcome.succeeded) return null
     this.#state.etcdLease = alive
     this.#state.revision = outcome.revision
     if (outcome.succeeded) {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Client } from '../../../src/stores/etcd/client/client.js'
+import { deferred } from '../../../src/util/async.js'
 import { plainClaim } from '../../support/claims.js'
 import { etcdFixture } from '../../support/etcd/fixture.js'
 import { grpcProxy } from '../../support/etcd/proxy.js'
@@ -52,4 +53,34 @@ test('reused etcd leases make a lease take two round trips, once() five, and eig
     assert.equal(await turnsOf(() => leases.once('plain', { slot, history: false }, () => {})), 5)
     assert.equal(await turnsOf(() => leases.once('recorded', { slot }, () => {})), 8)
   }
+})
+
+// An etcd lease of more than a minute is revoked instead of pooled.
+test('a refusal that arrives after the grant of its retry leaves the lease alone', async (t) => {
+  const store = fixture.store(t)
+  const call = { signal: new AbortController().signal }
+  const claimOf = (owner: string) => plainClaim(owner, { key: { namespace: 'overtaken', name: 'k' }, ttlMs: 90_000 })
+  await store.acquire(claimOf('earlier'), call)
+  const [refused, granted] = [deferred(), deferred()]
+  const { send } = Client.prototype
+  const delaying = t.mock.method(
+    Client.prototype,
+    'send',
+    async function (this: Client, ...args: Parameters<Client['send']>) {
+      const response = await send.apply(this, args)
+      if (args[0] !== 'KV/Txn') return response
+      delaying.mock.restore()
+      refused.resolve()
+      return granted.promise.then(() => response)
+    },
+  )
+  const background = t.mock.method(Client.prototype, 'sendInBackground')
+  const first = store.acquire(claimOf('retried'), call)
+  await refused.promise
+  await store.release(claimOf('earlier'), call)
+  assert.equal((await store.acquire(claimOf('retried'), call)).kind, 'granted')
+  granted.resolve()
+  await first
+  await Promise.allSettled(background.mock.calls.map(({ result }) => result))
+  assert.equal((await fixture.store(t).acquire(claimOf('rival'), call)).kind, 'held')
 })
