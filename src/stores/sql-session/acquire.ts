@@ -148,6 +148,9 @@ export class Acquirer {
     if (held.error instanceof FenceTableLockedError) throw held.error
     if (this.#heldLocks.at(lock) !== held) return this.#acquire(claim, signal)
     if (held.isRevoked || held.releasing || fence === null) return { kind: 'held', queued: false }
+    // A cancelled request leaves its queue entry behind. On MySQL, that entry's expiry would give up the lock.
+    const entry = this.#queue.findEntry(claim)
+    if (entry) this.#queue.markAcquired(entry, held.session)
     if (await this.#locks.confirm(held, claim.ttlMs, signal)) return { kind: 'granted', fence, ttlMs: claim.ttlMs }
     // The session has lost the lock, so the key may be free.
     return this.#acquire(claim, signal)

@@ -7,6 +7,8 @@ import { createConnection } from 'mysql2/promise'
 import { createLeases } from '../../../src/index.js'
 import { lockOf } from '../../../src/stores/mysql/keys.js'
 import { mysqlStore } from '../../../src/stores/mysql.js'
+import { deferred } from '../../../src/util/async.js'
+import { plainClaim } from '../../support/claims.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
 import { assertFencesIncrease, assertFifoAcrossProcesses, cancelWaits } from '../../support/sql-session/contention.js'
 import { SessionWorker } from '../../support/sql-session/workers.js'
@@ -26,6 +28,30 @@ describe('waiting on MySQL', () => {
       'the lock is free and has no waiters',
       async () => (await fixture.holderOf('k')) === null && (await fixture.waiting()) === 0,
     )
+  })
+
+  test('a lease that a retry obtains outlasts the queue entry of its cancelled first request', async (t) => {
+    const proxy = await fixture.proxy(t)
+    const store = fixture.store(t, {}, { port: proxy.port })
+    const call = { signal: new AbortController().signal }
+    const claim = plainClaim('retried', { key: { namespace: 'default', name: 'retried' }, ttlMs: 4_000, queue: true })
+    const earlier = await fixture.leases(t).acquire('retried')
+    assert.equal((await store.acquire(claim, call)).kind, 'held')
+    const turn = deferred()
+    await store.watch?.(claim, turn.resolve, call)
+    await until('the waiter is blocked', async () => (await fixture.waiting()) === 1)
+    await earlier.release()
+    await turn.promise
+    proxy.hang()
+    await assert.rejects(store.acquire(claim, { signal: AbortSignal.timeout(50) }), { effect: 'unknown' })
+    proxy.heal()
+    await store.inspect(claim.key, call)
+    const outcome = await store.acquire(claim, call)
+    assert.ok(outcome.kind === 'granted')
+    const held = { ...claim, fence: outcome.fence, ttlMs: 30_000 }
+    assert.equal((await store.renew(held, call)).kind, 'renewed')
+    await sleep(claim.ttlMs + 500)
+    assert.notEqual(await fixture.holderOf('retried'), null)
   })
 
   test('if the first waiter is cancelled during its grant, the second still gets an exclusive lock', async (t) => {
