@@ -8,7 +8,6 @@ import { MismatchCheck } from './redis/mismatch.js'
 import { type RedisOptions, validateOptions } from './redis/options.js'
 import { RedisStore } from './redis/store.js'
 import { Subscriber } from './redis/subscriber.js'
-import { rosterKeepers } from './shared/roster.js'
 
 export type { RedisClientLike } from './redis/drivers/driver.js'
 export { type RedisOptions, redisTraits } from './redis/options.js'
@@ -42,7 +41,5 @@ export function redisStore(client: RedisClientLike, options: RedisOptions = {}):
   const keys = new KeySpace(settings.prefix, settings.hashTag ? SINGLE_TAG : undefined)
   const mismatch = new MismatchCheck(source.location, settings)
   const connections = new ConnectionManager(source, settings, keys.counter, mismatch)
-  const store = new RedisStore(source, settings, keys, connections, new Subscriber(source, settings), mismatch)
-  rosterKeepers.set(store, mismatch)
-  return store
+  return new RedisStore(source, settings, keys, connections, new Subscriber(source, settings), mismatch)
 }

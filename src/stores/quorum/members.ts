@@ -54,7 +54,7 @@ export class Members {
     this.arbiterTimers = new ReplyTimers(environment.clock)
     this.timers = new ReplyTimers(environment.clock)
     this.#ranked = this.all
-    this.mismatch = new MismatchCheck(stores)
+    this.mismatch = new MismatchCheck(stores.length)
   }
 
   /** Returns the members in a bit set. */
@@ -155,7 +155,7 @@ export class Members {
     const member = this.all[index] as Member
     const { clock } = this.#environment
     if (member.id !== previous?.id) this.#rank()
-    this.mismatch.run()
+    this.mismatch.onProbed(member.server as ServerInfo)
     this.#aheadMs = compareClocks(this.all, clock.wall() - clock.now())
     // A slow probe, such as one that opens the connection, could hide a skewed clock. Measure once more.
     const isSlow = (server: ServerInfo | null) => server !== null && server.errorMs > MAX_SKEW_MS / 2

@@ -1,17 +1,25 @@
 /** Detects other clients whose quorum shares some, but not all, of its members with this one. */
-import type { Finding, Store } from '../../store.js'
+import type { Finding, Probe } from '../../store.js'
 import { StoreWarnings } from '../../util/warnings.js'
-import { type Roster, type RosterKeeper, rosterKeepers, type Sighting } from '../shared/roster.js'
+import { type Roster, type RosterKeeper, rosterKeeperOf, type Sighting } from '../shared/roster.js'
 
 export class MismatchCheck {
   readonly warnings = new StoreWarnings()
   readonly #size: number
-  readonly #keepers: readonly RosterKeeper[]
+  readonly #keepers: RosterKeeper[] = []
 
-  constructor(members: readonly Store[]) {
-    this.#size = members.length
-    this.#keepers = members.flatMap((member) => rosterKeepers.get(member) ?? [])
-    for (const keeper of this.#keepers) keeper.ownRoster = () => this.#roster()
+  constructor(size: number) {
+    this.#size = size
+  }
+
+  /** Must be called before the member votes, because the member stores the roster with its first acquire request. */
+  onProbed(probe: Probe): void {
+    const keeper = rosterKeeperOf(probe)
+    if (keeper && !this.#keepers.includes(keeper)) {
+      this.#keepers.push(keeper)
+      keeper.ownRoster = () => this.#roster()
+    }
+    this.run()
   }
 
   /** Compares what the latest probes have found, and warns about a difference. */

@@ -24,6 +24,7 @@ import type {
 } from '../../store.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
+import { withRosterKeeper } from '../shared/roster.js'
 import { Batcher } from './batcher.js'
 import { BACKGROUND_CALL, type Connection, DEFAULT_STALL_MS } from './connection.js'
 import { type ConnectionProvider, RetryCounts } from './connection-manager.js'
@@ -178,7 +179,7 @@ export class RedisStore implements Store {
   probe(call: CallOptions): Promise<Probe> {
     return this.#withConnection(call, async (connection, signal) => {
       const server = await unlessAborted(connection.inspect(), signal)
-      return {
+      const probe: Probe = {
         id: server.runId === null ? this.location : `redis ${server.runId}`,
         ...(server.runId === null && { anonymous: true }),
         incarnation: server.runId ?? 'unknown',
@@ -188,6 +189,7 @@ export class RedisStore implements Store {
         traits: { ...this.traits, fencing: server.durable && !this.#client.findings ? 'durable' : 'volatile' },
         findings: [...server.findings, ...this.#mismatch.findings, ...(this.#client.findings?.() ?? [])],
       }
+      return withRosterKeeper(probe, this.#mismatch)
     })
   }
 

@@ -2,7 +2,7 @@
  * Lets a quorum leave its list of members on them, and read the lists of other clients. This is not part of `Store`:
  * only Redis members take part.
  */
-import type { Store } from '../../store.js'
+import type { Probe } from '../../store.js'
 
 /** A server process that was running from `startedAt` until `seenAt`, in ms on its own clock. */
 export interface Sighting {
@@ -27,4 +27,12 @@ export interface RosterKeeper {
   ownRoster: (() => Roster) | undefined
 }
 
-export const rosterKeepers = new WeakMap<Store, RosterKeeper>()
+/** Registered, so that the ES module and CommonJS builds agree on it. */
+const KEEPER = Symbol.for('holdfast.rosterKeeper')
+
+/** Adds the keeper to a probe's result, which passes through any wrapper of the store, even as a copy. */
+export const withRosterKeeper = (probe: Probe, keeper: RosterKeeper): Probe =>
+  Object.assign(probe, { [KEEPER]: () => keeper })
+
+export const rosterKeeperOf = (probe: Probe & { [KEEPER]?: () => RosterKeeper }): RosterKeeper | undefined =>
+  probe[KEEPER]?.()

@@ -3,7 +3,9 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { after, describe, type TestContext, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
+import { faultyStore } from '../../../src/faults/index.js'
 import type { Store } from '../../../src/store.js'
+import { observedStore } from '../../../src/stores/observed.js'
 import { quorumStore } from '../../../src/stores/quorum.js'
 import { type RedisOptions, redisStore } from '../../../src/stores/redis.js'
 import { freePort } from '../../../src/torture/servers/ports.js'
@@ -30,9 +32,17 @@ async function open(t: TestContext, { port, ...also }: Access, options: RedisOpt
 }
 const at = ({ port }: RedisServer): Access => ({ port })
 
-async function openQuorum(t: TestContext, prefix: string, members: readonly Access[]): Promise<Store> {
+async function openQuorum(
+  t: TestContext,
+  prefix: string,
+  members: readonly Access[],
+  wrap = (store: Store) => store,
+): Promise<Store> {
   const stores = await Promise.all(members.map((member) => open(t, member, { prefix })))
-  const store = quorumStore(stores, { memberTimeoutMs: 10_000 })
+  const store = quorumStore(
+    stores.map((each) => wrap(each)),
+    { memberTimeoutMs: 10_000 },
+  )
   t.after(() => store.close())
   // The quorum itself does not wait for a slow minority.
   await Promise.allSettled(stores.map((member) => member.probe(call())))
@@ -183,11 +193,11 @@ test('a Cluster compares maxTtlMs', async (t) => {
 
 describe('a quorum', () => {
   /** Servers are known to be distinct once they have run at the same time, and uptime has a resolution of 1 s. */
-  async function use(t: TestContext, members: readonly Access[]): Promise<string> {
+  async function use(t: TestContext, members: readonly Access[], wrap?: (store: Store) => Store): Promise<string> {
     for (const server of servers)
       await until('a second of uptime', async () => !/uptime_in_seconds:0/.test(`${await server.send('INFO')}`))
     const prefix = randomUUID()
-    await take(await openQuorum(t, prefix, members))
+    await take(await openQuorum(t, prefix, members, wrap))
     await recorded(a, `${prefix}:clients`)
     return prefix
   }
@@ -201,6 +211,20 @@ describe('a quorum', () => {
       )
     }
   })
+
+  const wrappers: Record<string, (store: Store) => Store> = {
+    observedStore: (store) => observedStore(store, () => {}),
+    faultyStore: (store) => faultyStore(store),
+    'a wrapper that copies options and results': (store) => ({
+      ...observedStore(store, () => {}),
+      probe: async ({ signal }) => ({ ...(await store.probe({ signal })) }),
+    }),
+  }
+  for (const [name, wrap] of Object.entries(wrappers))
+    test(`members are compared through ${name}`, async (t) => {
+      const prefix = await use(t, [a, b, c].map(at), wrap)
+      await assertMismatch(await openQuorum(t, prefix, [a, b, d].map(at), wrap), /different members/)
+    })
 
   test('a different size is reported', async (t) => {
     const prefix = await use(t, [a, b, c].map(at))
