@@ -269,6 +269,10 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     const now = this.#now()
     // Check the clock last: the grants may have expired during the attempt.
     if (now - this.#startedAt >= ttlMs) return this.#lose()
+    // Another attempt with this owner token, or a member itself, may have released grants that this one has counted.
+    const { members } = this.#context
+    const { isReleased, granted, spent } = this.#state
+    if (isReleased || (spent && members.select(granted).length < members.majority)) return this.#lose()
     this.#finish()
     this.#state.isAcquired = true
     this.#state.queuedAt = null
@@ -294,13 +298,16 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#context.releaseEverywhere(this.#state)
       this.#requests.abandon(this.#votes.countExpected(this.#context.members.all) > 0 ? this.#timeoutMs : 0)
     }
+    // The effect `released` would end the lease of another attempt that has kept its grants.
+    const effect = this.#state.isReleased ? 'released' : 'unknown'
+    if (outage instanceof StoreError) return this.#reject(new StoreError(outage.message, effect, outage))
     if (outage) return this.#reject(outage)
     try {
       const { all, majority } = this.#context.members
       const votes = this.#votes.entries(all)
       const outcome = explainDefeat(votes, majority, this.#arbiter, shouldRelease && hadClaims, isUnresolved)
       // After `not-ready`, a queued waiter would reuse the owner token that was just released (invariant I4).
-      if (outcome.kind === 'not-ready' && this.#state.queuedAt) throw new StoreError(outcome.why, 'released')
+      if (outcome.kind === 'not-ready' && this.#state.queuedAt) throw new StoreError(outcome.why, effect)
       const uncertain = verdict === 'give-up' || isUnresolved
       const pauseMs = uncertain || verdict === 'give-way' ? this.#split?.handoverMs : undefined
       this.#resolve(outcome.kind === 'held' && pauseMs ? { ...outcome, pauseMs, uncertain } : outcome)

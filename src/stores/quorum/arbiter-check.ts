@@ -39,7 +39,7 @@ export function inspectMembers(
       if (values.length < majority) {
         if (!isFinal) return undefined
         const reports = replies.reports((holding) => (holding ? 'held' : 'free'))
-        throw noMajorityError(reports, majority, 'released')
+        throw noMajorityError(reports, majority)
       }
       const pending = all.filter((member) => !member.isUnresponsive && replies.valueAt(member) === undefined).length
       if (!isFinal && pending > 0 && free + pending >= majority) return undefined

@@ -1,5 +1,6 @@
+import { StoreError } from '../../errors.js'
 import type { Claim, ClaimRef, HeldRef } from '../../store.js'
-import type { Member } from './member.js'
+import { type Member, mayHaveTakenEffect } from './member.js'
 import { PendingWork } from './pending-work.js'
 
 /**
@@ -31,7 +32,7 @@ export class QuorumLeaseState implements ClaimRef {
   releasing = 0
   /** A bit set of the members whose grant arrived while that release was in flight. */
   grantedLate = 0
-  /** A bit set of the members that were sent a release by an earlier attempt, which could still remove a new grant. */
+  /** A bit set of the members that were sent a release, or sent one themselves, which could still remove a grant. */
   spent = 0
   /** For each member that lost the lease, the earliest time at which it may be acquired there again. */
   repairAfter: Map<Member, number> | undefined
@@ -77,7 +78,7 @@ export class QuorumLeaseState implements ClaimRef {
   }
 
   /** Records that one request had no effect. Earlier requests whose replies were lost still count. */
-  recordNoEffect(member: Member): void {
+  #recordNoEffect(member: Member): void {
     this.#setClaims(member, Math.max(0, (this.#possibleClaims[member.index] ?? 0) - 1))
   }
 
@@ -91,10 +92,20 @@ export class QuorumLeaseState implements ClaimRef {
     this.claimed = count > 0 ? this.claimed | bit : this.claimed & ~bit
   }
 
+  /** Records a failed request. A member that has released the token no longer counts, whatever it has granted. */
+  recordFailure(member: Member, error: unknown): void {
+    if (error instanceof StoreError && error.effect === 'released') {
+      this.spent |= member.bit
+      this.granted &= ~member.bit
+      this.#fences[member.index] = undefined
+    } else if (!mayHaveTakenEffect(error)) this.#recordNoEffect(member)
+  }
+
   recordGrant(member: Member, fence: bigint): void {
-    if (this.isAcquired && this.fenceAt(member) !== fence) this.unverified |= member.bit
     // The refusal of an earlier request may have reset the count.
     if (!(this.claimed & member.bit)) this.recordRequest(member)
+    if (this.spent & member.bit) return
+    if (this.isAcquired && this.fenceAt(member) !== fence) this.unverified |= member.bit
     this.granted |= member.bit
     this.#fences[member.index] = fence
   }

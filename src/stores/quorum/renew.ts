@@ -90,8 +90,10 @@ async function repairMember(
   if (state.isReleased || state.isDetached || state.spent & member.bit) return
   state.recordRequest(member)
   const call = new CallContext()
-  const outcome = await member.request(call, (store) => store.acquire(claim, call))
-  if (outcome.kind === 'granted') context.acceptGrant(member, state, outcome.fence)
+  const outcome = await member
+    .request(call, (store) => store.acquire(claim, call))
+    .catch((error) => state.recordFailure(member, error))
+  if (outcome?.kind === 'granted') context.acceptGrant(member, state, outcome.fence)
 }
 
 /**

@@ -3,7 +3,7 @@ import type { AcquireOutcome, CallOptions, Cancellation, Claim, Holding } from '
 import { CallContext, cancellationOf } from '../../util/cancellation.js'
 import type { QuorumContext } from './context.js'
 import type { QuorumLeaseState } from './lease-state.js'
-import { type Member, type MemberRequest, mayHaveTakenEffect } from './member.js'
+import type { Member, MemberRequest } from './member.js'
 import type { Vote } from './votes.js'
 
 /** A shared abort reason: creating an exception costs more than the rest of a failed attempt. */
@@ -117,9 +117,8 @@ export class VoteRequests implements MemberRequest<AcquireOutcome> {
   onReply(member: Member, vote: Vote): void {
     if (member === this.#queueAt) this.#queueAt = undefined
     if (vote.kind === 'granted') this.#context.acceptGrant(member, this.#state, vote.fence)
-    else if (vote.kind === 'failed') {
-      if (!mayHaveTakenEffect(vote.error)) this.#state.recordNoEffect(member)
-    } else if (vote.kind !== 'held' || !vote.queued) this.#state.recordRefusal(member)
+    else if (vote.kind === 'failed') this.#state.recordFailure(member, vote.error)
+    else if (vote.kind !== 'held' || !vote.queued) this.#state.recordRefusal(member)
     this.#state.requests.end()
     this.#listener.onVote(member, vote)
   }
