@@ -8,6 +8,8 @@ import type { Harness } from './harness.js'
 const MIN_LONG_TTL_MS = 15_000
 /** The most that one poll counts towards a time limit, so that a stall of this process does not use the limit up. */
 const MAX_POLL_CHARGE_MS = 50
+/** How long a store gets to do harm with a release that it sends in the background. */
+const CLEANUP_MS = 50
 
 /** An observation was made so late that a correct store could have produced it. */
 export class InconclusiveError extends Error {
@@ -190,6 +192,13 @@ export class CheckContext {
       assert.notEqual(truth, null, `the backend no longer has the key ${when}`)
       assert.ok(!(await this.isFree(key)), `the key must be taken ${when}, but another client acquired it`)
     })
+  }
+
+  /** Asserts that the lease survives any cleanup that the store has started in the background. */
+  async assertKept(store: Store, hold: Hold, when: string): Promise<void> {
+    await this.wait(CLEANUP_MS)
+    await this.assertTaken(hold.key, when)
+    await this.assertRenewed(store, hold)
   }
 
   /** Waits long enough for a lease that was just granted or renewed to expire. */

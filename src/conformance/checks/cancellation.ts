@@ -37,6 +37,28 @@ export const cancellationChecks: readonly Check[] = [
     },
   },
   {
+    name: 'cancellation: an acquire that is cancelled after its retry was sent leaves the grant alone',
+    async run(context) {
+      const store = await context.open()
+      await store.inspect(context.key(), context.call)
+      for (const ticks of [0, 3, 30]) {
+        const claim = context.claim(context.key())
+        const cancel = new AbortController()
+        const pending = Promise.allSettled([
+          store.acquire(claim, { signal: cancel.signal }),
+          store.acquire(claim, context.call),
+        ])
+        for (let i = 0; i < ticks; i++) await null
+        cancel.abort(new Error('cancelled by the suite'))
+        // Either request may fail because of the other, but a grant must stand.
+        const grant = (await context.during(pending))
+          .map((result) => (result.status === 'fulfilled' ? result.value : undefined))
+          .find((outcome) => outcome?.kind === 'granted')
+        if (grant) await context.assertKept(store, context.held(claim, grant), 'after the first request was cancelled')
+      }
+    },
+  },
+  {
     name: 'cancellation: a closed client answers nothing, closes twice, and disturbs no other',
     async run(context) {
       const [closed, other] = [await context.open(), await context.open()]

@@ -3,6 +3,12 @@ import type { Claim, Store } from '../../store.js'
 import type { Check } from '../check.js'
 import type { CheckContext } from '../context.js'
 
+/**
+ * A store may drop a waiter that misses its turn, as Redis does after a second, which would hide an entry that was
+ * not removed. The next waiter must be served well before that. On a busy machine, one round in several is enough.
+ */
+const PROMPT_TURN = { ms: 300, rounds: 8 }
+
 const isFifo = (store: Store) => store.traits.order === 'fifo'
 
 export const orderChecks: readonly Check[] = [
@@ -36,10 +42,21 @@ export const orderChecks: readonly Check[] = [
     name: 'order: a release gives up the place in line',
     applies: isFifo,
     async run(context) {
-      const { holder, first, second, release, getsTurn } = await setUpQueue(context, context.longTtlMs)
-      await release(first)
-      await release(holder)
-      assert.ok(await getsTurn(second), 'a waiter that left the queue still blocks the key')
+      let isServed = false
+      for (let round = 0; round < PROMPT_TURN.rounds && !isServed; round++) {
+        const { holder, first, second, store, release, getsTurn } = await setUpQueue(context, context.longTtlMs)
+        const countWaiters = async () => (await store.inspect(holder.key, context.call))?.waiters?.length ?? 0
+        const listed = await countWaiters()
+        await release(first)
+        const isUnlisted = async () => listed < 2 || (await countWaiters()) < listed
+        assert.ok(
+          await context.eventually(isUnlisted, PROMPT_TURN.ms * 4),
+          'a waiter that left the queue is still listed',
+        )
+        await release(holder)
+        isServed = await getsTurn(second, PROMPT_TURN.ms)
+      }
+      assert.ok(isServed, 'a waiter that left the queue still blocks the key')
     },
   },
   {
@@ -67,10 +84,7 @@ async function setUpQueue(context: CheckContext, ttlMs = context.ttlMs) {
   }
   const release = (claim: Claim) => store.release(claim, context.call)
   // A waiter's turn can reach it after the release has returned, for example on a connection that is still opening.
-  const getsTurn = (claim: Claim) =>
-    context.eventually(
-      async () => (await store.acquire(claim, context.call)).kind === 'granted',
-      context.ttlMs + context.slackMs,
-    )
+  const getsTurn = (claim: Claim, withinMs = context.ttlMs + context.slackMs) =>
+    context.eventually(async () => (await store.acquire(claim, context.call)).kind === 'granted', withinMs)
   return { getsTurn, holder, first, second, store, release }
 }

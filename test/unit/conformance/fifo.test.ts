@@ -12,21 +12,29 @@ interface Faults {
   readonly entriesNeverExpire?: boolean
 }
 
-/** Runs the suite on a memory store with a wait queue, whose entries last for the TTL of their claims. */
-async function certify(faults: Faults) {
-  const environment = virtualEnvironment('queue')
-  const server = memoryServer({ environment })
-  const queues = new Map<string, { owner: string; until: number }[]>()
-  const connect = () => withQueue(server, queues, environment.clock.now.bind(environment.clock), faults)
-  return collect(() => connect, { open: async () => connect(), wait: (ms) => environment.advance(ms), environment })
+/** As on Redis, the first waiter loses its place if it leaves a free key unclaimed for this long. */
+const RESERVATION_MS = 1_000
+
+interface Entry {
+  readonly owner: string
+  until: number
 }
 
-function withQueue(
-  server: MemoryServer,
-  queues: Map<string, { owner: string; until: number }[]>,
-  now: () => number,
-  faults: Faults,
-): Store {
+/** Runs the suite on a memory store with a wait queue, whose entries last for the TTL of their claims. */
+async function certify(faults: Faults, ttlMs = 400) {
+  const environment = virtualEnvironment('queue')
+  const server = memoryServer({ environment })
+  const queues = new Map<string, Entry[]>()
+  const connect = () => withQueue(server, queues, environment.clock.now.bind(environment.clock), faults)
+  return collect(() => connect, {
+    open: async () => connect(),
+    wait: (ms) => environment.advance(ms),
+    environment,
+    ttlMs,
+  })
+}
+
+function withQueue(server: MemoryServer, queues: Map<string, Entry[]>, now: () => number, faults: Faults): Store {
   const right = server.connect()
   const traits = { ...right.traits, order: 'fifo' as const }
   return {
@@ -51,15 +59,24 @@ function withQueue(
       const queue = queues.get(JSON.stringify(ref.key)) ?? []
       const entry = queue.findIndex(({ owner }) => owner === ref.owner)
       if (entry >= 0 && !faults.leaverStays) queue.splice(entry, 1)
-      return right.release(ref, call)
+      const outcome = await right.release(ref, call)
+      if (outcome.kind === 'released' && queue[0]) queue[0].until = Math.min(queue[0].until, now() + RESERVATION_MS)
+      return outcome
     },
   }
 }
 
 test('a store with a correct wait queue passes the order checks', async () => {
-  const { failed, tests } = await certify({})
-  assert.deepEqual([...failed], [])
-  assert.equal(tests.filter((name) => name.startsWith('order: ')).length, 3)
+  for (const ttlMs of [400, 2_000]) {
+    const { failed, tests } = await certify({}, ttlMs)
+    assert.deepEqual([...failed], [])
+    assert.equal(tests.filter((name) => name.startsWith('order: ')).length, 3)
+  }
+})
+
+test('control: an entry that a release leaves behind is found although its reservation times out', async () => {
+  const { failed } = await certify({ leaverStays: true }, 2_000)
+  assert.deepEqual([...failed.keys()], ['order: a release gives up the place in line'])
 })
 
 for (const [faults, check] of [

@@ -5,8 +5,8 @@ import { leaseFaults } from './lease-faults.js'
 import { otherFaults } from './other-faults.js'
 import * as wrong from './wrong-stores.js'
 
-/** Each store has one fault, and must fail exactly the named check. */
-const EXPECTED: readonly [string, Clients, string][] = [
+/** Each store has one fault, and must fail exactly the named checks. */
+const EXPECTED: readonly [string, Clients, ...string[]][] = [
   ['no owner check', wrong.noOwnerCheck, 'renew: only for its owner, whoever knows the fence'],
   ['a renewal that re-creates', wrong.renewReCreates, 'renew: never re-creates or revives what is gone'],
   ['a fence that repeats', wrong.fenceRepeats, 'fencing: every grant of a key has a greater fence than all before it'],
@@ -22,6 +22,7 @@ const EXPECTED: readonly [string, Clients, string][] = [
     'a retry that allocates a new fence',
     wrong.retryChangesFence,
     'acquire: asking again with the same owner is a grant whose fence has not changed',
+    'cancellation: an acquire that is cancelled after its retry was sent leaves the grant alone',
   ],
   [
     'a tombstone that is ignored',
@@ -40,10 +41,10 @@ const EXPECTED: readonly [string, Clients, string][] = [
   ],
 ]
 
-for (const [fault, clients, check] of EXPECTED) {
-  test(`exactly one check detects ${fault}`, async () => {
+for (const [fault, clients, ...checks] of EXPECTED) {
+  test(`only the checks meant for it detect ${fault}`, async () => {
     const { failed, tests } = await collect(clients)
-    assert.deepEqual([...failed.keys()], [check], [...failed].map((pair) => pair.join(' => ')).join('\n'))
+    assert.deepEqual([...failed.keys()], checks, [...failed].map((pair) => pair.join(' => ')).join('\n'))
     assert.ok(tests.length > 50, 'a suite that stopped half-way would be green too')
   })
 }
