@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { formatExactDuration } from '../../connect/duration.js'
+import { systemEnvironment } from '../../runtime/environment.js'
 import type { Deployment } from '../../torture/deployments/deployment.js'
 import { existingDeployment } from '../../torture/deployments/existing.js'
 import { launchDeployment } from '../../torture/deployments/launch.js'
@@ -27,6 +28,8 @@ const FLUSH_TIMEOUT_MS = 500
 
 export async function runCommand(parsed: Parsed): Promise<number> {
   if (process.platform === 'win32') throw usageError('holdfast torture needs POSIX signals; on Windows, run it in WSL')
+  if (systemEnvironment().host.isPrivate)
+    throw usageError('holdfast torture needs a clock that processes share, which this runtime lacks; use Node.js')
   const options = parseOptions(parsed)
   if (options.report !== undefined) checkReportPath(options.report)
   const stop = new AbortController()
