@@ -281,5 +281,10 @@ function replicaWarnings({ info, minReplicas }: ServerFacts, { waitReplicas }: S
     check(minReplicas ?? 1, `min-replicas-to-write is ${minReplicas ?? 'at least 1'}`)
   if (replicas > 0)
     warnings.push('the server has replicas, and a failover can lose leases; use the fencing token to protect writes')
+  if (replicas > 0 && waitReplicas === 0 && info.get('cluster_enabled') !== '1')
+    warnings.push(
+      'if the master is cut off and replaced, a key can have two holders for as long as clients reach it, unless ' +
+        `they connect through Sentinel. Use two replicas, and set ${optionName('waitReplicas')} to 1`,
+    )
   return warnings
 }

@@ -86,7 +86,10 @@ export function launchMysql(
   return launchSql<MysqlServer>(ttlMs, locks, relayed, {
     createClock: () => clockFor(program),
     failoverWaives: locks === 'session' ? ['exclusion', 'fences', 'once'] : ['exclusion', 'once'],
-    promises: { waives: relayed?.isSynchronous && locks === 'table' ? [] : SPLIT_BRAIN },
+    promises: {
+      waives: relayed?.isSynchronous && locks === 'table' ? [] : SPLIT_BRAIN,
+      hasHigherTokens: locks === 'table',
+    },
     create: (port) => new MysqlServer(program, port, [`server-id=${port}`, ...replication]),
     url: ({ port }) => `mysql://root@127.0.0.1:${port}/test?`,
     crash: (server) => server.kill(),

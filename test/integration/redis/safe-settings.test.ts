@@ -37,6 +37,12 @@ test('probe() warns about replica counts that a promoted master cannot meet', as
   assert.deepEqual(await warnings(0, 0), [])
 })
 
+test('probe() warns of an overlap without limit, unless waitReplicas is set', async (t) => {
+  const warns = async (waitReplicas: number) =>
+    (await open(t, { waitReplicas }).store.probe(call)).findings.some(({ message }) => /for as long as/.test(message))
+  assert.deepEqual([await warns(0), await warns(1)], [true, false])
+})
+
 test('with waitReplicas, no slot runs twice across a failover', async (t) => {
   const { leases, store } = open(t, { waitReplicas: 1 })
   const runs: string[] = []

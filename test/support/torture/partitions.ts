@@ -32,6 +32,6 @@ export function testPartition(
       assert.equal(keptLease, overlap === 'unlimited', details)
       if (overlap !== 'limited') assert.equal(overlapMs > 0, overlap === 'unlimited', details)
     }
-    if (kind !== 'mysql' && kind !== 'mysql-table') assert.equal(fenced.lost, 0)
+    if (kind !== 'mysql') assert.equal(fenced.lost, 0)
   })
 }
