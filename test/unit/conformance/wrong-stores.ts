@@ -91,6 +91,7 @@ export const keysShareALease = wrong((right) => {
       }
     },
     ...(right.revoke && { revoke: (key, how, call) => right.revoke?.(joined(key), how, call) ?? Promise.reject() }),
+    revokeGrant: (key, fence, call) => right.revokeGrant?.(joined(key), fence, call) ?? Promise.reject(),
     ...(right.watch && {
       watch: (ref, hint, call) => right.watch?.({ ...ref, key: joined(ref.key) }, hint, call) ?? Promise.reject(),
     }),

@@ -26,11 +26,11 @@ for (const [name, adapter] of stores) {
     assert.deepEqual(manifest.typesVersions['*'][name], [`./dist/cjs/stores/${name}.d.ts`])
     assert.ok(KINDS.includes(name), 'missing from src/torture/names.ts')
     const assertUses = (file: string, text: string) =>
-      assert.ok(read(`test/integration/all-stores/${file}.test.ts`).includes(text), `${file}.test.ts lacks ${text}`)
-    assertUses('in-application', `${name}Store(`)
+      assert.ok(read(`test/integration/all-stores/${file}.ts`).includes(text), `${file}.ts lacks ${text}`)
+    assertUses('in-application.test', `${name}Store(`)
     if (adapter.filePath) return
-    assertUses('distant-patterns', Object.hasOwn(CAS_SERVERS, name) ? '...CAS_STORES' : `async ${name}()`)
-    assertUses('hung-at-the-end', `${name}://`)
+    assertUses('network-stores', Object.hasOwn(CAS_SERVERS, name) ? '...CAS_STORES' : `async ${name}()`)
+    assertUses('hung-at-the-end.test', `${name}://`)
   })
 
   if (adapter.filePath) continue
