@@ -40,7 +40,7 @@ const SLOW = [
   /^matrix\/(?:better-sqlite|mysql-table|mysql-table-failover|postgres|redis)\./,
   /^integration\/(?:mysql|zookeeper)\/torture-service\./,
   /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
-  /^integration\/mysql\/semi-synchronous\./,
+  /^integration\/mysql\/(?:cut-off-primary|semi-synchronous)\./,
   /^integration\/torture\/partitions-all\./,
   /^integration\/all-stores\/read-write\./,
   /^simulation\/every-order\./,

@@ -31,6 +31,7 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
     await session.run({ text: `KILL ${pid}` })
     return true
   },
+  commitWatch: settings.isFenced ? REPLICA_WATCH : null,
   records: sessionRecords,
   findMismatches: findSessionMismatches,
   time: { text: 'SELECT FLOOR(UNIX_TIMESTAMP(NOW(3)) * 1000)' },

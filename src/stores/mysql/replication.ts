@@ -19,6 +19,8 @@ export const REPLICATION_VARIABLES = [
 /** Only MariaDB counts its replicas for a user without privileges. */
 export const REPLICATION_STATUS = [...bothSpellings('wait_sessions'), 'Slaves_connected']
 
+export const isSemiSynchronous = (facts: Facts): boolean => isOn(semiSync(facts, 'enabled'))
+
 /** Whether a commit is waiting for a replica, according to the server's status variables. */
 export const hasWaitingCommits = (status: Facts): boolean => Number(semiSync(status, 'wait_sessions')) > 0
 
@@ -29,9 +31,14 @@ export const hasWaitingCommits = (status: Facts): boolean => Number(semiSync(sta
 export const IS_COMMITTING = "info REGEXP 'holdfast_lease_(fences|records)' AND state REGEXP 'semi-sync|[Cc]ommit$'"
 
 export const REPLICA_WATCH: CommitWatch = {
-  // The time is a difference of whole seconds, so it can be up to a second too high.
-  longestWait: {
-    text: `SELECT (MAX(time) - 1) * 1000 AS a FROM information_schema.processlist WHERE ${IS_COMMITTING}`,
+  async longestWait(session) {
+    // The time is a difference of whole seconds, so it can be up to a second too high.
+    const text = `SELECT (MAX(time) - 1) * 1000 AS a FROM information_schema.processlist WHERE ${IS_COMMITTING}`
+    const waitedMs = Number(await session.run({ text }))
+    if (waitedMs <= 0) return 0
+    // A commit may instead be waiting for the disk or for a backup.
+    const { rows } = await session.query({ text: "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%_wait_sessions'" })
+    return rows.some(([, count]) => Number(count) > 0) ? waitedMs : 0
   },
   explanation:
     'commits are waiting for a semi-synchronous replica that does not answer, so no fencing token can be issued; ' +
@@ -43,7 +50,7 @@ const LASTING_TIMEOUT_MS = 86_400_000
 
 /** Whether no commit is visible or confirmed before a replica has it. */
 const waitsForReplica = (facts: Facts): boolean =>
-  isOn(semiSync(facts, 'enabled')) &&
+  isSemiSynchronous(facts) &&
   Number(semiSync(facts, 'timeout')) >= LASTING_TIMEOUT_MS &&
   semiSync(facts, 'wait_point') === 'after_sync' &&
   isOn(semiSync(facts, 'wait_no_slave') ?? semiSync(facts, 'wait_no_replica'))
@@ -66,7 +73,7 @@ export function failoverFindings(facts: Facts, locks: 'session' | 'table', locat
   }
   const isSynchronous = waitsForReplica(facts)
   if (isSynchronous && locks === 'table') return []
-  const hasReplicas = isOn(semiSync(facts, 'enabled')) || Number(facts.get('slaves_connected')) > 0
+  const hasReplicas = isSemiSynchronous(facts) || Number(facts.get('slaves_connected')) > 0
   const prefix = `rpl_semi_sync_${facts.has('rpl_semi_sync_source_enabled') ? 'source' : 'master'}`
   const settings =
     `use semi-synchronous replication that never falls back (${prefix}_enabled = ON, ${prefix}_timeout = 4294967295, ` +

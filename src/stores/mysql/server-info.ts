@@ -20,7 +20,13 @@ import {
 import { ERRNO, errnoOf } from './errors.js'
 import { LOCK_WAIT_S } from './fences.js'
 import { SESSION_LOCK } from './keys.js'
-import { failoverFindings, hasWaitingCommits, REPLICATION_STATUS, REPLICATION_VARIABLES } from './replication.js'
+import {
+  failoverFindings,
+  hasWaitingCommits,
+  isSemiSynchronous,
+  REPLICATION_STATUS,
+  REPLICATION_VARIABLES,
+} from './replication.js'
 
 /** A statement timeout would interrupt a blocking `GET_LOCK`. MariaDB has the first variable, and MySQL the second. */
 const STATEMENT_TIMEOUTS = ['max_statement_time', 'max_execution_time']
@@ -134,6 +140,7 @@ export async function inspectServer(
     version: facts.get('version') ?? 'unknown',
     serverTimeMs,
     isDurable: notDurable === null,
+    isSynchronous: isSemiSynchronous(facts),
     isNamed: true,
     hasWaitingCommits: hasWaitingCommits(status),
     refusal,

@@ -255,7 +255,7 @@ export class MysqlWaitQueue implements WaitQueue {
     const [first] = queue.entries
     if (!first) return session.removeRef()
     first.isNext = false
-    session.coverTtl(first.ttlMs)
+    void session.coverTtl(first.ttlMs)
     let onSent = (): void => {}
     const sent = new Promise<void>((resolve) => {
       onSent = resolve

@@ -10,6 +10,7 @@ import { findSessionMismatches } from './other-clients.js'
 import { describeSharedSession, isPreparedStatementError } from './poolers.js'
 import { combine, inspectLock, lockOperations, MAX_CHECKS } from './queries.js'
 import { sessionRecords, sessionRunner } from './records.js'
+import { STANDBY_WATCH } from './replication.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
 
@@ -39,6 +40,7 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
     })
     return result !== 'spared'
   },
+  commitWatch: STANDBY_WATCH,
   records: (session) => sessionRecords(session, settings.schema),
   findMismatches(session, usage) {
     const { timeline } = session.server as PostgresServerInfo

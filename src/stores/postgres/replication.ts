@@ -33,15 +33,25 @@ export function unconfirmedCommit(notice: { readonly routine?: string }): Error 
   return Object.assign(error, { code: SQLSTATE.queryCanceled, severity: 'ERROR' })
 }
 
+const IS_HOLDFAST = `pid in (select pid from pg_locks
+  where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32) | objid::bigint = ${SESSIONS})`
+
 /** The server shows only the waits of roles whose privileges the session has. */
 export const LONGEST_STANDBY_WAIT = `case when ${HAS_SYNCHRONOUS_STANDBY} then (
   select floor(max(extract(epoch from clock_timestamp() - coalesce(query_start, backend_start))) * 1000)
-  from pg_stat_activity where wait_event = 'SyncRep' and pid in (
-    select pid from pg_locks
-    where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32) | objid::bigint = ${SESSIONS})) end`
+  from pg_stat_activity where wait_event = 'SyncRep' and ${IS_HOLDFAST}) end`
+
+/** If another role's session may be waiting, this commit waits too. It then stalls, and the next session can see it. */
+const JOIN_HIDDEN_WAIT = `case when ${HAS_SYNCHRONOUS_STANDBY} and exists(
+  select from pg_stat_activity where state is null and backend_xid is not null and ${IS_HOLDFAST})
+  then ${AWAIT_STANDBY} end`
 
 export const STANDBY_WATCH: CommitWatch = {
-  longestWait: { text: `select ${LONGEST_STANDBY_WAIT}` },
+  async longestWait(session) {
+    const { server } = session
+    const otherwise = 'canAwaitStandby' in server && server.canAwaitStandby ? JOIN_HIDDEN_WAIT : 'null'
+    return Number(await session.run({ text: `select coalesce((${LONGEST_STANDBY_WAIT})::text, ${otherwise})` }))
+  },
   explanation:
     'commits are waiting for a synchronous standby that does not answer, so no lease can be granted or renewed; ' +
     'check pg_stat_replication, and restore the standby or change synchronous_standby_names',

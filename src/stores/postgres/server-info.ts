@@ -6,6 +6,7 @@ import type { Statement } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
 import { useTableStore } from '../sql-session/remedies.js'
 import { restartGrace, restartGraceFinding, type ServerInfo } from '../sql-session/server-info.js'
+import type { Session } from '../sql-session/session.js'
 import { assertCommitsFinish, isSuspect } from '../sql-session/stuck-commits.js'
 import { classifyDurability } from './classify.js'
 import { type Facts, readFacts, STATEMENT_TIMEOUT } from './facts.js'
@@ -48,6 +49,7 @@ export async function inspectServer(
     timeline: facts.timeline,
     serverTimeMs: facts.timeMs,
     isDurable: !notDurable && !doubt,
+    isSynchronous: facts.hasSynchronousStandby,
     isNamed: facts.named,
     canAwaitStandby: facts.canAwaitStandby,
     hasSuspectCommits: isSuspect(facts.standbyWaitMs ?? 0),
@@ -79,7 +81,7 @@ function initialGrace(facts: Facts, settings: Settings): Pick<ServerInfo, 'ready
  * a recent promotion.
  */
 export async function prepareToGrant(
-  session: Executor,
+  session: Session,
   server: PostgresServerInfo,
   settings: Settings,
 ): Promise<PostgresServerInfo> {

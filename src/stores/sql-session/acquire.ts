@@ -15,6 +15,7 @@ import { type Backend, FenceTableLockedError } from './backend.js'
 import type { HeldLock, HeldLocks, LockManager } from './held-locks.js'
 import type { Lock, LockOf } from './operations.js'
 import type { Session } from './session.js'
+import { RefusalCheck } from './stuck-commits.js'
 
 /** How soon a waiter tries again after it has found the fence table locked. */
 const TABLE_LOCKED_RETRY_MS = 500
@@ -43,6 +44,7 @@ export class Acquirer {
   readonly #abandoned: AbandonedLocks
   readonly #locks: LockManager
   readonly #queue: WaitQueue
+  readonly #refusals: RefusalCheck | null
   /** The wake-up callbacks of queued waiters, by owner token. */
   readonly #hints = new Map<string, () => void>()
   /** The calls in progress, by owner token and key. */
@@ -57,9 +59,10 @@ export class Acquirer {
     this.#abandoned = abandoned
     this.#locks = locks
     this.#queue = queue
+    this.#refusals = backend.commitWatch && new RefusalCheck(backend.commitWatch, clock)
   }
 
-  async acquire(claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+  async acquire(claim: Claim, signal: Cancellation, timeoutMs: number | undefined): Promise<AcquireOutcome> {
     if (signal.aborted) throw cancelledError(signal)
     const id = callId(claim)
     const call = new LazyAbortController()
@@ -68,12 +71,15 @@ export class Acquirer {
     this.#calls.set(id, calls.add(call))
     signal.addEventListener('abort', abort)
     try {
-      return await this.#acquire(claim, call)
+      const outcome = await this.#acquire(claim, call)
+      if (outcome.kind === 'held') await this.#confirmRefusal(claim, call, timeoutMs)
+      return outcome
     } catch (error) {
       if (!(error instanceof FenceTableLockedError)) throw error
       // A queue entry would make other callers see the key as held, although nobody can acquire it.
       const entry = this.#queue.findEntry(claim)
       if (entry) this.#queue.leave(entry)
+      await this.#confirmRefusal(claim, call, timeoutMs)
       return { kind: 'not-ready', why: error.why, retryAfterMs: TABLE_LOCKED_RETRY_MS }
     } finally {
       signal.removeEventListener('abort', abort)
@@ -124,6 +130,19 @@ export class Acquirer {
       if (isRetry || !this.#backend.isFenceTableUnavailable(error)) throw error
       session.invalidatePreparation()
       return this.#acquire(claim, signal, true)
+    }
+  }
+
+  async #confirmRefusal(claim: Claim, signal: Cancellation, timeoutMs: number | undefined): Promise<void> {
+    if (!this.#refusals) return
+    try {
+      const session = await this.#getSession(signal, claim)
+      await awaitResponse(this.#refusals.assertCanCommit(session, timeoutMs), signal)
+    } catch (error) {
+      // The caller takes a failure without an effect to have left no queue entry.
+      const entry = this.#queue.findEntry(claim)
+      if (entry && error instanceof StoreError && error.effect === 'none') this.#queue.leave(entry)
+      throw error
     }
   }
 

@@ -8,6 +8,7 @@ import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './d
 import type { Executor, Lock } from './operations.js'
 import type { ServerInfo } from './server-info.js'
 import type { Session } from './session.js'
+import type { CommitWatch } from './stuck-commits.js'
 
 /** A statement that waits for a lock delays the session's renewals. This exceeds the longest such wait. */
 export const TABLE_STALL_MS = 2_000
@@ -39,6 +40,8 @@ export interface Backend extends Dialect {
    * would publish what has not been replicated, and hide the replica's absence from new sessions.
    */
   terminate(session: Executor, earlier: ServerInfo): Promise<boolean>
+  /** `null` if the store's locks never depend on a commit. */
+  readonly commitWatch: CommitWatch | null
   records(session: Executor): RecordTable
   /** Describes the live clients that use a lease table or another schema. */
   findMismatches(session: Session, usage: Usage): Promise<readonly string[]>

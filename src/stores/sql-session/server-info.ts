@@ -12,6 +12,8 @@ export interface ServerInfo {
   readonly version: string
   readonly serverTimeMs: number
   readonly isDurable: boolean
+  /** Whether commits wait for a replica. */
+  readonly isSynchronous: boolean
   /** Whether the session has a name that the store must not overwrite. */
   readonly isNamed: boolean
   /** The reason why the server is unsafe for leases, if any. */

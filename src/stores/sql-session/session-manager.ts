@@ -126,7 +126,7 @@ export class SessionManager {
       this.#location = connection.location
       session = this.#createSession(connection)
       if (lease) {
-        session.coverTtl(lease.ttlMs)
+        void session.coverTtl(lease.ttlMs)
         session.setLabel(lease.label)
       }
       await Promise.race([backend.begin(session, connection), abandoned])

@@ -11,6 +11,8 @@ import type { ServerInfo } from './server-info.js'
 const SHARED_IDLE_MS = 30_000
 /** An additional connection is closed after it has been idle for this long, or longer if the server is distant. */
 const EXTRA_IDLE_MS = 1_000
+/** Limits the reconnections to a server that keeps failing in the same way. */
+const RETIRE_AT_AGE_MS = 1_000
 /** The idle timeout covers at least this TTL. */
 const MIN_COVERED_TTL_MS = 1_000
 /** Added to the longest TTL to obtain the server-side idle timeout. */
@@ -25,6 +27,8 @@ export class Session implements Executor {
   readonly #channel: Channel
   readonly #dialect: Dialect
   readonly #clock: Clock
+  readonly #openedAt: number
+  #isRetiring = false
   #operations: LockOperations | undefined
   #server: ServerInfo | undefined
   #prepare: (isRepair: boolean) => Promise<ServerInfo> = async () => this.server
@@ -46,6 +50,7 @@ export class Session implements Executor {
     this.#connection = connection
     this.#dialect = dialect
     this.#clock = clock
+    this.#openedAt = clock.now()
     this.#channel = new Channel(connection, dialect, clock, {
       stalled: () => this.#withdrawAcquisitions(),
       ended: () => {
@@ -106,7 +111,13 @@ export class Session implements Executor {
 
   /** Whether the session should take new requests. Its leases continue either way. */
   get isUsable(): boolean {
+    if (this.#isRetiring && this.#clock.now() >= this.#openedAt + RETIRE_AT_AGE_MS) return false
     return !this.hasEnded && !this.isStalled && this.#channel.silentMs < this.#keepaliveMs + KEEPALIVE.lateMs
+  }
+
+  /** Makes new requests use a new connection, which may reach another server. */
+  retire(): void {
+    this.#isRetiring = true
   }
 
   get isStalled(): boolean {

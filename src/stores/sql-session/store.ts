@@ -143,7 +143,7 @@ export class SessionStore implements Store {
   }
 
   async acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call)))
+    const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call), call.timeoutMs))
     this.#others.onUse(claim.key)
     return outcome
   }

@@ -1,4 +1,4 @@
-import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
+import { type Clock, type Environment, sleep, type Timer } from '../../runtime/environment.js'
 import { formatMs } from '../../util/message-style.js'
 import type { PooledConnection, Query } from './client.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
@@ -49,12 +49,12 @@ export class Connections<Reply = unknown> {
   readonly #health: PoolHealth
   #overdue = 0
 
-  constructor(backend: TableBackend<Reply>, clock: Clock) {
+  constructor(backend: TableBackend<Reply>, { clock, random }: Environment) {
     this.clock = clock
     this.#backend = backend
     this.#slots = new Slots(backend.client.pool)
     this.#health = new PoolHealth(clock, backend.client.pool)
-    this.stalledCommits = new StalledCommits(backend.location, this.#slots.size)
+    this.stalledCommits = new StalledCommits(backend, this, random.id())
   }
 
   /** The most jobs that run at once. */
@@ -139,13 +139,10 @@ export class Connections<Reply = unknown> {
       )
     } catch (error) {
       // After a failover, only a new connection can reach the primary.
-      if (isWrongServer(error)) {
-        isUsable = false
-        this.#health.purge()
-      }
+      if (isWrongServer(error)) this.#health.replaceAll()
       throw error
     } finally {
-      if (isUsable) connection.release()
+      if (isUsable && !this.#health.isOutdated(connection)) connection.release()
       else connection.discard()
     }
   }
@@ -160,6 +157,7 @@ export class Connections<Reply = unknown> {
     const result = await waits.watch(reply, (waitedMs) => {
       this.#health.onSilence(sentAt, waitedMs)
       this.stalledCommits.onSilence(waitedMs)
+      if (this.stalledCommits.isSynchronous) this.#health.replaceAll()
       onSilence(waitedMs)
     })
     this.#health.onReply(sentAt, connection)

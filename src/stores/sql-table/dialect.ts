@@ -29,6 +29,8 @@ export interface TableServer {
   readonly notDurable: string | null
   /** Whether durability depends on storage that cannot be checked. A finding explains it; no grace period applies. */
   readonly isInDoubt?: boolean
+  /** Whether commits wait for a standby. */
+  readonly isSynchronous?: boolean
   /** The reason why the server or connection is unsafe for leases, if any. */
   readonly refusal: StoreUnsafeError | null
   /** Findings other than `refusal` and `notDurable`. */
@@ -137,6 +139,8 @@ export interface TableDialect {
   prune(limit: number): Promise<number>
   /** Returns whether another transaction has locked each key's row, or `false` if the server cannot tell. */
   findLocked(keys: readonly Key[]): Promise<boolean[]>
+  /** Commits a change to the row of a key that is never granted, and so waits for any synchronous standby. */
+  testCommit(key: Key): Promise<void>
   /** Counts the user's commits that have waited for about `minMs` or longer. Returns 0 if the server cannot tell. */
   countStalledCommits(minMs: number): Promise<number>
 }

@@ -15,6 +15,9 @@ export class PoolHealth {
   readonly #clock: Clock
   readonly #pool: ConnectionPool<unknown> | undefined
   readonly #usedAt = new WeakMap<object, number>()
+  /** The value of `#generation` when each connection was first requested. */
+  readonly #generations = new WeakMap<object, number>()
+  #generation = 0
   #latencyMs: number | undefined
   #purgedAt = Number.NEGATIVE_INFINITY
   /** The latest silence, and the patience for statements that follow it closely. */
@@ -65,7 +68,24 @@ export class PoolHealth {
         .catch(() => {})
   }
 
+  /** Also marks the busy connections, so that the pool does not end up divided between two servers. */
+  replaceAll(): void {
+    this.#generation++
+    this.purge()
+  }
+
+  isOutdated({ id }: PooledConnection<unknown>): boolean {
+    return this.#generations.get(id) !== this.#generation
+  }
+
   async checkOut<Reply>(pool: ConnectionPool<Reply>): Promise<PooledConnection<Reply>> {
+    const generation = this.#generation
+    const connection = await this.#checkOutResponsive(pool)
+    if (!this.#generations.has(connection.id)) this.#generations.set(connection.id, generation)
+    return connection
+  }
+
+  async #checkOutResponsive<Reply>(pool: ConnectionPool<Reply>): Promise<PooledConnection<Reply>> {
     const wasIdle = pool.idleCount() > 0
     const connection = await pool.checkOut()
     const sentAt = this.#clock.now()

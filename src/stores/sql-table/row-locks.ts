@@ -60,6 +60,7 @@ export class RowLocks {
     let maxSize = blocked && !blocked.isVisible ? 1 : undefined
     for (;;) {
       for (; blocked && (await this.#isLocked(key, submission)); maxSize = undefined) {
+        await this.#assertCanCommit(submission)
         this.#onBlocked(key, { ...blocked, isVisible: true }, endsAt)
         await sleep(clock, RECHECK_MS, { keepAlive: true })
       }
@@ -69,6 +70,7 @@ export class RowLocks {
         return result
       } catch (cause) {
         if (!this.#backend.isLockWait(cause)) throw cause
+        await this.#assertCanCommit(submission)
         blocked = { cause, isVisible: false }
         if (maxSize === 1) this.#onBlocked(key, blocked, endsAt)
         else maxSize = sizes.shift() ?? 1
@@ -93,6 +95,13 @@ export class RowLocks {
       this.#blocked.delete(id)
     }
     return undefined
+  }
+
+  /** The lock may belong to a commit that waits for an absent standby. */
+  async #assertCanCommit({ timeoutMs }: Submission): Promise<void> {
+    await this.#connections.stalledCommits.assertCanCommit(timeoutMs)?.catch((cause: Error) => {
+      throw new StoreError(cause.message, 'unknown', { cause })
+    })
   }
 
   /** @throws StoreError if the request has run out of time. */

@@ -70,6 +70,7 @@ export class ServerChecks {
     this.#pending = pending
     const settle = (result?: TableServer) => {
       for (const { code, message } of result?.warnings ?? []) this.#warn(code, message, message)
+      if (result) this.#connections.stalledCommits.isSynchronous = result.isSynchronous === true
       if (this.#pending !== pending) return
       this.#pending = undefined
       this.#cached = result && !this.#graceOf(result) ? { server: result, at: this.#now() } : undefined

@@ -85,7 +85,7 @@ export class TableStore implements Store {
     const { environment } = settings
     const { clock } = environment
     const { warn, subscribe } = new StoreWarnings()
-    const connections = new Connections(backend, clock)
+    const connections = new Connections(backend, environment)
     this.name = backend.name
     this.location = backend.location
     this.traits = tableTraits(settings.maxTtlMs)
@@ -126,7 +126,10 @@ export class TableStore implements Store {
         if (notReady) return notReady
         const result = await this.#contention.attempt(claim, () => send(this.#turns.claimOf(claim), submission))
         this.#others.onUse(claim.key)
-        if (result.kind === 'held') return { ...result, queued: false }
+        if (result.kind === 'held') {
+          await this.#connections.stalledCommits.assertCanCommit(call.timeoutMs)
+          return { ...result, queued: false }
+        }
         if (this.#checks.needsGrace(server)) await this.#assertNotRestarted(claim, call)
         this.#poller.onGrant(claim)
         this.#prune(this.#pruner, (sql, limit) => sql.prune(limit))

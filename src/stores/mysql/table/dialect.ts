@@ -287,6 +287,10 @@ export class MysqlTableDialect implements TableDialect {
     return ids.map((id) => existing?.has(id) ?? false)
   }
 
+  async testCommit(key: Key): Promise<void> {
+    await this.#executor.write(sql.testCommit(key, this.#newVersion())).catch(emptyIfMissing)
+  }
+
   async countStalledCommits(minMs: number): Promise<number> {
     const rows = await this.#executor
       .select(sql.countStalledCommits(minMs))

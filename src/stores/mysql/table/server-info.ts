@@ -5,7 +5,7 @@ import type { Finding } from '../../../store.js'
 import { markWrongServer, type TableServer } from '../../sql-table/dialect.js'
 import { type Classification, classify, distributedProduct, isOn, perconaWarning, VARIABLES } from '../classify.js'
 import { ERRNO, serverErrno } from '../errors.js'
-import { failoverFindings, REPLICATION_STATUS, REPLICATION_VARIABLES } from '../replication.js'
+import { failoverFindings, isSemiSynchronous, REPLICATION_STATUS, REPLICATION_VARIABLES } from '../replication.js'
 import { idOf, stableStartTime } from '../server-info.js'
 import type { TableReply } from './client.js'
 import { type TableExecutor, UNSUPPORTED } from './executor.js'
@@ -82,6 +82,7 @@ export class TableServerInspector {
         notDurable && !facts.has('uptime')
           ? `${notDurable}, and the restart grace period cannot end because the server hides its Uptime`
           : notDurable,
+      isSynchronous: isSemiSynchronous(facts),
       refusal: refusal && wrongServer ? markWrongServer(refusal) : refusal,
       findings,
       warnings: server.isPercona ? [perconaWarning(location, 'row locks or a clock')] : [],

@@ -128,6 +128,15 @@ export function insert(batch: readonly Identified<Pick<ClaimRef, 'key'>>[], vers
   return write('INSERT', () => `${into} VALUES ${rows.sort().join(', ')} ON DUPLICATE KEY UPDATE state = state`)
 }
 
+/** The row is free and has always expired, so it is invisible and will be pruned. */
+export const testCommit = (key: ClaimRef['key'], version: string): Statement =>
+  write(
+    'INSERT',
+    () =>
+      `INTO ${LEASES} (id, namespace, name, version, expires_at) VALUES (x'${idOf(key)}', ${bytes(key.namespace)}, ` +
+      `${bytes(key.name)}, x'${version}', 0) ON DUPLICATE KEY UPDATE version = x'${version}'`,
+  )
+
 /** Updates the rows of a batch. `filter` holds the other conditions, and the limit. */
 const update = (batch: readonly Identified[], set: string, filter: string | ((syntax: NoWaitSyntax) => string)) =>
   write('UPDATE', (syntax) => {

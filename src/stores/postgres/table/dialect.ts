@@ -198,6 +198,10 @@ export class PostgresTableDialect implements TableDialect {
     return ids.map((id) => locked.has(id))
   }
 
+  async testCommit(key: Key): Promise<void> {
+    await this.#tables.run(this.#sql.testCommit, [rowId(key), toHex(key.name)])
+  }
+
   countStalledCommits(minMs: number): Promise<number> {
     return this.#executor
       .one<number>(this.#sql.countStalledCommits, [String(minMs)])

@@ -13,6 +13,7 @@ import {
 import { codeOf, SQLSTATE } from '../errors.js'
 import { TIMELINE } from '../facts.js'
 import { CAN_SEARCH } from '../other-clients.js'
+import { HAS_SYNCHRONOUS_STANDBY } from '../replication.js'
 import {
   describeExposure,
   describeRowSecurity,
@@ -62,7 +63,7 @@ const FACTS = `select json_build_object(
   'unlogged', (select min(c.oid::regclass::text) from pg_class c join pg_namespace n on n.oid = relnamespace
     where nspname = $1::text and relname in ('leases', 'lease_fences') and relpersistence <> 'p'),
   'secured', ${securedTables()}, 'exposures', ${EXPOSURES}, 'canSearch', ${CAN_SEARCH},
-  'mayReadTimeline', ${MAY_READ_TIMELINE}
+  'mayReadTimeline', ${MAY_READ_TIMELINE}, 'isSynchronous', ${HAS_SYNCHRONOUS_STANDBY}
 )::text as result`
 
 const SYSTEM = 'select to_json(system_identifier::text)::text as result from pg_control_system()'
@@ -80,6 +81,7 @@ interface Facts extends DurabilityFacts {
   readonly exposures: readonly Exposure[]
   readonly canSearch: boolean
   readonly mayReadTimeline: boolean
+  readonly isSynchronous: boolean
 }
 
 export class ServerInspector {
@@ -126,6 +128,7 @@ export class ServerInspector {
       uptimeMs: facts.timeMs - facts.startedMs,
       notDurable,
       isInDoubt: doubt !== null,
+      isSynchronous: facts.isSynchronous,
       refusal: refusalOf(facts, location),
       findings: [
         ...finding('warning', doubt),

@@ -85,6 +85,12 @@ on conflict (id) do update
 set label = excluded.label, granted_at = excluded.granted_at, expires_at = excluded.expires_at
 where l.expires_at <= ${NOW} or l.label = excluded.label or l.granted_at > excluded.granted_at`
 
+/** The row has always expired, so it is invisible and will be pruned. */
+const testCommit = (leases: string) => `insert into ${leases}
+  (id, namespace, name, fence, revoked, granted_at, expires_at)
+select ${bytes(1)}, '', ${bytes(2)}, 0, false, ${NOW}, 'epoch' where ${BRIEFLY} and ${DURABLE} is not null
+on conflict (id) do update set granted_at = excluded.granted_at`
+
 /** Each grant reads the timeline itself, because a pool can reconnect to a promoted standby without any error. */
 const TIMELINE_OFFSET = `(select least(${TIMELINE} - 1, ${MAX_PROMOTIONS})::bigint * ${PROMOTION_US})`
 
@@ -170,6 +176,7 @@ export function tableStatements(schema: string) {
     acquire: acquire(leases, fences, TIMELINE_OFFSET),
     acquireWithoutTimeline: acquire(leases, fences, '0'),
     reserve: reserve(leases),
+    testCommit: testCommit(leases),
     renew: renew(leases),
     transfer: transfer(leases),
     owned: (from: string) => `select r.* from ${from}, ${lookUp(leases)} where ${isLive} and ${OUTCOME} = 'held'`,
