@@ -15,8 +15,13 @@ export interface HttpGuardOptions {
    * key is accepted, so clients are trusted to use the right one.
    */
   readonly key?: string | ((request: { readonly method: string; readonly url: string }) => string)
-  /** The methods that need no token. Default: `GET`, `HEAD` and `OPTIONS`. A reader's is still recorded. */
+  /** The methods that need no token. Default: `GET`, `HEAD` and `OPTIONS`. */
   readonly exempt?: readonly string[]
+  /**
+   * Records the token of a fenced reader for the exempt methods too. Whoever may send such a request can then lock
+   * writers out. Default `false`, which responds to that token with status 400.
+   */
+  readonly fencedReads?: boolean
   /** Receives the error when `node` responds with 503. The other adapters pass errors to their framework. */
   readonly onError?: (error: unknown) => void
 }
@@ -83,8 +88,9 @@ interface ErrorResponse {
 export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): HttpGuard {
   if (typeof keeper?.advance !== 'function')
     throw new TypeError('httpGuard: the first argument must be a guard, such as postgresGuard(pool)')
-  check.knownOptions('httpGuard', options, ['key', 'exempt', 'onError'])
-  const { key, exempt = SAFE_METHODS, onError } = options
+  check.knownOptions('httpGuard', options, ['key', 'exempt', 'fencedReads', 'onError'])
+  const { key, exempt = SAFE_METHODS, fencedReads = false, onError } = options
+  check.boolean('fencedReads', fencedReads)
   if (typeof key !== 'function' && key !== undefined) check.key(key)
   const accepted = new WeakMap<object, Fenced>()
 
@@ -97,6 +103,9 @@ export function httpGuard(keeper: FenceKeeper, options: HttpGuardOptions = {}): 
   ): Promise<ErrorResponse | null> {
     const fenced = typeof value === 'string' ? readFencingToken(value) : null
     if (exempt.includes(method) && !fenced?.readFence) return null
+    // A service may authenticate only its writers, so an exempt request changes nothing unless it has agreed.
+    if (exempt.includes(method) && !fencedReads)
+      return errorResponse(400, "this service does not record a reader's Fencing-Token; set fencedReads in httpGuard")
     if (value === undefined || value === null) return errorResponse(400, 'missing Fencing-Token header')
     if (fenced?.readFence && !exempt.includes(method) && !SAFE_METHODS.includes(method))
       return errorResponse(400, `the Fencing-Token header is that of a read lease; send ${method} under a write lease`)

@@ -40,13 +40,24 @@ test('advance() ignores only a higher token of the same key and scope', async ()
   await assert.rejects(objectGuard({}, 'report', { by: 'owner' }).advance(reader), /by: 'fence'/)
 })
 
-test('httpGuard records the token of a reader whatever is exempt, and refuses its writes', async () => {
-  for (const exempt of [undefined, []]) {
-    const { hono } = httpGuard(sqliteGuard(openDatabase()), { exempt })
-    const status = async (method: string, token: string) => {
-      const raw = new Request('http://service/', { method, headers: { 'fencing-token': token } })
-      return (await hono({ req: { raw } }, async () => {}))?.status ?? 200
-    }
+function service(options) {
+  const { hono } = httpGuard(sqliteGuard(openDatabase()), options)
+  return async (method: string, token: string) => {
+    const raw = new Request('http://service/', { method, headers: { 'fencing-token': token } })
+    return (await hono({ req: { raw } }, async () => {}))?.status ?? 200
+  }
+}
+
+test('by default, a request with an exempt method cannot lock writers out, and a reader is told so', async () => {
+  const status = service({ key: 'k' })
+  for (const method of ['GET', 'HEAD', 'OPTIONS']) assert.equal(await status(method, '0; key=k; read=9000'), 400)
+  assert.deepEqual([await status('GET', '9000; key=k'), await status('PUT', '6; key=k')], [200, 200])
+  assert.throws(() => service({ fencedReads: 'no' }), TypeError)
+})
+
+test('httpGuard records the token of a reader if it is allowed to, and refuses its writes', async () => {
+  for (const options of [{ fencedReads: true }, { exempt: [] }]) {
+    const status = service(options)
     assert.deepEqual([await status('GET', '0; key=k; read=5'), await status('GET', '0; key=k; read=4')], [200, 200])
     assert.deepEqual([await status('PUT', '3; key=k'), await status('PUT', '0; key=k; read=9')], [409, 400])
     assert.equal(await status('PUT', '6; key=k'), 200)

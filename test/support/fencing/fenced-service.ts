@@ -20,7 +20,7 @@ export async function fencedService(directory: string): Promise<FencedService> {
   const read = database.prepare('SELECT value FROM texts WHERE path = ?')
   const save = database.prepare('INSERT OR REPLACE INTO texts VALUES (?, ?)')
   const guard = sqliteGuard(database)
-  const http = httpGuard(guard)
+  const http = httpGuard(guard, { fencedReads: true })
   const server = createServer(async (request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? '', 'http://service')
     if (searchParams.has('unguarded')) save.run(pathname, await text(request))
