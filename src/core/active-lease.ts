@@ -26,7 +26,7 @@ import type { LocalKey } from './local-key.js'
 import { type LossDetails, lostError, releasedError, unavailableError } from './messages.js'
 import { type ResolvedAcquireOptions, resolveLife } from './options.js'
 import type { Registry } from './registry.js'
-import { Release, type ReleaseListener, type UnconfirmedRelease } from './release.js'
+import { PRESUMED_RELEASED, Release, type ReleaseListener, type UnconfirmedRelease } from './release.js'
 import { LeaseRenewer, type Renewer, type RenewerEvents } from './renewer.js'
 import { callStore } from './store-call.js'
 import { invalidResponseError } from './store-errors.js'
@@ -84,6 +84,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   #releaseStarted: Deferred | undefined
   #retry: Promise<ReleaseResult> | null = null
   #unconfirmed: UnconfirmedRelease | null = null
+  #wasHeldUntilRelease = false
   /** Enforces the maximum hold time or, after a loss, releases the lease. */
   #endTimer: Timer | undefined
   #watchTimer: BatchedTimer | undefined
@@ -237,6 +238,11 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   /** Set if the store did not confirm the release: the key may stay taken until its TTL ends. */
   get unconfirmed(): UnconfirmedRelease | null {
     return this.#unconfirmed
+  }
+
+  /** Whether the store confirmed that it still had the lease when the first release arrived. */
+  get wasHeldUntilRelease(): boolean {
+    return this.#wasHeldUntilRelease
   }
 
   get lost(): LeaseLostError | null {
@@ -414,6 +420,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   #onReleased(result: ReleaseOutcome | UnconfirmedRelease): ReleaseResult {
     if (result.kind === 'unknown') this.#unconfirmed = result
     const outcome = this.#lost ? 'lost' : toReleaseResult(result)
+    this.#wasHeldUntilRelease = outcome === 'released' && result !== PRESUMED_RELEASED
     this.#renewer.dispose()
     // The store no longer had the lease, and no renewal had detected that.
     if (!this.#lost && outcome === 'lost') this.#emitLost(this.#lossDetails('missing', 0))

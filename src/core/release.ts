@@ -5,7 +5,8 @@ import { CallContext } from '../util/cancellation.js'
 import type { Call, Dispatcher, StoreRequest } from './dispatcher.js'
 import { effectOf, invalidResponseError } from './store-errors.js'
 
-const RELEASED: ReleaseOutcome = { kind: 'released' }
+/** The store no longer had the lease, probably because of an earlier call. It may also have been lost before that. */
+export const PRESUMED_RELEASED: ReleaseOutcome = { kind: 'released' }
 
 export interface UnconfirmedRelease {
   readonly kind: 'unknown'
@@ -82,7 +83,7 @@ export class Release<T> implements StoreRequest<ReleaseOutcome> {
     // An invalid response must not cause an exception, which would replace the error of the caller's own work.
     if (outcome?.kind !== 'released' && outcome?.kind !== 'absent')
       return this.onError(invalidResponseError('release', outcome), call)
-    this.#resolve(this.#onDone(this.#mayHaveExecuted ? RELEASED : outcome))
+    this.#resolve(this.#onDone(this.#mayHaveExecuted && outcome.kind === 'absent' ? PRESUMED_RELEASED : outcome))
   }
 
   onError(error: unknown, call: Call): void {

@@ -72,6 +72,24 @@ inDistantWorld('a reader that loses the key before it has a slot takes a new tok
   assert.ok(lease.readFence > fence)
 })
 
+for (const [name, outageMs] of [
+  ['succeeds on a retry', 3 * RTT],
+  ['is never confirmed', 3_500],
+] as const)
+  inDistantWorld(`a reader takes a new token if its release of the key ${name}`, async ({ connect, wait }) => {
+    const [reader, other] = [connect(RTT, { ttlMs: 10_000, callTimeoutMs: 1_500 }), connect(0)]
+    // Neither a hint nor the release reveals that the key was lost.
+    reader.store.fail('unknown', 'release', 'watch')
+    const reading = reader.readWrite('k', FENCED).read.acquire()
+    await wait(0.75 * RTT)
+    await other.revoke('k', { force: true })
+    const fence = await other.readWrite('k').write.run(({ fence }) => fence)
+    await wait(outageMs)
+    reader.store.heal()
+    await using lease = await reading
+    assert.ok(lease.readFence > fence)
+  })
+
 test('bad options are refused, as is a store without tokens', () => {
   const store = memoryStore()
   const leases = createLeases(store)
