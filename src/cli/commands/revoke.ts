@@ -52,6 +52,10 @@ export async function revoke(parsed: Parsed): Promise<number> {
   return outcome.kind === 'absent' ? EXIT.no : EXIT.ok
 }
 
+/** A writer's session has 64 other locks. `--json` lists them all. */
+const abridge = (names: readonly string[]): string =>
+  names.length > 10 ? `${names.slice(0, 3).join(', ')} and ${names.length - 3} more` : names.join(', ')
+
 /** Describes the outcome if slots of a read-write lock are still held, so that the key is not called free. */
 function describeSlots(
   outcome: RevokeOutcome,
@@ -61,7 +65,7 @@ function describeSlots(
 ): string | undefined {
   const name = JSON.stringify(key)
   const [reader] = readers
-  const also = outcome.alsoFreed ? ` (also freed: ${outcome.alsoFreed.join(', ')})` : ''
+  const also = outcome.alsoFreed ? ` (also freed: ${abridge(outcome.alsoFreed)})` : ''
   const revoked = `revoked the lease on ${name}${also}, but`
   if (leftovers && outcome.kind === 'freed') return `${revoked} could not free ${describeLeftovers(leftovers)}`
   if (leftovers) return `${name} is locked by ${describeLeftovers(leftovers)}; ${forceRevokeAdvice(target, key)}`
@@ -119,7 +123,7 @@ function describeOutcome(
   const name = JSON.stringify(key)
   // A store that cannot list key names returns descriptions instead, which must not be quoted.
   const freed = outcome.alsoFreed?.map((each) => (listsNames ? JSON.stringify(each) : each)) ?? []
-  const also = freed.length > 0 ? `; also freed: ${freed.join(', ')}` : ''
+  const also = freed.length > 0 ? `; also freed: ${abridge(freed)}` : ''
   const timing =
     expiry === 'session'
       ? 'immediately if it is reachable, but may take time to stop'

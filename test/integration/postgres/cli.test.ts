@@ -33,6 +33,17 @@ describe('postgres://', () => {
     )
   })
 
+  test('revoke --force of a paused writer does not list its 64 slots', async (t) => {
+    const command = ['sh', '-c', 'echo started; exec sleep 600']
+    const writer = cli.start(['run', TRUST_RESTART, '--ttl', '30s', '--write', 'paused', '--', ...command], { env })
+    t.after(() => tryKill(writer.pid, 'SIGKILL'))
+    await eventually('the writer has started', () => writer.stdout() !== '', START_MS)
+    process.kill(writer.pid, 'SIGSTOP')
+    const { code, stderr } = await cli.run(['revoke', '--force', '--yes', 'paused'], { env })
+    assert.equal(code, 0)
+    assert.match(stderr, /"paused" is free now; also freed: (?:"[^"]+", ){2}"[^"]+" and 61 more;/)
+  })
+
   test('after a SIGKILL of holdfast, its command dies before the next holder starts', () =>
     assertKillStopsCommand(cli, env, [TRUST_RESTART]))
 
