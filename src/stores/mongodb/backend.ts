@@ -105,7 +105,7 @@ export function mongodbBackend(
     read: (key, signal) => read(keyHash(key), signal),
     async write(key, version, { id, value, deleteAfterMs, holder }, signal) {
       // A holder may still release its lease in a collection that has become unsafe.
-      if (holder || version === undefined) await guard.assertSafe(signal)
+      if (holder || version === undefined) await guard.assertSafe(version === undefined, signal)
       const _id = keyHash(key)
       const entry = { _id, ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
       const command =

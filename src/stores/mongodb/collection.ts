@@ -70,6 +70,7 @@ export class CollectionGuard {
   readonly #clock: Clock
   readonly #warn: Warn
   #passedAt: number | undefined
+  #hasFailed = false
   #running: Promise<void> | undefined
 
   constructor(commands: Commands, database: string, collection: string, clock: Clock, warn: Warn) {
@@ -79,12 +80,17 @@ export class CollectionGuard {
     this.#warn = warn
   }
 
-  /** @throws StoreUnsafeError unless the collection can hold leases. Only the first check delays a write. */
-  async assertSafe(signal: AbortSignal): Promise<void> {
+  /**
+   * Only the first insert waits for a check. An update is conditional on the version of an existing entry, so it cannot
+   * create a second holder in any kind of collection.
+   * @throws StoreUnsafeError unless the collection can hold leases.
+   */
+  async assertSafe(isInsert: boolean, signal: AbortSignal): Promise<void> {
     if (this.#passedAt !== undefined) {
       if (this.#clock.now() - this.#passedAt >= CHECK.everyMs) this.#check().catch(() => {})
       return
     }
+    if (!isInsert && !this.#hasFailed) return
     try {
       await unlessAborted(this.#check(), signal)
     } catch (error) {
@@ -101,7 +107,8 @@ export class CollectionGuard {
         .then(() => reject(new Error('the store is closed'))),
     )
       .then((finding) => {
-        this.#passedAt = finding?.level === 'unsafe' ? undefined : this.#clock.now()
+        this.#hasFailed = finding?.level === 'unsafe'
+        this.#passedAt = this.#hasFailed ? undefined : this.#clock.now()
         if (finding?.level === 'unsafe') throw markPermanent(new StoreUnsafeError(`MongoDB: ${finding.message}`))
         if (finding) this.#warn('HOLDFAST_COLLECTION_UNCHECKED', `MongoDB: ${finding.message}`)
       })

@@ -15,6 +15,7 @@ export interface MongodbDatabase {
 }
 
 export const CODES = {
+  badValue: 2,
   unauthorized: 13,
   loginFailed: 18,
   illegalOperation: 20,
@@ -64,7 +65,7 @@ export class Commands {
         return (await this.#attempt(command, signal)) as Reply
       } catch (error) {
         if (signal.aborted && replies === this.#replies) void this.#sweep()
-        if (signal.aborted || isPermanent(error)) throw error
+        if (signal.aborted || isPermanent(error) || codeOf(error) === CODES.badValue) throw error
         const remedy = remedyFor(error)
         const explained = (advice: string) => {
           const reason = errorMessage(error).replace(/ to execute command .*|\.$/s, '')

@@ -4,7 +4,7 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { MongoClient } from 'mongodb'
+import { type Db, MongoClient } from 'mongodb'
 import { mongodbAdapter } from '../../../src/connect/mongodb.js'
 import { parseStoreUrl } from '../../../src/connect/store-url.js'
 import { tcpProxy } from '../../../src/faults/index.js'
@@ -155,6 +155,26 @@ describe('the collection', () => {
     await using leases = createLeases(mongodbStore({ databaseName: 'app', command }), { ttlMs: 120_000 })
     for (const _ of [1, 2]) await Promise.all(['a', 'b', 'c'].map((key) => leases.run(key, () => {})))
     assert.equal(checks, 1)
+  })
+
+  test('is checked only for a new entry, and by no command twice', async (t) => {
+    await root.db().createCollection('counted')
+    const client = await MongoClient.connect(url('minimal'))
+    t.after(() => client.close())
+    const commandsOfFirstLease = async () => {
+      const sent: string[] = []
+      const command = (...args: Parameters<Db['command']>) => {
+        sent.push(Object.keys(args[0])[0])
+        return client.db().command(...args)
+      }
+      const store = mongodbStore({ databaseName: 'app', command }, { collection: 'counted' })
+      await using leases = createLeases(store, { ttlMs: 120_000, onWarning() {} })
+      await leases.run('key', () => {})
+      return sent
+    }
+    const checks = ['listCollections', 'listCollections', 'explain']
+    assert.deepEqual((await commandsOfFirstLease()).slice(0, 5), ['aggregate', ...checks, 'insert'])
+    assert.deepEqual(await commandsOfFirstLease(), ['aggregate', 'update', 'aggregate', 'update'])
   })
 
   test('works with a warning if its kind cannot be checked', async () => {
