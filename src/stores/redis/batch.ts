@@ -75,7 +75,10 @@ export class Batch implements ReplyHandler {
 
   /** If `replicationError` is set, successful writes are rejected with it. */
   onReply(reply: unknown, replicationError: StoreError | null = null): void {
-    const confirming = SCRIPTS[this.operation.script].isReplicated && this.transmission?.connection.confirmMaster?.()
+    const { script } = this.operation
+    // A renewal counts from when it was sent. After blocking work, a newer confirmation would only delay it.
+    const at = script === 'renew' ? this.transmission?.sentAt : undefined
+    const confirming = SCRIPTS[script].isReplicated && this.transmission?.connection.confirmMaster?.(at)
     if (!confirming) return this.#onConfirmedReply(reply, replicationError)
     confirming.then(
       () => this.#onConfirmedReply(reply, replicationError),

@@ -90,6 +90,34 @@ test('an idle client asks for the confirmation together with its request', async
   await (await acquiring).release()
 })
 
+test('a reply that is read late needs a new confirmation for a grant, but not for a renewal', async (t) => {
+  const { proxies, ports, map } = await startNodeProxies(cluster)
+  t.after(() => Promise.all(proxies.map((each) => each.close())))
+  const { store, leases } = open(t, IOREDIS, ports, { map })
+  const [owner = assert.fail('no proxy'), ...witnesses] = proxies
+  const call = { signal: AbortSignal.timeout(20_000) }
+  const terms = { ttlMs: 30_000, lockDelayMs: 0, minHoldMs: 0, fenceFloor: 0n, queue: false, life: { pids: [] } }
+  const claim = (name: string) => ({ ...terms, key: { namespace: 'default', name: onFirst(name) }, owner: name })
+  await (await leases.acquire(onFirst('warm'))).release()
+  const { fence } = await store.acquire(claim('late renewal'), call)
+  await store.renew({ ...claim('late renewal'), fence }, call)
+  await sleep(1_000)
+  const replyBytes = () => witnesses.reduce((sum, { counts }) => sum + counts.replyBytes, 0)
+  const before = replyBytes()
+  owner.hang()
+  const renewal = store.renew({ ...claim('late renewal'), fence }, call)
+  const grant = assert.rejects(store.acquire(claim('late grant'), call), /could not confirm the master/)
+  await until('another master has replied', async () => replyBytes() > before)
+  await sleep(1_000)
+  for (const witness of witnesses) {
+    witness.refuse()
+    witness.cut()
+  }
+  owner.heal()
+  assert.equal((await renewal).kind, 'renewed')
+  await grant
+})
+
 test('a distant client keeps up with steady load', async (t) => {
   const { proxies, ...options } = await startNodeProxies(cluster)
   t.after(() => Promise.all(proxies.map((each) => each.close())))

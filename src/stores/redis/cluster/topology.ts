@@ -158,7 +158,7 @@ export class ClusterTopology {
     const client = this.#source.node(address)
     const manage = (each: RedisClient, isImporting: boolean) =>
       new ConnectionManager(
-        { ...each, confirmMaster: () => this.#witnesses.confirm(node, isImporting) },
+        { ...each, confirmMaster: (at) => this.#witnesses.confirm(node, isImporting, at) },
         this.#settings,
         null,
       )

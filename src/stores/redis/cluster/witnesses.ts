@@ -66,8 +66,8 @@ export class Witnesses<Node extends Member> {
    * `isImporting` a slot may not be in any slot map yet.
    * @throws StoreError with effect `unknown`.
    */
-  confirm(node: Node, isImporting: boolean): Promise<void> | null {
-    const since = this.#cluster.clock.now() - CONFIRMATION_TTL_MS
+  confirm(node: Node, isImporting: boolean, at = this.#cluster.clock.now()): Promise<void> | null {
+    const since = at - CONFIRMATION_TTL_MS
     return node.standing.confirmedAt > since ? null : this.#gather(node, since, isImporting)
   }
 

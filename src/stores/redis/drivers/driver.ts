@@ -49,8 +49,8 @@ export interface RedisClient {
   connect(events: DriverEvents, clock: Clock): OpeningConnection
   /** Returns diagnostics about the topology, in addition to those about the server. */
   findings?(): readonly Finding[]
-  /** Checks after a write that the server is still the master. Returns `null` if that is already known. */
-  readonly confirmMaster?: () => Promise<void> | null
+  /** Checks that the server was still the master at a time, by default now. Returns `null` if that is already known. */
+  readonly confirmMaster?: (at?: number) => Promise<void> | null
 }
 
 export interface OpeningConnection {
