@@ -34,6 +34,8 @@ const OBSERVATION_RATIO = 1.02
 const OBSERVATION_MARGIN_MS = 50
 /** A smaller disagreement between a row's times and its fencing token does not indicate another clock. */
 const WALL_TOLERANCE_MS = 1_000
+/** Where a grant's `renewals` start. Releases up to 0.3.0 start at 0, and only their rows can name the wrong clock. */
+export const FIRST_VERSION = 2 ** 32
 
 export const sameVersion = (
   a: { fence: bigint; renewals: number } | null,
@@ -101,7 +103,8 @@ export class Observer {
    * A wall clock that was set back looks the same, so the row of a dead holder is never extended.
    */
   #leftOnProcessClock(row: NamedRow, leftOnHost: number): number {
-    const { fence, granted, expires, term } = row
+    const { fence, renewals, granted, expires, term } = row
+    if (renewals >= FIRST_VERSION) return 0
     const left = Number(fence / 1000n) + expires - granted - this.#environment.clock.wall()
     const isPlausible = left - leftOnHost > WALL_TOLERANCE_MS && left <= term + WALL_TOLERANCE_MS
     return left > 0 && isPlausible && !this.isHolderDead({ row }) ? Math.min(left, term) : 0
