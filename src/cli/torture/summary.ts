@@ -71,9 +71,12 @@ function describePartitions(partitions: NonNullable<Summary['partitions']>): str
   ].join(' ')
 }
 
-function featureNotes({ partitions, schedule, readWrite, thread }: Summary): string[] {
+function featureNotes({ partitions, replication, schedule, readWrite, thread }: Summary): string[] {
   return [
     partitions && describePartitions(partitions),
+    replication === 'async' && partitions?.some(({ overlapMs }) => overlapMs > 0)
+      ? 'Asynchronous replication allows that overlap. To test the settings against it, pass --replication sync.'
+      : undefined,
     schedule &&
       `Schedule: ${schedule.started} of ${plural(schedule.planned, 'planned time')} started, ` +
         `${schedule.late} of them late; ` +

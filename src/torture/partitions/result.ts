@@ -12,7 +12,8 @@ export function partitionsResult({ cycles, holds, endedAt }: History) {
     return {
       fault,
       workload: hold.workload,
-      newPrimaryMs: since(promotedAt),
+      // A worker can find the new primary before the harness does.
+      newPrimaryMs: since(Math.min(promotedAt, next?.from ?? Infinity)),
       newHolderMs: next && next.from < healedAt ? since(next.from) : null,
       oldLeaseMs: Math.max(since(hold.until), 0),
       keptLease: hold.state !== 'lost',
