@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import type { TestContext } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { routingProxy } from '../../src/faults/tcp-proxy.js'
 import { createLeases, type Store } from '../../src/index.js'
 import { systemEnvironment } from '../../src/runtime/environment.js'
@@ -64,7 +65,10 @@ export async function assertLeaves(t: TestContext, primary: CutOff, obstacle: Ob
     port = primary.promotedPort
     await until('it gets the key', async () => (await attempt()) === 'ran: true', 20_000)
   } else {
+    const waiting = leases.run(key, { waitMs: 25_000 }, () => 'ran').catch(String)
+    // A MySQL waiter opens another connection, which must reach the old primary too.
+    await sleep(2_000)
     port = primary.promotedPort
-    assert.equal(await leases.run(key, { waitMs: 20_000 }, () => 'ran'), 'ran')
+    assert.equal(await waiting, 'ran')
   }
 }

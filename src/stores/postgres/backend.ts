@@ -10,7 +10,7 @@ import { findSessionMismatches } from './other-clients.js'
 import { describeSharedSession, isPreparedStatementError } from './poolers.js'
 import { combine, inspectLock, lockOperations, MAX_CHECKS } from './queries.js'
 import { sessionRecords, sessionRunner } from './records.js'
-import { STANDBY_WATCH } from './replication.js'
+import { MARK_APPLY_SESSION, STANDBY_WATCH } from './replication.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
 
@@ -85,4 +85,4 @@ const sessionSetup = (pid: number): string => `
   set default_transaction_isolation = 'read committed'; set default_transaction_read_only = off;
   select set_config('synchronous_commit', case when current_setting('synchronous_commit') in ('off', 'local')
     then 'on' else current_setting('synchronous_commit') end, false);
-  listen holdfast_${pid}; select pg_try_advisory_lock_shared(${SESSIONS});`
+  listen holdfast_${pid}; select pg_try_advisory_lock_shared(${SESSIONS}), ${MARK_APPLY_SESSION};`

@@ -16,3 +16,6 @@ export function lockOf(key: Key): Lock {
 
 /** A shared lock by which holdfast sessions find each other. It is odd, so it cannot belong to a lease. */
 export const SESSIONS = String(Buffer.from(sha256('holdfast sessions'), 'hex').readBigInt64BE() | 1n)
+
+/** A shared lock of the sessions whose commits wait until the standby has applied them. */
+export const APPLY_SESSIONS = String(Buffer.from(sha256('holdfast remote_apply'), 'hex').readBigInt64BE() | 1n)

@@ -4,13 +4,14 @@
  */
 import type { CommitWatch } from '../sql-session/stuck-commits.js'
 import { SQLSTATE } from './errors.js'
-import { SESSIONS } from './keys.js'
+import { APPLY_SESSIONS, SESSIONS } from './keys.js'
 
 export const HAS_SYNCHRONOUS_STANDBY = "current_setting('synchronous_standby_names') <> ''"
 
 /** Every role may call the function unless that has been revoked. PostgreSQL 17 added a parameter. */
-export const CAN_AWAIT_STANDBY = `exists(select from pg_proc where proname = 'pg_logical_emit_message'
-  and proargtypes[2] = 'text'::regtype and has_function_privilege(oid, 'execute'))`
+export const CAN_AWAIT_STANDBY = `coalesce(has_function_privilege(coalesce(
+  to_regprocedure('pg_logical_emit_message(boolean, text, text)'),
+  to_regprocedure('pg_logical_emit_message(boolean, text, text, boolean)')), 'execute'), false)`
 
 /**
  * Evaluates to the empty string, and makes the commit wait for the synchronous standby if one is configured at that
@@ -33,17 +34,23 @@ export function unconfirmedCommit(notice: { readonly routine?: string }): Error 
   return Object.assign(error, { code: SQLSTATE.queryCanceled, severity: 'ERROR' })
 }
 
-const IS_HOLDFAST = `pid in (select pid from pg_locks
-  where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32) | objid::bigint = ${SESSIONS})`
+const hasLock = (id: string): string => `pid in (select pid from pg_locks
+  where locktype = 'advisory' and objsubid = 1 and (classid::bigint << 32) | objid::bigint = ${id})`
+const IS_HOLDFAST = hasLock(SESSIONS)
+
+const AWAITS_APPLY = "current_setting('synchronous_commit') = 'remote_apply'"
+export const MARK_APPLY_SESSION = `case when ${AWAITS_APPLY} then pg_try_advisory_lock_shared(${APPLY_SESSIONS}) end`
+/** A standby whose replay is delayed holds up only the commits that wait for it. */
+const IS_STRICTER = `(not ${AWAITS_APPLY} and ${hasLock(APPLY_SESSIONS)})`
 
 /** The server shows only the waits of roles whose privileges the session has. */
 export const LONGEST_STANDBY_WAIT = `case when ${HAS_SYNCHRONOUS_STANDBY} then (
   select floor(max(extract(epoch from clock_timestamp() - coalesce(query_start, backend_start))) * 1000)
-  from pg_stat_activity where wait_event = 'SyncRep' and ${IS_HOLDFAST}) end`
+  from pg_stat_activity where wait_event = 'SyncRep' and ${IS_HOLDFAST} and not ${IS_STRICTER}) end`
 
-/** If another role's session may be waiting, this commit waits too. It then stalls, and the next session can see it. */
+/** If another role's or a stricter session may be waiting, this one commits. If that stalls, the next can see it. */
 const JOIN_HIDDEN_WAIT = `case when ${HAS_SYNCHRONOUS_STANDBY} and exists(
-  select from pg_stat_activity where state is null and backend_xid is not null and ${IS_HOLDFAST})
+  select from pg_stat_activity where (state is null or ${IS_STRICTER}) and backend_xid is not null and ${IS_HOLDFAST})
   then ${AWAIT_STANDBY} end`
 
 export const STANDBY_WATCH: CommitWatch = {

@@ -115,7 +115,12 @@ export class Acquirer {
     }
     if (held && !claim.queue) return this.#refuseLocally(held, claim, signal)
     const entry = this.#queue.findEntry(claim)
-    if (entry?.session.isUsable) return this.#acquireQueued(entry, claim, signal)
+    const repair = (error: unknown): Promise<AcquireOutcome> => {
+      if (isRetry || !this.#backend.isFenceTableUnavailable(error)) throw error
+      session.invalidatePreparation()
+      return this.#acquire(claim, signal, true)
+    }
+    if (entry?.session.isUsable) return this.#acquireQueued(entry, claim, signal).catch(repair)
     // A queue entry on an unresponsive connection cannot advance.
     if (entry) this.#queue.leave(entry)
     if (held || this.#queue.hasWaiters(lock)) return this.#refuseOrEnqueue(claim, lock, session, held?.label, signal)
@@ -127,9 +132,7 @@ export class Acquirer {
       const hadNoEffect = error instanceof StoreError && error.effect === 'none' && !signal.aborted
       if (hadNoEffect && (session.isStalled || (session.hasEnded && !isRetry)))
         return this.#acquire(claim, signal, true)
-      if (isRetry || !this.#backend.isFenceTableUnavailable(error)) throw error
-      session.invalidatePreparation()
-      return this.#acquire(claim, signal, true)
+      return repair(error)
     }
   }
 

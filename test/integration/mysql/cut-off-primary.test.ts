@@ -11,7 +11,7 @@ const CASES = {
   ],
   table: [
     ['a stale row', 'tries'],
-    ['a stuck grant', 'waits'],
+    ['a stale row', 'waits'],
   ],
 } as const
 const SETTINGS = ['log-bin=binlog', 'sync-binlog=1', 'rpl-semi-sync-master-timeout=4294967295']

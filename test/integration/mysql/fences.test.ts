@@ -170,3 +170,14 @@ describe('a locked fence table', () => {
         assert.match(report, /^table holdfast_lease_fences is locked|^held$|^connection \d+/)
     })
 })
+
+test('a waiter creates the table again if it was dropped during the wait', async (t) => {
+  await fixture.server.sql(`DROP TABLE IF EXISTS ${T}`)
+  const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
+  const lease = await holder.acquire('dropped')
+  const waiting = waiter.run('dropped', { waitMs: 10_000 }, ({ fence }) => fence)
+  await until('it waits', async () => (await fixture.waiting()) > 0)
+  await fixture.server.sql(`DROP TABLE IF EXISTS ${T}`)
+  await lease.release()
+  assert.ok((await waiting) > lease.fence)
+})

@@ -4,6 +4,7 @@ import { describe, test } from 'node:test'
 import { StoreUnsafeError } from '../../../src/index.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
 import { assertFencesIncrease } from '../../support/sql-session/contention.js'
+import { until } from '../../support/until.js'
 
 const fixture = await postgresFixture()
 const HIGH = 2n ** 60n
@@ -118,4 +119,15 @@ describe('fencing tokens on PostgreSQL', () => {
       0,
     )
   })
+})
+
+test('a waiter creates the table again if it was dropped during the wait', async (t) => {
+  await fixture.server.sql('drop schema if exists holdfast cascade')
+  const [holder, waiter] = [fixture.leases(t), fixture.leases(t)]
+  const lease = await holder.acquire('dropped')
+  const waiting = waiter.run('dropped', { waitMs: 10_000 }, ({ fence }) => fence)
+  await until('it waits', async () => (await fixture.number('select count(*) from pg_locks where objsubid = 2')) > 0)
+  await fixture.server.sql('drop schema if exists holdfast cascade')
+  await lease.release()
+  assert.ok((await waiting) > lease.fence)
 })

@@ -43,6 +43,27 @@ describe('after the standby is promoted', { concurrency: true }, () => {
     })
 })
 
+test('a commit that waits for delayed replay stops only the sessions that would wait too', async (t) => {
+  const primary = await postgresServer()
+  t.after(() => primary.end())
+  const standby = await postgresStandby(primary)
+  t.after(() => standby.end())
+  await setStandbyNames(primary, '*')
+  const open = (config = {}) => new PostgresFixture(primary).store(t, { fencing: 'none' }, config)
+  const STRICT = { options: '-c synchronous_commit=remote_apply' }
+  await standby.sql('select pg_wal_replay_pause()')
+  await until('it is paused', async () => (await standby.sql('select pg_get_wal_replay_pause_state()'))[0] === 'paused')
+  open(STRICT)
+    .acquire(claimOf('strict'), call)
+    .catch(() => {})
+  const LONG_WAITS = `${WAITING_COMMITS} and query_start < now() - interval '2 s'`
+  await until('it has waited', async () => (await primary.sql(LONG_WAITS)).length > 0)
+  const store = open()
+  await hold(store, 'ordinary')
+  assert.equal((await store.acquire(claimOf('strict'), { ...call, timeoutMs: 2_000 })).kind, 'held')
+  await assert.rejects(open(STRICT).acquire(claimOf('another'), call), /waiting for a synchronous standby/)
+})
+
 /** Asserts that the request waits for the standby, and that it fails if the wait is cancelled. */
 async function assertNeedsStandby(t: TestContext, send: () => Promise<unknown>): Promise<void> {
   t.after(() => setStandbyNames(server, ''))
@@ -139,6 +160,14 @@ test('a role that may not write the message keeps working, with a warning', asyn
   store.onWarning?.(({ message }) => warnings.push(message))
   assert.equal((await store.renew(await hold(store, 'limited'), call)).kind, 'renewed')
   assert.match(warnings.join(), /grant EXECUTE/)
+})
+
+test('a role that may not read pg_proc gets leases, and its renewals need the standby', async (t) => {
+  await server.sql('create database hardened')
+  await server.sql('revoke select on pg_proc from public', { database: 'hardened' })
+  const store = fixture.store(t, { fencing: 'none' }, { ...WEAK, database: 'hardened' })
+  const held = await hold(store, 'hardened')
+  await assertNeedsStandby(t, () => store.renew(held, call))
 })
 
 const cli = cliFixture()
