@@ -35,17 +35,19 @@ groups:
   # Collect the output of `holdfast jobs --metrics` on a host that runs no job, or remove this group.
   - name: holdfast-jobs
     rules:
-      # A replica can be one run behind the store, so every source must agree.
+      # Together, these two follow the rule of `holdfast jobs --check`.
+      # The store decides. A replica can be one run behind it, so without the store's gauges every replica must agree.
       - alert: JobOverdue
-        expr: min by (key) (holdfast_job_overdue) == 1
+        expr: >-
+          max by (key) (holdfast_job_overdue and holdfast_job_failed) == 1
+          or min by (key) (holdfast_job_overdue) == 1
         for: 2m
         annotations:
           summary: The job {{ $labels.key }} is overdue. Run holdfast history.
-      # The gauge is 0 while the next run is in progress, so the range keeps the alert firing for a frequent job.
       - alert: JobFailed
-        expr: max by (key) (max_over_time(holdfast_job_failed[15m])) == 1
+        expr: max by (key) (holdfast_job_failed) == 1
         annotations:
-          summary: A run of the job {{ $labels.key }} failed, lost its lease or died. Run holdfast history.
+          summary: The job {{ $labels.key }} has failed, is absent or cannot be monitored. Run holdfast jobs --check.
       - alert: JobsUnmonitored
         expr: absent(holdfast_job_failed)
         for: 10m

@@ -27,7 +27,7 @@ import { ELECT_OPTIONS, Election, type ElectOptions } from './patterns/election.
 import { acquireAll, type GroupWork, type LeaseGroup, runAll } from './patterns/group.js'
 import type { JobEvent } from './patterns/history/events.js'
 import { isHistoryLease } from './patterns/history/format.js'
-import { JOBS, Jobs } from './patterns/history/jobs.js'
+import { type ClearHistoryOptions, JOBS, Jobs } from './patterns/history/jobs.js'
 import type { JobStatus } from './patterns/history/status.js'
 import {
   type AcquireResult,
@@ -276,8 +276,8 @@ export class Leases implements AsyncDisposable {
   }
 
   /** Removes a job's runs and schedule, but not its slots or attempt counts. Resolves with whether it had any. */
-  clearHistory(key: string): Promise<boolean> {
-    return this.#jobs.clear(key)
+  clearHistory(key: string, options: ClearHistoryOptions = {}): Promise<boolean> {
+    return this.#jobs.clear(key, options)
   }
 
   /** Calls `listener` whenever a job ends, is skipped or is missed. Returns a function that unsubscribes. */

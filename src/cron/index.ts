@@ -1,14 +1,20 @@
 /** Jobs that run on a calendar, once across all replicas, and late if necessary. See `docs/reference/jobs.md`. */
+import type { ActiveLease } from '../core/active-lease.js'
 import { Lease } from '../core/lease.js'
 import type { Leases } from '../core/leases.js'
 import { JOBS } from '../core/patterns/history/jobs.js'
 import { acquireUnlessClosing } from '../core/patterns/host.js'
 import { finishRun, slotText } from '../core/patterns/slot-run.js'
 import { releaseAfterWork } from '../core/run.js'
+import type { AcquireTimeoutError } from '../errors.js'
+import type { Clock, Timer } from '../runtime/environment.js'
 import * as check from '../util/validate.js'
 import { ScheduledJob, type ScheduledRun, type ScheduleOptions } from './job.js'
 
 export type { ScheduledJob, ScheduledRun, ScheduleOptions } from './job.js'
+
+/** Work that ends this soon after losing its lease has its own error reported. */
+const REACTION_MS = 1_000
 
 /**
  * Runs `work` at each planned time, in one of the processes that make this call. If no process can start it on time,
@@ -41,11 +47,11 @@ export function schedule(
     )
   check.callable('work', work)
   const jobs = leases[JOBS]
-  return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin }) => {
+  return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin, held }) => {
     const active = await acquireUnlessClosing(jobs.host, key, { ...request, slot: slotText(plannedAt.getTime()) })
     // `instanceof` would fail if `leases` comes from another copy of this package.
     if ('isBusy' in active) {
-      if (active.isBusy) return
+      if (active.isBusy) return held((active.toError() as AcquireTimeoutError).holder)
       throw active.toError()
     }
     const started = await begin(new Lease(active)).catch(async (error) => {
@@ -53,6 +59,30 @@ export function schedule(
       throw error
     })
     if (!started) return void (await releaseAfterWork(active))
-    await finishRun(jobs.host, active, started.run, (lease) => work(lease, { plannedAt, attempt: started.attempt }))
+    const { run, attempt } = started
+    await new Promise((resolve, reject) => {
+      const watchedWork = async (lease: Lease) => {
+        const unwatch = watchForHang(jobs.clock, active, reject)
+        try {
+          return await work(lease, { plannedAt, attempt })
+        } finally {
+          unwatch()
+        }
+      }
+      finishRun(jobs.host, active, run, watchedWork).then(resolve, reject)
+    })
   })
+}
+
+/** Calls `giveUp` if the lease is lost and the work does not end. Returns a function that ends the watch. */
+function watchForHang(clock: Clock, lease: ActiveLease, giveUp: (loss: unknown) => void): () => void {
+  let timer: Timer | undefined
+  const onEnd = () => {
+    if (lease.lost) timer = clock.timer(REACTION_MS, () => giveUp(lease.lost), { keepAlive: true })
+  }
+  lease.addEndListener(onEnd)
+  return () => {
+    lease.removeEndListener(onEnd)
+    timer?.cancel()
+  }
 }

@@ -11,7 +11,8 @@ import { onAbort } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
 import { Calendar } from './calendar.js'
-import { Ledger, MISS_DELAY_MS } from './ledger.js'
+import { Ledger } from './ledger.js'
+import { Rounds } from './rounds.js'
 import { begin, delayRetry, PlannedTime, type ScheduleContext } from './starter.js'
 
 /** The options of `schedule()`. Those of an acquisition apply to each run. */
@@ -20,7 +21,10 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
   readonly cron: string
   /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
   readonly timeZone?: string
-  /** How late a run or a retry may start, but never at or after the next planned time. Default 1 hour. */
+  /**
+   * How long after its planned time a run may start, and how long after a failure a retry. Neither starts at or after
+   * the next planned time. Default 1 hour.
+   */
   readonly catchUpMs?: number
   /** How often a run that failed, lost its lease or died is started again, by any replica. Default 0. */
   readonly retries?: number
@@ -46,6 +50,8 @@ export interface Turn {
   begin(lease: Lease): Promise<(ScheduledRun & { readonly run: SlotRun }) | null>
   /** Call this with a store error that the runner handles itself, so that a miss can name it. */
   failed(error: unknown): void
+  /** Call this if the key was held, with the holder's label if it is known. */
+  held(holder: string | undefined): void
 }
 
 /** Tries once to acquire the key, and if that succeeds, takes the turn. Rejects if the work or the store fails. */
@@ -99,7 +105,7 @@ export class ScheduledJob implements AsyncDisposable {
     if (ambiguity) jobs.host.settings.warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
     const stopped = this.#stop.signal
     const ledger = new Ledger(jobs, key, calendar, catchUpMs, request.options)
-    this.#context = { jobs, calendar, ledger, retries, request: { ...request, signal: stopped }, stopped }
+    this.#context = { jobs, calendar, ledger, retries, catchUpMs, request: { ...request, signal: stopped }, stopped }
     this.#key = key
     this.#runner = runner
     this.#onError = onError
@@ -112,7 +118,10 @@ export class ScheduledJob implements AsyncDisposable {
     return stopped.aborted ? null : new Date(calendar.next(jobs.clock.wall()))
   }
 
-  /** Starts nothing new, and resolves when a running job has ended, so the job must not await it. Never rejects. */
+  /**
+   * Starts nothing new, and resolves when a running job has ended or lost its lease, so the job must not await it.
+   * Never rejects.
+   */
   stop(): Promise<void> {
     this.#stop.abort()
     this.#wake?.()
@@ -125,13 +134,19 @@ export class ScheduledJob implements AsyncDisposable {
 
   async #run(userSignal: AbortSignal | undefined): Promise<void> {
     if (userSignal?.aborted) return this.#stop.abort()
-    const { jobs, stopped } = this.#context
+    const { jobs, ledger, stopped } = this.#context
     const unsubscribe = userSignal && onAbort(userSignal, () => void this.stop())
     const registration = jobs.host.cancelOnClosing({ cancel: () => void this.stop() })
     const unwatch = jobs.watch(this.#key)
     // Neither the job nor a listener may run before `schedule()` has returned.
     await undefined
+    // This also goes on during a run, and finds a registration that the store has lost.
+    const leave = Rounds.of(jobs).join({
+      visit: (mayConfirm) => this.#current && this.#update(this.#current, false, mayConfirm),
+      hasRival: () => (ledger.record?.schedules.length ?? 0) > 1,
+    })
     while (!stopped.aborted) await this.#step()
+    leave()
     await this.#updating
     unwatch()
     registration.remove()
@@ -139,10 +154,11 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   async #step(): Promise<void> {
-    const { jobs, calendar, ledger } = this.#context
+    const { jobs, calendar, ledger, retries } = this.#context
     const wallMs = jobs.clock.wall()
     const time = this.#timeAt(wallMs)
-    const isOpen = wallMs <= ledger.windowEnd(time.at) && !time.isFinished
+    if (retries > 0 && ledger.record) time.learn(ledger.record, retries)
+    const isOpen = wallMs <= ledger.windowEnd(time.at, time.aliveAt) && !time.isFinished
     const isDue = ledger.isPlanned(time.at) && isOpen
     if (isDue && jobs.clock.now() >= (time.retryAt ?? 0)) await this.#try(time)
     // Only the stored registration can show that a time before this call of `schedule()` is planned.
@@ -187,11 +203,13 @@ export class ScheduledJob implements AsyncDisposable {
       started = run && { plannedAt, attempt: time.attempts, run }
       return started
     }
-    const failed = (error: unknown) => {
-      ledger.obstacle = { at: time.at, error: shorten(summarize(error)) }
+    const failed = (error: unknown) => ledger.noteObstacle(time.at, { error: shorten(summarize(error)) })
+    const held = (holder: string | undefined) => {
+      ledger.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
+      time.sawHolder(holder, context.jobs.clock.wall())
     }
     try {
-      await this.#runner({ plannedAt, request, begin: beginTurn, failed })
+      await this.#runner({ plannedAt, request, begin: beginTurn, failed, held })
     } catch (error) {
       if (started) void this.#report(error, { plannedAt, attempt: started.attempt })
       else if (!stopped.aborted) {
@@ -199,27 +217,28 @@ export class ScheduledJob implements AsyncDisposable {
         this.#warn('HOLDFAST_SCHEDULE_RETRY', 'cannot start yet, and keeps trying', error)
       }
     }
-    if (started?.run.recordsLater && !started.run.hasSucceeded) delayRetry(context, time)
-    else if (started) time.isFinished = true
+    if (started?.run.recordsLater && !started.run.hasSucceeded) {
+      time.sawAlive(context.jobs.clock.wall())
+      delayRetry(context, time)
+    } else if (started) time.isFinished = true
     if (started || time.isFinished) this.#updateAt = Number.NEGATIVE_INFINITY
     // A job that is kept from starting for several periods still has its misses recorded.
     else if (this.#tries > 1 && context.jobs.clock.wall() >= this.#updateAt) this.#update(time, false)
   }
 
   /** Runs in the background, so that a slow history cannot delay a planned time. */
-  #update(time: PlannedTime, isUrgent: boolean): void {
+  #update(time: PlannedTime, isUrgent: boolean, mayConfirm = false): void {
     const { jobs, ledger, stopped } = this.#context
     const finish = (isComplete: boolean) => {
       const wallMs = jobs.clock.wall()
-      const missedAt = ledger.windowEnd(time.at) + MISS_DELAY_MS + 1
       this.#failedUpdates = isComplete ? 0 : this.#failedUpdates + 1
       if (!isComplete) this.#updateAt = wallMs + this.#backoff(this.#failedUpdates - 1, isUrgent ? POLL : HISTORY_POLL)
-      else if (this.#current === time) this.#updateAt = startedAt < missedAt ? missedAt : Number.POSITIVE_INFINITY
+      else if (this.#current === time) this.#updateAt = ledger.nextMissAt(time.at, startedAt)
       this.#updating = undefined
       this.#wake?.()
     }
     const startedAt = jobs.clock.wall()
-    this.#updating ??= ledger.update(time.isSlotUsed ? time.at : undefined).then(finish, (error) => {
+    this.#updating ??= ledger.update(time.isSlotUsed ? time.at : undefined, mayConfirm).then(finish, (error) => {
       if (!stopped.aborted) jobs.warn(error)
       finish(false)
     })

@@ -1,25 +1,31 @@
 /** Keeps a schedule's registration in the history, and accounts for the planned times that have passed. */
 
 import type { ResolvedAcquireOptions } from '../core/options.js'
+import { confirmationOf, DEPLOY_MS, isFromFuture } from '../core/patterns/history/deadline.js'
+import type { Confirmation } from '../core/patterns/history/format.js'
 import type { Jobs } from '../core/patterns/history/jobs.js'
-import { type HistoryRecord, MAX_SKEW_MS } from '../core/patterns/history/record.js'
+import { type HistoryRecord, MAX_SKEW_MS, type Obstacle } from '../core/patterns/history/record.js'
 import type { Change } from '../core/patterns/history/writer.js'
 import type { SlotRecord } from '../core/patterns/slot-record.js'
 import type { Calendar } from './calendar.js'
+import { inheritedTime, type Predecessor, predecessorsOf } from './predecessors.js'
+import { Rounds } from './rounds.js'
 
 /** A time counts as missed this long after its window, when a start at the last moment has reached the store. */
 export const MISS_DELAY_MS = 2_000
 /** Computing a planned time takes about 0.25 ms, so earlier ones are left out of a count. */
 const MAX_COUNTED_MISSES = 1_000
-/** Two schedules for one key are expected for this long, during a rolling deploy. */
-const DEPLOY_MS = 3_600_000
 const MAX_UNSAVED = 10
+const MAX_OBSTACLES = 8
+/** A scheduler counts as silent after this many intervals without a confirmation. */
+const SILENT_INTERVALS = 2.5
 
 export class Ledger {
-  /** The history as last read or written. */
+  /** The history as last read or written, with whatever the store has lost since an earlier read. */
   record: HistoryRecord | undefined
-  /** The latest planned time that an error kept this process from starting, with the error's name and code. */
-  obstacle: { readonly at: number; readonly error: string } | undefined
+  /** What last kept this process from starting each recent planned time. */
+  readonly #obstacles = new Map<number, Obstacle>()
+  readonly #rounds: Rounds
   readonly #jobs: Jobs
   readonly #key: string
   readonly #calendar: Calendar
@@ -31,12 +37,17 @@ export class Ledger {
   /** Where to resume if the registration is cleared or lost. */
   #cursor: number
   #wasCurrent = false
+  /** Most reads of a waiting replica find this unchanged. */
+  #lastRead: HistoryRecord | undefined
+  /** Whether the store lacks something that `record` has. */
+  #isStoreBehind = false
   #unsaved: Change[] = []
   /** The latest missed time that this process has reported. */
   #reported = Number.NaN
 
   constructor(jobs: Jobs, key: string, calendar: Calendar, catchUpMs: number, options: ResolvedAcquireOptions) {
     this.#jobs = jobs
+    this.#rounds = Rounds.of(jobs)
     this.#key = key
     this.#calendar = calendar
     this.#catchUpMs = catchUpMs
@@ -44,9 +55,20 @@ export class Ledger {
     this.#createdAt = this.#since = this.#cursor = Math.floor(jobs.clock.wall())
   }
 
-  /** Returns the last moment at which a planned time may start. */
-  windowEnd(plannedAt: number): number {
-    return Math.min(plannedAt + this.#catchUpMs, this.#calendar.next(plannedAt) - 1)
+  /** Returns the last moment at which a planned time may start, or be retried after a failure at `from`. */
+  windowEnd(plannedAt: number, from = plannedAt): number {
+    return Math.min(from + this.#catchUpMs, this.#calendar.next(plannedAt) - 1)
+  }
+
+  /** Returns when the next of the times that are not accounted for, up to `latest`, can be recorded as missed. */
+  nextMissAt(latest: number, after: number): number {
+    const times = [this.#calendar.next(this.#cursor), latest].filter((time) => time <= latest)
+    return Math.min(...times.map((time) => this.windowEnd(time) + MISS_DELAY_MS + 1).filter((at) => at > after))
+  }
+
+  noteObstacle(plannedAt: number, obstacle: Obstacle): void {
+    const [oldest = plannedAt] = this.#obstacles.set(plannedAt, obstacle).keys()
+    if (this.#obstacles.size > MAX_OBSTACLES) this.#obstacles.delete(oldest)
   }
 
   /** Returns whether the time is later than the registration, as far as this process knows. */
@@ -71,12 +93,18 @@ export class Ledger {
   }
 
   async read(): Promise<HistoryRecord> {
-    return this.#see(await this.#jobs.peek(this.#key))
+    this.#lastRead = await this.#jobs.peek(this.#key, this.#lastRead === this.record ? this.record : undefined)
+    return this.#see(this.#lastRead)
   }
 
   #see(record: HistoryRecord): HistoryRecord {
+    const wallMs = this.#jobs.clock.wall()
+    if (record !== this.record) this.#isStoreBehind = !!this.record && record.restore(this.record, wallMs)
     this.record = record
     const own = record.registration(this.#calendar)
+    const inherited =
+      own || this.#wasCurrent ? undefined : inheritedTime(record, this.#calendar, this.#createdAt, wallMs)
+    if (inherited !== undefined) this.#since = this.#cursor = Math.min(this.#since, inherited - 1)
     if (own) {
       this.#since = Math.min(this.#since, own.since)
       this.#cursor = this.#throughOf(record) ?? Math.min(this.#cursor, own.since)
@@ -109,20 +137,25 @@ export class Ledger {
 
   /**
    * Writes whatever the history lacks, and resolves with whether it is then up to date. `used` is a planned time whose
-   * slot is known to be recorded.
+   * slot is known to be recorded. With `mayConfirm`, a confirmation that has grown old is reason enough to write.
    */
-  async update(used: number | undefined): Promise<boolean> {
+  async update(used: number | undefined, mayConfirm: boolean): Promise<boolean> {
     const jobs = this.#jobs
     const closedUpTo = this.#latestClosed(jobs.clock.wall() - MISS_DELAY_MS)
-    if (!this.#lacks(await this.read(), Math.max(closedUpTo, used ?? closedUpTo))) return true
+    const seen = await this.read()
+    const isNeeded =
+      this.#lacks(seen, Math.max(closedUpTo, used ?? closedUpTo)) ||
+      (mayConfirm && this.#isUnconfirmed(seen) && this.#rounds.admitConfirmation())
+    if (!isNeeded) return true
     const slots = await jobs.peekSlots(this.#key)
     const unsaved = this.#unsaved
     let written: HistoryRecord | undefined
     const change: Change = (record) => {
       written = record
       for (const each of unsaved) each(record)
-      if (used !== undefined && used > closedUpTo) this.#account(record, slots, used - 1, used)
-      else this.#account(record, slots, closedUpTo)
+      if (used === undefined || used <= closedUpTo) return this.#account(record, slots, closedUpTo)
+      this.#account(record, slots, used - 1, used)
+      record.keepPromise(used, slots, jobs.clock.wall())
     }
     if (!(await jobs.save(this.#key, jobs.writer(this.#key, this.#options), change, false))) return false
     if (written) this.#see(written)
@@ -137,40 +170,86 @@ export class Ledger {
 
   #lacks(record: HistoryRecord, upTo: number): boolean {
     const own = record.registration(this.#calendar)
-    if (!own || !this.#wasCurrent || this.hasUnsaved) return true
+    if (!own || !this.#wasCurrent || this.hasUnsaved || this.#isStoreBehind) return true
+    const wallMs = this.#jobs.clock.wall()
+    const isLeftBehind = ({ registration }: Predecessor) => wallMs > registration.due + MISS_DELAY_MS
+    if (predecessorsOf(record, this.#calendar, own.since, wallMs).some(isLeftBehind)) return true
     const next = this.#calendar.next(this.#cursor)
     return next <= upTo || next !== own.next || (own.due !== this.windowEnd(next) && own.order < this.#createdAt)
+  }
+
+  /** Older monitors follow the schedule that was written last, so one that has lost that place takes it back. */
+  #isUnconfirmed(record: HistoryRecord): boolean {
+    const own = record.registration(this.#calendar)
+    const wallMs = this.#jobs.clock.wall()
+    if (!own?.confirmed || own !== record.schedules[0] || isFromFuture(own, wallMs)) return true
+    const { at, by } = own.confirmed
+    return wallMs >= at + Math.min(this.#rounds.confirmEveryMs, (by - at) / SILENT_INTERVALS)
+  }
+
+  #confirm(previous: Confirmation | undefined, wallMs: number): Confirmation {
+    const at = Math.floor(wallMs)
+    const since = previous && at <= previous.by ? Math.min(previous.since, at) : at
+    return { at, since, by: at + SILENT_INTERVALS * this.#rounds.confirmEveryMs }
   }
 
   /** Records the times up to `closedUpTo` that have not started as missed, and moves past them and `started`. */
   #account(record: HistoryRecord, slots: SlotRecord, closedUpTo: number, started?: number): void {
     const calendar = this.#calendar
     const wallMs = this.#jobs.clock.wall()
+    if (this.record) record.restore(this.record, wallMs)
     const own = record.registration(calendar)
     let through = this.#throughOf(record)
     const since = through === undefined ? Math.min(own?.since ?? this.#cursor, this.#cursor) : (own?.since ?? through)
-    let missed: number[] = []
-    let before = through
-    const recordMisses = () => {
-      record.addMisses(missed, before, wallMs, this.obstacle?.at === missed.at(-1) ? this.obstacle?.error : undefined)
-      this.#report(missed)
-      missed = []
-    }
-    let time = calendar.next(through ?? since)
-    for (let count = 1; time <= closedUpTo; time = calendar.next(time)) {
-      if (count++ === MAX_COUNTED_MISSES) time = calendar.latest(closedUpTo)
-      through = time
-      if (!slots.has(time) && record.attemptsAt(time) === 0 && record.runsOf(time).length === 0) missed.push(time)
-      else {
-        recordMisses()
-        before = time
-      }
-    }
-    recordMisses()
+    // A schedule that returns after a silence takes over for the second time.
+    const takeover = own && confirmationOf(own).by < this.#createdAt ? Math.max(since, this.#createdAt) : since
+    for (const each of predecessorsOf(record, calendar, takeover, wallMs)) this.#settle(record, slots, each)
+    through = this.#recordMisses(record, slots, calendar, through ?? since, closedUpTo) ?? through
     if (started !== undefined) through = Math.max(through ?? started, started)
     const next = calendar.next(through ?? since)
     const deadlines = { next, due: this.windowEnd(next), laterDue: this.windowEnd(calendar.next(next)) }
-    record.register({ cron: calendar.cron, timeZone: calendar.timeZone, since, through, ...deadlines }, wallMs)
+    const confirmed = this.#confirm(own?.confirmed, wallMs)
+    record.register(
+      { cron: calendar.cron, timeZone: calendar.timeZone, since, through, ...deadlines, confirmed },
+      wallMs,
+    )
+  }
+
+  /** Accounts for the closed times of an earlier schedule. Its window is taken from its next time. */
+  #settle(record: HistoryRecord, slots: SlotRecord, { registration, calendar, until }: Predecessor): void {
+    const windowEnd = (time: number) => Math.min(time + registration.due - registration.next, calendar.next(time) - 1)
+    const latest = calendar.latest(until)
+    const isClosed = this.#jobs.clock.wall() > windowEnd(latest) + MISS_DELAY_MS
+    const through = this.#recordMisses(record, slots, calendar, registration.next - 1, isClosed ? latest : latest - 1)
+    if (through === undefined) return
+    const next = calendar.next(through)
+    record.advance(registration, { through, next, due: windowEnd(next), laterDue: windowEnd(calendar.next(next)) })
+  }
+
+  /** Examines the times later than `after`, up to `upTo`, and returns the last of them. */
+  #recordMisses(record: HistoryRecord, slots: SlotRecord, calendar: Calendar, after: number, upTo: number) {
+    const wallMs = this.#jobs.clock.wall()
+    let missed: number[] = []
+    let before = after
+    let through: number | undefined
+    const flush = () => {
+      record.addMisses(missed, before, wallMs, this.#obstacles.get(missed.at(-1) ?? Number.NaN))
+      this.#report(missed)
+      missed = []
+    }
+    for (let count = 1, time = calendar.next(after); time <= upTo; time = calendar.next(time)) {
+      if (count++ === MAX_COUNTED_MISSES) time = calendar.latest(upTo)
+      through = time
+      if (!slots.hasRun(time, wallMs) && record.attemptsAt(time) === 0 && record.runsOf(time).length === 0)
+        missed.push(time)
+      else {
+        flush()
+        record.keepPromise(time, slots, wallMs)
+        before = time
+      }
+    }
+    flush()
+    return through
   }
 
   /** A change can be applied more than once. */
@@ -184,8 +263,8 @@ export class Ledger {
     const count = `${unreported.length >= MAX_COUNTED_MISSES ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
     const message =
-      `The job ${JSON.stringify(this.#key)} missed ${runs}: within the catch-up ` +
-      'window, no replica could reach the store and find the key free. Later misses appear only in its history.'
+      `The job ${JSON.stringify(this.#key)} missed ${runs}: the store has no record of a start ` +
+      'within the catch-up window. Later misses appear only in its history.'
     this.#jobs.host.settings.warn('HOLDFAST_SCHEDULE_MISSED', message, this.#key)
   }
 }

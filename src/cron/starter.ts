@@ -1,6 +1,7 @@
 /** Decides, under the job's lease, whether a planned time starts, and records that it does. */
 import type { ActiveLease } from '../core/active-lease.js'
 import type { AcquireRequest } from '../core/options.js'
+import { shorten } from '../core/patterns/history/format.js'
 import type { Jobs } from '../core/patterns/history/jobs.js'
 import type { HistoryRecord } from '../core/patterns/history/record.js'
 import { RunRecorder } from '../core/patterns/history/run.js'
@@ -17,6 +18,8 @@ const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
 const HISTORY_PATIENCE_MS = 50
 const REWRITE_PAUSE_MS = 100
 const MIN_REWRITE_MS = 10_000
+/** A run that can be retried reports that it is alive four times in each catch-up window, within these limits. */
+const LIFE_REPORT = { perWindow: 4, minMs: 15_000, maxMs: 900_000 }
 
 /** What this process knows about one planned time. It outlasts a loss of the store's data. */
 export class PlannedTime {
@@ -28,15 +31,30 @@ export class PlannedTime {
   attempts = 0
   /** The earliest start of the next attempt, on the monotonic clock. Set once the last one is known to be over. */
   retryAt: number | undefined
+  /** The latest time at which an attempt is known to have been alive. The window of a retry counts from it. */
+  aliveAt: number
+  /** The label of the attempt that has no recorded end. */
+  #runner: string | undefined
 
   constructor(at: number) {
-    this.at = at
+    this.at = this.aliveAt = at
+  }
+
+  /** Call this when the key was found held. */
+  sawHolder(label: string | undefined, wallMs: number): void {
+    if (this.#runner !== undefined && (label === undefined || shorten(label) === this.#runner)) this.sawAlive(wallMs)
+  }
+
+  sawAlive(wallMs: number): void {
+    this.aliveAt = Math.max(this.aliveAt, wallMs)
   }
 
   learn(record: HistoryRecord, retries: number): void {
     const count = record.attemptsAt(this.at)
     const [run] = record.runsOf(this.at)
     if (count > this.attempts) [this.attempts, this.retryAt] = [count, undefined]
+    this.#runner = count > 0 && run?.outcome === 'running' ? run.label : undefined
+    if (count > 0 && run) this.sawAlive(run.endedAt ?? run.aliveAt ?? run.startedAt ?? this.at)
     // A run without a count has recorded the slot first.
     if (run?.outcome === 'succeeded' || (run && count === 0) || this.attempts > retries) this.isFinished = true
   }
@@ -47,6 +65,7 @@ export interface ScheduleContext {
   readonly calendar: Calendar
   readonly ledger: Ledger
   readonly retries: number
+  readonly catchUpMs: number
   readonly request: AcquireRequest
   readonly stopped: AbortSignal
 }
@@ -58,7 +77,7 @@ export function delayRetry({ jobs }: ScheduleContext, time: PlannedTime): void {
 
 /** Resolves with `null` if the time must not start now. Does not release the lease. */
 export async function begin(context: ScheduleContext, time: PlannedTime, lease: ActiveLease): Promise<SlotRun | null> {
-  const { jobs, calendar, ledger, retries, request } = context
+  const { jobs, calendar, ledger, retries, catchUpMs, request } = context
   lease.suspendHoldLimits()
   lease.trace?.slot?.(slotText(time.at))
   const slots = await readRecords(context, time, lease)
@@ -81,11 +100,14 @@ export async function begin(context: ScheduleContext, time: PlannedTime, lease: 
     time.retryAt = undefined
   }
   const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
-  slots.add(time.at, jobs.clock.wall(), Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS))
+  const retainMs = Math.min(Math.max(DEFAULT_RETAIN_MS, twoPeriodsMs + DAY_MS), MAX_RETAIN_MS)
+  slots.add(time.at, jobs.clock.wall(), retainMs, retries > 0 ? undefined : lease.fence)
   const record = { value: slots.encode(), retainMs: slots.retainMs }
   const write = () => repeat(context, lease, () => lease.writeRecord(record))
   const run = await startRun(lease, recorder, write, attempt <= retries)
   time.attempts = attempt
+  const { perWindow, minMs, maxMs } = LIFE_REPORT
+  if (run.recordsLater) recorder.reportLife(Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs))
   return run
 }
 
@@ -104,9 +126,9 @@ function mayStart(context: ScheduleContext, time: PlannedTime, slots: SlotRecord
   const { jobs, ledger, stopped } = context
   const wallMs = jobs.clock.wall()
   slots.checkFloor(time.at, wallMs)
-  time.isSlotUsed ||= slots.has(time.at)
-  time.isFinished ||= time.isSlotUsed || ledger.isPassed(time.at)
-  if (time.isFinished || stopped.aborted || wallMs > ledger.windowEnd(time.at)) return false
+  time.isSlotUsed ||= slots.hasRun(time.at, wallMs)
+  time.isFinished ||= slots.has(time.at) || ledger.isPassed(time.at)
+  if (time.isFinished || stopped.aborted || wallMs > ledger.windowEnd(time.at, time.aliveAt)) return false
   if (time.attempts === 0) return true
   if (time.retryAt === undefined) delayRetry(context, time)
   return jobs.clock.now() >= (time.retryAt ?? 0)

@@ -25,7 +25,7 @@ export const JOB_METRICS = {
   failed: {
     name: 'holdfast_job_failed',
     type: 'gauge',
-    help: 'Whether the latest run of a job failed, lost its lease or died.',
+    help: 'Whether a job has failed and not succeeded since, or has another problem than being overdue.',
   },
 } as const satisfies Record<string, Metric>
 

@@ -164,6 +164,8 @@ export class TypeComparison {
   #publicMembers(type: ts.Type): Map<string, ts.Symbol> {
     const members = type
       .getProperties()
+      // No entry point exports this symbol, so a program cannot name the member.
+      .filter((member) => !member.name.startsWith('__@JOBS'))
       .filter(
         (member) => !member.name.startsWith('#') && !hasModifier(member.valueDeclaration, ts.ModifierFlags.Private),
       )

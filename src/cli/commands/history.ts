@@ -1,6 +1,6 @@
 import { DEFAULTS } from '../../core/options.js'
 import { systemEnvironment } from '../../runtime/environment.js'
-import { EXIT } from '../exit.js'
+import { EXIT, usageError } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
 import { formatHistory } from '../output/jobs.js'
 import { print, say } from '../output/output.js'
@@ -15,7 +15,9 @@ import { parseKey, withLeases } from './common.js'
 export async function history(parsed: Parsed): Promise<number> {
   const key = parseKey(parsed)
   const target = resolveTarget(parsed)
-  const found = await (has(parsed, 'clear') ? clear : report)(key, target, has(parsed, 'json'))
+  const [json, futureSlots] = [has(parsed, 'json'), has(parsed, 'future-slots')]
+  if (futureSlots && !has(parsed, 'clear')) throw usageError('--future-slots requires --clear')
+  const found = await (has(parsed, 'clear') ? clear(key, target, json, futureSlots) : report(key, target, json))
   if (found) return EXIT.ok
   const list = shellLine(['holdfast', 'jobs', ...target.args])
   const advice = storeUrlHint(key) || `; only cron, --once-per and --slot record runs; to list the jobs: ${list}`
@@ -40,9 +42,10 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
   return job !== null
 }
 
-async function clear(key: string, target: Target, json: boolean): Promise<boolean> {
-  const cleared = await withLeases(target, (leases) => leases.clearHistory(key))
+async function clear(key: string, target: Target, json: boolean, futureSlots: boolean): Promise<boolean> {
+  const cleared = await withLeases(target, (leases) => leases.clearHistory(key, { futureSlots }))
   if (json) await print(`${JSON.stringify({ key, cleared })}\n`)
-  else if (cleared) say(`cleared the history of ${JSON.stringify(key)}; slots that have run stay used`)
+  else if (cleared)
+    say(`cleared the history of ${JSON.stringify(key)}; ${futureSlots ? 'past ' : ''}slots that have run stay used`)
   return cleared
 }

@@ -1,11 +1,15 @@
 import { isatty } from 'node:tty'
-import type { JobStatus } from '../../core/patterns/history/status.js'
+import type { Leases } from '../../core/leases.js'
+import { healthOf } from '../../core/patterns/history/events.js'
+import { type JobStatus, unreadableStatus } from '../../core/patterns/history/status.js'
+import type { LeaseError } from '../../errors.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import * as check from '../../util/validate.js'
 import { asUsage, EXIT, usageError } from '../exit.js'
 import { storedJobGauges } from '../metrics/job-metrics.js'
 import { formatTextfile } from '../metrics/textfile.js'
-import { explain, formatJobTable } from '../output/jobs.js'
+import { explain } from '../output/job-reasons.js'
+import { formatJobTable } from '../output/jobs.js'
 import { print, printable, printVerbatim, say } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
 import { has, type Parsed } from '../parser/args.js'
@@ -19,28 +23,47 @@ export async function jobs(parsed: Parsed): Promise<number> {
   if (json && metrics) throw usageError('--json and --metrics cannot be used together')
   const prefix = parsed.positionals[0] ?? ''
   if (prefix !== '') asUsage(() => check.text('prefix', prefix, 1024))
+  const expected = new Set(parsed.options.get('expect'))
+  if (expected.size > 0 && !isCheck && !metrics) throw usageError('--expect requires --check or --metrics')
+  for (const key of expected) asUsage(() => check.key(key))
   const target = resolveTarget(parsed)
+  const absent: string[] = []
   const all: JobStatus[] = []
   await withLeases(target, async (leases) => {
     for await (const job of leases.jobs(prefix)) all.push(job)
+    for (const key of expected) {
+      if (all.some((job) => job.key === key)) continue
+      const job = await readUnlisted(leases, key)
+      if (job) all.push(job)
+      else absent.push(key)
+    }
   })
   const wall = systemEnvironment().clock.wall()
   if (json) await print(`${JSON.stringify(all, null, 2)}\n`)
-  else if (metrics) await printMetrics(all)
+  else if (metrics) await printMetrics(all, absent)
   else if (all.length > 0) await print(formatJobTable(all, wall, terminalSize()?.columns ?? null))
   if (all.length === 0 && (isCheck || storeUrlHint(prefix) || !(json || metrics))) {
     const hint = storeUrlHint(prefix) || (prefix.includes('*') ? '; a prefix is not a pattern, so omit the *' : '')
     say(`no jobs${prefix && ` with prefix ${JSON.stringify(prefix)}`} have a history ${describeTarget(target)}${hint}`)
   }
-  if (!isCheck) return EXIT.ok
-  const problems = all.filter(({ state }) => state === 'failed' || state === 'overdue')
+  const problems = all.filter(({ problem }) => (isCheck ? problem : problem === 'unreadable'))
+  for (const key of absent)
+    say(`${JSON.stringify(key)}: the job is expected, but has no history ${describeTarget(target)}`)
   for (const job of problems)
     say(`${JSON.stringify(job.key)}: ${explain(job, wall)}; see ${suggestCommand(target, 'history', job.key)}`)
-  return all.length === 0 || problems.length > 0 ? EXIT.no : EXIT.ok
+  return isCheck && (all.length === 0 || problems.length + absent.length > 0) ? EXIT.no : EXIT.ok
 }
 
+/** The job may lie outside the prefix, or be too damaged to be listed. */
+const readUnlisted = (leases: Leases, key: string): Promise<JobStatus | null> =>
+  leases.history(key).catch((error: LeaseError) => {
+    if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
+    return unreadableStatus(key, error.message)
+  })
+
 /** The format has no escape sequence for most control characters, so only a terminal gets them escaped. */
-function printMetrics(jobs: readonly JobStatus[]): Promise<boolean> {
-  const text = formatTextfile(storedJobGauges(jobs))
+function printMetrics(jobs: readonly JobStatus[], absent: readonly string[]): Promise<boolean> {
+  const missing = absent.map((key) => ({ key, lastSuccessAt: undefined, isOverdue: false, hasFailed: true }))
+  const text = formatTextfile(storedJobGauges([...jobs.map(healthOf), ...missing]))
   return printVerbatim(isatty(1) ? text.split('\n').map(printable).join('\n') : text)
 }

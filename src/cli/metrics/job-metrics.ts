@@ -1,5 +1,4 @@
 import type { JobHealth } from '../../core/patterns/history/events.js'
-import type { JobStatus } from '../../core/patterns/history/status.js'
 import { JOB_GAUGES, JOB_METRICS } from '../../metrics/job-table.js'
 import { type Family, formatSeries } from './textfile.js'
 
@@ -15,13 +14,8 @@ export const jobGauges = (jobs: readonly JobHealth[]): Family[] =>
   })
 
 /** The gauges of jobs that were just read from the store. */
-export function storedJobGauges(jobs: readonly JobStatus[]): Family[] {
-  const health = jobs.map(({ key, state, lastSuccessAt }) => ({
-    key,
-    lastSuccessAt: lastSuccessAt?.getTime(),
-    isOverdue: state === 'overdue',
-  }))
+export function storedJobGauges(health: readonly JobHealth[]): Family[] {
   const metric = JOB_METRICS.failed
-  const values = new Map(jobs.map(({ key, state }) => [formatSeries(metric.name, { key }), Number(state === 'failed')]))
+  const values = new Map(health.map(({ key, hasFailed }) => [formatSeries(metric.name, { key }), Number(hasFailed)]))
   return [...jobGauges(health), { metric, values }]
 }

@@ -171,12 +171,13 @@ export class ScheduledCommand {
     return `; the next run is at ${fullTime(+next)}, in ${formatDuration(+next - this.#clock.wall())}`
   }
 
-  #reportDelay({ plannedAt, failed }: Turn, error: unknown): void {
+  #reportDelay({ plannedAt, failed, held }: Turn, error: unknown): void {
     const { request, signals } = this.#session
     if (signals.interrupted.aborted) return
     if (this.#delays.plannedAt !== +plannedAt) this.#delays = { plannedAt: +plannedAt, kinds: new Set() }
     const isHeld = error instanceof AcquireTimeoutError
-    if (!isHeld) failed(error)
+    if (isHeld) held(error.holder)
+    else failed(error)
     const because = isHeld ? 'held' : (OBSTACLES[exitCodeOf(error) ?? EXIT.software] ?? 'unavailable')
     if (this.#delays.kinds.has(because)) return
     this.#delays.kinds.add(because)

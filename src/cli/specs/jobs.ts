@@ -21,7 +21,7 @@ export const CRON: CommandSpec = {
     {
       name: 'catch-up',
       value: 'DURATION',
-      help: 'how late a run or a retry may start, or forever; never after the next planned time (default: 1h)',
+      help: 'how late a run may start, or a retry after a failure, or forever; never after the next time (default: 1h)',
     },
     { name: 'retries', value: 'N', help: 'how often a run that failed or died is started again (default: 0)' },
     ...runOptions('ttl', 'command', 'grace', 'max-hold', 'lock-delay', 'trust-restart', 'fence-floor', 'label'),
@@ -38,7 +38,7 @@ export const CRON: CommandSpec = {
   ],
   examples: [
     ["holdfast cron --time-zone Europe/Berlin backup '30 2 * * *' -- ./backup.sh", 'start this on every host'],
-    ['holdfast cron --retries 2 --catch-up 6h report @daily -- ./report.sh', 'try up to three times, until 06:00 UTC'],
+    ['holdfast cron --retries 2 --catch-up 6h report @daily -- ./report.sh', 'start by 06:00 UTC, try three times'],
   ],
 }
 
@@ -50,7 +50,13 @@ export const JOBS: CommandSpec = {
   required: 0,
   wraps: false,
   options: [
-    { name: 'check', help: 'exit with 1 if a job has failed or is overdue, or if there is none' },
+    { name: 'check', help: 'exit with 1 if a job has failed, is overdue or cannot be read, or if there is none' },
+    {
+      name: 'expect',
+      value: 'KEY',
+      repeatable: true,
+      help: 'with --check or --metrics: this job must exist; repeatable',
+    },
     { name: 'metrics', help: 'print Prometheus metrics' },
     { name: 'json', help: 'print a JSON array' },
     ...STORE,
@@ -63,6 +69,7 @@ export const JOBS: CommandSpec = {
   examples: [
     ['holdfast jobs', 'show the state of every job'],
     ['holdfast jobs --check billing:', 'check the jobs whose keys begin with billing:'],
+    ['holdfast jobs --check --expect backup', 'also fail if the store does not know the job backup'],
   ],
 }
 
@@ -75,6 +82,7 @@ export const HISTORY: CommandSpec = {
   wraps: false,
   options: [
     { name: 'clear', help: 'delete the history of a retired job; slots that have run stay used' },
+    { name: 'future-slots', help: 'with --clear: also free the times that a clock that was ahead has used' },
     { name: 'json', help: 'print a JSON object, or null' },
     ...STORE,
     HELP,

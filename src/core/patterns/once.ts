@@ -103,7 +103,8 @@ async function beginRun(
     lease.trace?.job?.('skipped')
     return null
   }
-  slots.add(slot, wallMs, retainMs)
+  const hasHistory = history && jobs.isSupported
+  slots.add(slot, wallMs, retainMs, hasHistory && !retry ? lease.fence : undefined)
   const describe = (record: HistoryRecord) => {
     record.setPlan(job, Math.floor(wallMs))
     record.retainFor(slots.retainMs)
@@ -111,7 +112,7 @@ async function beginRun(
   const recorder = new RunRecorder(jobs, lease, {
     slot,
     request,
-    describe: history && jobs.isSupported ? describe : undefined,
+    describe: hasHistory ? describe : undefined,
   })
   return startRun(lease, recorder, () => lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }), retry)
 }

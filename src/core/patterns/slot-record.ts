@@ -14,6 +14,10 @@ const VERSION = 1
 const CAPACITY = 64
 /** A floor further in the future than this is not explained by ordinary clock skew. */
 const MAX_SKEW_MS = 60_000
+const MAX_PROMISES = 4
+
+/** A run that used a slot under this fencing token, and that will write a history entry unless it dies. */
+type Promised = readonly [id: Slot, fence: string]
 
 interface StoredRecord {
   readonly v: typeof VERSION
@@ -21,6 +25,7 @@ interface StoredRecord {
   readonly times: readonly number[]
   readonly names: readonly (readonly [digest: string, order: number])[]
   readonly retainMs?: number
+  readonly promised?: readonly Promised[]
 }
 
 export class SlotRecord {
@@ -32,12 +37,14 @@ export class SlotRecord {
   readonly #times = new Set<number>()
   /** The digest of each name, with a number that orders the names by age. */
   readonly #names = new Map<string, number>()
+  readonly #promised = new Map<Slot, string>()
 
   /** Merges the stored values, of which a quorum has one for each member. */
   constructor(key: string, values: readonly string[]) {
     this.#key = key
     for (const value of values) {
-      const { floor, times, names, retainMs = 0 } = parse(key, value)
+      const { floor, times, names, retainMs = 0, promised = [] } = parse(key, value)
+      for (const [id, fence] of promised) this.#promised.set(id, fence)
       this.retainMs = Math.max(this.retainMs, retainMs)
       if (floor !== null) this.#floor = Math.max(this.#floor, floor)
       for (const time of times) this.#times.add(time)
@@ -47,6 +54,16 @@ export class SlotRecord {
 
   has(slot: Slot): boolean {
     return typeof slot === 'string' ? this.#names.has(digest(slot)) : slot <= this.#floor || this.#times.has(slot)
+  }
+
+  /** Like `has`, but does not trust a floor that times in the future may have pushed past this one. */
+  hasRun(time: number, wallMs: number): boolean {
+    return this.#times.has(time) || (time <= this.#floor && Math.max(...this.#times) <= wallMs + MAX_SKEW_MS)
+  }
+
+  /** Returns the fencing token of the run that used the slot, if that run promised a history entry. */
+  promiseOf(id: Slot): string | undefined {
+    return this.#promised.get(id)
   }
 
   /** Returns each time, and the digest of each name with the approximate time of its run. Earliest first. */
@@ -63,11 +80,25 @@ export class SlotRecord {
       'ERR_LEASE_BAD_RECORD',
       `cannot tell whether this slot of ${JSON.stringify(this.#key)} has run: its record counts every time up to ` +
         `${new Date(this.#floor).toJSON()} as done, but this host's clock reads ${new Date(wallMs).toJSON()}. ` +
-        'Correct this clock or the one ahead. In the latter case, also delete the record or change the key',
+        'Correct this clock or the one ahead. In the latter case, also run holdfast history --clear --future-slots',
     )
   }
 
-  add(slot: Slot, wallMs: number, retainMs = 0): void {
+  /** Frees the times that only a wrong clock can have used. Past times stay done. Returns whether there were any. */
+  forgetFuture(wallMs: number): boolean {
+    const future = [...this.#times].filter((time) => time > wallMs + MAX_SKEW_MS)
+    for (const time of future) {
+      this.#times.delete(time)
+      this.#promised.delete(time)
+    }
+    if (future.length > 0) this.#floor = Math.min(this.#floor, Math.floor(wallMs))
+    return future.length > 0
+  }
+
+  /** With `fence`, a reader takes the slot's run for dead if it has neither the key nor a history entry. */
+  add(slot: Slot, wallMs: number, retainMs = 0, fence?: bigint): void {
+    if (fence === undefined) this.#promised.clear()
+    else this.#promised.set(typeof slot === 'string' ? digest(slot) : slot, String(fence))
     this.retainMs = Math.max(this.retainMs, retainMs)
     if (typeof slot === 'number') this.#times.add(slot)
     // A plain counter would restart when the record expires, and rank below a copy that one member has kept.
@@ -80,7 +111,9 @@ export class SlotRecord {
     const floor = times.at(-CAPACITY - 1) ?? (Number.isFinite(this.#floor) ? this.#floor : null)
     const names = [...this.#names].sort(([, a], [, b]) => a - b)
     const stored: StoredRecord = { v: VERSION, floor, times: times.slice(-CAPACITY), names: names.slice(-CAPACITY) }
-    return JSON.stringify(this.retainMs > 0 ? { ...stored, retainMs: this.retainMs } : stored)
+    const promised = [...this.#promised].slice(-MAX_PROMISES)
+    const { retainMs } = this
+    return JSON.stringify({ ...stored, ...(retainMs > 0 && { retainMs }), ...(promised.length > 0 && { promised }) })
   }
 }
 
@@ -99,7 +132,8 @@ function parse(key: string, value: string): StoredRecord {
   throw new LeaseError('ERR_LEASE_BAD_RECORD', `cannot read the record of slots for ${JSON.stringify(key)}: ${cause}`)
 }
 
-const isValid = ({ v, floor, times, names, retainMs = 0 }: StoredRecord): boolean =>
+const isValid = ({ v, floor, times, names, retainMs = 0, promised = [] }: StoredRecord): boolean =>
+  promised.every(([, fence]) => typeof fence === 'string') &&
   v === VERSION &&
   Number.isFinite(retainMs) &&
   (floor === null || Number.isSafeInteger(floor)) &&

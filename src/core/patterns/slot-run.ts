@@ -17,8 +17,6 @@ export interface SlotRun {
    * valid and the slot could not be recorded.
    */
   end(failure?: RunFailure): Promise<void>
-  /** If false, the lease may be released as soon as `end` has been called. */
-  readonly endsUnderLease: boolean
   /** Set if the work returned while the lease was valid. */
   readonly hasSucceeded: boolean
   /** Set once the work has succeeded and its slot is recorded. A later loss of the lease does not concern the work. */
@@ -44,19 +42,20 @@ export async function startRun(
   recordsLater: boolean,
 ): Promise<SlotRun> {
   try {
+    recorder.prepare()
     if (!recordsLater) await write()
   } catch (error) {
     unconfirmedWrites.add(error as Error)
     recorder.cancel(error)
     throw error
   }
+  // Work that blocks the event loop and then dies would otherwise leave no trace.
+  await recorder.start()
   lease.resumeHoldLimits()
-  recorder.start()
+  // Work that ignores its signal may never end.
+  lease.addEndListener(() => lease.lost && void recorder.end())
   const run = {
     recordsLater,
-    get endsUnderLease() {
-      return recordsLater || recorder.isVisible
-    },
     hasSucceeded: false,
     isComplete: false,
     async end(failure?: RunFailure) {
@@ -80,13 +79,6 @@ export async function startRun(
 /** Calls the work, ends the run and releases the lease, with the results and errors of `Leases.run`. */
 export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: SlotRun, work: Work<T>): Promise<T> {
   let completed: { readonly value: T } | undefined
-  let ended: Promise<void> | undefined
-  // A short job that kept its key for the history's round trips could make the next tick be skipped.
-  const end = (failure?: RunFailure) => {
-    if (run.endsUnderLease) return run.end(failure)
-    ended = run.end(failure)
-    return undefined
-  }
   const runAndEnd = async (lease: Lease) => {
     let value: T
     try {
@@ -96,10 +88,10 @@ export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: 
         run.recordsLater ? new SharedLease(active, async () => (active.lost ? 'lost' : 'released')) : lease,
       )
     } catch (error) {
-      await end({ error })
+      await run.end({ error })
       throw error
     }
-    await end()
+    await run.end()
     active.checkExpiry()
     if (run.isComplete && LOCAL_ENDS.includes(active.lost?.reason)) completed = { value }
     return value
@@ -110,7 +102,5 @@ export async function finishRun<T>(host: PatternHost, active: ActiveLease, run: 
     // Waiting for the history must not turn a success into a loss.
     if (completed) return completed.value
     throw error
-  } finally {
-    await ended
   }
 }

@@ -41,7 +41,7 @@ describe('cron', { concurrency: 2 }, () => {
     const flags = ['--retries=1', '--json-log=log', '--metrics-listen=0']
     const replica = cli.start(['cron', ...flags, 'k', cron, '-c', script])
     await replica.waitForOutput(/deploy holds the key/)
-    assert.match((await cli.run(['history', 'k'])).stdout, /^why .* has not started yet.*^lease .* held by deploy/ms)
+    assert.match((await cli.run(['history', 'k'])).stdout, /^why +no start is recorded yet.*^lease .* held by deploy/ms)
     await held.release()
     await replica.waitForOutput(/^pid/)
     await leases.revoke('k')
@@ -80,7 +80,7 @@ describe('cron', { concurrency: 2 }, () => {
     const { cron } = await registerEarlier(cli, 'k', ['--catch-up', '1m'])
     const check = await cli.run(['jobs', '--check'])
     assert.equal(check.code, 1)
-    assert.match(check.stderr, /did not start, and no process has reported since/)
+    assert.match(check.stderr, /no start is recorded .*, and no scheduler has confirmed the job since/)
     const replica = cli.start(['cron', '-q', '--catch-up', '1m', 'k', cron, '--', 'echo', 'ran'], {
       env: { HOLDFAST_STORE: `sqlite:${cli.db}` },
     })

@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
+import { coreOf } from '../../../src/core/lease.js'
+import { checkKilledJob } from '../../support/blocked-job.js'
 import { isolatedTest } from '../../support/cli/fixture.js'
 
 describe('jobs and history', { concurrency: 2 }, () => {
@@ -53,6 +55,66 @@ describe('jobs and history', { concurrency: 2 }, () => {
       ['succeeded', 'killed by SIGKILL', 'not started: exit status 127'],
     )
     assert.deepEqual([code, Date.parse(overdueAt) - Date.parse(lastSuccessAt)], [0, 40 * 86_400_000])
+  })
+
+  isolatedTest('a job that is killed in synchronous work fails the check, also during the next run', async (cli) => {
+    await using leases = await connect(`sqlite:${cli.directory}/jobs.db`)
+    const env = { HOLDFAST_STORE: `sqlite:${cli.directory}/jobs.db` }
+    await checkKilledJob(leases, env.HOLDFAST_STORE, 'k')
+    await leases.once('k', { slot: 'rerun', ttlMs: 30_000 }, async () => {
+      const [check, metrics] = await Promise.all(
+        ['--check', '--metrics'].map((flag) => cli.run(['jobs', flag], { env })),
+      )
+      assert.equal(check.code, 1)
+      assert.match(check.stdout, /CONFIRMED\nk +running \(failed\) .*\d\d:\d\d:\d\d\n/)
+      assert.match(check.stderr, /the previous run, on blocker, has no recorded end/)
+      assert.match(metrics.stdout, /^holdfast_job_failed\{key="k"\} 1$/m)
+    })
+    assert.equal((await cli.run(['jobs', '--check', '--expect', 'k'], { env })).code, 0)
+  })
+
+  isolatedTest('a job that is unreadable, or expected and absent, fails the check by name', async (cli) => {
+    await using leases = await connect(`sqlite:${cli.directory}/jobs.db`)
+    const env = { HOLDFAST_STORE: `sqlite:${cli.directory}/jobs.db` }
+    const header = (version: number, key: string) => `{"history":${version},"namespace":"default","key":"${key}"`
+    for (const key of ['fine', 'slots']) await leases.once(key, { slot: 'a' }, () => {})
+    for (const [key, value] of Object.entries({
+      'cut#holdfast-history': header(1, 'cut'),
+      'newer#holdfast-history': `${header(2, 'newer')}}`,
+      'garbage#holdfast-history': 'garbage',
+      slots: 'garbage',
+    }))
+      await leases.run(key, { waitMs: 30_000 }, (lease) => coreOf(lease).writeRecord({ value, retainMs: 3_600_000 }))
+    const expect = ['--expect', 'garbage', '--expect', 'absent']
+    const [check, metrics, fine, absent, misuse] = await Promise.all(
+      [
+        ['--check', ...expect],
+        ['--metrics', ...expect],
+        ['--check', 'fi'],
+        ['--check', 'fi', '--expect', 'absent'],
+        expect,
+      ].map((args) => cli.run(['jobs', ...args], { env })),
+    )
+    assert.deepEqual(
+      [check, metrics, fine, absent, misuse].map(({ code }) => code),
+      [1, 0, 0, 1, 64],
+    )
+    const broken = ['absent', 'cut', 'garbage', 'newer', 'slots']
+    const keysIn = (text: string, pattern: RegExp) => [...text.matchAll(pattern)].map(([, key]) => key).sort()
+    assert.deepEqual(keysIn(check.stderr, /^holdfast: "(\w+)"/gm), broken)
+    assert.deepEqual(keysIn(metrics.stdout, /^holdfast_job_failed\{key="(\w+)"\} 1$/gm), broken)
+    assert.match(check.stderr, /"newer".*a newer version/)
+  })
+
+  isolatedTest('--clear --future-slots frees only the slots in the future', async (cli) => {
+    await using leases = await connect(`sqlite:${cli.directory}/jobs.db`)
+    const env = { HOLDFAST_STORE: `sqlite:${cli.directory}/jobs.db` }
+    const slots = [-1, 1].map((hours) => new Date(Date.now() + hours * 3_600_000))
+    const ran = async (slot: Date) => (await leases.once('k', { slot }, () => {})).ran
+    for (const slot of slots) await ran(slot)
+    assert.equal((await cli.run(['history', '--future-slots', 'k'], { env })).code, 64)
+    assert.equal((await cli.run(['history', '--clear', '--future-slots', 'k'], { env })).code, 0)
+    assert.deepEqual([await ran(slots[0]), await ran(slots[1])], [false, true])
   })
 
   isolatedTest('keys, slots and labels stay text in every format', async (cli) => {

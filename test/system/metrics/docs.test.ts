@@ -98,7 +98,9 @@ test('no alert fires on healthy data, and each problem fires only its own alert'
   const [overdue, failed] = ['overdue', 'failed'].map((name) => `holdfast_job_${name}{key="k",instance="store"}`)
   const dead = { ...healthy, 'holdfast_job_overdue{key="k",instance="replica"}': '0x60 stale' }
   assert.deepEqual(alertsAfter({ ...dead, [overdue]: '0x100 1x29' }), ['JobOverdue'])
-  // The next run is in progress at the time of the evaluation.
-  assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x17 0x10' }), ['JobFailed'])
+  const behind = { 'holdfast_job_overdue{key="k",instance="replica"}': '0x130' }
+  assert.deepEqual(alertsAfter({ ...healthy, ...behind, [overdue]: '0x100 1x29' }), ['JobOverdue'])
+  assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x29' }), ['JobFailed'])
+  assert.deepEqual(alertsAfter({ ...dead, [failed]: '0x100 1x17 0x11' }), [])
   assert.deepEqual(alertsAfter({ ...dead, [overdue]: '0x100 stale', [failed]: '0x100 stale' }), ['JobsUnmonitored'])
 })

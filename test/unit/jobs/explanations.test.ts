@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explain, formatHistory } from '../../../src/cli/output/jobs.js'
+import { explain } from '../../../src/cli/output/job-reasons.js'
+import { formatHistory } from '../../../src/cli/output/jobs.js'
 import { HistoryRecord } from '../../../src/core/patterns/history/record.js'
 import { statusOf } from '../../../src/core/patterns/history/status.js'
 import { SlotRecord } from '../../../src/core/patterns/slot-record.js'
@@ -29,7 +30,7 @@ test('a miss is listed by its planned time, and blamed only on a run that filled
     ]) {
       const job = statusAfterMiss(run, isRecorded)
       const why = explain(job, NOW)
-      assert.match(why, /did not start/)
+      assert.match(why, /no start is recorded/)
       assert.deepEqual([job.state, why.includes('still running'), job.runs[0].outcome], ['overdue', isBlamed, first])
     }
 })

@@ -166,12 +166,15 @@ test('a damaged history does not stop the job, is reported, and can be cleared',
   for (const slot of ['a', 'b']) assert.equal((await leases.once('job', { slot }, nothing)).ran, true)
   assert.deepEqual(warnings, ['HOLDFAST_HISTORY'])
   await assert.rejects(leases.history('job'), /damaged; clear the history/)
-  assert.deepEqual([await collect(leases.jobs()), warnings.length], [[], 2])
+  assert.deepEqual(
+    (await collect(leases.jobs())).map(({ key, state, problem }) => [key, state, problem]),
+    ['(unknown key)', 'job'].map((key) => [key, 'failed', 'unreadable']),
+  )
   await assert.rejects(leases.clearHistory('newer'), /a newer version/)
   assert.deepEqual([await leases.clearHistory('job'), await leases.history('job')], [true, null])
 })
 
-test('history costs no round trip before the work or on a skip, and one or two before the release', async () => {
+test('history costs two round trips before the work, one or three after it, and none on a skip', async () => {
   const measure = async (history: boolean, workMs: number) => {
     const fleet = createFleet('2030-01-01', { roundTripMs: 100 })
     const { leases, sleep } = fleet.replica()
@@ -196,13 +199,13 @@ test('history costs no round trip before the work or on a skip, and one or two b
     [0, 3, ''],
   ])
   const skip = [0, 3, 'peekRecord']
-  assert.deepEqual(await measure(true, 0), [[3, 6, 'acquire,readRecord,writeRecord,release'], skip])
-  assert.deepEqual(await measure(true, 500), [[3, 5, 'acquire,readRecord,writeRecord,writeRecord,release'], skip])
+  assert.deepEqual(await measure(true, 0), [[5, 7, 'acquire,readRecord,writeRecord,writeRecord,release'], skip])
+  assert.deepEqual(await measure(true, 500), [[5, 7, 'acquire,readRecord,writeRecord,writeRecord,release'], skip])
   const twice = 'acquire,readRecord,writeRecord,release'
-  assert.deepEqual(await measure(true, 3_000), [[3, 7, `${twice},${twice}`], skip])
+  assert.deepEqual(await measure(true, 3_000), [[5, 9, `${twice},${twice}`], skip])
 })
 
-test('a short job keeps its key no longer with a history, and never appears to have died', async () => {
+test('a short job releases its key once its end is recorded, and never appears to have died', async () => {
   for (const workMs of [0, 150, 250, 450]) {
     const fleet = createFleet('2030-01-01', { roundTripMs: 100 })
     const [{ leases, sleep }, observer] = [fleet.replica(), fleet.replica()]
@@ -218,7 +221,7 @@ test('a short job keeps its key no longer with a history, and never appears to h
     assert.deepEqual(outcomes(await fleet.env.runUntil(leases.history('job'))), ['succeeded'])
     const seen = (await fleet.env.runUntil(Promise.all(sights))).flatMap((status) => outcomes(status) ?? [])
     assert.ok(seen.includes('succeeded') && !seen.includes('unknown'), seen.join())
-    if (workMs < 200) assert.ok(releasedAfter <= 350 + workMs, `${releasedAfter}`)
+    assert.ok(releasedAfter <= 650 + workMs, `${releasedAfter}`)
   }
 })
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { explain } from '../../../src/cli/output/jobs.js'
+import { explain } from '../../../src/cli/output/job-reasons.js'
 import { schedule } from '../../../src/cron/index.js'
 import { StoreError } from '../../../src/index.js'
 import { testLeases } from '../../../src/testing/index.js'
@@ -30,7 +30,9 @@ async function tonight(options = {}, work = undefined) {
 
 test('three replicas run each time once and punctually, and the history follows', async () => {
   const { fleet, replicas } = await tonight({}, (_lease, _run, self) => self.sleep(MINUTE))
-  assert.deepEqual(await fleet.history(), {
+  const { confirmedAt, ...status } = await fleet.history()
+  assert.ok(confirmedAt >= new Date(at('01:00')))
+  assert.deepEqual(status, {
     key: 'job',
     schedule: { ...NIGHTLY, timeZone: 'UTC' },
     state: 'new',
@@ -44,7 +46,7 @@ test('three replicas run each time once and punctually, and the history follows'
   await fleet.until(at('12:00', 12))
   assert.deepEqual(
     fleet.starts.map(({ at, plannedAt }) => at - plannedAt),
-    Array(12).fill(180),
+    Array(12).fill(300),
   )
   assert.deepEqual([(await fleet.history()).state, await fleet.outcomes()], ['ok', Array(10).fill('succeeded')])
   assert.deepEqual(fleet.warnings, [])
@@ -110,7 +112,7 @@ test('a job that throws shows its slot, host, times and outcome, but not the mes
   const errors = []
   const { fleet } = await tonight({ onError: (error, run) => errors.push([error.message, run]) }, fail)
   await fleet.until(at('12:00'))
-  const [slot, time] = [new Date(at('02:30')), new Date(at('02:30:00.180'))]
+  const [slot, time] = [new Date(at('02:30')), new Date(at('02:30:00.300'))]
   const { state, runs } = await fleet.history()
   const run = {
     slot,
@@ -200,7 +202,7 @@ test('a job that kills its process starts exactly retries + 1 times across the f
   }
 })
 
-test('retries back off, end with the window, and survive clearing the history', async () => {
+test('retries back off, and their counts survive clearing the history', async () => {
   const { fleet, replicas, boot } = await tonight({ retries: 100, catchUpMs: 5 * MINUTE }, fail)
   await fleet.until(at('02:31'))
   assert.equal(await fleet.env.runUntil(replicas[0].leases.clearHistory('job')), true)
@@ -231,8 +233,8 @@ test('if the history cannot be written, a job without retries runs, and one with
     fleet.intercept = ({ name }) => isHistory(name) && refuse()
     await fleet.until(at('02:40'))
     assert.deepEqual(
-      fleet.starts.map(({ at, plannedAt }) => at - plannedAt),
-      retries ? [] : [180],
+      fleet.starts.map(({ at, plannedAt }) => at - plannedAt < 2 * SECOND),
+      retries ? [] : [true],
     )
     fleet.intercept = () => {}
     await fleet.until(at('02:41'))
@@ -333,8 +335,10 @@ test('a yearly slot outlasts the default retention', async () => {
 
 test('a job that runs every second misses nothing at a round trip of 100 ms', async () => {
   const fleet = createFleet(at('00:00'), { roundTripMs: 100 })
-  for (const _ of [1, 2, 3]) fleet.replica().schedule({ cron: '* * * * * *' }, (_lease, _run, self) => self.sleep(300))
+  const work = (_lease, _run, self) => self.sleep(300)
+  const jobs = [1, 2, 3].map(() => fleet.replica().schedule({ cron: '* * * * * *' }, work))
   await fleet.env.advance(30_900)
+  await fleet.env.runUntil(Promise.all(jobs.map((job) => job.stop())))
   assert.deepEqual([fleet.starts.length, fleet.warnings, await fleet.outcomes()], [30, [], Array(10).fill('succeeded')])
 })
 
@@ -347,10 +351,11 @@ test('stop() waits for the run without aborting it, and close() limits it', asyn
     schedule(leases, key, { cron: '@hourly', onError() {} }, work),
   )
   await advance(HOUR)
+  const first = running.find(({ lease }) => lease.key === 'stopped')
   const stopping = settling(stopped.stop())
   await advance(MINUTE)
-  assert.deepEqual([stopping.state, stopped.nextRun, running[0].lease.held], ['pending', null, true])
-  running[0].resolve()
+  assert.deepEqual([stopping.state, stopped.nextRun, first.lease.held], ['pending', null, true])
+  first.resolve()
   await runUntil(leases.close({ drainMs: MINUTE }))
   assert.deepEqual([stopping.state, closed.nextRun, running.length], ['resolved', null, 2])
   const runs = await Promise.all(['stopped', 'closed'].map(async (key) => (await other.history(key)).runs[0]))

@@ -38,7 +38,7 @@ onFixture('recording a slot does not use up the maximum hold', async ({ leases, 
   const run = leases.once('k', { slot: 'a', maxHoldMs: 100 }, ({ signal }) =>
     sleep(env.clock, 9_000, { signal }).then(() => env.clock.now()),
   )
-  await assert.rejects(env.runUntil(run), { reason: 'max-hold', result: 280 })
+  await assert.rejects(env.runUntil(run), { reason: 'max-hold', result: 400 })
 })
 
 for (const pattern of ['elect', 'semaphore', 'runAll']) {

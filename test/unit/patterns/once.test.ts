@@ -156,7 +156,7 @@ onFixture('slots far in the future make a due slot an error instead of done', as
   for (let n = 0; n < 70; n++) await leases.once('job', tomorrow(n), () => {})
   await assert.rejects(leases.once('job', { everyMs: 1_000 }, mustNotRun), {
     code: 'ERR_LEASE_BAD_RECORD',
-    message: new RegExp(`up to ${tomorrow(5).slot.toISOString()}.*change the key`),
+    message: new RegExp(`up to ${tomorrow(5).slot.toISOString()}.*--future-slots`),
   })
   assert.deepEqual(await leases.once('job', tomorrow(0), mustNotRun), DONE)
 })

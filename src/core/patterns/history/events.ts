@@ -1,4 +1,4 @@
-import type { RunOutcome } from './status.js'
+import type { JobStatus, RunOutcome } from './status.js'
 
 /** How a planned time or a call of `once()` ended in this process. Also published on the channel `holdfast:job`. */
 export interface JobEvent {
@@ -23,4 +23,13 @@ export interface JobHealth {
   readonly key: string
   readonly lastSuccessAt: number | undefined
   readonly isOverdue: boolean
+  /** Set for every other problem, so that one of the two is set exactly when `jobs --check` fails. */
+  readonly hasFailed: boolean
 }
+
+export const healthOf = ({ key, lastSuccessAt, problem }: JobStatus): JobHealth => ({
+  key,
+  lastSuccessAt: lastSuccessAt?.getTime(),
+  isOverdue: problem === 'overdue',
+  hasFailed: problem !== undefined && problem !== 'overdue',
+})

@@ -33,7 +33,11 @@ export interface StoredRun extends Ordered {
   readonly fence?: string
   readonly startedAt?: number
   readonly endedAt?: number
+  /** For `running`, with retries: when the run last reported that it was alive. */
+  readonly aliveAt?: number
   readonly error?: string
+  /** For `missed`: the label of the holder that the writer found when it last tried. */
+  readonly holder?: string
   /** For `missed`: the number of times, the first of them, and the one before `slot`. */
   readonly count?: number
   readonly first?: number
@@ -61,6 +65,15 @@ export interface Registration extends Ordered {
   readonly due: number
   /** The end of the window of the planned time after `next`. */
   readonly laterDue: number
+  /** Absent if an older release wrote the registration last. */
+  readonly confirmed?: Confirmation | undefined
+}
+
+/** When a scheduler last wrote, since when one has done so without a gap, and by when one will write again. */
+export interface Confirmation {
+  readonly at: number
+  readonly since: number
+  readonly by: number
 }
 
 export interface StoredHistory {
@@ -86,9 +99,21 @@ export const historyKey = (key: string): string => permitKey(key, 1).replace(/#h
 export const isHistoryLease = ({ key, label }: Holding): boolean =>
   key.endsWith(HISTORY_SUFFIX) || label === HISTORY_SUFFIX
 
-/** Returns how the value begins for every key in the namespace that starts with `prefix`. */
-export const valuePrefix = (namespace: string, prefix: string): string =>
-  `{"history":${VERSION},"namespace":"${encodeURIComponent(namespace)}","key":"${encodeURIComponent(prefix)}`
+/** How the value begins in every version. */
+export const VALUE_PREFIX = '{"history":'
+
+/** Returns whose history a value is, as far as it still shows. It may be damaged, or have a later version. */
+export function ownerOf(value: string): { readonly [field in 'namespace' | 'key']: string | undefined } {
+  const field = (name: string) => {
+    const text = new RegExp(`"${name}":\\s*"([^"]+)"`).exec(value)?.[1]
+    try {
+      return text && decodeURIComponent(text)
+    } catch {
+      return text
+    }
+  }
+  return { namespace: field('namespace'), key: field('key') }
+}
 
 export const shorten = (text: string): string =>
   text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1).toWellFormed()}…` : text
@@ -134,6 +159,7 @@ const isValid = ({ history, key, retainMs, cleared, floor, success, plan, ...lis
   (!success || areNumbers(success.order, success.at)) &&
   (!plan || areNumbers(plan.order, plan.everyMs ?? 0, plan.overdueAfterMs ?? 0, plan.since ?? 0)) &&
   lists.schedules.every((each) => areNumbers(each.order, each.since, each.next, each.due, each.laterDue)) &&
+  lists.schedules.every(({ confirmed }) => !confirmed || areNumbers(confirmed.at, confirmed.since, confirmed.by)) &&
   lists.attempts.every(([plannedAt, count]) => areNumbers(plannedAt, count)) &&
   lists.runs.every(
     ({ order, attempt, slot, outcome }) =>

@@ -7,15 +7,16 @@ import { CallContext } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
 import * as check from '../../../util/validate.js'
 import { notify } from '../../events.js'
-import type { ResolvedAcquireOptions } from '../../options.js'
+import { checkCallOptions, type ResolvedAcquireOptions } from '../../options.js'
+import { releaseAfterWork } from '../../run.js'
 import { callStore } from '../../store-call.js'
-import type { PatternHost } from '../host.js'
-import { type Slot, SlotRecord } from '../slot-record.js'
+import { acquireUnlessClosing, leaseOrThrow, type PatternHost } from '../host.js'
+import { DEFAULT_RETAIN_MS, type Slot, SlotRecord } from '../slot-record.js'
 import { Companions, patienceOf } from './companions.js'
-import type { JobEvent, JobHealth, ObserveJobs } from './events.js'
-import { HISTORY_SUFFIX, historyKey, isFromNewerVersion, tryParse, valuePrefix } from './format.js'
+import { healthOf, type JobEvent, type JobHealth, type ObserveJobs } from './events.js'
+import { HISTORY_SUFFIX, historyKey, isFromNewerVersion, ownerOf, tryParse, VALUE_PREFIX } from './format.js'
 import { HistoryRecord } from './record.js'
-import { isHeldBy, type JobStatus, statusOf } from './status.js'
+import { isHeldBy, type JobStatus, type OpenRun, openRuns, statusOf, unreadableStatus } from './status.js'
 import { type Change, HistoryWriter } from './writer.js'
 
 /** A listing reads this many jobs at once, but leaves half of the store's capacity to the runs. */
@@ -23,6 +24,16 @@ const LIST_BATCH = 128
 /** A store may have to scan many other records before it finds the next history. */
 const LIST_TIMEOUT_MS = 120_000
 const MAX_REMEMBERED_KEYS = 10_000
+/** Lists a history that is so damaged that it no longer shows its key. */
+const UNKNOWN_KEY = '(unknown key)'
+/** Replicas that cannot start a job hold its key only briefly. */
+const FREE_WAIT_MS = 30_000
+
+/** The options of `clearHistory()`. */
+export interface ClearHistoryOptions {
+  /** Also frees the time slots more than a minute ahead of this host's clock, which a wrong clock has used. */
+  readonly futureSlots?: boolean
+}
 
 /** Names the property of `Leases` that has its `Jobs`. It is a global symbol, so that ESM and CommonJS copies agree. */
 export const JOBS: unique symbol = Symbol.for('holdfast.jobs')
@@ -67,46 +78,49 @@ export class Jobs {
 
   async #statusOf(first: HistoryRecord, slots: SlotRecord): Promise<JobStatus | null> {
     const { key } = first
-    const run = first.runs.find(({ attempt }) => attempt > 0)
-    const isOver =
-      run?.outcome === 'running' &&
-      !isHeldBy(
-        run,
-        await this.#call(`inspect ${JSON.stringify(key)}`, (call) => this.#store.inspect(this.#ref(key), call)),
-      )
+    const inspect = () =>
+      this.#call(`inspect ${JSON.stringify(key)}`, (call) => this.#store.inspect(this.#ref(key), call))
+    const open = openRuns(first, slots, this.clock.wall())
+    let holding = open.length > 0 ? await inspect() : undefined
+    const over = open.filter((run) => !isHeldBy(run, holding ?? null))
     // The run may have ended, and the next one begun, since the record was read.
-    const record = isOver ? await this.peek(key) : first
-    return statusOf(record, slots, ({ order }) => !isOver || order !== run.order, this.clock.wall())
+    const record = over.length > 0 ? await this.peek(key) : first
+    const isRunning = (run: OpenRun) =>
+      !over.some(({ slot, attempt, fence }) => slot === run.slot && attempt === run.attempt && fence === run.fence)
+    const status = statusOf(record, slots, isRunning, this.clock.wall())
+    if (status?.problem !== 'overdue' || status.runs.some(({ outcome }) => outcome === 'running')) return status
+    // The holder may be what keeps the job from running. An account may be unable to see it.
+    if (holding === undefined) holding = await inspect().catch(() => null)
+    return holding ? { ...status, holder: holding.label ?? 'another process' } : status
   }
 
   async *list(prefix: string): AsyncGenerator<JobStatus, void, undefined> {
     if (prefix !== '') check.text('prefix', prefix, 1024)
     this.host.assertOpen()
     this.assertSupported('jobs()', 'listRecords')
-    const records = [...(await this.#listValues(prefix))]
-      .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([key, values]) => new HistoryRecord(key, [...values]))
-      .filter((record) => !record.isEmpty)
+    const histories = [...(await this.#listValues(prefix))].sort(([a], [b]) => (a < b ? -1 : 1))
     const size = Math.min(LIST_BATCH, Math.ceil(this.host.maxCalls / 2))
-    for (let index = 0; index < records.length; index += size) {
-      const batch = records.slice(index, index + size)
-      const statuses = batch.map(async (record) => this.#statusOf(record, await this.#slotsToList(record.key)))
+    for (let index = 0; index < histories.length; index += size) {
+      const statuses = histories.slice(index, index + size).map(([key, values]) => this.#statusToList(key, [...values]))
       for (const status of await Promise.all(statuses)) if (status) yield status
     }
   }
 
-  /** One damaged record must not hide the other jobs. */
-  #slotsToList(key: string): Promise<SlotRecord> {
-    return this.peekSlots(key).catch((error: LeaseError) => {
-      if (error.code !== 'ERR_LEASE_BAD_RECORD') throw error
-      this.host.settings.warn('HOLDFAST_HISTORY', error.message, key)
-      return new SlotRecord(key, [])
-    })
+  /** A record that cannot be read must hide neither its own job nor the others. */
+  async #statusToList(key: string, values: readonly string[]): Promise<JobStatus | null> {
+    try {
+      const record = new HistoryRecord(key, values)
+      return record.isEmpty ? null : await this.#statusOf(record, await this.peekSlots(key))
+    } catch (error) {
+      if ((error as LeaseError).code !== 'ERR_LEASE_BAD_RECORD') throw error
+      return unreadableStatus(key, errorMessage(error))
+    }
   }
 
+  /** The store cannot select by namespace or key, because they follow the version in the value. */
   async #listValues(prefix: string): Promise<Map<string, Set<string>>> {
-    const { namespace, warn } = this.host.settings
-    const filter = { namespace, nameIncludes: HISTORY_SUFFIX, valuePrefix: valuePrefix(namespace, prefix) }
+    const { namespace } = this.host.settings
+    const filter = { namespace, nameIncludes: HISTORY_SUFFIX, valuePrefix: VALUE_PREFIX }
     // This detects an outage within the usual timeout.
     await this.#call('list jobs', async (each) => this.#store.peekRecord?.(this.#ref(HISTORY_SUFFIX), each))
     const call = new CallContext()
@@ -117,10 +131,10 @@ export class Jobs {
       for (;;) {
         const { done, value } = await this.#call('list jobs', () => iterator.next(), LIST_TIMEOUT_MS)
         if (done) return byKey
-        const stored = tryParse(value)
-        const key = stored && decodeURIComponent(stored.key)
-        if (key) byKey.set(key, (byKey.get(key) ?? new Set<string>()).add(value))
-        else warn('HOLDFAST_HISTORY', `A damaged history was left out of the list: ${value.slice(0, 200)}`, 'damaged')
+        const owner = ownerOf(value)
+        if ((owner.namespace ?? namespace) !== namespace || owner.key?.startsWith(prefix) === false) continue
+        const key = owner.key ?? UNKNOWN_KEY
+        byKey.set(key, (byKey.get(key) ?? new Set<string>()).add(value))
       }
     } finally {
       call.abort()
@@ -129,19 +143,43 @@ export class Jobs {
   }
 
   /** Also replaces a damaged record. */
-  async clear(key: string): Promise<boolean> {
+  async clear(key: string, options: ClearHistoryOptions): Promise<boolean> {
     this.#checkCall('clearHistory()', key)
+    checkCallOptions('clearHistory', options, ['futureSlots'])
+    const { futureSlots = false } = options
+    check.boolean('futureSlots', futureSlots)
+    const hasFreed = futureSlots && (await this.#freeFutureSlots(key))
     const [values, slots] = await Promise.all([this.#peekValues(historyKey(key), key), this.peekSlots(key)])
     const isIntact = (value: string) => tryParse(value) !== null || isFromNewerVersion(value)
     const wallMs = this.clock.wall()
-    if (values.every(isIntact) && !statusOf(new HistoryRecord(key, values), slots, () => false, wallMs)) return false
+    const isEmpty = values.every(isIntact) && !statusOf(new HistoryRecord(key, values), slots, () => false, wallMs)
+    if (isEmpty && !hasFreed) return false
     const writer = new HistoryWriter(this.#companions, key, this.host.options.resolve('try').options, isIntact)
-    this.#see(await writer.update((record) => record.clear(slots, wallMs)))
+    const change: Change = (record) => {
+      record.clear(slots, wallMs)
+      if (futureSlots) record.forgetFuture(wallMs)
+    }
+    this.#see(await writer.update(change))
     return true
   }
 
-  async peek(key: string): Promise<HistoryRecord> {
-    return this.#see(new HistoryRecord(key, await this.#peekValues(historyKey(key), key)))
+  async #freeFutureSlots(key: string): Promise<boolean> {
+    const request = this.host.options.resolve('wait', { waitMs: FREE_WAIT_MS })
+    const lease = leaseOrThrow(await acquireUnlessClosing(this.host, key, request))
+    try {
+      const slots = new SlotRecord(key, await lease.readRecord())
+      if (!slots.forgetFuture(this.clock.wall())) return false
+      await lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs || DEFAULT_RETAIN_MS })
+      return true
+    } finally {
+      await releaseAfterWork(lease)
+    }
+  }
+
+  /** Resolves with `known` itself if the store still has the values from which that was read. */
+  async peek(key: string, known?: HistoryRecord): Promise<HistoryRecord> {
+    const values = await this.#peekValues(historyKey(key), key)
+    return this.#see(known?.isReadFrom(values) ? known : new HistoryRecord(key, values))
   }
 
   async peekSlots(key: string): Promise<SlotRecord> {
@@ -185,8 +223,7 @@ export class Jobs {
   }
 
   warn(error: unknown): void {
-    const message = `Jobs keep running, but their history may be incomplete: ${errorMessage(error)}`
-    this.host.settings.warn('HOLDFAST_HISTORY', message)
+    this.host.settings.warn('HOLDFAST_HISTORY', `The history of jobs may be incomplete: ${errorMessage(error)}`)
   }
 
   emit(key: string, slot: Slot, details: Omit<JobEvent, 'namespace' | 'key' | 'store' | 'slot'>): void {
@@ -206,7 +243,7 @@ export class Jobs {
   health(): JobHealth[] {
     return [...this.#watched].flatMap(([key, record]) => {
       const status = record && statusOf(record, new SlotRecord(key, []), () => true, this.clock.wall())
-      return status ? [{ key, lastSuccessAt: record.lastSuccessAt, isOverdue: status.state === 'overdue' }] : []
+      return status ? [healthOf(status)] : []
     })
   }
 

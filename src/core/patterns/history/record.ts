@@ -19,9 +19,12 @@ const MAX_COUNTED_TIMES = 8
 export const MAX_SKEW_MS = 300_000
 
 type Unordered<T> = Omit<T, 'order'>
+type Fields = Omit<StoredHistory, 'history' | 'namespace' | 'key'>
+export type Obstacle = Pick<StoredRun, 'error' | 'holder'>
 type Calendar = Pick<Registration, 'cron' | 'timeZone'>
 
 const newestFirst = (a: { order: number }, b: { order: number }): number => b.order - a.order
+export const timeOf = ({ slot, order }: StoredRun): number => (typeof slot === 'number' ? slot : order)
 const revisionOf = (run: StoredRun): number => run.revised ?? run.order
 const idOf = (run: Unordered<StoredRun>): string =>
   run.outcome === 'missed' ? `missed ${run.first}` : `${run.attempt} ${slotId(run)}`
@@ -39,6 +42,7 @@ export class HistoryRecord {
   plan: StoredPlan | undefined
   floor = 0
   #success: StoredHistory['success']
+  readonly #values: readonly string[]
   #cleared = 0
   #retainMs = 0
   readonly #attempts = new Map<number, number>()
@@ -47,7 +51,40 @@ export class HistoryRecord {
 
   constructor(key: string, values: readonly string[]) {
     this.key = key
+    this.#values = values
     for (const value of values) this.#merge(parse(key, value))
+    this.#settle()
+  }
+
+  isReadFrom(values: readonly string[]): boolean {
+    return values.length === this.#values.length && values.every((value, index) => value === this.#values[index])
+  }
+
+  /** Adds what an earlier copy has, in case the store has lost it. Returns whether a run or a schedule was missing. */
+  restore(earlier: HistoryRecord, wallMs: number): boolean {
+    if (earlier.#cleared < this.#cleared) return false
+    const { floor } = this
+    const marks = () => [
+      ...this.runs.filter((run) => run.attempt > 0 && timeOf(run) > floor).map((run) => idOf(run) + revisionOf(run)),
+      ...this.schedules.map(({ cron, timeZone, order }) => `${cron} ${timeZone} ${order}`),
+    ]
+    const had = new Set(marks())
+    const own = this.#fields()
+    this.runs = []
+    // The later of two equal revisions wins.
+    this.#merge({ ...earlier.#fields(), attempts: earlier.#nearestAttempts(wallMs) })
+    this.#merge({ ...own, schedules: [] })
+    this.#settle()
+    return marks().some((mark) => !had.has(mark))
+  }
+
+  #fields(): Fields {
+    const { floor, plan, schedules, runs } = this
+    const [retainMs, cleared, success, attempts] = [this.#retainMs, this.#cleared, this.#success, [...this.#attempts]]
+    return { retainMs, cleared, floor, success, plan, schedules, attempts, runs }
+  }
+
+  #settle(): void {
     this.#order = Math.max(
       this.#cleared,
       ...this.runs.map(revisionOf),
@@ -56,7 +93,7 @@ export class HistoryRecord {
     this.#normalize()
   }
 
-  #merge(stored: StoredHistory): void {
+  #merge(stored: Fields): void {
     this.#cleared = Math.max(this.#cleared, stored.cleared)
     this.#retainMs = Math.max(this.#retainMs, stored.retainMs)
     this.floor = Math.max(this.floor, stored.floor)
@@ -114,13 +151,38 @@ export class HistoryRecord {
   putRun(run: Unordered<StoredRun>, wallMs: number): void {
     const order = this.#nextOrder(wallMs)
     const known = this.runs.find((each) => idOf(each) === idOf(run) && each.startedAt === run.startedAt)
-    this.runs.push(known ? { ...run, order: known.order, revised: order } : { ...run, order })
+    // A miss that a wrong clock recorded early must not keep that place.
+    const place = (run.outcome === 'missed' ? undefined : known?.order) ?? this.#placeOfLate(run, wallMs)
+    this.runs.push(place === undefined ? { ...run, order } : { ...run, order: place, revised: order })
     if (run.outcome === 'succeeded') this.#success = { at: run.endedAt ?? wallMs, order }
     this.#normalize()
   }
 
+  /** Adds the entry that a run promised in the slot record and has not written. Its own entry would replace this. */
+  keepPromise(slot: number, slots: SlotRecord, wallMs: number): void {
+    const fence = slots.promiseOf(slot)
+    if (
+      fence !== undefined &&
+      slot > this.floor &&
+      !this.runs.some((run) => run.slot === slot && run.outcome !== 'missed')
+    )
+      this.putRun({ slot, attempt: 1, outcome: 'running', fence }, wallMs)
+  }
+
+  /** An entry that is written late must not hide how the runs for later times have ended. */
+  #placeOfLate({ slot, outcome, startedAt, endedAt }: Unordered<StoredRun>, wallMs: number): number | undefined {
+    if (typeof slot !== 'number' || outcome === 'running') return undefined
+    const isLater = (run: StoredRun) =>
+      typeof run.slot === 'number' &&
+      run.slot > slot &&
+      run.slot <= wallMs + MAX_SKEW_MS &&
+      (run.startedAt ?? run.slot) > (startedAt ?? endedAt ?? slot)
+    const later = this.runs.findLast(isLater)
+    return later && Math.max(later.order - 1, this.#cleared + 1)
+  }
+
   /** Records consecutive planned times as missed. `before` is the planned time that precedes them. */
-  addMisses(times: readonly number[], before: number | undefined, wallMs: number, error?: string): void {
+  addMisses(times: readonly number[], before: number | undefined, wallMs: number, obstacle?: Obstacle): void {
     const [first, slot] = [times[0], times.at(-1)]
     if (first === undefined || slot === undefined) return
     const [latest] = this.runs
@@ -128,14 +190,14 @@ export class HistoryRecord {
     const previous = times.at(-2) ?? (earlier && before)
     const count = (earlier?.count ?? 0) + times.length
     const entry = { slot, attempt: 0, outcome: 'missed', count, first: earlier?.first ?? first } as const
-    this.putRun({ ...entry, ...(previous !== undefined && { previous }), ...(error && { error }) }, wallMs)
+    this.putRun({ ...entry, ...(previous !== undefined && { previous }), ...obstacle }, wallMs)
   }
 
   /** A time can start just after a host whose clock is ahead has recorded it as missed. */
   withdrawMisses(hasStarted: (time: number) => boolean): void {
     this.runs = this.runs.flatMap((run) => {
       if (run.outcome !== 'missed' || !hasStarted(run.slot as number)) return [run]
-      const { previous, count = 1, error, ...rest } = run
+      const { previous, count = 1, error, holder, ...rest } = run
       return previous === undefined ? [] : [{ ...rest, slot: previous, count: count - 1 }]
     })
   }
@@ -161,6 +223,13 @@ export class HistoryRecord {
     this.#normalize()
   }
 
+  /** Moves another scheduler's registration past times that are accounted for, without making it look active. */
+  advance(registration: Registration, position: Pick<Registration, 'through' | 'next' | 'due' | 'laterDue'>): void {
+    const order = registration.order + 1
+    this.#order = Math.max(this.#order, order)
+    this.schedules = this.schedules.map((each) => (each === registration ? { ...each, ...position, order } : each))
+  }
+
   /** `overdueAfterMs` stays until it is replaced or cleared, so that a manual run does not end the monitoring. */
   setPlan({ overdueAfterMs = this.plan?.overdueAfterMs, ...period }: Unordered<StoredPlan>, wallMs: number): void {
     const since = overdueAfterMs === undefined ? undefined : (this.plan?.since ?? wallMs)
@@ -179,29 +248,33 @@ export class HistoryRecord {
     this.#normalize()
   }
 
+  /** Call this after `clear`. */
+  forgetFuture(wallMs: number): void {
+    this.floor = Math.min(this.floor, Math.floor(wallMs))
+    for (const time of this.#attempts.keys()) if (time > wallMs) this.#attempts.delete(time)
+  }
+
   get retainMs(): number {
     const canBecomeOverdue = this.schedules.length > 0 || this.plan?.overdueAfterMs !== undefined
     return canBecomeOverdue ? MAX_RETAIN_MS : this.#retainMs || DEFAULT_RETAIN_MS
   }
 
+  /** Counts far in the future come from a wrong clock, and must not displace those in use. */
+  #nearestAttempts(wallMs: number): Fields['attempts'] {
+    const distance = ([time]: readonly [number, number]) => Math.abs(time - wallMs)
+    return [...this.#attempts].sort((a, b) => distance(a) - distance(b)).slice(0, MAX_COUNTED_TIMES)
+  }
+
   /** Drops old runs until the value fits. The longest key leaves room for at least one. */
   encode(namespace: string, wallMs: number): string {
-    // Counts far in the future come from a wrong clock, and must not displace those in use.
-    const distance = ([time]: readonly [number, number]) => Math.abs(time - wallMs)
-    const attempts = [...this.#attempts].sort((a, b) => distance(a) - distance(b)).slice(0, MAX_COUNTED_TIMES)
+    const attempts = this.#nearestAttempts(wallMs)
     for (; ; this.#dropOldestRun()) {
       const value = stringify({
         history: VERSION,
         namespace: encodeURIComponent(namespace),
         key: encodeURIComponent(this.key),
-        retainMs: this.#retainMs,
-        cleared: this.#cleared,
-        floor: this.floor,
-        success: this.#success,
-        plan: this.plan,
-        schedules: this.schedules,
+        ...this.#fields(),
         attempts,
-        runs: this.runs,
       })
       if (value.length <= MAX_VALUE_LENGTH || this.runs.length === 0) return value
     }

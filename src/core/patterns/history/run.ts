@@ -1,4 +1,5 @@
 import { LeaseError } from '../../../errors.js'
+import type { Timer } from '../../../runtime/environment.js'
 import type { ActiveLease } from '../../active-lease.js'
 import type { AcquireRequest } from '../../options.js'
 import type { Slot } from '../slot-record.js'
@@ -37,6 +38,7 @@ export class RunRecorder {
   #isCounted = false
   #workStartedAt: number
   #ended: Promise<void> | undefined
+  #lifeTimer: Timer | undefined
 
   constructor(jobs: Jobs, lease: ActiveLease, details: RunDetails) {
     this.#jobs = jobs
@@ -48,16 +50,28 @@ export class RunRecorder {
     this.#workStartedAt = jobs.clock.now()
   }
 
-  /** Whether a reader may see the run as started. It would take the run for dead if the key were free. */
-  get isVisible(): boolean {
-    return this.#writer.hasWritten
+  /** Takes the history's lease and reads the history while the caller writes the slot. */
+  prepare(): void {
+    if (this.#details.describe && !this.#isCounted) this.#writer.open()
   }
 
-  /** Records the start in the background. */
-  start(): void {
-    this.#workStartedAt = this.#jobs.clock.now()
+  /** Records the start. It waits briefly for the store, and never rejects. */
+  async start(): Promise<void> {
+    const change: Change = (record) => this.#put(record, { outcome: 'running' })
     if (this.#details.describe && !this.#isCounted)
-      void this.#jobs.save(this.#lease.key, this.#writer, (record) => this.#put(record, { outcome: 'running' }), true)
+      await this.#waitFor(this.#jobs.save(this.#lease.key, this.#writer, change, true))
+    this.#workStartedAt = this.#jobs.clock.now()
+  }
+
+  /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
+  reportLife(everyMs: number): void {
+    const jobs = this.#jobs
+    if (this.#ended) return
+    this.#lifeTimer = jobs.clock.timer(everyMs, () => {
+      const aliveAt = Math.floor(jobs.clock.wall())
+      const change: Change = (record) => this.#put(record, { outcome: 'running', aliveAt })
+      void jobs.save(this.#lease.key, this.#writer, change, false).then(() => this.reportLife(everyMs))
+    })
   }
 
   /** Records in the background that the slot may have been used up, although the work did not start. */
@@ -86,14 +100,16 @@ export class RunRecorder {
 
   /** Call this before releasing the lease. It waits briefly for the store, never rejects, and acts only once. */
   end(failure?: RunFailure): Promise<void> {
+    this.#lifeTimer?.cancel()
+    // This can report a loss, whose listener calls this method again.
+    this.#lease.checkExpiry()
     this.#ended ??= this.#end(failure)
     return this.#ended
   }
 
   async #end(failure: RunFailure | undefined): Promise<void> {
     const [jobs, lease] = [this.#jobs, this.#lease]
-    const { slot, request, describe } = this.#details
-    lease.checkExpiry()
+    const { slot, describe } = this.#details
     const { lost } = lease
     const outcome = lost ? 'lost' : failure ? 'failed' : 'succeeded'
     const cause = lost ? { error: lost, summary: `${summarize(lost)} ${lost.reason}` } : failure
@@ -104,19 +120,24 @@ export class RunRecorder {
     jobs.emit(lease.key, slot, { outcome, durationMs, ...(cause && { error: cause.error }) })
     if (!describe) return
     const change: Change = (record) => this.#put(record, { outcome, endedAt, ...(error && { error }) })
-    // A history that is known to be failing must not slow down every run.
-    const waitMs =
-      lost || jobs.isFailing(lease.key) ? 0 : Math.min(patienceOf(request.options), lease.remainingMs() / 2)
     const saved = this.#save(change)
-    const hasSettled = saved.then(() => true)
-    if (waitMs > 0 && !(await within(jobs.clock, waitMs, hasSettled))) jobs.markFailing(lease.key)
+    if (!lost) await this.#waitFor(saved)
+  }
+
+  /** A history that is known to be failing must not slow down every run. */
+  async #waitFor(write: Promise<unknown>): Promise<void> {
+    const [jobs, lease] = [this.#jobs, this.#lease]
+    const waitMs = Math.min(patienceOf(this.#details.request.options), lease.remainingMs() / 2)
+    if (jobs.isFailing(lease.key) || waitMs <= 0) return
+    const hasSettled = write.then(() => true)
+    if (!(await within(jobs.clock, waitMs, hasSettled))) jobs.markFailing(lease.key)
   }
 
   async #save(change: Change): Promise<void> {
     if (!(await this.#jobs.save(this.#lease.key, this.#writer, change, false))) this.#details.onUnsaved?.(change)
   }
 
-  #put(record: HistoryRecord, result: Pick<StoredRun, 'outcome' | 'endedAt' | 'error'>): void {
+  #put(record: HistoryRecord, result: Pick<StoredRun, 'outcome' | 'endedAt' | 'aliveAt' | 'error'>): void {
     const { slot, request, describe } = this.#details
     describe?.(record)
     this.#attempt ??= Math.max(0, ...record.runsOf(slot).map(({ attempt }) => attempt)) + 1

@@ -1,22 +1,32 @@
 /** Derives what `history()` reports from the stored records. */
 import type { Holding } from '../../../store.js'
 import type { SlotRecord } from '../slot-record.js'
-import { type Registration, type StoredRun, shorten, slotId } from './format.js'
-import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS } from './record.js'
+import { confirmationOf, deadlineOf, isFromFuture, rivalOf } from './deadline.js'
+import { type StoredRun, shorten, slotId } from './format.js'
+import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
 
 /**
  * - `running`: the run has no recorded end, and holds the key.
  * - `succeeded`, `failed`: the work returned or threw.
  * - `lost`: the lease ended before the work did.
- * - `missed`: the planned time did not start within its catch-up window.
+ * - `missed`: the catch-up window of the planned time has closed, and no start is on record.
  * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has probably died.
- * - `unrecorded`: the slot is used, but has no history.
+ * - `unrecorded`: the slot was used by a caller that keeps no history.
  */
 export type RunOutcome = 'running' | 'succeeded' | 'failed' | 'lost' | 'missed' | 'unknown' | 'unrecorded'
 
+/**
+ * - `failed`: a run failed, lost its lease or died, and no later one has succeeded.
+ * - `overdue`: a planned time was missed and no later run has succeeded, or `overdueAfterMs` has passed.
+ * - `conflict`: replicas have had different schedules for more than an hour.
+ * - `clock`: the schedule was last written by a host whose clock is ahead of the reader's.
+ * - `unreadable`: a record of the job is damaged, or has a later format.
+ */
+export type JobProblem = 'failed' | 'overdue' | 'conflict' | 'clock' | 'unreadable'
+
 /** An entry in the history of a job. */
 export interface JobRun {
-  /** A long name is shortened. `null` for an `unrecorded` named slot, because only its digest is stored. */
+  /** A long name is shortened. `null` for a named slot that has no entry, because only its digest is stored. */
   readonly slot: Date | string | null
   readonly outcome: RunOutcome
   /** The holder's label. */
@@ -29,6 +39,8 @@ export interface JobRun {
   readonly error?: string
   /** With `missed`: how many consecutive times were missed, of which `slot` is the latest. */
   readonly count?: number
+  /** With `missed`: who held the key when a scheduler last tried to start the run. */
+  readonly holder?: string
 }
 
 /** The result of `history()`. For display and monitoring only. */
@@ -39,6 +51,8 @@ export interface JobStatus {
     | { readonly everyMs: number; readonly timeZone?: string }
   /** Reflects the latest planned time. `new` means that there has been none. */
   readonly state: 'ok' | 'running' | 'failed' | 'overdue' | 'new'
+  /** Absent if the job is healthy. Unlike `state`, it stays while the next run is in progress. Alert on this. */
+  readonly problem?: JobProblem
   /** The last ten, newest first. */
   readonly runs: readonly JobRun[]
   /** When the last successful run ended. */
@@ -47,6 +61,14 @@ export interface JobStatus {
   readonly nextRunAt?: Date
   /** When the job becomes or became overdue for lack of a run. */
   readonly overdueAt?: Date
+  /** For `schedule()`: when a scheduler last confirmed that it has the job. */
+  readonly confirmedAt?: Date
+  /** With the problem `overdue`: who holds the key now, unless that is a run of the job. */
+  readonly holder?: string
+  /** With the problem `conflict`: the other schedule. */
+  readonly otherSchedule?: { readonly cron: string; readonly timeZone: string }
+  /** With the problem `unreadable`: why. */
+  readonly error?: string
 }
 
 const STATES = {
@@ -59,63 +81,107 @@ const STATES = {
   missed: 'overdue',
 } as const satisfies Record<RunOutcome, JobStatus['state']>
 
-export function isHeldBy(run: StoredRun, holding: Holding | null): boolean {
+/** A run without a recorded end. `attempt` is 0 if only the slot record shows it. */
+export type OpenRun = Pick<StoredRun, 'slot' | 'digest' | 'attempt' | 'fence' | 'label'>
+
+export function isHeldBy(run: OpenRun, holding: Holding | null): boolean {
   if (!holding || holding.state === 'kept') return false
   // Stores without fencing tokens report 0.
   if (holding.fence === 0n || String(holding.fence) === run.fence) return true
-  return holding.fenceIsEstimate === true && shorten(holding.label ?? '') === run.label
+  return holding.fenceIsEstimate === true && (run.label === undefined || shorten(holding.label ?? '') === run.label)
 }
 
-/** Returns `null` if there is nothing to report. `isRunning` decides about an entry that has no recorded end. */
+/** Returns the used slots that have no entry. Those with a fencing token promised one. */
+function bareSlots(record: HistoryRecord, slots: SlotRecord, wallMs: number) {
+  const recorded = new Set(record.runs.filter(({ outcome }) => outcome !== 'missed').map(slotId))
+  const oldest = record.runs.at(-1)
+  // A wrong clock can leave the floor in the future.
+  const floor = oldest && record.floor > wallMs + MAX_SKEW_MS ? timeOf(oldest) : record.floor
+  return slots
+    .entries()
+    .filter(({ id, at }) => at > floor && at <= wallMs + MAX_SKEW_MS && !recorded.has(id))
+    .map(({ id, at }) => {
+      const fence = slots.promiseOf(id)
+      return { id, at, open: fence === undefined ? undefined : { slot: id, attempt: 0, fence } }
+    })
+}
+
+/** Returns the runs about which only the holder of the key can decide. */
+export function openRuns(record: HistoryRecord, slots: SlotRecord, wallMs: number): OpenRun[] {
+  const latest = record.runs.find(({ attempt }) => attempt > 0)
+  const promised = bareSlots(record, slots, wallMs).flatMap(({ open }) => open ?? [])
+  return latest?.outcome === 'running' ? [latest, ...promised] : promised
+}
+
+/** Returns `null` if there is nothing to report. `isRunning` decides about a run that has no recorded end. */
 export function statusOf(
   record: HistoryRecord,
   slots: SlotRecord,
-  isRunning: (run: StoredRun) => boolean,
+  isRunning: (run: OpenRun) => boolean,
   wallMs: number,
 ): JobStatus | null {
   const used = slots.entries()
   record.withdrawMisses((time) => used.some(({ id }) => id === time))
-  const recorded = new Set(record.runs.map(slotId))
-  const unrecorded = used.filter(({ id, at }) => at > record.floor && at <= wallMs + MAX_SKEW_MS && !recorded.has(id))
-  if (record.isEmpty && unrecorded.length === 0) return null
+  const bare = bareSlots(record, slots, wallMs)
+  if (record.isEmpty && bare.length === 0) return null
 
   const latest = record.runs.find(({ attempt }) => attempt > 0)
-  const runs = record.runs.map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
-  for (const { id, at } of unrecorded) {
-    const index = runs.findIndex((each) => each.at < at)
-    const run: JobRun = { slot: typeof id === 'number' ? new Date(id) : null, outcome: 'unrecorded' }
-    runs.splice(index < 0 ? runs.length : index, 0, { at, run })
+  const entries = record.runs.map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
+  for (const each of bare) {
+    const { id, at, open } = each
+    const index = entries.findIndex((entry) => entry.at < at || entry.at > wallMs + MAX_SKEW_MS)
+    const outcome = !open ? 'unrecorded' : each === bare.at(-1) && isRunning(open) ? 'running' : 'unknown'
+    const run: JobRun = { slot: typeof id === 'number' ? new Date(id) : null, outcome }
+    entries.splice(index < 0 ? entries.length : index, 0, { at, run })
   }
+  const runs = entries.map(({ run }) => run)
 
-  const [registration] = record.schedules
   const { everyMs, timeZone, overdueAfterMs, since = 0 } = record.plan ?? {}
-  let { next, due } = registration ? deadlineOf(registration, used, wallMs) : { next: undefined, due: undefined }
+  let { registration, next, due } = deadlineOf(record.schedules, slots, wallMs) ?? {}
   if (!registration && overdueAfterMs !== undefined)
-    due = Math.max(record.lastSuccessAt ?? since, ...unrecorded.map(({ at }) => at)) + overdueAfterMs
+    due = Math.max(record.lastSuccessAt ?? since, ...bare.flatMap(({ at, open }) => (open ? [] : at))) + overdueAfterMs
   const isOverdue = due !== undefined && wallMs > due
-  if (isOverdue && next !== undefined)
-    runs.unshift({ at: next, run: { slot: new Date(next), outcome: 'missed', count: 1 } })
+  if (isOverdue && next !== undefined) runs.unshift({ slot: new Date(next), outcome: 'missed', count: 1 })
+  const [newest] = record.schedules
+  const rival = newest && rivalOf(newest, record.schedules, wallMs)
+  const isAhead = newest !== undefined && isFromFuture(newest, wallMs)
+  // A run for a time that has not come says nothing about the times that have.
+  const isEarly = ({ slot, outcome }: JobRun) =>
+    !!newest && outcome === 'succeeded' && slot instanceof Date && +slot > wallMs + MAX_SKEW_MS
+  const problem = isAhead
+    ? 'clock'
+    : isOverdue
+      ? 'overdue'
+      : (problemOfRuns(runs.filter((run) => !isEarly(run))) ?? (rival && 'conflict'))
   const schedule = registration
     ? { cron: registration.cron, timeZone: registration.timeZone }
     : everyMs !== undefined && { everyMs, ...(timeZone !== undefined && { timeZone }) }
+  const confirmedAt = newest && confirmationOf(newest).at
   return {
     key: record.key,
     ...(schedule && { schedule }),
-    state: isOverdue ? 'overdue' : runs[0] ? STATES[runs[0].run.outcome] : 'new',
-    runs: placeMisses(joinMisses(runs.map(({ run }) => run)).slice(0, MAX_RUNS)),
-    ...dates({ lastSuccessAt: record.lastSuccessAt, nextRunAt: next, overdueAt: due }),
+    state: isOverdue ? 'overdue' : runs[0] ? STATES[runs[0].outcome] : 'new',
+    ...(problem && { problem }),
+    runs: placeMisses(joinMisses(runs).slice(0, MAX_RUNS)),
+    ...dates({ lastSuccessAt: record.lastSuccessAt, nextRunAt: next, overdueAt: due, confirmedAt }),
+    ...(rival && problem === 'conflict' && { otherSchedule: { cron: rival.cron, timeZone: rival.timeZone } }),
   }
 }
 
-const timeOf = ({ slot, order }: StoredRun): number => (typeof slot === 'number' ? slot : order)
-
-/** If the next planned time has run without leaving a history, the one after it is known only approximately. */
-function deadlineOf({ next, due, laterDue }: Registration, used: ReturnType<SlotRecord['entries']>, wallMs: number) {
-  const times = used.flatMap(({ id }) => (typeof id === 'number' && id <= wallMs + MAX_SKEW_MS ? [id] : []))
-  const latest = Math.max(...times)
-  const hasRun = times.includes(next) || latest > due
-  return hasRun ? { next: undefined, due: latest + laterDue - next } : { next, due }
+/** A run in progress has proved nothing yet, so the newest entry that has ended decides. */
+function problemOfRuns(runs: readonly JobRun[]): JobProblem | undefined {
+  const ended = runs.find(({ outcome }) => outcome !== 'running')
+  const state = ended && STATES[ended.outcome]
+  return state === 'failed' || state === 'overdue' ? state : undefined
 }
+
+export const unreadableStatus = (key: string, error: string): JobStatus => ({
+  key,
+  state: 'failed',
+  problem: 'unreadable',
+  runs: [],
+  error,
+})
 
 function joinMisses(runs: JobRun[]): JobRun[] {
   const [first, second, ...rest] = runs
@@ -134,9 +200,10 @@ function placeMisses(runs: JobRun[]): JobRun[] {
 }
 
 function toRun(run: StoredRun, isRunning: boolean): JobRun {
-  const { outcome, label, attempt, startedAt, endedAt, error, count = 1 } = run
+  const { outcome, label, attempt, startedAt, endedAt, error, holder, count = 1 } = run
   const slot = typeof run.slot === 'number' ? new Date(run.slot) : run.slot
-  if (outcome === 'missed') return { slot, outcome, count, ...(error !== undefined && { error }) }
+  if (outcome === 'missed')
+    return { slot, outcome, count, ...(error !== undefined && { error }), ...(holder && { holder }) }
   return {
     slot,
     outcome: outcome === 'running' && !isRunning ? 'unknown' : outcome,

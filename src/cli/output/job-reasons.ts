@@ -1,0 +1,104 @@
+/** Explains the problem of a job. A reason states what the store shows, and names a cause only if one was observed. */
+import type { JobRun, JobStatus } from '../../core/patterns/history/status.js'
+import { fullTime } from './wall-time.js'
+
+/** A live scheduler records a miss within this time. */
+const MISS_REPORT_MS = 5_000
+
+/** The planned time of a job that no process attends to stays in the past, and no run follows it. */
+export const isAbandoned = ({ nextRunAt, overdueAt }: JobStatus, wall: number): boolean =>
+  nextRunAt !== undefined && overdueAt !== undefined && +overdueAt < wall
+
+/** Says why the job is not in order or is late. Returns `undefined` if it is neither. */
+export function explain(job: JobStatus, wall: number): string | undefined {
+  const { problem, runs, nextRunAt, overdueAt, holder } = job
+  const ended = runs.find(({ outcome }) => outcome !== 'running' && (problem !== 'failed' || outcome !== 'succeeded'))
+  const inProgress = runs[0]?.outcome === 'running' ? '; another run is in progress' : ''
+  switch (problem) {
+    case 'unreadable':
+      return job.error
+    case 'clock':
+      return (
+        "its schedule was last written by a host whose clock is more than five minutes ahead of this host's, " +
+        'so missed runs would go unnoticed; correct the clock that is wrong'
+      )
+    case 'conflict': {
+      const names = [job.schedule, job.otherSchedule].map(
+        (each) => each && 'cron' in each && `"${each.cron}" (${each.timeZone})`,
+      )
+      return `its replicas have had two schedules for more than an hour, ${names.join(' and ')}; give all the same`
+    }
+    case 'failed':
+      return `${ended && explainFailure(ended, inProgress !== '')}${inProgress}`
+    case 'overdue':
+      return `${explainOverdue(job, ended, wall)}${holder === undefined ? '' : `; the key is now held by ${holder}`}`
+    default:
+      if (!nextRunAt || !overdueAt || +nextRunAt > wall) return undefined
+      return `no start is recorded yet for ${fullTime(+nextRunAt)}; the run is overdue after ${fullTime(+overdueAt)}`
+  }
+}
+
+const NOT_CALLED = 'nothing has called the job, or its callers found the key held or could not use the store'
+
+export const NO_MESSAGES = "error messages are not stored, so look in that host's log or use onError"
+const COMMAND_ENDING = /^(?:exit status|killed by|terminated:|not started:) /
+
+/** The ending of a command is stored whole, but only the name and code of an error are. */
+export const lacksMessage = ({ outcome, error }: JobRun): boolean =>
+  outcome === 'failed' && error !== undefined && !COMMAND_ENDING.test(error)
+
+function explainFailure(run: JobRun, isPrevious = false): string | undefined {
+  const { outcome, label = 'an unknown host', attempt, error } = run
+  const subject = `the ${isPrevious ? 'previous' : 'last'} run, on ${label},`
+  const detail = error === undefined ? '' : ` (${error})`
+  if (outcome === 'unknown')
+    return `${subject} has no recorded end: its process died, or the store was unreachable or has lost the record`
+  if (outcome === 'lost') return `${subject} lost its lease before it had finished${detail}`
+  if (outcome !== 'failed') return undefined
+  const what = attempt ? 'failed' : 'did not start, because the store did not confirm it'
+  return `${subject} ${what}${detail}${lacksMessage(run) ? `; ${NO_MESSAGES}` : ''}`
+}
+
+function explainOverdue(job: JobStatus, ended: JobRun | undefined, wall: number): string {
+  const { runs, schedule, nextRunAt, overdueAt, lastSuccessAt } = job
+  const miss = runs.find(({ outcome }) => outcome === 'missed')
+  const isLate = overdueAt !== undefined && +overdueAt < wall
+  if (miss && (nextRunAt || !isLate)) return explainMiss(job, miss, wall)
+  const isRunning = runs[0]?.outcome === 'running'
+  if (schedule && 'cron' in schedule && !isRunning)
+    return `no start is recorded for the planned time that was due by ${fullTime(Number(overdueAt))}`
+  const since = lastSuccessAt ? ` since ${fullTime(+lastSuccessAt)}` : ''
+  const cause = isRunning ? 'a run is in progress' : ((ended && explainFailure(ended)) ?? NOT_CALLED)
+  return `no run has succeeded${since}: ${cause}`
+}
+
+/** A waiting replica tries at least this often, so a run that ends earlier in the window leaves it a turn. */
+const POLL_MS = 2_000
+
+/** Returns the run that held the key throughout the catch-up window, whose length is taken from the next one. */
+function findBlocker({ runs, nextRunAt, overdueAt }: JobStatus, plannedAt: number): JobRun | undefined {
+  const windowMs = nextRunAt && overdueAt ? +overdueAt - +nextRunAt : 0
+  const heldUntil = plannedAt + Math.max(0, windowMs - POLL_MS)
+  return runs.find(
+    ({ outcome, startedAt, endedAt }) =>
+      Number(startedAt) <= plannedAt && (outcome === 'running' || Number(endedAt) > heldUntil),
+  )
+}
+
+function explainMiss(job: JobStatus, miss: JobRun, wall: number): string {
+  const { overdueAt, confirmedAt, holder } = job
+  const plannedAt = Number(miss.slot)
+  const subject = `no start is recorded for the run of ${fullTime(plannedAt)}`
+  const previous = findBlocker(job, plannedAt)
+  if (previous) return `${subject}: the previous run, on ${previous.label ?? 'an unknown host'}, was still running`
+  if (miss.holder) return `${subject}: when a scheduler last tried, the key was held by ${miss.holder}`
+  if (miss.error?.endsWith('ERR_LEASE_BAD_RECORD'))
+    return `${subject}: a scheduler found a record damaged, or filled by a clock that was ahead; see its log`
+  if (miss.error) return `${subject}: a process that tried could not use the store (${miss.error}); see its log`
+  const isSilent = isAbandoned(job, wall - MISS_REPORT_MS) && Number(confirmedAt) < Number(overdueAt)
+  const silence = isSilent ? `, and no scheduler has confirmed the job since ${fullTime(Number(confirmedAt))}` : ''
+  if (holder !== undefined) return `${subject}${silence}`
+  return isSilent
+    ? `${subject}${silence}: none is running, none has been able to write, or the store has lost recent records`
+    : `${subject}: no scheduler was running, the key was held, or the store was unavailable or has lost the record`
+}
