@@ -118,6 +118,44 @@ for (const [first, second] of bothOrders('schedule')) {
   })
 }
 
+for (const release of releases('schedule')) {
+  test(`${release.name} and the current version rewrite each other's records, and raise only true alarms`, async () => {
+    const { fleet, upgrade } = await mixedFleet(release)
+    const options = { cron: '@hourly', catchUpMs: 10 * MINUTE, onError() {} }
+    const work = (_lease, { plannedAt }, self) => (plannedAt.getUTCHours() === 5 ? fail() : self.sleep(MINUTE))
+    const old = fleet.replica({ hasSteadyWall: false, skewMs: 1_000 })
+    old.schedule(options, work)
+    await upgrade(current)
+    fleet.replica({ hasSteadyWall: false }).schedule(options, work)
+    const oldMonitor = (await release.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
+    for (let hour = 1; hour <= 8; hour++) {
+      await fleet.until(Date.UTC(2030, 0, 1, hour, 0, 30))
+      assert.equal((await fleet.history()).problem, [5, 6].includes(hour) ? 'failed' : undefined, `hour ${hour}`)
+      await fleet.until(Date.UTC(2030, 0, 1, hour, 40))
+      const [theirs, ours] = [await fleet.env.runUntil(oldMonitor.history('job')), await fleet.history()]
+      const { problem, confirmedAt, ...shared } = ours
+      assert.deepEqual([theirs, problem], [shared, hour === 5 ? 'failed' : undefined])
+      assert.ok(fleet.now() - confirmedAt < 13 * MINUTE)
+      // The replica whose clock is ahead runs the next time.
+      old.clock.stepWall(hour % 2 === 1 ? -2_000 : 2_000)
+    }
+    const runners = fleet.starts.map(({ replica }) => replica.at(-1)).join('')
+    assert.deepEqual([runners, fleet.warnings], ['12121212', []])
+  })
+
+  test(`after ${release.name} changed the schedule, the earlier one raises no alarm`, async () => {
+    const { fleet, upgrade } = await mixedFleet(release)
+    const first = fleet.replica()
+    first.schedule({ cron: '0 2 * * *' })
+    await fleet.until('2030-01-01T00:35Z')
+    void first.kill()
+    fleet.replica().schedule({ cron: '0 9 * * *' })
+    await upgrade(current)
+    await fleet.until('2030-01-01T08:00Z')
+    assert.equal((await fleet.history()).problem, undefined)
+  })
+}
+
 test('the fields of a stored history, of its status and of job events', () =>
   assertPreserved(
     /^stored.runs\[\].previous: number$.*^stored.plan.overdueAfterMs: number$/ms,

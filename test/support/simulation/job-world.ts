@@ -1,0 +1,211 @@
+/** Plays a random history of one scheduled job, and writes down what really happened and what a monitor saw. */
+import { explain as currentExplain } from '../../../src/cli/output/job-reasons.js'
+import { StoreError } from '../../../src/index.js'
+import { plainClaim } from '../claims.js'
+import { createFleet, HOUR, MINUTE, SECOND } from './fleet.js'
+
+export const SKEW_MS = 15 * SECOND
+export const TTL_MS = 30 * SECOND
+const START = '2030-01-05T00:03Z'
+const LENGTH_MS = 90 * MINUTE
+const CALL = { signal: new AbortController().signal, timeoutMs: SECOND }
+const NEVER = Number.POSITIVE_INFINITY
+
+const every = (cron: string, minutes: number, offset = 0) => ({
+  cron,
+  periodMs: minutes * MINUTE,
+  offsetMs: offset * MINUTE,
+})
+/** The first two have the same times. */
+const CALENDARS = [
+  every('*/10 * * * *', 10),
+  every('0,10,20,30,40,50 * * * *', 10),
+  every('5,25,45 * * * *', 20, 5),
+  every('*/15 * * * *', 15),
+]
+const DAILY = every('0 0 * * *', 24 * 60)
+
+/** Each history draws a few of these, so that the others do not drown them out. */
+const ENDINGS = ['throw', 'crash at once', 'crash later', 'hang', 'slow', 'fail slowly']
+const FAULTS = [
+  ...['outage', 'history outage', 'kill at a request', 'restart', 'all down', 'hold'],
+  ...['flush', 'failover', 'deploy', 'new schedule', 'canary', 'clock step', 'clock ahead'],
+]
+
+/** `code` and `explain` replace what is under test. `only` names the endings and faults to use. */
+export async function playJob(seed: number, { code = undefined, explain = currentExplain, only = undefined } = {}) {
+  // Stack traces of refused calls would take a fifth of the time.
+  Error.stackTraceLimit = 1
+  const fleet = createFleet(START, { seed: `job ${seed}`, ...(code && { code }) })
+  const { env, now } = fleet
+  const { clock } = env
+  const random = env.random.fork('world')
+  const pick = (list) => list[random.below(list.length)]
+  const some = (list, most: number) => Array.from({ length: random.below(most + 1) }, () => pick(list))
+  const options = {
+    catchUpMs: pick([2 * MINUTE, 2 * MINUTE, HOUR]),
+    retries: pick([0, 0, 2]),
+    ...(random.next() < 0.7 && { maxHoldMs: pick([3, 12]) * MINUTE }),
+  }
+  const [endings, faults] = only
+    ? [ENDINGS, FAULTS].map((list) => list.filter((each) => only.includes(each)))
+    : [some(ENDINGS, 2), some(FAULTS, 3)]
+  const failureRate = pick([0.2, 0.5, 1])
+  const truth = {
+    from: now(),
+    options,
+    faults: [...endings, ...faults],
+    /** The schedule that the operator wants, from each time on. */
+    intended: [{ from: now(), calendar: pick(CALENDARS) }],
+    lives: [],
+    runs: [],
+    errors: [],
+    outages: [],
+    holds: [],
+    wrongClocks: [],
+    losses: [] as number[],
+    checks: [],
+  }
+  const span = (list, ms: number, more = {}) => list.push({ from: now(), to: now() + ms, ...more })
+  const alive = () => truth.lives.filter(({ to }) => to === NEVER)
+  const intended = () => truth.intended.at(-1).calendar
+
+  function stop(life, isGraceful = false) {
+    if (life.to !== NEVER) return undefined
+    life.to = now()
+    if (isGraceful) return void life.replica.leases.close({ drainMs: 5 * SECOND }).catch(() => {})
+    for (const run of truth.runs)
+      if (run.life === life && !run.outcome) Object.assign(run, { outcome: 'died', to: now() })
+    return life.replica.kill()
+  }
+  /** A supervisor starts the replica again, with the schedule that is wanted by then. */
+  function restart(life, downMs: number, isGraceful = false) {
+    if (life.to === NEVER && !life.isCanary) clock.timer(downMs, () => boot())
+    return stop(life, isGraceful)
+  }
+  const work =
+    (life) =>
+    async (lease, { plannedAt, attempt }, self) => {
+      const run = { life, plannedAt: +plannedAt, attempt, from: now(), to: NEVER, outcome: undefined }
+      const end = (outcome: string) => run.outcome ?? Object.assign(run, { outcome, to: now() })
+      truth.runs.push(run)
+      lease.signal.addEventListener('abort', () => end('lost'))
+      const ending = endings.length > 0 && random.next() < failureRate ? pick(endings) : 'return'
+      if (ending === 'crash at once') return restart(life, 20 * SECOND)
+      if (ending === 'hang') return new Promise(() => {})
+      const isSlow = ending.includes('slow')
+      if (isSlow || random.next() < 0.7)
+        await self.sleep(isSlow ? (2.5 + 9 * random.next()) * MINUTE : random.next() * 5 * SECOND)
+      if (ending === 'crash later') return restart(life, duration())
+      const fails = ending === 'throw' || ending === 'fail slowly'
+      end(fails ? 'failed' : 'succeeded')
+      if (fails) throw new Error('the job failed')
+    }
+  function boot(calendar = intended(), isCanary = false) {
+    const skewMs = Math.round((2 * random.next() - 1) * SKEW_MS)
+    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS })
+    const life = { replica, name: replica.name, calendar, isCanary, skewMs, from: now(), to: NEVER }
+    truth.lives.push(life)
+    const onError = (_error, { plannedAt, attempt }) => truth.errors.push({ plannedAt: +plannedAt, attempt, at: now() })
+    replica.schedule({ ...options, cron: calendar.cron, onError }, work(life))
+    return life
+  }
+
+  const writes = []
+  let killAtRequest = 0
+  fleet.intercept = ({ method, name, args, replica }) => {
+    const isCut = truth.outages.some(({ to, isPartial }) => isPartial && now() < to)
+    if (isCut && name !== 'job' && method !== 'peekRecord') throw new StoreError('permission denied', 'none')
+    if (method !== 'writeRecord') return
+    writes.push({ at: now(), key: args[0].key, record: args[1] })
+    const life = truth.lives.find((each) => each.replica === replica)
+    if (killAtRequest > 0 && --killAtRequest === 0) void restart(life, 20 * SECOND)
+  }
+  /** The new server has no lease, and only the records that were written before the last `ms`. */
+  async function loseData(ms: number) {
+    truth.losses.push(now())
+    const kept = writes.splice(0).filter(({ at }) => at < now() - ms)
+    writes.push(...kept)
+    fleet.loseData()
+    const store = fleet.server.connect()
+    for (const { key, record } of new Map(kept.map((each) => [each.key.name, each])).values()) {
+      const claim = plainClaim('replay', { key })
+      const { fence } = await store.acquire(claim, CALL)
+      await store.writeRecord({ ...claim, fence }, record, CALL)
+      await store.release(claim, CALL)
+    }
+  }
+  const duration = () => pick([10 * SECOND, MINUTE, 4 * MINUTE]) * (0.5 + random.next())
+  function deploy(calendar) {
+    const [old, gapMs] = [alive().filter(({ isCanary }) => !isCanary), pick([0, 30 * SECOND, 90 * SECOND, 12 * MINUTE])]
+    if (old.length === 0) return
+    for (const life of old) stop(life, true)
+    clock.timer(gapMs, () => {
+      truth.intended.push({ from: now(), calendar })
+      for (const life of alive()) if (!life.isCanary) void restart(life, 0, true)
+      for (const _ of old) boot()
+    })
+  }
+  const inject = {
+    outage() {
+      const ms = duration()
+      span(truth.outages, ms)
+      fleet.store = 'down'
+      clock.timer(ms, () => {
+        if (truth.outages.every(({ to, isPartial }) => isPartial || to <= now() + 1)) fleet.store = 'up'
+      })
+    },
+    'history outage': () => span(truth.outages, duration(), { isPartial: true }),
+    'kill at a request': () => (killAtRequest = 1 + random.below(3)),
+    restart: () => alive().length > 0 && restart(pick(alive()), duration()),
+    'all down'() {
+      const ms = pick([MINUTE, 25 * MINUTE, 2 * HOUR])
+      for (const life of alive()) void restart(life, ms)
+    },
+    async hold() {
+      const ms = Math.round(pick([MINUTE, 12 * MINUTE]) * (1 + random.next()))
+      const claim = plainClaim(`operator-${now()}`, {
+        key: { namespace: 'default', name: 'job' },
+        ttlMs: ms,
+        label: 'operator',
+      })
+      if ((await fleet.server.connect().acquire(claim, CALL)).kind === 'granted') span(truth.holds, ms)
+    },
+    flush: () => loseData(NEVER),
+    failover: () => loseData(pick([MINUTE, 25 * MINUTE])),
+    deploy: () => deploy(intended()),
+    'new schedule': () => deploy(pick(CALENDARS)),
+    canary() {
+      const life = boot(pick([...CALENDARS, DAILY, DAILY]), true)
+      clock.timer(pick([1, 10, 10, 90]) * MINUTE, () => stop(life))
+    },
+    'clock step'() {
+      const life = pick(alive())
+      life?.replica.clock.stepWall(-2 * life.skewMs)
+      if (life) life.skewMs *= -1
+    },
+    'clock ahead'() {
+      const [life, ms] = [pick(alive()), pick([2, 15]) * MINUTE]
+      if (!life) return
+      span(truth.wrongClocks, ms)
+      life.replica.clock.stepWall(5 * HOUR)
+      clock.timer(ms, () => life.replica.clock.stepWall(-5 * HOUR))
+    },
+  }
+  // Most faults begin just before a planned time.
+  for (const fault of [...faults, ...some(faults, faults.length)]) {
+    const lead = pick([20 * SECOND, 20 * SECOND, 5 * MINUTE]) * random.next()
+    clock.timer((7 + 10 * random.below(6)) * MINUTE - lead, () => void inject[fault]())
+  }
+
+  for (let count = 1 + random.below(2); count > 0; count--) boot()
+  while (now() < truth.from + LENGTH_MS) {
+    await env.advance(Math.round((0.2 + 2 * random.next()) * MINUTE))
+    if (fleet.store !== 'up') continue
+    const job = await fleet.history()
+    // This is `jobs --check --expect job`. Releases without `problem` went by the state.
+    const fails = !job || !!job.problem || job.state === 'failed' || job.state === 'overdue'
+    truth.checks.push({ at: now(), job, fails, reason: job && fails ? explain(job, now()) : undefined })
+  }
+  return { ...truth, to: now() }
+}
