@@ -3,14 +3,19 @@ import assert from 'node:assert/strict'
 import { symlinkSync } from 'node:fs'
 import { test } from 'node:test'
 import { explain } from '../../src/cli/output/job-reasons.js'
+import { runChild } from '../support/child.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
 import { mutate } from '../support/simulation/mutants.js'
 
 const HISTORIES = 200
 
 test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`, async () => {
-  const tally = newTally()
-  for (let seed = 1; seed <= HISTORIES; seed++) assert.deepEqual(await checkJob(seed, tally), [])
+  // The hooks of the test runner would double the time.
+  const soak = new URL('../../scripts/soak.js', import.meta.url)
+  const { code, stdout, stderr } = await runChild(soak, ['job-health', String(HISTORIES)])
+  assert.equal(code, 0, stdout + stderr)
+  const { histories, failed, ...tally } = JSON.parse(/^\{.*/m.exec(stdout)[0])
+  assert.deepEqual([histories, failed], [HISTORIES, 0])
   assert.ok(
     Object.values(tally).every((count) => count > HISTORIES / 4),
     JSON.stringify(tally),
