@@ -91,12 +91,12 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       truth.runs.push(run)
       lease.signal.addEventListener('abort', () => end('lost'))
       const ending = endings.length > 0 && random.next() < failureRate ? pick(endings) : 'return'
-      if (ending === 'crash at once') return restart(life, 20 * SECOND)
+      if (ending === 'crash at once' && life.to === NEVER) return restart(life, 20 * SECOND)
       if (ending === 'hang') return new Promise(() => {})
       const isSlow = ending.includes('slow')
       if (isSlow || random.next() < 0.7)
         await self.sleep(isSlow ? (2.5 + 9 * random.next()) * MINUTE : random.next() * 5 * SECOND)
-      if (ending === 'crash later') return restart(life, duration())
+      if (ending === 'crash later' && life.to === NEVER) return restart(life, duration())
       const fails = ending === 'throw' || ending === 'fail slowly'
       end(fails ? 'failed' : 'succeeded')
       if (fails) throw new Error('the job failed')
