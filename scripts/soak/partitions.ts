@@ -43,7 +43,7 @@ export async function run(args: readonly string[]): Promise<void> {
       console.error(`${kind}, ${mode}: ${result?.violations[0]?.message ?? result?.reason ?? 'no result'}`)
       process.exitCode = 1
     }
-    return [kind, mode, ...(result ? figures(result) : [])]
+    return [kind, mode, ...(result?.partitions ? figures(result) : ['**Not judged**'])]
   })
   console.log(markdown(HEADS, cells))
 }

@@ -98,12 +98,9 @@ async function isolatePrimary(replication: Replication, context: FaultContext): 
   if (replication.hasHigherTokens) checkTokens(context, cycle.from, partition)
 }
 
-/** A sender that could not be identified reaches nobody, so that nothing crosses by mistake. */
 function split(minority: readonly Endpoint[], bridge: number): Rule {
-  return (from, to) => {
-    if (from === undefined || to === undefined) return Infinity
-    return from === bridge || to === bridge || minority.includes(from) === minority.includes(to) ? 0 : Infinity
-  }
+  return (from, to) =>
+    from === bridge || to === bridge || minority.includes(from) === minority.includes(to) ? 0 : Infinity
 }
 
 function checkTokens({ coordinator }: FaultContext, from: number, { isolated, majority, promotedAt }: Partition): void {

@@ -9,7 +9,7 @@ import { type Destination, Link } from '../../faults/tcp-link.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { WORKERS } from '../history.js'
 import { freePort } from './ports.js'
-import { readSenders } from './sender.js'
+import { Senders } from './sender.js'
 
 /** A server. Clients connect to `port`. */
 export interface Peer {
@@ -17,8 +17,8 @@ export interface Peer {
   readonly pid: number
 }
 
-/** A server, the index of a worker, or a sender that could not be identified. */
-export type Endpoint = Peer | number | undefined
+/** A server, or the index of a worker. */
+export type Endpoint = Peer | number
 
 /** Returns how long traffic takes in one direction. `Infinity` holds it back until the rule changes. */
 export type Rule = (from: Endpoint, to: Endpoint) => number
@@ -27,12 +27,15 @@ export interface RelayOptions {
   /** The port to relay to. Default: the one for clients. */
   readonly port?: number
   /** The only sender that uses this relay. Otherwise, the sender of each connection is looked up. */
-  readonly from?: Peer | number
+  readonly from?: Endpoint
   /** For a protocol whose first message contains the sender's real address, which would bypass the relays. */
   readonly rewritesGreeting?: boolean
 }
 
 export const UNDISTURBED: Rule = () => 0
+
+const PASS: FlowPolicy = { kind: 'pass', delayMs: 0 }
+const HANG: FlowPolicy = { kind: 'hang', delayMs: 0 }
 
 export class Network {
   readonly #peers = new Set<Peer>()
@@ -43,8 +46,7 @@ export class Network {
   /** The relay of each worker, by the real or announced port of a server. */
   readonly #workerRelays = new Map<number, readonly number[]>()
   #rule = UNDISTURBED
-  /** Shared by the lookups of one turn of the event loop. */
-  #senders: ReturnType<typeof readSenders<Peer>> | undefined
+  readonly #senders = new Senders(this.#peers)
 
   /** Adds a server, and returns the port that it must announce. */
   async add(peer: Peer): Promise<number> {
@@ -59,12 +61,7 @@ export class Network {
   async relay(to: Peer, { port = to.port, from, rewritesGreeting }: RelayOptions = {}): Promise<number> {
     const relayPort = await freePort()
     const listener = createServer({ allowHalfOpen: true }, (socket) => {
-      let known: { readonly sender: Endpoint } | undefined
-      const sender = () => {
-        known ??= { sender: from ?? this.#findSender(socket) }
-        return known.sender
-      }
-      const link = () => this.#link(socket, sender, to).route({ host: '127.0.0.1', port })
+      const link = () => this.#link(socket, from, to).route({ host: '127.0.0.1', port })
       if (rewritesGreeting) this.#rewriteGreeting(socket, link)
       else link()
     })
@@ -91,32 +88,29 @@ export class Network {
     for (const link of [...this.#links]) link.reset()
   }
 
-  #findSender(socket: Socket): Peer | undefined {
-    if (!this.#senders) {
-      this.#senders = readSenders(this.#peers)
-      queueMicrotask(() => {
-        this.#senders = undefined
-      })
-    }
-    return this.#senders(socket)
-  }
-
-  /** The client is not looked up until a rule needs it. */
-  #link(socket: Socket, client: () => Endpoint, server: Peer): Link {
-    const policy = (delayOf: () => number): FlowPolicy => {
-      const delayMs = this.#rule === UNDISTURBED ? 0 : delayOf()
-      return delayMs === Infinity ? { kind: 'hang', delayMs: 0 } : { kind: 'pass', delayMs }
+  /** While a rule applies, a connection is held back until its sender is known. */
+  #link(socket: Socket, sender: Endpoint | undefined, server: Peer): Link {
+    let client = sender
+    const policy = (from: Endpoint | undefined, to: Endpoint | undefined): FlowPolicy => {
+      if (this.#rule === UNDISTURBED) return PASS
+      const delayMs = from === undefined || to === undefined ? Infinity : this.#rule(from, to)
+      return delayMs === Infinity ? HANG : { kind: 'pass', delayMs }
     }
     const link = new Link(socket, {
       clock: systemEnvironment().clock,
-      requests: () => policy(() => this.#rule(client(), server)),
-      replies: () => policy(() => this.#rule(server, client())),
+      requests: () => policy(client, server),
+      replies: () => policy(server, client),
       keepsClients: () => false,
       count() {},
       onReconnect() {},
       onClosed: (closed) => this.#links.delete(closed),
     })
     this.#links.add(link)
+    if (client === undefined)
+      this.#senders.find(socket, (peer) => {
+        client = peer
+        link.applyPolicy()
+      })
     return link
   }
 

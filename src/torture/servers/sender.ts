@@ -1,26 +1,52 @@
 /** Finds the process at the other end of a loopback connection, through Linux's `/proc`. It needs no privilege. */
 import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import type { Socket } from 'node:net'
+import { delay, now } from '../time.js'
 
 /** Java connects to IPv4 addresses through IPv6 sockets. */
 const SOCKET_TABLES = ['/proc/net/tcp', '/proc/net/tcp6']
+/** Captures a row's two ports and its inode. The state `01` and five other columns are between them. */
+const ESTABLISHED = /:(\w{4}) \w+:(\w{4}) 01(?: +\S+){5} +(\d+)/g
+/** A lookup is slow on a busy host. Without pauses, the relays would stall, and the servers would all reconnect. */
+const PAUSE = { minMs: 5, lookups: 3 }
+/** A row can be missed while other sockets open and close. */
+const MAX_TRIES = 5
 
 export const canFindSenders = (): boolean => SOCKET_TABLES.some((table) => existsSync(table))
 
-/**
- * Reads the state of all sockets, which is slow on a busy host. The result gives the candidate that opened an accepted
- * connection, unless it has closed its end already.
- */
-export function readSenders<T extends { readonly pid: number }>(
-  candidates: Iterable<T>,
-): (accepted: Socket) => T | undefined {
-  const tables = SOCKET_TABLES.map((table) => unlessGone(() => readFileSync(table, 'latin1'))).join('')
-  const owners = new Map([...candidates].flatMap((each) => openFiles(each.pid).map((file) => [file, each] as const)))
-  const hex = (port = 0) => port.toString(16).toUpperCase().padStart(4, '0')
-  return ({ remotePort, localPort }) => {
-    // The addresses are followed by the state, five other columns and the inode.
-    const row = new RegExp(`:${hex(remotePort)} \\w+:${hex(localPort)} 01(?: +\\S+){5} +(\\d+)`)
-    return owners.get(`socket:[${row.exec(tables)?.[1]}]`)
+export class Senders<T extends { readonly pid: number }> {
+  readonly #candidates: Iterable<T>
+  readonly #pending = new Map<Socket, { tries: number; onFound(sender: T): void }>()
+  #lookupMs = 0
+
+  constructor(candidates: Iterable<T>) {
+    this.#candidates = candidates
+  }
+
+  /** Calls `onFound` with the candidate that opened an accepted connection, unless it has closed its end by then. */
+  find(accepted: Socket, onFound: (sender: T) => void): void {
+    if (this.#pending.set(accepted, { tries: 0, onFound }).size === 1) void this.#run()
+  }
+
+  async #run(): Promise<void> {
+    while (this.#pending.size > 0) {
+      await delay(PAUSE.minMs + PAUSE.lookups * this.#lookupMs)
+      const startedAt = now()
+      this.#lookUp()
+      this.#lookupMs = now() - startedAt
+    }
+  }
+
+  #lookUp(): void {
+    const tables = SOCKET_TABLES.map((table) => unlessGone(() => readFileSync(table, 'latin1'))).join('')
+    const inodes = new Map([...tables.matchAll(ESTABLISHED)].map(([, from, to, inode]) => [`${from} ${to}`, inode]))
+    const owners = new Map([...this.#candidates].flatMap((each) => openFiles(each.pid).map((file) => [file, each])))
+    const hex = (port = 0) => port.toString(16).toUpperCase().padStart(4, '0')
+    for (const [socket, request] of [...this.#pending]) {
+      const sender = owners.get(`socket:[${inodes.get(`${hex(socket.remotePort)} ${hex(socket.localPort)}`)}]`)
+      if (sender || ++request.tries === MAX_TRIES) this.#pending.delete(socket)
+      if (sender) request.onFound(sender)
+    }
   }
 }
 
