@@ -119,6 +119,14 @@ export class SentinelSet {
       const ports = await Promise.all(this.sentinels.map((each) => each.masterPort().catch(() => null)))
       const others = ports.filter((port) => port !== null && port !== old.announcedPort)
       return others.length > ports.length / 2 && (await this.master()) !== old
+    }).catch((cause) => {
+      const events = this.sentinels.map(({ log }) =>
+        log
+          .match(/(?<= [#*] )[+-][a-z-]+/g)
+          ?.slice(-8)
+          .join(' '),
+      )
+      throw new Error(`${cause.message}. The sentinels' last events: ${events.join('; ')}`, { cause })
     })
     const next = await this.master()
     await until(`${next.port} is a master`, async () => /role:master/.test(`${await next.send('INFO', 'replication')}`))
