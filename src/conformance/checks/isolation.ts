@@ -18,13 +18,14 @@ export const isolationChecks: readonly Check[] = [
       const store = await context.open()
       const { namespace } = context.key()
       const names = NAMES.map((name) => ({ namespace, name }))
+      const validUntil = context.environment.clock.now() + context.longTtlMs
       const holds = []
       for (const key of [...names, ...namespaces(namespace)]) holds.push(await grant(context, store, key))
       const [first, ...rest] = holds as [Hold, ...Hold[]]
       await context.release(store, first)
       for (const hold of rest) {
         const message = `${JSON.stringify(hold.key)} was lost when another key was released`
-        await context.whileValid(hold.key, async () =>
+        await context.before(validUntil, async () =>
           assert.equal((await context.renew(store, hold)).kind, 'renewed', message),
         )
       }
