@@ -2,11 +2,11 @@
 import type { ActiveLease } from '../core/active-lease.js'
 import { Lease } from '../core/lease.js'
 import type { Leases } from '../core/leases.js'
-import { JOBS } from '../core/patterns/history/jobs.js'
+import { JOBS, JOBS_REVISION } from '../core/patterns/history/jobs.js'
 import { acquireUnlessClosing } from '../core/patterns/host.js'
 import { finishRun, slotText } from '../core/patterns/slot-run.js'
 import { releaseAfterWork } from '../core/run.js'
-import type { AcquireTimeoutError } from '../errors.js'
+import { type AcquireTimeoutError, LeaseError } from '../errors.js'
 import type { Clock, Timer } from '../runtime/environment.js'
 import * as check from '../util/validate.js'
 import { ScheduledJob, type ScheduledRun, type ScheduleOptions } from './job.js'
@@ -47,6 +47,12 @@ export function schedule(
     )
   check.callable('work', work)
   const jobs = leases[JOBS]
+  if ((jobs?.revision ?? 1) < JOBS_REVISION)
+    throw new LeaseError(
+      'ERR_LEASE_UNSUPPORTED',
+      'schedule: leases comes from an older copy of holdfast than holdfast/cron does. ' +
+        'Find the copies with npm ls holdfast, and upgrade the older one or import both from the same',
+    )
   return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin, held }) => {
     const active = await acquireUnlessClosing(jobs.host, key, { ...request, slot: slotText(plannedAt.getTime()) })
     // `instanceof` would fail if `leases` comes from another copy of this package.

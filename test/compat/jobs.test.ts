@@ -177,3 +177,26 @@ test('the fields of a stored history, of its status and of job events', () =>
     },
     'history',
   ))
+
+for (const release of releases('schedule')) {
+  const fleetOf = async (leases: Version, cron: Version) =>
+    createFleet('2030-01-01T00:30Z', { code: { ...(await leases.load('.')), ...(await cron.load('./cron')) } })
+
+  test(`schedule() refuses the Leases of a copy of ${release.name}, and says what to do`, async () => {
+    const replica = (await fleetOf(release, current)).replica()
+    assert.throws(() => replica.schedule(HOURLY), { code: 'ERR_LEASE_UNSUPPORTED', message: /older copy.*npm ls/ })
+  })
+
+  test(`the schedule() of a copy of ${release.name} runs, retries and records misses with current Leases`, async () => {
+    const fleet = await fleetOf(current, release)
+    await eventfulNight(fleet)
+    assert.deepEqual(await fleet.outcomes(), ['unknown', 'missed', 'succeeded', 'failed', 'succeeded'])
+    fleet.replica().schedule({ ...HOURLY, retries: 0 })
+    await fleet.until('2030-01-01T07:30Z')
+    assert.equal((await fleet.history()).state, 'ok')
+    fleet.intercept = ({ method, name }) => method === 'acquire' && name === 'job' && Promise.reject(new Error('no'))
+    await fleet.until('2030-01-01T08:30Z')
+    const [{ outcome, error }] = (await fleet.history()).runs
+    assert.deepEqual([outcome, error], ['missed', 'StoreUnavailableError ERR_LEASE_UNAVAILABLE'])
+  })
+}

@@ -164,7 +164,7 @@ export class TypeComparison {
   #publicMembers(type: ts.Type): Map<string, ts.Symbol> {
     const members = type
       .getProperties()
-      // No entry point exports this symbol, so a program cannot name the member.
+      // No entry point exports this symbol, so a program cannot name the member. `jobs.test.ts` mixes the copies.
       .filter((member) => !member.name.startsWith('__@JOBS'))
       .filter(
         (member) => !member.name.startsWith('#') && !hasModifier(member.valueDeclaration, ts.ModifierFlags.Private),

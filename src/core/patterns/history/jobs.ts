@@ -38,10 +38,15 @@ export interface ClearHistoryOptions {
 /** Names the property of `Leases` that has its `Jobs`. It is a global symbol, so that ESM and CommonJS copies agree. */
 export const JOBS: unique symbol = Symbol.for('holdfast.jobs')
 
+/** Increase this when `holdfast/cron` needs more of `Jobs` or its records. It may come from another copy. */
+export const JOBS_REVISION = 2
+
 const jobChannel = channel('holdfast:job')
 
 /** The histories and job events of one `Leases` instance. */
 export class Jobs {
+  /** Absent in 0.3.0. */
+  readonly revision?: number = JOBS_REVISION
   readonly host: PatternHost
   readonly clock: Clock
   readonly observers = new Set<ObserveJobs>()
