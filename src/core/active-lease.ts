@@ -290,8 +290,10 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     return (await this.#accessRecord('read', 'read', read)).values
   }
 
-  async writeRecord(record: KeyRecord): Promise<void> {
-    await this.#accessRecord('write', 'written', this.#store.writeRecord?.bind(this.#store, this.#held, record))
+  /** An earlier request may arrive after its retry, so pass 0 if this lease will write another value. */
+  async writeRecord(record: KeyRecord, retries?: number): Promise<void> {
+    const send = this.#store.writeRecord?.bind(this.#store, this.#held, record)
+    await this.#accessRecord('write', 'written', send, retries)
   }
 
   /** Resolves only if the store confirmed the operation and the lease is still valid afterwards. */
@@ -299,12 +301,13 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     verb: string,
     success: K,
     send: ((call: CallContext) => Promise<RecordOutcome>) | undefined,
+    retries = 2,
   ): Promise<Extract<RecordOutcome, { kind: K }>> {
     if (!send) throw new LeaseError('ERR_LEASE_UNSUPPORTED', `${this.#store.name} cannot keep the records of once()`)
     this.#assertHeld()
     const action = `${verb} the record of ${JSON.stringify(this.key)}`
     const timeoutMs = this.#options.callTimeoutMs
-    const outcome = await callStore(this.#registry.dispatcher, { action, timeoutMs, retries: 2, send })
+    const outcome = await callStore(this.#registry.dispatcher, { action, timeoutMs, retries, send })
     if (outcome?.kind === 'lost') this.end(outcome.reason)
     this.#assertHeld()
     if (outcome?.kind === success) return outcome as Extract<RecordOutcome, { kind: K }>

@@ -97,7 +97,8 @@ async function beginRun(
 ): Promise<SlotRun | null> {
   lease.suspendHoldLimits()
   lease.trace?.slot?.(slotText(slot))
-  const slots = new SlotRecord(lease.key, await lease.readRecord())
+  const values = await lease.readRecord()
+  const slots = new SlotRecord(lease.key, values)
   slots.checkFloor(slot, wallMs)
   if (slots.has(slot)) {
     lease.trace?.job?.('skipped')
@@ -114,5 +115,12 @@ async function beginRun(
     request,
     describe: hasHistory ? describe : undefined,
   })
-  return startRun(lease, recorder, () => lease.writeRecord({ value: slots.encode(), retainMs: slots.retainMs }), retry)
+  const write = (record: SlotRecord, retries?: number) =>
+    lease.writeRecord({ value: record.encode(), retainMs: record.retainMs }, retries)
+  const promise = () => {
+    const unused = new SlotRecord(lease.key, values)
+    unused.promise(slot, wallMs, slots.retainMs, lease.fence)
+    return write(unused, 0)
+  }
+  return startRun(lease, recorder, () => write(slots), retry, retry ? promise : undefined)
 }

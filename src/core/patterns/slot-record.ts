@@ -16,8 +16,11 @@ const CAPACITY = 64
 const MAX_SKEW_MS = 60_000
 const MAX_PROMISES = 4
 
-/** A run that used a slot under this fencing token, and that will write a history entry unless it dies. */
-type Promised = readonly [id: Slot, fence: string]
+/**
+ * A run of a slot under this fencing token, which will write a history entry unless it dies. It has `at` if it has not
+ * used the slot up.
+ */
+type Promised = readonly [id: Slot, fence: string, at?: number]
 
 interface StoredRecord {
   readonly v: typeof VERSION
@@ -37,14 +40,14 @@ export class SlotRecord {
   readonly #times = new Set<number>()
   /** The digest of each name, with a number that orders the names by age. */
   readonly #names = new Map<string, number>()
-  readonly #promised = new Map<Slot, string>()
+  readonly #promised = new Map<Slot, Promised>()
 
   /** Merges the stored values, of which a quorum has one for each member. */
   constructor(key: string, values: readonly string[]) {
     this.#key = key
     for (const value of values) {
       const { floor, times, names, retainMs = 0, promised = [] } = parse(key, value)
-      for (const [id, fence] of promised) this.#promised.set(id, fence)
+      for (const each of promised) this.#promised.set(each[0], each)
       this.retainMs = Math.max(this.retainMs, retainMs)
       if (floor !== null) this.#floor = Math.max(this.#floor, floor)
       for (const time of times) this.#times.add(time)
@@ -63,13 +66,22 @@ export class SlotRecord {
 
   /** Returns the fencing token of the run that used the slot, if that run promised a history entry. */
   promiseOf(id: Slot): string | undefined {
-    return this.#promised.get(id)
+    return this.#promised.get(id)?.[1]
   }
 
   /** Returns each time, and the digest of each name with the approximate time of its run. Earliest first. */
   entries(): { readonly id: Slot; readonly at: number }[] {
     const times = [...this.#times].map((time) => ({ id: time, at: time }))
     return [...times, ...[...this.#names].map(([id, at]) => ({ id, at }))].sort((a, b) => a.at - b.at)
+  }
+
+  /** Like `entries`, with the slots that a run has promised and left unused. */
+  begun(): { readonly id: Slot; readonly at: number }[] {
+    const used = this.entries()
+    const unused = [...this.#promised.values()].flatMap(([id, , at]) =>
+      at === undefined || used.some((each) => each.id === id) ? [] : { id, at },
+    )
+    return [...used, ...unused].sort((a, b) => a.at - b.at)
   }
 
   /** Throws if a slot that is due counts as done only because slots far in the future have run. */
@@ -98,11 +110,18 @@ export class SlotRecord {
   /** With `fence`, a reader takes the slot's run for dead if it has neither the key nor a history entry. */
   add(slot: Slot, wallMs: number, retainMs = 0, fence?: bigint): void {
     if (fence === undefined) this.#promised.clear()
-    else this.#promised.set(typeof slot === 'string' ? digest(slot) : slot, String(fence))
+    else this.#promised.set(idOf(slot), [idOf(slot), String(fence)])
     this.retainMs = Math.max(this.retainMs, retainMs)
     if (typeof slot === 'number') this.#times.add(slot)
     // A plain counter would restart when the record expires, and rank below a copy that one member has kept.
     else this.#names.set(digest(slot), Math.max(Math.floor(wallMs), ...this.#names.values()) + 1)
+  }
+
+  /** Like `add` with a fencing token, but the slot can still run. */
+  promise(slot: Slot, wallMs: number, retainMs: number, fence: bigint): void {
+    this.#promised.delete(idOf(slot))
+    this.#promised.set(idOf(slot), [idOf(slot), String(fence), typeof slot === 'number' ? slot : Math.floor(wallMs)])
+    this.retainMs = Math.max(this.retainMs, retainMs)
   }
 
   /** Evicts the earliest times, not the oldest entries, so that one slot far in the future cannot block the others. */
@@ -111,13 +130,15 @@ export class SlotRecord {
     const floor = times.at(-CAPACITY - 1) ?? (Number.isFinite(this.#floor) ? this.#floor : null)
     const names = [...this.#names].sort(([, a], [, b]) => a - b)
     const stored: StoredRecord = { v: VERSION, floor, times: times.slice(-CAPACITY), names: names.slice(-CAPACITY) }
-    const promised = [...this.#promised].slice(-MAX_PROMISES)
+    const promised = [...this.#promised.values()].slice(-MAX_PROMISES)
     const { retainMs } = this
     return JSON.stringify({ ...stored, ...(retainMs > 0 && { retainMs }), ...(promised.length > 0 && { promised }) })
   }
 }
 
 export const digest = (name: string): string => createHash('sha256').update(name).digest('base64url').slice(0, 22)
+
+const idOf = (slot: Slot): Slot => (typeof slot === 'string' ? digest(slot) : slot)
 
 /** Treating an unreadable record as empty could repeat a slot, so it is an error. */
 function parse(key: string, value: string): StoredRecord {
@@ -133,7 +154,7 @@ function parse(key: string, value: string): StoredRecord {
 }
 
 const isValid = ({ v, floor, times, names, retainMs = 0, promised = [] }: StoredRecord): boolean =>
-  promised.every(([, fence]) => typeof fence === 'string') &&
+  promised.every(([, fence, at = 0]) => typeof fence === 'string' && Number.isSafeInteger(at)) &&
   v === VERSION &&
   Number.isFinite(retainMs) &&
   (floor === null || Number.isSafeInteger(floor)) &&

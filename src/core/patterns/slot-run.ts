@@ -34,12 +34,16 @@ const unconfirmedWrites = new WeakSet<Error>()
 /** Returns whether the call that failed with this error may have used up its slot without running the work. */
 export const mayHaveUsedSlot = (error: Error): boolean => unconfirmedWrites.has(error)
 
-/** Records the slot with `write`, now or after success, and starts the run. Does not release the lease. */
+/**
+ * Records the slot with `write`, now or after success, and starts the run. Does not release the lease. `leaveTrace` is
+ * called if the history lacks the start.
+ */
 export async function startRun(
   lease: ActiveLease,
   recorder: RunRecorder,
   write: () => Promise<void>,
   recordsLater: boolean,
+  leaveTrace?: () => Promise<void>,
 ): Promise<SlotRun> {
   try {
     recorder.prepare()
@@ -50,7 +54,14 @@ export async function startRun(
     throw error
   }
   // Work that blocks the event loop and then dies would otherwise leave no trace.
-  await recorder.start()
+  const isInHistory = await recorder.start()
+  try {
+    if (!isInHistory) await leaveTrace?.()
+  } catch (error) {
+    // The write may still arrive, and would replace the one that records the slot.
+    void recorder.end({ error })
+    throw error
+  }
   lease.resumeHoldLimits()
   // Work that ignores its signal may never end.
   lease.addEndListener(() => lease.lost && void recorder.end())

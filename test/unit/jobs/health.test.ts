@@ -38,6 +38,48 @@ test('work that dies before it yields is running and then failed, even if the hi
   }
 })
 
+test('once() with retry leaves a trace, and a free slot, if its history is slow or cannot be written', async () => {
+  const refuse = () => Promise.reject(new StoreError('permission denied', 'none'))
+  for (const obstruct of [(replica) => replica.sleep(400), refuse])
+    for (const slot of [{ everyMs: HOUR }, { slot: 'second' }]) {
+      const { fleet, health } = start('00:00')
+      const once = (options, work) => {
+        const replica = fleet.replica({ ttlMs: 3 * SECOND })
+        return replica.leases.once('job', { ...options, retry: true }, () => work(replica))
+      }
+      await fleet.env.runUntil(once({ slot: 'first' }, () => {}))
+      await fleet.until(at('01:00'))
+      fleet.intercept = ({ method, name, replica }) => name !== 'job' && method !== 'peekRecord' && obstruct(replica)
+      void once(slot, (replica) => replica.kill())
+      await fleet.until(at('01:00:02'))
+      assert.deepEqual(await health(), ['running', undefined])
+      await fleet.until(at('01:01'))
+      assert.deepEqual(
+        [await health(), await fleet.outcomes()],
+        [
+          ['failed', 'failed'],
+          ['unknown', 'succeeded'],
+        ],
+      )
+      assert.equal((await fleet.env.runUntil(once(slot, () => {}))).ran, true)
+      await fleet.until(at('01:02'))
+      assert.deepEqual(await health(), ['ok', undefined])
+      assert.equal((await fleet.env.runUntil(once(slot, assert.fail))).reason, 'done')
+    }
+})
+
+test('a trace that the store does not confirm is not sent again, and the work does not start', async () => {
+  const { fleet } = start('00:00')
+  let writes = 0
+  fleet.intercept = ({ method, name }) => {
+    if (name !== 'job' && method !== 'peekRecord') throw new StoreError('permission denied', 'none')
+    return method === 'writeRecord' && ++writes === 1 ? 'lose-reply' : undefined
+  }
+  const once = (work) => fleet.env.runUntil(fleet.replica().leases.once('job', { slot: 'a', retry: true }, work))
+  await assert.rejects(once(assert.fail), { code: 'ERR_LEASE_UNAVAILABLE' })
+  assert.deepEqual([writes, (await once(() => {})).ran], [1, true])
+})
+
 test('a job that hangs at every run is reported each time, keeps its schedule, and never looks healthy', async () => {
   const { fleet, boot, health, why } = start('00:00:30')
   const errors = []

@@ -145,7 +145,7 @@ test('the values of a quorum merge in any order, and an old copy cannot undo cle
   const run = { slot: 1, attempt: 1, startedAt: 900 }
   const started = write([], (record) => record.putRun({ ...run, outcome: 'running' }, 900))
   const ended = write([started], (record) => record.putRun({ ...run, outcome: 'succeeded' }, 800))
-  const cleared = write([ended], (record) => record.clear({ retainMs: 0, entries: () => [] }, 700))
+  const cleared = write([ended], (record) => record.clear({ retainMs: 0, begun: () => [] }, 700))
   const later = write([cleared], (record) => record.putRun({ ...run, slot: 2, outcome: 'failed' }, 600))
   for (const [values, expected] of [
     [[started, ended], ['succeeded']],

@@ -181,8 +181,12 @@ export class HistoryRecord {
     return later && Math.max(later.order - 1, this.#cleared + 1)
   }
 
-  /** Records consecutive planned times as missed. `before` is the planned time that precedes them. */
-  addMisses(times: readonly number[], before: number | undefined, wallMs: number, obstacle?: Obstacle): void {
+  /**
+   * Records consecutive planned times as missed. `before` is the planned time that precedes them. The `schedule()` of
+   * an older copy of this package passes an error as a string.
+   */
+  addMisses(times: readonly number[], before: number | undefined, wallMs: number, cause?: Obstacle | string): void {
+    const obstacle = typeof cause === 'string' ? { error: cause } : cause
     const [first, slot] = [times[0], times.at(-1)]
     if (first === undefined || slot === undefined) return
     const [latest] = this.runs
@@ -244,7 +248,7 @@ export class HistoryRecord {
   clear(slots: SlotRecord, wallMs: number): void {
     this.retainFor(Math.max(this.retainMs, slots.retainMs))
     this.#cleared = this.#nextOrder(wallMs)
-    this.floor = Math.max(this.floor, ...slots.entries().map(({ at }) => at))
+    this.floor = Math.max(this.floor, ...slots.begun().map(({ at }) => at))
     this.#normalize()
   }
 

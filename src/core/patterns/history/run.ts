@@ -55,12 +55,13 @@ export class RunRecorder {
     if (this.#details.describe && !this.#isCounted) this.#writer.open()
   }
 
-  /** Records the start. It waits briefly for the store, and never rejects. */
-  async start(): Promise<void> {
+  /** Records the start. It waits briefly for the store, and resolves with `false` if the entry is still missing. */
+  async start(): Promise<boolean> {
     const change: Change = (record) => this.#put(record, { outcome: 'running' })
-    if (this.#details.describe && !this.#isCounted)
-      await this.#waitFor(this.#jobs.save(this.#lease.key, this.#writer, change, true))
+    const needsEntry = this.#details.describe && !this.#isCounted
+    const isSaved = !needsEntry || (await this.#waitFor(this.#jobs.save(this.#lease.key, this.#writer, change, true)))
     this.#workStartedAt = this.#jobs.clock.now()
+    return isSaved === true
   }
 
   /** Records at intervals that the run is still alive, so that the time of its death is roughly known. */
@@ -125,12 +126,14 @@ export class RunRecorder {
   }
 
   /** A history that is known to be failing must not slow down every run. */
-  async #waitFor(write: Promise<unknown>): Promise<void> {
+  async #waitFor<T>(write: Promise<T>): Promise<T | undefined> {
     const [jobs, lease] = [this.#jobs, this.#lease]
     const waitMs = Math.min(patienceOf(this.#details.request.options), lease.remainingMs() / 2)
-    if (jobs.isFailing(lease.key) || waitMs <= 0) return
-    const hasSettled = write.then(() => true)
-    if (!(await within(jobs.clock, waitMs, hasSettled))) jobs.markFailing(lease.key)
+    if (jobs.isFailing(lease.key) || waitMs <= 0) return undefined
+    const result = write.then((value) => ({ value }))
+    const settled = await within(jobs.clock, waitMs, result)
+    if (!settled) jobs.markFailing(lease.key)
+    return settled?.value
   }
 
   async #save(change: Change): Promise<void> {

@@ -91,14 +91,14 @@ export function isHeldBy(run: OpenRun, holding: Holding | null): boolean {
   return holding.fenceIsEstimate === true && (run.label === undefined || shorten(holding.label ?? '') === run.label)
 }
 
-/** Returns the used slots that have no entry. Those with a fencing token promised one. */
+/** Returns the slots that have begun and have no entry. Those with a fencing token promised one. */
 function bareSlots(record: HistoryRecord, slots: SlotRecord, wallMs: number) {
   const recorded = new Set(record.runs.filter(({ outcome }) => outcome !== 'missed').map(slotId))
   const oldest = record.runs.at(-1)
   // A wrong clock can leave the floor in the future.
   const floor = oldest && record.floor > wallMs + MAX_SKEW_MS ? timeOf(oldest) : record.floor
   return slots
-    .entries()
+    .begun()
     .filter(({ id, at }) => at > floor && at <= wallMs + MAX_SKEW_MS && !recorded.has(id))
     .map(({ id, at }) => {
       const fence = slots.promiseOf(id)
