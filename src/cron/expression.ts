@@ -7,6 +7,7 @@ export const CRONER_OPTIONS = { mode: '5-or-6-parts', fixedTimeRule: 'no-wildcar
 const FIELD_NAMES: Record<string, string> = { day: 'day of month', dayOfWeek: 'day of week' }
 /** The last value of each field from the seconds to the month. Schedulers disagree on where a week ends. */
 const LAST_VALUES = [59, 59, 23, 31, 12]
+const UNIT_SECONDS: Record<string, number> = { s: 1, m: 60, h: 3600, d: 86_400 }
 const FULL_NAMES = new RegExp(
   'january|february|march|april|june|july|august|september|october|november|december|' +
     '(?:sun|mon|tues|wednes|thurs|fri|satur)day',
@@ -32,8 +33,8 @@ function fieldsOf(cron: string): string[] {
 export function toCronerPattern(cron: string): string {
   const invalid = (reason: string) =>
     new RangeError(`the cron expression ${JSON.stringify(cron)} is invalid: ${reason}`)
-  if (cron.toLowerCase() === '@reboot')
-    throw invalid('it names no time. To keep one process running among several hosts, use elect')
+  const advice = adviceOnForeignForm(cron.toLowerCase())
+  if (advice) throw invalid(advice)
   const given = fieldsOf(cron)
   // Croner would take text with a colon for a single date.
   if (cron.includes(':') || (cron.startsWith('@') ? cron.includes(' ') : given.length !== 6))
@@ -48,6 +49,44 @@ export function toCronerPattern(cron: string): string {
   const reason = errorMessage(result.message).replace(/^CronPattern: /, '')
   const field = result.field ? `check the ${FIELD_NAMES[result.field] ?? result.field} field (${reason})` : reason
   throw invalid(isFromEventBridge(given) ? `${field}. ${EVENT_BRIDGE}` : field)
+}
+
+/** Says what to write instead of a form that only another scheduler accepts. */
+function adviceOnForeignForm(cron: string): string | undefined {
+  if (cron === '@reboot') return 'it names no time. To keep one process running among several hosts, use elect'
+  if (/^(?:@every\b|rate ?\()/.test(cron)) {
+    const same = withPeriod(intervalSeconds(cron))
+    const advice = same
+      ? `Write "${same}"`
+      : 'Write times, as in "*/5 * * * *". For a period that does not divide a minute, an hour or a day, ' +
+        'call once() with everyMs, or holdfast run --once-per, from your own timer'
+    return `a schedule names times on the clock, not an interval. ${advice}`
+  }
+  if (cron.startsWith('cron(')) return `write it without "cron(" and ")". ${EVENT_BRIDGE}`
+  if (/^(?:\S+ ){6}(?:\*|\d{4})[\d,/-]*$/.test(cron))
+    return (
+      'a seventh field for the year, as in Quartz, is not supported. Remove it, and the job runs in every year. ' +
+      'Write names for weekdays, such as FRI, because Quartz numbers them differently'
+    )
+  return undefined
+}
+
+/** Reads `@every 1h30m` or `rate(5 minutes)`. Returns 0 for anything else. */
+function intervalSeconds(cron: string): number {
+  if (!/^(?:@every (?:\d+[smhd])+|rate ?\(\d+ (?:minute|hour|day)s?\))$/.test(cron)) return 0
+  const parts = [...cron.matchAll(/(\d+) ?([smhd])/g)]
+  return parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (UNIT_SECONDS[unit] ?? 0), 0)
+}
+
+/** A step starts again with each minute, hour or day, so only a period that divides one of them has an expression. */
+function withPeriod(seconds: number): string | undefined {
+  const step = (unit: number, range: number) =>
+    seconds % unit === 0 && seconds < range && range % seconds === 0 && (seconds === unit ? '*' : `*/${seconds / unit}`)
+  const [second, minute, hour] = [step(1, 60), step(60, 3600), step(3600, 86_400)]
+  if (second) return `${second} * * * * *`
+  if (minute) return `${minute} * * * *`
+  if (hour) return `0 ${hour} * * *`
+  return seconds === 86_400 ? '0 0 * * *' : undefined
 }
 
 /**

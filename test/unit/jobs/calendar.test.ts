@@ -95,11 +95,40 @@ test('explains what it refuses', () => {
     ['CRON_TZ=Mars 30 2 * * *', undefined, /names the zone "Mars", which is not an IANA name/],
     ['@reboot', undefined, /use elect/],
     ['0 2 ? * MON *', undefined, /EventBridge/],
+    ['cron(0 2 * * ? *)', undefined, /without "cron\(" and "\)".*EventBridge/],
+    ['0 15 10 ? * 6 *', undefined, /year, as in Quartz.*Remove it.*names for weekdays/],
+    ['0 15 10 * * ? 2030-2032', undefined, /year, as in Quartz/],
+    ['30 2 * * * root backup.sh', undefined, /write five fields/],
     // Schedulers disagree on whether this includes Sunday.
     ['0 0 * * 1/2', undefined, /day of week field/],
     ['70/15 * * * *', undefined, /minute field/],
   ] as const)
     assert.throws(() => new Calendar(cron, zone, 0), { name: 'RangeError', message })
+})
+
+test("offers a cron expression for another scheduler's interval, if one has the same period", () => {
+  for (const [given, advice, periodMs] of [
+    ['@every 5m', '*/5 * * * *', 300_000],
+    ['@every 20s', '*/20 * * * * *', 20_000],
+    ['@every 120m', '0 */2 * * *', 7_200_000],
+    ['@every 0h1m60s', '*/2 * * * *', 120_000],
+    ['@every 24h', '0 0 * * *', 86_400_000],
+    ['rate(5 minutes)', '*/5 * * * *', 300_000],
+    ['rate(1 hour)', '0 * * * *', 3_600_000],
+    ['Rate(1 day)', '0 0 * * *', 86_400_000],
+  ] as const) {
+    assert.throws(
+      () => new Calendar(given, undefined, 0),
+      (error) => error instanceof RangeError && error.message.endsWith(`Write "${advice}"`),
+      given,
+    )
+    const start = Date.parse(NEW_YEAR)
+    const calendar = new Calendar(advice, undefined, start)
+    for (let time = start; time < start + 70 * periodMs; time += periodMs)
+      assert.equal(calendar.next(time), time + periodMs, given)
+  }
+  for (const given of ['@every 7m', '@every 1h30m', 'rate(2 days)', '@every 5ms', '@every 1.5h', '@every 0s', '@every'])
+    assert.throws(() => new Calendar(given, undefined, 0), { name: 'RangeError', message: /--once-per/ }, given)
 })
 
 test('warns, with the next three times, if another scheduler reads the expression differently', async () => {
