@@ -25,7 +25,7 @@ export const JOB_METRICS = {
   failed: {
     name: 'holdfast_job_failed',
     type: 'gauge',
-    help: 'Whether a job has failed and not succeeded since, or has another problem than being overdue.',
+    help: 'Whether a job has failed and not succeeded since, or has a problem other than being overdue.',
   },
 } as const satisfies Record<string, Metric>
 

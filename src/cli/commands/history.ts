@@ -1,13 +1,15 @@
 import { DEFAULTS } from '../../core/options.js'
+import type { JobStatus } from '../../core/patterns/history/status.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { EXIT, usageError } from '../exit.js'
 import { describeHolding } from '../output/holdings.js'
+import { isAbandoned } from '../output/job-reasons.js'
 import { formatHistory } from '../output/jobs.js'
 import { print, say } from '../output/output.js'
 import { terminalSize } from '../output/screen.js'
 import { shellLine } from '../output/shell.js'
 import { has, type Parsed } from '../parser/args.js'
-import { describeTarget, resolveTarget, type Target } from '../stores/target.js'
+import { describeTarget, resolveTarget, suggestCommand, type Target } from '../stores/target.js'
 import { storeUrlHint } from '../stores/url-hint.js'
 import { parseKey, withLeases } from './common.js'
 
@@ -32,14 +34,28 @@ async function report(key: string, target: Target, json: boolean): Promise<boole
   )
   if (json) await print(`${JSON.stringify(job, null, 2)}\n`)
   else if (job) {
+    const wall = systemEnvironment().clock.wall()
     const more = [
       ['lease', holding ? describeHolding(holding) : undefined],
       ['store', target.location],
       ['namespace', target.namespace ?? DEFAULTS.namespace],
+      ...remedies(job, target, wall),
     ] as const
-    await print(formatHistory(job, more, systemEnvironment().clock.wall(), terminalSize()?.columns ?? null))
+    await print(formatHistory(job, more, wall, terminalSize()?.columns ?? null))
   }
   return job !== null
+}
+
+/** A run by hand counts only if it has a slot, and does not help a schedule that no process attends to. */
+function remedies(job: JobStatus, target: Target, wall: number): [string, string][] {
+  const { key, problem, runs } = job
+  if ((problem !== 'failed' && problem !== 'overdue') || runs[0]?.outcome === 'running') return []
+  const retire: [string, string] = ['if retired', suggestCommand(target, 'history', key, '--clear')]
+  if (isAbandoned(job, wall))
+    return [['to resume', 'make sure that a scheduler is running and can take the key'], retire]
+  const slot = `rerun-${new Date(wall).toISOString()}`
+  const run = suggestCommand(target, 'run', key, '--slot', slot, '-c', 'COMMAND')
+  return [['to rerun', run], retire]
 }
 
 async function clear(key: string, target: Target, json: boolean, futureSlots: boolean): Promise<boolean> {

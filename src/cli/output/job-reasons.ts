@@ -30,8 +30,13 @@ export function explain(job: JobStatus, wall: number): string | undefined {
     }
     case 'failed':
       return `${ended && explainFailure(ended, inProgress !== '')}${inProgress}`
-    case 'overdue':
-      return `${explainOverdue(job, ended, wall)}${holder === undefined ? '' : `; the key is now held by ${holder}`}`
+    case 'overdue': {
+      const held = holder === undefined ? '' : `; the key is now held by ${holder}`
+      // A run that ends its process is followed by misses, which must not hide it.
+      const last = runs[0]?.outcome === 'missed' ? runs.find(({ outcome }) => outcome !== 'missed') : undefined
+      const crash = last?.outcome === 'unknown' && nextRunAt ? `; ${explainFailure(last)}` : ''
+      return `${explainOverdue(job, ended, wall)}${held}${crash}`
+    }
     default:
       if (!nextRunAt || !overdueAt || +nextRunAt > wall) return undefined
       return `no start is recorded yet for ${fullTime(+nextRunAt)}; the run is overdue after ${fullTime(+overdueAt)}`
@@ -53,6 +58,8 @@ function explainFailure(run: JobRun, isPrevious = false): string | undefined {
   const detail = error === undefined ? '' : ` (${error})`
   if (outcome === 'unknown')
     return `${subject} has no recorded end: its process died, or the store was unreachable or has lost the record`
+  if (outcome === 'lost' && error?.endsWith(' max-hold'))
+    return `${subject} lost its lease because it ran for longer than --max-hold or maxHoldMs allows`
   if (outcome === 'lost') return `${subject} lost its lease before it had finished${detail}`
   if (outcome !== 'failed') return undefined
   const what = attempt ? 'failed' : 'did not start, because the store did not confirm it'

@@ -87,7 +87,9 @@ export const HISTORY: CommandSpec = {
     ...STORE,
     HELP,
   ],
-  notes: ['Shows the last ten runs, newest first, and explains a job that has failed or is overdue.'],
+  notes: [
+    'Shows the last ten runs, newest first. It explains a job that has failed or is overdue, and how to recover.',
+  ],
   examples: [
     ['holdfast history backup', 'find out whether the job ran last night, and why not'],
     ['holdfast history --clear backup', 'stop reporting a job that has been removed'],

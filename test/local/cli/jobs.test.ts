@@ -33,7 +33,9 @@ describe('jobs and history', { concurrency: 2 }, () => {
       codes.push((await cli.run(['run', '--slot', 'a', '--json-log', log, 'k', '--', command])).code)
     assert.deepEqual(codes, [127, 126, 1])
     assert.equal(readFileSync(log, 'utf8').match(/"outcome":"not-started"/g).length, 2)
-    await cli.run(['run', '--slot', 'rerun', 'k', '--', 'true'])
+    const advice = /^to rerun +holdfast (.*)$/m.exec((await cli.run(['history', 'k'])).stdout)
+    assert.ok(advice)
+    await cli.run(advice[1].replace('COMMAND', 'true').split(' '))
     assert.equal((await cli.run(['jobs', '--check'])).code, 0)
   })
 

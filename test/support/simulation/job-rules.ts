@@ -175,7 +175,7 @@ function* untruths(world, tally) {
         () => overlaps(outages, 0, at) || between(losses, 0, at) || isDisturbed(0, at),
       ],
       [
-        /on (.+), has no recorded end/,
+        /on ([^,]+), has no recorded end/,
         (name) =>
           overlaps(outages, 0, at) ||
           between(losses, 0, at) ||

@@ -35,6 +35,20 @@ test('a miss is listed by its planned time, and blamed only on a run that filled
     }
 })
 
+test('a miss does not hide the crash before it', () => {
+  for (const outcome of ['unknown', 'succeeded']) {
+    const job = statusAfterMiss({ startedAt: 1_000, endedAt: 2_000 }, false)
+    const runs = job.runs.map((run) => (run.outcome === 'missed' ? run : { ...run, outcome }))
+    const why = explain({ ...job, runs }, NOW)
+    assert.equal(/^no start is recorded.*; the last run, on vm, has no recorded end/.test(why), outcome === 'unknown')
+  }
+})
+
+test('a run that reached its maximum hold time names the option', () => {
+  const runs = [{ outcome: 'lost', label: 'vm', error: 'LeaseLostError ERR_LEASE_LOST max-hold' }]
+  assert.match(explain({ problem: 'failed', runs }, NOW), /longer than --max-hold or maxHoldMs/)
+})
+
 test('a failure says where its message is, also after a later success', async () => {
   await using clock = testLeases()
   const { leases } = clock
