@@ -8,6 +8,7 @@ import type { FlowPolicy } from '../../faults/tcp-flow.js'
 import { type Destination, Link } from '../../faults/tcp-link.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { WORKERS } from '../history.js'
+import { now } from '../time.js'
 import { freePort } from './ports.js'
 import { Senders } from './sender.js'
 
@@ -28,8 +29,10 @@ export interface RelayOptions {
   readonly port?: number
   /** The only sender that uses this relay. Otherwise, the sender of each connection is looked up. */
   readonly from?: Endpoint
-  /** For a protocol whose first message contains the sender's real address, which would bypass the relays. */
-  readonly rewritesGreeting?: boolean
+  /** For a first message that contains the sender's real address: returns the port to put in its place. */
+  readonly rewritePort?: () => number
+  /** For a sender that would repeat a refused connection, but not one that is reset: how long to repeat it instead. */
+  readonly retryMs?: number
 }
 
 export const UNDISTURBED: Rule = () => 0
@@ -41,8 +44,6 @@ export class Network {
   readonly #peers = new Set<Peer>()
   readonly #listeners: Listener[] = []
   readonly #links = new Set<Link>()
-  /** The port that is announced for each real port. */
-  readonly #announced = new Map<number, number>()
   /** The relay of each worker, by the real or announced port of a server. */
   readonly #workerRelays = new Map<number, readonly number[]>()
   #rule = UNDISTURBED
@@ -58,16 +59,16 @@ export class Network {
   }
 
   /** Starts a further relay to a server, and returns its port. */
-  async relay(to: Peer, { port = to.port, from, rewritesGreeting }: RelayOptions = {}): Promise<number> {
+  async relay(to: Peer, options: RelayOptions = {}): Promise<number> {
+    const { port = to.port, from, rewritePort, retryMs = 0 } = options
     const relayPort = await freePort()
     const listener = createServer({ allowHalfOpen: true }, (socket) => {
-      const link = () => this.#link(socket, from, to).route({ host: '127.0.0.1', port })
-      if (rewritesGreeting) this.#rewriteGreeting(socket, link)
+      const link = () => this.#link(socket, from, to, retryMs).route({ host: '127.0.0.1', port })
+      if (rewritePort) rewriteGreeting(socket, rewritePort, link)
       else link()
     })
     this.#listeners.push(listener)
     await once(listener.listen(relayPort, '127.0.0.1').unref(), 'listening')
-    if (from === undefined) this.#announced.set(port, relayPort)
     return relayPort
   }
 
@@ -89,8 +90,9 @@ export class Network {
   }
 
   /** While a rule applies, a connection is held back until its sender is known. */
-  #link(socket: Socket, sender: Endpoint | undefined, server: Peer): Link {
+  #link(socket: Socket, sender: Endpoint | undefined, server: Peer, retryMs: number): Link {
     let client = sender
+    let retryUntil = now() + retryMs
     const policy = (from: Endpoint | undefined, to: Endpoint | undefined): FlowPolicy => {
       if (this.#rule === UNDISTURBED) return PASS
       const delayMs = from === undefined || to === undefined ? Infinity : this.#rule(from, to)
@@ -100,8 +102,10 @@ export class Network {
       clock: systemEnvironment().clock,
       requests: () => policy(client, server),
       replies: () => policy(server, client),
-      keepsClients: () => false,
-      count() {},
+      keepsClients: () => now() < retryUntil,
+      count() {
+        retryUntil = 0
+      },
       onReconnect() {},
       onClosed: (closed) => this.#links.delete(closed),
     })
@@ -113,16 +117,15 @@ export class Network {
       })
     return link
   }
+}
 
-  /** Every port has five digits, so the message keeps its length. */
-  #rewriteGreeting(socket: Socket, then: () => void): void {
-    const announce = (address: string, port: string) => address.replace(port, `${this.#announced.get(+port) ?? port}`)
-    socket.on('error', () => {})
-    socket.once('data', (greeting) => {
-      const text = greeting.toString('latin1').replace(/127\.0\.0\.1:(\d{5})/, announce)
-      socket.pause().unshift(Buffer.from(text, 'latin1'))
-      then()
-      socket.resume()
-    })
-  }
+/** Every port has five digits, so the message keeps its length. */
+function rewriteGreeting(socket: Socket, rewritePort: () => number, then: () => void): void {
+  socket.on('error', () => {})
+  socket.once('data', (greeting) => {
+    const text = greeting.toString('latin1').replace(/(?<=127\.0\.0\.1:)\d{5}/, `${rewritePort()}`)
+    socket.pause().unshift(Buffer.from(text, 'latin1'))
+    then()
+    socket.resume()
+  })
 }

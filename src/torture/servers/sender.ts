@@ -3,8 +3,7 @@ import { existsSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { delay, now } from '../time.js'
 
-/** Java connects to IPv4 addresses through IPv6 sockets. */
-const SOCKET_TABLES = ['/proc/net/tcp', '/proc/net/tcp6']
+const SOCKET_TABLE = '/proc/net/tcp'
 /** Captures a row's two ports and its inode. The state `01` and five other columns are between them. */
 const ESTABLISHED = /:(\w{4}) \w+:(\w{4}) 01(?: +\S+){5} +(\d+)/g
 /** A lookup is slow on a busy host. Without pauses, the relays would stall, and the servers would all reconnect. */
@@ -12,7 +11,7 @@ const PAUSE = { minMs: 5, lookups: 3 }
 /** A row can be missed while other sockets open and close. */
 const MAX_TRIES = 5
 
-export const canFindSenders = (): boolean => SOCKET_TABLES.some((table) => existsSync(table))
+export const canFindSenders = (): boolean => existsSync(SOCKET_TABLE)
 
 export class Senders<T extends { readonly pid: number }> {
   readonly #candidates: Iterable<T>
@@ -38,8 +37,8 @@ export class Senders<T extends { readonly pid: number }> {
   }
 
   #lookUp(): void {
-    const tables = SOCKET_TABLES.map((table) => unlessGone(() => readFileSync(table, 'latin1'))).join('')
-    const inodes = new Map([...tables.matchAll(ESTABLISHED)].map(([, from, to, inode]) => [`${from} ${to}`, inode]))
+    const table = readFileSync(SOCKET_TABLE, 'latin1')
+    const inodes = new Map([...table.matchAll(ESTABLISHED)].map(([, from, to, inode]) => [`${from} ${to}`, inode]))
     const owners = new Map([...this.#candidates].flatMap((each) => openFiles(each.pid).map((file) => [file, each])))
     const hex = (port = 0) => port.toString(16).toUpperCase().padStart(4, '0')
     for (const [socket, request] of [...this.#pending]) {

@@ -4,6 +4,14 @@ import type { Network } from './network.js'
 import { freePort } from './ports.js'
 import { type ZookeeperOptions, ZookeeperServer } from './zookeeper.js'
 
+/** A leader opens its port only after the election, so a follower repeats a refused connection for this long. */
+const LEADER_LISTENS_WITHIN_MS = 5_000
+
+interface PeerPorts {
+  readonly quorum: number
+  readonly election: number
+}
+
 export class ZookeeperEnsemble {
   readonly members: readonly ZookeeperServer[]
   /** The fault proxies between the last member and the others, if `proxyLastMember` was set. */
@@ -53,29 +61,19 @@ export async function zookeeperEnsemble(
     links.push(link)
     return link.port
   }
+  // The ports at which each member reaches the members.
+  const views = peers.map(() => [...peers])
   const members: ZookeeperServer[] = []
-  // The ports at which the other members, or only the last, reach each member.
-  const relayed = [...peers]
-  for (const [index, own] of peers.entries()) {
-    const isLast = index === count - 1
-    const lines = () =>
-      (network || isLast ? relayed.with(index, own) : peers).map(
-        ({ quorum, election }, at) => `server.${at + 1}=127.0.0.1:${quorum}:${election}`,
-      )
+  for (const [index, view] of views.entries()) {
+    const lines = () => view.map(({ quorum, election }, at) => `server.${at + 1}=127.0.0.1:${quorum}:${election}`)
     const port = await freePort()
-    const member = new ZookeeperServer(port, options.tls ? await freePort() : port, options, {
-      number: index + 1,
-      lines,
-    })
-    members.push(member)
-    if (network) {
-      await network.add(member)
-      // A member asks one with a higher number to connect back, and gives its own address for that.
-      const election = await network.relay(member, { port: own.election, rewritesGreeting: true })
-      relayed[index] = { quorum: await network.relay(member, { port: own.quorum }), election }
-    } else if (proxyLastMember && !isLast)
-      relayed[index] = { quorum: await proxyPort(own.quorum), election: await proxyPort(own.election) }
+    members.push(
+      new ZookeeperServer(port, options.tls ? await freePort() : port, options, { number: index + 1, lines }),
+    )
   }
+  if (network) await relayPeers(network, members, views)
+  for (const [at, { quorum, election }] of proxyLastMember ? peers.slice(0, -1).entries() : [])
+    views.at(-1)?.splice(at, 1, { quorum: await proxyPort(quorum), election: await proxyPort(election) })
   const ensemble = new ZookeeperEnsemble(members, links)
   try {
     const first = proxyLastMember ? members.slice(0, -1) : members
@@ -85,5 +83,23 @@ export async function zookeeperEnsemble(
   } catch (error) {
     await ensemble.end()
     throw error
+  }
+}
+
+/** Gives each member its own relays to the others. */
+async function relayPeers(network: Network, members: readonly ZookeeperServer[], views: PeerPorts[][]): Promise<void> {
+  const portsAt = (viewer: number, index: number) => views[viewer]?.[index] as PeerPorts
+  for (const [target, to] of members.entries()) {
+    await network.add(to)
+    const own = portsAt(target, target)
+    for (const [source, from] of members.entries()) {
+      if (from === to) continue
+      // A member asks one with a higher number to connect back, and gives its own address for that.
+      const rewritePort = () => portsAt(target, source).election
+      views[source]?.splice(target, 1, {
+        quorum: await network.relay(to, { from, port: own.quorum, retryMs: LEADER_LISTENS_WITHIN_MS }),
+        election: await network.relay(to, { from, port: own.election, rewritePort }),
+      })
+    }
   }
 }
