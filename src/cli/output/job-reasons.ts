@@ -57,7 +57,10 @@ function explainFailure(run: JobRun, isPrevious = false): string | undefined {
   const subject = `the ${isPrevious ? 'previous' : 'last'} run, on ${label},`
   const detail = error === undefined ? '' : ` (${error})`
   if (outcome === 'unknown')
-    return `${subject} has no recorded end: its process died, or the store was unreachable or has lost the record`
+    return (
+      `${subject} has no recorded end: its process died, its work released the lease and is still running, ` +
+      'or the store was unreachable or has lost the record'
+    )
   if (outcome === 'lost' && error?.endsWith(' max-hold'))
     return `${subject} lost its lease because it ran for longer than --max-hold or maxHoldMs allows`
   if (outcome === 'lost') return `${subject} lost its lease before it had finished${detail}`

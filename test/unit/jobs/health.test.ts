@@ -80,6 +80,15 @@ test('a trace that the store does not confirm is not sent again, and the work do
   assert.deepEqual([writes, (await once(() => {})).ran], [1, true])
 })
 
+test('the reason allows for work that has released its lease and goes on', async () => {
+  const { fleet, boot, health, why } = start('00:50')
+  boot({ cron: '@hourly' }, (lease, _run, self) => lease.release().then(() => self.sleep(2 * MINUTE)))
+  await fleet.until(at('01:01'))
+  assert.match(await why(), /released the lease and is still running/)
+  await fleet.until(at('01:03'))
+  assert.deepEqual(await health(), ['ok', undefined])
+})
+
 test('a job that hangs at every run is reported each time, keeps its schedule, and never looks healthy', async () => {
   const { fleet, boot, health, why } = start('00:00:30')
   const errors = []
