@@ -106,6 +106,10 @@ export class ScheduledJob implements AsyncDisposable {
     const stopped = this.#stop.signal
     const ledger = new Ledger(jobs, key, calendar, catchUpMs, request.options)
     this.#context = { jobs, calendar, ledger, retries, catchUpMs, request: { ...request, signal: stopped }, stopped }
+    ledger.onBehind = () => {
+      this.#updateAt = Number.NEGATIVE_INFINITY
+      this.#wake?.()
+    }
     this.#key = key
     this.#runner = runner
     this.#onError = onError

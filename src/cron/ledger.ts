@@ -42,6 +42,8 @@ export class Ledger {
   /** Whether the store lacks something that `record` has. */
   #isStoreBehind = false
   #unsaved: Change[] = []
+  /** Called when the end of a run could not be stored, which can be long after the run. */
+  onBehind: (() => void) | undefined
   /** The latest missed time that this process has reported. */
   #reported = Number.NaN
 
@@ -124,6 +126,7 @@ export class Ledger {
   /** Keeps the end of a run for the next write. */
   readonly onUnsaved = (change: Change): void => {
     this.#unsaved = [...this.#unsaved, change].slice(-MAX_UNSAVED)
+    this.onBehind?.()
   }
 
   get hasUnsaved(): boolean {
@@ -146,7 +149,7 @@ export class Ledger {
     const isNeeded =
       this.#lacks(seen, Math.max(closedUpTo, used ?? closedUpTo)) ||
       (mayConfirm && this.#isUnconfirmed(seen) && this.#rounds.admitConfirmation())
-    if (!isNeeded) return true
+    if (!isNeeded) return !this.hasUnsaved
     const slots = await jobs.peekSlots(this.#key)
     const unsaved = this.#unsaved
     let written: HistoryRecord | undefined
@@ -160,7 +163,7 @@ export class Ledger {
     if (!(await jobs.save(this.#key, jobs.writer(this.#key, this.#options), change, false))) return false
     if (written) this.#see(written)
     this.#unsaved = this.#unsaved.filter((each) => !unsaved.includes(each))
-    return true
+    return !this.hasUnsaved
   }
 
   #latestClosed(time: number): number {

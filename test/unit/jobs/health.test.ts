@@ -89,6 +89,32 @@ test('the reason allows for work that has released its lease and goes on', async
   assert.deepEqual(await health(), ['ok', undefined])
 })
 
+test('an end that the store could not take at once is written soon, and hides no later failure', async () => {
+  const rare = (replica) => {
+    for (let n = 0; n < 100; n++) replica.schedule({ cron: '@daily' }, undefined, `other ${n}`)
+    replica.schedule({ cron: '1 0 * * *' })
+  }
+  const named = (replica) => replica.sleep(MINUTE).then(() => replica.leases.once('job', { slot: 'a' }, () => {}))
+  for (const [launch, failsLater] of [[rare], [named], [named, true]]) {
+    const { fleet, health } = start('00:00:00.500')
+    const replica = fleet.replica({ hasSteadyWall: false })
+    void launch(replica)
+    await fleet.until(at('00:00:55'))
+    fleet.intercept = async (call) => {
+      if (call.replica !== replica || !call.name.endsWith('history') || call.method !== 'acquire') return
+      await replica.sleep(SECOND)
+      throw new StoreError('overloaded', 'none')
+    }
+    await fleet.until(at('00:01:40'))
+    assert.deepEqual(await health(), ['failed', 'failed'])
+    const fail = () => Promise.reject(new Error())
+    if (failsLater) await assert.rejects(fleet.env.runUntil(fleet.replica().leases.once('job', { slot: 'b' }, fail)))
+    fleet.intercept = () => {}
+    await fleet.until(at('00:03'))
+    assert.deepEqual(await health(), failsLater ? ['failed', 'failed'] : ['ok', undefined])
+  }
+})
+
 test('a job that hangs at every run is reported each time, keeps its schedule, and never looks healthy', async () => {
   const { fleet, boot, health, why } = start('00:00:30')
   const errors = []

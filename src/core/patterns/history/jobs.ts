@@ -1,8 +1,9 @@
 import { channel } from 'node:diagnostics_channel'
 import { LeaseError } from '../../../errors.js'
 import { inRootContext } from '../../../runtime/async-context.js'
-import type { Clock } from '../../../runtime/environment.js'
+import type { Clock, Timer } from '../../../runtime/environment.js'
 import type { Key, Store } from '../../../store.js'
+import { backoff } from '../../../util/backoff.js'
 import { CallContext } from '../../../util/cancellation.js'
 import { errorMessage } from '../../../util/error-message.js'
 import * as check from '../../../util/validate.js'
@@ -24,6 +25,7 @@ const LIST_BATCH = 128
 /** A store may have to scan many other records before it finds the next history. */
 const LIST_TIMEOUT_MS = 120_000
 const MAX_REMEMBERED_KEYS = 10_000
+const RESAVE = { baseMs: 4_000, capMs: 120_000, tries: 8 }
 /** Lists a history that is so damaged that it no longer shows its key. */
 const UNKNOWN_KEY = '(unknown key)'
 /** Replicas that cannot start a job hold its key only briefly. */
@@ -55,6 +57,9 @@ export class Jobs {
   readonly #writes = new Set<Promise<unknown>>()
   /** The keys whose latest write failed or is overdue. */
   readonly #failing = new Set<string>()
+  /** The change of each key that is waiting to be saved again. */
+  readonly #resaves = new Map<string, Timer>()
+  #isClosed = false
   /** The latest records of the jobs that `health` reports. */
   readonly #watched = new Map<string, HistoryRecord | undefined>()
 
@@ -218,6 +223,20 @@ export class Jobs {
     return saved.finally(() => this.#writes.delete(saved))
   }
 
+  /** Repeats a failed change for some minutes, without keeping the process running. The key's next one replaces it. */
+  saveLater(key: string, writer: HistoryWriter, change: Change, tries = 0): void {
+    this.#resaves.get(key)?.cancel()
+    this.#resaves.delete(key)
+    if (this.#isClosed || tries >= RESAVE.tries || this.#resaves.size >= MAX_REMEMBERED_KEYS) return
+    const timer = this.clock.timer(backoff(tries, this.host.settings.environment.random.next(), RESAVE), async () => {
+      const isSaved = await this.save(key, writer, change, false)
+      if (this.#resaves.get(key) !== timer) return
+      if (isSaved) this.#resaves.delete(key)
+      else this.saveLater(key, writer, change, tries + 1)
+    })
+    this.#resaves.set(key, timer)
+  }
+
   markFailing(key: string): void {
     if (this.#failing.size >= MAX_REMEMBERED_KEYS) this.#failing.clear()
     this.#failing.add(key)
@@ -254,6 +273,8 @@ export class Jobs {
 
   close(): Promise<void> {
     this.#watched.clear()
+    this.#isClosed = true
+    for (const timer of this.#resaves.values()) timer.cancel()
     return this.#companions.close([...this.#writes])
   }
 

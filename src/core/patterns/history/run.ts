@@ -23,7 +23,7 @@ export interface RunDetails {
   readonly request: Pick<AcquireRequest, 'options' | 'label'>
   /** Stores the rest of what the caller knows about the job. Absent if the run has no history. */
   readonly describe: Change | undefined
-  /** Receives the change that records the end, if it could not be stored. */
+  /** Receives the change that records the end, if it could not be stored. By default, `Jobs` repeats it. */
   readonly onUnsaved?: (change: Change) => void
 }
 
@@ -137,7 +137,15 @@ export class RunRecorder {
   }
 
   async #save(change: Change): Promise<void> {
-    if (!(await this.#jobs.save(this.#lease.key, this.#writer, change, false))) this.#details.onUnsaved?.(change)
+    const { key, fence } = this.#lease
+    const { onUnsaved } = this.#details
+    if (await this.#jobs.save(key, this.#writer, change, false)) return
+    if (onUnsaved) return onUnsaved(change)
+    // A success that is written late must not hide how a later run has ended.
+    const isLater = (run: StoredRun) => Number(run.startedAt) > this.#startedAt || Number(run.fence) > Number(fence)
+    this.#jobs.saveLater(key, this.#writer, (record) => {
+      if (!record.runs.some(isLater)) change(record)
+    })
   }
 
   #put(record: HistoryRecord, result: Pick<StoredRun, 'outcome' | 'endedAt' | 'aliveAt' | 'error'>): void {
