@@ -156,7 +156,9 @@ export class ScheduledCommand {
     }
     if (session.signals.interrupted.aborted) this.#exitCode = exitCode
     const hasSucceeded = started.run?.hasSucceeded
-    const result = hasSucceeded ? 'succeeded' : `failed with exit code ${exitCode}`
+    const failure =
+      exitCode === EXIT.lost && coreOf(started.lease).lost ? 'lost its lease' : `failed with exit code ${exitCode}`
+    const result = hasSucceeded ? 'succeeded' : failure
     const next =
       hasSucceeded || attempt > retries ? this.#announceNext() : '; it is retried if the catch-up window allows'
     if (!quiet || !hasSucceeded)

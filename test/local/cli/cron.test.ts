@@ -45,6 +45,7 @@ describe('cron', { concurrency: 2 }, () => {
     await held.release()
     await replica.waitForOutput(/^pid/)
     await leases.revoke('k')
+    await replica.waitForOutput(/\(attempt 1 of 2\) lost its lease after/)
     await replica.waitForOutput(/\(attempt 2 of 2\) succeeded after .*; the next run is at/)
     assert.deepEqual(pidsIn(replica.stdout()).map(alive), [false, false])
     const [url] = await replica.waitForOutput(/http:\S+/)

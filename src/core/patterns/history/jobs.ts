@@ -247,7 +247,8 @@ export class Jobs {
   }
 
   warn(error: unknown): void {
-    this.host.settings.warn('HOLDFAST_HISTORY', `The history of jobs may be incomplete: ${errorMessage(error)}`)
+    const consequence = 'The history of jobs may be incomplete, and no job can start while the whole store is failing'
+    this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${errorMessage(error)}`)
   }
 
   emit(key: string, slot: Slot, details: Omit<JobEvent, 'namespace' | 'key' | 'store' | 'slot'>): void {
