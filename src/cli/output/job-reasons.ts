@@ -76,7 +76,10 @@ function explainOverdue(job: JobStatus, ended: JobRun | undefined, wall: number)
   if (miss && (nextRunAt || !isLate)) return explainMiss(job, miss, wall)
   const isRunning = runs[0]?.outcome === 'running'
   if (schedule && 'cron' in schedule && !isRunning)
-    return `no start is recorded for the planned time that was due by ${fullTime(Number(overdueAt))}`
+    return (
+      `no start is recorded for the planned time that was due by ${fullTime(Number(overdueAt))}: ` +
+      'it did not start, or the store has lost the record'
+    )
   const since = lastSuccessAt ? ` since ${fullTime(+lastSuccessAt)}` : ''
   const cause = isRunning ? 'a run is in progress' : ((ended && explainFailure(ended)) ?? NOT_CALLED)
   return `no run has succeeded${since}: ${cause}`

@@ -41,6 +41,12 @@ function study(truth) {
       ]
       return timesOf(calendar, after, until).map(plan(calendar))
     }),
+    /** A schedule that returns before it has fallen silent counts as having stayed. */
+    rivalSince: ({ calendar, from }) =>
+      Math.min(
+        from,
+        ...lives.filter((life) => life.calendar === calendar && life.to > from - SILENCE_MS).map(({ to }) => to),
+      ),
     isDisturbed: (from: number, to: number) =>
       overlaps(outages, from, to) || between(losses, from, to) || isAnyKilled(from, to),
     /** Returns whether the replica had the time to look at the store and to write, between the two times. */
@@ -108,7 +114,7 @@ function* droppedTimes({ planned, intended, lives, losses, outages, wrongClocks,
 
 /** A healthy job never fails the check. It is healthy from a recorded success until something goes wrong with a run. */
 function* falseAlarms(world, tally) {
-  const { intended, lives, runs, losses, wrongClocks, checks, plan, isDisturbed, outages } = world
+  const { intended, lives, runs, losses, wrongClocks, checks, plan, isDisturbed, outages, rivalSince } = world
   const calendars = [...new Set(lives.map(({ calendar }) => calendar))]
   const isRecorded = (run) =>
     !overlaps(outages, run.from - 2 * SECOND, run.to + 2 * SECOND) && run.life.to > run.to + 2 * SECOND
@@ -130,10 +136,11 @@ function* falseAlarms(world, tally) {
     const wasDeserted = lives.some(
       ({ to }) => to > since - VISIT_MS && to < at && !overlaps(lives, to + VISIT_MS, to + VISIT_MS),
     )
-    // A schedule that returns before it has fallen silent counts as having stayed.
     const canaries = lives.filter(({ isCanary }) => isCanary)
     const hasConflict = canaries.some((first) =>
-      canaries.some((last) => last.calendar === first.calendar && Math.min(last.to, at) - first.from > 55 * MINUTE),
+      canaries.some(
+        (last) => last.calendar === first.calendar && Math.min(last.to, at) - rivalSince(first) > 55 * MINUTE,
+      ),
     )
     const isHealthy =
       runs.every((run) => run.from <= since || run.from > at || isWell(run)) &&
@@ -190,7 +197,10 @@ function* untruths(world, tally) {
       ],
       [/the run for .* did not start/, () => !hasStarted || isFuture],
       [/no start is recorded for the run/, () => !hasStarted || isFuture || between(losses, slot - SKEW_MS, at)],
-      [/no start is recorded for the planned time/, () => !past.some(({ from }) => from > +job.overdueAt)],
+      [
+        /no start is recorded for the planned time/,
+        () => !past.some(({ from }) => from > +job.overdueAt && !between(losses, from, at)),
+      ],
       [
         /on (replica \d+), was still running/,
         (name) =>
@@ -215,7 +225,7 @@ function* untruths(world, tally) {
       [/clock is more than five minutes ahead/, () => isFuture],
       [
         /two schedules for more than an hour/,
-        () => lives.some((life) => life.isCanary && at - life.from > 59 * MINUTE),
+        () => lives.some((life) => life.isCanary && at - world.rivalSince(life) > 59 * MINUTE),
       ],
       [
         /no run has succeeded/,
