@@ -14,7 +14,7 @@ import type { Registry } from './registry.js'
 import { callStore } from './store-call.js'
 import { invalidResponseError, isValidGrant } from './store-errors.js'
 
-const ADOPT_OPTIONS = ['ttlMs', 'label', 'heartbeat', 'maxHoldMs', 'life'] as const
+export const ADOPT_OPTIONS = ['ttlMs', 'label', 'heartbeat', 'maxHoldMs', 'life'] as const
 
 /** The options of `adopt()`. `ttlMs` defaults to the TTL of the detached lease. */
 export type AdoptOptions = Pick<TryAcquireOptions, (typeof ADOPT_OPTIONS)[number]>

@@ -53,6 +53,7 @@ import type { Work } from './run.js'
 import { callStore } from './store-call.js'
 import { type LeaseTracer, SET_TRACER } from './tracing.js'
 
+export const REVOKE_OPTIONS = ['force']
 const MAX_PENDING_ACQUISITIONS = 1_000_000
 
 const toLease = (result: AcquireResult): Lease => new Lease(leaseOrThrow(result))
@@ -450,7 +451,7 @@ export class Leases implements AsyncDisposable {
    * exclusion, because the holder may still be working.
    */
   async revoke(key: string, options: { readonly force?: boolean } = {}): Promise<RevokeOutcome> {
-    check.knownOptions('revoke', options, ['force'])
+    check.knownOptions('revoke', options, REVOKE_OPTIONS)
     const { force = false } = options
     check.boolean('force', force)
     const ref = this.#resolveKey(key)

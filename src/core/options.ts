@@ -100,7 +100,7 @@ export const MAX_MS = 2 ** 31 - 1
 /** Fencing tokens must fit a signed 64-bit column, so the floor has to leave room for later tokens. */
 export const MAX_FENCE_FLOOR = 2n ** 62n
 
-const LEASES_OPTIONS = [
+export const LEASES_OPTIONS = [
   'namespace',
   'ttlMs',
   'renewEveryMs',

@@ -59,6 +59,7 @@ export type Runner = (turn: Turn) => Promise<void>
 
 const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'onError', 'signal']
 const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
+export const SCHEDULE_OPTIONS = [...OPTIONS, ...LEASE_OPTIONS]
 const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000
@@ -91,7 +92,7 @@ export class ScheduledJob implements AsyncDisposable {
   /** Use `schedule()`. */
   constructor(jobs: Jobs, key: string, options: ScheduleOptions, runner: Runner) {
     check.key(key)
-    checkCallOptions('schedule', options, [...OPTIONS, ...LEASE_OPTIONS])
+    checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
     const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, ...rest } = options
     const calendar = new Calendar(cron, timeZone, jobs.clock.wall())
     if (catchUpMs !== Number.POSITIVE_INFINITY)

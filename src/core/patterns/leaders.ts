@@ -24,6 +24,7 @@ export interface LeadersOptions {
   readonly pollMs?: number
 }
 
+export const LEADERS_OPTIONS = ['signal', 'pollMs']
 const OUTAGE_BACKOFF = { baseMs: 100, capMs: 2_000 }
 
 /** Polls, because stores with a wait queue notify only the next waiter, and most do not announce a grant. */
@@ -34,7 +35,7 @@ export async function* leaders(
   inspect: () => Promise<Holding | null>,
 ): AsyncGenerator<Leader | null, void, undefined> {
   check.key(key)
-  check.knownOptions('leaders', options, ['signal', 'pollMs'])
+  check.knownOptions('leaders', options, LEADERS_OPTIONS)
   const { signal, pollMs = host.poll.capMs } = options
   if (signal !== undefined) check.abortSignal('signal', signal)
   check.positiveDuration('pollMs', pollMs, MAX_MS)

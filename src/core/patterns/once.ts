@@ -29,7 +29,7 @@ export type OnceResult<T> =
   | { readonly ran: true; readonly value: T }
   | { readonly ran: false; readonly reason: 'held' | 'done'; readonly outcome?: RunOutcome }
 
-const ONCE_OPTIONS = [...SLOT_OPTIONS, ...ACQUIRE_OPTIONS]
+export const ONCE_OPTIONS = [...SLOT_OPTIONS, ...ACQUIRE_OPTIONS]
 
 export async function once<T>(jobs: Jobs, key: string, options: OnceOptions, work: Work<T>): Promise<OnceResult<T>> {
   if (typeof options !== 'object' || options === null)

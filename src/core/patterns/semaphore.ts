@@ -16,6 +16,7 @@ export interface SemaphoreOptions {
 
 type ManyWork<T> = (group: PermitGroup) => T | PromiseLike<T>
 
+export const SEMAPHORE_OPTIONS = ['limit']
 export const MAX_LIMIT = 10_000
 
 /** Admits up to `limit` holders. Each permit is a lease on a key of its own. Created by `Leases.semaphore`. */
@@ -27,7 +28,7 @@ export class Semaphore extends Acquirer {
   /** Use `Leases.semaphore`. */
   constructor(host: PatternHost, key: string, options: SemaphoreOptions) {
     check.key(key)
-    check.knownOptions('semaphore', options, ['limit'])
+    check.knownOptions('semaphore', options, SEMAPHORE_OPTIONS)
     check.integer('limit', options.limit, [1, MAX_LIMIT])
     super((mode, given, keepAlive) => {
       const request = host.options.resolve(mode, given)

@@ -37,6 +37,8 @@ export interface ClearHistoryOptions {
   readonly futureSlots?: boolean
 }
 
+export const CLEAR_HISTORY_OPTIONS = ['futureSlots']
+
 /** Names the property of `Leases` that has its `Jobs`. It is a global symbol, so that ESM and CommonJS copies agree. */
 export const JOBS: unique symbol = Symbol.for('holdfast.jobs')
 
@@ -155,7 +157,7 @@ export class Jobs {
   /** Also replaces a damaged record. */
   async clear(key: string, options: ClearHistoryOptions): Promise<boolean> {
     this.#checkCall('clearHistory()', key)
-    checkCallOptions('clearHistory', options, ['futureSlots'])
+    checkCallOptions('clearHistory', options, CLEAR_HISTORY_OPTIONS)
     const { futureSlots = false } = options
     check.boolean('futureSlots', futureSlots)
     const hasFreed = futureSlots && (await this.#freeFutureSlots(key))

@@ -1,0 +1,30 @@
+/** The names of the options that each call of the core accepts, from the lists with which it validates them. */
+import { ADOPT_OPTIONS } from '../../src/core/adopt.js'
+import { REVOKE_OPTIONS } from '../../src/core/leases.js'
+import { ACQUIRE_OPTIONS, LEASES_OPTIONS, TRY_OPTIONS } from '../../src/core/options.js'
+import { ELECT_OPTIONS } from '../../src/core/patterns/election.js'
+import { CLEAR_HISTORY_OPTIONS } from '../../src/core/patterns/history/jobs.js'
+import { LEADERS_OPTIONS } from '../../src/core/patterns/leaders.js'
+import { ONCE_OPTIONS } from '../../src/core/patterns/once.js'
+import { READ_WRITE_OPTIONS } from '../../src/core/patterns/read-write.js'
+import { SEMAPHORE_OPTIONS } from '../../src/core/patterns/semaphore.js'
+import { SCHEDULE_OPTIONS } from '../../src/cron/job.js'
+
+export const OPTION_NAMES = {
+  createLeases: LEASES_OPTIONS,
+  /** Also `run`, `runAll`, `runMany` and their variants. */
+  acquire: ACQUIRE_OPTIONS,
+  /** Also `tryRun`. */
+  tryAcquire: TRY_OPTIONS,
+  adopt: ADOPT_OPTIONS,
+  once: ONCE_OPTIONS,
+  schedule: SCHEDULE_OPTIONS,
+  clearHistory: CLEAR_HISTORY_OPTIONS,
+  elect: ELECT_OPTIONS,
+  leaders: LEADERS_OPTIONS,
+  semaphore: SEMAPHORE_OPTIONS,
+  readWrite: READ_WRITE_OPTIONS,
+  revoke: REVOKE_OPTIONS,
+  /** `close()` has no list, because it ignores other names. A test compares these with `CloseOptions`. */
+  close: ['drainMs', 'acceptCalls'],
+} satisfies Record<string, readonly string[]>
