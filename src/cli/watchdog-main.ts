@@ -160,7 +160,9 @@ if (line === undefined) {
   stdin.setEncoding('utf8').on('data', (chunk: string) => {
     const lines = (text + chunk).split('\n')
     text = lines.pop() ?? ''
-    for (const each of lines) handleOrders(each)
+    // After a slow start or a pause, earlier lines hold deadlines that renewals have extended since.
+    const latest = lines.at(-1)
+    if (latest !== undefined) handleOrders(latest)
   })
   stdin.on('error', handleParentExit).on('close', handleParentExit).on('end', handleParentExit)
 } else {

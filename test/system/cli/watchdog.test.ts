@@ -1,8 +1,15 @@
 /** A command does not outlive its lease when holdfast is killed, stopped or blocked. */
 import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { createInterface } from 'node:readline'
 import { describe, test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+import { readProcess } from '../../../src/cli/process/processes.js'
+import { WATCHDOG_PROGRAM } from '../../../src/cli/programs.js'
+import { encodeOrders } from '../../../src/cli/watchdog/protocol.js'
+import { systemEnvironment } from '../../../src/runtime/environment.js'
 import {
   alive,
   cliFixture,
@@ -102,6 +109,33 @@ test('a watchdog that is stopped is replaced', async () => {
   runner.process.kill('SIGKILL')
   await eventually('all processes are dead', () => !pidsIn(runner.stdout()).some(alive))
   await runner.ended
+})
+
+test('a watchdog that starts slowly obeys the latest of the orders that have queued up', async () => {
+  const command = cli.spawn('sleep', ['300'])
+  const started = readProcess(command.pid)?.started ?? null
+  const now = systemEnvironment().host.now()
+  const ordersUntil = (deadline: number) =>
+    encodeOrders({
+      key: 'slow start',
+      holdfast: process.pid,
+      root: { pid: command.pid, started, cookie: 'slow-start', ownGroup: false, cgroup: null },
+      plan: { graceMs: 1_000, marginMs: 250, lookEveryMs: 100 },
+      deadline,
+      killAt: null,
+    })
+  const watchdog = spawn(process.execPath, [fileURLToPath(WATCHDOG_PROGRAM)], {
+    stdio: ['pipe', 'pipe', 'ignore', 'ignore'],
+  })
+  cli.track(watchdog.pid)
+  const replies = createInterface(watchdog.stdout)[Symbol.asyncIterator]()
+  watchdog.stdin.write(ordersUntil(now - 1) + ordersUntil(now + 60_000))
+  const first = await replies.next()
+  watchdog.stdin.write(ordersUntil(now + 60_000))
+  assert.deepEqual([first.value, (await replies.next()).value], ['', ''])
+  assert.ok(alive(command.pid))
+  watchdog.stdin.write(ordersUntil(now - 1))
+  await eventually('the command is dead', () => !alive(command.pid))
 })
 
 test('the watchdog prints a message only when it has to act', async () => {
