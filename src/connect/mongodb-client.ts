@@ -5,7 +5,7 @@ import type { Store } from '../store.js'
 import { casStore } from '../stores/cas.js'
 import { DEFAULT_COLLECTION, mongodbBackend } from '../stores/mongodb/backend.js'
 import type { MongodbDatabase } from '../stores/mongodb/commands.js'
-import { resultWithin } from '../stores/shared/within.js'
+import { finishWithin } from '../stores/shared/within.js'
 import { errorMessage } from '../util/error-message.js'
 import { installedDriver, installedVersion } from './drivers.js'
 import { withCleanup } from './extend-store.js'
@@ -157,7 +157,7 @@ export function openMongodb(description: MongodbDescription): Store {
   return withCleanup(casStore(backend, { maxClockSkewMs }), async () => {
     // A connection attempt that is still resolving names or reading files would outlive the close.
     client.on('topologyOpening', () => queueMicrotask(() => void client.close().catch(() => {})))
-    await resultWithin(clock, CLOSE_TIMEOUT_MS, client.close())
+    await finishWithin(clock, CLOSE_TIMEOUT_MS, client.close())
     // `close()` first ends the sessions on the server. If that is silent, the driver would keep opening connections.
     client.topology?.close?.()
   })

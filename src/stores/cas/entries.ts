@@ -7,7 +7,7 @@ import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { closedError } from '../shared/outcomes.js'
-import { resultWithin } from '../shared/within.js'
+import { finishWithin } from '../shared/within.js'
 import type { CasBackend } from './backend.js'
 import { decode, encode, type Snapshot, type State } from './entry.js'
 import { ServerClocks, type ServerTime } from './server-clocks.js'
@@ -133,7 +133,7 @@ export class Entries<V> {
     const tasks = [...this.#prunes.values(), ...this.#background]
     // A short-lived process would otherwise cut off its pruning every time.
     if (tasks.length > 0)
-      await resultWithin(this.#environment.clock, PRUNE.finishMs, Promise.all(tasks.map(({ done }) => done)))
+      await finishWithin(this.#environment.clock, PRUNE.finishMs, Promise.all(tasks.map(({ done }) => done)))
     for (const { controller, timer } of tasks) {
       controller.abort()
       timer.cancel()

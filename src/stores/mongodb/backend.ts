@@ -5,7 +5,7 @@ import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import type { CasBackend, CasRead } from '../cas/backend.js'
 import { keyHash, sha256 } from '../cas/entry.js'
-import { resultWithin } from '../shared/within.js'
+import { finishWithin } from '../shared/within.js'
 import { findProblems, hasTtlIndex, indexAdvice, TTL_INDEX } from './checks.js'
 import { CollectionGuard } from './collection.js'
 import { CODES, Commands, codeOf, type MongodbDatabase } from './commands.js'
@@ -133,7 +133,7 @@ export function mongodbBackend(
     onWarning: warnings.subscribe,
     async close() {
       // A short-lived process would otherwise never create the index.
-      if (indexing) await resultWithin(clock, INDEX.finishMs, indexing)
+      if (indexing) await finishWithin(clock, INDEX.finishMs, indexing)
       commands.close()
     },
   }

@@ -3,7 +3,7 @@
 import type { Clock } from '../../runtime/environment.js'
 import type { Finding, Key, ProbeOptions } from '../../store.js'
 import type { Warn } from '../../util/warnings.js'
-import { resultWithin } from './within.js'
+import { finishWithin } from './within.js'
 
 const EVERY_MS = 60_000
 const RECENT_KEYS = 32
@@ -63,7 +63,7 @@ export class OtherClients {
   /** Waits briefly for a running search, which a short-lived process would otherwise cut off every time. */
   async finish(): Promise<void> {
     this.#dueAt = Number.POSITIVE_INFINITY
-    if (this.#running) await resultWithin(this.#clock, FINISH_MS, this.#running)
+    if (this.#running) await finishWithin(this.#clock, FINISH_MS, this.#running)
   }
 
   async #search(namespace?: string): Promise<readonly string[]> {

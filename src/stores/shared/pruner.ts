@@ -1,7 +1,7 @@
 import type { Clock } from '../../runtime/environment.js'
 import { errorMessage } from '../../util/error-message.js'
 import type { Warn } from '../../util/warnings.js'
-import { resultWithin } from './within.js'
+import { finishWithin } from './within.js'
 
 /** The number of writes doubles while nothing has expired, because a search may scan every live row. */
 const EVERY = { writes: 250, maxWrites: 16_000, ms: 60_000 }
@@ -36,7 +36,7 @@ export class Pruner {
 
   /** Waits briefly for a running deletion, which a short-lived process would otherwise cut off every time. */
   finish(): Promise<void> {
-    return resultWithin(this.#clock, FINISH_MS, this.#latest)
+    return finishWithin(this.#clock, FINISH_MS, this.#latest)
   }
 
   async #prune(prune: Prune): Promise<void> {

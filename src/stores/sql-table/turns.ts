@@ -1,7 +1,7 @@
 import type { Environment } from '../../runtime/environment.js'
 import type { Claim, Holding, Key } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
-import { resultWithin } from '../shared/within.js'
+import { finishWithin } from '../shared/within.js'
 import { PoolBatcher } from './batcher.js'
 import type { Connections } from './connections.js'
 import { MAX_BATCH, type Reservation, type TableClaim } from './dialect.js'
@@ -65,7 +65,7 @@ export class Turns {
 
   /** Waits briefly for the last cancellations. */
   finish(): Promise<unknown> {
-    return resultWithin(this.#connections.clock, CLOSE_WAIT_MS, this.#latestWrite)
+    return finishWithin(this.#connections.clock, CLOSE_WAIT_MS, this.#latestWrite)
   }
 
   /** A failure costs only fairness, and the waiter's own attempts report its cause. */

@@ -29,7 +29,7 @@ import { markPermanent } from '../../util/permanent-error.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { closedError } from '../shared/outcomes.js'
 import { readMatching } from '../shared/record-listing.js'
-import { resultWithin } from '../shared/within.js'
+import { finishWithin } from '../shared/within.js'
 import { Admin } from './admin.js'
 import { Client, type Session } from './client/client.js'
 import { DisconnectedError, toStoreError } from './client/errors.js'
@@ -195,7 +195,7 @@ export class ZookeeperStore implements Store {
     for (const watch of this.#watches) watch.isOpen = false
     this.#queue.close()
     if (this.#records.pruning.size > 0)
-      await resultWithin(this.#clock, CLOSE_TIMEOUT_MS, Promise.all(this.#records.pruning))
+      await finishWithin(this.#clock, CLOSE_TIMEOUT_MS, Promise.all(this.#records.pruning))
     await this.#client.close(CLOSE_TIMEOUT_MS)
   }
 
