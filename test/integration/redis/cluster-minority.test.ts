@@ -113,6 +113,8 @@ test('a reply that is read late needs a new confirmation for a grant, but not fo
     witness.refuse()
     witness.cut()
   }
+  // The second witness may have been asked later than the first.
+  await sleep(1_000)
   owner.heal()
   assert.equal((await renewal).kind, 'renewed')
   await grant
