@@ -134,7 +134,7 @@ test('a watchdog that starts slowly obeys the latest of the orders that have que
   watchdog.stdin.write(ordersUntil(now + 60_000))
   assert.deepEqual([first.value, (await replies.next()).value], ['', ''])
   assert.ok(alive(command.pid))
-  watchdog.stdin.write(ordersUntil(now - 1))
+  watchdog.stdin.end()
   await eventually('the command is dead', () => !alive(command.pid))
 })
 
