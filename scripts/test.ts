@@ -12,6 +12,7 @@ import { join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { installBetterSqlite } from './test/better-sqlite.js'
+import { hasDeadlines, isLong, isPatient, isSampled, isSlow } from './test/plan.js'
 import { describeSteps, pendingSteps, SEARCH_PATH } from './test/prerequisites.js'
 import { type FileResult, runFile } from './test/run-file.js'
 import { keepTemporaryFilesInMemory } from './test/temporary-files.js'
@@ -26,29 +27,6 @@ const TIERS: Readonly<Record<string, string>> = {
   local: 'SQLite and the CLI',
   unit: 'unit tests and a short simulation',
 }
-
-/** Long files start first, so that none is left running alone at the end. */
-const LONG =
-  /^(?:package|matrix)\/|\/(?:docs|table|leak|exit-codes|metrics-file|latency)\.test|^compat\/(?:cli|redis|mysql)/
-/** These require a steady load to be served in time, so they run last, one for each core. */
-const LOAD_TEST = /(?:torture-service|heartbeat-thread|distant-patterns)\.test/
-/** No delay can fail these, so they run at the lowest priority, in the CPU time that the load tests leave. */
-const PATIENT = /^simulation\/|^compat\/declarations/
-/** CI leaves these out to stay within 20 minutes. Most cover further setups of a feature that CI tests. */
-const SLOW = [
-  /^package\/install\./,
-  /^matrix\/(?:better-sqlite|mysql-table|mysql-table-failover|postgres|redis)\./,
-  /^integration\/(?:mysql|zookeeper)\/torture-service\./,
-  /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
-  /^integration\/mysql\/(?:cut-off-primary|semi-synchronous)\./,
-  /^integration\/torture\/partitions-all\./,
-  /^integration\/all-stores\/read-write\./,
-  /^simulation\/every-order\./,
-]
-const isSlow = (file: string) => SLOW.some((pattern) => pattern.test(file))
-/** CI runs these with the first and the latest release only. The slow tier runs them again with every release. */
-const PARTLY_SLOW =
-  /^compat\/(?:cli|cli-patterns|dynamodb|etcd|kubernetes|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./
 
 const EXTENDED = Object.keys(TIERS).filter((tier) => tier !== 'local' && tier !== 'unit')
 
@@ -95,8 +73,8 @@ if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency
 
 const files = selectFiles(tiers, filters)
   .filter((file) => tierList !== 'extended' || !isSlow(file))
-  .filter((file) => tierList !== 'slow' || isSlow(file) || PARTLY_SLOW.test(file))
-  .sort((a, b) => Number(LONG.test(b)) - Number(LONG.test(a)))
+  .filter((file) => tierList !== 'slow' || isSlow(file) || isSampled(file))
+  .sort((a, b) => Number(isLong(b)) - Number(isLong(a)))
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
 if (tiers.some((tier) => tier !== 'simulation' && EXTENDED.includes(tier)) && !(await installBetterSqlite()))
   process.exit(1)
@@ -112,7 +90,7 @@ if (process.env.NODE_EXTRA_CA_CERTS !== undefined) {
 if (!tiers.includes('local')) keepTemporaryFilesInMemory()
 
 process.env.PATH = SEARCH_PATH
-if (tierList === 'extended') process.env.HOLDFAST_TEST_OUTER_RELEASES = '1'
+if (tierList === 'extended') process.env.HOLDFAST_TEST_SAMPLE = '1'
 // Tests use short TTLs on a busy machine, and many expect no warnings.
 process.env.HOLDFAST_TTL_WARNINGS = '0'
 if (tierList === 'all' && filters.length === 0 && reportMissingPrerequisites()) process.exit(1)
@@ -121,10 +99,7 @@ const results: FileResult[] = []
 const seconds = (ms: number) => `${(ms / 1000).toFixed(1).padStart(5)} s`
 async function runQueue(queue: string[]): Promise<void> {
   for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-    const result = await runFile(
-      join('dist/test', file),
-      PATIENT.test(file) && files.some((each) => LOAD_TEST.test(each)),
-    )
+    const result = await runFile(join('dist/test', file), isPatient(file) && files.some(hasDeadlines))
     results.push(result)
     const times = `${seconds(result.durationMs)} ${seconds(result.cpuMs)} CPU`
     console.log(`${result.failures.length > 0 ? 'FAIL' : 'ok  '} ${times}  ${file} (${result.passed} passed)`)
@@ -133,19 +108,12 @@ async function runQueue(queue: string[]): Promise<void> {
   }
 }
 const runAll = (queue: string[], atOnce: number) => Promise.all(Array.from({ length: atOnce }, () => runQueue(queue)))
+const cores = Math.min(concurrency, availableParallelism())
 await runAll(
-  files.filter((file) => !LOAD_TEST.test(file) && !PATIENT.test(file)),
+  files.filter((file) => !hasDeadlines(file) && !isPatient(file)),
   concurrency,
 )
-const cores = Math.min(concurrency, availableParallelism())
-await Promise.all(
-  [LOAD_TEST, PATIENT].map((kind) =>
-    runAll(
-      files.filter((file) => kind.test(file)),
-      cores,
-    ),
-  ),
-)
+await Promise.all([hasDeadlines, isPatient].map((kind) => runAll(files.filter(kind), cores)))
 
 const failures = results.flatMap((result) => result.failures)
 // CI services often show only the end of a log, so the summary repeats the start of each error.

@@ -1,7 +1,9 @@
 /** The versions under comparison. Each is reached only through `package.json`, as its users reach it. */
+
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { IS_SAMPLE } from '../support/sample.js'
 import { buildRelease, ROOT } from './build-release.js'
 
 /** Oldest first. A check that names a feature applies to the release that introduced it, and to all later ones. */
@@ -112,12 +114,10 @@ export const bothOrders = (feature?: Feature): Order[] => releases(feature).flat
 
 /**
  * Like {@link releases}, for the checks that start processes or are repeated on every store. CI limits them to the
- * first and the latest release, and the slow tier runs them on all.
+ * latest release, and the slow tier runs them on all.
  */
 export const costlyReleases = (...features: (Feature | undefined)[]): Version[] =>
-  releases(...features).filter(
-    (release) => !process.env.HOLDFAST_TEST_OUTER_RELEASES || release === built[0] || release === built.at(-1),
-  )
+  releases(...features).slice(IS_SAMPLE ? -1 : 0)
 
 export const costlyOrders = (...features: (Feature | undefined)[]): Order[] =>
   costlyReleases(...features).flatMap(withCurrent)

@@ -3,6 +3,7 @@ import { after, describe, test } from 'node:test'
 import { connect } from '../../src/connect/index.js'
 import { mysqlHarness } from '../support/mysql/harness.js'
 import { holderStateChecks } from '../support/mysql/holder-states.js'
+import { IS_SAMPLE } from '../support/sample.js'
 import { mysqlServer } from '../support/servers/mariadb.js'
 import { livenessTests } from '../support/sql-session/liveness.js'
 import { cliSmokeTest, conformanceChecks } from './checks.js'
@@ -11,6 +12,7 @@ for (const [flavor, version] of [
   ['mysql8', /^8\.4\./],
   ['mysql9', /^9\./],
 ] as const) {
+  if (IS_SAMPLE && flavor === 'mysql9') continue
   describe(flavor, async () => {
     const server = await mysqlServer(flavor, ['max-connections=500'])
     after(() => server.end())

@@ -1,4 +1,5 @@
 /** The contents of the tarball, and small projects that use it. */
+
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,6 +8,7 @@ import { after, before, describe, test } from 'node:test'
 import { build } from 'esbuild'
 import { consumerTool, linkPackage, manifest, npm, pack, ROOT, run, writeFiles } from '../support/packaging.js'
 import { codeBlocks } from '../support/repository/markdown.js'
+import { IS_SAMPLE } from '../support/sample.js'
 import { redisServer } from '../support/servers/redis.js'
 import { toolchainBin } from '../support/toolchains.js'
 
@@ -34,6 +36,9 @@ async function node(args: readonly string[], cwd: string): Promise<string> {
   assert.equal(stderr, '')
   return stdout
 }
+
+/** For the tools that take longest. */
+const slowTest = IS_SAMPLE ? () => {} : test
 
 const WITHOUT_NODE_SQLITE = process.getBuiltinModule('node:sqlite') ? ['--no-experimental-sqlite'] : []
 
@@ -111,8 +116,9 @@ describe('the tarball', () => {
 
   test('passes publint', () => run(consumerTool('.bin/publint'), [packed.tarball, '--strict'], app))
 
-  test('B023: has types for every subpath in every resolution mode', () =>
-    run(consumerTool('.bin/attw'), [packed.tarball, '--no-definitely-typed'], app))
+  slowTest('B023: has types for every subpath in every resolution mode', () =>
+    run(consumerTool('.bin/attw'), [packed.tarball, '--no-definitely-typed'], app),
+  )
 })
 
 describe('import and require in one program', () => {
@@ -233,7 +239,7 @@ describe('test runners with their default configuration', () => {
     .join('\n')
   const guideTests = guide.match(/^test\(/gm)?.length ?? assert.fail('the guide has no tests')
 
-  test('Jest, on this version of Node.js and on 24', async () => {
+  slowTest('Jest, on this version of Node.js and on 24', async () => {
     // In Jest, errors from native code are not instances of the test's Error class.
     const nativeError = `
       test('SQLite errors are recognized', async () => {
@@ -254,7 +260,7 @@ describe('test runners with their default configuration', () => {
     }
   })
 
-  test('Vitest', async () => {
+  slowTest('Vitest', async () => {
     const cwd = project({
       'leases.test.js': `${IMPORTS}${spec}${guide}`,
       'fake-timers.test.js': `${guide}
@@ -291,7 +297,8 @@ describe('B023: strict TypeScript projects', () => {
     ['typescript', { module: 'nodenext' }, 'main.mts'],
     ['typescript', { module: 'esnext', moduleResolution: 'bundler' }, 'main.mts'],
   ] as const) {
-    test(`${compiler} compiles ${file} with ${Object.values(options).join(', ')}`, async () => {
+    const define = options.module === 'nodenext' ? test : slowTest
+    define(`${compiler} compiles ${file} with ${Object.values(options).join(', ')}`, async () => {
       const cwd = await compile(compiler, options, { [file]: main })
       assert.equal(await node([file.replace(/ts$/, 'js')], cwd), `${EXPECTED}\n`)
     })
@@ -350,7 +357,7 @@ describe('bundles', () => {
     })
   }
 
-  test('webpack', async () => {
+  slowTest('webpack', async () => {
     const cwd = project({
       'esm.mjs': PROGRAM,
       'cjs.cjs': `${REQUIRES}${SCENARIO}\nscenario().then(console.log)`,

@@ -1,11 +1,13 @@
 /** The start of the soak `job-health`, and mutants that show what each of its rules detects. */
+
 import assert from 'node:assert/strict'
 import { symlinkSync } from 'node:fs'
 import { test } from 'node:test'
 import { explain } from '../../src/cli/output/job-reasons.js'
 import { runChild } from '../support/child.js'
+import { IS_SAMPLE } from '../support/sample.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
-import { mutate } from '../support/simulation/mutants.js'
+import { BUILT, editedText, mutate } from '../support/simulation/mutants.js'
 
 const HISTORIES = 200
 
@@ -95,6 +97,7 @@ for (const [rule, name, only, edit] of [
   ],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {
+    if (IS_SAMPLE) return assert.ok(editedText(BUILT, edit).includes(edit.to))
     const { module, end } = await mutate([edit])
     t.after(end)
     symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))

@@ -1,9 +1,11 @@
 /** Groups, semaphores, read-write leases and `once()` on every network store, at a round trip of 60 ms. */
+
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { permitKey } from '../../../src/core/patterns/permit-key.js'
 import { tcpProxy } from '../../../src/faults/index.js'
+import { sampledStores } from '../../support/sample.js'
 import { CAS_STORES } from '../../support/servers/cas.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { checkReadWrite, checkSeveralPermits } from '../../support/shared-lease-checks.js'
@@ -76,7 +78,7 @@ async function check(t, name: string, urls: string[]): Promise<void> {
 }
 
 describe('at 60 ms, free keys are granted without waiting and waitMs ends other waits', { concurrency: 2 }, () => {
-  for (const [kind, start] of Object.entries(SERVERS)) {
+  for (const [kind, start] of sampledStores(SERVERS)) {
     test(kind, async (t) => {
       const { servers, stores } = await start()
       t.after(() => Promise.all(servers.map((server) => server.end())))

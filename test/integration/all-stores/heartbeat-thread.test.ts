@@ -2,6 +2,7 @@
  * `heartbeat: 'thread'` on every store, nearby and at a round trip of 60 ms. A child process holds the leases and
  * blocks its event loop, and this process competes for them. All stores go through each step together.
  */
+
 import assert from 'node:assert/strict'
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -16,6 +17,7 @@ import { tcpProxy } from '../../../src/faults/index.js'
 import { hostList } from '../../../src/torture/deployments/deployment.js'
 import { redisCluster } from '../../../src/torture/servers/redis-cluster.js'
 import { MASTER, sentinelSet } from '../../../src/torture/servers/redis-sentinel.js'
+import { sampledStores } from '../../support/sample.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
@@ -36,19 +38,19 @@ const TRUST = `trust-restart=yes&${MAX_TTL}`
 delete process.env.HOLDFAST_TTL_WARNINGS
 
 const directory = mkdtempSync(join(tmpdir(), 'holdfast-thread-'))
+const casServers = await Promise.all(
+  sampledStores(CAS_SERVERS).map(async ([name, start]) => ({ name, server: await start() })),
+)
 const servers = await Promise.all([
   postgresServer(),
   mariadbServer(),
   etcdCluster(),
   zookeeperServer(),
-  CAS_SERVERS.kubernetes(),
-  CAS_SERVERS.mongodb(),
-  CAS_SERVERS.dynamodb(),
   sentinelSet({ downAfterMs: 60_000 }),
   redisCluster({ replicas: false, nodeTimeoutMs: 60_000 }),
   ...[1, 2, 3].map(() => redisServer()),
 ])
-const [postgres, mysql, etcd, zookeeper, kubernetes, mongodb, dynamodb, sentinel, cluster, ...redis] = servers
+const [postgres, mysql, etcd, zookeeper, sentinel, cluster, ...redis] = servers
 const redisUrls = redis.map(({ port }) => `redis://127.0.0.1:${port}?${TRUST}`)
 
 /** The clients of these stores choose their own addresses, or use none, so there is no proxy for them. */
@@ -66,9 +68,7 @@ const PROXIED = {
   'mysql table': [`mysql://root@127.0.0.1:${mysql.port}/test?locks=table`],
   etcd: [`etcd://127.0.0.1:${etcd.port}`],
   zookeeper: [`zookeeper://127.0.0.1:${zookeeper.port}?${MAX_TTL}`],
-  kubernetes: [kubernetes.url()],
-  mongodb: [mongodb.url()],
-  dynamodb: [dynamodb.url()],
+  ...Object.fromEntries(casServers.map(({ name, server }) => [name, [server.url()]])),
 }
 
 async function createTarget(name: string, direct: string[], proxied: string[] = []) {
@@ -102,7 +102,7 @@ after(async () => {
   child.kill('SIGKILL')
   await Promise.allSettled(targets.map(({ rival }) => rival.close()))
   await Promise.all(proxies.map((proxy) => proxy.close()))
-  await Promise.all(servers.map((server) => server.end()))
+  await Promise.all([...servers, ...casServers.map(({ server }) => server)].map((server) => server.end()))
   rmSync(directory, { recursive: true, force: true })
 })
 

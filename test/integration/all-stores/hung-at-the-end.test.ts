@@ -1,8 +1,10 @@
 /** An unresponsive server must not keep a process running after `close()`. */
+
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { tcpProxy } from '../../../src/faults/index.js'
 import { runChild } from '../../support/child.js'
+import { isSampledStore } from '../../support/sample.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
@@ -29,7 +31,7 @@ const SERVERS = [
 describe('close() while requests to an unresponsive server are pending', {
   concurrency: 3,
 }, () => {
-  for (const { url, start, handshakeMs = 0 } of SERVERS) {
+  for (const { url, start, handshakeMs = 0 } of SERVERS.filter(({ url }) => isSampledStore(url))) {
     test(`${new URL(url).protocol.slice(0, -1)}: the process exits`, async () => {
       const server = await start()
       const proxy = await tcpProxy({ port: server.port })

@@ -1,4 +1,5 @@
 /** How each store behaves inside an application: request contexts, event loop stalls, adoption and failovers. */
+
 import assert from 'node:assert/strict'
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { once } from 'node:events'
@@ -23,6 +24,7 @@ import { zookeeperStore } from '../../../src/stores/zookeeper.js'
 import { exposeGc } from '../../support/expose-gc.js'
 import { settling } from '../../support/fixture.js'
 import { volatileServers } from '../../support/redis/quorum.js'
+import { isSampledStore, sampledStores } from '../../support/sample.js'
 import { CAS_SERVERS } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { mariadbServer } from '../../support/servers/mariadb.js'
@@ -131,6 +133,7 @@ const BACKENDS: Record<string, () => Promise<Backend>> = {
   },
 }
 
+const NAMES = Object.keys(BACKENDS).filter(isSampledStore)
 const members = await volatileServers(3)
 const gc = exposeGc()
 const backends = new Map<string, Backend>()
@@ -155,11 +158,11 @@ async function serveFirstRequest(leases: Leases): Promise<WeakRef<object>> {
   return new WeakRef(context)
 }
 
-before(() => Promise.all(Object.entries(BACKENDS).map(async ([name, start]) => backends.set(name, await start()))))
+before(() => Promise.all(sampledStores(BACKENDS).map(async ([name, start]) => backends.set(name, await start()))))
 after(() => Promise.all([...backends.values(), ...members].map((backend) => backend.end())))
 
 describe('async context', { concurrency: true }, () => {
-  for (const name of Object.keys(BACKENDS)) {
+  for (const name of NAMES) {
     test(`${name}: the first request's context is neither retained nor seen by a later request`, async (t) => {
       const leases = open(t, name)
       const first = await serveFirstRequest(leases)
@@ -183,7 +186,7 @@ describe('async context', { concurrency: true }, () => {
 })
 
 test('an event loop stall longer than the call timeout does not fail a concurrent tryAcquire', async (t) => {
-  const names = Object.keys(BACKENDS)
+  const names = NAMES
   const clients = names.map((name) => open(t, name, { callTimeoutMs: 4000 }))
   await Promise.all(clients.map((leases) => leases.run('warm-up', () => {})))
   const results = clients.map((leases) => leases.tryAcquire('stalled').then((lease) => lease?.release(), String))
@@ -195,7 +198,9 @@ test('an event loop stall longer than the call timeout does not fail a concurren
 })
 
 describe('detach and adopt', () => {
-  for (const name of ['sqlite', 'redis', 'postgres', 'mysql', 'etcd', ...Object.keys(CAS_SERVERS)])
+  for (const name of ['sqlite', 'redis', 'postgres', 'mysql', 'etcd', ...Object.keys(CAS_SERVERS)].filter(
+    isSampledStore,
+  ))
     adoptionChecks(name, () => [backends.get(name)?.detachableUrl ?? assert.fail(name)])
   adoptionChecks('quorum', () => members.map((member) => `${member.url()}?trust-restart=yes`))
 
@@ -233,7 +238,7 @@ describe('failover', { concurrency: true }, () => {
 })
 
 describe('patterns', { concurrency: true }, () => {
-  for (const name of Object.keys(BACKENDS)) {
+  for (const name of NAMES) {
     test(`${name}: replicas share slots, permits, groups and leadership`, async (t) => {
       const replicas = [open(t, name), open(t, name), open(t, name)]
       const ticks: number[] = []

@@ -1,9 +1,11 @@
 /** Histories and `schedule()` on every network store, at a round trip of 60 ms. */
+
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
 import { schedule } from '../../../src/cron/index.js'
 import { tcpProxy } from '../../../src/faults/index.js'
+import { sampledStores } from '../../support/sample.js'
 import { CAS_STORES } from '../../support/servers/cas.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
@@ -123,7 +125,7 @@ async function check(t, name: string, urls: string[], addReader): Promise<void> 
 describe('at 60 ms, scheduled jobs run once, and any account that can read sees their history', {
   concurrency: 2,
 }, () => {
-  for (const [kind, start] of Object.entries(SERVERS)) {
+  for (const [kind, start] of sampledStores(SERVERS)) {
     test(kind, async (t) => {
       const { servers, stores, addReader } = await start()
       t.after(() => Promise.all(servers.map((server) => server.end())))

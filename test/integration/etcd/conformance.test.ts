@@ -1,13 +1,18 @@
 /** Runs the conformance suite against a single member with TLS and authentication, and a three-member cluster. */
+
 import { after, describe, it } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
 import { etcdHarness } from '../../support/etcd/harness.js'
+import { IS_SAMPLE } from '../../support/sample.js'
 import { etcdCluster } from '../../support/servers/etcd.js'
 
 const checks: [string, () => Promise<void>][] = []
-const [single, three] = await Promise.all([etcdCluster({ tls: true, auth: true }), etcdCluster({ members: 3 })])
-const clusters = { 'etcd, one member with TLS and users': single, 'etcd, three members': three }
-for (const [name, cluster] of Object.entries(clusters)) {
+const SETUPS = [
+  ['etcd, three members', { members: 3 }],
+  ['etcd, one member with TLS and users', { tls: true, auth: true }],
+] as const
+for (const [name, options] of SETUPS.slice(0, IS_SAMPLE ? 1 : undefined)) {
+  const cluster = await etcdCluster(options)
   after(() => cluster.end())
   await conformance({ ...etcdHarness(name, cluster), test: (check, run) => checks.push([check, run]) })
 }

@@ -1,7 +1,8 @@
 import { describe } from 'node:test'
+import { IS_SAMPLE } from '../../support/sample.js'
 import { testService } from '../../support/torture/service.js'
 
 describe('holdfast torture --workload service', { concurrency: true }, () => {
-  testService('postgres', 'silence')
+  if (!IS_SAMPLE) testService('postgres', 'silence')
   testService('postgres-table', 'open-transaction')
 })

@@ -8,13 +8,21 @@ import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import type * as Simulation from '../../../src/simulation/index.js'
 
-const built = fileURLToPath(new URL('../../../src', import.meta.url))
+export const BUILT = fileURLToPath(new URL('../../../src', import.meta.url))
 
 export interface Edit {
   /** The path of a compiled file, relative to `dist/src`. */
   readonly file: string
   readonly from: string
   readonly to: string
+}
+
+/** Returns the text of the edit's file in `root` after the edit. */
+export function editedText(root: string, { file, from, to }: Edit): string {
+  const text = readFileSync(join(root, file), 'utf8')
+  const found = text.split(from).length - 1
+  if (found !== 1) throw new Error(`expected one match in ${file}, but found ${found}; update: ${from}`)
+  return text.replace(from, () => to)
 }
 
 /** Applies the edits to a copy of the build and loads its simulator. `end` deletes the copy. */
@@ -26,21 +34,12 @@ export async function mutate(edits: readonly Edit[]): Promise<{
   const directory = mkdtempSync(join(tmpdir(), 'holdfast-mutant-'))
   const end = () => rmSync(directory, { recursive: true, force: true })
   try {
-    cpSync(built, join(directory, 'src'), {
+    cpSync(BUILT, join(directory, 'src'), {
       recursive: true,
       filter: (path) => !/\.(?:d\.ts|map)$|[\\/]cli$/.test(path),
     })
     writeFileSync(join(directory, 'package.json'), '{"type":"module"}')
-    for (const { file, from, to } of edits) {
-      const path = join(directory, 'src', file)
-      const text = readFileSync(path, 'utf8')
-      const found = text.split(from).length - 1
-      if (found !== 1) throw new Error(`expected one match in ${file}, but found ${found}; update: ${from}`)
-      writeFileSync(
-        path,
-        text.replace(from, () => to),
-      )
-    }
+    for (const edit of edits) writeFileSync(join(directory, 'src', edit.file), editedText(join(directory, 'src'), edit))
     const module = pathToFileURL(join(directory, 'src/simulation/index.js'))
     return { module, simulation: await import(module.href), end }
   } catch (error) {

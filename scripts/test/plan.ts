@@ -1,0 +1,47 @@
+/** Which test files CI runs, and how they share the cores. Paths are relative to `test/`. */
+
+const matcher = (patterns: readonly RegExp[]) => (file: string) => patterns.some((pattern) => pattern.test(file))
+
+/** CI leaves these out to stay within 20 minutes. Most cover further setups of a feature that CI tests. */
+export const isSlow = matcher([
+  /^package\/install\./,
+  /^matrix\/(?:better-sqlite|mysql-table|mysql-table-failover|node|postgres|redis)\./,
+  /^matrix\/runtimes\/(?:run|sqlite)\./,
+  /^compat\/(?:dynamodb|kubernetes)\./,
+  /^integration\/(?:mysql|quorum|zookeeper)\/torture-service\./,
+  /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
+  /^integration\/mysql\/(?:cut-off-primary|quorum|semi-synchronous)\./,
+  /^integration\/redis\/(?:cases-leak|cli-drivers|cli-tls|cluster-changes)\./,
+  /^integration\/(?:kubernetes\/access|mongodb\/standalone|quorum\/cli|fencing\/paused-holder)\./,
+  /^integration\/torture\/partitions(?:-all)?\./,
+  /^integration\/all-stores\/(?:bench|read-write|record-reads)\./,
+  /^system\/cli\/metrics-file\./,
+  /^simulation\/(?:calendar|every-order|handoff|workloads)\./,
+])
+
+/** CI runs part of each of these, as `test/support/sample.ts` tells them. The slow tier runs them whole. */
+export const isSampled = matcher([
+  /^compat\/(?:cli|cli-patterns|etcd|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./,
+  /^integration\/all-stores\/(?:distant-patterns|heartbeat-thread|hung-at-the-end|in-application|jobs)\./,
+  /^integration\/(?:etcd\/conformance|postgres\/torture-service)\./,
+  /^matrix\/mysql\./,
+  /^package\/tarball\./,
+  /^simulation\/(?:job-health|mutants|schedules)\./,
+])
+
+/** Long files start first, so that none is left running alone at the end. */
+export const isLong = matcher([
+  /^(?:package|matrix)\//,
+  /\/(?:docs|table|leak|exit-codes|metrics-file|latency|distant-patterns|heartbeat-thread)\.test/,
+  /^compat\/(?:cli|redis|mysql)/,
+])
+
+/** These require a steady load to be served, or a process to be ended, by a deadline. They run last, one per core. */
+export const hasDeadlines = matcher([
+  /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|swarm)\./,
+  /^system\/cli\/(?:loss|watchdog|watchdog-faults)\./,
+  /^matrix\/runtimes\/run\./,
+])
+
+/** No delay can fail these, so they run at the lowest priority, in the CPU time that the files above leave. */
+export const isPatient = matcher([/^simulation\//, /^compat\/declarations\./, /^package\/(?:api-docs|cli-bundle)\./])
