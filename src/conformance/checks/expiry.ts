@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import type { Store } from '../../store.js'
 import type { Check } from '../check.js'
+import { assertShownFence } from '../context.js'
 
 /** Leases that are bound to a session do not expire individually. */
 const expiresByTtl = (store: Store) => store.traits.expiry !== 'session'
@@ -49,7 +50,7 @@ export const expiryChecks: readonly Check[] = [
       await context.whileValid(hold.key, async () => {
         const holding = await store.inspect(hold.key, context.call)
         assert.equal(holding?.state, 'held')
-        assert.equal(holding?.fence, hold.fence)
+        assertShownFence(holding, hold)
       })
     },
   },

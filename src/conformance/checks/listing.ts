@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import type { Holding, Store } from '../../store.js'
 import type { Check } from '../check.js'
-import { type CheckContext, formatValue, type Hold } from '../context.js'
+import { assertShownFence, type CheckContext, formatValue, type Hold } from '../context.js'
 
 const lists = (store: Store) => store.list !== undefined && store.traits.listsNames
 
@@ -30,7 +30,7 @@ export const listingChecks: readonly Check[] = [
         const hold = holds.find(({ key }) => key.name === holding.key)
         assert.equal(holding.namespace, namespace)
         assert.equal(holding.state, 'held')
-        assert.equal(holding.fence, hold?.fence)
+        assertShownFence(holding, hold)
         assert.ok(hold && !formatValue(holding).includes(hold.owner), 'the owner token is shown')
       }
     },

@@ -69,14 +69,21 @@ export const revokeChecks: readonly Check[] = [
     async run(context) {
       const store = await context.open()
       const key = context.key()
-      const shownFence = async () => (await store.inspect(key, context.call))?.fence ?? 0n
       const earlier = await context.hold(store, key)
-      const fence = await shownFence()
+      const fence = (await store.inspect(key, context.call))?.fence ?? 0n
       await context.release(store, earlier)
       const later = await context.hold(store, key)
       assert.equal((await store.revokeGrant?.(key, fence, context.call))?.kind, 'absent')
       assert.equal((await context.renew(store, later)).kind, 'renewed', 'revoking one grant ended a later one')
-      assert.equal((await store.revokeGrant?.(key, await shownFence(), context.call))?.kind, 'freed')
+      const revokeShown = async () => {
+        const shown = await store.inspect(key, context.call)
+        const outcome = await store.revokeGrant?.(key, shown?.fence ?? 0n, context.call)
+        // An estimate can change between the two calls.
+        if (outcome?.kind === 'absent' && shown?.fenceIsEstimate) return false
+        assert.equal(outcome?.kind, 'freed')
+        return true
+      }
+      assert.ok(await context.eventually(revokeShown, context.asyncLimitMs), 'the token that is shown frees nothing')
       assert.ok(await context.eventually(() => context.isFree(key), context.asyncLimitMs), 'the key must be free')
     },
   },

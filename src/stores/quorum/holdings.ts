@@ -24,8 +24,9 @@ export function mergeHoldings(
   const remainingMs = ends[majority - free - 1]
   const waiters = present.map((each) => each.waiters ?? []).reduce((a, b) => (b.length > a.length ? b : a))
   const { remainingMs: _, waiters: __, ...grant } = decidingGrant(present, majority)
-  // Without fencing, the holder's token is 0 whatever the members have.
-  const isEstimate = isFenced ? present.some(({ fence }) => fence !== grant.fence) : grant.fence !== 0n
+  // The holder's token can come from a member that is silent or has lost the lease. Without fencing, it is always 0.
+  const isUnanimous = present.filter(({ fence }) => fence === grant.fence).length === all.length
+  const isEstimate = isFenced ? !isUnanimous : grant.fence !== 0n
   return {
     ...grant,
     state: state ?? 'held',

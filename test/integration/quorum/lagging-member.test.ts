@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { establishedServers, redisQuorum } from '../../support/redis/quorum.js'
+import { rawLease } from '../../support/redis/raw.js'
 import { until } from '../../support/until.js'
 
 test('at 60 ms and under load, a job stays running when a member rejoins and another one fails', async (t) => {
@@ -25,9 +26,9 @@ test('at 60 ms and under load, a job stays running when a member rejoins and ano
     await until('the run is recorded', async () => (await observer.history('job'))?.state === 'running')
     await sleep(1_000)
     await late.start()
-    await until('the observer sees a second token', async () => {
+    await until('the late member has a second token', async () => {
       await lease.renew()
-      return (await observer.inspect('job'))?.fenceIsEstimate === true
+      return (await rawLease(late, { namespace: 'default', name: 'job' })) !== null
     })
     for await (const leader of observer.leaders('job')) {
       assert.deepEqual(leader, { label: 'worker', fence: lease.fence, fenceIsEstimate: true })
@@ -38,6 +39,7 @@ test('at 60 ms and under load, a job stays running when a member rejoins and ano
     // Only a renewal lets the new grant count for the job's record.
     await lease.renew()
     await first.kill()
+    await until('the observer has reconnected', async () => (await observer.inspect('job')) !== null)
     const { fence, fenceIsEstimate } = await observer.inspect('job')
     assert.deepEqual([fence > lease.fence, fenceIsEstimate], [true, true])
     assert.equal((await observer.history('job'))?.state, 'running')

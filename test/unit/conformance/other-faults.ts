@@ -46,6 +46,25 @@ export const otherFaults: readonly [fault: string, check: string, clients: Clien
     })),
   ],
   [
+    'lists another fencing token without marking it as an estimate',
+    'list: everything held in the namespace, in the order of names, and nothing else',
+    wrong((right) => ({
+      async *list(namespace, prefix, call) {
+        for await (const holding of right.list(namespace, prefix, call)) yield { ...holding, fence: holding.fence + 1n }
+      },
+    })),
+  ],
+  [
+    'shows another fencing token without marking it as an estimate',
+    'expiry: never before the TTL has passed',
+    wrong((right) => ({
+      async inspect(key, call) {
+        const holding = await right.inspect(key, call)
+        return holding && { ...holding, fence: holding.fence + 1n }
+      },
+    })),
+  ],
+  [
     'reports a revocation without enforcing it',
     'revoke: plain refuses renewals, and the key stays taken until its holder lets go',
     wrong((right) => ({

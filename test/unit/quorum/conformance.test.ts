@@ -1,6 +1,7 @@
 /** Runs the conformance suite on quorums of three to five memory stores, and on a nested quorum. */
 import { test } from 'node:test'
 import { conformance } from '../../../src/conformance/index.js'
+import { faultyStore } from '../../../src/faults/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import type { Key, Store } from '../../../src/store.js'
 import { type MemoryServer, memoryServer } from '../../../src/stores/memory.js'
@@ -33,6 +34,25 @@ for (const count of [3, 4, 5]) {
     slackMs: 20,
   })
 }
+
+// A member that grants late has a higher token than the holder. Here its counter is ahead, and its replies are last.
+const uneven = servers(3, 'uneven')
+function withHigherTokens(member: Store): Store {
+  const acquire: Store['acquire'] = async (claim, call) => {
+    const outcome = await member.acquire({ ...claim, fenceFloor: claim.fenceFloor + 6_000n }, call)
+    for (let turn = 0; turn < 50; turn++) await null
+    return outcome
+  }
+  return { ...faultyStore(member, { clock: environment.clock }), acquire }
+}
+await conformance({
+  name: 'quorum whose last member grants higher tokens',
+  test: (name, run) => /list: everything|expiry: never before/.test(name) && test(name, run),
+  open: async () => quorum(uneven.map((server, i) => (i < 2 ? server.connect() : withHigherTokens(server.connect())))),
+  wait: environment.advance,
+  environment,
+  slackMs: 20,
+})
 
 const groups = [0, 1, 2].map((group) => servers(3, `group ${group}`))
 await conformance({

@@ -17,7 +17,8 @@ const merge = (holdings, isFenced = true) =>
 
 for (const [name, holdings, fenceIsEstimate] of [
   ['equal tokens', [grant(5n, 900), grant(5n, 900), grant(5n, 100)], undefined],
-  ['a member without the lease', [grant(5n, 900), grant(5n, 900), null], undefined],
+  ['a member without the lease', [grant(5n, 900), grant(5n, 900), null], true],
+  ['a silent member, which may have granted a higher token', [grant(5n, 900), grant(5n, 900)], true],
   ['simultaneous grants', [grant(4n, 900), grant(4n, 890), grant(5n, 860)], true],
   ['a late grant', [grant(5n, 900), grant(5n, 900), grant(9n, 600)], true],
   ['a late grant that completed the majority', [grant(4n, 900), grant(5n, 300)], true],
