@@ -67,10 +67,15 @@ export function revoke(
   call: CallOptions,
 ): Promise<RevokeOutcome> {
   const { all, majority } = context.members
-  // The traits decide, not the replies: a member that has yet to receive the grant can still renew it later.
   const count = (trait: StoreTraits['revoke']) => all.filter(({ store }) => store.traits.revoke === trait).length
   if (!mode.force && count('force-only') >= majority) return refuseUnlessFree(context, key, call)
-  const canHolderRenew = all.length - count('refuses-renewal') >= majority
+  // The trait decides for a member without the lease, because it can still receive the grant and renew it later.
+  const canEnforce = ({ store }: Member) => mode.force || store.traits.revoke === 'refuses-renewal'
+  const stopsHolder = (members: readonly Member[]) => all.length - members.length < majority
+  const isEnforced = (replies: Replies<RevokeOutcome>) =>
+    stopsHolder(all.filter((member) => canEnforce(member) && (replies.valueAt(member)?.kind ?? 'asked') !== 'asked'))
+  const isEnough = (replies: Replies<RevokeOutcome>) =>
+    untilMajority.isEnough(replies) && (isEnforced(replies) || !stopsHolder(all.filter(canEnforce)))
   const revokeMember = (member: Member) =>
     context.requestTracked(member, call, (store) => store.revoke?.(key, mode, call) ?? unsupported('revoke'))
   const decide = (replies: Replies<RevokeOutcome>) => {
@@ -92,10 +97,11 @@ export function revoke(
     }
     requireMajority(replies, ({ kind }) => kind)
     const alsoFreed = replies.values.flatMap((outcome) => outcome.alsoFreed ?? [])
-    const kind: RevokeOutcome['kind'] = done === 'refusing' && canHolderRenew ? 'asked' : (done ?? 'absent')
+    const enforced = isEnforced(replies) ? kinds.find((kind) => kind === 'freed' || kind === 'refusing') : undefined
+    const kind: RevokeOutcome['kind'] = done ? (enforced ?? 'asked') : 'absent'
     return { kind, ...(alsoFreed.length > 0 && { alsoFreed: [...new Set(alsoFreed)] }) }
   }
-  return fanOut(context, all, context.timeoutMs(), revokeMember, decide, untilMajority)
+  return fanOut(context, all, context.timeoutMs(), revokeMember, decide, { isEnough })
 }
 
 /** Each member has its own token for a lease, so this reads those first, and then frees the grant of each. */

@@ -53,6 +53,7 @@ for (const [condition, cause] of Object.entries(CONDITIONS)) {
 
 for (const [traits, revocation, renewal] of [
   [['force-only', 'refuses-renewal', 'refuses-renewal'], 'refusing', 'lost'],
+  [['asks', 'refuses-renewal', 'refuses-renewal'], 'refusing', 'lost'],
   [['refuses-renewal', 'asks', 'asks'], 'asked', 'renewed'],
   [['refuses-renewal', 'asks', 'force-only'], 'asked', 'renewed'],
 ]) {
@@ -63,3 +64,20 @@ for (const [traits, revocation, renewal] of [
     assert.deepEqual([kind, (await store.renew(held, call)).kind], [revocation, renewal])
   })
 }
+
+virtualTest('a revocation waits for a slow member that makes it enforced', async (environment) => {
+  const { members, store } = cluster(environment, ['refuses-renewal', 'asks', 'refuses-renewal'])
+  const held = await hold(store, 'holder')
+  members[2].delayReplies(400)
+  const { kind } = await store.revoke(key, PLAIN, call)
+  assert.deepEqual([kind, (await store.renew(held, call)).kind], ['refusing', 'lost'])
+})
+
+virtualTest('a revocation that misses a member that it needs is only "asked"', async (environment) => {
+  const { members, store } = cluster(environment, ['refuses-renewal', 'asks', 'refuses-renewal'])
+  const held = await hold(store, 'holder')
+  const unreachable = { ...members[2], revoke: () => Promise.reject(new StoreError('unreachable', 'none')) }
+  const operator = quorumStore([members[0], members[1], unreachable], { allowLocalMembers: true, environment })
+  const { kind } = await operator.revoke(key, PLAIN, call)
+  assert.deepEqual([kind, (await store.renew(held, call)).kind], ['asked', 'renewed'])
+})
