@@ -25,7 +25,8 @@ const STORES: Record<string, () => Store> = {
   'zookeeper:': () => zookeeperStore({ servers: new URL(url).host }),
 }
 
-const store = STORES[new URL(url).protocol]?.() ?? (await openMembers([parseStoreUrl(url) as StoreDescription], FRESH))
+const store =
+  STORES[new URL(url).protocol]?.() ?? (await openMembers([parseStoreUrl(url) as StoreDescription], FRESH, {}))
 // The short timeout below is not meant for connecting to a new server and creating its tables.
 const warmUp = createLeases(store, { ttlMs: 10_000, callTimeoutMs: 5_000 })
 await warmUp.run('warm-up', () => {})

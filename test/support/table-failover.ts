@@ -46,7 +46,7 @@ export async function assertWritesWait(open: () => Store, standby: Standby, obse
     renewal: (store: Store, held: HeldRef) => store.renew(held, call),
     // The row already outlasts this renewal, so its expiry time does not change.
     shortRenewal: (store: Store, held: HeldRef) => store.renew({ ...held, ttlMs: 1_000 }, call),
-    adoption: (store: Store, held: HeldRef) => store.adopt({ ...held, newOwner: randomUUID() }, call),
+    adoption: (store: Store, held: HeldRef) => store.adopt({ ...held, newOwner: randomUUID(), state: '' }, call),
     record: (store: Store, held: HeldRef) => store.writeRecord(held, { value: 'v', retainMs: 60_000 }, call),
   }
   for (const [name, send] of Object.entries(requests)) {

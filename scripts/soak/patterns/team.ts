@@ -73,6 +73,7 @@ export class Team {
       program: new URL('./worker.js', import.meta.url),
       args: [],
       config: { urls, ttlMs, namespace: 'patterns', label: `worker-${index}` },
+      latencyMs: 0,
       route: (destination) => destination,
       onEvent: (worker, event) => this.#record(worker, event as Report),
       onExit: (worker, status) => worker.killedAt ?? this.#crashes.push(`exit status ${status}`),

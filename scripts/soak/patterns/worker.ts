@@ -77,9 +77,7 @@ process.on('disconnect', () => process.exit()).on('uncaughtException', reportCra
 process.on('message', async (message: Task | Extract<Instruction, { type: 'start' }>) => {
   if (message.type === 'start') {
     const { urls, ...options } = message.config
-    redirectSockets(message.proxyPort, (clientPort, destination) =>
-      process.send?.({ type: 'connect', clientPort, destination }),
-    )
+    redirectSockets(message.proxyPort)
     const callTimeoutMs = Math.floor(options.ttlMs / 2)
     opened = openWorkerStore(message.config).then((store) => createLeases(store, { ...options, callTimeoutMs }))
   } else report({ type: 'finished', outcome: await perform(await opened, message).catch(codeOf) })

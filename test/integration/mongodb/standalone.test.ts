@@ -38,7 +38,7 @@ for (const [name, actions] of Object.entries({
   await root.db('admin').command({ createUser: name, pwd: 's3cret', roles: [name] })
 }
 
-const openStore = (address: string) => mongodbAdapter.open(parseStoreUrl(address))
+const openStore = (address: string) => mongodbAdapter.open(parseStoreUrl(address), {})
 const call = () => ({ signal: AbortSignal.timeout(20_000) })
 
 async function open(t: TestContext, address: string, waitForStore = false) {

@@ -46,7 +46,7 @@ it('table members keep exclusion and token order when the one with the highest t
   await using first = createLeases(quorumStore([...members(-1), mysqlTableStore(down)]), options)
   await using second = createLeases(quorumStore([...members(0), redis(cache)]), options)
   const lease = await first.acquire('vote')
-  await assert.rejects(second.acquire('vote', { waitMs: 0 }))
+  await assert.rejects(second.acquire('vote', { waitMs: 0 }), { code: 'ERR_LEASE_HELD' })
   await lease.release()
   assert.ok(lease.fence > fenceFloor)
   await second.run('vote', ({ fence }) => assert.ok(fence > lease.fence))

@@ -36,7 +36,7 @@ describe('postgres://', () => {
   test('revoke --force of a paused writer does not list its 64 slots', async (t) => {
     const command = ['sh', '-c', 'echo started; exec sleep 600']
     const writer = cli.start(['run', TRUST_RESTART, '--ttl', '30s', '--write', 'paused', '--', ...command], { env })
-    t.after(() => tryKill(writer.pid, 'SIGKILL'))
+    t.after(() => tryKill(writer.pid))
     await eventually('the writer has started', () => writer.stdout() !== '', START_MS)
     process.kill(writer.pid, 'SIGSTOP')
     const { code, stderr } = await cli.run(['revoke', '--force', '--yes', 'paused'], { env })

@@ -311,7 +311,7 @@ test('a quorum keeps exclusion and token order when it loses its member with the
   await using first = open(2)
   await using second = open(0)
   const lease = await first.acquire('vote', { waitMs: 20_000 })
-  await assert.rejects(second.acquire('vote', { waitMs: 0 }))
+  await assert.rejects(second.acquire('vote', { waitMs: 0 }), { code: 'ERR_LEASE_HELD' })
   await lease.release()
   assert.ok(lease.fence > FLOOR)
   await second.run('vote', { waitMs: 20_000 }, ({ fence }) => assert.ok(fence > lease.fence))

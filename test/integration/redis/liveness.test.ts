@@ -117,7 +117,7 @@ test('leaves a replica once new connections reach the master again', async (t) =
   dead.refuse()
   await replica.server.send('REPLICAOF', '127.0.0.1', dead.port)
   let { port } = master.server
-  const proxy = await routingProxy(system.clock, (link) => link.route({ host: '127.0.0.1', port }))
+  const proxy = await routingProxy(system.clock, (link) => link.route({ host: '127.0.0.1', port }), 0)
   t.after(() => proxy.close())
   const [candidate, observer] = [
     await master.leases({ client: { port: proxy.port } }, { ttlMs: 3_000, onWarning() {} }),
