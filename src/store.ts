@@ -82,6 +82,11 @@ export interface CallOptions {
    */
   readonly timeoutMs?: number | undefined
   /**
+   * For `acquire`: what remains of the caller's `waitMs`, if it waits. A store that could keep trying should refuse by
+   * then. Even at 0, it must grant a key that nobody else wants.
+   */
+  readonly waitMs?: number | undefined
+  /**
    * Reports that the servers are responding, but that `acquire` needs further requests to reach its result. The core
    * then waits twice as long for this call.
    */

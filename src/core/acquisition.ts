@@ -156,6 +156,10 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     })
   }
 
+  remainingWaitMs(now: number): number | undefined {
+    return this.#request.waitMs > 0 ? Math.max(this.#endsAt - now, 0) : undefined
+  }
+
   onAttemptSent(sentAt: number): number {
     this.#waitTimer?.cancel()
     this.#attemptedAt = sentAt

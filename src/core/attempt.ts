@@ -45,6 +45,8 @@ export type Failure =
   | { readonly kind: 'unavailable'; readonly error: unknown }
 
 export interface AttemptListener {
+  /** Returns `undefined` for a call that does not wait. */
+  remainingWaitMs(now: number): number | undefined
   /** Called when the first request is sent. Returns the time limit for the whole attempt, including its retry. */
   onAttemptSent(sentAt: number): number
   onAttemptEnded(result: AttemptResult): void
@@ -111,7 +113,7 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
 
   send(call: Call): Promise<AcquireOutcome> {
     if (!this.#context) {
-      this.#context = new CallContext(0, call.timeoutMs)
+      this.#context = new CallContext(0, call.timeoutMs, this.#listener.remainingWaitMs(call.sentAt))
       this.#budgetMs = this.#listener.onAttemptSent(call.sentAt)
     }
     this.#call = call

@@ -241,7 +241,10 @@ class World {
   /** Revokes over a slow network, so that the holder can react to one server's revocation before the others have it. */
   async #revoke(force: boolean): Promise<void> {
     const environment = this.#root.machine('operator')
-    const leases = createLeases(this.#createQuorum('operator', environment, SLOW_NETWORK), { environment })
+    const leases = createLeases(this.#createQuorum('operator', environment, SLOW_NETWORK), {
+      environment,
+      onWarning() {},
+    })
     // The revocation may legitimately fail while faults are active.
     await leases.revoke(KEY, { force }).catch(() => null)
     await leases.close()

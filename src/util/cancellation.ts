@@ -65,14 +65,16 @@ export class LazyAbortController implements Cancellation {
 export class CallContext extends LazyAbortController implements ReleaseOptions {
   readonly keepMs: number
   readonly timeoutMs: number | undefined
+  readonly waitMs: number | undefined
   declare readonly signal: AbortSignal
   #hasProgress = false
 
-  /** `keepMs` applies only to releases. */
-  constructor(keepMs = 0, timeoutMs?: number) {
+  /** `keepMs` applies only to releases, and `waitMs` only to acquisitions. */
+  constructor(keepMs = 0, timeoutMs?: number, waitMs?: number) {
     super()
     this.keepMs = keepMs
     this.timeoutMs = timeoutMs
+    this.waitMs = waitMs
     // `signal` must be an own property to survive a spread such as `{ ...call, keepMs: 0 }`.
     Object.defineProperty(this, 'signal', SIGNAL_DESCRIPTOR)
   }

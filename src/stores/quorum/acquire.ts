@@ -4,7 +4,7 @@ import type { AcquireOutcome, CallOptions, Claim } from '../../store.js'
 import type { BatchedTimer, TimerTarget } from '../../util/timer-batches.js'
 import { inspectArbiter, inspectMembers } from './arbiter-check.js'
 import type { QuorumContext } from './context.js'
-import { fanOut } from './fan-out.js'
+import { fanOut, STRAGGLER_GRACE } from './fan-out.js'
 import { max, type QuorumLeaseState } from './lease-state.js'
 import type { Member } from './member.js'
 import { SplitVote, type Verdict } from './split-vote.js'
@@ -152,6 +152,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
         startedAt: this.#startedAt,
         timeoutMs: this.#timeoutMs,
         isWaiter: this.#wantsQueue,
+        waitMs: this.#remainingWaitMs,
         onChange: () => this.#advance(),
       })
       this.#startTimeout(true, this.#now(), this.#split.limitMs)
@@ -182,7 +183,10 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     if (this.#graceTimer || this.#votes.pending === 0) return
     const { all, timers } = this.#context.members
     const patience = all.map((member) => (this.#votes.get(member) === null ? member.patienceMs : 0))
-    const ms = Math.max(this.#context.graceMs(this.#claim.ttlMs), Math.min(Math.max(...patience), this.#timeoutMs / 2))
+    // After a refusal, a silent member must not keep the caller much beyond its wait.
+    const limitMs = this.#votes.count('held') > 0 ? Math.max(this.#remainingWaitMs, STRAGGLER_GRACE.ms) : Infinity
+    const graceMs = Math.min(this.#context.graceMs(this.#claim.ttlMs), limitMs)
+    const ms = Math.max(graceMs, Math.min(Math.max(...patience), this.#timeoutMs / 2))
     this.#graceTimer = timers.timeout({ onTimer: () => this.#stopWaiting() }, this.#now(), ms)
   }
 
@@ -284,7 +288,6 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     this.#finish()
     const arbiterVote = this.#votes.get(this.#arbiter)
     const outage = this.#votes.requested === 1 ? this.#outage : undefined
-    const isUnresolved = this.#split !== undefined && this.#isTimedOut && !this.#wantsQueue
     // A waiter keeps its place only if it has nothing to release elsewhere, because a release ends the owner token.
     if (arbiterVote?.kind === 'held' && arbiterVote.queued && !outage && this.#state.claimed === this.#arbiter.bit) {
       this.#state.queuedAt = this.#arbiter
@@ -305,9 +308,10 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     try {
       const { all, majority } = this.#context.members
       const votes = this.#votes.entries(all)
-      const outcome = explainDefeat(votes, majority, this.#arbiter, shouldRelease && hadClaims, isUnresolved)
+      const outcome = explainDefeat(votes, majority, this.#arbiter, shouldRelease && hadClaims)
       // After `not-ready`, a queued waiter would reuse the owner token that was just released (invariant I4).
       if (outcome.kind === 'not-ready' && this.#state.queuedAt) throw new StoreError(outcome.why, effect)
+      const isUnresolved = this.#split !== undefined && this.#isTimedOut && !this.#wantsQueue
       const uncertain = verdict === 'give-up' || isUnresolved
       const pauseMs = uncertain || verdict === 'give-way' ? this.#split?.handoverMs : undefined
       this.#resolve(outcome.kind === 'held' && pauseMs ? { ...outcome, pauseMs, uncertain } : outcome)
@@ -344,6 +348,10 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#isTimedOut = true
       this.#stopWaiting()
     })
+  }
+
+  get #remainingWaitMs(): number {
+    return this.#startedAt + (this.#call.waitMs ?? Number.POSITIVE_INFINITY) - this.#now()
   }
 
   #now(): number {

@@ -1,6 +1,7 @@
 import type { Timer } from '../../runtime/environment.js'
 import type { Holding } from '../../store.js'
 import type { QuorumContext } from './context.js'
+import { STRAGGLER_GRACE } from './fan-out.js'
 import type { Member } from './member.js'
 import type { VoteRequests } from './vote-requests.js'
 import type { Votes } from './votes.js'
@@ -12,6 +13,8 @@ const MAX_RETRY_DELAY_MS = 64
  * timeout, so it is slightly more than that. If the timeout is longer, they are still there to take over.
  */
 const LASTING = { timeouts: 1.1, maxMs: 550 }
+/** A caller whose wait is about to end applies the same rules sooner, so that one such contender can still win. */
+const HURRIED = { shareOfWait: 1 / 3, minMs: 20, retries: 4 }
 
 export interface Contender {
   readonly votes: Votes
@@ -23,6 +26,8 @@ export interface Contender {
   readonly timeoutMs: number
   /** A waiter stays for a shorter time, because it makes another attempt if every contender gives up. */
   readonly isWaiter: boolean
+  /** What remains of the caller's wait. It is infinite for a caller that does not wait, which needs a verdict. */
+  readonly waitMs: number
   /** Called when the verdict may have changed. */
   onChange(): void
 }
@@ -69,6 +74,9 @@ export class SplitVote {
   readonly #contender: Contender
   /** The age from which a lease is lasting. */
   readonly #ageMs: number
+  /** The same without the allowance for a silent member. The other delays are derived from it. */
+  readonly #paceMs: number
+  readonly #maxRetryDelayMs: number
   readonly #rivals = new Map<Member, Rival>()
   /** The sum of the retry delays. It leaves out pauses, which may have kept a rival on this host from reacting. */
   #runningMs = 0
@@ -77,12 +85,20 @@ export class SplitVote {
   #timer: Timer | undefined
 
   constructor(context: QuorumContext, contender: Contender) {
-    const { timeoutMs, isWaiter } = contender
+    const { timeoutMs, isWaiter, waitMs } = contender
     this.#context = context
     this.#contender = contender
-    this.#ageMs = Math.min(timeoutMs * LASTING.timeouts, LASTING.maxMs)
+    const { all, patienceMs } = context.members
+    const lastingMs = Math.min(timeoutMs * LASTING.timeouts, LASTING.maxMs)
+    const hurriedMs = Math.max(waitMs * HURRIED.shareOfWait, HURRIED.minMs + patienceMs / 2)
+    // A rival may wait for a silent member before it gives way.
+    const silenceMs = contender.votes.countExpected(all) > 0 ? Math.max(STRAGGLER_GRACE.ms, patienceMs) : 0
+    this.#ageMs = Math.min(lastingMs, hurriedMs + silenceMs)
+    this.#paceMs = Math.min(lastingMs, hurriedMs)
+    this.#maxRetryDelayMs = Math.min(MAX_RETRY_DELAY_MS, hurriedMs / HURRIED.retries)
     const decidedMs = this.#ageMs + this.#reactionMs
-    this.limitMs = isWaiter ? Math.max(decidedMs, timeoutMs) : decidedMs + 2 * timeoutMs
+    const usualMs = isWaiter ? Math.max(decidedMs, timeoutMs) : decidedMs + 2 * timeoutMs
+    this.limitMs = Math.min(usualMs, Math.max(waitMs - this.handoverMs, decidedMs))
     this.#schedule(1)
   }
 
@@ -97,7 +113,7 @@ export class SplitVote {
 
   /** How long a rival needs to take the votes that this attempt releases. A caller in a loop would take them back. */
   get handoverMs(): number {
-    return Math.min(MAX_RETRY_DELAY_MS, this.#ageMs) + this.#context.members.patienceMs / 2
+    return Math.min(MAX_RETRY_DELAY_MS, this.#paceMs) + this.#context.members.patienceMs / 2
   }
 
   verdict(): Verdict {
@@ -170,7 +186,7 @@ export class SplitVote {
 
   /** How long a rival with a higher token may need to notice that it must give way, and to release. */
   get #reactionMs(): number {
-    return Math.max(this.#ageMs * 0.8, this.#context.members.patienceMs / 2)
+    return Math.max(this.#paceMs * 0.8, this.#context.members.patienceMs / 2)
   }
 
   #schedule(limitMs: number): void {
@@ -178,7 +194,7 @@ export class SplitVote {
     const delayMs = limitMs * (1 - random.next() / 2)
     this.#timer = clock.timer(delayMs, () => {
       this.#runningMs += delayMs
-      this.#schedule(Math.min(2 * limitMs, MAX_RETRY_DELAY_MS))
+      this.#schedule(Math.min(2 * limitMs, this.#maxRetryDelayMs))
       for (const member of this.#refusers()) {
         if (!(this.#asking & member.bit)) this.#contender.requests.repeat(member)
         this.#asking |= member.bit

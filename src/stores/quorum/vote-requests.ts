@@ -15,7 +15,7 @@ export interface VoteListener {
 
 /** Sends an attempt's requests to the members and records each reply, even after the attempt has finished. */
 export class VoteRequests implements MemberRequest<AcquireOutcome> {
-  readonly call = new CallContext()
+  readonly call: CallContext
   readonly #context: QuorumContext
   readonly #state: QuorumLeaseState
   readonly #claim: Claim
@@ -34,6 +34,7 @@ export class VoteRequests implements MemberRequest<AcquireOutcome> {
     caller: CallOptions,
     listener: VoteListener,
   ) {
+    this.call = new CallContext(0, undefined, caller.waitMs)
     this.#context = context
     this.#state = state
     this.#wasAcquired = state.isAcquired

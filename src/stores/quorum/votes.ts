@@ -151,7 +151,6 @@ export function explainDefeat(
   majority: number,
   arbiter: Member,
   wasReleased: boolean,
-  isUnresolvedSplit: boolean,
 ): AcquireOutcome {
   const all = votes.map(([, vote]) => vote)
   const select = <K extends Vote['kind']>(kind: K) =>
@@ -162,7 +161,7 @@ export function explainDefeat(
   const isRefused = arbiterVote?.kind === 'held'
   // A waiter asks only the arbiter, and checks the other members separately.
   const hasAnswer = ready >= majority || votes.length === 1
-  if (held.length >= majority || (held.length > 0 && hasAnswer && !isUnresolvedSplit)) {
+  if (held.length > 0 && hasAnswer) {
     const { holder, retryAfterMs } = isRefused ? arbiterVote : (held[0] as (typeof held)[0])
     return {
       kind: 'held',
@@ -188,7 +187,7 @@ export function explainDefeat(
     }
   }
   // An attempt can lose despite a majority of grants, for example if the fencing token write-back times out.
-  const summary = granted.length >= majority || isUnresolvedSplit ? 'no majority in time' : undefined
+  const summary = granted.length >= majority ? 'no majority in time' : undefined
   throw noMajorityError(votes.map(reportVote), majority, wasReleased ? 'released' : undefined, summary)
 }
 

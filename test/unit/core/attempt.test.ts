@@ -57,6 +57,7 @@ async function runAttempt(replies: readonly Reply[], cancelAt = Number.NaN, budg
       }
       if (!Number.isNaN(cancelAt)) env.clock.timer(cancelAt, cancel)
       const listener = {
+        remainingWaitMs() {},
         onAttemptSent: () => budgetMs,
         onAttemptEnded: resolve,
         onLateGrant: () => lateGrants++,
