@@ -166,7 +166,9 @@ describe('members that fail', { concurrency: 5 }, () => {
     const lease = await quorum.held(leases, 'k', { heartbeat: false })
     await quorum.servers[0]?.start()
     quorum.servers[1]?.pause()
-    assert.equal((await (await quorum.leases()).inspect('k'))?.fence, lease.fence)
+    // The hung member may have granted the higher token.
+    const { state, fence, fenceIsEstimate } = await (await quorum.leases()).inspect('k')
+    assert.deepEqual([state, fence > 0n && fence <= lease.fence, fenceIsEstimate], ['held', true, true])
   })
 
   test('a hung member does not keep a finished program alive', async (t) => {
