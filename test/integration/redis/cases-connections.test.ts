@@ -8,6 +8,7 @@ import { acquireSoon, redisContext } from '../../support/redis/context.js'
 import { type RedisFixture, redisFixture, untilQueued, untilRenewed } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, loadDrivers } from '../../support/servers/redis-clients.js'
+import { settle } from '../../support/settle.js'
 import { until } from '../../support/until.js'
 
 const UNAVAILABLE = { code: 'ERR_LEASE_UNAVAILABLE' }
@@ -65,7 +66,7 @@ describe('each client library with its defaults', { concurrency: 6 }, () => {
         const acquiring = fixture.leases.tryAcquire('k').catch((error) => assert.equal(error.code, UNAVAILABLE.code))
         const broken = { ...UNAVAILABLE, message: /connection lost|ECONNRESET|closed/ }
         const others = [assert.rejects(lease.renew(), broken), assert.rejects(fixture.leases.inspect('held'), broken)]
-        await sleep(10)
+        await settle(10)
         fixture.proxy.heal()
         fixture.proxy.cut()
         await Promise.all(others)

@@ -113,10 +113,13 @@ for (const library of NEWEST_CLIENTS) {
         (await Promise.all(Array.from({ length: 50 }, () => leases.tryAcquire('k 1')))).every((l) => l === null),
       )
     await Promise.all(held.map((_, n) => wait(n)))
-    await sleep(50)
+    // Up to 64 idle channels stay subscribed, with no time limit.
+    await until(
+      'the other channels are unsubscribed',
+      async () => (await countClients(redis.server)).channels <= before.channels + 64,
+    )
     const after = await countClients(redis.server)
     assert.ok(after.connections <= idle.connections + 4, `${after.connections} connections; two per store at most`)
-    // Up to 64 idle channels stay subscribed.
     assert.ok(after.channels <= before.channels + 64, `${after.channels} channels`)
     await Promise.all(held.map((lease) => lease.release()))
     await Promise.all([leases.close(), others.close()])

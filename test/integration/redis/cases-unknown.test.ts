@@ -147,10 +147,12 @@ describe('lost and late replies', { concurrency: true }, () => {
     const { redis, fixture, others } = await setUp(t, { ttlMs: 20_000 })
     for (const lost of ['request', 'reply']) {
       const lease = await fixture.leases.acquire('k')
-      if (lost === 'request') fixture.proxy.hang()
+      const lostBytes = () => fixture.proxy.counts[lost === 'request' ? 'lostRequestBytes' : 'lostReplyBytes']
+      if (lost === 'request') fixture.proxy.loseRequests()
       else fixture.proxy.loseReplies()
+      const before = lostBytes()
       const releasing = lease.release()
-      await sleep(20)
+      await until(`the ${lost} is lost`, async () => lostBytes() > before)
       fixture.proxy.cut()
       fixture.proxy.heal()
       assert.match(await releasing, /released|unknown/)

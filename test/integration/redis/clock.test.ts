@@ -1,15 +1,17 @@
 /** One-hour jumps of the server's wall clock, which determines lease expiry. */
+
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { redisStore } from '../../../src/stores/redis.js'
 import { EventLog, waitForLoss } from '../../support/redis/events.js'
-import { now, ownerAt, type RedisFixture, redisFixture } from '../../support/redis/fixture.js'
+import { now, ownerAt, type RedisFixture, redisFixture, untilQueued } from '../../support/redis/fixture.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS } from '../../support/servers/redis-clients.js'
+import { until } from '../../support/until.js'
 
 const HOUR_MS = 3_600_000
-const TTL_MS = 3000
+const TTL_MS = 5000
 const WAIT_MS = TTL_MS + 1000
 const [LIBRARY = assert.fail('no client library')] = CLIENTS
 
@@ -84,7 +86,7 @@ describe('server clock jumps', { concurrency: true }, () => {
       const { retryAfterMs = 0 } = log.attempts('dead')[0] ?? {}
       assert.ok(Math.abs(retryAfterMs - HOUR_MS) < 2 * WAIT_MS, `retryAfterMs was ${retryAfterMs}`)
       const released = acquireWithWait(other, 'alive')
-      await sleep(50)
+      await untilQueued(one.leases, 'alive')
       assert.equal(await alive.release(), 'released')
       assert.ok((await released).fence > fresh.fence, 'a waiter still acquires a released key')
 
@@ -132,7 +134,7 @@ describe('server clock jumps', { concurrency: true }, () => {
         await server.start({ empty: true })
         const waiting = watching.leases.acquire('k', { waitMs: 3 * WAIT_MS }).then(() => now() - startedAt)
         waiting.catch(() => {})
-        while (log.attempts('k').length === 0) await sleep(10)
+        await until('the first attempt has ended', async () => log.attempts('k').length > 0)
         assert.equal(log.attempts('k')[0]?.outcome, 'not-ready')
         server.stepClock(byMs)
         await sleep(200)

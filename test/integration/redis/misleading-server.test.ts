@@ -12,6 +12,7 @@ import type { RedisOptions } from '../../../src/stores/redis/options.js'
 import { redisStore } from '../../../src/stores/redis.js'
 import { type RedisServer, redisServer } from '../../support/servers/redis.js'
 import { CLIENTS, type ClientLibrary, loadDrivers, NEWEST_CLIENTS } from '../../support/servers/redis-clients.js'
+import { until } from '../../support/until.js'
 
 const ALWAYS = ['--appendonly', 'yes', '--appendfsync', 'always']
 const EVERYSEC = ['--appendonly', 'yes', '--appendfsync', 'everysec']
@@ -68,7 +69,10 @@ describe('misleading server information', { concurrency: 4 }, () => {
       await server.stop()
       await server.start({ args: EVERYSEC })
       await withStore(server.port, {}, (store) => store.probe(call()))
-      await sleep(1_200)
+      // The server postpones writes to the AOF while a background fsync is running.
+      await until('the AOF is written', async () =>
+        /^aof_buffer_length:0\b/m.test(`${await server.send('INFO', 'persistence')}`),
+      )
       // Simulate a crash that loses the last acknowledged write from the AOF.
       const log = join(server.directory, 'appendonlydir')
       const file = join(log, readdirSync(log).find((name) => name.includes('.incr.')) as string)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { tcpProxy } from '../../../src/faults/index.js'
+import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
 import { createLeases, systemEnvironment } from '../../../src/index.js'
 import type { Clock } from '../../../src/runtime/environment.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
@@ -40,6 +40,15 @@ async function setUp(t: TestContext, name: string, sessionTimeoutMs = 8_000, env
   return { link, other, store, key, nodes, admin }
 }
 
+/** Resolves once the next request has passed. Its reply is held back until `heal()`. */
+async function holdReplies(link: TcpProxy): Promise<void> {
+  const before = link.counts.requestBytes
+  // The delay outlasts the polling interval, and timers keep their order after a stall.
+  link.delay({ replies: 300 })
+  await until('the request is sent', async () => link.counts.requestBytes > before)
+  link.hang()
+}
+
 describe('ZooKeeper: losses', { concurrency: true }, () => {
   test('B181: a partitioned holder loses the lease before the server frees the key', async () => {
     for (const { stoppedMs, freedMs } of await measurePartitions(server, 12 * TICK_MS, 4))
@@ -54,10 +63,11 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
       const claim = plainClaim('o', { key, ttlMs: 200 })
       const { fence } = await store.acquire(claim, call())
       await environment.advance(199)
-      link.delay({ replies: 300 })
+      const sent = holdReplies(link)
       const pending = store[operation]({ ...claim, fence }, call())
-      await sleep(20)
+      await sent
       await environment.advance(2)
+      link.heal()
       if (operation === 'renew') assert.deepEqual(await pending, { kind: 'lost', reason: 'expired' })
       else await assert.rejects(pending, /expired or was deleted/)
       await until('the znode is deleted', async () => (await nodes()).length === 0)
@@ -71,10 +81,10 @@ describe('ZooKeeper: losses', { concurrency: true }, () => {
     await store.acquire(claim('first', 'batched'), call())
     // The server removes empty containers in the same way.
     await admin.send(deleteNode(keyPath('/holdfast', key)))
-    link.delay({ replies: 500 })
+    const sent = holdReplies(link)
     // Both creates go into one batch, which fails.
     const outcomes = Promise.all([key.name, 'batched'].map((name) => store.acquire(claim(name, name), call())))
-    await sleep(200)
+    await sent
     await admin.send(createContainer(keyPath('/holdfast', key), 'anyone')).catch(() => {})
     link.heal()
     assert.deepEqual([(await outcomes)[0]?.kind, (await nodes()).length], ['granted', 1])

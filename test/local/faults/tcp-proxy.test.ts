@@ -4,12 +4,8 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import test, { afterEach, beforeEach } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type TcpProxy, tcpProxy } from '../../../src/faults/index.js'
-
-/** Lets pending I/O finish. Both ends are in this process, so event loop turns count even after a stall. */
-async function settle(ms = 30): Promise<void> {
-  await sleep(ms)
-  for (let turn = 0; turn < 10; turn++) await sleep(1)
-}
+import { virtualEnvironment } from '../../../src/simulation/index.js'
+import { settle } from '../../support/settle.js'
 
 /** A server that records its input and echoes it in upper case. */
 class Echo {
@@ -255,6 +251,10 @@ test('a delayed request arrives on schedule despite a disconnect and heal()', as
 })
 
 test('cut: every connection is reset at once, on both sides; new ones work', async () => {
+  const environment = virtualEnvironment(1)
+  await proxy.close()
+  await echo.stop()
+  proxy = await tcpProxy({ port: await echo.start(), environment })
   const client = await connectClient()
   proxy.delay(2_000)
   client.send('b')
@@ -265,7 +265,8 @@ test('cut: every connection is reset at once, on both sides; new ones work', asy
   assert.equal(proxy.open, 0)
   proxy.heal()
   await assertServes()
-  await settle(2_000)
+  await environment.advance(2_000)
+  await settle()
   assert.equal(echo.received, 'az', 'buffered data is discarded')
 })
 
