@@ -2,7 +2,7 @@
  * Acquires one key on SQLite and reports the acquisition and any loss as JSON lines, timed by the host clock. Exits
  * when stdin closes.
  */
-import { createLeases, systemEnvironment } from '../../src/index.js'
+import { createLeases, type LeaseEvent, systemEnvironment } from '../../src/index.js'
 import { sqliteStore } from '../../src/stores/sqlite.js'
 import { withLongTimeout } from './long-timeout.js'
 
@@ -12,9 +12,12 @@ const report = (event: string, fields: object = {}) =>
   process.stdout.write(`${JSON.stringify({ event, at: host.now(), wall: clock.wall(), ...fields })}\n`)
 
 process.stdin.resume().on('end', () => process.exit(0))
+const observe = (event: LeaseEvent) => {
+  if (acquire === 'wait' && event.type === 'attempt' && event.outcome === 'held') report('waiting')
+}
 const leases = createLeases(
   sqliteStore({ path }),
-  withLongTimeout({ ttlMs: Number(ttlMs), lockDelayMs: Number(lockDelayMs) }),
+  withLongTimeout({ ttlMs: Number(ttlMs), lockDelayMs: Number(lockDelayMs), observe }),
 )
 report('started', { clock: host.identity })
 const lease = acquire === 'once' ? await leases.tryAcquire(key) : await leases.acquire(key)

@@ -2,7 +2,7 @@
 import { type ChildOptions, JsonChild } from './json-child.js'
 
 export interface WorkerReport {
-  readonly event: 'started' | 'held' | 'lost' | 'refused' | 'now'
+  readonly event: 'started' | 'waiting' | 'held' | 'lost' | 'refused' | 'now'
   /** The time on the worker's host clock. */
   readonly at: number
   readonly wall: number

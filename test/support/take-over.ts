@@ -1,14 +1,16 @@
 /** Measures how soon a waiter in another process acquires a SQLite lease after the holder gets SIGKILL. */
+
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { systemEnvironment } from '../../src/index.js'
 import { firstOutput } from './child.js'
 import { LeaseWorker } from './lease-workers.js'
+import { withRaw } from './sqlite/raw.js'
+import { until } from './until.js'
 
 const CLI = fileURLToPath(new URL('../../bundle/cli/main.js', import.meta.url))
 const { host } = systemEnvironment()
@@ -23,8 +25,7 @@ export async function takeOver(kind: HolderKind, ttlMs: number): Promise<number>
   try {
     const holder = await startHolder(kind, path, ttlMs)
     const waiter = new LeaseWorker({ path, ttlMs })
-    await waiter.waitFor('started')
-    await sleep(150)
+    await waiter.waitFor('waiting')
     const killedAt = host.now()
     await holder.kill()
     const { at } = await waiter.waitFor('held')
@@ -58,10 +59,12 @@ async function startRun(path: string, ttlMs: number): Promise<Holder> {
     '--',
     'sh',
     '-c',
-    'echo up; exec sleep 600',
+    'echo $$; exec sleep 600',
   ]
   const child = spawn(process.execPath, [CLI, ...args], { stdio: ['ignore', 'pipe', 'inherit'] })
-  await firstOutput(child)
+  const command = new RegExp(`\\b${Number(await firstOutput(child))}\\b`)
+  const rows = () => withRaw(path, (raw) => JSON.stringify(raw.prepare('SELECT * FROM holdfast_leases').all()))
+  await until('the command is recorded', async () => command.test(rows()))
   return {
     async kill() {
       child.kill('SIGKILL')

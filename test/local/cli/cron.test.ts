@@ -3,19 +3,27 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
-import { alive, isolatedTest, ONE_LINE, pidsIn } from '../../support/cli/fixture.js'
+import { alive, eventually, isolatedTest, ONE_LINE, pidsIn } from '../../support/cli/fixture.js'
 import { registerEarlier, waitForStatus } from '../../support/cli/jobs.js'
+import { waitForRegistration } from '../../support/cli/run-losses.js'
 
 describe('cron', { concurrency: 2 }, () => {
   isolatedTest('a job that kills its process starts retries + 1 times in the whole fleet', async (cli) => {
     const { cron, plannedAt } = await registerEarlier(cli, 'k')
-    const script = 'echo "$HOLDFAST_PLANNED_AT $HOLDFAST_ATTEMPT"; sleep 0.3; kill -9 $PPID; sleep 300'
+    const script = `echo "$HOLDFAST_PLANNED_AT $HOLDFAST_ATTEMPT"
+      until [ -e die$HOLDFAST_ATTEMPT ]; do sleep 0.1; done
+      kill -9 $PPID; sleep 300`
     const fleet = [1, 2, 3].map(() => cli.start(['cron', '--retries', '1', 'k', cron, '-c', script]))
-    await new Promise((resolve) => {
-      let deaths = 0
-      for (const { ended } of fleet) void ended.then(() => ++deaths === 2 && resolve(null))
-    })
-    const { runs } = await waitForStatus(cli, 'k', ({ state }) => state === 'failed')
+    for (const attempt of [1, 2]) {
+      await waitForStatus(cli, 'k', ({ runs }) => runs[0]?.attempt === attempt)
+      const runner = () => fleet.find((each) => each.stdout().endsWith(` ${attempt}\n`))
+      await eventually(`attempt ${attempt} has started`, () => runner() !== undefined)
+      if (process.platform === 'linux') await waitForRegistration(cli, runner().pid)
+      writeFileSync(join(cli.directory, `die${attempt}`), '')
+      await runner().ended
+    }
+    await waitForStatus(cli, 'k', ({ state }) => state === 'failed')
+    const { runs } = JSON.parse((await cli.run(['history', '--json', 'k'])).stdout)
     assert.deepEqual(
       runs.map(({ attempt, outcome }) => `${attempt} ${outcome}`),
       ['2 unknown', '1 unknown'],
@@ -86,7 +94,7 @@ describe('cron', { concurrency: 2 }, () => {
       env: { HOLDFAST_STORE: `sqlite:${cli.db}` },
     })
     await replica.waitForOutput(/missed the run of "k"/)
-    await waitForStatus(cli, 'k', ({ nextRunAt }) => Date.parse(nextRunAt) > Date.now())
+    await waitForStatus(cli, 'k', ({ nextRunAt }) => Number(nextRunAt) > Date.now())
     replica.process.kill('SIGTERM')
     const { code, stdout, stderr } = await replica.ended
     assert.deepEqual([code, stdout], [0, ''])

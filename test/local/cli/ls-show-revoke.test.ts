@@ -70,7 +70,7 @@ describe('held keys', () => {
     assert.equal(stderr, 'code 0\n')
     const closed = await cli.spawn('sh', [
       '-c',
-      `{ sleep 0.5; "${process.execPath}" ${MAIN} ls; echo "code $?" >&2; } | true`,
+      `{ (trap "" PIPE; while echo 2>/dev/null; do sleep 0.02; done); "${process.execPath}" ${MAIN} ls; echo "code $?" >&2; } | true`,
     ]).ended
     assert.equal(closed.stderr, 'code 0\n', 'the pipe was closed before the first write')
   })

@@ -14,12 +14,12 @@ describe('tune', { concurrency: true }, () => {
   })
 
   isolatedTest('waits for the last pause of a grandchild, ends it, and reports an unmet failover', async (cli) => {
-    const script = `console.log('pid', process.pid); gc(); setTimeout(() => ${block(3_500)}); setInterval(() => {}, 99)`
+    const script = `console.log('pid', process.pid); gc(); setTimeout(() => ${block(6_500)}); setInterval(() => {}, 99)`
     const command = ['sh', '-c', '"$0" --expose-gc -e "$1"; true', process.execPath, script]
-    const args = ['tune', '--json', '--duration', '3s', '--failover', '5s', '--', ...command]
+    const args = ['tune', '--json', '--duration', '6s', '--failover', '5s', '--', ...command]
     const { code, stdout, stderr } = await cli.run(args)
     const { pauses, recommended, warnings } = JSON.parse(stdout) as TuneReport
-    assert.ok(pauses && pauses.eventLoopMs >= 3_499 && !pauses.unfinished, stdout)
+    assert.ok(pauses && pauses.eventLoopMs >= 6_499 && !pauses.unfinished, stdout)
     assert.ok(recommended.toleratedPauseMs > pauses.eventLoopMs)
     assert.match(warnings.join(), /--failover 5s cannot be met/)
     assert.deepEqual([code, pidsIn(stderr).map(alive)], [1, [false]])

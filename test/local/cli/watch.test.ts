@@ -1,12 +1,15 @@
 /** Tests `ls --watch` and `show --watch` with redirected output. */
+
 import assert from 'node:assert/strict'
-import { readdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { open } from 'node:fs/promises'
+import { constants } from 'node:os'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { cliFixture, eventually, MAIN, type Running, START_MS } from '../../support/cli/fixture.js'
 import { LINUX_ONLY } from '../../support/platform.js'
+import { withRaw } from '../../support/sqlite/raw.js'
 
 const cli = cliFixture()
 const hold = async (key: string, label = key): Promise<Running> => {
@@ -26,12 +29,18 @@ describe('--json --watch: one line for each change', () => {
     const a = await hold('a')
     const watch = cli.start(['ls', '--json', ...FAST])
     await eventually('the first line', () => lines(watch).length === 1)
-    const b = cli.start(['run', '--ttl', '3s', 'b', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
+    const b = cli.start(['run', '--ttl', '6s', 'b', '--', 'sh', '-c', 'echo up; cat'], { stdin: 'open' })
     await eventually('b is listed', () => lines(watch).length === 2, START_MS)
-    // The lease is renewed every second, which must not print a line.
-    await delay(1_300)
+    const expiry = () =>
+      withRaw(cli.db, (raw) =>
+        Number(raw.prepare("SELECT expires FROM holdfast_leases WHERE name = 'b'").get().expires),
+      )
+    const first = expiry()
+    await eventually('a heartbeat has renewed b', () => expiry() > first + 1_000, START_MS, 50)
+    // The next polls of the watch must not print a line.
+    await delay(300)
     const { remainingMs } = JSON.parse((await cli.run(['show', '--json', 'b'])).stdout) as { remainingMs: number }
-    assert.ok(remainingMs <= 3_000)
+    assert.ok(remainingMs <= 6_000)
     await release(b)
     await eventually('b is gone', () => lines(watch).length === 3)
     await release(a)
@@ -70,15 +79,13 @@ test('without --json, prints a timestamp and a table per change, with no escape 
 
 describe('pipe handling', () => {
   test('a closed pipe is detected at the next change and is not an error', async () => {
-    const line = `{ "${process.execPath}" ${MAIN} ls --json ${FAST.join(' ')}; echo "code $?" >&2; } | head -1`
-    const watch = cli.spawn('sh', ['-c', line])
-    await watch.waitForOutput(/^\[\]\n/)
+    const line = `{ "${process.execPath}" ${MAIN} ls --json ${FAST.join(' ')}; echo "code $?" >&2; }`
+    const watch = cli.spawn('sh', ['-c', `${line} | { head -1; exec <&-; echo closed; }`])
+    await watch.waitForOutput(/closed/)
     const k = await hold('k')
-    // Hold the key until the watch sees it. If the pipe was still open then, the release causes another write.
-    const seen = await Promise.race([watch.ended, delay(3_000)])
+    const { stdout, stderr } = await watch.ended
     await release(k)
-    const { stdout, stderr } = seen ?? (await watch.ended)
-    assert.deepEqual([stdout, stderr], ['[]\n', 'code 0\n'])
+    assert.deepEqual([stdout, stderr], ['[]\nclosed\n', 'code 0\n'])
   })
 
   /** Starts a watch whose first write stalls on a full pipe, the file `fifo`. */
@@ -105,8 +112,13 @@ describe('pipe handling', () => {
   test('a signal during a write lets the line finish, and gives the usual exit code', LINUX_ONLY, async () => {
     const watch = await stalledWatch('slow')
     const reader = await open(join(cli.directory, 'slow'))
+    const catchesTerm = () => {
+      const [, mask] = /^SigCgt:\s*(\w+)/m.exec(readFileSync(`/proc/${watch.pid}/status`, 'latin1')) ?? []
+      return (BigInt(`0x${mask}`) >> BigInt(constants.signals.SIGTERM - 1)) % 2n === 1n
+    }
+    assert.ok(catchesTerm())
     watch.process.kill('SIGTERM')
-    await delay(100)
+    await eventually('the handler has run, and removed itself', () => !catchesTerm())
     const output = await reader.readFile('utf8').finally(() => reader.close())
     assert.equal(await watch.exited, 143)
     assert.match(output.replaceAll('\0', ''), /^\[.*\]\n$/)

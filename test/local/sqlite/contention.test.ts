@@ -8,6 +8,7 @@ import { LINUX_ONLY } from '../../support/platform.js'
 import { claim, withSandbox } from '../../support/sqlite/actors.js'
 import { count, openRaw, withRaw } from '../../support/sqlite/raw.js'
 import { contendAtExpiry, contendOnNewFile, hostNow } from '../../support/sqlite/scenarios.js'
+import { until } from '../../support/until.js'
 
 const call = () => ({ signal: new AbortController().signal })
 
@@ -183,15 +184,26 @@ test('watches leave no timers, handles or rows behind', LINUX_ONLY, async () => 
 test("B040: a killed writer's transaction is rolled back, and the key is free within its TTL", async () => {
   await withSandbox(async (directory, actor) => {
     const store = storeWithClock(`${directory}/leases.db`, () => hostNow() + 300)
-    for (let i = 0; i < 4; i++) {
-      const victim = await actor()
-      const cycles = victim.cycles(claim({ ttlMs: 300 }), 100_000).catch(() => {})
-      await sleep(40 + i * 15)
-      await victim.kill()
-      await cycles
+    const acquireAndRelease = async () => {
       const next = claim()
       assert.equal((await store.acquire(next, call())).kind, 'granted')
       await store.release(next, call())
+    }
+    const lastFence = () =>
+      withRaw(
+        `${directory}/leases.db`,
+        (raw) => raw.prepare('SELECT CAST(fence AS TEXT) AS f FROM holdfast_meta').get().f,
+      )
+    await acquireAndRelease()
+    for (let i = 0; i < 4; i++) {
+      const victim = await actor()
+      const before = lastFence()
+      const cycles = victim.cycles(claim({ ttlMs: 300 }), 100_000).catch(() => {})
+      await until('the victim is writing', async () => lastFence() !== before)
+      await sleep(i * 15)
+      await victim.kill()
+      await cycles
+      await acquireAndRelease()
     }
     assert.deepEqual(
       withRaw(`${directory}/leases.db`, (raw) => raw.prepare('PRAGMA integrity_check').get()),

@@ -1,19 +1,23 @@
 /** Helpers for the tests of cron, jobs and history. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as delay } from 'node:timers/promises'
+import { inspect } from 'node:util'
+import { connect } from '../../../src/connect/index.js'
+import type { JobStatus } from '../../../src/index.js'
+import { until } from '../until.js'
 import type { CliFixture } from './fixture.js'
 
-/** Polls `holdfast history --json` until the status is accepted. */
-export async function waitForStatus(cli: CliFixture, key: string, accept: (status) => unknown, env = {}) {
-  const until = performance.now() + 60_000
-  for (;;) {
-    const { stdout, stderr } = await cli.run(['history', '--json', key], { env })
-    const status = JSON.parse(stdout || 'null')
-    if (status && accept(status)) return status
-    if (performance.now() > until) throw new Error(`unexpected history: ${stdout}${stderr}`)
-    await delay(300)
+/** Waits until the history of the job is accepted. */
+export async function waitForStatus(cli: CliFixture, key: string, accept: (status: JobStatus) => unknown, env = {}) {
+  await using leases = await connect(cli.env(env).HOLDFAST_STORE ?? `sqlite:${cli.db}`, { onWarning() {} })
+  let seen: unknown
+  const isAccepted = async () => {
+    seen = await leases.history(key).catch((error) => error)
+    return Boolean(seen && !(seen instanceof Error) && accept(seen as JobStatus))
   }
+  await until('the history is accepted', isAccepted, 60_000).catch(() => {
+    throw new Error(`unexpected history: ${inspect(seen, { depth: 3 })}`)
+  })
 }
 
 /**
