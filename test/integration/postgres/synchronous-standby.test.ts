@@ -25,18 +25,18 @@ describe('after the standby is promoted', { concurrency: true }, () => {
       const standby = await postgresStandby(primary)
       t.after(() => standby.end())
       await setStandbyNames(primary, '*')
-      const options = { ...fencing, maxTtlMs: 3_000 }
+      const options = { ...fencing, maxTtlMs: 6_000 }
       const distant = await new PostgresFixture(primary).proxy(t)
       distant.delay(30)
       const old = await new PostgresFixture(primary)
-        .leases(t, { ttlMs: 3_000 }, options, { port: distant.port })
+        .leases(t, { ttlMs: 6_000 }, options, { port: distant.port })
         .acquire('key')
       // The standby's own start must not be what delays the next holder.
-      await sleep(4_500)
+      await sleep(7_500)
       assert.equal(old.held, true, 'renewals succeed while the standby answers')
 
       await standby.promote()
-      const leases = new PostgresFixture(standby).leases(t, { ttlMs: 3_000 }, { ...options, trustRestart: false })
+      const leases = new PostgresFixture(standby).leases(t, { ttlMs: 6_000 }, { ...options, trustRestart: false })
       const next = await leases.acquire('key', { waitMs: 20_000 })
       assert.equal(old.held, false)
       assert.ok('fencing' in fencing || next.fence > old.fence)

@@ -1,8 +1,10 @@
 /** Holds some leases and contends for another while a fault is injected into the cluster. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createLeases, type Lease } from '../../../src/index.js'
 import { etcdStore } from '../../../src/stores/etcd.js'
 import type { EtcdCluster } from '../servers/etcd.js'
+import { until } from '../until.js'
 
 export interface FailoverResult {
   /** How many of the continuously held leases were lost. */
@@ -46,7 +48,7 @@ export async function underFailover(
     }
   }
   const contending = clients.map(contend)
-  await sleep(300)
+  await until('the key has changed hands', async () => acquired > 1)
   await injectFault()
   await sleep(ttlMs / 3 + 500)
   const result = lost.size

@@ -1,4 +1,5 @@
 /** Stress-tests the wait queue with several processes, optionally killing, pausing and cancelling waiters. */
+
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -7,6 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { commandCounts, executed } from '../../../bench/support/redis-counters.js'
 import { systemEnvironment } from '../../../src/index.js'
 import { type RedisServer, redisServer } from '../servers/redis.js'
+import { until } from '../until.js'
 import type { QueueEvent, QueueWorkerOptions } from './queue-worker.js'
 
 const WORKER = fileURLToPath(new URL('./queue-worker.js', import.meta.url))
@@ -68,13 +70,12 @@ export async function stressQueue({
   let [kills, pauses] = [0, 0]
   try {
     await Promise.all(workers.map((worker) => once(worker, 'message')))
-    // Allow time for all waiters to connect and queue.
-    await sleep(1_000)
+    await until('every waiter has asked for the key', async () => recorder.started === processes * waiters, 60_000)
     const from = host.now()
     const before = await commandCounts(server)
-    const until = from + seconds * 1_000
-    while (host.now() < until) {
-      await sleep(faultsPerSecond > 0 ? (1_000 / faultsPerSecond) * (0.5 + Math.random()) : until - host.now())
+    const endAt = from + seconds * 1_000
+    while (host.now() < endAt) {
+      await sleep(faultsPerSecond > 0 ? (1_000 / faultsPerSecond) * (0.5 + Math.random()) : endAt - host.now())
       if (faultsPerSecond === 0) continue
       // Spare the first process, so that there is always an active waiter.
       const slot = 1 + Math.floor(Math.random() * (processes - 1))
@@ -135,6 +136,11 @@ class Recorder {
   readonly #grants: Grant[] = []
   readonly #errors: string[] = []
   #aborts = 0
+
+  /** The number of waiters that have finished an attempt. */
+  get started(): number {
+    return this.#firstAttempts.size
+  }
 
   startWorker(options: QueueWorkerOptions): ChildProcess {
     const worker = fork(WORKER, [JSON.stringify(options)], { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })

@@ -33,8 +33,8 @@ export async function measureTakeovers(database: Database, holderKind: HolderKin
     const { kind, config, url } = database
     const holder = holderKind === 'run' ? await startRun(url) : new SessionWorker({ kind, config, ...LONG })
     if (holder instanceof SessionWorker) await holder.waitFor('held')
-    const waiter = new SessionWorker({ kind, config, ...LONG })
-    await waiter.waitFor('started')
+    const waiter = new SessionWorker({ kind, config, ...LONG, reportsWaiting: true })
+    await waiter.waitFor('waiting')
     // Vary the kill's position within the waiter's polling interval.
     await sleep(300 + (number * 100) / kills)
     const killedAt = host.now()
@@ -85,8 +85,8 @@ export async function cutOff({ kind, config: near }: Database, ttlMs: number): P
   let waiter: SessionWorker | undefined
   try {
     await holder.waitFor('held')
-    waiter = new SessionWorker({ kind, config: near, ttlMs, callTimeoutMs: ttlMs / 2 })
-    await waiter.waitFor('started')
+    waiter = new SessionWorker({ kind, config: near, ttlMs, callTimeoutMs: ttlMs / 2, reportsWaiting: true })
+    await waiter.waitFor('waiting')
     await sleep(200 + Math.random() * 1_000)
     const cutAt = host.now()
     proxy.hole()

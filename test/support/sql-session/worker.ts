@@ -3,7 +3,7 @@
  * argument is a {@link Job} as JSON. It exits when stdin closes.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createLeases, type Store, systemEnvironment } from '../../../src/index.js'
+import { createLeases, type LeaseEvent, type Store, systemEnvironment } from '../../../src/index.js'
 import type { PostgresOptions } from '../../../src/stores/postgres.js'
 
 /** The connection settings that both drivers accept. */
@@ -26,11 +26,13 @@ export interface Job {
   readonly rounds: number
   /** The number of warm-up acquisitions, on a private key. */
   readonly warm: number
+  /** Reports every attempt that finds the key held. */
+  readonly reportsWaiting?: boolean
   readonly options: PostgresOptions & { readonly sessionTimeoutMs?: number }
 }
 
 export interface WorkerEvent {
-  readonly event: 'started' | 'held' | 'lost' | 'freed'
+  readonly event: 'started' | 'waiting' | 'held' | 'lost' | 'freed'
   readonly at: number
   readonly fence?: string
   readonly reason?: string
@@ -61,11 +63,16 @@ const OPEN = {
   },
 }
 
-const { kind, config, key, ttlMs, callTimeoutMs, holdMs, rounds, warm, options } = JSON.parse(
+const { kind, config, key, ttlMs, callTimeoutMs, holdMs, rounds, warm, reportsWaiting, options } = JSON.parse(
   process.argv[2] ?? '',
 ) as Job
 process.stdin.resume().on('end', () => process.exit(0))
-const leases = createLeases(await OPEN[kind](config, options), { ttlMs, ...(callTimeoutMs && { callTimeoutMs }) })
+const observe = (event: LeaseEvent) => event.type === 'attempt' && event.outcome === 'held' && report('waiting')
+const leases = createLeases(await OPEN[kind](config, options), {
+  ttlMs,
+  ...(callTimeoutMs && { callTimeoutMs }),
+  ...(reportsWaiting && { observe }),
+})
 await leases.inspect(key)
 for (let round = 0; round < warm; round++) await (await leases.acquire(`warm ${process.pid}`)).release()
 report('started')
