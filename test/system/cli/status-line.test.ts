@@ -65,7 +65,7 @@ describe('the status line', { concurrency: 3 }, () => {
   test('a paused terminal (Ctrl-S) blocks neither the command nor renewals', async () => {
     const mine = await hold('stopped')
     const done = join(cli.directory, 'done')
-    const runner = terminal(`"$NODE" "$MAIN" run --ttl 4s stopped -- sh -c 'sleep 5; touch ${done}'`)
+    const runner = terminal(`"$NODE" "$MAIN" run --ttl 7s stopped -- sh -c 'sleep 8; touch ${done}'`)
     await runner.waitForOutput(/waiting \d+s/)
     runner.process.stdin?.write('\x13')
     await release(mine)

@@ -22,7 +22,7 @@ import { privileged } from '../../support/sqlite/hosts.js'
 describe('the watchdog under additional faults', { concurrency: 3 }, () => {
   isolatedTest('repeatedly killing the watchdog does not disturb the command', async (cli) => {
     const runner = cli.start(
-      ['run', '--quiet', '--ttl', '4s', 'again', '--', 'sh', '-c', "trap 'echo got TERM' TERM; echo up; read line"],
+      ['run', '--quiet', '--ttl', '8s', 'again', '--', 'sh', '-c', "trap 'echo got TERM' TERM; echo up; read line"],
       {
         stdin: 'open',
       },
@@ -30,7 +30,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
     await runner.waitForOutput(/up/)
     for (let death = 0; death < 6; death++) await killHelper(runner.pid, 'watchdog')
     // Outlast every deadline sent to an earlier watchdog, in case one is still running.
-    await delay(6_000)
+    await delay(10_000)
     runner.process.stdin?.end('end\n')
     const { code, stdout, stderr } = await runner.ended
     assert.deepEqual([code, stdout, stderr], [0, 'up\n', ''])
@@ -110,7 +110,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
         'sh',
         [
           '-c',
-          `exec 3>&1; { head -c 1000000 /dev/zero >&2 & sleep 0.3; ${command} } 2>&1 >&3 | ` +
+          `exec 3>&1; { dd if=/dev/zero of=/dev/fd/4 bs=4096 oflag=nonblock 4>&2 2>/dev/null; ${command} } 2>&1 >&3 | ` +
             "sh -c 'echo pid $$ >&3; exec sleep 60'",
         ],
         {

@@ -1,10 +1,12 @@
 /** A command does not outlive its lease when holdfast is killed, stopped or blocked. */
+
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { describe, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { readProcess } from '../../../src/cli/process/processes.js'
 import { WATCHDOG_PROGRAM } from '../../../src/cli/programs.js'
@@ -68,13 +70,16 @@ describe('B208, B210: the process tree is dead before the next command starts', 
 test('one renewal that takes a third of the TTL does not stop the command', async () => {
   const fault = join(cli.directory, 'slow')
   const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
-  const args = ['run', '--ttl', '6s', '--grace', '0s', 'slow', '--', 'sh', '-c', 'echo up; sleep 6.5; echo done']
-  const runner = cli.start(args, { env })
+  const args = ['run', '--ttl', '9s', '--grace', '0s', 'slow', '--', 'sh', '-c', 'echo up; cat; echo done']
+  const runner = cli.start(args, { env, stdin: 'open' })
   await runner.waitForOutput(/up/)
   await waitForRegistration(cli, runner.pid)
-  writeFileSync(fault, 'slow 2000')
+  writeFileSync(fault, 'slow 3000')
+  await eventually('the delay is injected', () => !existsSync(fault))
+  // Outlast the deadline that the slow renewal replaces.
+  await delay(6_500)
+  runner.process.stdin?.end()
   const { code, stdout, stderr } = await runner.ended
-  assert.ok(!existsSync(fault), 'the delay was injected')
   assert.deepEqual([code, stdout], [0, 'up\ndone\n'], stderr)
   assert.doesNotMatch(stderr, /TERM|KILL/)
 })
