@@ -68,9 +68,10 @@ describe('held keys', () => {
     const { stdout, stderr } = await cli.spawn('sh', ['-c', line]).ended
     assert.match(stdout, /^KEY[^\n]*\n$/)
     assert.equal(stderr, 'code 0\n')
+    const untilClosed = '(trap "" PIPE; while echo 2>/dev/null; do sleep 0.02; done)'
     const closed = await cli.spawn('sh', [
       '-c',
-      `{ (trap "" PIPE; while echo 2>/dev/null; do sleep 0.02; done); "${process.execPath}" ${MAIN} ls; echo "code $?" >&2; } | true`,
+      `{ ${untilClosed}; "${process.execPath}" ${MAIN} ls; echo "code $?" >&2; } | true`,
     ]).ended
     assert.equal(closed.stderr, 'code 0\n', 'the pipe was closed before the first write')
   })

@@ -104,15 +104,12 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
   })
 
   describe('a stalled stderr reader', () => {
+    const fillStderr = 'dd if=/dev/zero of=/dev/fd/4 bs=4096 oflag=nonblock 4>&2 2>/dev/null'
     /** Runs a command whose stderr is a full pipe that is never read. */
     const stalled = (cli: CliFixture, command: string) =>
       cli.spawn(
         'sh',
-        [
-          '-c',
-          `exec 3>&1; { dd if=/dev/zero of=/dev/fd/4 bs=4096 oflag=nonblock 4>&2 2>/dev/null; ${command} } 2>&1 >&3 | ` +
-            "sh -c 'echo pid $$ >&3; exec sleep 60'",
-        ],
+        ['-c', `exec 3>&1; { ${fillStderr}; ${command} } 2>&1 >&3 | ` + "sh -c 'echo pid $$ >&3; exec sleep 60'"],
         {
           env: { NODE: process.execPath, MAIN },
         },
