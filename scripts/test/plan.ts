@@ -13,7 +13,7 @@ export const isSlow = matcher([
   /^integration\/mysql\/(?:cut-off-primary|quorum|semi-synchronous)\./,
   /^integration\/redis\/(?:cases-leak|cli-drivers|cli-tls|cluster-changes)\./,
   /^integration\/(?:kubernetes\/access|mongodb\/standalone|quorum\/cli|fencing\/paused-holder)\./,
-  /^integration\/torture\/partitions(?:-all)?\./,
+  /^integration\/torture\/(?:partitions(?:-all)?|swarm-control)\./,
   /^integration\/all-stores\/(?:bench|read-write|record-reads)\./,
   /^system\/cli\/metrics-file\./,
   /^simulation\/(?:calendar|every-order|handoff|workloads)\./,

@@ -32,7 +32,9 @@ export function findAnomalies(history: History): Finding[] {
     ...history.anomalies,
   ]
   return [
-    ...byKey.flatMap((each) => [...overlaps(each, findWaiver), ...fencesOutOfOrder(each, findWaiver)]),
+    ...byKey.flatMap((each) =>
+      [overlaps, fencesOutOfOrder, readFencesOutOfOrder].flatMap((check) => [...check(each, findWaiver)]),
+    ),
     ...repeatedSlots(holds, findWaiver),
     ...lostUpdates(history, findWaiver),
     ...jobFindings(history, findWaiver),
@@ -84,6 +86,28 @@ function* fencesOutOfOrder(all: readonly Hold[], findWaiver: FindWaiver): Genera
     const waivedBy = waiver('fences') ?? (isReordered ? waiver('exclusion') : undefined)
     const message = `${describe(hold)} acquired "${hold.key}" after ${describe(previous)}`
     yield { check: 'fences', at: hold.from, message, waivedBy }
+  }
+}
+
+/** A fenced reader's token lies between those of the writers before and after it. */
+function* readFencesOutOfOrder(holds: readonly Hold[], findWaiver: FindWaiver): Generator<Finding> {
+  const isWriter = ({ isShared }: Hold) => !isShared
+  for (const [index, reader] of holds.entries()) {
+    const { readFence, key } = reader
+    if (readFence === undefined) continue
+    const [before, after] = [holds.slice(0, index).findLast(isWriter), holds.slice(index).find(isWriter)]
+    const isTooLow = before && (before.fence ?? -1n) >= readFence
+    const writer = isTooLow ? before : after && (after.fence ?? Infinity) <= readFence ? after : undefined
+    if (!writer) continue
+    const [from, at] = isTooLow ? [writer.from, reader.from] : [reader.from, writer.from]
+    const order = `${isTooLow ? 'after' : 'before'} ${describe(writer)}`
+    const message = `${workerName(reader.worker)} read "${key}" with ${readFence} ${order}`
+    yield {
+      check: 'fences',
+      at,
+      message,
+      waivedBy: findWaiver('fences', from, at) ?? findWaiver('exclusion', from, at),
+    }
   }
 }
 

@@ -28,6 +28,8 @@ export interface CoordinatorOptions {
   readonly signal?: AbortSignal
   /** Called for each store error while no lease has been granted for longer than a fault explains. */
   onStall?(stalledMs: number, storeError: string): void
+  /** Receives each event of a worker before it is recorded. */
+  onEvent?(worker: number, event: WorkerEvent): void
 }
 
 /** A worker inside its critical section. */
@@ -177,6 +179,7 @@ export class Coordinator {
   }
 
   #onEvent(worker: WorkerProcess, event: WorkerEvent): void {
+    this.#options.onEvent?.(worker.index, event)
     const holder = this.holders.get(worker)
     switch (event.type) {
       case 'acquired':

@@ -46,6 +46,8 @@ export interface Hold {
   readonly slot: number | undefined
   /** Set for a reader, which has no token. */
   readonly isShared?: boolean
+  /** Set for a reader with `fencedReads`. */
+  readonly readFence?: bigint | undefined
   /** When the successful request was sent, estimated from the first deadline. */
   readonly requestedAt: number
   readonly from: number

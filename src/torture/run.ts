@@ -35,6 +35,9 @@ export interface RunOptions extends CoordinatorOptions, ServiceOptions {
   onCycle?(step: Step, history: History): void
   /** Called when the service workload has started, before any fault. */
   onLoad?(): void
+  /** Further work and faults of the caller's, while the workers are running. */
+  beforeCycles?(coordinator: Coordinator): Promise<void>
+  afterCycles?(coordinator: Coordinator): Promise<void>
 }
 
 /** The time for waiters to join the queue, and for a stale holder's late requests to take effect. */
@@ -96,6 +99,7 @@ class Run {
       this.#options.onLoad?.()
       await this.#service.start(faults.length === 0 ? (this.#options.durationMs ?? 0) : 0)
     }
+    await this.#options.beforeCycles?.(this.#coordinator)
     const endAt = now() + durationMs
     for (const step of schedule(seed, faults, workloads)) {
       if (history.cycles.length >= cycles || now() >= endAt) break
@@ -105,6 +109,7 @@ class Run {
       const isFailover = serverFault(deployment, step.fault) === serverFault(deployment, 'failover')
       await this.#detectFailover(isFailover || history.cycles.at(-1)?.partition !== undefined)
     }
+    await this.#options.afterCycles?.(this.#coordinator)
     await this.#finalChecks()
   }
 

@@ -99,6 +99,8 @@ export type WorkerEvent =
   | { readonly type: 'answered'; readonly id: number; readonly at: number; readonly failure: string | null }
   /** What an event or the history says about `count` consecutive planned times, of which `slot` is the latest. */
   | { readonly type: 'reported'; readonly slot: number; readonly count: number; readonly outcome: string }
+  /** The machine did not let the worker run in this period. */
+  | { readonly type: 'stalled'; readonly from: number; readonly until: number }
   | { readonly type: 'locked'; readonly keys: readonly string[] }
   | { readonly type: 'store-error'; readonly message: string }
   | { readonly type: 'error'; readonly message: string; readonly expected: boolean }

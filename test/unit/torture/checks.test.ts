@@ -27,6 +27,12 @@ test('finds tiny and nested overlaps, but not between keys', () => {
   assert.deepEqual(violated(hold(1n, 0, 99), hold(2n, 10, 20), hold(3n, 30, 40)), ['exclusion', 'exclusion'])
 })
 
+test("a fenced reader's token must lie between those of the writers around it", () => {
+  const around = (readFence: bigint) =>
+    violated(hold(3n, 0, 10), hold(0n, 10, 20, { fence: null, isShared: true, readFence }), hold(5n, 20, 30))
+  assert.deepEqual([3n, 4n, 5n].map(around), [['fences'], [], ['fences']])
+})
+
 test('ignores a grant that expired before a stalled worker saw it', () => {
   assert.deepEqual(violated(hold(2n, 0, 10), hold(1n, 5, 5)), [])
 })

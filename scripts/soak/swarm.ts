@@ -1,0 +1,80 @@
+/** Tests options and features in combination on real servers. Each short round draws its own configuration. */
+import { delimiter, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { parseArgs } from 'node:util'
+import { shellLine } from '../../src/cli/output/shell.js'
+import type { Deployment } from '../../src/torture/deployments/deployment.js'
+import { launchDeployment } from '../../src/torture/deployments/launch.js'
+import { KINDS } from '../../src/torture/names.js'
+import { shutDown } from '../../src/torture/servers/process.js'
+import { now } from '../../src/torture/time.js'
+import { errorMessage } from '../../src/util/error-message.js'
+import { isInstalled, toolchainBin } from '../../test/support/toolchains.js'
+import { keepTemporaryFilesInMemory } from '../test/temporary-files.js'
+import { drawPlan, drawSite, ROUNDS_PER_SITE } from './swarm/plan.js'
+import { Coverage, describeRound } from './swarm/report.js'
+import { runRound } from './swarm/round.js'
+import { select } from './torture/runs.js'
+
+export const summary =
+  '[--minutes 10] [--deployment NAME,…] [--seed N] [--round N] [--library DIR]: drawn configurations on real servers'
+
+const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
+const OPTIONS = {
+  minutes: { type: 'string', default: '10' },
+  deployment: { type: 'string' },
+  seed: { type: 'string', default: `${Math.floor(Math.random() * 1e6)}` },
+  /** Runs only this round. */
+  round: { type: 'string' },
+  /** Tests the built package in this directory, such as an earlier release. */
+  library: { type: 'string' },
+} as const
+
+function wholeNumber(name: string, text: string): number {
+  if (!/^\d{1,15}$/.test(text)) throw new Error(`--${name} must be a whole number, but got ${JSON.stringify(text)}`)
+  return Number(text)
+}
+
+export async function run(args: readonly string[]): Promise<void> {
+  const { values } = parseArgs({ args: [...args], options: OPTIONS })
+  const kinds = select(KINDS, values.deployment?.split(',') ?? [])
+  const seed = wholeNumber('seed', values.seed)
+  const only = values.round === undefined ? undefined : wholeNumber('round', values.round)
+  const library = resolve(values.library ?? ROOT)
+  const [startedAt, durationMs] = [now(), 60_000 * wholeNumber('minutes', values.minutes)]
+  keepTemporaryFilesInMemory()
+  const tools = (['kubernetes', 'mongodb'] as const).filter(isInstalled).map(toolchainBin)
+  process.env.PATH = [process.env.PATH, ...tools].join(delimiter)
+
+  const log = (text: string) => console.log(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
+  const coverage = new Coverage()
+  let servers: Deployment | undefined
+  let notRun = 0
+  log(`seed ${seed}`)
+  for (let round = only ?? 0; round === only || (only === undefined && now() < startedAt + durationMs); round++) {
+    const site = drawSite(seed, round, kinds)
+    const command = shellLine([
+      ...['npm', 'run', 'soak', '--', 'swarm', '--deployment', site.kind, '--seed', `${seed}`, '--round', `${round}`],
+      ...(values.library ? ['--library', library] : []),
+    ])
+    let isReusable = false
+    try {
+      servers ??= await launchDeployment(site.kind, site.maxTtlMs, undefined, site.replication)
+      const plan = await drawPlan(seed, round, site, servers)
+      const outcome = await runRound(plan, servers, library)
+      coverage.add(plan, outcome)
+      log(describeRound(plan, outcome, command))
+      isReusable = !outcome.history.incomplete && (round + 1) % ROUNDS_PER_SITE !== 0
+    } catch (error) {
+      notRun++
+      log(`round ${round}, ${site.kind}: could not run: ${errorMessage(error)}\n  repeat: ${command}`)
+    }
+    if (isReusable) continue
+    await servers?.end()
+    servers = undefined
+  }
+  await servers?.end()
+  await shutDown()
+  console.log(`\n${coverage}${notRun > 0 ? `\n${notRun} more rounds could not run` : ''}`)
+  if (coverage.verdicts.fail > 0 || coverage.verdicts.pass === 0 || notRun > 0) process.exitCode = 1
+}

@@ -1,0 +1,81 @@
+/** Prints each round, and what a run has covered. */
+import type { Plan } from './plan.js'
+import type { Outcome } from './round.js'
+
+const MAX_MESSAGES = 6
+
+const pairs = (values: object): string[] => Object.entries(values).map(([name, value]) => `${name}=${value}`)
+
+/** Lists what a round drew, by category. */
+function featuresOf(plan: Plan): Record<string, readonly string[]> {
+  return {
+    deployment: [plan.replication ? `${plan.kind}/${plan.replication}` : plan.kind],
+    'URL parameters': pairs(plan.parameters),
+    'quorum options': pairs(plan.quorum),
+    'lease options': pairs({ ttlMs: plan.ttlMs, ...plan.leases }),
+    'call options': pairs(plan.calls),
+    labels: [plan.labels],
+    heartbeat: [plan.hasThread ? 'thread' : 'event-loop'],
+    workloads: [...plan.workloads, ...(plan.fencedReads ? ['fenced-reads'] : [])],
+    'calls on free keys': [`${plan.callsPerSecond}/s`],
+    latency: [`${plan.latencyMs}ms`],
+    storm: plan.pulses,
+    fault: plan.fault ? [plan.fault] : [],
+  }
+}
+
+export function describeRound(plan: Plan, outcome: Outcome, command: string): string {
+  const { verdict, violations, doubts, history } = outcome
+  const seconds = ((history.endedAt - history.startedAt) / 1_000).toFixed(0)
+  const faults = [...plan.pulses, ...(plan.fault ? [plan.fault] : [])].join(', ')
+  const head = `round ${plan.round}, ${plan.kind}: ${verdict} (${seconds} s, ${history.holds.length} leases; ${faults})`
+  if (verdict === 'pass') return head
+  const messages = [...violations, ...doubts.map((message) => `(the machine stalled) ${message}`)]
+  const shown = messages.slice(0, verdict === 'fail' ? MAX_MESSAGES : 1)
+  const more = messages.length > shown.length ? [`and ${messages.length - shown.length} more`] : []
+  const configuration = [
+    ...Object.entries(featuresOf(plan)).flatMap(([name, list]) =>
+      list.length > 0 ? `${name}: ${list.join(' ')}` : [],
+    ),
+    `max-ttl: ${plan.maxTtlMs}ms; workers that call: ${plan.callers}; workers in the storm: ${plan.targets}`,
+    ...history.cycles.map(
+      ({ fault, from }) => `${fault} began at ${((from - history.startedAt) / 1_000).toFixed(2)} s`,
+    ),
+  ]
+  return [head, ...shown, ...more, ...(verdict === 'fail' ? configuration : []), `repeat: ${command}`].join('\n  ')
+}
+
+export class Coverage {
+  readonly verdicts = { pass: 0, fail: 0, inconclusive: 0 }
+  readonly #counts = new Map<string, Map<string, number>>()
+  #leases = 0
+  #calls = 0
+  #waived = 0
+
+  add(plan: Plan, { verdict, history, waived }: Outcome): void {
+    this.verdicts[verdict]++
+    this.#leases += history.holds.length
+    this.#calls += history.service?.calls.length ?? 0
+    this.#waived += waived
+    // A round that ended early has not tested what it drew.
+    if (history.incomplete) return
+    for (const [category, features] of Object.entries(featuresOf(plan))) {
+      const counts = this.#counts.get(category) ?? new Map<string, number>()
+      for (const name of features.map((each) => each.replace(/=.*/, ''))) counts.set(name, (counts.get(name) ?? 0) + 1)
+      this.#counts.set(category, counts)
+    }
+  }
+
+  toString(): string {
+    const { pass, fail, inconclusive } = this.verdicts
+    const byName = new Intl.Collator('en', { numeric: true }).compare
+    const list = (counts: Map<string, number>) =>
+      [...counts.keys()].sort(byName).map((name) => `${name} (${counts.get(name)})`)
+    return [
+      `${pass + fail + inconclusive} rounds: ${pass} passed, ${fail} failed, ` +
+        `${inconclusive} safe but inconclusive for progress because the machine stalled`,
+      `${this.#leases} leases, ${this.#calls} calls on free keys, ${this.#waived} anomalies outside the assumptions`,
+      ...[...this.#counts].map(([category, counts]) => `${category}: ${list(counts).join(', ') || 'none'}`),
+    ].join('\n')
+  }
+}

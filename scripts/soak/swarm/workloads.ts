@@ -1,0 +1,208 @@
+/** The loops that a worker runs side by side. Each reports the periods in which it may rely on a lease. */
+import type { Lease } from '../../../src/core/lease.js'
+import type { Leases } from '../../../src/core/leases.js'
+import type { AcquireOptions } from '../../../src/core/options.js'
+import type { schedule } from '../../../src/cron/index.js'
+import { SeededRandom } from '../../../src/simulation/random.js'
+import type { Hold } from '../../../src/torture/history.js'
+import { delay, now } from '../../../src/torture/time.js'
+import { SEMAPHORE_LIMIT } from '../../../src/torture/worker/protocol.js'
+import { send } from '../../../src/torture/worker/serve.js'
+import { errorMessage } from '../../../src/util/error-message.js'
+import type { Plan, Workload } from './plan.js'
+
+const SAMPLE_MS = 50
+const SLOT_MS = 250
+const KEYS = 4
+const KEY_LOOPS = 2
+
+export interface Context {
+  readonly leases: Leases
+  readonly plan: Plan
+  readonly label: string
+  readonly schedule: typeof schedule
+  isExpected(error: unknown): boolean
+}
+
+type Details = Pick<Hold, 'workload'> & Partial<Pick<Hold, 'slot' | 'isShared'>>
+type Attempt = (random: SeededRandom, options: AcquireOptions) => Promise<unknown>
+
+export class Workloads {
+  readonly #context: Context
+  readonly #stop = new AbortController()
+  #loops: Promise<unknown>[] = []
+  #labels = 0
+  #holds = 0
+
+  constructor(context: Context) {
+    this.#context = context
+  }
+
+  nextLabel(): string {
+    const { label, plan } = this.#context
+    const count = this.#labels++
+    return plan.labels === 'fixed' ? label : `${label} job ${plan.labels === 'unique' ? count : count % 2}`
+  }
+
+  fenceOf({ fence, key }: Lease): bigint | null {
+    const { parameters, quorum, leases } = this.#context.plan
+    if ((parameters.fencing ?? quorum.fencing) === 'none') return null
+    if (fence < BigInt(`${leases.fenceFloor ?? 0}`)) this.#report(new Error(`"${key}" got ${fence}, below fenceFloor`))
+    return fence
+  }
+
+  start(): void {
+    const { leases, label, plan } = this.#context
+    const { signal } = this.#stop
+    const attempts = this.#attempts()
+    const names = plan.workloads.flatMap((name) => Array<Workload>(name === 'keys' ? KEY_LOOPS : 1).fill(name))
+    const keepOwnKey = () => leases.run(`own ${label}`, { signal }, (lease) => this.#hold(lease, Infinity))
+    this.#loops = [keepOwnKey, ...names.map((name) => attempts[name])].map((each, index) => this.#loop(each, index))
+    this.#loops.push(this.#tryKeys())
+  }
+
+  async stop(): Promise<void> {
+    this.#stop.abort()
+    await Promise.all(this.#loops)
+  }
+
+  #attempts(): Record<Workload, Attempt> {
+    const { leases, plan, schedule } = this.#context
+    const { signal } = this.#stop
+    const onError = (error: unknown) => this.#report(error)
+    /** A few holds need renewals. */
+    const lengthMs = (random: SeededRandom) => (random.chance(0.05) ? 1.2 * plan.ttlMs : 20 + random.below(250))
+    const holdAll = (all: readonly Lease[], ms: number, details?: Details) =>
+      Promise.all(all.map((lease) => this.#hold(lease, ms, details)))
+    // Nothing here calls `renew()`, so only a plain lease that is held briefly does without the heartbeat.
+    const renewed = ({ heartbeat, ...options }: AcquireOptions) => options
+    const ofTerms = ({ heartbeat, waitMs, ...options }: AcquireOptions) => ({ ...options, signal, onError })
+    return {
+      keys: (random, options) => {
+        const [key, ms] = [`keys-${random.below(KEYS)}`, options.heartbeat === false ? SAMPLE_MS : lengthMs(random)]
+        return leases.run(key, options, async (lease) => {
+          const isNested = plan.leases.reentrant && random.chance(0.5)
+          await Promise.all([this.#hold(lease, ms), isNested && leases.run(key, { signal }, () => {})])
+        })
+      },
+      groups: (random, options) => {
+        const first = random.below(KEYS)
+        const keys = [first, (first + 1) % KEYS].map((index) => `groups-${index}`)
+        return leases.runAll(keys, renewed(options), (group) =>
+          holdAll(
+            keys.map((key) => group.get(key)),
+            lengthMs(random),
+          ),
+        )
+      },
+      permits: (random, options) => {
+        const semaphore = leases.semaphore('permits', { limit: SEMAPHORE_LIMIT })
+        const hold = (permits: readonly Lease[]) => holdAll(permits, lengthMs(random), { workload: 'semaphore' })
+        return random.chance(0.3)
+          ? semaphore.runMany(SEMAPHORE_LIMIT, renewed(options), ({ permits }) => hold(permits))
+          : semaphore.run(renewed(options), (permit) => hold([permit]))
+      },
+      'read-write': async (random, options) => {
+        const isShared = random.chance(0.6)
+        const lock = leases.readWrite('read-write', { fencedReads: plan.fencedReads })
+        const hold = (lease: Lease) => this.#hold(lease, lengthMs(random), { workload: 'read-write', isShared })
+        await lock[isShared ? 'read' : 'write'].run(renewed(options), hold)
+        // A writer takes 65 keys, so a faster loop would use most of the round's CPU time.
+        if (!isShared) await delay(random.below(1_000), signal)
+      },
+      once: (random, options) => {
+        const slot = Math.floor(Date.now() / SLOT_MS) * SLOT_MS
+        const hold = (lease: Lease) => this.#hold(lease, lengthMs(random), { workload: 'once', slot })
+        return leases.once('once', { ...renewed(options), slot: new Date(slot) }, hold)
+      },
+      election: async (random, options) => {
+        const serve = (lease: Lease) => this.#hold(lease, Infinity, { workload: 'election' })
+        const election = leases.elect('election', ofTerms(options), serve)
+        await delay(plan.ttlMs * (1 + 2 * random.next()), signal)
+        await election.stop()
+      },
+      schedule: async (random, options) => {
+        const job = schedule(leases, 'schedule', { ...ofTerms(options), cron: '* * * * * *' }, (lease, { plannedAt }) =>
+          this.#hold(lease, 20 + random.below(250), { workload: 'schedule', slot: plannedAt.getTime() }),
+        )
+        while (!signal.aborted) await delay(60_000, signal)
+        await job.stop()
+      },
+    }
+  }
+
+  /**
+   * The other loops mostly wait. These calls go on during a fault, so that many grants meet it, and each has rivals
+   * that notice if the store frees its key too early.
+   */
+  async #tryKeys(): Promise<void> {
+    const { leases, plan, label } = this.#context
+    const { signal } = this.#stop
+    const random = new SeededRandom(`${plan.seed}/${plan.round}/${label}/tries`)
+    const pending = new Set<Promise<unknown>>()
+    for (; !signal.aborted; await delay(random.below(2_000 / plan.triesPerSecond), signal)) {
+      const [key, ms] = [`tries-${random.below(plan.triesPerSecond)}`, 200 + random.below(600)]
+      const call = leases
+        .tryRun(key, { label: this.nextLabel() }, (lease) => this.#hold(lease, ms))
+        .catch((error) => this.#report(error))
+        .finally(() => pending.delete(call))
+      pending.add(call)
+    }
+    await Promise.all(pending)
+  }
+
+  async #loop(attempt: Attempt, index: number): Promise<void> {
+    const { plan, label } = this.#context
+    const { signal } = this.#stop
+    const random = new SeededRandom(`${plan.seed}/${plan.round}/${label}/${index}`)
+    for (; !signal.aborted; await delay(50 + random.below(300), signal)) {
+      const { signal: cancelMs, ...drawn } = Object.fromEntries(
+        Object.entries(plan.calls).filter(() => random.chance(0.4)),
+      )
+      const cancel = new AbortController()
+      const abort = () => cancel.abort()
+      const timer = cancelMs === undefined ? undefined : setTimeout(abort, cancelMs as number)
+      signal.addEventListener('abort', abort)
+      await attempt(random, { ...drawn, label: this.nextLabel(), signal: cancel.signal }).catch((error) => {
+        if (error !== cancel.signal.reason && error !== signal.reason) this.#report(error)
+      })
+      signal.removeEventListener('abort', abort)
+      clearTimeout(timer)
+    }
+  }
+
+  /** Reads the clock before the remaining time, so that a stall can only make the reported deadline earlier. */
+  async #hold(lease: Lease, ms: number, details: Details = { workload: 'lease' }): Promise<void> {
+    const [id, from, { key, signal, readFence }] = [++this.#holds, now(), lease]
+    const isFencedRead = details.isShared && this.#context.plan.fencedReads
+    const fences = details.isShared
+      ? { fence: null, ...(isFencedRead && { readFence }) }
+      : { fence: this.fenceOf(lease) }
+    const hold = { slot: undefined, ...details, ...fences, key, from }
+    let [until, abortedAt] = [from, Infinity]
+    const ended = new AbortController()
+    const onAbort = () => {
+      abortedAt = now()
+      ended.abort()
+    }
+    signal.addEventListener('abort', onAbort)
+    for (;;) {
+      const [at, remainingMs] = [now(), lease.remainingMs]
+      if (remainingMs <= 0 || signal.aborted) break
+      if (at + remainingMs > until + 1) {
+        until = at + remainingMs
+        send({ type: 'held', id, hold: { ...hold, until, state: 'open' } })
+      }
+      if (at >= from + ms || this.#stop.signal.aborted) break
+      await delay(Math.min(SAMPLE_MS, from + ms - at), ended.signal)
+    }
+    signal.removeEventListener('abort', onAbort)
+    const isLost = signal.aborted && !['max-hold', 'closed'].includes(signal.reason?.reason)
+    const end = { until: Math.min(until, abortedAt, now()), state: isLost ? 'lost' : 'released' } as const
+    send({ type: 'held', id, hold: { ...hold, ...end } })
+  }
+
+  #report(error: unknown): void {
+    send({ type: 'error', message: errorMessage(error), expected: this.#context.isExpected(error) })
+  }
+}

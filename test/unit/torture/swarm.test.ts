@@ -1,0 +1,136 @@
+/** The swarm's lists of choices against the product's, and its verdicts on constructed rounds. */
+import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { test } from 'node:test'
+import * as choices from '../../../scripts/soak/swarm/choices.js'
+import { drawSite, type Plan, ROUNDS_PER_SITE } from '../../../scripts/soak/swarm/plan.js'
+import { Progress } from '../../../scripts/soak/swarm/progress.js'
+import { judgeRound } from '../../../scripts/soak/swarm/round.js'
+import { ADAPTERS } from '../../../src/connect/store-url.js'
+import { createLeases } from '../../../src/core/leases.js'
+import { ACQUIRE_OPTIONS } from '../../../src/core/options.js'
+import { memoryStore } from '../../../src/stores/memory.js'
+import { History } from '../../../src/torture/history.js'
+import { KINDS } from '../../../src/torture/names.js'
+
+/** These are only parsed. */
+const URLS = {
+  sqlite: 'sqlite:leases.db',
+  redis: 'redis://localhost',
+  'redis-sentinel': 'redis+sentinel://localhost/master',
+  'redis-cluster': 'redis+cluster://localhost',
+  postgres: 'postgres://localhost/db',
+  mysql: 'mysql://localhost/db',
+  etcd: 'etcd://localhost',
+  zookeeper: 'zookeeper://localhost',
+  kubernetes: 'kubernetes://default',
+  mongodb: 'mongodb://localhost/db',
+  dynamodb: 'dynamodb://leases',
+}
+/** No URL opens these. The simulator runs them. */
+const WITHOUT_SERVER = ['memoryStore', 'casStore', 'observedStore']
+const UNKNOWN = { unknown: true }
+
+/** Returns the names that a function lists when it refuses an unknown option. */
+function validOptions(...calls: (() => unknown)[]): string[] {
+  const messages = calls.map((call) => {
+    try {
+      return `${call()}`
+    } catch (error) {
+      return (error as Error).message
+    }
+  })
+  const listed = messages.map((message) => /Valid options: (.+)/.exec(message)?.[1]).find(Boolean)
+  assert.ok(listed, messages.join('\n'))
+  return listed.split(', ')
+}
+
+const assertCovers = (table: object, names: readonly string[]) =>
+  assert.deepEqual(
+    Object.keys(table).sort(),
+    [...new Set(names)].sort(),
+    'draw each name, or give a reason, in scripts/soak/swarm/choices.ts',
+  )
+
+test('every URL parameter is drawn or excluded with a reason', () => {
+  assert.deepEqual(Object.keys(URLS), Object.keys(ADAPTERS))
+  assertCovers(choices.PARAMETERS, Object.values(URLS).flatMap(choices.parametersOf))
+})
+
+test('every store option is set by a URL parameter, drawn, or excluded with a reason', async () => {
+  const directory = new URL('../../../src/stores/', import.meta.url)
+  const files = readdirSync(directory).filter((file) => file.endsWith('.js'))
+  const others: string[] = []
+  for (const file of files) {
+    const parameters = ADAPTERS[file.slice(0, -'.js'.length)]?.parameters ?? {}
+    for (const [name, create] of Object.entries(await import(new URL(file, directory).href))) {
+      if (!name.endsWith('Store') || WITHOUT_SERVER.includes(name)) continue
+      const clients = [[], () => {}, { query() {}, send() {} }]
+      const names = validOptions(...clients.map((client) => () => create(client, UNKNOWN)), () => create(UNKNOWN))
+      if (name === 'quorumStore') assertCovers(choices.QUORUM_OPTIONS, names)
+      else others.push(...names.filter((option) => !(option in parameters)))
+    }
+  }
+  assertCovers(choices.OTHER_STORE_OPTIONS, others)
+  for (const entry of Object.values(choices.OTHER_STORE_OPTIONS))
+    assert.ok(typeof entry === 'string' || entry.parameter in choices.PARAMETERS)
+})
+
+test('every option of an instance or an acquisition is drawn or excluded with a reason', () => {
+  assertCovers(
+    choices.LEASES_OPTIONS,
+    validOptions(() => createLeases(memoryStore(), UNKNOWN)),
+  )
+  assertCovers(choices.CALL_OPTIONS, ACQUIRE_OPTIONS)
+})
+
+test('a run reaches every deployment, and a round has the same servers when it is repeated alone', () => {
+  const sites = Array.from({ length: KINDS.length * ROUNDS_PER_SITE }, (_, round) => drawSite(7, round))
+  assert.deepEqual(new Set(sites.map(({ kind }) => kind)), new Set(KINDS))
+  for (const [round, site] of sites.entries()) assert.deepEqual(drawSite(7, round, [site.kind]), site)
+})
+
+const PLAN = { ttlMs: 1_200, leases: {} } as Plan
+const HOLD = { worker: 0, workload: 'lease', key: 'k', slot: undefined, requestedAt: 0, state: 'released' }
+
+test('a stall makes a failure of progress inconclusive, but only if it was long and near', () => {
+  const problem = { check: 'holders', from: 1_000, until: 2_000, message: 'failed' }
+  const verdict = (...stalls) => judgeRound(PLAN, new History(), [problem], stalls).verdict
+  assert.equal(verdict(), 'fail')
+  assert.equal(verdict({ from: 1_500, until: 1_600 }), 'inconclusive')
+  assert.equal(verdict({ from: 1_500, until: 1_530, worker: 1 }, { from: 1_550, until: 1_580 }), 'inconclusive')
+  assert.equal(verdict({ from: 1_100, until: 1_130 }, { from: 1_550, until: 1_580 }), 'fail')
+  assert.equal(verdict({ from: 2_500, until: 9_000 }), 'fail')
+})
+
+test('a stall elsewhere in the round leaves a few failed calls in doubt, but not many', () => {
+  const problems = (length) => Array.from({ length }, () => ({ check: 'calls', from: 0, until: 500, message: '' }))
+  const history = { ...new History(), endedAt: 9_000 }
+  const verdict = (count) => judgeRound(PLAN, history, problems(count), [{ from: 5_000, until: 6_000 }]).verdict
+  assert.deepEqual([0, 4, 5].map(verdict), ['pass', 'inconclusive', 'fail'])
+})
+
+test('no stall excuses an overlap, and a round that ends early does not pass', () => {
+  const holds = [1n, 2n].map((fence) => ({ ...HOLD, fence, from: Number(fence), until: 10 }))
+  const judged = (parts, stalls) => judgeRound(PLAN, { ...new History(), endedAt: 5_000, ...parts }, [], stalls).verdict
+  assert.equal(judged({ holds }, [{ from: 0, until: 5_000 }]), 'fail')
+  assert.equal(judged({ incomplete: 'no lease' }, []), 'fail')
+  assert.equal(judged({ incomplete: 'no lease' }, [{ from: 0, until: 5_000 }]), 'inconclusive')
+})
+
+test('a failed call, a slow call and a lost lease each count, for the workers that were undisturbed', async () => {
+  const history = new History()
+  const progress = new Progress({ history, waitFor: async () => true }, PLAN)
+  const call = (worker, endedAt, failure) => ({ worker, slot: undefined, at: 100, endedAt, failure })
+  history.service.calls.push(call(1, 150, null), call(1, 150, 'refused'), call(1, 2_000, null), call(0, 150, 'refused'))
+  history.holds.push(...[0, 1].map((worker) => ({ ...HOLD, worker, from: 0, until: 500, state: 'lost' })))
+  await progress.expectHealthy('calm', { from: 0, until: 3_000 }, [1, 2])
+  assert.deepEqual(
+    progress.problems.map(({ message }) => message),
+    [
+      'calm: a call of worker 2 on a free key failed: refused',
+      'calm: a call of worker 2 on a free key failed: it took too long',
+      'calm: worker 2 lost "k"',
+    ],
+  )
+})
