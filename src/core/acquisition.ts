@@ -7,7 +7,6 @@ import type { ListNode } from '../util/linked-list.js'
 import { isPermanent } from '../util/permanent-error.js'
 import { ActiveLease, type LeaseOrigin } from './active-lease.js'
 import { Attempt, type AttemptListener, type AttemptResult, type Failure, type Grant, Owner } from './attempt.js'
-import { deadlineOf } from './deadline.js'
 import { emit, isObserved, type LeaseEvent } from './events.js'
 import type { LocalKey, LocalWaiter } from './local-key.js'
 import {
@@ -128,6 +127,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     const { key, owner } = this.#owner
     const lockDelayMs = this.options.lockDelayMs + this.options.extraTtlMs
     const claim = { key, owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue: waitMs > 0, label, life }
+    this.registry.remoteHeartbeat?.expectGrant(claim, this.options)
     this.#attempts++
     this.#attemptedAt = now
     // Extend the timeout until the store first responds. When many clients start at once, a store that is slower than
@@ -217,8 +217,9 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     const { outcome, sentAt } = result
     if (outcome.kind === 'granted') {
       const { ttlMs, fence } = outcome
+      const deadline = this.registry.deadlineOf(owner, sentAt, ttlMs, this.options)
       const receivedAt = this.#now()
-      if (receivedAt < deadlineOf(sentAt, ttlMs, this.options))
+      if (receivedAt < deadline)
         return { sentAt, receivedAt, ttlMs, fence, waitedMs: sentAt - this.#startedAt, attempts: this.#attempts }
       this.#retire(owner)
       return { kind: 'unavailable', error: lateResponseError() }

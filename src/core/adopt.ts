@@ -5,7 +5,6 @@ import { deferred } from '../util/async.js'
 import * as check from '../util/validate.js'
 import { ActiveLease } from './active-lease.js'
 import { Owner } from './attempt.js'
-import { deadlineOf } from './deadline.js'
 import { requireAdoption } from './detach.js'
 import { type DetachedLease, decodeToken } from './handoff-token.js'
 import { lateResponseError, unavailableError } from './messages.js'
@@ -44,7 +43,9 @@ export async function adopt(
   const send = (call: CallOptions): Promise<RenewOutcome> => {
     // Any of the requests may have been the one that set the TTL.
     if (attempts++ === 0) sentAt = clock.now()
-    return store.adopt({ ...detached, ...durations, newOwner: owner.owner, label, life, fenceFloor }, call)
+    const adoption = { ...detached, ...durations, newOwner: owner.owner, label, life, fenceFloor }
+    registry.remoteHeartbeat?.expectGrant(adoption, options)
+    return store.adopt(adoption, call)
   }
   let cancellation: { readonly reason: unknown } | undefined
   let lease: ActiveLease | undefined
@@ -62,8 +63,9 @@ export async function adopt(
     if (outcome?.kind !== 'renewed' || !isValidGrant(outcome) || outcome.fence !== detached.fence)
       throw unavailableError(store, action, invalidResponseError('adopt', outcome))
     const { ttlMs, fence } = outcome
+    const deadline = registry.deadlineOf(owner, sentAt, ttlMs, options)
     const receivedAt = clock.now()
-    if (receivedAt >= deadlineOf(sentAt, ttlMs, options)) throw unavailableError(store, action, lateResponseError())
+    if (receivedAt >= deadline) throw unavailableError(store, action, lateResponseError())
     const localKey = registry.reference(detached.key.name)
     const origin = { registry, options, localKey, keepAlive: false, context: new AsyncResource('HoldfastLease') }
     lease = new ActiveLease(origin, owner, { sentAt, receivedAt, ttlMs, fence, waitedMs: 0, attempts })

@@ -1,11 +1,13 @@
 import type { Clock } from '../runtime/environment.js'
-import type { Store } from '../store.js'
+import type { Adoption, Claim, Store } from '../store.js'
 import { DEFAULT_TUNING } from '../util/default-tuning.js'
 import { LinkedList } from '../util/linked-list.js'
 import { TimerBatches } from '../util/timer-batches.js'
 import type { Owner } from './attempt.js'
+import { deadlineOf, type Validity } from './deadline.js'
 import { type Dispatcher, dispatcherFor } from './dispatcher.js'
 import { LocalKey } from './local-key.js'
+import type { ResolvedAcquireOptions } from './options.js'
 import { Release } from './release.js'
 import type { Renewer, RenewerArguments } from './renewer.js'
 import type { LeaseTracer } from './tracing.js'
@@ -15,6 +17,10 @@ import { type LeaseMonitor, TtlMonitor } from './ttl-monitor.js'
 export interface RemoteHeartbeat {
   readonly monitor: LeaseMonitor
   createRenewer(...args: RenewerArguments): Renewer
+  /** Precedes a request. If the event loop is blocked when the grant arrives, the grant is renewed until it is read. */
+  expectGrant(request: Claim | Adoption, options: ResolvedAcquireOptions): void
+  /** Returns the deadline that those renewals have confirmed, which is in the past if there were none. */
+  renewedUntil(owner: string): number
 }
 
 /** The stores whose leases have a remote heartbeat. */
@@ -70,6 +76,12 @@ export class Registry<L> {
 
   unreference(key: LocalKey): void {
     if (--key.references === 0) this.#keys.delete(key.name)
+  }
+
+  /** Returns the deadline of a grant that has just been read. */
+  deadlineOf({ owner }: Owner, sentAt: number, ttlMs: number, validity: Validity): number {
+    const deadline = deadlineOf(sentAt, ttlMs, validity)
+    return Math.max(deadline, this.remoteHeartbeat?.renewedUntil(owner) ?? deadline)
   }
 
   /** Marks the owner token as retired and releases it in the background. */

@@ -13,7 +13,7 @@ import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { InputError } from '../input-error.js'
 import { BlockMonitor } from './block-monitor.js'
-import { forwardingMethod } from './forwarding-store.js'
+import { forwardingMethod, grantPolicies } from './forwarding-store.js'
 import type { ThreadConfig } from './protocol.js'
 import { StandInRenewer } from './stand-in.js'
 import { Thread, type ThreadListener } from './thread.js'
@@ -83,6 +83,12 @@ export async function threadStore(
     monitor: new BlockMonitor(config.maxBlockedMs),
     // Not `running()`: only the worker that obtained a grant can keep it.
     createRenewer: (...args) => new StandInRenewer(thread, ...args),
+    expectGrant: (request, { driftRatio, marginMs, renewEveryMs, callTimeoutMs, maxHoldMs }) =>
+      void grantPolicies.set(request, { driftRatio, marginMs, renewEveryMs, callTimeoutMs, maxHoldMs }),
+    renewedUntil(owner) {
+      thread.poll()
+      return thread.unread.deadlineOf(owner)
+    },
   })
   return store
 }

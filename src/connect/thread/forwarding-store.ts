@@ -1,11 +1,14 @@
 import type { CallOptions, Store, Watch } from '../../store.js'
 import { cancellationOf, cancelledError } from '../../util/cancellation.js'
 import { MEMBERS } from './members.js'
-import type { StoreCall } from './protocol.js'
+import type { GrantPolicy, StoreCall } from './protocol.js'
 import type { Thread } from './thread.js'
 
 /** The call options that a message cannot carry. */
 const LOCAL_OPTIONS = ['signal', 'cancellation', 'reportProgress']
+
+/** By the claim or adoption that is about to be sent. */
+export const grantPolicies = new WeakMap<object, GrantPolicy>()
 
 /** Returns a method that forwards to the store on the thread that `running` returns. */
 export function forwardingMethod(method: keyof Store, running: () => Thread): unknown {
@@ -22,7 +25,12 @@ function start(thread: Thread, type: 'call' | 'iterate' | 'watch', method: keyof
   // Reading `signal` would create one.
   const names = Object.keys(given).filter((name) => !LOCAL_OPTIONS.includes(name))
   const options = Object.fromEntries(names.map((name) => [name, Reflect.get(given, name)]))
-  const storeCall: StoreCall = { method, args: args.slice(0, -1), options }
+  const storeCall: StoreCall = {
+    method,
+    args: args.slice(0, -1),
+    options,
+    grantPolicy: grantPolicies.get(args[0] as object),
+  }
   const id = thread.nextId()
   const cancel = () => thread.post({ type: 'cancel', id })
   const reply = thread.ask({ type, ...storeCall }, id)

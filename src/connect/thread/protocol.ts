@@ -23,11 +23,18 @@ export interface KeptLease {
   readonly grant: RenewerArguments[3]
 }
 
+/** How the worker renews a grant until the application has read it. */
+export interface GrantPolicy extends Omit<RenewalPolicy, 'heartbeat'> {
+  readonly maxHoldMs: number | undefined
+}
+
 export interface StoreCall {
   readonly method: keyof Store
   readonly args: readonly unknown[]
   /** The call options, without the signal. */
   readonly options: object
+  /** For an acquisition or adoption whose grant is to become a lease. */
+  readonly grantPolicy?: GrantPolicy | undefined
 }
 
 /** A request that gets one reply. `watch` and `iterate` create a subscription, which lasts until it is cancelled. */
@@ -39,14 +46,15 @@ export type Question =
 
 export type LeaseCommand =
   | ({ readonly type: 'keep' } & KeptLease)
-  | { readonly type: 'stop' | 'dispose'; readonly owner: string }
+  | { readonly type: 'stop' | 'dispose' | 'drop-unread'; readonly owner: string }
   | { readonly type: 'join'; readonly owner: string; readonly group: string }
   | { readonly type: 'set-life'; readonly owner: string; readonly life: Life }
   | { readonly type: 'set-max-hold'; readonly owner: string; readonly until: number | undefined }
 
 export type Request = LeaseCommand | ((Question | { readonly type: 'cancel' }) & { readonly id: number })
 
-export type LeaseReport = { readonly owner: string } & (
+/** `isUnread` is set until the application has sent `keep`. */
+export type LeaseReport = { readonly owner: string; readonly isUnread?: boolean } & (
   | { readonly type: 'renewed'; readonly deadline: number; readonly latencyMs: number; readonly at: number }
   | { readonly type: 'at-risk'; readonly error: EncodedError; readonly remainingMs: number }
   | { readonly type: 'lost'; readonly reason: LossReason }

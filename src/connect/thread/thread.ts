@@ -6,6 +6,7 @@ import { LinkedList } from '../../util/linked-list.js'
 import { decodeError } from './errors.js'
 import type { KeptLease, LeaseReport, Notice, Question, Report, Request, ThreadConfig, WorkerData } from './protocol.js'
 import { pulseIntervalMs, SharedState } from './shared-state.js'
+import { UnreadGrants } from './unread-grants.js'
 
 /** The application's side of a lease that the thread renews. */
 export interface ReportTarget {
@@ -27,6 +28,7 @@ const sessionEnded = (owner: string): LeaseReport => ({ type: 'lost', owner, rea
 export class Thread {
   /** By the ID of the request that created the watch. */
   readonly hintListeners = new Map<number, () => void>()
+  readonly unread = new UnreadGrants((owner) => this.post({ type: 'drop-unread', owner }))
   readonly #environment: Environment
   readonly #listener: ThreadListener
   readonly #shared = new SharedState()
@@ -156,10 +158,12 @@ export class Thread {
 
   #receive(batch: readonly Report[]): void {
     for (const report of batch) {
-      if ('owner' in report) {
+      if (!('owner' in report)) this.#otherReports.push(report)
+      else if (report.isUnread && !this.#leases.has(report.owner)) this.unread.record(report)
+      else {
         this.#leases.get(report.owner)?.record(report)
         this.#leaseReports.push(report)
-      } else this.#otherReports.push(report)
+      }
     }
     if (this.#isDeliveryScheduled) return
     this.#isDeliveryScheduled = true

@@ -1,5 +1,6 @@
 import { effectOf } from '../../../core/store-errors.js'
-import type { AcquireOutcome, Claim, ClaimRef, Store, Watch } from '../../../store.js'
+import type { Clock } from '../../../runtime/environment.js'
+import type { AcquireOutcome, Adoption, Claim, ClaimRef, RenewOutcome, Store, Watch } from '../../../store.js'
 import { CallContext, cancelledError, unlessAborted } from '../../../util/cancellation.js'
 import type { Report, StoreCall } from '../protocol.js'
 import type { Keeper } from './keeper.js'
@@ -7,6 +8,7 @@ import type { Keeper } from './keeper.js'
 /** Makes the application's calls to the store. Their timeouts and limits are enforced by the application. */
 export class Calls {
   readonly #store: Store
+  readonly #clock: Clock
   readonly #keeper: Keeper
   readonly #report: (report: Report) => void
   /** The calls in flight and the open watches and iterators, by the ID of their request. */
@@ -15,13 +17,28 @@ export class Calls {
   /** By owner token. A store can recognize the retry of a claim by its identity, which a message does not keep. */
   readonly #unansweredClaims = new Map<string, Claim>()
 
-  constructor(store: Store, keeper: Keeper, report: (report: Report) => void) {
+  constructor(store: Store, clock: Clock, keeper: Keeper, report: (report: Report) => void) {
     this.#store = store
+    this.#clock = clock
     this.#keeper = keeper
     this.#report = report
   }
 
-  async call(id: number, { method, args, options }: StoreCall): Promise<unknown> {
+  async call(id: number, call: StoreCall): Promise<unknown> {
+    if (!call.grantPolicy) return this.#call(id, call)
+    const sentAt = this.#clock.now()
+    const outcome = (await this.#call(id, call)) as AcquireOutcome | RenewOutcome
+    if (outcome.kind === 'granted' || outcome.kind === 'renewed') {
+      const request = call.args[0] as Claim | Adoption
+      const { key, ttlMs, lockDelayMs, fenceFloor } = request
+      const owner = 'newOwner' in request ? request.newOwner : request.owner
+      const held = { key, owner, ttlMs, lockDelayMs, fence: outcome.fence, fenceFloor }
+      this.#keeper.keepUnread(held, call.grantPolicy, { sentAt, ttlMs: outcome.ttlMs })
+    }
+    return outcome
+  }
+
+  async #call(id: number, { method, args, options }: StoreCall): Promise<unknown> {
     const context = this.#open(id, options)
     context.reportProgress = () => this.#report({ type: 'hint', id })
     try {
@@ -29,6 +46,7 @@ export class Calls {
       if (method === 'release' || method === 'detach') {
         const { owner } = args[0] as ClaimRef
         this.#unansweredClaims.delete(owner)
+        this.#keeper.dropUnread(owner)
         const renewal = this.#keeper.lastRenewal(owner)
         if (renewal) await unlessAborted(renewal, context)
       }

@@ -3,11 +3,11 @@ import { Registry } from '../../../core/registry.js'
 import { LeaseRenewer } from '../../../core/renewer.js'
 import { type MonitoredOptions, TtlMonitor } from '../../../core/ttl-monitor.js'
 import type { Environment, Timer } from '../../../runtime/environment.js'
-import type { LossReason, Store, Watch } from '../../../store.js'
-import type { BatchedTimer } from '../../../util/timer-batches.js'
+import type { HeldRef, LossReason, Store, Watch } from '../../../store.js'
+import { type BatchedTimer, toleranceOf } from '../../../util/timer-batches.js'
 import { StoreWarnings } from '../../../util/warnings.js'
 import { encodeError } from '../errors.js'
-import type { KeptLease, LeaseCommand, Report } from '../protocol.js'
+import type { GrantPolicy, KeptLease, LeaseCommand, Report } from '../protocol.js'
 
 /** Where the store allows it, watches start this late, so that short leases need none. */
 const WATCH_DELAY_MS = 40
@@ -16,6 +16,9 @@ const MAX_HOLD_GRACE_MS = 100
 
 interface Kept {
   readonly renewer: LeaseRenewer
+  readonly isUnread: boolean
+  /** When the grant or the latest successful renewal was requested. */
+  renewedAt: number
   watchTimer?: BatchedTimer
   watch?: Watch | undefined
   maxHoldTimer?: Timer
@@ -41,6 +44,8 @@ export class Keeper {
   readonly #warnings = new StoreWarnings()
   /** By owner token. */
   readonly #leases = new Map<string, Kept>()
+  /** The timers that start the renewals of unread grants, by owner token. */
+  readonly #unread = new Map<string, BatchedTimer>()
   readonly #groups = new Map<string, Group>()
   #hadBacklog = false
 
@@ -55,12 +60,44 @@ export class Keeper {
   }
 
   execute(command: LeaseCommand): void {
-    if (command.type === 'keep') this.#keep(command)
+    if (command.type === 'keep') this.#onRead(command)
+    else if (command.type === 'drop-unread') this.dropUnread(command.owner)
     else if (command.type === 'stop') this.#stop(command.owner)
     else if (command.type === 'join') this.#join(command.owner, command.group)
     else if (command.type === 'set-life') this.#leases.get(command.owner)?.renewer.setLife(command.life)
     else if (command.type === 'set-max-hold') this.#setMaxHold(command.owner, command.until)
     else this.#dispose(command.owner)
+  }
+
+  /** Renews a grant if the application has not read it when its first renewal is due. */
+  keepUnread(held: HeldRef, { maxHoldMs, ...policy }: GrantPolicy, grant: { sentAt: number; ttlMs: number }): void {
+    const { owner } = held
+    // A request and its retry can both be granted.
+    if (this.#leases.has(owner) || this.#unread.has(owner)) return
+    const onTimer = () => {
+      const receivedAt = this.#environment.clock.now()
+      this.#keep({ held, policy: { ...policy, heartbeat: true }, grant: { ...grant, receivedAt } }, true)
+      if (maxHoldMs !== undefined) this.#setMaxHold(owner, grant.sentAt + maxHoldMs)
+    }
+    const delayMs = Math.min(policy.renewEveryMs, grant.ttlMs / 3)
+    const timer = this.#registry.backgroundTimers.add({ onTimer }, grant.sentAt + delayMs, toleranceOf(delayMs))
+    this.#unread.set(owner, timer)
+  }
+
+  /** Has no effect on a grant that has become a lease. */
+  dropUnread(owner: string): void {
+    this.#unread.get(owner)?.remove()
+    if (!this.#unread.delete(owner)) return
+    this.#stop(owner)
+    this.#dispose(owner)
+  }
+
+  /** Continues from the renewals of the unread grant, if there were any. */
+  #onRead({ held, policy, grant }: KeptLease): void {
+    const { renewedAt = grant.sentAt, loss } = this.#leases.get(held.owner) ?? {}
+    this.dropUnread(held.owner)
+    this.#keep({ held, policy, grant: { ...grant, sentAt: Math.max(grant.sentAt, renewedAt) } }, false)
+    if (loss) this.#lose(held.owner, loss)
   }
 
   async renew(owner: string): Promise<void> {
@@ -80,7 +117,7 @@ export class Keeper {
     this.#hadBacklog = hasBacklog
   }
 
-  #keep({ held, policy, grant }: KeptLease): void {
+  #keep({ held, policy, grant }: KeptLease, isUnread: boolean): void {
     const { owner, lockDelayMs } = held
     const { clock } = this.#environment
     const options: MonitoredOptions = {
@@ -89,26 +126,25 @@ export class Keeper {
       environment: this.#environment,
       warn: this.#warnings.warn,
     }
-    let renewedAt = grant.sentAt
     const events = {
       onRenewed: (latencyMs: number, at: number) => {
-        this.#report({ type: 'renewed', owner, deadline: renewer.deadline, latencyMs, at })
-        this.#monitor.checkPauses(options, grant.ttlMs, renewedAt)
+        this.#report({ type: 'renewed', owner, isUnread, deadline: renewer.deadline, latencyMs, at })
+        this.#monitor.checkPauses(options, grant.ttlMs, kept.renewedAt)
         this.#monitor.checkLatency(options, grant.ttlMs, latencyMs, at)
-        renewedAt = at - latencyMs
+        kept.renewedAt = at - latencyMs
         this.reportBacklog(false)
       },
       onAtRisk: (error: unknown) => {
         const remainingMs = Math.max(renewer.deadline - clock.now(), 0)
-        this.#report({ type: 'at-risk', owner, error: encodeError(error), remainingMs })
+        this.#report({ type: 'at-risk', owner, isUnread, error: encodeError(error), remainingMs })
       },
       onLost: (reason: LossReason) => {
         this.#lose(owner, reason)
-        this.#monitor.checkPauses(options, grant.ttlMs, renewedAt)
+        this.#monitor.checkPauses(options, grant.ttlMs, kept.renewedAt)
       },
     }
     const renewer: LeaseRenewer = new LeaseRenewer(this.#registry, held, policy, grant, events, false)
-    const kept: Kept = { renewer }
+    const kept: Kept = { renewer, isUnread, renewedAt: grant.sentAt }
     this.#leases.set(owner, kept)
     if (!policy.heartbeat) return
     const onTimer = () => {
@@ -146,7 +182,7 @@ export class Keeper {
     const kept = this.#leases.get(owner)
     if (!kept || kept.isStopped) return
     kept.loss = reason
-    this.#report({ type: 'lost', owner, reason })
+    this.#report({ type: 'lost', owner, isUnread: kept.isUnread, reason })
     this.#stop(owner)
     if (kept.group) this.#loseGroup(kept.group, reason)
   }

@@ -33,7 +33,7 @@ function serve(store: Store): void {
   const environment = systemEnvironment()
   const clock = new FollowerClock(environment, shared)
   const keeper = new Keeper(store, { ...environment, clock }, report)
-  const calls = new Calls(store, keeper, report)
+  const calls = new Calls(store, clock, keeper, report)
   const sentData = new Map<keyof Store, unknown>()
 
   /** A store's location can change once it has connected. */

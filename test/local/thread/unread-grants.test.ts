@@ -1,0 +1,58 @@
+/** The event loop blocks for longer than the TTL between a request and the reading of its grant. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { connect } from '../../../src/connect/index.js'
+import { cliFixture } from '../../support/cli/fixture.js'
+import { withRaw } from '../../support/sqlite/raw.js'
+import { checkCallsBeforeBlocks } from '../../support/thread/blocked-calls.js'
+import { block, blockUntil } from '../../support/thread/workers.js'
+import { until } from '../../support/until.js'
+
+const cli = cliFixture()
+const TTL_MS = 2_000
+
+async function open(name: string, options = {}) {
+  const path = join(cli.directory, `${name}.db`)
+  const timing = { ttlMs: TTL_MS, callTimeoutMs: TTL_MS / 2 }
+  const leases = await connect(`sqlite:${path}`, { heartbeat: 'thread', ...timing, onWarning() {}, ...options })
+  await leases.run('warm-up', { waitMs: 30_000 }, () => {})
+  const renewals = (key: string) =>
+    withRaw(path, (database) => database.prepare('SELECT renewals FROM holdfast_leases WHERE name = ?').get(key))
+      ?.renewals ?? 0
+  return { leases, renewals }
+}
+
+test('every kind of call runs after the blocks', async (t) => {
+  const { leases } = await open('calls')
+  t.after(() => leases.close())
+  await checkCallsBeforeBlocks(leases, TTL_MS)
+})
+
+test('an adoption survives the block, and a cancelled call leaves nothing', async (t) => {
+  const { leases, renewals } = await open('adopted')
+  t.after(() => leases.close())
+  const token = await (await leases.acquire('passed')).detach()
+  const stop = new AbortController()
+  const adopted = leases.adopt(token)
+  const cancelled = assert.rejects(leases.acquire('cancelled', { signal: stop.signal }), { name: 'AbortError' })
+  for (let ticks = 0; ticks < 20; ticks++) await null
+  block(TTL_MS)
+  blockUntil('the grant is renewed', () => renewals('cancelled') > 0, 10_000)
+  stop.abort()
+  await using lease = await adopted
+  lease.assertHeld()
+  await cancelled
+  await until('the key is free', async () => (await leases.inspect('cancelled')) === null)
+})
+
+test('an unread grant is not kept beyond maxBlockedMs or maxHoldMs, and then starts no work', async (t) => {
+  const [hung, limited] = await Promise.all([open('hung', { maxBlockedMs: 200 }), open('limited')])
+  t.after(() => Promise.all([hung, limited].map(({ leases }) => leases.close())))
+  const work = () => assert.fail('the work ran')
+  await nextTurn()
+  const calls = [hung.leases.tryRun('k', work), limited.leases.tryRun('k', { maxHoldMs: 900 }, work)]
+  block(2 * TTL_MS)
+  await Promise.all(calls.map((call) => assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE' })))
+})
