@@ -3,6 +3,7 @@ import { after, describe, test } from 'node:test'
 import { connect } from '../../src/connect/index.js'
 import { mysqlHarness } from '../support/mysql/harness.js'
 import { holderStateChecks } from '../support/mysql/holder-states.js'
+import { readerMarkChecks } from '../support/mysql/reader-marks.js'
 import { IS_SAMPLE } from '../support/sample.js'
 import { mysqlServer } from '../support/servers/mariadb.js'
 import { livenessTests } from '../support/sql-session/liveness.js'
@@ -42,6 +43,7 @@ for (const [flavor, version] of [
       await assert.rejects(logIn(remote, '', 'wrong'), /wrong user name or password/)
     })
     holderStateChecks(server)
+    readerMarkChecks(server)
     if (flavor === 'mysql9') livenessTests(server)
     await conformanceChecks(mysqlHarness(flavor, server, { connectTimeoutMs: 20_000 }))
     cliSmokeTest(flavor, `mysql://root@127.0.0.1:${server.port}/test`)

@@ -15,7 +15,7 @@ export async function findWriter(host: PatternHost, key: string): Promise<Holdin
   const holding = await host.inspect(key)
   if (!holding || holding.label === PASSING_READER) return null
   if (holding.fence !== 0n) return holding
-  // The store knows only the holder's connection. Unlike a reader, a writer leaves no slot free.
+  // The store knows only the holder's connection, which may not show its label. Only a writer leaves no slot free.
   if (!(await host.inspect(slotKey(key, 0)))) return null
   const slots = await Promise.all(slotKeys(key).map((slot) => host.inspect(slot)))
   return slots.every(Boolean) ? holding : null

@@ -1,10 +1,10 @@
 /** The keys and labels of read-write leases and of `acquireMany()`. They are a stored format, and must not change. */
 import { hashedKey, permitKey } from './permit-key.js'
 
+export { PASSING_READER } from '../../util/passing-reader.js'
+
 /** A writer that took fewer slots than readers use would run beside them, so this can never be an option. */
 export const SLOTS = 64
-/** The label of a reader that holds the key only while it takes a slot. */
-export const PASSING_READER = 'holdfast-reader'
 /** The label of a writer's slots. */
 export const WRITER_SLOT = 'holdfast-writer'
 
@@ -27,3 +27,6 @@ export function parseSlotKey(storedKey: string): string | null {
 
 /** Returns the key that a caller holds while it waits for several permits. */
 export const collectorKey = (key: string): string => `${hashedKey(key, MAX_PREFIX_BYTES)}#holdfast-collector`
+
+/** Returns the key that the collector also holds after a long wait, on a store with a limited queue. */
+export const precedenceKey = (key: string): string => `${hashedKey(key, MAX_PREFIX_BYTES)}#holdfast-precedence`

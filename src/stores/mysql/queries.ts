@@ -1,5 +1,6 @@
 /** The SQL for named locks. Only `waitForLock` waits for another holder. The others are expressions. */
 import { StoreError } from '../../errors.js'
+import { PASSING_READER } from '../../util/passing-reader.js'
 import { FenceTableLockedError } from '../sql-session/backend.js'
 import type { BatchResults } from '../sql-session/batcher.js'
 import type { Expression, Statement } from '../sql-session/driver.js'
@@ -15,6 +16,7 @@ import {
 import { isOn } from './classify.js'
 import { describeLocked, ensureFenceTable, fenceRows, issueFence, issueFenceBatch, raiseFences } from './fences.js'
 import { SESSION_LOCK, TABLE } from './keys.js'
+import { type LabelledLock, mark, needsMark, parseHolder, readHolder, unmark, withMark } from './reader-marks.js'
 
 const TRUE = '1'
 const NULL = ''
@@ -23,7 +25,7 @@ const RESTARTED = '2'
 /** Limits the attempts on a lock that is released each time before its holder can be identified. */
 const MAX_ATTEMPTS = 4
 
-type LockRef = Pick<Lock, 'id'>
+type LockRef = LabelledLock
 
 const READS: Expression = { order: 0, isRepeatable: true }
 const CHANGES_LOCKS: Expression = { order: 1 }
@@ -34,8 +36,11 @@ export const combine = (expressions: readonly Statement[]): Statement => ({
   text: `SELECT ${expressions.map(({ text }, index) => `${text} AS a${index}`).join(', ')}`,
 })
 
-const getLockSql = (id: string, seconds = 0): string =>
-  `IF(IS_USED_LOCK(${SESSION_LOCK}) = CONNECTION_ID(), GET_LOCK('${id}', ${seconds}), ${RESTARTED})`
+const getLockSql = (lock: LockRef, seconds = 0): string =>
+  withMark(
+    lock,
+    `IF(IS_USED_LOCK(${SESSION_LOCK}) = CONNECTION_ID(), GET_LOCK('${lock.id}', ${seconds}), ${RESTARTED})`,
+  )
 
 /**
  * Evaluates an SQL expression for each lock. Ends the session if the server has become read-only: after a switchover,
@@ -45,9 +50,9 @@ async function evaluate(
   session: Executor,
   expression: Expression,
   locks: readonly LockRef[],
-  sql: (id: string) => string,
+  sql: (lock: LockRef) => string,
 ): Promise<string[]> {
-  const text = `CONCAT_WS(',', @@global.read_only, ${locks.map(({ id }) => `IFNULL(${sql(id)}, '')`).join(', ')})`
+  const text = `CONCAT_WS(',', @@global.read_only, ${locks.map((lock) => `IFNULL(${sql(lock)}, '')`).join(', ')})`
   const [readOnly, ...values] = (await session.run({ text, expression })).split(',')
   if (isOn(readOnly?.toLowerCase())) throw endSession(session, 'the server has become read-only and may be a replica')
   // Without a result for each lock, the session cannot know what it holds.
@@ -60,14 +65,18 @@ function endSession(session: Executor, why: string): StoreError {
   return new StoreError(`${session.location}: ${why}`, 'none')
 }
 
-const booleanOperation = (expression: Expression, sql: (id: string) => string) =>
+const booleanOperation = (expression: Expression, sql: (lock: LockRef) => string) =>
   operation({ isExpression: true, maxBatchSize: MAX_CHECKS }, async (session, locks: readonly LockRef[]) =>
     (await evaluate(session, expression, locks, sql)).map((value) => value === TRUE),
   )
 
-const check = booleanOperation(READS, (id) => `IS_USED_LOCK('${id}') = CONNECTION_ID()`)
-export const release: Operation<LockRef, boolean> = booleanOperation(CHANGES_LOCKS, (id) => `RELEASE_LOCK('${id}')`)
-export const isLockFree: Operation<Lock, boolean> = booleanOperation(READS, (id) => `IS_FREE_LOCK('${id}')`)
+const check = booleanOperation(READS, ({ id }) => `IS_USED_LOCK('${id}') = CONNECTION_ID()`)
+export const release: Operation<LockRef, boolean> = booleanOperation(CHANGES_LOCKS, (lock) =>
+  withMark(lock, `RELEASE_LOCK('${lock.id}')`),
+)
+export const isLockFree: Operation<Lock, boolean> = booleanOperation(READS, ({ id }) => `IS_FREE_LOCK('${id}')`)
+/** Sets or removes the mark of a lock that the session holds. */
+export const relabel = booleanOperation(CHANGES_LOCKS, (lock) => (needsMark(lock) ? mark(lock.id) : unmark(lock.id)))
 
 interface Attempt extends AcquireRequest {
   /** The number of earlier attempts. */
@@ -84,11 +93,11 @@ export function lockOperations(isFenced: boolean): LockOperations {
 /** Blocks in the server's queue, and returns whether the lock was granted. */
 export async function waitForLock(
   session: Executor,
-  id: string,
+  lock: LockRef,
   seconds: number,
   onSent: () => void,
 ): Promise<boolean> {
-  const statement = { text: `SELECT ${getLockSql(id, seconds)} AS a`, isBackground: true, onSent }
+  const statement = { text: `SELECT ${getLockSql(lock, seconds)} AS a`, isBackground: true, onSent }
   return (await session.run(statement, Number.POSITIVE_INFINITY)) === TRUE
 }
 
@@ -118,15 +127,20 @@ export const describeHolder: Operation<LockRef, Holder> = operation({ isExpressi
   const holders = locks.map(({ id }) => `IFNULL(IS_USED_LOCK('${id}'), 0)`).join(', ')
   const process = `CONCAT_WS('\t', id, CONCAT(' of ', user, '@', host), IF(${IS_ACQUIRING}, info, ''))`
   // One statement reads both holders and states, because a failed acquisition holds its lock only briefly.
-  const text = `CONCAT_WS('\n', CONCAT_WS(',', ${holders}),
+  const text = `CONCAT_WS('\n', CONCAT_WS(',', ${locks.map(({ id }) => readHolder(id)).join(', ')}),
     (SELECT GROUP_CONCAT(${process} SEPARATOR '\n') FROM information_schema.processlist WHERE id IN (${holders})))`
-  const [pids = '', ...lines] = (await session.run({ text, expression: READS })).split('\n')
+  const [states = '', ...lines] = (await session.run({ text, expression: READS })).split('\n')
   const processes = new Map(lines.map((line) => line.split('\t')).map((row) => [row[0], row]))
-  return pids.split(',').map((pid, index): Holder => {
-    if (pid === '0') return { state: 'free', label: '' }
+  return states.split(',').map((state, index): Holder => {
+    const holder = parseHolder(state)
+    if (!holder) return { state: 'free', label: '' }
+    const { pid, isReader } = holder
     const [, account = '', statement = ''] = processes.get(pid) ?? []
     const isAcquiring = statement.includes(locks[index]?.id ?? '')
-    return { state: isAcquiring ? 'acquiring' : 'held', label: `connection ${pid}${account}` }
+    return {
+      state: isAcquiring ? 'acquiring' : 'held',
+      label: isReader ? PASSING_READER : `connection ${pid}${account}`,
+    }
   })
 })
 

@@ -6,12 +6,14 @@ import type { QueueEntry, Waiter, WaitQueue } from '../sql-session/backend.js'
 import { STALL_MS } from '../sql-session/channel.js'
 import type { Lock } from '../sql-session/operations.js'
 import type { Session } from '../sql-session/session.js'
-import { isLockFree, release, waitForLock } from './queries.js'
+import { isLockFree, relabel, release, waitForLock } from './queries.js'
+import { needsMark } from './reader-marks.js'
 import type { WaitConnections } from './wait-connections.js'
 
 class MysqlQueueEntry implements QueueEntry {
   readonly owner: string
   readonly lock: Lock
+  readonly leaseLabel: string | undefined
   readonly ttlMs: number
   readonly queueEntryTtlMs: number
   readonly #queue: KeyQueue
@@ -21,9 +23,10 @@ class MysqlQueueEntry implements QueueEntry {
   until: number
   timer: Timer | undefined
 
-  constructor({ owner, ttlMs }: Claim, queue: KeyQueue, shared: Session, now: number) {
+  constructor({ owner, label, ttlMs }: Claim, queue: KeyQueue, shared: Session, now: number) {
     this.owner = owner
     this.lock = queue.lock
+    this.leaseLabel = label
     this.#queue = queue
     this.#shared = shared
     this.ttlMs = ttlMs
@@ -53,6 +56,8 @@ interface KeyQueue {
   /** Resolves to whether `GET_LOCK` succeeded. */
   reply: Promise<boolean>
   hasLock: boolean
+  /** The label for which `session` has requested the lock. */
+  leaseLabel?: string | undefined
 }
 
 /** The `GET_LOCK` timeout in seconds. No value means "forever" on every server version. */
@@ -126,7 +131,7 @@ export class MysqlWaitQueue implements WaitQueue {
     // The connection keeps waiting for the remaining entries, unless it already has the lock for this one. In that case
     // an acquisition may be in flight and will be released, so the others must queue again.
     if (queue.entries.size > 0 && !(queue.hasLock && first === entry)) return
-    const { session, reply, hasLock } = queue
+    const { session, reply, hasLock, leaseLabel } = queue
     if (!session) return
     queue.session = null
     queue.hasLock = false
@@ -134,7 +139,7 @@ export class MysqlWaitQueue implements WaitQueue {
     const cancelled = hasLock ? Promise.resolve() : this.#cancelWait(session, reply)
     // Always release: an interrupted GET_LOCK can return NULL even though it took the lock.
     cancelled
-      .then(() => session.submit(release, entry.lock))
+      .then(() => session.submit(release, { ...entry.lock, leaseLabel }))
       .then(
         () => session.removeRef(),
         (error) => this.#abandon(session, error),
@@ -261,7 +266,8 @@ export class MysqlWaitQueue implements WaitQueue {
       onSent = resolve
     })
     queue.session = session
-    queue.reply = waitForLock(session, queue.lock.id, WAIT_S, onSent)
+    queue.leaseLabel = first.leaseLabel
+    queue.reply = waitForLock(session, { ...queue.lock, leaseLabel: first.leaseLabel }, WAIT_S, onSent)
     queue.reply.then(
       (hasLock) => {
         if (queue.session !== session) return
@@ -281,6 +287,11 @@ export class MysqlWaitQueue implements WaitQueue {
   #wakeFirst(queue: KeyQueue): void {
     const [first] = queue.entries
     if (!queue.hasLock || !first || first.isNext) return
+    const { session, lock } = queue
+    // The waiter for which the connection began to wait may have left.
+    if (needsMark(first) !== needsMark(queue))
+      session?.submit(relabel, { ...lock, leaseLabel: first.leaseLabel }).catch((error) => session.end(error))
+    queue.leaseLabel = first.leaseLabel
     first.isNext = true
     first.hint()
   }

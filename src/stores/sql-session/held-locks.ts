@@ -208,7 +208,8 @@ export class LockManager {
     const covered = session.coverTtl(claim.ttlMs)
     session.setLabel(claim.label)
     const wantsHolder = this.#heldLocks.size <= MAX_LOCKS_FOR_LOOKUP
-    const request = { id: lock.id, floor: claim.fenceFloor, hasReservation, wantsHolder, label: session.label }
+    const labels = { label: session.label, leaseLabel: claim.label }
+    const request = { id: lock.id, floor: claim.fenceFloor, hasReservation, wantsHolder, ...labels }
     const answered = this.#writeFence(held, session.operations.acquire, request, signal)
     const pending = (covered ? answered.then((result) => covered.then(() => result)) : answered).then(
       (result) => {
@@ -279,6 +280,7 @@ export class LockManager {
       const wasHeld = await session.submit(session.operations.release, {
         ...lock,
         hasLocalWaiters: this.#queue.hasWaiters(lock),
+        leaseLabel: held.label,
       })
       this.#heldLocks.remove(held)
       return wasHeld

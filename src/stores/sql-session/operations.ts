@@ -60,6 +60,7 @@ export interface AcquireRequest extends FenceRequest {
   readonly wantsHolder: boolean
   /** The name that other clients should see for the session from now on. */
   readonly label: string | undefined
+  readonly leaseLabel: string | undefined
 }
 
 export type AcquireResult =
@@ -68,6 +69,7 @@ export type AcquireResult =
 
 export interface ReleaseRequest extends Lock {
   readonly hasLocalWaiters: boolean
+  readonly leaseLabel?: string | undefined
 }
 
 export interface LockOperations {
