@@ -310,6 +310,11 @@ export interface StoreTuning {
    * the watch up to 50 ms late, so that short leases need none.
    */
   readonly replaysHints?: boolean
+  /**
+   * Set if a `fifo` store may have to poll for a key while it holds others, and then loses to the waiters in the queue.
+   * Callers of one permit then stand back for a caller of `runMany()` that has waited for long.
+   */
+  readonly hasLimitedQueue?: boolean
 }
 
 /** What error messages and `holdfast tune` say about a store's TTL. It never affects a lease. */

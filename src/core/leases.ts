@@ -120,6 +120,7 @@ export class Leases implements AsyncDisposable {
       traits: store.traits,
       storeName: store.name,
       maxCalls: this.#registry.dispatcher.acquisitions.limit,
+      hasLimitedQueue: store.tuning?.hasLimitedQueue ?? false,
       poll: pollBounds(store),
       options: this.#optionsResolver,
       runner: options.reentrant ? new ReentrantRunner() : EXCLUSIVE_RUNNER,

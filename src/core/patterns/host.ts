@@ -24,6 +24,8 @@ export interface PatternHost {
   readonly storeName: string
   /** How many acquire requests the dispatcher sends at once. */
   readonly maxCalls: number
+  /** See `StoreTuning`. */
+  readonly hasLimitedQueue: boolean
   /** The backoff between the polls of a waiter. */
   readonly poll: { readonly baseMs: number; readonly capMs: number }
   readonly options: OptionsResolver

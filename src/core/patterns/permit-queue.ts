@@ -53,7 +53,7 @@ class PermitQueue {
   constructor(host: PatternHost, key: string, limit: number, onUnused: () => void) {
     this.#host = host
     this.#permits = new Permits(host, key, limit)
-    if (this.#permits.mustYield) this.#precedence = new CollectorPrecedence(host, key)
+    if (this.#permits.mustYield || host.hasLimitedQueue) this.#precedence = new CollectorPrecedence(host, key)
     this.#onUnused = onUnused
   }
 
@@ -110,9 +110,10 @@ class PermitQueue {
     const search = new PermitSearch(this.#host, this.#permits, this.#waiters, onGranted)
     this.#search = search
     while (!search.isStopped) {
-      const precedence = this.#collecting === 0 ? this.#precedence : undefined
-      if (this.#expired.size === 0 && precedence?.isAheadOf((this.#waiters.first as Waiter).startedAt)) {
-        precedence.refresh()
+      const precedence = this.#collecting === 0 && this.#expired.size === 0 ? this.#precedence : undefined
+      // A loop that reuses its own permit never waits, and must stand back too.
+      precedence?.refresh()
+      if (precedence?.isAheadOf((this.#waiters.first as Waiter).startedAt)) {
         await search.standBack(PRECEDENCE_POLL_MS)
         continue
       }
@@ -123,7 +124,6 @@ class PermitQueue {
       for (const [each, number] of result === 'partial' ? [] : this.#expired)
         if (number <= expirations) each.settle(typeof result === 'object' ? result : this.#fullRefusal(each))
       if (search.isStopped) return
-      precedence?.refresh()
       await search.wait()
     }
   }
@@ -136,8 +136,8 @@ class PermitQueue {
 
   async #discardIfUnused(): Promise<void> {
     if (this.#isServing || this.#permits.heldCount > 0) return
-    // A loop that releases and reacquires must find its history, or it would never yield a permit.
-    if (this.#permits.mustYield) {
+    // A loop that releases and reacquires must find its history, or it would never yield or stand back.
+    if (this.#precedence) {
       const signal = new LazyAbortController()
       this.#lingering?.abort()
       this.#lingering = signal
