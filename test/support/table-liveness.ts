@@ -80,13 +80,13 @@ export function tableClients(t: TestContext, database: TableDatabase) {
   const namespace = `liveness ${process.pid} ${namespaces++}`
   const warnings: LeaseWarning[] = []
   const settings = { namespace, waitForStore: true, onWarning: (warning: LeaseWarning) => void warnings.push(warning) }
-  async function open({ roundTripMs = 0, isShared = false, ttlMs = 10_000 } = {}) {
+  async function open({ roundTripMs = 0, isShared = false, ttlMs = 10_000, ...options } = {}) {
     const proxy = await tcpProxy({ port: database.port })
     if (roundTripMs > 0) proxy.delay(roundTripMs / 2)
     const shared = isShared ? database.share(t, proxy.port) : undefined
     const leases = shared
-      ? createLeases(shared.store, { ...settings, ttlMs })
-      : await connect(database.url(proxy.port), { ...settings, ttlMs })
+      ? createLeases(shared.store, { ...settings, ttlMs, ...options })
+      : await connect(database.url(proxy.port), { ...settings, ttlMs, ...options })
     t.after(() => leases.close().finally(() => proxy.close()))
     await leases.run('warm-up', WAIT, () => {})
     return { leases, proxy, query: (text: string) => shared?.query(text) }
@@ -135,7 +135,7 @@ export function lockedRowTests(database: TableDatabase): void {
   })
 }
 
-/** For MariaDB. Needs a database that locks gaps, and must run alone, because a gap spans all namespaces. */
+/** Needs a database that locks gaps, and must run alone, because a gap spans all namespaces. */
 export function lockedGapTest(database: TableDatabase): void {
   test('a locked gap delays a new key, names it, and spares the keys that have a row', async (t) => {
     let rollBack: () => unknown = () => {}

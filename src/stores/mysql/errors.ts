@@ -29,6 +29,7 @@ export const ERRNO = {
   notSupportedYet: 1235,
   optionPreventsStatement: 1290,
   unsupportedPreparedStatement: 1295,
+  queryInterrupted: 1317,
   transactionInProgress: 1568,
   readOnlyTransaction: 1792,
   mustChangePassword: 1820,

@@ -111,7 +111,7 @@ export class Connections<Reply = unknown> {
 
   async #runOnConnection<T>(job: Job<T>, waits: Waits): Promise<T> {
     const { pool, query } = this.#backend.client
-    const runWith = (send: Query<Reply>) => job.run(this.#backend.dialect(send))
+    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) => job.run(this.#backend.dialect(send, lent))
     if (!pool)
       return runWith((text, values) =>
         this.#retryIfFull(() => this.#send(query(text, values), waits, waits.markOverdue)),
@@ -136,6 +136,7 @@ export class Connections<Reply = unknown> {
             if (!isUsable) return reject(new Error('the connection was closed'))
             this.#send(connection.query(text, values), waits, abandon, connection).then(resolve, reject)
           }),
+        connection,
       )
     } catch (error) {
       // After a failover, only a new connection can reach the primary.

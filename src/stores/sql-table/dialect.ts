@@ -15,7 +15,7 @@ import type {
 import { keyId } from '../shared/key-id.js'
 import type { Usage } from '../shared/other-clients.js'
 import type { RecordTable } from '../shared/record-table.js'
-import type { Query, TableClient } from './client.js'
+import type { PooledConnection, Query, TableClient } from './client.js'
 
 export interface TableServer {
   /** Stores with the same `id` use the same server and database. May be empty except for a probe. */
@@ -93,13 +93,15 @@ export interface TableBackend<Reply = unknown> {
   readonly client: TableClient<Reply>
   /** Completes the advice "Find the transaction ...". */
   readonly transactionView: string
-  /** Returns the operations of one job, which send their statements through `query`. */
-  dialect(query: Query<Reply>): TableDialect
+  /** Returns the operations of one job, which send their statements through `query`, on `connection` if one is lent. */
+  dialect(query: Query<Reply>, connection?: PooledConnection<Reply>): TableDialect
   /** Returns whether an error means that the server has run out of connections or locks. */
   isServerLimit(error: unknown): boolean
   isConnectionLimit(error: unknown): boolean
   /** Returns whether a statement gave up on a lock. */
   isLockWait(error: unknown): boolean
+  /** Returns such an error if the backend already knows that a lock is in the way of the key. */
+  knownLock?(key: Key): Error | undefined
 }
 
 /**
@@ -147,3 +149,8 @@ export interface TableDialect {
 
 /** The most keys that one statement renews or reads. */
 export const MAX_BATCH = 500
+
+/** The error of a lock wait. With `isLocated`, `findLocked` now tells which keys of the batch the lock covers. */
+export interface LocatedLock extends Error {
+  readonly isLocated?: boolean
+}

@@ -5,13 +5,15 @@ import type { Warn } from '../../util/warnings.js'
 import { keyId } from '../shared/key-id.js'
 import { PoolBatcher, type Submission } from './batcher.js'
 import { type Connections, DEFAULT_TIMEOUT_MS } from './connections.js'
-import { MAX_BATCH, type TableBackend } from './dialect.js'
+import { type LocatedLock, MAX_BATCH, type TableBackend } from './dialect.js'
 
 /** A request gives up after this share of its timeout, so that the caller receives the reason. */
 const TIMEOUT_SHARE = 0.5
 const RECHECK_MS = 100
 /** The batch sizes for successive retries, when the lock is not on a lease row that the store can see. */
 const SMALLER_BATCHES = [8, 1]
+/** Keys that were locked are batched only with each other, in case they still are. */
+const SUSPECT_BATCH = 64
 /** A shorter lock may be the slow commit of another holdfast client. */
 const WARN_AFTER_MS = 1_000
 /** A key that has not been found blocked for this long is sent with the others again. */
@@ -56,10 +58,11 @@ export class RowLocks {
     const known = this.#recentBlock(key)
     // A request does not wait again for a lock that has already outlasted its timeout.
     const endsAt = (known?.since ?? clock.now()) + (submission.timeoutMs ?? DEFAULT_TIMEOUT_MS) * TIMEOUT_SHARE
-    let blocked: Block | undefined = known
+    const lock = this.#backend.knownLock?.(key)
+    let blocked: Block | undefined = lock ? { cause: lock, isVisible: true } : known
     let maxSize = blocked && !blocked.isVisible ? 1 : undefined
-    for (;;) {
-      for (; blocked && (await this.#isLocked(key, submission)); maxSize = undefined) {
+    for (let failures = 0; ; failures++) {
+      for (; blocked && (await this.#isLocked(key, submission)); maxSize = SUSPECT_BATCH) {
         await this.#assertCanCommit(submission)
         this.#onBlocked(key, { ...blocked, isVisible: true }, endsAt)
         await sleep(clock, RECHECK_MS, { keepAlive: true })
@@ -72,6 +75,7 @@ export class RowLocks {
         if (!this.#backend.isLockWait(cause)) throw cause
         await this.#assertCanCommit(submission)
         blocked = { cause, isVisible: false }
+        if (failures === 0 && (cause as LocatedLock).isLocated) continue
         if (maxSize === 1) this.#onBlocked(key, blocked, endsAt)
         else maxSize = sizes.shift() ?? 1
       }

@@ -6,6 +6,7 @@ import type { TableReply } from './client.js'
 import { MysqlTableDialect, type RunningAcquisitions } from './dialect.js'
 import { type KnownServer, TableExecutor } from './executor.js'
 import { isLockWait } from './lock-waits.js'
+import { LockedGaps } from './locked-gaps.js'
 import { TableServerInspector } from './server-info.js'
 
 export function mysqlTableBackend(
@@ -15,15 +16,18 @@ export function mysqlTableBackend(
   const server: KnownServer = { isPool: client.pool !== undefined }
   const running: RunningAcquisitions = new Set()
   const isDedicated = client.pool?.isDedicated ?? false
-  const shared = { environment, running, isDedicated, inspector: new TableServerInspector(isDedicated) }
+  const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
+  const shared = { environment, running, isDedicated, gaps, inspector: new TableServerInspector(isDedicated) }
   return {
     name: 'mysql-table',
     location,
     client,
     transactionView: 'in information_schema.innodb_trx or with SHOW PROCESSLIST',
-    dialect: (query) => new MysqlTableDialect(new TableExecutor(query, location, environment.clock, server), shared),
+    dialect: (query, connection) =>
+      new MysqlTableDialect(new TableExecutor(query, location, environment.clock, server), shared, connection),
     isServerLimit,
     isConnectionLimit: isServerLimit,
     isLockWait,
+    knownLock: (key) => gaps?.knownLock(key),
   }
 }

@@ -9,6 +9,7 @@ import type { Adoption, Claim, ClaimRef, HeldRef, Holding, Key, LossReason, Rene
 import { pauseAfterConflict } from '../../shared/conflict-retry.js'
 import type { Usage } from '../../shared/other-clients.js'
 import type { RecordTable } from '../../shared/record-table.js'
+import type { PooledConnection } from '../../sql-table/client.js'
 import {
   type KeepRequest,
   type Reservation,
@@ -21,8 +22,10 @@ import {
 import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
 import { tableRecords } from '../records.js'
+import type { TableReply } from './client.js'
 import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
 import type { Statement } from './lock-waits.js'
+import type { LockedGaps } from './locked-gaps.js'
 import { knownPromotions, recordPrimary } from './promotions.js'
 import type { TableServerInspector } from './server-info.js'
 import * as sql from './statements.js'
@@ -46,6 +49,8 @@ interface Shared {
   readonly running: RunningAcquisitions
   /** Whether statements may change the session's `LAST_INSERT_ID()`, which an application could be about to read. */
   readonly isDedicated: boolean
+  /** Present if the client lends connections. */
+  readonly gaps: LockedGaps | undefined
 }
 
 export class MysqlTableDialect implements TableDialect {
@@ -54,13 +59,21 @@ export class MysqlTableDialect implements TableDialect {
   readonly #environment: Environment
   readonly #running: RunningAcquisitions
   readonly #isDedicated: boolean
+  readonly #gaps: LockedGaps | undefined
+  readonly #connection: PooledConnection<TableReply> | undefined
 
-  constructor(executor: TableExecutor, { inspector, environment, running, isDedicated }: Shared) {
+  constructor(
+    executor: TableExecutor,
+    { inspector, environment, running, isDedicated, gaps }: Shared,
+    connection?: PooledConnection<TableReply>,
+  ) {
     this.#executor = executor
     this.#inspector = inspector
     this.#environment = environment
     this.#running = running
     this.#isDedicated = isDedicated
+    this.#gaps = gaps
+    this.#connection = connection
   }
 
   get records(): RecordTable {
@@ -137,7 +150,7 @@ export class MysqlTableDialect implements TableDialect {
   ): Promise<string> {
     const inserted = { version: this.#newVersion(), fence: 0n, fenceFloor: 0n, holding: null }
     const missing = attempts.filter(({ id }) => !rows.has(id))
-    await this.#writeBatch(sql.insert, missing, inserted.version)
+    await this.#insert(missing, inserted.version)
     const seen = attempts
       .filter(({ result }) => !result)
       .map((attempt) => ({ ...attempt, attempt, row: rows.get(attempt.id) ?? inserted }))
@@ -160,8 +173,7 @@ export class MysqlTableDialect implements TableDialect {
       return { ...each, key, id: sql.idOf(key) }
     })
     const version = this.#newVersion()
-    await this.#writeBatch(
-      sql.insert,
+    await this.#insert(
       batch.filter(({ lifetimeMs }) => lifetimeMs > 0),
       version,
     )
@@ -284,7 +296,7 @@ export class MysqlTableDialect implements TableDialect {
     const unlocked = new Set((await this.#findUnlocked(ids)) ?? ids)
     const others = ids.filter((id) => !unlocked.has(id))
     const existing = others.length > 0 ? await this.#rowsById(sql.read(others)) : undefined
-    return ids.map((id) => existing?.has(id) ?? false)
+    return ids.map((id) => !unlocked.has(id) && Boolean(existing?.has(id) || this.#gaps?.covers(id)))
   }
 
   async testCommit(key: Key): Promise<void> {
@@ -302,6 +314,13 @@ export class MysqlTableDialect implements TableDialect {
   async #findUnlocked(ids: readonly string[]): Promise<string[] | null> {
     if (!this.#executor.canSkipLocked) return null
     return (await this.#rows(sql.findUnlocked(ids))).map(({ id }) => id)
+  }
+
+  #insert(batch: readonly sql.Identified<Pick<ClaimRef, 'key'>>[], version: string): Promise<void> {
+    const send = () => this.#writeBatch(sql.insert, batch, version)
+    const [connection, { canInsertionsHang, roundTripMs }] = [this.#connection, this.#executor]
+    if (batch.length === 0 || !canInsertionsHang || !connection || !this.#gaps) return send()
+    return this.#gaps.insert({ ids: batch.map(({ id }) => id), version, connection, roundTripMs, send })
   }
 
   async #writeBatch<T>(

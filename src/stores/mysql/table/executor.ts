@@ -50,6 +50,8 @@ export interface KnownServer {
   version?: string
   syntax?: NoWaitSyntax
   countsRows?: boolean
+  /** How long the latest successful read took. */
+  roundTripMs?: number
 }
 
 export class TableExecutor {
@@ -71,6 +73,15 @@ export class TableExecutor {
     return countsRows && syntax !== 'none'
   }
 
+  /** Whether only insertions cannot limit their wait for a lock. */
+  get canInsertionsHang(): boolean {
+    return this.#server.syntax === 'mysql'
+  }
+
+  get roundTripMs(): number {
+    return this.#server.roundTripMs ?? 0
+  }
+
   get canSkipLocked(): boolean {
     const { version = '', syntax } = this.#server
     return syntax === 'mysql' || (syntax === 'mariadb' && !/^10\.[3-5]\./.test(version))
@@ -81,7 +92,10 @@ export class TableExecutor {
   }
 
   async select(statement: Statement | string): Promise<TableReply['rows']> {
-    return (await this.#run(statement)).rows
+    const sentAt = this.#clock.now()
+    const { rows } = await this.#run(statement)
+    this.#server.roundTripMs = this.#clock.now() - sentAt
+    return rows
   }
 
   /** @throws StoreUnsafeError if the statement may not have been committed. */
