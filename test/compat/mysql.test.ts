@@ -1,10 +1,12 @@
 import { after, describe } from 'node:test'
 import { createConnection, type Pool } from 'mysql2/promise'
 import { mariadbServer } from '../support/servers/mariadb.js'
+import { checkReadWrite } from '../support/shared-lease-checks.js'
 import { sqlGuardChecks } from './guard-checks.js'
+import { type OpenStore, pairTest } from './pair.js'
 import { storeChecks } from './store-checks.js'
 import { tableChecks } from './table-checks.js'
-import { current } from './versions.js'
+import { bothOrders, current } from './versions.js'
 
 const server = await mariadbServer()
 const pools = new Map<string, Pool>()
@@ -28,11 +30,16 @@ const urlOf = (database: string, port = server.port) => `mysql://app@127.0.0.1:$
 const options = { trustRestart: true }
 
 describe('named locks', () => {
+  const open: OpenStore = async (version, site) => {
+    const config = { ...server.config, database: await createDatabase(`session_${site}`) }
+    return (await version.load('./mysql')).mysqlStore(() => createConnection(config), options)
+  }
+  // Only later versions mark the connections of passing readers.
+  pairTest(open, bothOrders('readWrite'), 'FIRST and SECOND both read and write under load', ({ first, second }) =>
+    checkReadWrite([first, second]),
+  )
   storeChecks(
-    async (version, site) => {
-      const config = { ...server.config, database: await createDatabase(`session_${site}`) }
-      return (await version.load('./mysql')).mysqlStore(() => createConnection(config), options)
-    },
+    open,
     {
       url: (site) => urlOf(`session_${site}`),
       countWaiters: async () =>
