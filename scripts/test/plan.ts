@@ -5,16 +5,16 @@ const matcher = (patterns: readonly RegExp[]) => (file: string) => patterns.some
 /** CI leaves these out to stay within 20 minutes. Most cover further setups of a feature that CI tests. */
 export const isSlow = matcher([
   /^package\/install\./,
-  /^matrix\/(?:better-sqlite|mysql-table|mysql-table-failover|node|postgres|redis)\./,
+  /^matrix\/(?:better-sqlite|mysql-table|mysql-table-failover|mysql-table-gaps|node|postgres|redis)\./,
   /^matrix\/runtimes\/(?:run|sqlite)\./,
   /^compat\/(?:dynamodb|kubernetes)\./,
   /^integration\/(?:mysql|quorum|zookeeper)\/torture-service\./,
   /^integration\/(?:postgres\/hosted|redis\/hosted-conformance|zookeeper\/ensemble)\./,
-  /^integration\/mysql\/(?:cut-off-primary|quorum|semi-synchronous)\./,
+  /^integration\/mysql\/(?:cut-off-primary|patterns|quorum|semi-synchronous)\./,
   /^integration\/redis\/(?:cases-leak|cli-drivers|cli-tls|cluster-changes)\./,
   /^integration\/(?:kubernetes\/access|mongodb\/standalone|quorum\/cli|fencing\/paused-holder)\./,
   /^integration\/torture\/(?:partitions(?:-all)?|swarm-control)\./,
-  /^integration\/all-stores\/(?:bench|read-write|record-reads)\./,
+  /^integration\/all-stores\/(?:bench|blocked-calls|read-write|record-reads)\./,
   /^system\/cli\/metrics-file\./,
   /^simulation\/(?:calendar|every-order|handoff|workloads)\./,
 ])
