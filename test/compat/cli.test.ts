@@ -1,9 +1,11 @@
 /** Runs the same command lines on each version, and compares what scripts can depend on. Wording is not compared. */
+
 import assert from 'node:assert/strict'
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePort } from '../../src/torture/servers/ports.js'
+import { waitForRegistration } from '../support/cli/run-losses.js'
 import { redisServer } from '../support/servers/redis.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { metricFacts } from './snapshot.js'
@@ -77,7 +79,11 @@ compare('environment variables and default paths', /^HOLDFAST_KEY=k$/m, async (c
 })
 
 compare('metrics file', /holdfast_last_run_heartbeat_latency_seconds\{/, async (cli) => {
-  await cli.expect(0, 'run --metrics-file run.prom k -- sleep 0.5')
+  const holder = await cli.hold('--metrics-file', 'run.prom')
+  // The latency is reported only after a renewal.
+  await waitForRegistration(cli, holder.pid)
+  holder.process.stdin?.end()
+  assert.equal((await holder.ended).code, 0, holder.stderr())
   cli.facts.push(...metricFacts(cli.read('run.prom')))
 })
 

@@ -98,13 +98,13 @@ describe('library', { concurrency: 3 }, () => {
     isolatedTest(`${runtime.name}: a heartbeat thread that starts late renews through a blocked loop`, async (cli) => {
       const source = `${CONNECT}
         const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
-        await sleep(4_000)
-        const leases = await open({ heartbeat: 'thread', ttlMs: 3_000 })
+        await sleep(6_000)
+        const leases = await open({ heartbeat: 'thread', ttlMs: 5_000 })
         const other = await open()
         await leases.run('k', async (lease) => {
-          block(4_500)
+          block(6_500)
           lease.assertHeld()
-          console.log(lease.remainingMs <= 3_000, await other.tryAcquire('k'))
+          console.log(lease.remainingMs <= 5_000, await other.tryAcquire('k'))
         })
         await Promise.all([leases.close(), other.close()])`
       const start = (url: string) => outputOf(project.program(cli, runtime, source, storeEnv(url, 'thread')))

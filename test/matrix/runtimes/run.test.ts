@@ -1,18 +1,21 @@
 /** `holdfast run` on Bun and Deno. */
+
 import assert from 'node:assert/strict'
 import { constants, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { after, describe } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { alive, type CliFixture, eventually, isolatedTest } from '../../support/cli/fixture.js'
+import { alive, type CliFixture, eventually, isolatedTest, START_MS } from '../../support/cli/fixture.js'
 import { establishedPostgres } from '../../support/servers/postgres.js'
 import { establishedRedis } from '../../support/servers/redis.js'
+import { withRaw } from '../../support/sqlite/raw.js'
 import { BUN, DENO, LIMITED_DENO, NODE, outputOf, Project, type Runtime } from './project.js'
 
 const project = new Project()
 const [redis, postgres] = await Promise.all([establishedRedis(), establishedPostgres()])
 after(() => Promise.all([redis.end(), postgres.end()]))
 
-const TTL_MS = 4_000
+const TTL_MS = 6_000
 let keys = 0
 
 const childrenOf = (pid: number) =>
@@ -56,8 +59,14 @@ describe('holdfast run', { concurrency: 3 }, () => {
     })
 
     isolatedTest(`${runtime.name}: the backup acts if holdfast and the watchdog are killed`, async (cli) => {
-      const { holder, watchdog, successor } = await startJob(cli, runtime, 'sqlite:leases.db', 2 * TTL_MS)
-      await sleep(500)
+      const { holder, watchdog, successor } = await startJob(cli, runtime, 'sqlite:leases.db', 8_000)
+      // A later renewal shows that holdfast has finished starting the command and informing its helpers.
+      const rows = () =>
+        withRaw(join(cli.directory, 'leases.db'), (raw) =>
+          JSON.stringify(raw.prepare('SELECT expires FROM holdfast_leases').all()),
+        )
+      const before = rows()
+      await eventually('the lease is renewed', () => rows() !== before, START_MS, 100)
       holder.process.kill('SIGSTOP')
       process.kill(watchdog, 'SIGKILL')
       holder.process.kill('SIGKILL')

@@ -109,7 +109,7 @@ describe('the watchdog under additional faults', { concurrency: 3 }, () => {
     const stalled = (cli: CliFixture, command: string) =>
       cli.spawn(
         'sh',
-        ['-c', `exec 3>&1; { ${fillStderr}; ${command} } 2>&1 >&3 | ` + "sh -c 'echo pid $$ >&3; exec sleep 60'"],
+        ['-c', `exec 3>&1; { ${fillStderr}; ${command} } 2>&1 >&3 | sh -c 'echo pid $$ >&3; exec sleep 60'`],
         {
           env: { NODE: process.execPath, MAIN },
         },

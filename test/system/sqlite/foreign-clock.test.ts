@@ -13,7 +13,7 @@ import { LeaseWorker, type WorkerOptions } from '../../support/lease-workers.js'
 import { privileged } from '../../support/sqlite/hosts.js'
 import { openRaw } from '../../support/sqlite/raw.js'
 
-const TTL_MS = 3_000
+const TTL_MS = 5_000
 const LOCK_DELAY_MS = 300
 /** How long a contender observes an unchanged lease: 2% and 50 ms more than the TTL and lock delay. */
 const OBSERVED_MS = (TTL_MS + LOCK_DELAY_MS) * 1.02 + 50
