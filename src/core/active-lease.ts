@@ -127,8 +127,10 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#endTimer = environment.clock.timer(delayMs, this.#onMaxHold.bind(this), options)
   }
 
+  /** Rounding can leave the clock just short of the limit, and no second timer would follow. */
   #onMaxHold(): void {
     this.checkExpiry()
+    this.end('max-hold')
   }
 
   suspendHoldLimits(): void {

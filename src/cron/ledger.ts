@@ -149,7 +149,7 @@ export class Ledger {
     const isNeeded =
       this.#lacks(seen, Math.max(closedUpTo, used ?? closedUpTo)) ||
       (mayConfirm && this.#isUnconfirmed(seen) && this.#rounds.admitConfirmation())
-    if (!isNeeded) return !this.hasUnsaved
+    if (!isNeeded || jobs.isClosed) return !this.hasUnsaved
     const slots = await jobs.peekSlots(this.#key)
     const unsaved = this.#unsaved
     let written: HistoryRecord | undefined

@@ -1,4 +1,3 @@
-import type { Timer } from '../../runtime/environment.js'
 import { onAbort } from '../../util/cancellation.js'
 import type { Refusal } from '../acquisition.js'
 import { ActiveLease } from '../active-lease.js'
@@ -6,6 +5,7 @@ import { releasedError } from '../messages.js'
 import { releaseAfterWork } from '../run.js'
 import { type CompositeCall, failure } from './composite-call.js'
 import type { AcquireResult } from './host.js'
+import { renewWhileWaiting } from './interim-renewal.js'
 
 /** The parts that a call holds while it waits for more. */
 export class Collection {
@@ -13,7 +13,6 @@ export class Collection {
   readonly #call: CompositeCall
   readonly #ended = new AbortController()
   readonly #onEnded = (lease: ActiveLease): void => this.#ended.abort(lease.lost ?? releasedError(lease))
-  #renewal: Timer | undefined
   /** Names the parts to a heartbeat thread. */
   #group: string | undefined
 
@@ -54,12 +53,12 @@ export class Collection {
     const { signal, request } = this.#call
     if (signal.aborted) return failure(signal.reason)
     const unsubscribe = onAbort(signal, () => this.#ended.abort(signal.reason))
-    if (!request.options.heartbeat) this.#renewLater()
+    const stopRenewing = renewWhileWaiting(this.leases, request.options)
     let refusal = await gather().catch(failure)
     for (const lease of this.leases) lease.checkExpiry()
     if (!refusal && this.signal.aborted) refusal = failure(this.signal.reason)
     unsubscribe()
-    this.#renewal?.cancel()
+    stopRenewing()
     for (const lease of this.leases) lease.removeEndListener(this.#onEnded)
     if (refusal) await Promise.all(this.leases.map(releaseAfterWork))
     return refusal
@@ -69,15 +68,6 @@ export class Collection {
   get wasInterrupted(): boolean {
     const reasons = this.leases.flatMap(({ lost }) => lost?.reason ?? [])
     return reasons.length > 0 && !reasons.includes('revoked') && !this.#call.signal.aborted
-  }
-
-  /** Without a heartbeat the holder renews, but it has no lease to renew yet. */
-  #renewLater(): void {
-    const { environment, renewEveryMs } = this.#call.request.options
-    this.#renewal = environment.clock.timer(renewEveryMs, () => {
-      for (const lease of this.leases) lease.renew().catch(() => {})
-      this.#renewLater()
-    })
   }
 }
 

@@ -5,6 +5,7 @@ import { releasedError } from '../messages.js'
 import type { AcquireRequest } from '../options.js'
 import { releaseAfterWork } from '../run.js'
 import { type AcquireResult, onCancel, type PatternHost } from './host.js'
+import { renewWhileWaiting } from './interim-renewal.js'
 
 const MAX_KEYS = 100_000
 /** Groups up to this size are acquired one key at a time, because a batch would save little. */
@@ -62,8 +63,9 @@ export class GroupAcquisition {
     const leases = this.#leases
     for (const lease of shared) lease.addEndListener(this.#onEnded)
     const unsubscribe = onCancel(this.#host, this.#request.signal, (reason) => this.#cancelled.abort(reason))
+    const stopRenewing = renewWhileWaiting(leases, this.#request.options)
     try {
-      await this.#acquireKeys()
+      await this.#acquireKeys().finally(stopRenewing)
       for (const lease of [...shared, ...leases]) lease.checkExpiry()
       this.#cancelled.signal.throwIfAborted()
       for (const lease of leases) lease.resumeHoldLimits()

@@ -27,7 +27,6 @@ export interface Companion {
 export class Companions {
   readonly registry: Registry<ActiveLease>
   readonly #host: PatternHost
-  #wasUsed = false
   #isClosed = false
 
   constructor(host: PatternHost, store: Store) {
@@ -38,7 +37,6 @@ export class Companions {
   /** `like` is the job's own lease, so that after a crash this one does not outlast it by much. */
   async acquire(name: string, like: ResolvedAcquireOptions): Promise<Companion> {
     if (this.#isClosed) throw closedError('closed')
-    this.#wasUsed = true
     const ttlMs = Math.max(Math.min(like.ttlMs, MAX_TTL_MS), this.#host.traits.ttlMinMs)
     const options: ResolvedAcquireOptions = {
       ...like,
@@ -97,7 +95,7 @@ export class Companions {
     this.#isClosed = true
     for (const acquisition of registry.acquisitions.toArray()) acquisition.cancel(closedError('closed'))
     for (const lease of registry.leases.toArray()) registry.track(lease.releaseOnce())
-    if (this.#wasUsed) await within(clock, settings.callTimeoutMs, registry.close())
+    await registry.close()
   }
 }
 

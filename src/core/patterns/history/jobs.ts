@@ -72,6 +72,10 @@ export class Jobs {
     this.#companions = new Companions(host, store)
   }
 
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
   get isSupported(): boolean {
     return this.#store.peekRecord !== undefined && this.#store.writeRecord !== undefined
   }

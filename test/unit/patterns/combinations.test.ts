@@ -1,0 +1,46 @@
+/** Cases in which two options or features meet. The simulated swarm found them. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { schedule } from '../../../src/cron/index.js'
+import { fixture, onFixture, settling } from '../../support/fixture.js'
+
+onFixture('a group without a heartbeat keeps its first keys while it waits', async ({ leases, others, advance }) => {
+  const blocker = await others.acquire('b')
+  const group = settling(leases.acquireAll(['a', 'b'], { heartbeat: false }))
+  await advance(5_000)
+  await blocker.release()
+  await advance(300)
+  assert.equal(group.value?.held, true, String(group.error))
+  await advance(1_000)
+  assert.equal(group.value.held, false, 'it was renewed after the wait')
+  await group.value.release()
+})
+
+test('maxHoldMs aborts the signal even if the time of its timer is rounded down', async () => {
+  for (let round = 0; round < 100; round++) {
+    const { leases, store, advance, runUntil, end } = fixture()
+    store.delayReplies(1 + round / 13, 'acquire')
+    await advance(round / 7)
+    const { signal } = await runUntil(leases.acquire('a', { maxHoldMs: 40 }))
+    await advance(41)
+    assert.equal(signal.reason?.reason, 'max-hold', `round ${round}`)
+    await end()
+  }
+})
+
+onFixture('nothing keeps the process running after close() has given up on a history', async (here) => {
+  const { leases, store, env, runUntil } = here
+  await runUntil(leases.once('job', { slot: 'monday' }, () => store.loseRequests()))
+  await runUntil(leases.close())
+  assert.equal(env.clock.keptAliveBy, 0)
+})
+
+onFixture('a schedule does not go on registering after close()', async ({ leases, store, advance, runUntil }) => {
+  store.delayReplies(50, 'inspect')
+  schedule(leases, 'job', { cron: '@daily' }, () => {})
+  await advance(10)
+  await runUntil(leases.close())
+  const reads = store.count('inspect')
+  await advance(1_000)
+  assert.equal(store.count('inspect'), reads)
+})
