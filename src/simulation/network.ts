@@ -147,6 +147,8 @@ export function connect(server: SimulatedServer, client: VirtualEnvironment, lin
     release: (ref, call) => request(call, (store) => store.release(ref, { ...SERVER_CALL, keepMs: call.keepMs ?? 0 })),
     inspect: (key, call) => request(call, (store) => store.inspect(key, SERVER_CALL)),
     revoke: (key, mode, call) => request(call, (store) => store.revoke?.(key, mode, SERVER_CALL) ?? Promise.reject()),
+    revokeGrant: (key, fence, call) =>
+      request(call, (store) => store.revokeGrant?.(key, fence, SERVER_CALL) ?? Promise.reject()),
     readRecord: (held, call) => request(call, (store) => store.readRecord?.(held, SERVER_CALL) ?? Promise.reject()),
     writeRecord: (held, record, call) =>
       request(call, (store) => store.writeRecord?.(held, record, SERVER_CALL) ?? Promise.reject()),

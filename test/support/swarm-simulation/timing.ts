@@ -1,0 +1,70 @@
+/** How long the documentation lets an operation take. */
+import type { Pattern } from './choices.js'
+import { CAS_SKEW_MS } from './deployment.js'
+import type { Call, Hold } from './records.js'
+import type { World } from './world.js'
+
+/** A call that finds some of its keys or permits taken waits this long for a rival to release them. */
+const RIVAL_MS = 250
+/** Resolving a split vote "can take a call past its waitMs, usually by about a second at most". */
+const SPLIT_VOTE_MS = 1_000
+
+/** How long a job waits for its history. */
+const HISTORY_MS = 1_000
+
+const hasEarlyRelease = (world: World): boolean =>
+  !world.isCalm ||
+  world.holds.some(({ call, slot, loss }) => slot !== undefined && (loss || call.action.work.step === 'release'))
+
+/** The longest time for one store call without faults, including a first connection or a repeated write. */
+export const storeCallMs = ({ plan, roundTripMs }: World): number => (plan.store === 'server' ? 1 : 5) * roundTripMs + 2
+
+/** How many store calls a pattern can make in a row after its wait has ended, including its releases. */
+function stepsOf({ action }: Call): number {
+  const limit = action.lock?.limit ?? 0
+  const steps: Partial<Record<Pattern, number>> = {
+    group: action.keys.length + 2,
+    permit: limit + 1,
+    permits: 2 * limit + 5,
+    read: 6,
+    write: 4,
+    once: 6,
+  }
+  return steps[action.pattern] ?? 1
+}
+
+/** How long after the end of `waitMs` a call may settle or start its work. */
+export function overrunMs(world: World, call: Call, isContended = true): number {
+  const { pattern, keys } = call.action
+  const { callTimeoutMs, waitMs } = call.options
+  const isQuorum = world.plan.servers > 1
+  const hasGrace = isContended && (pattern === 'permits' || keys.length > 4)
+  // An earlier run that released its key can still have the history.
+  const rivalMs = hasGrace ? RIVAL_MS : pattern === 'once' && hasEarlyRelease(world) ? HISTORY_MS : 0
+  if (world.isCalm) {
+    // A caller of a compare-and-swap store stands aside for a waiter, for half of its timeout.
+    const asideMs = world.plan.store === 'cas' ? callTimeoutMs / 2 : 0
+    const contentionMs = isQuorum ? SPLIT_VOTE_MS * (waitMs === 0 ? 3 : 1) : asideMs
+    return stepsOf(call) * storeCallMs(world) + rivalMs + (isContended ? contentionMs : 0)
+  }
+  // Each store call can time out and be repeated, and a quorum gets twice the time for a split vote.
+  return (stepsOf(call) * (isQuorum ? 4 : 2) + 1) * callTimeoutMs + rivalMs + (isQuorum ? 2 * SPLIT_VOTE_MS : 0)
+}
+
+/** The interval at which a waiter polls, and for which a process may leave a permit to others. */
+export const pollMs = ({ plan }: World): number => (plan.store === 'cas' ? 1_050 : 300)
+
+/** Without faults, the time by which the store has freed the key of a hold. */
+export function freedAt(world: World, hold: Hold): number {
+  const { call, from, loss } = hold
+  const { minHoldMs, lockDelayMs, ttlMs } = call.options
+  const isLongLived = call.action.stopAfterMs !== undefined
+  const endedAt = (isLongLived ? hold.doneAt : call.settledAt) ?? world.now
+  const keptUntil = Math.max(
+    endedAt,
+    from + minHoldMs,
+    loss ? loss.at + lockDelayMs : 0,
+    call.detachedAt === undefined ? 0 : call.detachedAt + ttlMs + lockDelayMs,
+  )
+  return keptUntil * 1.005 + 3 * storeCallMs(world) + (world.plan.store === 'cas' ? CAS_SKEW_MS + 2 : 0)
+}
