@@ -62,7 +62,8 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
     this.#votes = new Votes(context.members.all.length)
     this.#timeoutMs = context.timeoutMs(claim.ttlMs)
     this.#arbiters = context.members.arbiters
-    this.#arbiter = this.#state.queuedAt ?? context.members.arbiterFor(claim.key, this.#arbiters)
+    const otherQueue = this.#isArbiterShared ? undefined : context.contention.otherQueue(claim.key, this.#arbiters, now)
+    this.#arbiter = this.#state.queuedAt ?? otherQueue ?? context.members.arbiterFor(claim.key, this.#arbiters)
     this.#defers = claim.queue || context.contention.hasOvertaken(claim.key, now)
     const floor = context.isFenced ? context.members.proposeFence(now) : 0n
     this.#wantsQueue = claim.queue
@@ -147,7 +148,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#split = new SplitVote(this.#context, {
         votes: this.#votes,
         requests: this.#requests,
-        arbiter: this.#arbiters.length === this.#context.members.all.length ? this.#arbiter : undefined,
+        arbiter: this.#isArbiterShared ? this.#arbiter : undefined,
         label: this.#claim.label,
         startedAt: this.#startedAt,
         timeoutMs: this.#timeoutMs,
@@ -322,6 +323,7 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
 
   #finish(): void {
     this.#isDone = true
+    this.#joinOtherQueue()
     this.#requests.detachCaller()
     this.#timeoutTimer?.remove()
     this.#expiryTimer?.cancel()
@@ -348,6 +350,18 @@ export class QuorumAcquire implements VoteListener, TimerTarget {
       this.#isTimedOut = true
       this.#stopWaiting()
     })
+  }
+
+  /** Whether the arbiter is selected from all members, in which case every release selects the same one. */
+  get #isArbiterShared(): boolean {
+    return this.#arbiters.length === this.#context.members.all.length
+  }
+
+  /** Two queues for one key block each other. If both sides always moved, they would only change places. */
+  #joinOtherQueue(): void {
+    const { contention, environment } = this.#context
+    const member = this.#wantsQueue && !this.#isArbiterShared && this.#split?.otherQueue
+    if (member && environment.random.next() < 0.5) contention.recordOtherQueue(this.#claim.key, member, this.#now())
   }
 
   get #remainingWaitMs(): number {

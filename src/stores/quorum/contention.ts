@@ -1,12 +1,15 @@
 import type { Key } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
+import type { Member } from './member.js'
 
 /** A queued waiter asks again this often, because it gets no hint from an arbiter that has failed. */
 const POLL_MS = 2_000
 /** With many waiters the interval grows, so that a process sends at most one such request per millisecond. */
 const POLL_MS_PER_WAITER = 1
-/** Only recent entries matter, so the record of overtaken keys is cleared at this size. */
-const MAX_OVERTAKEN_KEYS = 1_024
+/** Only recent entries matter, so each record of keys is cleared at this size. */
+const MAX_KEYS = 1_024
+/** How long waiters use a queue that was found at another member than their arbiter. */
+const OTHER_QUEUE_MS = 30_000
 
 /** What this process knows about the waiters for each key. */
 export class Contention {
@@ -14,6 +17,7 @@ export class Contention {
   #total = 0
   /** The keys that this process held without the arbiter's vote, each with the time until which that matters. */
   readonly #overtaken = new Map<string, number>()
+  readonly #otherQueues = new Map<string, { member: Member; until: number }>()
 
   /** Registers a local waiter for the key. Returns a function that removes it. */
   addWaiter(key: Key, now: number): () => void {
@@ -49,8 +53,19 @@ export class Contention {
 
   /** Records that a waiter may have the arbiter's vote. A loop of single attempts would otherwise starve it. */
   recordOvertaking(key: Key, until: number): void {
-    if (this.#overtaken.size >= MAX_OVERTAKEN_KEYS) this.#overtaken.clear()
+    if (this.#overtaken.size >= MAX_KEYS) this.#overtaken.clear()
     this.#overtaken.set(keyId(key), until)
+  }
+
+  recordOtherQueue(key: Key, member: Member, now: number): void {
+    if (this.#otherQueues.size >= MAX_KEYS) this.#otherQueues.clear()
+    this.#otherQueues.set(keyId(key), { member, until: now + OTHER_QUEUE_MS })
+  }
+
+  /** Returns the one of `candidates` at which other processes were recently seen to wait for the key. */
+  otherQueue(key: Key, candidates: readonly Member[], now: number): Member | undefined {
+    const entry = this.#otherQueues.get(keyId(key))
+    return entry && now < entry.until && candidates.includes(entry.member) ? entry.member : undefined
   }
 
   hasOvertaken(key: Key, now: number): boolean {

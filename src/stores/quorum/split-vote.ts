@@ -60,6 +60,10 @@ export type Verdict = 'stay' | 'held' | 'give-way' | 'give-up'
 const isSameLease = ({ holding: a }: Rival, { holding: b }: Rival): boolean =>
   a !== null && a.fence === b?.fence && a.label === b.label
 
+/** The winner of a split vote has different tokens. Among leases that were old from the start, the label is enough. */
+const isSameOwner = (a: Rival, b: Rival): boolean =>
+  isSameLease(a, b) || (!a.isContender && !b.isContender && a.holding?.label === b.holding?.label)
+
 /**
  * Resolves an attempt that has some votes, while other owners have the ones that it lacks. A refusal does not say
  * whether that owner holds the key or is another contender, which may be about to give up. So the attempt keeps its
@@ -107,6 +111,11 @@ export class SplitVote {
     return this.#context.environment.clock.now() - this.#contender.startedAt >= this.#ageMs
   }
 
+  /** A member that refused and has waiters, which have therefore selected it as their arbiter. */
+  get otherQueue(): Member | undefined {
+    return [...this.#rivals].find(([, { holding }]) => holding?.waiters?.length)?.[0]
+  }
+
   onVote(member: Member): void {
     this.#asking &= ~member.bit
   }
@@ -128,7 +137,7 @@ export class SplitVote {
       return rival ? [{ ...rival, isEarlier: this.#isEarlier(member, rival) }] : []
     })
     const hasMajority = (one: Rival, ageMs = 0) =>
-      rivals.filter((rival) => isSameLease(rival, one) && rival.ageMs >= ageMs).length >= majority
+      rivals.filter((rival) => isSameOwner(rival, one) && rival.ageMs >= ageMs).length >= majority
     // A rival's last requests can complete a majority after it has given way. Only the arbiter's choice never gives way
     // before this attempt is late.
     const chosen = arbiter && refusers.includes(arbiter) && !this.isLate ? this.#rivals.get(arbiter) : undefined

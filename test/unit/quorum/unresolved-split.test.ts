@@ -83,3 +83,15 @@ for (const size of [3, 5]) {
     })
   }
 }
+
+virtualTest('a holder whose tokens differ after a split vote is no cause for a warning', async (environment) => {
+  const { servers, client } = cluster(environment)
+  const warnings = []
+  const { leases } = client([2, 2, 2], { onWarning: ({ code }) => warnings.push(code) })
+  for (const name of KEYS) {
+    for (const index of [0, 1])
+      await servers[index].store.acquire(claimOf(name, 'holder', 2n ** 60n + BigInt(index)), call)
+    assert.equal(await leases.tryAcquire(name), null)
+  }
+  assert.deepEqual(warnings, [])
+})
