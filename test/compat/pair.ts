@@ -64,7 +64,7 @@ export async function assertExclusion(first: Leases, second: Leases): Promise<vo
 }
 
 /** Two callers of each client compete until every client has had several turns, so neither may starve the other. */
-export async function assertTurns(clients: readonly Leases[]): Promise<void> {
+export async function assertTurns(clients: readonly Leases[], key = 'contended'): Promise<void> {
   const turns = clients.map(() => 0)
   let previous = { client: -1, lease: { held: false, fence: 0n } }
   const deadline = performance.now() + 60_000
@@ -72,7 +72,7 @@ export async function assertTurns(clients: readonly Leases[]): Promise<void> {
   const compete = async (leases: Leases, client: number) => {
     while (!hasEnded && turns.some((count) => count < 3)) {
       assert.ok(performance.now() < deadline, `a client is starved; turns: ${turns}`)
-      await leases.run('contended', WAIT, async (lease) => {
+      await leases.run(key, WAIT, async (lease) => {
         assert.equal(previous.lease.held, false, 'two callers hold the key')
         assert.ok(lease.fence > previous.lease.fence, `fence ${lease.fence} follows ${previous.lease.fence}`)
         if (client !== previous.client) turns[client] = (turns[client] ?? 0) + 1

@@ -7,10 +7,10 @@ import { volatileServers, waitForAllVotes } from '../support/redis/quorum.js'
 import { redisServer } from '../support/servers/redis.js'
 import { until } from '../support/until.js'
 import { guardChecks } from './guard-checks.js'
-import { assertExclusion, openPair, pairTest } from './pair.js'
+import { assertExclusion, assertTurns, openPair, pairTest, WAIT } from './pair.js'
 import { assertPreserved } from './snapshot.js'
 import { storeChecks } from './store-checks.js'
-import { bothOrders, current, releases, type Version } from './versions.js'
+import { bothOrders, costlyOrders, costlyReleases, current, releases, type Version } from './versions.js'
 
 const [server, sentinels, cluster, members] = await Promise.all([
   redisServer(),
@@ -97,11 +97,31 @@ describe('Redis Cluster', () => {
 })
 
 describe('a quorum of Redis servers', () => {
-  storeChecks(
-    async (version) => {
-      const stores = await Promise.all(members.map((member) => open(version, clientOf(member))))
-      return waitForAllVotes((await version.load('./quorum')).quorumStore(stores))
-    },
-    { url: () => members.map(urlOf) },
-  )
+  const quorumOf = (servers: typeof members) => async (version: Version) => {
+    const stores = await Promise.all(servers.map((member) => open(version, clientOf(member))))
+    return waitForAllVotes((await version.load('./quorum')).quorumStore(stores))
+  }
+  const openQuorum = quorumOf(members)
+  storeChecks(openQuorum, { url: () => members.map(urlOf) })
+
+  pairTest(openQuorum, costlyOrders(), 'a race between FIRST and SECOND has one winner', async ({ first, second }) => {
+    for (let round = 0; round < 10; round++) {
+      const results = await Promise.all([first, second].map((leases) => leases.tryAcquire(`race ${round}`)))
+      const winners = results.filter((lease) => lease !== null)
+      await Promise.all(winners.map((lease) => lease.release()))
+      assert.equal(winners.length, 1, `round ${round}`)
+    }
+  })
+
+  for (const release of costlyReleases()) {
+    test(`${release.name} and current take turns while a member is down`, async (t) => {
+      const [failing] = await volatileServers(1)
+      t.after(() => failing.end())
+      const { first, second } = await openPair(t, quorumOf([failing, ...members.slice(1)]), [release, current])
+      await failing.kill()
+      for (const leases of [first, second]) await leases.run('warm-up', WAIT, () => {})
+      // Releases before 0.3.0 then select another arbiter for about half of the keys.
+      await Promise.all([...'abcdef'].map((key) => assertTurns([first, second], key)))
+    })
+  }
 })
