@@ -16,7 +16,7 @@ const MAX_HOLD_GRACE_MS = 100
 
 interface Kept {
   readonly renewer: LeaseRenewer
-  readonly isUnread: boolean
+  isUnread: boolean
   /** When the grant or the latest successful renewal was requested. */
   renewedAt: number
   watchTimer?: BatchedTimer
@@ -94,7 +94,15 @@ export class Keeper {
 
   /** Continues from the renewals of the unread grant, if there were any. */
   #onRead({ held, policy, grant }: KeptLease): void {
-    const { renewedAt = grant.sentAt, loss } = this.#leases.get(held.owner) ?? {}
+    const kept = this.#leases.get(held.owner)
+    // A new renewer would not know of a renewal in flight, which a release must follow.
+    if (kept && !kept.loss && policy.heartbeat) {
+      kept.isUnread = false
+      kept.maxHoldTimer?.cancel()
+      this.#unread.delete(held.owner)
+      return
+    }
+    const { renewedAt = grant.sentAt, loss } = kept ?? {}
     this.dropUnread(held.owner)
     this.#keep({ held, policy, grant: { ...grant, sentAt: Math.max(grant.sentAt, renewedAt) } }, false)
     if (loss) this.#lose(held.owner, loss)
@@ -128,6 +136,7 @@ export class Keeper {
     }
     const events = {
       onRenewed: (latencyMs: number, at: number) => {
+        const { isUnread } = kept
         this.#report({ type: 'renewed', owner, isUnread, deadline: renewer.deadline, latencyMs, at })
         this.#monitor.checkPauses(options, grant.ttlMs, kept.renewedAt)
         this.#monitor.checkLatency(options, grant.ttlMs, latencyMs, at)
@@ -136,7 +145,7 @@ export class Keeper {
       },
       onAtRisk: (error: unknown) => {
         const remainingMs = Math.max(renewer.deadline - clock.now(), 0)
-        this.#report({ type: 'at-risk', owner, isUnread, error: encodeError(error), remainingMs })
+        this.#report({ type: 'at-risk', owner, isUnread: kept.isUnread, error: encodeError(error), remainingMs })
       },
       onLost: (reason: LossReason) => {
         this.#lose(owner, reason)
