@@ -309,7 +309,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     this.#assertHeld()
     const action = `${verb} the record of ${JSON.stringify(this.key)}`
     const timeoutMs = this.#options.callTimeoutMs
-    const outcome = await callStore(this.#registry.dispatcher, { action, timeoutMs, retries, send })
+    const mayRetry = () => this.isHeld
+    const outcome = await callStore(this.#registry.dispatcher, { action, timeoutMs, retries, mayRetry, send })
     if (outcome?.kind === 'lost') this.end(outcome.reason)
     this.#assertHeld()
     if (outcome?.kind === success) return outcome as Extract<RecordOutcome, { kind: K }>

@@ -13,6 +13,8 @@ export interface StoreCall<T> {
   readonly timeoutMs: number
   /** How many times to repeat a failed call, which must be idempotent. Default 0. */
   readonly retries?: number
+  /** Returns `false` once a retry would be of no use. */
+  readonly mayRetry?: () => boolean
   readonly send: (call: CallContext) => Promise<T>
 }
 
@@ -26,9 +28,9 @@ export async function callStore<T>(dispatcher: Dispatcher, call: StoreCall<T>): 
       return await callOnce(dispatcher, call)
     } catch (error) {
       if (error instanceof StoreUnsafeError) throw error
-      if (retries === 0) throw unavailableError(dispatcher.store, call.action, error)
+      if (retries > 0) await sleep(dispatcher.clock, RETRY_DELAY_MS, { keepAlive: true })
+      if (retries === 0 || call.mayRetry?.() === false) throw unavailableError(dispatcher.store, call.action, error)
     }
-    await sleep(dispatcher.clock, RETRY_DELAY_MS, { keepAlive: true })
   }
 }
 

@@ -23,7 +23,7 @@ export function mergeHoldings(
   const ends = present.map(({ remainingMs }) => remainingMs ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
   const remainingMs = ends[majority - free - 1]
   const waiters = present.map((each) => each.waiters ?? []).reduce((a, b) => (b.length > a.length ? b : a))
-  const { remainingMs: _, waiters: __, ...grant } = decidingGrant(present, majority)
+  const { remainingMs: _, waiters: __, ...grant } = decidingGrant(ofHolder(present, majority), majority)
   // The holder's token can come from a member that is silent or has lost the lease. Without fencing, it is always 0.
   const isUnanimous = present.filter(({ fence }) => fence === grant.fence).length === all.length
   const isEstimate = isFenced ? !isUnanimous : grant.fence !== 0n
@@ -34,6 +34,12 @@ export function mergeHoldings(
     ...(remainingMs !== undefined && Number.isFinite(remainingMs) && { remainingMs }),
     ...(waiters.length > 0 && { waiters }),
   }
+}
+
+/** Leaves out the votes of contenders, if their labels differ from the one that a majority has. */
+function ofHolder(grants: readonly Holding[], majority: number): readonly Holding[] {
+  const groups = grants.map(({ label }) => grants.filter((each) => each.label === label))
+  return groups.find((group) => group[0]?.label !== undefined && group.length >= majority) ?? grants
 }
 
 /**

@@ -2,9 +2,10 @@
 import { atLeast, atMost, revocationsOf, sharesKey } from './check-holds.js'
 import type { Client } from './client.js'
 import { CANCELLED, type Call, ms } from './records.js'
-import { freedAt, overrunMs, pollMs, storeCallMs } from './timing.js'
+import { freedAt, HISTORY_MS, overrunMs, pollMs, storeCallMs } from './timing.js'
 import type { World } from './world.js'
 
+const COMPOSITE = /^(group|permits|read|write)$/
 const WAITS = /^(lease|group|permit|permits|read|write|once)$/
 
 /** When the call's work started, or it gave up. */
@@ -80,7 +81,7 @@ function checkWait(world: World, call: Call): void {
     wasQueued || code === 'ERR_LEASE_CLOSED' || world.revokes(call) || (code === 'ERR_LEASE_LOST' && client.plan.close)
   if (code && code !== 'ERR_LEASE_HELD' && !isExcused) tally.expect('progress', call, false, () => `${error}`)
   // The key was free and unwanted for the whole call, or for longer than a waiter needs to notice.
-  const patienceMs = overrunMs(world, call, hasRivals) + (hasRivals ? pollMs(world) : 0)
+  const patienceMs = overrunMs(world, call, hasRivals) + (hasRivals ? pollMs(world, call) : 0)
   if (code === 'ERR_LEASE_HELD' || tookMs > patienceMs) {
     const isExplained = isContended(world, call, Math.max(startedAt, at - patienceMs), at)
     tally.expect('progress', call, isExplained, () => `${describe()}, although nobody else wanted the key`)
@@ -99,7 +100,7 @@ function checkCancellation(world: World, call: Call): void {
   )
     return
   // A call that has already failed may be releasing what it had.
-  const isComposite = /group|permits|read|write/.test(action.pattern)
+  const isComposite = COMPOSITE.test(action.pattern)
   const hasReason = call.error === CANCELLED || isComposite || call.error?.code === 'ERR_LEASE_CLOSED'
   const releaseMs = world.isCalm ? 2 * storeCallMs(world) : atMost(4 * call.options.callTimeoutMs)
   const isKept = holds.length === 0 && hasReason && at <= abortedAt + (isComposite ? releaseMs : 0)
@@ -120,7 +121,7 @@ function checkStop(world: World, call: Call): void {
   const promise = stoppedAt === call.abortedAt ? 'signal' : stoppedAt >= closedAt ? 'close ends calls' : 'progress'
   const storeMs = world.isCalm ? 6 * storeCallMs(world) : 12 * options.callTimeoutMs + 1_000
   // A schedule that has recorded its slot still starts the work.
-  const late = holds.find(({ from }) => from > stoppedAt + (action.pattern === 'schedule' ? storeMs : 0))
+  const late = holds.find(({ from }) => from > stoppedAt + (action.pattern === 'schedule' ? storeMs + HISTORY_MS : 0))
   tally.expect(promise, call, !late, () => `it was stopped at ${ms(stoppedAt)}, but started work at ${ms(late?.from)}`)
   if (action.pattern === 'leaders' && (promise !== 'close ends calls' || !client.closing?.options.acceptCalls))
     tally.expect(promise, call, settledAt <= stoppedAt, () => `it was stopped at ${ms(stoppedAt)}, but went on`)
@@ -211,8 +212,13 @@ function checkClose(world: World, client: Client): void {
     at,
     ...world.holds.flatMap((hold) => (hold.call.client === client ? (hold.doneAt ?? world.now) : [])),
   )
+  // With acceptCalls, a call that holds some of its keys counts as work.
+  const partsEndAt =
+    closing.options.acceptCalls && calls.some(({ action }) => COMPOSITE.test(action.pattern))
+      ? at + atMost(drainMs)
+      : at
   const storeMs = world.isCalm ? 10 * storeCallMs(world) : 12 * longest('callTimeoutMs') + 1_000
-  const dueAt = Math.min(workEndsAt, at + atMost(drainMs + longest('ttlMs'))) + storeMs
+  const dueAt = Math.min(Math.max(workEndsAt, partsEndAt), at + atMost(drainMs + longest('ttlMs'))) + storeMs
   expect('close ends calls', settledAt <= dueAt, () => `close() took from ${ms(at)} to ${ms(settledAt)}`)
 }
 

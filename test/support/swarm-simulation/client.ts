@@ -29,9 +29,8 @@ interface World {
 
 export interface Grant {
   readonly claim: Pick<Claim, 'key' | 'label' | 'life'>
-  /** When the first request with this owner token was sent, and when the latest was. */
+  /** When the first request with this owner token was sent. */
   readonly firstSentAt: number
-  sentAt: number
   grantedAt?: number
   readonly renewals: number[]
 }
@@ -107,7 +106,8 @@ export class Client {
     this.#world.trace?.(this.name, 'close()', options)
     closing.error = await this.leases.close(this.#world.pass('close', options)).catch((error) => error)
     closing.settledAt = this.#world.now
-    this.after(0, () => {
+    // A pause before a retry can outlast it briefly.
+    this.after(105, () => {
       closing.keepsRunning = this.environment.clock.keptAliveBy > 0 && this.#reads === 0
     })
     this.#world.trace?.(this.name, 'closed', closing.error)
@@ -120,16 +120,15 @@ export class Client {
       world.trace?.(this.name, `  ${method}`, key.name)
     }
     const open = (owner: string, claim: Grant['claim']) => {
-      const grant = this.grants.get(owner) ?? { claim, firstSentAt: world.now, sentAt: 0, renewals: [] }
+      const grant = this.grants.get(owner) ?? { claim, firstSentAt: world.now, renewals: [] }
       this.grants.set(owner, grant)
-      grant.sentAt = world.now
       return grant
     }
     const read =
-      (method: 'inspect' | 'peekRecord' | 'revoke' | 'revokeGrant') =>
+      (method: string) =>
       (key, ...rest) => {
-        // A revocation is the application's own call, and `close()` does not cancel it.
-        if (!this.isRevoking) sent(method, { key })
+        // `close()` does not cancel a revocation, or the write that follows the read of a history.
+        if (!this.isRevoking && !('owner' in key)) sent(method, { key })
         this.#reads++
         return store[method](key, ...rest).finally(() => this.#reads--)
       }
@@ -137,6 +136,8 @@ export class Client {
       ...store,
       inspect: read('inspect'),
       peekRecord: read('peekRecord'),
+      readRecord: read('readRecord'),
+      writeRecord: read('writeRecord'),
       revoke: read('revoke'),
       revokeGrant: read('revokeGrant'),
       acquire: async (claim, call) => {
@@ -157,7 +158,8 @@ export class Client {
         return store.renew(held, call)
       },
       release: (ref, call) => {
-        sent('release', ref)
+        // A grant that arrives after `close()` must still be released.
+        if (!(this.grants.get(ref.owner)?.grantedAt > this.closing?.settledAt)) sent('release', ref)
         return store.release(ref, call)
       },
     }

@@ -193,7 +193,10 @@ export function drawPlan(seed: number): Plan {
     const affected = kind === 'minority-down' ? minority : pick([1, minority + 1, servers])
     return {
       kind,
-      at: kind === 'late-start' ? 0 : random.next() * (spanMs + pick([0, 300, ttlMs])),
+      at:
+        kind === 'late-start' || (kind === 'minority-down' && random.chance(0.7))
+          ? 0
+          : random.next() * (spanMs + pick([0, 300, ttlMs])),
       forMs: Math.round(pick([20, 200, 0.9 * ttlMs, 1.5 * ttlMs])),
       client: random.below(clientCount),
       servers: times(affected, (i) => (first + i) % servers),
@@ -204,6 +207,8 @@ export function drawPlan(seed: number): Plan {
     kind === 'minority-down' ? servers > 1 : kind !== 'wipe' || store !== 'cas'
   // Half of the seeds have no fault, because the promises about time are strictest there.
   const kinds = random.chance(0.5) ? [] : times(1 + random.below(3), () => pick(FAULTS.filter(isPossible)))
+  // Votes split only while a member is down.
+  if (servers > 1 && random.chance(0.15)) kinds.push('minority-down')
   const faults = [...new Set(kinds)].flatMap((kind) =>
     times(kind === 'minority-down' ? 1 : 1 + random.below(2), () => drawFault(kind)),
   )

@@ -6,14 +6,18 @@ import type { World } from './world.js'
 
 /** A call that finds some of its keys or permits taken waits this long for a rival to release them. */
 const RIVAL_MS = 250
-/** Resolving a split vote "can take a call past its waitMs, usually by about a second at most". */
-const SPLIT_VOTE_MS = 1_000
+/** An attempt with `waitMs: 0` stays for the result of a split vote, and can be made three times. */
+const SPLIT_VOTE_MS = 3 * 1_000
+/** The last attempt of a call that waits can take this long, and a dozen round trips. */
+const LAST_VOTE_MS = 100
 
 /** How long a job waits for its history. */
-const HISTORY_MS = 1_000
+export const HISTORY_MS = 1_000
 
-const hasEarlyRelease = (world: World): boolean =>
+/** A scheduler, or a run that no longer has its key, can hold the lease of the history. */
+const isHistoryShared = (world: World): boolean =>
   !world.isCalm ||
+  world.plan.actions.some(({ pattern }) => pattern === 'schedule') ||
   world.holds.some(({ call, slot, loss }) => slot !== undefined && (loss || call.action.work.step === 'release'))
 
 /** The longest time for one store call without faults, including a first connection or a repeated write. */
@@ -39,20 +43,26 @@ export function overrunMs(world: World, call: Call, isContended = true): number 
   const { callTimeoutMs, waitMs } = call.options
   const isQuorum = world.plan.servers > 1
   const hasGrace = isContended && (pattern === 'permits' || keys.length > 4)
-  // An earlier run that released its key can still have the history.
-  const rivalMs = hasGrace ? RIVAL_MS : pattern === 'once' && hasEarlyRelease(world) ? HISTORY_MS : 0
+  const rivalMs = hasGrace ? RIVAL_MS : pattern === 'once' && isHistoryShared(world) ? HISTORY_MS : 0
+  // The other patterns try their parts without waiting.
+  const leavesVote = waitMs > 0 && (pattern === 'lease' || pattern === 'once')
+  const voteMs = leavesVote ? LAST_VOTE_MS + 12 * world.roundTripMs : SPLIT_VOTE_MS
   if (world.isCalm) {
     // A caller of a compare-and-swap store stands aside for a waiter, for half of its timeout.
     const asideMs = world.plan.store === 'cas' ? callTimeoutMs / 2 : 0
-    const contentionMs = isQuorum ? SPLIT_VOTE_MS * (waitMs === 0 ? 3 : 1) : asideMs
+    const contentionMs = isQuorum ? voteMs : asideMs
     return stepsOf(call) * storeCallMs(world) + rivalMs + (isContended ? contentionMs : 0)
   }
+  // A minority that is down costs only the wait for its votes.
+  if (pattern === 'lease' && leavesVote && world.plan.faults.every(({ kind }) => kind === 'minority-down'))
+    return storeCallMs(world) + voteMs + call.options.ttlMs / 10
   // Each store call can time out and be repeated, and a quorum gets twice the time for a split vote.
-  return (stepsOf(call) * (isQuorum ? 4 : 2) + 1) * callTimeoutMs + rivalMs + (isQuorum ? 2 * SPLIT_VOTE_MS : 0)
+  return (stepsOf(call) * (isQuorum ? 4 : 2) + 1) * callTimeoutMs + rivalMs + (isQuorum ? voteMs : 0)
 }
 
-/** The interval at which a waiter polls, and for which a process may leave a permit to others. */
-export const pollMs = ({ plan }: World): number => (plan.store === 'cas' ? 1_050 : 300)
+/** The interval at which a waiter polls. Before that, its process may leave a permit to others for as long. */
+export const pollMs = ({ plan }: World, { action }: Call): number =>
+  (plan.store === 'cas' ? 1_050 : 300) * (action.lock?.limit ? 2 : 1)
 
 /** Without faults, the time by which the store has freed the key of a hold. */
 export function freedAt(world: World, hold: Hold): number {

@@ -44,3 +44,28 @@ onFixture('a schedule does not go on registering after close()', async ({ leases
   await advance(1_000)
   assert.equal(store.count('inspect'), reads)
 })
+
+onFixture('runMany() waits for a rival once, not for its turn and again for the permits', async (here) => {
+  const { leases, others, advance } = here
+  const pool = others.semaphore('pool', { limit: 2 })
+  const permit = await pool.acquire()
+  const call = settling(leases.semaphore('pool', { limit: 2 }).runMany(2, { waitMs: 1 }, () => {}))
+  const turn = await others.acquire('pool#holdfast-collector')
+  await advance(200)
+  await turn.release()
+  await advance(100)
+  assert.equal(call.error?.code, 'ERR_LEASE_HELD')
+  await permit.release()
+})
+
+onFixture('once() does not repeat a request for its record after close()', async (here) => {
+  const { leases, store, env, advance, runUntil } = here
+  store.loseRequests('inspect')
+  const call = settling(leases.once('job', { slot: 'monday', ttlMs: 6_000 }, () => {}))
+  await advance(10)
+  const closed = leases.close()
+  await advance(1_100)
+  assert.deepEqual([call.state, store.count('inspect')], ['rejected', 1])
+  await runUntil(closed)
+  assert.equal(env.clock.keptAliveBy, 0)
+})

@@ -23,6 +23,8 @@ for (const [name, holdings, fenceIsEstimate] of [
   ['a late grant', [grant(5n, 900), grant(5n, 900), grant(9n, 600)], true],
   ['a late grant that completed the majority', [grant(4n, 900), grant(5n, 300)], true],
   ["a contender's vote", [grant(5n, 900), grant(5n, 900), grant(9n, 0, 'contender')], true],
+  ["a contender's simultaneous vote", [grant(5n, 9), grant(5n, 9), grant(9n, 9, 'contender')], true],
+  ["a contender's equal token", [grant(5n, 9, 'contender'), grant(5n, 9), grant(5n, 9)], undefined],
   ['a leftover', [grant(1n, 5_000, 'earlier'), grant(5n, 900), grant(5n, 900)], true],
   ['members that report no age', [grant(4n, 900), grant(4n, undefined), grant(5n, undefined)], true],
 ]) {
