@@ -19,8 +19,8 @@ export interface RemoteHeartbeat {
   createRenewer(...args: RenewerArguments): Renewer
   /** Precedes a request. If the event loop is blocked when the grant arrives, the grant is renewed until it is read. */
   expectGrant(request: Claim | Adoption, options: ResolvedAcquireOptions): void
-  /** Returns the deadline that those renewals have confirmed, which is in the past if there were none. */
-  renewedUntil(owner: string): number
+  /** Returns the deadline of the grant after those renewals. It is in the past if they found the lease lost. */
+  deadlineOf(owner: string, granted: number): number
 }
 
 /** The stores whose leases have a remote heartbeat. */
@@ -81,7 +81,7 @@ export class Registry<L> {
   /** Returns the deadline of a grant that has just been read. */
   deadlineOf({ owner }: Owner, sentAt: number, ttlMs: number, validity: Validity): number {
     const deadline = deadlineOf(sentAt, ttlMs, validity)
-    return Math.max(deadline, this.remoteHeartbeat?.renewedUntil(owner) ?? deadline)
+    return this.remoteHeartbeat?.deadlineOf(owner, deadline) ?? deadline
   }
 
   /** Marks the owner token as retired and releases it in the background. */

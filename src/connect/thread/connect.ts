@@ -85,9 +85,9 @@ export async function threadStore(
     createRenewer: (...args) => new StandInRenewer(thread, ...args),
     expectGrant: (request, { driftRatio, marginMs, renewEveryMs, callTimeoutMs, maxHoldMs }) =>
       void grantPolicies.set(request, { driftRatio, marginMs, renewEveryMs, callTimeoutMs, maxHoldMs }),
-    renewedUntil(owner) {
+    deadlineOf(owner, granted) {
       thread.poll()
-      return thread.unread.deadlineOf(owner)
+      return thread.unread.deadlineOf(owner, granted)
     },
   })
   return store

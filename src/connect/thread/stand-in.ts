@@ -35,7 +35,7 @@ export class StandInRenewer implements Renewer, ReportTarget, TimerTarget {
     this.#toleranceMs = toleranceOf(held.ttlMs)
     this.#owner = held.owner
     this.#events = events
-    this.#deadline = Math.max(deadlineOf(grant.sentAt, grant.ttlMs, policy), thread.unread.deadlineOf(held.owner))
+    this.#deadline = thread.unread.deadlineOf(held.owner, deadlineOf(grant.sentAt, grant.ttlMs, policy))
     const { driftRatio, marginMs, renewEveryMs, callTimeoutMs, heartbeat } = policy
     thread.keep({ held, grant, policy: { driftRatio, marginMs, renewEveryMs, callTimeoutMs, heartbeat } }, this)
     this.#schedule(grant.receivedAt)

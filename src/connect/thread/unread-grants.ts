@@ -3,8 +3,8 @@ import type { LeaseReport } from './protocol.js'
 
 /** What the worker has reported about the grants that it renews because the application has not read them yet. */
 export class UnreadGrants {
-  /** By owner token. */
-  readonly #deadlines = new Map<string, number>()
+  /** By owner token. A lost grant has `null`. */
+  readonly #deadlines = new Map<string, number | null>()
   readonly #onRead: (owner: string) => void
 
   /** `onRead` is called when the grant has become a lease, or never will. */
@@ -12,9 +12,10 @@ export class UnreadGrants {
     this.#onRead = onRead
   }
 
-  /** Returns the deadline that renewals have confirmed, which is in the past if there were none. */
-  deadlineOf(owner: string): number {
-    return this.#deadlines.get(owner) ?? Number.NEGATIVE_INFINITY
+  /** Returns the deadline of a grant after the reports about it. That of a lost grant is in the past. */
+  deadlineOf(owner: string, granted: number): number {
+    const reported = this.#deadlines.get(owner)
+    return reported === null ? Number.NEGATIVE_INFINITY : Math.max(granted, reported ?? granted)
   }
 
   record(report: LeaseReport): void {
@@ -22,7 +23,7 @@ export class UnreadGrants {
     if (report.type === 'at-risk') return
     // The grant has arrived before this report, so its caller has it by the end of this turn.
     if (!this.#deadlines.has(owner)) void nextEventLoopTurn().then(() => this.#forget(owner))
-    this.#deadlines.set(owner, report.type === 'renewed' ? report.deadline : Number.NEGATIVE_INFINITY)
+    this.#deadlines.set(owner, report.type === 'renewed' ? report.deadline : null)
   }
 
   #forget(owner: string): void {

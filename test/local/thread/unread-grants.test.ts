@@ -21,7 +21,7 @@ async function open(name: string, options = {}) {
   const renewals = (key: string) =>
     withRaw(path, (database) => database.prepare('SELECT renewals FROM holdfast_leases WHERE name = ?').get(key))
       ?.renewals ?? 0
-  return { leases, renewals }
+  return { leases, renewals, path }
 }
 
 test('every kind of call runs after the blocks', async (t) => {
@@ -55,4 +55,29 @@ test('an unread grant is not kept beyond maxBlockedMs or maxHoldMs, and then sta
   const calls = [hung.leases.tryRun('k', work), limited.leases.tryRun('k', { maxHoldMs: 900 }, work)]
   block(2 * TTL_MS)
   await Promise.all(calls.map((call) => assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE' })))
+})
+
+const LONG_TTL = { ttlMs: 60_000, renewEveryMs: 100, callTimeoutMs: 20_000 }
+
+test('a block does not count towards the maxHoldMs of an incomplete group', async (t) => {
+  const { leases, renewals } = await open('group', LONG_TTL)
+  t.after(() => leases.close())
+  await using _clock = await leases.acquire('clock')
+  const ran = leases.runAll(['a', 'b'], { maxHoldMs: 1_000 }, (group) => group.held)
+  for (let ticks = 0; ticks < 20; ticks++) await null
+  const count = renewals('clock') + 15
+  blockUntil('the limit has passed', () => renewals('clock') > count)
+  assert.equal(await ran, true)
+})
+
+test('a grant that the thread knows to be lost starts no work', async (t) => {
+  const { leases, renewals, path } = await open('lost', LONG_TTL)
+  t.after(() => leases.close())
+  await using _clock = await leases.acquire('clock')
+  const call = leases.tryRun('k', () => assert.fail('the work ran'))
+  blockUntil('the grant is renewed', () => renewals('k') > 0)
+  withRaw(path, (database) => database.prepare("DELETE FROM holdfast_leases WHERE name = 'k'").run())
+  const count = renewals('clock') + 4
+  blockUntil('the thread has noticed', () => renewals('clock') > count)
+  await assert.rejects(call, { code: 'ERR_LEASE_UNAVAILABLE' })
 })

@@ -9,6 +9,7 @@ import { StoreError, StoreUnsafeError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { isPermanent, markPermanent } from '../../../src/util/permanent-error.js'
+import { plainClaim } from '../../support/claims.js'
 import { fixture, settling } from '../../support/fixture.js'
 
 delete process.env.HOLDFAST_TTL_WARNINGS
@@ -37,7 +38,7 @@ function worker(latencyMs: number, members = {}) {
     const held = { key: { namespace: 'n', name: owner }, owner, ttlMs: 1_000, lockDelayMs: 0, fence: 1n }
     keeper.execute({ type: 'keep', held, policy: POLICY, grant })
   }
-  const calls = new Calls(store, keeper, (report) => reports.push(report))
+  const calls = new Calls(store, env.clock, keeper, (report) => reports.push(report))
   const reported = (type: string) => reports.filter((report) => report.type === type)
   return { env, log, keeper, keep, calls, reported }
 }
@@ -68,6 +69,19 @@ test('a release follows the renewal in flight, unless it is cancelled first', as
   keeper.execute({ type: 'dispose', owner: 'a' })
   assert.deepEqual([log, env.clock.pendingTimers], [['renewed', 'released'], 0])
 })
+
+for (const how of ['waited for', 'cancelled', 'released'])
+  test(`a grant that arrives for a call that is ${how} is renewed only if it can become a lease`, async () => {
+    const { env, log, calls } = worker(0, {
+      acquire: ({ ttlMs }) => sleep(env.clock, 100).then(() => ({ kind: 'granted', fence: 1n, ttlMs })),
+    })
+    const claim = plainClaim('a')
+    void calls.call(1, { method: 'acquire', args: [claim], options: {}, grantPolicy: POLICY })
+    if (how === 'cancelled') calls.cancel(1)
+    if (how === 'released') await calls.call(2, { method: 'release', args: [claim], options: {} })
+    await env.advance(5_000)
+    assert.equal(log.includes('renewed'), how === 'waited for')
+  })
 
 test('the store receives the same claim again after an unknown outcome, and the call options', async () => {
   const seen = []

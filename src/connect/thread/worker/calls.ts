@@ -16,6 +16,8 @@ export class Calls {
   readonly #iterators = new Map<number, AsyncIterator<unknown>>()
   /** By owner token. A store can recognize the retry of a claim by its identity, which a message does not keep. */
   readonly #unansweredClaims = new Map<string, Claim>()
+  /** The ID of each owner token's latest request for a grant, until that ends or the token is released. */
+  readonly #awaitedGrants = new Map<string, number>()
 
   constructor(store: Store, clock: Clock, keeper: Keeper, report: (report: Report) => void) {
     this.#store = store
@@ -25,27 +27,34 @@ export class Calls {
   }
 
   async call(id: number, call: StoreCall): Promise<unknown> {
-    if (!call.grantPolicy) return this.#call(id, call)
+    const context = this.#open(id, call.options)
+    if (!call.grantPolicy) return this.#call(id, call, context)
+    const request = call.args[0] as Claim | Adoption
+    const owner = 'newOwner' in request ? request.newOwner : request.owner
     const sentAt = this.#clock.now()
-    const outcome = (await this.#call(id, call)) as AcquireOutcome | RenewOutcome
-    if (outcome.kind === 'granted' || outcome.kind === 'renewed') {
-      const request = call.args[0] as Claim | Adoption
-      const { key, ttlMs, lockDelayMs, fenceFloor } = request
-      const owner = 'newOwner' in request ? request.newOwner : request.owner
-      const held = { key, owner, ttlMs, lockDelayMs, fence: outcome.fence, fenceFloor }
-      this.#keeper.keepUnread(held, call.grantPolicy, { sentAt, ttlMs: outcome.ttlMs })
+    this.#awaitedGrants.set(owner, id)
+    try {
+      const outcome = (await this.#call(id, call, context)) as AcquireOutcome | RenewOutcome
+      const isAwaited = !context.aborted && this.#awaitedGrants.has(owner)
+      if (isAwaited && (outcome.kind === 'granted' || outcome.kind === 'renewed')) {
+        const { key, ttlMs, lockDelayMs, fenceFloor } = request
+        const held = { key, owner, ttlMs, lockDelayMs, fence: outcome.fence, fenceFloor }
+        this.#keeper.keepUnread(held, call.grantPolicy, { sentAt, ttlMs: outcome.ttlMs })
+      }
+      return outcome
+    } finally {
+      if (this.#awaitedGrants.get(owner) === id) this.#awaitedGrants.delete(owner)
     }
-    return outcome
   }
 
-  async #call(id: number, { method, args, options }: StoreCall): Promise<unknown> {
-    const context = this.#open(id, options)
+  async #call(id: number, { method, args }: StoreCall, context: CallContext): Promise<unknown> {
     context.reportProgress = () => this.#report({ type: 'hint', id })
     try {
       if (method === 'acquire') return await this.#acquire(args[0] as Claim, context)
       if (method === 'release' || method === 'detach') {
         const { owner } = args[0] as ClaimRef
         this.#unansweredClaims.delete(owner)
+        this.#awaitedGrants.delete(owner)
         this.#keeper.dropUnread(owner)
         const renewal = this.#keeper.lastRenewal(owner)
         if (renewal) await unlessAborted(renewal, context)

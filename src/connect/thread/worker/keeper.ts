@@ -77,7 +77,8 @@ export class Keeper {
     const onTimer = () => {
       const receivedAt = this.#environment.clock.now()
       this.#keep({ held, policy: { ...policy, heartbeat: true }, grant: { ...grant, receivedAt } }, true)
-      if (maxHoldMs !== undefined) this.#setMaxHold(owner, grant.sentAt + maxHoldMs)
+      // This is no loss, because the limit of a group begins only when it has all its keys.
+      if (maxHoldMs !== undefined) this.#setMaxHold(owner, grant.sentAt + maxHoldMs, () => this.#stop(owner))
     }
     const delayMs = Math.min(policy.renewEveryMs, grant.ttlMs / 3)
     const timer = this.#registry.backgroundTimers.add({ onTimer }, grant.sentAt + delayMs, toleranceOf(delayMs))
@@ -96,7 +97,7 @@ export class Keeper {
   #onRead({ held, policy, grant }: KeptLease): void {
     const kept = this.#leases.get(held.owner)
     // A new renewer would not know of a renewal in flight, which a release must follow.
-    if (kept && !kept.loss && policy.heartbeat) {
+    if (kept && !kept.isStopped && policy.heartbeat) {
       kept.isUnread = false
       kept.maxHoldTimer?.cancel()
       this.#unread.delete(held.owner)
@@ -168,13 +169,13 @@ export class Keeper {
     else onTimer()
   }
 
-  #setMaxHold(owner: string, until: number | undefined): void {
+  #setMaxHold(owner: string, until: number | undefined, end = () => this.#lose(owner, 'max-hold')): void {
     const kept = this.#leases.get(owner)
     kept?.maxHoldTimer?.cancel()
     if (!kept || until === undefined) return
     const { clock } = this.#environment
     const delayMs = Math.max(until - clock.now(), 0) + MAX_HOLD_GRACE_MS
-    kept.maxHoldTimer = clock.timer(delayMs, () => this.#lose(owner, 'max-hold'), { prompt: true })
+    kept.maxHoldTimer = clock.timer(delayMs, end, { prompt: true })
   }
 
   #join(owner: string, id: string): void {
