@@ -38,14 +38,11 @@ describe('named locks', () => {
   pairTest(open, bothOrders('readWrite'), 'FIRST and SECOND both read and write under load', ({ first, second }) =>
     checkReadWrite([first, second]),
   )
-  storeChecks(
-    open,
-    {
-      url: (site) => urlOf(`session_${site}`),
-      countWaiters: async () =>
-        (await server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")).length,
-    },
-  )
+  storeChecks(open, {
+    url: (site) => urlOf(`session_${site}`),
+    countWaiters: async () =>
+      (await server.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock'")).length,
+  })
 })
 
 describe('the table store', () => {
