@@ -89,6 +89,8 @@ export class Registry<L> {
     owner.retired = true
     const now = this.dispatcher.clock.now()
     const release = new Release(this.dispatcher, owner, callTimeoutMs, now, now, () => {})
+    // The store is probably closed too, and retries would keep the process running.
+    release.mayRetry = !this.#isClosed
     release.submit(now)
     this.track(release.done)
   }

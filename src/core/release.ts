@@ -38,6 +38,7 @@ export class Release<T> implements StoreRequest<ReleaseOutcome> {
   #context: CallContext | undefined
   #mayHaveExecuted = false
   #retries = 0
+  mayRetry = true
 
   /**
    * Retries end two call timeouts after `startedAt`, not counting time queued for a store that responds. The key stays
@@ -93,7 +94,7 @@ export class Release<T> implements StoreRequest<ReleaseOutcome> {
     this.#mayHaveExecuted ||= call.state !== 'dropped' && effectOf(error) !== 'none'
     const { clock } = this.#dispatcher
     const pauseMs = backoff(this.#retries++, 1, { baseMs: 20, capMs: this.#callTimeoutMs / 4 })
-    if (clock.now() + pauseMs < this.#deadline)
+    if (this.mayRetry && clock.now() + pauseMs < this.#deadline)
       clock.timer(pauseMs, () => this.submit(clock.now()), { keepAlive: true })
     else this.#resolve(this.#onDone({ kind: 'unknown', error, mayHaveExecuted: this.#mayHaveExecuted }))
   }

@@ -39,6 +39,12 @@ function stepsOf({ action }: Call): number {
 
 /** How long after the end of `waitMs` a call may settle or start its work. */
 export function overrunMs(world: World, call: Call, isContended = true): number {
+  // A fenced reader waits for up to four call timeouts, until it has seen that its rival is a writer.
+  const isPatient = isContended && call.action.pattern === 'read' && call.action.lock?.fencedReads
+  return lastStepsMs(world, call, isContended) + (isPatient ? 4 * call.options.callTimeoutMs : 0)
+}
+
+function lastStepsMs(world: World, call: Call, isContended: boolean): number {
   const { pattern, keys } = call.action
   const { callTimeoutMs, waitMs } = call.options
   const isQuorum = world.plan.servers > 1

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { schedule } from '../../../src/cron/index.js'
+import { createLeases, sleep } from '../../../src/index.js'
 import { fixture, onFixture, settling } from '../../support/fixture.js'
 
 onFixture('a group without a heartbeat keeps its first keys while it waits', async ({ leases, others, advance }) => {
@@ -67,5 +68,18 @@ onFixture('once() does not repeat a request for its record after close()', async
   await advance(1_100)
   assert.deepEqual([call.state, store.count('inspect')], ['rejected', 1])
   await runUntil(closed)
+  assert.equal(env.clock.keptAliveBy, 0)
+})
+
+onFixture('a grant that arrives after close() does not keep the process running', async (here) => {
+  const { server, env, advance, runUntil } = here
+  const [store, late] = [server.connect(), server.connect()]
+  let requests = 0
+  const acquire = (claim, call) =>
+    requests++ > 0 ? store.acquire(claim, call) : sleep(env.clock, 400).then(() => late.acquire(claim, call))
+  const leases = createLeases({ ...store, acquire }, { ttlMs: 1_000, environment: env })
+  await runUntil(leases.run('a', () => {}).then(() => leases.close()))
+  await advance(401 - env.clock.now())
+  assert.notEqual(here.ownerOf('a'), null, 'the late request was not granted')
   assert.equal(env.clock.keptAliveBy, 0)
 })
