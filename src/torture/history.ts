@@ -54,6 +54,8 @@ export interface Hold {
   /** The deadline, or the time of the release, loss or kill if that was earlier. */
   until: number
   state: 'open' | 'released' | 'lost' | 'killed'
+  /** Set if the store said before the deadline that it no longer had the lease. */
+  readonly wasDropped?: boolean
 }
 
 /** Returns whether two holds must not be valid at once. */

@@ -63,7 +63,7 @@ export interface Plan extends Site {
   /** The rate of calls on free keys, and how many workers make them. */
   readonly callsPerSecond: number
   readonly callers: number
-  /** How often each worker tries one of a few shared keys without waiting. */
+  /** How often each worker asks for one of many shared keys, whether or not its earlier calls have ended. */
   readonly triesPerSecond: number
   /** The brief faults of the storm, and how many workers they hit. */
   readonly pulses: readonly PulseName[]
@@ -120,7 +120,7 @@ export async function drawPlan(seed: number, round: number, site: Site, deployme
     workloads,
     fencedReads: workloads.includes('read-write') && lease.traits.fencing !== 'none' && choose('reads', [true, false]),
     callsPerSecond: choose('rate', COSTLY.includes(kind) ? [3, 6, 15] : [10, 25, 50]),
-    triesPerSecond: COSTLY.includes(kind) ? 4 : 12,
+    triesPerSecond: COSTLY.includes(kind) ? 3 : 10,
     callers: choose('callers', [1, WORKERS]),
     pulses: some(availablePulses(kind, deployment), 0.5),
     targets: choose('targets', [1, 2, WORKERS]),

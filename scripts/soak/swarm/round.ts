@@ -4,7 +4,7 @@ import { findAnomalies } from '../../../src/torture/checks.js'
 import type { Coordinator } from '../../../src/torture/coordinator.js'
 import type { Deployment } from '../../../src/torture/deployments/deployment.js'
 import { graceMs } from '../../../src/torture/faults.js'
-import { History, type Span, WORKERS } from '../../../src/torture/history.js'
+import { type Anomaly, History, type Span, WORKERS, workerName } from '../../../src/torture/history.js'
 import { runTorture } from '../../../src/torture/run.js'
 import { now } from '../../../src/torture/time.js'
 import { errorMessage } from '../../../src/util/error-message.js'
@@ -44,13 +44,14 @@ export async function runRound(plan: Plan, servers: Deployment, library: string)
   const stalls: Stall[] = []
   const calls = new AbortController()
   let progress: Progress | undefined
+  let isCalm = false
 
   async function beforeCycles(coordinator: Coordinator): Promise<void> {
     progress = new Progress(coordinator, plan)
     coordinator.setCampaigning(true)
     void progress.drive(calls.signal)
     // New servers may still be in their restart grace period.
-    const isCalm = await progress.settle('after the start', recoveryMs + graceMs(servers, 'restart'))
+    isCalm = await progress.settle('after the start', recoveryMs + graceMs(servers, 'restart'))
     const from = now()
     await coordinator.waitFor(() => now() > from + CALM_MS, Infinity)
     const calm = { from, until: now() }
@@ -66,7 +67,8 @@ export async function runRound(plan: Plan, servers: Deployment, library: string)
   }
 
   async function afterCycles(coordinator: Coordinator): Promise<void> {
-    await progress?.settle('after the faults', recoveryMs + (fault ? graceMs(servers, fault) : 0))
+    // A round that has already failed to make progress need not wait for it again.
+    if (isCalm) await progress?.settle('after the faults', recoveryMs + (fault ? graceMs(servers, fault) : 0))
     calls.abort()
     coordinator.setCampaigning(false)
   }
@@ -87,6 +89,17 @@ export async function runRound(plan: Plan, servers: Deployment, library: string)
   return judgeRound(plan, history, progress?.problems ?? [], stalls)
 }
 
+/** Until a server can have lost data, only luck keeps a rival from the key of a valid lease that the store dropped. */
+function droppedLeases({ holds, cycles, unplannedFailovers }: History): Anomaly[] {
+  if (unplannedFailovers > 0) return []
+  return holds
+    .filter(({ wasDropped, until }) => wasDropped && until < (cycles[0]?.from ?? Infinity))
+    .map(({ worker, key, until }) => {
+      const message = `the store freed "${key}" while the lease of ${workerName(worker)} was valid`
+      return { check: 'exclusion', at: until, message }
+    })
+}
+
 /** A stall excuses only a failure of progress, and then the round does not pass either. */
 export function judgeRound(
   plan: Pick<Plan, 'ttlMs' | 'leases'>,
@@ -97,7 +110,7 @@ export function judgeRound(
   const { startedAt, endedAt, incomplete, maxBlockedMs } = history
   const findings = findAnomalies(history)
   const unwaived = findings.filter(({ waivedBy }) => !waivedBy)
-  const certain = unwaived.filter(({ check }) => check !== 'heartbeat')
+  const certain = [...unwaived.filter(({ check }) => check !== 'heartbeat'), ...droppedLeases(history)]
   const timed: Problem[] = [
     ...problems,
     ...unwaived

@@ -132,7 +132,7 @@ export class Workloads {
   }
 
   /**
-   * The other loops mostly wait. These calls go on during a fault, so that many grants meet it, and each has rivals
+   * The other loops mostly wait. These calls arrive also during a fault, so that many grants meet it, and each has rivals
    * that notice if the store frees its key too early.
    */
   async #tryKeys(): Promise<void> {
@@ -141,9 +141,11 @@ export class Workloads {
     const random = new SeededRandom(`${plan.seed}/${plan.round}/${label}/tries`)
     const pending = new Set<Promise<unknown>>()
     for (; !signal.aborted; await delay(random.below(2_000 / plan.triesPerSecond), signal)) {
-      const [key, ms] = [`tries-${random.below(plan.triesPerSecond)}`, 200 + random.below(600)]
+      const [key, ms] = [`tries-${random.below(2 * plan.triesPerSecond)}`, 200 + random.below(600)]
+      // Only a call that may wait has the time to repeat a request that timed out.
+      const waitMs = random.chance(0.25) ? 0 : plan.ttlMs
       const call = leases
-        .tryRun(key, { label: this.nextLabel() }, (lease) => this.#hold(lease, ms))
+        .run(key, { label: this.nextLabel(), waitMs }, (lease) => this.#hold(lease, ms))
         .catch((error) => this.#report(error))
         .finally(() => pending.delete(call))
       pending.add(call)
@@ -197,8 +199,10 @@ export class Workloads {
       await delay(Math.min(SAMPLE_MS, from + ms - at), ended.signal)
     }
     signal.removeEventListener('abort', onAbort)
-    const isLost = signal.aborted && !['max-hold', 'closed'].includes(signal.reason?.reason)
-    const end = { until: Math.min(until, abortedAt, now()), state: isLost ? 'lost' : 'released' } as const
+    const reason = signal.reason?.reason
+    const isLost = signal.aborted && !['max-hold', 'closed'].includes(reason)
+    const wasDropped = ['missing', 'taken'].includes(reason) && abortedAt < until
+    const end = { until: Math.min(until, abortedAt, now()), state: isLost ? 'lost' : 'released', wasDropped } as const
     send({ type: 'held', id, hold: { ...hold, ...end } })
   }
 

@@ -118,6 +118,13 @@ test('no stall excuses an overlap, and a round that ends early does not pass', (
   assert.equal(judged({ incomplete: 'no lease' }, [{ from: 0, until: 5_000 }]), 'inconclusive')
 })
 
+test('a store must keep a valid lease, unless a server may have lost it', () => {
+  const holds = [{ ...HOLD, fence: 1n, from: 0, until: 10, state: 'lost', wasDropped: true }]
+  const verdict = (parts) => judgeRound(PLAN, { ...new History(), holds, ...parts }, [], []).verdict
+  assert.equal(verdict({ cycles: [{ fault: 'restart', from: 20 }] }), 'fail')
+  assert.equal(verdict({ cycles: [{ fault: 'restart', from: 5 }] }), 'pass')
+})
+
 test('a failed call, a slow call and a lost lease each count, for the workers that were undisturbed', async () => {
   const history = new History()
   const progress = new Progress({ history, waitFor: async () => true }, PLAN)
