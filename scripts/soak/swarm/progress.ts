@@ -81,7 +81,8 @@ export class Progress {
       const end = Math.min(endedAt, at + this.#callLimitMs)
       if (!workers.includes(worker) || at < from || end > until || !(isLate || (failure && end === endedAt))) return []
       const message = `a call of ${workerName(worker)} on a free key failed: ${failure ?? 'it took too long'}`
-      return [{ check: 'calls', from: at - ttlMs, until: end, message }]
+      // The backlog of an earlier stall can outlast it by a timeout or two.
+      return [{ check: 'calls', from: at - this.#callLimitMs / 3, until: end, message }]
     })
     const losses = this.#coordinator.history.holds.flatMap(({ worker, key, state, until: at }): Problem[] =>
       state === 'lost' && workers.includes(worker) && from <= at && at < until

@@ -44,21 +44,21 @@ export async function runRound(plan: Plan, servers: Deployment, library: string)
   const stalls: Stall[] = []
   const calls = new AbortController()
   let progress: Progress | undefined
-  let isCalm = false
 
   async function beforeCycles(coordinator: Coordinator): Promise<void> {
     progress = new Progress(coordinator, plan)
     coordinator.setCampaigning(true)
     void progress.drive(calls.signal)
     // New servers may still be in their restart grace period.
-    isCalm = await progress.settle('after the start', recoveryMs + graceMs(servers, 'restart'))
+    const isCalm = await progress.settle('after the start', recoveryMs + graceMs(servers, 'restart'))
     const from = now()
     await coordinator.waitFor(() => now() > from + CALM_MS, Infinity)
     const calm = { from, until: now() }
     await runStorm(coordinator, deployment, { ...plan, ...times, until: now() + STORM_MS }, random)
     const storm = { from: calm.until, until: now() }
     await replication?.restore?.()
-    if (!isCalm) return
+    // The storm has tested safety. Every later step would only wait for its limit.
+    if (!isCalm) throw new Error('the workloads did not settle before the storm')
     await progress.expectHealthy('without a fault', calm)
     // Replicas serve every worker, and a process that is paused during a write blocks a file for everyone.
     const bystanders = replication || deployment.isFile ? [] : coordinator.workers.slice(targets)
@@ -67,8 +67,7 @@ export async function runRound(plan: Plan, servers: Deployment, library: string)
   }
 
   async function afterCycles(coordinator: Coordinator): Promise<void> {
-    // A round that has already failed to make progress need not wait for it again.
-    if (isCalm) await progress?.settle('after the faults', recoveryMs + (fault ? graceMs(servers, fault) : 0))
+    await progress?.settle('after the faults', recoveryMs + (fault ? graceMs(servers, fault) : 0))
     calls.abort()
     coordinator.setCampaigning(false)
   }
