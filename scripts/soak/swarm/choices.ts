@@ -20,6 +20,7 @@ export interface StoreContext {
 }
 
 export interface LeaseContext {
+  readonly kind: Kind
   readonly ttlMs: number
   readonly maxTtlMs: number
   readonly latencyMs: number
@@ -97,8 +98,8 @@ export const OTHER_STORE_OPTIONS: Readonly<Record<string, string | { readonly pa
 /** The options of `createLeases()`. */
 export const LEASES_OPTIONS: Choices<LeaseContext> = {
   renewEveryMs: ({ ttlMs }) => [10, 5, 2.5].map((share) => Math.floor(ttlMs / share)),
-  callTimeoutMs: ({ ttlMs, latencyMs }) =>
-    [10, 4, 3].map((share) => Math.floor(ttlMs / share)).filter((ms) => fitsTimeout(latencyMs, ms)),
+  callTimeoutMs: ({ kind, ttlMs, latencyMs }) =>
+    [10, 4, 3].map((share) => Math.floor(ttlMs / share)).filter((ms) => fitsTimeout(kind, latencyMs, ms)),
   driftRatio: () => [0.001, 0.1],
   marginMs: () => [0, 50],
   lockDelayMs: ({ traits, ttlMs, maxTtlMs }) => [100, 500].filter((ms) => traits.lockDelay && ttlMs + ms <= maxTtlMs),
@@ -125,8 +126,12 @@ export const CALL_OPTIONS: Choices<LeaseContext> = {
   label: 'drawn as a way in which labels change',
 }
 
-/** A call can take several round trips, so a shorter timeout promises no progress. */
-export const fitsTimeout = (latencyMs: number, callTimeoutMs: number): boolean => 5 * latencyMs <= callTimeoutMs
+/**
+ * A call takes several round trips, so a shorter timeout promises no progress. With session locks, it also takes turns
+ * with every other kind of statement on one connection.
+ */
+export const fitsTimeout = (kind: Kind, latencyMs: number, callTimeoutMs: number): boolean =>
+  (hasSessionLocks(kind) ? 12 : 8) * latencyMs <= callTimeoutMs
 
 /** Returns the parameters that the product accepts in a URL of this kind. Its parser lists them for an unknown one. */
 export function parametersOf(url: string): string[] {

@@ -34,7 +34,7 @@ export const ROUNDS_PER_SITE = 4
 export const WORKLOADS = ['keys', 'groups', 'permits', 'read-write', 'election', 'once', 'schedule'] as const
 export type Workload = (typeof WORKLOADS)[number]
 
-const TTLS_MS = [1_000, 1_500, 2_000, 3_000, 4_000]
+const TTLS_MS = [1_000, 1_500, 2_000, 3_000, 4_000, 5_000]
 const LATENCIES_MS = [1, 3, 10, 20, 40, 60, 100]
 const UNREPLICATED: readonly Kind[] = ['sqlite', 'redis', 'redlock', 'kubernetes', 'dynamodb']
 /** A call costs these several times the CPU time that it costs the others. */
@@ -78,7 +78,7 @@ export function drawSite(seed: number, round: number, kinds: readonly Kind[] = K
   const rank = (kind: Kind) => new SeededRandom(`${seed}/order/${Math.floor(index / kinds.length)}/${kind}`).next()
   const kind = kinds.toSorted((a, b) => rank(a) - rank(b))[index % kinds.length] as Kind
   const random = new SeededRandom(`${seed}/site/${index}`)
-  const maxTtlMs = pick(random, [2_000, 3_000, 4_000])
+  const maxTtlMs = pick(random, [3_000, 5_000])
   const mode = CONSENSUS_KINDS.some((each) => each === kind) ? 'sync' : pick(random, REPLICATION_MODES)
   return { kind, maxTtlMs, replication: UNREPLICATED.includes(kind) ? undefined : mode }
 }
@@ -92,7 +92,7 @@ export async function drawPlan(seed: number, round: number, site: Site, deployme
     return chosen.length > 0 ? chosen : [choose(items.join(), items)]
   }
 
-  const fits = (latencyMs: number, ttlMs: number) => fitsTimeout(latencyMs, DEFAULTS.callTimeoutMs(ttlMs))
+  const fits = (latencyMs: number, ttlMs: number) => fitsTimeout(kind, latencyMs, DEFAULTS.callTimeoutMs(ttlMs))
   const latencies = LATENCIES_MS.filter((ms) => fits(ms, maxTtlMs))
   const latencyMs = deployment.isFile ? 0 : choose('latency', latencies)
   const minTtlMs = COSTLY.includes(kind) ? 2_000 : 0
@@ -109,7 +109,7 @@ export async function drawPlan(seed: number, round: number, site: Site, deployme
   const quorum = draw(random.fork('quorum'), quorumNames, QUORUM_OPTIONS, store)
 
   const urls = deployment.urls.map((url) => withParameters(url, parameters))
-  const lease = { ttlMs, maxTtlMs, latencyMs, traits: await traitsOf(urls, quorum) }
+  const lease = { kind, ttlMs, maxTtlMs, latencyMs, traits: await traitsOf(urls, quorum) }
   const workloads = some(WORKLOADS, COSTLY.includes(kind) ? 0.25 : 0.4)
   return {
     ...{ seed, round, ...site, ttlMs, latencyMs, parameters, quorum },
