@@ -51,8 +51,10 @@ export async function runRound(plan: Plan, servers: Deployment, library: string)
     void progress.drive(calls.signal)
     // New servers may still be in their restart grace period.
     const isCalm = await progress.settle('after the start', recoveryMs + graceMs(servers, 'restart'))
+    // A store that is overloaded grants too few leases for the storm to test its safety.
+    if (!isCalm) calls.abort()
     const from = now()
-    await coordinator.waitFor(() => now() > from + CALM_MS, Infinity)
+    await coordinator.waitFor(() => now() > from + (isCalm ? CALM_MS : ttlMs), Infinity)
     const calm = { from, until: now() }
     await runStorm(coordinator, deployment, { ...plan, ...times, until: now() + STORM_MS }, random)
     const storm = { from: calm.until, until: now() }
