@@ -44,7 +44,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const [startedAt, durationMs] = [now(), 60_000 * wholeNumber('minutes', values.minutes)]
   keepTemporaryFilesInMemory()
   const tools = (['kubernetes', 'mongodb'] as const).filter(isInstalled).map(toolchainBin)
-  process.env.PATH = [process.env.PATH, ...tools].join(delimiter)
+  process.env.PATH = [process.env.PATH, resolve(ROOT, 'node_modules/.bin'), ...tools].join(delimiter)
 
   const log = (text: string) => console.log(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
   const coverage = new Coverage()

@@ -108,17 +108,17 @@ export function judgeRound(
   problems: readonly Problem[],
   stalls: readonly Stall[],
 ): Outcome {
-  const { startedAt, endedAt, incomplete, maxBlockedMs } = history
+  const { startedAt, endedAt, incomplete, cycles } = history
   const findings = findAnomalies(history)
   const unwaived = findings.filter(({ waivedBy }) => !waivedBy)
-  const certain = [...unwaived.filter(({ check }) => check !== 'heartbeat'), ...droppedLeases(history)]
+  const isTimed = ({ check }: Anomaly) => check === 'heartbeat' || check === 'progress'
+  const certain = [...unwaived.filter((each) => !isTimed(each)), ...droppedLeases(history)]
+  const faultAt = cycles[0]?.from ?? startedAt
   const timed: Problem[] = [
     ...problems,
-    ...unwaived
-      .filter(({ check }) => check === 'heartbeat')
-      .map((finding) => ({ ...finding, from: finding.at - (maxBlockedMs ?? 0), until: finding.at })),
+    ...unwaived.filter(isTimed).map((each) => ({ ...each, from: Math.min(faultAt, each.at), until: each.at })),
   ]
-  if (incomplete && !certain.some(({ message }) => message.startsWith(incomplete)))
+  if (incomplete && !unwaived.some(({ message }) => message.startsWith(incomplete)))
     timed.push({ check: 'progress', from: startedAt, until: endedAt, message: `the round ended early: ${incomplete}` })
   const hasStall = (span: Span) => wasStalled(stalls, span, timesOf(plan).callTimeoutMs)
   const unexplained = timed.filter((problem) => !hasStall(problem))

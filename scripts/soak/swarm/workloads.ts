@@ -132,8 +132,8 @@ export class Workloads {
   }
 
   /**
-   * The other loops mostly wait. These calls arrive also during a fault, so that many grants meet it, and each has rivals
-   * that notice if the store frees its key too early.
+   * The other loops mostly wait. These calls arrive also during a fault, so that many grants meet it, and each has
+   * rivals that notice if the store frees its key too early.
    */
   async #tryKeys(): Promise<void> {
     const { leases, plan, label } = this.#context
