@@ -1,5 +1,5 @@
 /** Tests options and features in combination on real servers. Each short round draws its own configuration. */
-import { delimiter, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { shellLine } from '../../src/cli/output/shell.js'
@@ -9,7 +9,7 @@ import { KINDS } from '../../src/torture/names.js'
 import { shutDown } from '../../src/torture/servers/process.js'
 import { now } from '../../src/torture/time.js'
 import { errorMessage } from '../../src/util/error-message.js'
-import { isInstalled, toolchainBin } from '../../test/support/toolchains.js'
+import { SEARCH_PATH } from '../test/prerequisites.js'
 import { keepTemporaryFilesInMemory } from '../test/temporary-files.js'
 import { drawPlan, drawSite, ROUNDS_PER_SITE } from './swarm/plan.js'
 import { Coverage, describeRound } from './swarm/report.js'
@@ -43,8 +43,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const library = resolve(values.library ?? ROOT)
   const [startedAt, durationMs] = [now(), 60_000 * wholeNumber('minutes', values.minutes)]
   keepTemporaryFilesInMemory()
-  const tools = (['kubernetes', 'mongodb'] as const).filter(isInstalled).map(toolchainBin)
-  process.env.PATH = [process.env.PATH, resolve(ROOT, 'node_modules/.bin'), ...tools].join(delimiter)
+  process.env.PATH = SEARCH_PATH
 
   const log = (text: string) => console.log(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
   const coverage = new Coverage()

@@ -4,8 +4,8 @@ import { test } from 'node:test'
 import { sample } from '../../support/torture/swarm.js'
 
 for (const [kind, seed] of [
-  ['redis', 7],
-  ['postgres', 17],
+  ['redis', 17],
+  ['postgres', 12],
 ] as const) {
   test(`a drawn round on ${kind} has no violation`, async (t) => {
     const { verdict, report, history } = await sample(t, kind, seed)
