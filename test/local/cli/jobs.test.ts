@@ -13,7 +13,9 @@ describe('jobs and history', { concurrency: 2 }, () => {
     assert.equal((await cli.run(['jobs', '--check'])).code, 1)
     assert.ok(!existsSync(cli.db))
     assert.equal((await run()).code, 3)
-    const [repeat, show, check] = await Promise.all([run(), cli.run(['show', 'k']), cli.run(['jobs', '--check'])])
+    // The repeat holds the key while it reads the slot, so `show` comes after it.
+    const [repeat, check] = await Promise.all([run(), cli.run(['jobs', '--check'])])
+    const show = await cli.run(['show', 'k'])
     assert.deepEqual([repeat.code, show.code, check.code], [75, 1, 1])
     assert.match(
       repeat.stderr,

@@ -53,7 +53,7 @@ test('a spread copy of the call options keeps the signal, and a wrapper can repl
   const { keepMs, ...rest }: CallOptions & { keepMs?: number } = { ...call }
   assert.equal(keepMs, 7)
   assert.equal(rest.signal, call.signal)
-  assert.deepEqual(Object.keys(rest), ['timeoutMs', 'signal'])
+  assert.deepEqual(Object.keys(rest), ['timeoutMs', 'waitMs', 'signal'])
   const never = new AbortController().signal
   const other: CallOptions = { ...call, signal: never }
   call.abort()
