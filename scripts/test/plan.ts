@@ -16,7 +16,7 @@ export const isSlow = matcher([
   /^integration\/torture\/(?:partitions(?:-all)?|swarm-control)\./,
   /^integration\/all-stores\/(?:bench|blocked-calls|read-write|record-reads)\./,
   /^system\/cli\/metrics-file\./,
-  /^simulation\/(?:calendar|every-order|handoff|workloads)\./,
+  /^simulation\/(?:calendar|every-order|handoff|schedules|workloads)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/sample.ts` tells them. The slow tier runs them whole. */
@@ -26,7 +26,7 @@ export const isSampled = matcher([
   /^integration\/(?:etcd\/conformance|postgres\/torture-service)\./,
   /^matrix\/mysql\./,
   /^package\/tarball\./,
-  /^simulation\/(?:job-health|mutants|schedules)\./,
+  /^simulation\/(?:job-health|mutants)\./,
 ])
 
 /** Long files start first, so that none is left running alone at the end. */

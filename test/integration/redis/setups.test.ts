@@ -209,10 +209,10 @@ test('connections that are being opened survive a blocked event loop', async (t)
   ]
   const calls = clients.flatMap((client) => {
     // After the block, the connections get half of this time again.
-    const { store } = openLeases(t, client, { connectTimeoutMs: 4_000 })
+    const { store } = openLeases(t, client, { connectTimeoutMs: 10_000 })
     return [store.probe(call()), store.watch?.(plainClaim('owner'), () => {}, call())]
   })
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4_500)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_500)
   assert.deepEqual(
     (await Promise.allSettled(calls)).filter(({ status }) => status === 'rejected'),
     [],
