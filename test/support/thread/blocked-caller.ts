@@ -1,4 +1,5 @@
 /** Runs `checkCallsBeforeBlocks` beside a steady load. The arguments are a namespace and the store's URLs. */
+import assert from 'node:assert/strict'
 import { connect } from '../../../src/connect/index.js'
 import { checkCallsBeforeBlocks } from './blocked-calls.js'
 
@@ -10,6 +11,11 @@ let isRunning = true
 const load = Array.from({ length: 4 }, async (_, n) => {
   while (isRunning) await leases.run(`load ${n}`, { waitMs: 0 }, (lease) => lease.assertHeld())
 })
-await checkCallsBeforeBlocks(leases, options.ttlMs)
-isRunning = false
-await Promise.all(load)
+const checked = checkCallsBeforeBlocks(leases, options.ttlMs).finally(() => {
+  isRunning = false
+})
+const results = await Promise.allSettled([checked, ...load])
+assert.deepEqual(
+  results.flatMap(({ reason }) => reason?.message ?? []),
+  [],
+)
