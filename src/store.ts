@@ -104,6 +104,11 @@ export interface ProbeOptions extends CallOptions {
 export interface ReleaseOptions extends CallOptions {
   /** Keeps the key locked for this long, by replacing the owner with a tombstone that matches no token. Default 0. */
   readonly keepMs?: number
+  /**
+   * Set if the store has `tuning.handsOver`, and a waiter's `acquire` for the same key is about to follow in this tick.
+   * That call may still be delayed, so the release must not wait for it beyond the tick.
+   */
+  readonly hasSuccessor?: boolean
 }
 
 export type AcquireOutcome =
@@ -320,6 +325,11 @@ export interface StoreTuning {
    * Callers of one permit then wait behind a caller of `runMany()` that has waited for long.
    */
   readonly hasLimitedQueue?: boolean
+  /**
+   * Set if the store can execute a release and the `acquire` that follows it in this order, without waiting for a reply
+   * between them. The core then sends the next local waiter's attempt together with each release.
+   */
+  readonly handsOver?: boolean
 }
 
 /** What error messages and `holdfast tune` say about a store's TTL. It never affects a lease. */

@@ -8,6 +8,7 @@ import { contentionChecks } from './checks/contention.js'
 import { deathChecks } from './checks/death.js'
 import { expiryChecks } from './checks/expiry.js'
 import { fencingChecks } from './checks/fencing.js'
+import { handoverChecks } from './checks/handover.js'
 import { isolationChecks } from './checks/isolation.js'
 import { listingChecks } from './checks/listing.js'
 import { namesChecks } from './checks/names.js'
@@ -38,6 +39,7 @@ const checks: readonly Check[] = [
   ...listingChecks,
   ...watchChecks,
   ...orderChecks,
+  ...handoverChecks,
   ...recordChecks,
   ...adoptionChecks,
   ...deathChecks,

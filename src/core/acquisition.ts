@@ -9,7 +9,7 @@ import { ActiveLease, type LeaseOrigin } from './active-lease.js'
 import { Attempt, type AttemptListener, type AttemptResult, type Failure, type Grant, Owner } from './attempt.js'
 import { emit, isObserved, type LeaseEvent } from './events.js'
 import { FailureStreak } from './failure-streak.js'
-import type { LocalKey, LocalWaiter } from './local-key.js'
+import type { LocalKey, LocalWaiter, Successor } from './local-key.js'
 import {
   backlogError,
   describeRestartGrace,
@@ -40,7 +40,7 @@ export interface Refusal {
 }
 
 /** One `acquire()` call: makes attempts until the lease is granted or the wait ends. */
-export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
+export class Acquisition implements AttemptListener, LocalWaiter, Successor, LeaseOrigin {
   readonly registry: Registry<ActiveLease>
   readonly options: ResolvedAcquireOptions
   readonly localKey: LocalKey
@@ -56,6 +56,10 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
   #stopListening: (() => void) | undefined
   /** The position among the local waiters that may not compete at the store yet. */
   #localPosition: ListNode<LocalWaiter> | undefined
+  /** Present while the latest result is `held`, on a store that hands over. */
+  #successorPosition: ListNode<Successor> | undefined
+  /** `LocalKey.missedHandovers` when the latest attempt was sent. */
+  #missedHandovers = 0
   #owner: Owner | undefined
   /** Whether the current owner token is in the store's wait queue. */
   #queued = false
@@ -116,6 +120,15 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     this.#startAttempt(this.#now())
   }
 
+  get isIdle(): boolean {
+    return this.#retries?.isSleeping ?? false
+  }
+
+  attemptNow(): void {
+    this.#retries?.skipSleep()
+    this.#startAttempt(this.#now())
+  }
+
   #startAttempt(now: number): void {
     if (this.#isDone) return
     if (!this.#owner || this.#owner.retired) {
@@ -165,6 +178,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
   onAttemptSent(sentAt: number): number {
     this.#waitTimer?.cancel()
     this.#attemptedAt = sentAt
+    this.#missedHandovers = this.localKey.missedHandovers
     const { callTimeoutMs, ttlMs } = this.options
     // The first request also connects, which can take ten round trips. A short default timeout does not allow for that.
     const isFirst = this.#attempts === 1 && !this.registry.storeHasResponded
@@ -269,6 +283,20 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
       this.#checkForDeadlock()
     }
     this.#retries.schedule(failure, this.#attemptedAt, this.#queued)
+    if (this.#store.tuning?.handsOver) this.#awaitHandover(failure)
+  }
+
+  #awaitHandover(failure: Failure): void {
+    if (failure.kind !== 'held' || this.#isDone) return this.#leaveSuccessors()
+    const { localKey } = this
+    this.#successorPosition ??= localKey.addSuccessor(this)
+    const isOutdated = localKey.missedHandovers !== this.#missedHandovers && !localKey.holder?.isHeld
+    if (isOutdated && localKey.firstSuccessor === this && this.isIdle) this.attemptNow()
+  }
+
+  #leaveSuccessors(): void {
+    this.#successorPosition?.remove()
+    this.#successorPosition = undefined
   }
 
   /**
@@ -344,6 +372,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, LeaseOrigin {
     this.#registration.remove()
     this.#stopListening?.()
     this.#retries?.stop()
+    this.#leaveSuccessors()
     this.#failures?.end()
     this.#waitTimer?.cancel()
     this.#deadlockCheck?.timer.cancel()

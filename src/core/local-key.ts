@@ -8,6 +8,14 @@ export interface LocalWaiter {
   fail(failure: Failure): void
 }
 
+/** A waiter that the store has refused, and that can take over the key when this instance releases it. */
+export interface Successor {
+  /** Whether it has no request in flight, and waits only for the key to become free. */
+  readonly isIdle: boolean
+  /** Makes the next attempt synchronously. Requires `isIdle`. */
+  attemptNow(): void
+}
+
 /** The state of one key within a `Leases` instance. It limits how many waiters compete at the store. */
 export class LocalKey {
   readonly name: string
@@ -17,6 +25,9 @@ export class LocalKey {
   holder: { readonly isHeld: boolean } | undefined
   /** The latest failure of any waiter. It explains the timeout of a waiter that never reached the store. */
   lastFailure: Failure | undefined
+  /** Counts the releases that found no idle successor. A refusal that was in flight during one is out of date. */
+  missedHandovers = 0
+  #successors: LinkedList<Successor> | undefined
   #vacancies: number
   #queue: LinkedList<LocalWaiter> | undefined
 
@@ -39,6 +50,24 @@ export class LocalKey {
     this.#vacancies++
     // Deferred, because the same signal may be about to cancel the queued waiters too.
     if (this.#queue?.size) void Promise.resolve().then(() => this.#admit())
+  }
+
+  /** Successors are served in the order of their first refusals, which is their order in the store's queue. */
+  addSuccessor(waiter: Successor): ListNode<Successor> {
+    this.#successors ??= new LinkedList()
+    return this.#successors.push(waiter)
+  }
+
+  get firstSuccessor(): Successor | undefined {
+    return this.#successors?.first
+  }
+
+  /** Called as a release is sent. Returns the waiter whose attempt should accompany it. */
+  beginHandover(): Successor | undefined {
+    const successor = this.firstSuccessor
+    if (successor?.isIdle) return successor
+    this.missedHandovers++
+    return undefined
   }
 
   /** Ends every queued wait with a failure that each waiter would otherwise have to discover in turn. */

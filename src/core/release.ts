@@ -3,6 +3,7 @@ import { deferred } from '../util/async.js'
 import { backoff } from '../util/backoff.js'
 import { CallContext } from '../util/cancellation.js'
 import type { Call, Dispatcher, StoreRequest } from './dispatcher.js'
+import type { LocalKey } from './local-key.js'
 import { effectOf, invalidResponseError } from './store-errors.js'
 
 /** The store no longer had the lease, probably because of an earlier call. It may also have been lost before that. */
@@ -39,6 +40,8 @@ export class Release<T> implements StoreRequest<ReleaseOutcome> {
   #mayHaveExecuted = false
   #retries = 0
   mayRetry = true
+  /** If set, the first request is sent together with the attempt of this key's next waiter. */
+  localKey: LocalKey | undefined
 
   /**
    * Retries end two call timeouts after `startedAt`, not counting time queued for a store that responds. The key stays
@@ -75,8 +78,15 @@ export class Release<T> implements StoreRequest<ReleaseOutcome> {
 
   send({ sentAt }: Call): Promise<ReleaseOutcome> {
     this.#deadline += sentAt - this.#submittedAt
-    this.#context = new CallContext(Math.max(Math.ceil(this.#keepUntil - sentAt), 0), this.#callTimeoutMs)
-    return this.#dispatcher.store.release(this.#ref, this.#context)
+    const keepMs = Math.max(Math.ceil(this.#keepUntil - sentAt), 0)
+    this.#context = new CallContext(keepMs, this.#callTimeoutMs)
+    const successor = keepMs === 0 && this.#retries === 0 ? this.localKey?.beginHandover() : undefined
+    if (successor) this.#context.hasSuccessor = true
+    const response = this.#dispatcher.store.release(this.#ref, this.#context)
+    // This is an ordinary attempt: the store decides whose turn it is, and the deadline counts from its own request.
+    // The store may have woken the waiter already.
+    if (successor?.isIdle) successor.attemptNow()
+    return response
   }
 
   onResponse(outcome: ReleaseOutcome | undefined, call: Call): void {

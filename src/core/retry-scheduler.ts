@@ -61,8 +61,20 @@ export class RetryScheduler {
     this.#retryAfter(Math.max(attemptedAt + (isQueued ? 0 : MIN_GAP_MS) - this.#now(), this.#throttleMs()))
   }
 
-  stop(): void {
+  get isSleeping(): boolean {
+    return this.#timer !== undefined
+  }
+
+  /** Cancels the scheduled retry, because the caller makes it now. */
+  skipSleep(): void {
     this.#timer?.cancel()
+    this.#timer = undefined
+    this.#isHinted = false
+    this.#polls = 0
+  }
+
+  stop(): void {
+    this.skipSleep()
     this.unsubscribe()
   }
 

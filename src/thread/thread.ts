@@ -40,6 +40,7 @@ export class Thread {
   readonly #pending = new Map<number, { resolve(value: unknown): void; reject(error: unknown): void }>()
   readonly #leaseReports = new LinkedList<LeaseReport>()
   readonly #otherReports = new LinkedList<Exclude<Report, LeaseReport>>()
+  readonly #unposted: Request[] = []
   #pulseTimer: Timer | undefined
   #lastId = 0
   #batchesRead = 0
@@ -96,7 +97,14 @@ export class Thread {
 
   post(request: Request): void {
     this.#shared.publishClock(this.#environment)
-    this.#port.postMessage(request)
+    this.#unposted.push(request)
+    // A release and its successor's attempt travel in one message, so that the store receives them in one tick.
+    if (request.type === 'call' && 'hasSuccessor' in request.options) void Promise.resolve().then(() => this.#flush())
+    else this.#flush()
+  }
+
+  #flush(): void {
+    if (this.#unposted.length > 0) this.#port.postMessage(this.#unposted.splice(0))
   }
 
   ask(question: Question, id = this.nextId()): Promise<unknown> {

@@ -67,6 +67,7 @@ export class CallContext extends LazyAbortController implements ReleaseOptions {
   readonly timeoutMs: number | undefined
   readonly waitMs: number | undefined
   declare readonly signal: AbortSignal
+  declare hasSuccessor?: boolean
   #hasProgress = false
 
   /** `keepMs` applies only to releases, and `waitMs` only to acquisitions. */

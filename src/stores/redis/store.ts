@@ -45,6 +45,7 @@ import { Waiters } from './waiters.js'
 export const tuningFor = ({ waitReplicas }: Settings): StoreTuning => ({
   maxCalls: waitReplicas > 0 ? 512 : 2_048,
   replaysHints: true,
+  handsOver: true,
 })
 
 type Client = Omit<RedisClient, 'connect'>

@@ -67,10 +67,10 @@ function serve(store: Store): void {
   }
 
   store.onWarning?.((warning) => report({ type: 'warning', warning }))
-  port.on('message', (request: Request) => {
-    onRequest(request)
+  port.on('message', (requests: Request[]) => {
+    requests.forEach(onRequest)
     // A store combines the calls that it receives in one tick.
-    for (let next = receiveMessageOnPort(port); next; next = receiveMessageOnPort(port)) onRequest(next.message)
+    for (let next = receiveMessageOnPort(port); next; next = receiveMessageOnPort(port)) next.message.forEach(onRequest)
   })
   followPulse(clock, () => keeper.reportBacklog())
 }
@@ -106,10 +106,10 @@ function followPulse(clock: FollowerClock, onTick: () => void): void {
 
 /** Lets `connect()` reject with the store's own error. After a restart, the next call tries again. */
 function refuse(error: unknown): void {
-  port.once('message', (request: Request) => {
+  port.once('message', ([request]: [Request]) => {
     if (request.type !== 'describe') throw error
     reply(request.id, Promise.reject(error))
-    port.on('message', (next: Request) => next.type === 'close' && reply(next.id, Promise.resolve()))
+    port.on('message', ([next]: [Request]) => next.type === 'close' && reply(next.id, Promise.resolve()))
   })
 }
 
