@@ -40,6 +40,12 @@ export class Batcher {
     return promise
   }
 
+  /** Ensures that the next release is sent before the next acquisition, which could otherwise join an older batch. */
+  prepareHandover(): void {
+    const first = this.#open.find(({ operation }) => operation.script === 'acquire' || operation.script === 'release')
+    if (first?.operation.script === 'acquire') this.#flush()
+  }
+
   #batchFor(operation: Operation): Batch {
     for (const batch of this.#open) if (batch.operation === operation) return batch
     const batch = new Batch(this.#context, operation)

@@ -158,7 +158,10 @@ function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
     },
     toOutcome(reply, { path, input: claim, signal }, { connection, channel, sentAt }) {
       if (!signal.aborted) waiters.onAcquireReply(claim.owner, channel, reply)
-      if (reply.kind === 'granted') return { kind: 'granted', fence: reply.fence, ttlMs: claim.ttlMs }
+      if (reply.kind === 'granted') {
+        const fence = reply.isMinimum && claim.fenceFloor > reply.fence ? claim.fenceFloor : reply.fence
+        return { kind: 'granted', fence, ttlMs: claim.ttlMs }
+      }
       if (reply.kind === 'held') return reply.outcome
       if (reply.kind === 'grace-period') {
         context.onGracePeriod(connection, reply.why === undefined)

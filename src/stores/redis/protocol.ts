@@ -72,8 +72,8 @@ interface GracePeriod {
 }
 
 export interface Replies {
-  readonly acquire:
-    | { readonly kind: 'granted'; readonly fence: bigint }
+  readonly acquire: // With `isMinimum`, a request whose floor is above `fence` was granted its floor.
+    | { readonly kind: 'granted'; readonly fence: bigint; readonly isMinimum: boolean }
     | { readonly kind: 'held'; readonly outcome: HeldOutcome; readonly missedNotification: boolean }
     | { readonly kind: 'too-late'; readonly serverTimeUs: number }
     | GracePeriod
@@ -131,7 +131,7 @@ export function decodeBatch(script: ScriptName, text: string, count: number): Ba
 
 const DECODERS: { readonly [O in ScriptName]: (text: string) => Reply<O> } = {
   acquire(text) {
-    if (/^g \d+$/.test(text)) return { kind: 'granted', fence: BigInt(text.slice(2)) }
+    if (/^[ga] \d+$/.test(text)) return { kind: 'granted', fence: BigInt(text.slice(2)), isMinimum: text[0] === 'a' }
     if (/^[hqd] /.test(text))
       return { kind: 'held', outcome: decodeHeld(text.slice(2), text[0] !== 'h'), missedNotification: text[0] === 'd' }
     if (/^s \d+$/.test(text)) return { kind: 'grace-period', remainingMs: Number(text.slice(2)) }

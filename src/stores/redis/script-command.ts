@@ -1,6 +1,7 @@
 /** Builds the EVAL or EVALSHA command for a batch. The layout is described in `lua/scripts.ts`. */
 import type { Connection } from './connection.js'
 import { encodeOwner, isSharded, type KeySpace } from './keys.js'
+import { CLOCK_DIGITS, RISING } from './lua/acquire.js'
 import type { RestartCheck } from './lua/restart-checks.js'
 import { type BuiltScript, buildScript, SCRIPTS, type ScriptName } from './lua/scripts.js'
 import { type Operation, ownerOf, type Request, type Transmission } from './operations.js'
@@ -55,8 +56,22 @@ export function buildCommand(
   return command
 }
 
-function encodeFences({ fenceOf }: Operation, requests: readonly Request[]): string {
+const [LOWEST_TIME, HIGHEST_TIME] = [10n ** BigInt(CLOCK_DIGITS - 1), 10n ** BigInt(CLOCK_DIGITS) - 1n]
+
+/** Whether the floors look like the tokens that a quorum proposes. */
+function areRisingTimes(requests: readonly Request[], floorOf: (input: unknown) => bigint): boolean {
+  let previous = LOWEST_TIME
+  for (const { input } of requests) {
+    if (floorOf(input) < previous) return false
+    previous = floorOf(input)
+  }
+  return previous <= HIGHEST_TIME
+}
+
+function encodeFences({ script, fenceOf }: Operation, requests: readonly Request[]): string {
   if (!fenceOf) return ''
+  if (script === 'acquire' && areRisingTimes(requests, fenceOf))
+    return `${requests.map(({ input }) => fenceOf(input)).join('\n')}\n${RISING}`
   const first = fenceOf(requests[0]?.input)
   const allEqual = requests.every(({ input }) => fenceOf(input) === first)
   return allEqual ? `${first}` : requests.map(({ input }) => fenceOf(input)).join('\n')

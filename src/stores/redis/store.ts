@@ -114,6 +114,7 @@ export class RedisStore implements Store {
 
   release({ key, owner }: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#waiters.leave(owner)
+    if (call.hasSuccessor) this.#batcher.prepareHandover()
     return this.#request(this.#operations.release, key, { owner, keepMs: call.keepMs ?? 0 }, call)
   }
 

@@ -1,28 +1,49 @@
 import { COUNTER } from './counter.js'
 import { WAIT_QUEUE } from './wait-queue.js'
 
+/** The length of a time in microseconds, until the year 2286. */
+export const CLOCK_DIGITS = 16
+/** An extra last line of the floors. It states that each has `CLOCK_DIGITS` and none is below the one before. */
+export const RISING = '+'
+
 /**
- * Grants free keys with one SET each, if they have the same parameters and no floor, and the clock is ahead of the
- * counter. They share a fencing token: tokens need only increase for each key, and a batch grants a key at most once.
+ * Grants free keys with one SET each, if they have the same parameters. Each gets the batch's shared token, or its
+ * floor if that is higher. Tokens need only increase for each key, and a batch grants a key at most once.
+ *
+ * It handles only a counter and floors that have as many digits as the clock, so that they compare as strings.
  */
 export const ACQUIRE_UNCONTENDED = `
 local time = call('TIME')
 if time.err then return 'e TIME ' .. time.err end
-local now = time[1] .. string.sub('00000' .. time[2], -6)
+local sub = string.sub
+local now = time[1] .. sub('00000' .. time[2], -6)
+local counter, shared_fence
 local all_free = call('EXISTS', unpack(KEYS, 1, 2 * n)) == 0
-if all_free and FENCES == '0' then
+local has_floors = FENCES ~= '0'
+if all_free and (not has_floors or sub(FENCES, -1) == '${RISING}') then
   local ttl, px, label = string.match(PARAMETERS, '^(%d+) (%d+) %d+ ([^\\n]*)$')
-  local counter = ttl and now - SENT_AT <= ttl * 1000 and call('GET', KEYS[#KEYS])
-  local is_behind = counter and #counter == #now and counter < now and string.find(counter, '^[1-9]%d*$')
-  if is_behind and call('SET', KEYS[#KEYS], now).ok then
-    local suffix = ' ' .. now .. ' h ' .. now .. ' ' .. label
-    for i = 1, n do
-      local reply = call('SET', KEYS[i], 'hf1 ' .. owners[i] .. suffix, 'NX', 'PX', px)
-      if not reply or reply.err then
-        for j = 1, i - 1 do replies[j] = 'g ' .. now end
-        break
+  local stored = ttl and now - SENT_AT <= ttl * 1000 and call('GET', KEYS[#KEYS])
+  -- Below 9e15, a Lua number is exact.
+  if stored and #stored == ${CLOCK_DIGITS} and #now == #stored and string.find(stored, '^[1-8]%d*$') then
+    local shared = stored < now and now or string.format('%.0f', stored + 1)
+    local highest = has_floors and sub(FENCES, -${CLOCK_DIGITS + 2}, -3) or shared
+    if highest < shared then highest = shared end
+    if call('SET', KEYS[#KEYS], highest).ok then
+      counter, shared_fence = highest, shared
+      local suffix, fence, is_above = ' h ' .. now .. ' ' .. label, shared, false
+      for i = 1, n do
+        if has_floors then
+          local floor = sub(FENCES, i * ${CLOCK_DIGITS + 1} - ${CLOCK_DIGITS}, i * ${CLOCK_DIGITS + 1} - 1)
+          is_above = is_above or floor > shared
+          if is_above then fence = floor end
+        end
+        local reply = call('SET', KEYS[i], 'hf1 ' .. owners[i] .. ' ' .. fence .. suffix, 'NX', 'PX', px)
+        if not reply or reply.err then
+          for j = 1, i - 1 do replies[j] = 'a ' .. shared end
+          break
+        end
+        if i == n then return status .. 'a ' .. shared end
       end
-      if i == n then return status .. 'g ' .. now end
     end
   end
 end
@@ -33,13 +54,13 @@ end
  * of a quorum agree however they cut their batches.
  *
  * Fence: the floor. Parameters: TTL, expiry and queue entry TTL (0 to not queue) in ms, label. Channel: for handoffs.
- * Replies: `g <fence>` granted, `h <pttl> <label>` held, `q <retry ms> <label>` queued, `d <retry ms> <label>` queued
- * after a missed notification, `l <server time>` too late.
+ * Replies: `g <fence>` granted, `a <fence>` granted with the higher of this and the floor, `h <pttl> <label>` held,
+ * `q <retry ms> <label>` queued, `d <retry ms> <label>` queued after a missed notification, `l <server time>` too late.
  */
 export const ACQUIRE = `
 ${COUNTER}
 ${WAIT_QUEUE}
-local parsed, is_late, px, entry_ttl, label, counter, shared_fence, floor, suffix, granted
+local parsed, is_late, px, entry_ttl, label, floor, suffix, granted
 
 -- Raises the counter before any lease is written, so that a failure cannot lead to a token being issued twice.
 local function allocate_fence(at_least)
