@@ -9,8 +9,13 @@ import { type Operation, ownerOf } from './operations.js'
 
 /** Limits a script call so that it blocks the server for well under a millisecond. */
 const MAX_BATCH_SIZE = 64
+/** A server that is running out of work gets a batch of this size, and executes it while the client builds the next. */
+const EARLY_BATCH_SIZE = 8
 
 const ignore = (): void => {}
+
+/** Renewals and checks come in groups, and no caller waits for them. */
+const isUrgent = ({ script }: Operation): boolean => script !== 'renew' && script !== 'check'
 
 /** Combines the requests of one tick into batches, one for each operation. */
 export class Batcher {
@@ -32,7 +37,7 @@ export class Batcher {
     try {
       const batch = this.#batchFor(operation)
       batch.add({ path, input, signal, isCancelled: false, resolve, reject })
-      if (batch.requests.length === MAX_BATCH_SIZE) this.#flush()
+      if (this.#isFull(batch)) this.#flush()
       else if (!this.#isFlushScheduled) this.#flushOrSchedule(operation)
     } catch (error) {
       reject(error)
@@ -53,9 +58,13 @@ export class Batcher {
     return batch
   }
 
-  #flushOrSchedule({ script }: Operation): void {
-    // Renewals and checks come in groups and are not urgent.
-    if (script !== 'renew' && script !== 'check' && this.#context.connections.usable?.idle) return this.#flush()
+  #isFull({ requests, operation }: Batch): boolean {
+    if (requests.length !== EARLY_BATCH_SIZE) return requests.length === MAX_BATCH_SIZE
+    return isUrgent(operation) && this.#context.connections.usable?.isNearlyIdle === true
+  }
+
+  #flushOrSchedule(operation: Operation): void {
+    if (isUrgent(operation) && this.#context.connections.usable?.idle) return this.#flush()
     this.#isFlushScheduled = true
     process.nextTick(this.#onTickEnd)
   }

@@ -228,6 +228,11 @@ export class Connection {
     return this.#pending.size === 0
   }
 
+  /** Whether the server will have nothing to do after its current command. */
+  get isNearlyIdle(): boolean {
+    return this.#pending.size <= 1
+  }
+
   /** Stops using the connection, but keeps it open for pending replies so that late grants are not lost. */
   retire(): void {
     this.#retired = true

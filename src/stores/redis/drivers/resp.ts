@@ -49,11 +49,11 @@ export class RespClient {
     stream.on('data', (chunk) => this.#read(chunk))
   }
 
-  /** Writes immediately if no command is pending; otherwise buffers, at most until the end of the tick. */
+  /** Writes immediately if at most one command is pending; otherwise buffers, at most until the end of the tick. */
   send(args: readonly string[], handler: ReplyHandler): void {
     const isFlushScheduled = this.#out !== ''
     this.#out += encodeCommand(args)
-    if (this.#handlers.push(handler) === 1 || this.#out.length >= FLUSH_LENGTH) this.#flush()
+    if (this.#handlers.push(handler) <= 2 || this.#out.length >= FLUSH_LENGTH) this.#flush()
     else if (!isFlushScheduled) process.nextTick(() => this.#flush())
   }
 
