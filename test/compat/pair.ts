@@ -63,7 +63,7 @@ export async function assertExclusion(first: Leases, second: Leases): Promise<vo
   }
 }
 
-/** Two callers of each client compete until every client has had several turns, so neither may starve the other. */
+/** The clients compete until each has had several turns. With three callers, each always has a local successor. */
 export async function assertTurns(clients: readonly Leases[], key = 'contended'): Promise<void> {
   const turns = clients.map(() => 0)
   let previous = { client: -1, lease: { held: false, fence: 0n } }
@@ -81,11 +81,9 @@ export async function assertTurns(clients: readonly Leases[], key = 'contended')
       })
     }
   }
-  await Promise.all(clients.flatMap((leases, client) => [compete(leases, client), compete(leases, client)])).finally(
-    () => {
-      hasEnded = true
-    },
-  )
+  await Promise.all(clients.flatMap((leases, client) => [1, 2, 3].map(() => compete(leases, client)))).finally(() => {
+    hasEnded = true
+  })
 }
 
 export async function listKeys(leases: Leases, prefix?: string): Promise<string[]> {

@@ -10,6 +10,7 @@ import { sampledStores } from '../../support/host/sample.js'
 import { CAS_STORES } from '../../support/servers/cas.js'
 import { portOf, withPort } from '../../support/servers/loopback-url.js'
 import { checkShortening } from './adoption-checks.js'
+import { checkBusyKey } from './busy-key-checks.js'
 import { SERVERS } from './network-stores.js'
 
 const times = <T>(length: number, each: (index: number) => T) => Array.from({ length }, (_, index) => each(index))
@@ -55,6 +56,7 @@ async function check(t, name: string, urls: string[]): Promise<void> {
     await rival.run('warm', () => {})
     await Promise.all([
       timed('readers and writers', () => checkReadWrite([far, rival])),
+      timed('a busy key', () => checkBusyKey([far, rival])),
       timed('3 of 5 permits', () => checkSeveralPermits([far, rival], near)),
     ])
     if (!/^(?:postgres|mysql|zookeeper)$/.test(name)) await checkShortening(near, far, 30_000)

@@ -87,6 +87,40 @@ describe('Redis batches', async () => {
     assert.equal((await hold(store, claim('next'))).fence, base + 10n)
   })
 
+  test("a quorum's proposed tokens are granted and stored, unless the counter has passed them", async () => {
+    const store = await open()
+    const base = BigInt(Date.now() + 3_600_000) * 1000n
+    const cases = [
+      { floors: [2, 2, 7], tokens: [2, 2, 7] },
+      { floors: [-5, 0, 1, 4], tokens: [1, 1, 1, 4] },
+      { floors: [-5, -4], tokens: [1, 1] },
+      { floors: [9, -1, 3], tokens: [9, 1, 3] },
+      // The repeated key ends the shortcut in the middle of the batch.
+      { floors: [-1, 3, 4, 6], tokens: [1, 3, 3, 6], names: 'abbc' },
+    ]
+    for (const [index, { floors, tokens, names = 'abcd' }] of cases.entries()) {
+      await server.send('SET', 'holdfast:fence', `${base}`)
+      const claims = floors.map((floor, i) => claim(index + names[i], { fenceFloor: base + BigInt(floor) }))
+      const held = await inOneBatch(store, () => Promise.all(claims.map((each) => hold(store, each))))
+      const stored = await Promise.all(claims.map(({ key }) => store.inspect(key, call())))
+      const offsets = (all) => all.map(({ fence }) => Number(fence - base))
+      assert.deepEqual([offsets(held), offsets(stored)], [tokens, tokens])
+      assert.deepEqual(offsets([await hold(store, claim(`next ${index}`))]), [Math.max(...tokens) + 1])
+    }
+  })
+
+  test("a successor's attempt does not overtake its release by joining an older batch", async () => {
+    const store = await open()
+    await store.release(await hold(store, claim('loads the scripts')), call())
+    const holder = await hold(store, claim('k'))
+    const calls = inOneBatch(store, () => [
+      store.acquire(claim('other'), call()),
+      store.release(holder, { ...call(), hasSuccessor: true }),
+      store.acquire(claim('k', { owner: 'next' }), call()),
+    ])
+    assert.deepEqual(kindsOf(await Promise.allSettled(calls)), ['granted', 'released', 'granted'])
+  })
+
   for (const rule of ['+mget', '-mget']) {
     test(`releases check each owner and wake unqueued waiters, with ${rule}`, async () => {
       await server.send('ACL', 'SETUSER', rule, 'on', '>secret', ...MINIMUM_ACL, rule)

@@ -72,7 +72,8 @@ export class Deployment {
       return casStore(this.#casBackend(environment, links[0]), { maxClockSkewMs: CAS_SKEW_MS, environment })
     const members = this.#servers.map((server, index): Store => {
       const store = connect(server, environment, links[index])
-      return { ...store, traits: { ...store.traits, scope: 'network', expiry: 'server-clock' } }
+      const tuning = { ...store.tuning, handsOver: this.#plan.seed % 2 === 1 }
+      return { ...store, tuning, traits: { ...store.traits, scope: 'network', expiry: 'server-clock' } }
     })
     return members.length === 1 ? members[0] : quorumStore(members, { environment })
   }

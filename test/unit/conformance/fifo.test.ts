@@ -10,6 +10,8 @@ interface Faults {
   readonly newcomersPass?: boolean
   readonly leaverStays?: boolean
   readonly entriesNeverExpire?: boolean
+  /** What a release with a successor does. */
+  readonly handover?: 'is correct' | 'ignores the owner' | 'empties the queue' | 'keeps the key'
 }
 
 /** As on Redis, the first waiter loses its place if it leaves a free key unclaimed for this long. */
@@ -40,6 +42,7 @@ function withQueue(server: MemoryServer, queues: Map<string, Entry[]>, now: () =
   return {
     ...right,
     traits,
+    tuning: { ...right.tuning, handsOver: faults.handover !== undefined },
     probe: async (call) => ({ ...(await right.probe(call)), traits }),
     async acquire(claim, call) {
       const id = JSON.stringify(claim.key)
@@ -59,7 +62,11 @@ function withQueue(server: MemoryServer, queues: Map<string, Entry[]>, now: () =
       const queue = queues.get(JSON.stringify(ref.key)) ?? []
       const entry = queue.findIndex(({ owner }) => owner === ref.owner)
       if (entry >= 0 && !faults.leaverStays) queue.splice(entry, 1)
-      const outcome = await right.release(ref, call)
+      const handover = call.hasSuccessor && faults.handover
+      if (handover === 'keeps the key') return { kind: 'released' }
+      if (handover === 'empties the queue') queue.length = 0
+      const owner = (handover === 'ignores the owner' && server.truth(ref.key)?.owner) || ref.owner
+      const outcome = await right.release({ ...ref, owner }, call)
       if (outcome.kind === 'released' && queue[0]) queue[0].until = Math.min(queue[0].until, now() + RESERVATION_MS)
       return outcome
     },
@@ -68,7 +75,7 @@ function withQueue(server: MemoryServer, queues: Map<string, Entry[]>, now: () =
 
 test('a store with a correct wait queue passes the order checks', async () => {
   for (const ttlMs of [400, 2_000]) {
-    const { failed, tests } = await certify({}, ttlMs)
+    const { failed, tests } = await certify({ handover: 'is correct' }, ttlMs)
     assert.deepEqual([...failed], [])
     assert.equal(tests.filter((name) => name.startsWith('order: ')).length, 3)
   }
@@ -87,5 +94,15 @@ for (const [faults, check] of [
   test(`control: ${Object.keys(faults)[0]} is found by the check meant for it and no other`, async () => {
     const { failed } = await certify(faults)
     assert.deepEqual([...failed.keys()], [check])
+  })
+}
+
+for (const [handover, check] of [
+  ['ignores the owner', /a former holder cannot pass on/],
+  ['empties the queue', /keeps its turn/],
+  ['keeps the key', /the successor gets a higher token.*a successor that never comes/],
+] as const) {
+  test(`control: a handover that ${handover} is found`, async () => {
+    assert.match([...(await certify({ handover })).failed.keys()].join(), check)
   })
 }

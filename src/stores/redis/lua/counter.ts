@@ -6,8 +6,8 @@ export const COUNTER = `
 local function greater(a, b) return #a > #b or (#a == #b and a > b) end
 
 local function read_counter()
-  local counter = run('c', 'GET', KEYS[#KEYS])
-  if counter and not string.find(counter, '^[1-9]%d*$') then error({ 'c' }) end
-  return counter or '0'
+  local stored = run('c', 'GET', KEYS[#KEYS])
+  if stored and not string.find(stored, '^[1-9]%d*$') then error({ 'c' }) end
+  return stored or '0'
 end
 `
