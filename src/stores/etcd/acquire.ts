@@ -2,10 +2,11 @@ import { StoreError } from '../../errors.js'
 import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
 import { cancelledError } from '../../util/cancellation.js'
 import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../shared/conflict-retry.js'
-import type { ClaimRegistry, ClaimState, QueueEntry } from './claims.js'
+import type { ClaimRegistry, ClaimState, OwnEntry, QueueEntry } from './claims.js'
 import { isLeaseNotFound } from './client/errors.js'
 import {
   allNewerThan,
+  type Condition,
   decodeRead,
   decodeTransaction,
   type Entry,
@@ -14,23 +15,33 @@ import {
   nothingAt,
   put,
   read,
+  type Transaction,
   type TransactionResult,
   transaction,
 } from './client/messages.js'
 import { decodeRecord, encodeRecord, fenceOf } from './entries.js'
 import type { FencePlan } from './fences.js'
+import type { Handover } from './handover.js'
 import type { LeaseKeys } from './keys.js'
 import { type EtcdLease, secondsFor } from './lease-pool.js'
 
 /** How many times per TTL a waiter refreshes its queue entry. */
 const REFRESHES_PER_TTL = 3
 
-/** Acquires the key or joins its wait queue. Retries if the key changed while the request was in flight. */
-export async function acquire(claims: ClaimRegistry, claim: Claim, signal: Cancellation): Promise<AcquireOutcome> {
+/**
+ * Acquires the key or joins its wait queue. Retries if the key changed while the request was in flight.
+ * @param handover Sends the first transaction, if the claim is queued and needs no other request before it.
+ */
+export async function acquire(
+  claims: ClaimRegistry,
+  claim: Claim,
+  signal: Cancellation,
+  handover?: Handover,
+): Promise<AcquireOutcome> {
   if (signal.aborted) throw cancelledError(signal)
   const attempt = new Attempt(claims, claim, claims.space.lease(claim.key), claims.getOrCreate(claim), signal)
   try {
-    return await acquireWithRetry(claims, claim, attempt, signal)
+    return await acquireWithRetry(claims, claim, attempt, signal, handover)
   } catch (error) {
     throw attempt.hasWritten ? withUnknownEffect(error) : error
   }
@@ -41,11 +52,12 @@ async function acquireWithRetry(
   claim: Claim,
   attempt: Attempt,
   signal: Cancellation,
+  handover: Handover | undefined,
 ): Promise<AcquireOutcome> {
   const tombstoneMs = claim.minHoldMs > claim.ttlMs + claim.lockDelayMs ? claim.minHoldMs : 0
   for (let attempts = 1; ; attempts++) {
     const tombstoneLease = tombstoneMs > 0 ? await claims.leasePool.grant(secondsFor(tombstoneMs), signal) : null
-    const outcome = await attempt.run(tombstoneLease)
+    const outcome = await attempt.run(tombstoneLease, attempts === 1 && !tombstoneLease ? handover : undefined)
     if (tombstoneLease && outcome?.kind !== 'granted') claims.leasePool.revokeInBackground(tombstoneLease.id)
     if (outcome) return outcome
     if (attempts > IMMEDIATE_RETRIES) {
@@ -81,9 +93,9 @@ class Attempt {
   }
 
   /** Sends the acquire transaction once. Returns `null` if it must be retried. */
-  async run(tombstoneLease: EtcdLease | null): Promise<AcquireOutcome | null> {
+  async run(tombstoneLease: EtcdLease | null, handover: Handover | undefined): Promise<AcquireOutcome | null> {
     const { leasePool, fences, clock } = this.#claims
-    const etcdLease = await this.#ensureEtcdLease()
+    const etcdLease = this.#state.etcdLease ?? (await this.#takeEtcdLease())
     this.throwIfReleased()
     const { queueEntry, revision: knownRevision } = this.#state
     // Capture the key now: a concurrent request for the same claim may rename the entry.
@@ -93,6 +105,7 @@ class Attempt {
       claim: this.#claim,
       ownKey,
       queueEntry,
+      released: handover?.entry,
       etcdLease: etcdLease.id,
       tombstoneLease: tombstoneLease?.id ?? null,
       fence,
@@ -100,7 +113,7 @@ class Attempt {
     }
     const refreshed = leasePool.refresh(etcdLease, this.#signal)
     refreshed.catch(() => {})
-    const outcome = await this.#write(buildTransaction(this.#keys, params))
+    const outcome = await this.#write(buildTransaction(this.#keys, params), handover)
     this.hasWritten ||= outcome?.succeeded === true
     const { ms, etcdLease: alive } = outcome ? await refreshed : { ms: 0, etcdLease }
     this.throwIfReleased()
@@ -127,10 +140,8 @@ class Attempt {
       throw new StoreError('the claim was released before this request completed', 'none')
   }
 
-  /** Returns the claim's etcd lease, taking one from the pool if it has none. */
-  async #ensureEtcdLease(): Promise<EtcdLease> {
+  async #takeEtcdLease(): Promise<EtcdLease> {
     const state = this.#state
-    if (state.etcdLease) return state.etcdLease
     const { ttlMs, lockDelayMs } = this.#claim
     const taken = await this.#claims.leasePool.take(secondsFor(ttlMs + lockDelayMs), this.#signal)
     // An earlier request from this owner may have assigned an etcd lease in the meantime.
@@ -185,6 +196,7 @@ class Attempt {
     state.isHeld = false
     const blocker = predecessor ?? tombstone
     if (!blocker || !endsAtOwnEntry) return null
+    if (predecessor) state.queueEntry = { ...ownEntry, predecessor }
     state.watch({ key: blocker.key }, true)
     return { ...heldBy(first ?? ownEntry), queued: true, retryAfterMs: ms / REFRESHES_PER_TTL }
   }
@@ -198,10 +210,11 @@ class Attempt {
   }
 
   /** Sends a transaction. Returns `null` if it refers to an etcd lease that has expired. */
-  async #write(request: Buffer): Promise<TransactionResult | null> {
+  async #write(request: Transaction, handover: Handover | undefined): Promise<TransactionResult | null> {
     this.#state.pendingWrites++
     try {
-      return decodeTransaction(await this.#claims.client.send('KV/Txn', request, this.#signal))
+      if (handover) return await handover.send(request, this.#signal)
+      return decodeTransaction(await this.#claims.client.send('KV/Txn', transaction(request), this.#signal))
     } catch (error) {
       if (isLeaseNotFound(error)) return null
       if ((error as StoreError).effect !== 'none') this.#state.hadIndeterminateWrite = true
@@ -222,6 +235,8 @@ interface AcquireParams {
   /** The etcd key of the claim's entry, which may not exist yet. */
   readonly ownKey: string
   readonly queueEntry: QueueEntry | null
+  /** The holder's entry, if the same transaction deletes it. */
+  readonly released: OwnEntry | undefined
   /** The ID of the etcd lease to attach the entry to. */
   readonly etcdLease: bigint
   /** The ID of the etcd lease for a tombstone that enforces `minHoldMs`, if one is needed. */
@@ -238,23 +253,19 @@ interface AcquireParams {
  */
 function buildTransaction(
   keys: LeaseKeys,
-  { claim, ownKey, queueEntry, etcdLease, tombstoneLease, fence, since }: AcquireParams,
-): Buffer {
+  { claim, ownKey, queueEntry, released, etcdLease, tombstoneLease, fence, since }: AcquireParams,
+): Transaction {
   const { owner, label } = claim
   const entry = (state: 'held' | 'waiting' | 'kept') =>
     encodeRecord({ state, owner, label, since, ahead: fence.offset })
   const isFirst = queueEntry
-    ? [
-        modifiedAt(ownKey, queueEntry.modified),
-        nothingAt(keys.tombstones),
-        allNewerThan(keys.all, queueEntry.created - 1n),
-      ]
+    ? [modifiedAt(ownKey, queueEntry.modified), nothingAt(keys.tombstones), ...nothingAhead(keys, queueEntry, released)]
     : [nothingAt(keys.all)]
   const join = transaction({
     when: [nothingAt({ key: ownKey })],
     operations: [put(ownKey, entry('waiting'), etcdLease)],
   })
-  return transaction({
+  return {
     when: [...fence.when, ...isFirst],
     operations: [
       put(ownKey, entry('held'), queueEntry ? null : etcdLease),
@@ -269,7 +280,20 @@ function buildTransaction(
       read({ ...keys.tombstones, limit: 1 }),
       read({ key: keys.offsetKey }),
     ],
-  })
+  }
+}
+
+/**
+ * Requires that no older entry remains after the transaction. etcd evaluates all conditions before any operation, so
+ * they still see the released entry. If that is the predecessor, it must be the oldest, and its deletion must succeed.
+ */
+function nothingAhead(
+  keys: LeaseKeys,
+  { created, predecessor }: QueueEntry,
+  released: OwnEntry | undefined,
+): Condition[] {
+  if (!released || predecessor?.key !== released.key) return [allNewerThan(keys.all, created - 1n)]
+  return [allNewerThan(keys.all, predecessor.created - 1n), modifiedAt(released.key, released.modified)]
 }
 
 /** The entries read by an acquire transaction that did not grant the lease. */

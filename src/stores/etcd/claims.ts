@@ -101,7 +101,10 @@ export class ClaimRegistry {
 const claimId = ({ key, owner }: ClaimRef): string => JSON.stringify([key.namespace, key.name, owner])
 
 /** Identifies a waiter's entry by the revisions at which it was created and last modified. */
-export type QueueEntry = Pick<Entry, 'created' | 'modified'>
+export interface QueueEntry extends Pick<Entry, 'created' | 'modified'> {
+  /** The entry that was last seen directly ahead. None can come between the two, because a new entry is the newest. */
+  readonly predecessor?: Pick<Entry, 'key' | 'created'>
+}
 
 /** Identifies one version of an entry, and therefore its owner. */
 export type OwnEntry = Pick<Entry, 'key' | 'modified'>

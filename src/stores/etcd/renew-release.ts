@@ -25,18 +25,23 @@ export async function renew(claims: ClaimRegistry, held: HeldRef, signal: Cancel
   return { kind: 'renewed', fence: held.fence, ttlMs: seconds * 1000 - held.lockDelayMs }
 }
 
-/** Releases a lease or removes a queue entry. If `keepMs` is positive, a holder leaves a tombstone for that long. */
+/**
+ * Releases a lease or removes a queue entry. If `keepMs` is positive, a holder leaves a tombstone for that long.
+ * @param deletion The result of a request in flight that deletes the holder's entry.
+ */
 export async function release(
   claims: ClaimRegistry,
   ref: ClaimRef,
   keepMs: number,
   signal: Cancellation,
+  deletion?: Promise<boolean>,
 ): Promise<ReleaseOutcome> {
   const state = claims.get(ref)
   state?.unwatch()
   const hasUnconfirmedWrites = state?.hasUnconfirmedWrites ?? true
   let isReleased = false
-  if (state?.entry && !hasUnconfirmedWrites)
+  if (deletion) isReleased = await deletion
+  else if (state?.entry && !hasUnconfirmedWrites)
     isReleased = await deleteEntries(claims, ref, [state.entry], state.isHeld ? keepMs : null, signal)
   // An entry that has changed still belongs to this owner after a revocation, but not after an adoption.
   for (let attempts = 1; !isReleased; attempts++) {

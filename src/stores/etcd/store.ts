@@ -25,11 +25,13 @@ import type {
 } from '../../store.js'
 import { deferred } from '../../util/async.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
+import { Handovers } from '../shared/handovers.js'
 import { acquire } from './acquire.js'
 import { Admin } from './admin.js'
 import { adopt, detach } from './adopt.js'
 import { ClaimRegistry } from './claims.js'
 import type { Client } from './client/client.js'
+import { Handover } from './handover.js'
 import type { KeySpace } from './keys.js'
 import { etcdTraits, TTL_ADVICE } from './options.js'
 import { listRecords, peekRecord, readRecord, writeRecord } from './records.js'
@@ -47,12 +49,22 @@ export class EtcdStore implements Store {
   readonly ttlAdvice = TTL_ADVICE
   readonly traits: StoreTraits = etcdTraits
   /** Acquisitions are not batched. More of them in flight would only wait in the server, ahead of the renewals. */
-  readonly tuning: StoreTuning = { maxCalls: 64, maxRenewals: 512, replaysHints: true }
+  readonly tuning: StoreTuning = { maxCalls: 64, maxRenewals: 512, replaysHints: true, handsOver: true }
   readonly #client: Client
   readonly #environment: Environment
   readonly #space: KeySpace
   readonly #claims: ClaimRegistry
   readonly #admin: Admin
+  readonly #handovers = new Handovers({
+    acquire: (claim, call) => acquire(this.#claims, claim, cancellationOf(call)),
+    release: (ref, call) => release(this.#claims, ref, call.keepMs ?? 0, cancellationOf(call)),
+    handOver: ({ ref, releaseCall, claim, acquireCall }) => {
+      const signal = cancellationOf(releaseCall)
+      const handover = Handover.between(this.#claims, ref, claim, signal)
+      const acquired = acquire(this.#claims, claim, cancellationOf(acquireCall), handover)
+      return [release(this.#claims, ref, 0, signal, handover?.deletion), acquired]
+    },
+  })
 
   constructor(client: Client, space: KeySpace, environment: Environment) {
     this.#client = client
@@ -67,7 +79,7 @@ export class EtcdStore implements Store {
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return acquire(this.#claims, claim, cancellationOf(call))
+    return this.#handovers.acquire(claim, call)
   }
 
   renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
@@ -75,7 +87,7 @@ export class EtcdStore implements Store {
   }
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
-    return release(this.#claims, ref, call.keepMs ?? 0, cancellationOf(call))
+    return this.#handovers.release(ref, call)
   }
 
   readRecord(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome> {
