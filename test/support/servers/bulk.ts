@@ -159,7 +159,7 @@ async function etcd(): Promise<BulkServer> {
 }
 
 async function zookeeper(): Promise<BulkServer> {
-  const server = await zookeeperServer()
+  const server = await zookeeperServer({ heapMib: 3_072 })
   const raw = await rawClient(server)
   const create = (path: string, data = '') => raw.send(createPersistent(path, Buffer.from(data), 'anyone'))
   const records = recordsPath('/holdfast', 'default')
