@@ -126,10 +126,10 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
 
   attemptNow(): void {
     this.#retries?.skipSleep()
-    this.#startAttempt(this.#now())
+    this.#startAttempt(this.#now(), true)
   }
 
-  #startAttempt(now: number): void {
+  #startAttempt(now: number, followsRelease = false): void {
     if (this.#isDone) return
     if (!this.#owner || this.#owner.retired) {
       this.#owner = new Owner(this.#key, this.options.environment.random.id())
@@ -149,6 +149,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     // the timeout would otherwise never complete a request.
     const timeoutMs = (storeHasResponded ? 1 : Math.min(this.#attempts, 3)) * callTimeoutMs
     const attempt = new Attempt(dispatcher, claim, this.#owner, this)
+    attempt.followsRelease = followsRelease
     this.#attempt = attempt
     attempt.submit(this.#queued ? dispatcher.others : dispatcher.acquisitions, timeoutMs, now)
     if (!attempt.wasSent) this.#limitLocalWait()

@@ -1,4 +1,5 @@
 import type { Timer } from '../runtime/environment.js'
+import { afterMicrotasks } from '../runtime/time-source.js'
 import type { AcquireOutcome, Claim, ClaimRef, Key } from '../store.js'
 import { CallContext } from '../util/cancellation.js'
 import type { Call, Dispatcher, Lane, StoreRequest } from './dispatcher.js'
@@ -64,6 +65,8 @@ export interface AttemptListener {
  */
 export class Attempt implements StoreRequest<AcquireOutcome> {
   readonly keepAlive = true
+  /** If both responses arrive together, the releasing caller continues first: the successor's work could block it. */
+  followsRelease = false
   readonly #dispatcher: Dispatcher
   readonly #claim: Claim
   readonly #owner: Owner
@@ -119,7 +122,8 @@ export class Attempt implements StoreRequest<AcquireOutcome> {
     this.#call = call
     call.timeoutMs = Math.min(call.timeoutMs, this.#budgetMs)
     this.#pending++
-    return this.#dispatcher.store.acquire(this.#claim, this.#context)
+    const response = this.#dispatcher.store.acquire(this.#claim, this.#context)
+    return this.followsRelease ? Promise.resolve(response).then(afterMicrotasks) : response
   }
 
   onResponse(outcome: AcquireOutcome, call: Call): void {

@@ -6,6 +6,7 @@ interface TimeSource {
   readonly setTimeout: (callback: () => void, ms: number) => NodeJS.Timeout
   readonly setInterval: (callback: () => void, ms: number) => NodeJS.Timeout
   readonly setImmediate: (callback: () => void) => unknown
+  readonly nextTick: (callback: () => void) => void
   readonly clearTimeout: (timer: NodeJS.Timeout | undefined) => void
   /** Set if fake timers were installed. Returns whether they have been removed since, which stops them for good. */
   readonly isStale: (() => boolean) | undefined
@@ -23,6 +24,7 @@ function capture(notBefore?: number): TimeSource {
   const isStale = () => setTimeout !== timeout || Date !== date
   return {
     ...{ setTimeout, setInterval, setImmediate, clearTimeout },
+    nextTick: process.nextTick,
     monotonic: offset === 0 ? now : () => now() + offset,
     wall: date.now.bind(date),
     isStale: isFake(timeout) || isFake(date) ? isStale : undefined,
@@ -36,3 +38,7 @@ export function timeSource(): TimeSource {
   if (source.isStale?.()) source = capture(source.monotonic())
   return source
 }
+
+/** As a promise callback, passes on its value once no other promise callback is ready, and before any timer or I/O. */
+export const afterMicrotasks = <T>(value: T): Promise<T> =>
+  new Promise((resolve) => timeSource().nextTick(() => resolve(value)))

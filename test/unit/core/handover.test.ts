@@ -1,7 +1,7 @@
 /** A release is sent together with the attempt of the next local waiter. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createLeases, StoreError } from '../../../src/index.js'
+import { createLeases, StoreError, sleep } from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
 import { Handovers } from '../../../src/stores/shared/handovers.js'
@@ -92,6 +92,25 @@ test('a successor keeps waiting while the release fails', async () => {
   await env.advance(10_000)
   assert.equal(waiter.state, 'resolved')
   assert.equal(sent.filter((name) => name === 'hand over').length, 1)
+})
+
+test("the releasing caller continues before the successor's work if both responses arrive together", async () => {
+  const env = virtualEnvironment(1)
+  const watch = async () => ({ sinceAsked: true, close() {} })
+  const store = { ...memoryStore({ environment: env }), tuning: { handsOver: true }, watch }
+  const leases = createLeases(store, { environment: env })
+  const order: string[] = []
+  const takeTurn = async (name: string) => {
+    await leases.run('k', () => {
+      order.push(`${name} works`)
+      return sleep(env.clock, 10)
+    })
+    // Each layer of a caller's async functions adds a step.
+    for (let layer = 0; layer < 20; layer++) await undefined
+    order.push(`${name} returns`)
+  }
+  await env.runUntil(Promise.all(['a', 'b'].map(takeTurn)))
+  assert.deepEqual(order, ['a works', 'a returns', 'b works', 'b returns'])
 })
 
 test('a store pairs a release only with an attempt for the same key in the same tick', async () => {
