@@ -42,6 +42,18 @@ export class LocalContention {
     return this.#lead(id, claim, send)
   }
 
+  /** Counts a release. Returns `false` if the key must now stay free for other processes. */
+  continuesStreak(key: Key): boolean {
+    this.#streaks.onRelease(keyId(key))
+    return this.#streaks.pauseMs(keyId(key)) === 0
+  }
+
+  /** Like `attempt`, for a claim that ends the lease which is known to hold the key. */
+  takeOver(claim: Claim, send: () => Promise<TableGrant>): Promise<TableGrant> {
+    this.#seen.add(claim)
+    return this.#lead(keyId(claim.key), claim, send)
+  }
+
   /** Hands a key that this store has freed to one of its waiters. */
   onFreed(key: Key): void {
     this.#streaks.onRelease(keyId(key))

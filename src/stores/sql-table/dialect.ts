@@ -121,6 +121,11 @@ export interface TableDialect {
   checkFailover?(): Promise<readonly Finding[]>
   /** As `Store.acquire`. Several owners may request one key. Writes and locks nothing for a key that another holds. */
   acquire(batch: readonly TableClaim[]): Promise<TableGrant[]>
+  /**
+   * Ends the lease of `ref`, and grants its key to `claim` in the same write unless another store has reserved it.
+   * Returns `null` if it has done neither. The same is true after a lock wait.
+   */
+  handOver(ref: ClaimRef, claim: TableClaim): Promise<TableGrant | null>
   /** Writes the reservations of distinct keys, except where another store has a live one for a longer wait. */
   reserve(batch: readonly Reservation[], storeId: string): Promise<void>
   /** As `Store.renew`, for up to 500 leases with distinct keys. */
@@ -135,6 +140,8 @@ export interface TableDialect {
   keep(batch: readonly KeepRequest[]): Promise<boolean[]>
   /** Returns the leases on up to 500 keys in the same order, without locking. */
   read(keys: readonly Key[]): Promise<(Holding | null)[]>
+  /** As `read`, for keys that `acquire` will ask for at once if they are free. */
+  poll?(keys: readonly Key[]): Promise<(Holding | null)[]>
   /** Scans the table in ID order. Returns at most `MAX_PAGE_HOLDINGS` leases whose names start with `prefix`. */
   list(namespace: string, prefix: string, range: PageRange): Promise<Page<Holding>>
   /** Returns whether the key was held. */

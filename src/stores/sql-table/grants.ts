@@ -5,8 +5,9 @@ import { keyId } from '../shared/key-id.js'
 import { resultWithin } from '../shared/within.js'
 import { PoolBatcher, type Submission } from './batcher.js'
 import type { Connections } from './connections.js'
-import type { KeepRequest, TableClaim, TableGrant } from './dialect.js'
+import type { KeepRequest, TableBackend, TableClaim, TableGrant } from './dialect.js'
 import type { RowLocks } from './row-locks.js'
+import { type Predecessor, Successions } from './successions.js'
 
 /** How long a release waits for an acquire statement that it has overtaken. */
 const OVERTAKEN_WAIT_MS = 2_000
@@ -33,11 +34,13 @@ export class Grants {
   readonly #acquires: PoolBatcher<TableClaim, TableGrant>
   readonly #releases: PoolBatcher<ClaimRef, boolean>
   readonly #keeps: PoolBatcher<KeepRequest, boolean>
+  readonly #successions: Successions
   readonly #inFlight = new Map<string, Set<InFlight>>()
 
-  constructor(location: string, connections: Connections, rowLocks: RowLocks) {
+  constructor(backend: TableBackend, connections: Connections, rowLocks: RowLocks) {
     this.#rowLocks = rowLocks
-    this.#location = location
+    this.#location = backend.location
+    this.#successions = new Successions(backend, connections)
     this.#connections = connections
     const byKey = { maxSize: MAX_BATCH, isWrite: true, idOf: ({ key }: ClaimRef) => keyId(key) }
     // One connection is for renewals, and one for releases and everything else.
@@ -53,6 +56,7 @@ export class Grants {
    */
   async acquire<T>(
     claim: ClaimRef,
+    predecessor: Predecessor | undefined,
     attempt: (send: (claim: TableClaim, submission: Submission) => Promise<TableGrant>) => Promise<T>,
   ): Promise<T> {
     const id = claimId(claim)
@@ -70,9 +74,12 @@ export class Grants {
         assertNotReleased()
         request.wasSent = true
       }
-      const result = await this.#rowLocks.run(claim.key, submission, (retry) =>
-        this.#acquires.submit(each, { ...retry, assertWanted }),
-      )
+      const handed = predecessor && (await this.#successions.send(predecessor, each, { ...submission, assertWanted }))
+      const result =
+        handed ??
+        (await this.#rowLocks.run(claim.key, submission, (retry) =>
+          this.#acquires.submit(each, { ...retry, assertWanted }),
+        ))
       assertNotReleased()
       return result
     }
@@ -91,8 +98,10 @@ export class Grants {
     }
   }
 
-  async release(ref: ClaimRef, keepMs: number, timeoutMs: number | undefined): Promise<boolean> {
-    const released = this.#release(ref, keepMs, timeoutMs)
+  /** Sends no statement if `handedOver` reports that a successor has ended the lease. */
+  async release(ref: ClaimRef, keepMs: number, timeoutMs?: number, handedOver?: Promise<boolean>): Promise<boolean> {
+    const send = () => this.#release(ref, keepMs, timeoutMs)
+    const released = handedOver?.then((wasEnded) => wasEnded || send()) ?? send()
     const requests = [...(this.#inFlight.get(claimId(ref)) ?? [])]
     for (const request of requests) request.release = { keepMs, ended: released.catch(() => {}) }
     const overtaken = requests.filter(({ wasSent }) => wasSent).map(({ settled }) => settled)

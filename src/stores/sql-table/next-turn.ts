@@ -25,10 +25,19 @@ export class NextTurn {
   readonly #clock: Clock
   #reservedFor: Waiter | undefined
   #isReserving = false
+  #briefTurnAt = Number.NEGATIVE_INFINITY
 
   constructor(turns: Turns, clock: Clock) {
     this.#turns = turns
     this.#clock = clock
+  }
+
+  /**
+   * Postpones the next reservation after a lease that was shorter than the wait for a poll. Each reservation leaves the
+   * key idle for that wait, so a long queue of such leases would become slow enough for every waiter to make one.
+   */
+  onBriefTurn(): void {
+    this.#briefTurnAt = this.#clock.now()
   }
 
   /** Whether the next poll must also read the key's reservation. */
@@ -68,6 +77,6 @@ export class NextTurn {
   /** Returns the first waiter if it has waited long, and has seen the key go to others. */
   #passedOver({ waiters: [first], changedAt }: PolledKey): Waiter | undefined {
     if (!first || changedAt < first.since) return undefined
-    return this.#clock.now() >= first.since + RESERVE_AFTER_MS ? first : undefined
+    return this.#clock.now() >= Math.max(first.since, this.#briefTurnAt) + RESERVE_AFTER_MS ? first : undefined
   }
 }

@@ -27,6 +27,8 @@ interface WatchedKey extends PolledKey {
   readonly waiters: Set<Waiter>
   readonly turn: NextTurn
   hintedAt: number
+  /** The latest grant to this store. */
+  grantedAt?: number
   seen: { readonly holding: Pick<Holding, 'label'>; readonly freshUntil: number } | undefined
 }
 
@@ -77,7 +79,16 @@ export class Poller {
   /** Treats a local grant like the result of a poll, so that new waiters line up without an attempt. */
   onGrant(claim: Claim): void {
     const watched = this.#keys.get(keyId(claim.key))
-    if (watched) watched.seen = { holding: claim, freshUntil: this.#environment.clock.now() + INTERVAL_MS.min }
+    if (!watched) return
+    watched.grantedAt = this.#environment.clock.now()
+    watched.seen = { holding: claim, freshUntil: watched.grantedAt + INTERVAL_MS.min }
+  }
+
+  /** Reports that a local holder has finished its work. */
+  onRelease(key: Key): void {
+    const watched = this.#keys.get(keyId(key))
+    if (watched?.grantedAt === undefined) return
+    if (this.#environment.clock.now() < watched.grantedAt + INTERVAL_MS.min / 2) watched.turn.onBriefTurn()
   }
 
   /** Reports that this store has freed the key. */
@@ -143,7 +154,7 @@ export class Poller {
     const sentAt = this.#environment.clock.now()
     const due = batch.filter((watched) => watched.turn.isDue(watched))
     const keys = [...batch.map(({ key }) => key), ...due.map(({ key }) => reservationKey(key))]
-    const rows = await this.#connections.run({ run: (sql) => sql.read(keys) })
+    const rows = await this.#connections.run({ run: (sql) => sql.poll?.(keys) ?? sql.read(keys) })
     const intervals = batch.map((watched, i) => this.#onRead(watched, rows[i] ?? null, sentAt))
     for (const [i, watched] of due.entries()) {
       if (this.#keys.get(keyId(watched.key)) === watched) watched.turn.update(watched, rows[batch.length + i] ?? null)

@@ -21,13 +21,16 @@ import type {
   RevokeOutcome,
   Store,
   StoreTraits,
+  StoreTuning,
   Watch,
   WriteRecordOutcome,
 } from '../../store.js'
+import { deferred } from '../../util/async.js'
 import { awaitResponse, cancellationOf, cancelledError } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { Steps } from '../../util/steps.js'
 import { StoreWarnings } from '../../util/warnings.js'
+import { type Handover, Handovers } from '../shared/handovers.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
@@ -46,9 +49,16 @@ import { recordReader, recordWriter } from './records.js'
 import { Renewals } from './renewals.js'
 import { RowLocks } from './row-locks.js'
 import { ServerChecks } from './server-checks.js'
+import type { Predecessor } from './successions.js'
 import { Turns } from './turns.js'
 
 type Operation = (sql: TableDialect) => Promise<unknown>
+
+/** The release that an acquisition waits for, or the one that it carries out. */
+interface Sequence {
+  readonly after?: Promise<unknown>
+  readonly predecessor?: Predecessor
+}
 
 /** Pruning may scan the whole table. */
 const PRUNE_TIMEOUT_MS = 15_000
@@ -59,6 +69,7 @@ export class TableStore implements Store {
   readonly ttlAdvice = MAX_TTL_ADVICE
   readonly location: string
   readonly traits: StoreTraits
+  readonly tuning: StoreTuning = { handsOver: true }
   readonly onWarning: StoreWarnings['subscribe']
   readonly #backend: TableBackend
   readonly #clock: Clock
@@ -80,6 +91,11 @@ export class TableStore implements Store {
   readonly #pruner: Pruner
   readonly #limits: ServerLimits
   readonly #others: OtherClients
+  readonly #handovers = new Handovers({
+    acquire: (claim, call) => this.#acquire(claim, call),
+    release: (ref, call) => this.#release(ref, call),
+    handOver: (handover) => this.#handOver(handover),
+  })
   #isClosed = false
 
   constructor(backend: TableBackend, settings: TableSettings) {
@@ -97,7 +113,7 @@ export class TableStore implements Store {
     this.#checks = new ServerChecks(backend.location, connections, settings, warn)
     this.#limits = new ServerLimits(clock, backend, warn)
     this.#rowLocks = new RowLocks(backend, connections, warn)
-    this.#grants = new Grants(backend.location, connections, this.#rowLocks)
+    this.#grants = new Grants(backend, connections, this.#rowLocks)
     this.#renewals = new Renewals(backend, connections, warn)
     this.#inspections = new PoolBatcher(connections, { maxSize: MAX_BATCH, send: (sql, keys) => sql.read(keys) })
     this.#recordPeeks = new PoolBatcher(connections, {
@@ -118,14 +134,34 @@ export class TableStore implements Store {
     })
   }
 
-  acquire(requested: Claim, call: CallOptions): Promise<AcquireOutcome> {
+  acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+    return this.#handovers.acquire(claim, call)
+  }
+
+  #handOver({ ref, releaseCall, claim, acquireCall }: Handover): [Promise<ReleaseOutcome>, Promise<AcquireOutcome>] {
+    if (cancellationOf(releaseCall).aborted || !this.#contention.continuesStreak(ref.key)) {
+      const released = this.#release(ref, releaseCall)
+      return [released, this.#acquire(claim, acquireCall, { after: released.catch(() => {}) })]
+    }
+    this.#turns.onRelease(ref.key)
+    const { promise, resolve: settle } = deferred<Promise<boolean> | false>()
+    const released = this.#release(ref, releaseCall, Promise.resolve(promise))
+    const predecessor = { ref, settle, finished: released.catch(() => {}) }
+    return [released, this.#acquire(claim, acquireCall, { predecessor }).finally(() => settle(false))]
+  }
+
+  #acquire(requested: Claim, call: CallOptions, { after, predecessor }: Sequence = {}): Promise<AcquireOutcome> {
     const claim = this.#limitTtl(requested)
     const attempt = this.#run(call, (submission) =>
-      this.#grants.acquire(claim, async (send): Promise<AcquireOutcome> => {
+      this.#grants.acquire(claim, predecessor, async (send): Promise<AcquireOutcome> => {
+        if (after) await after
         const server = await this.#checks.recent(call.timeoutMs)
         const notReady = this.#checks.notReady(server, claim)
         if (notReady) return notReady
-        const result = await this.#contention.attempt(claim, () => send(this.#turns.claimOf(claim), submission))
+        const ask = () => send(this.#turns.claimOf(claim), submission)
+        const result = await (predecessor
+          ? this.#contention.takeOver(claim, ask)
+          : this.#contention.attempt(claim, ask))
         this.#others.onUse(claim.key)
         if (result.kind === 'held') {
           await this.#connections.stalledCommits.assertCanCommit(call.timeoutMs)
@@ -192,11 +228,16 @@ export class TableStore implements Store {
   }
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
+    this.#poller.onRelease(ref.key)
+    return this.#handovers.release(ref, call)
+  }
+
+  #release(ref: ClaimRef, call: ReleaseOptions, handedOver?: Promise<boolean>): Promise<ReleaseOutcome> {
     return this.#run(call, async ({ timeoutMs }) => {
       const keepMs = Math.ceil(call.keepMs ?? 0)
-      if (!(await this.#grants.release(ref, keepMs, timeoutMs))) return ABSENT
+      if (!(await this.#grants.release(ref, keepMs, timeoutMs, handedOver))) return ABSENT
       this.#turns.onRelease(ref.key)
-      if (keepMs <= 0) this.#contention.onFreed(ref.key)
+      if (keepMs <= 0 && !(await handedOver)) this.#contention.onFreed(ref.key)
       return RELEASED
     })
   }

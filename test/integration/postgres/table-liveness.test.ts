@@ -1,4 +1,5 @@
 import { after } from 'node:test'
+import { handoverTests } from '../../support/checks/table-handover.js'
 import { livenessTests, postgresDatabase, readOnlyPeriodTest } from '../../support/checks/table-liveness.js'
 import { postgresServer, postgresStandby } from '../../support/servers/postgres.js'
 
@@ -6,6 +7,7 @@ const server = await postgresServer()
 after(() => server.end())
 const database = postgresDatabase(server)
 
+handoverTests(database)
 livenessTests(database)
 readOnlyPeriodTest(database, async (t) => {
   const standby = await postgresStandby(server)

@@ -35,6 +35,12 @@ function setUp(notDurable: string | null = null) {
       claimed.push(...batch.map(({ key }) => key.name))
       return send('acquire', () => Promise.all(batch.map((claim) => table.acquire(claim, call) as Promise<TableGrant>)))
     },
+    handOver: (ref, claim) =>
+      send('acquire', async () => {
+        if ((await table.release(ref, call)).kind !== 'released') return null
+        sent.release++
+        return table.acquire(claim, call) as Promise<TableGrant>
+      }),
     renew: (batch) => send('renew', () => Promise.all(batch.map((held) => table.renew(held, call)))),
     release: (batch) =>
       send('release', () =>

@@ -5,6 +5,7 @@ import { isServerLimit } from '../errors.js'
 import type { TableReply } from './client.js'
 import { MysqlTableDialect, type RunningAcquisitions } from './dialect.js'
 import { type KnownServer, TableExecutor } from './executor.js'
+import { LastPoll } from './last-poll.js'
 import { isLockWait } from './lock-waits.js'
 import { LockedGaps } from './locked-gaps.js'
 import { TableServerInspector } from './server-info.js'
@@ -17,7 +18,8 @@ export function mysqlTableBackend(
   const running: RunningAcquisitions = new Set()
   const isDedicated = client.pool?.isDedicated ?? false
   const gaps = client.pool && new LockedGaps(client.pool, environment.clock)
-  const shared = { environment, running, isDedicated, gaps, inspector: new TableServerInspector(isDedicated) }
+  const lastPoll = new LastPoll(environment.clock)
+  const shared = { environment, lastPoll, running, isDedicated, gaps, inspector: new TableServerInspector(isDedicated) }
   return {
     name: 'mysql-table',
     location,

@@ -25,6 +25,7 @@ import { findTableMismatches } from '../other-clients.js'
 import { tableRecords } from '../records.js'
 import type { TableReply } from './client.js'
 import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
+import type { LastPoll } from './last-poll.js'
 import type { Statement } from './lock-waits.js'
 import type { LockedGaps } from './locked-gaps.js'
 import { knownPromotions, recordPrimary } from './promotions.js'
@@ -33,6 +34,8 @@ import * as sql from './statements.js'
 
 /** MariaDB turns a list of 1,000 values into a join, which may lock the whole table. */
 const DELETE_BATCH = 500
+/** A larger poll does not read ahead for a grant, which would double its size. */
+const MAX_READ_AHEAD = 16
 
 interface Attempt extends sql.Identified<TableClaim> {
   /** The first row that this call read. */
@@ -47,6 +50,7 @@ export type RunningAcquisitions = Set<readonly Attempt[]>
 interface Shared {
   readonly inspector: TableServerInspector
   readonly environment: Environment
+  readonly lastPoll: LastPoll
   readonly running: RunningAcquisitions
   /** Whether statements may change the session's `LAST_INSERT_ID()`, which an application could be about to read. */
   readonly isDedicated: boolean
@@ -58,6 +62,7 @@ export class MysqlTableDialect implements TableDialect {
   readonly #executor: TableExecutor
   readonly #inspector: TableServerInspector
   readonly #environment: Environment
+  readonly #lastPoll: LastPoll
   readonly #running: RunningAcquisitions
   readonly #isDedicated: boolean
   readonly #gaps: LockedGaps | undefined
@@ -65,12 +70,13 @@ export class MysqlTableDialect implements TableDialect {
 
   constructor(
     executor: TableExecutor,
-    { inspector, environment, running, isDedicated, gaps }: Shared,
+    { inspector, environment, lastPoll, running, isDedicated, gaps }: Shared,
     connection?: PooledConnection<TableReply>,
   ) {
     this.#executor = executor
     this.#inspector = inspector
     this.#environment = environment
+    this.#lastPoll = lastPoll
     this.#running = running
     this.#isDedicated = isDedicated
     this.#gaps = gaps
@@ -106,18 +112,15 @@ export class MysqlTableDialect implements TableDialect {
 
   async #acquire(batch: readonly Attempt[]): Promise<void> {
     const undecided = () => batch.filter(({ result }) => !result)
-    const turnIds = batch.map(({ key, yieldsExceptTo }) => (yieldsExceptTo ? sql.idOf(reservationKey(key)) : ''))
-    const ids = [...batch.map(({ id }) => id), ...turnIds.filter(Boolean)]
-    const { hasOneWriter } = this.#inspector
-    let rows = await this.#rowsById(hasOneWriter ? sql.readWithServerId([...ids, sql.PRIMARY_ID]) : sql.read(ids))
+    const ids = batch.map(({ id }) => id)
+    const polled = this.#lastPoll.take(this.#connection?.id, ids)
+    let rows = polled ?? (await this.#readForGrant([...ids, ...batch.flatMap(turnIdsOf)]))
     const primary = rows.get(sql.PRIMARY_ID)
-    let promotions = hasOneWriter ? knownPromotions(primary) : 0n
-    for (const [i, attempt] of batch.entries()) {
-      const turn = rows.get(turnIds[i] ?? '')?.holding
-      if (turn && turn.label !== attempt.yieldsExceptTo && !rows.get(attempt.id)?.holding)
-        attempt.result ??= { kind: 'held', retryAfterMs: turn.remainingMs }
-    }
+    let promotions = this.#promotionsIn(rows)
+    for (const attempt of batch) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
     for (let rounds = 0; ; rounds++) {
+      // A poll was read before this call began, so no TTL may be counted from it.
+      if (rows !== polled) for (const attempt of batch) attempt.first ??= rows.get(attempt.id)
       const writers = selectWriters(undecided(), rows)
       if (writers.size === 0) return
       await pauseAfterConflict(this.#environment.clock, rounds)
@@ -135,6 +138,35 @@ export class MysqlTableDialect implements TableDialect {
           attempt.result = { kind: 'granted', fence: row.fence }
       }
     }
+  }
+
+  #readForGrant(ids: readonly string[]): Promise<Map<string, sql.LeaseRow>> {
+    return this.#rowsById(this.#inspector.hasOneWriter ? sql.readWithServerId([...ids, sql.PRIMARY_ID]) : sql.read(ids))
+  }
+
+  #promotionsIn(rows: ReadonlyMap<string, sql.LeaseRow>): bigint | undefined {
+    return this.#inspector.hasOneWriter ? knownPromotions(rows.get(sql.PRIMARY_ID)) : 0n
+  }
+
+  async handOver(ref: ClaimRef, claim: TableClaim): Promise<TableGrant | null> {
+    // Without a row count, a later change to the row would hide whether the old lease was still held.
+    if (!this.#executor.canCount) return null
+    // The read would only delay the release for which another store is waiting.
+    if (reservedRefusal(claim, this.#lastPoll.rows ?? new Map())) return null
+    const id = sql.idOf(ref.key)
+    const rows = await this.#readForGrant([id, ...turnIdsOf(claim)])
+    const [row, promotions] = [rows.get(id), this.#promotionsIn(rows)]
+    if (!row?.holding || row.owner !== sql.ownerHash(ref.owner) || promotions === undefined) return null
+    const refusal = reservedRefusal(claim, rows)
+    if (refusal) return (await this.#releaseAll([{ ...ref, id, keepMs: 0 }])) ? refusal : null
+    const [seen, version] = [{ ...claim, id, row }, this.#newVersion()]
+    const reply = await this.#executor.write(sql.grant([seen], version, this.#isDedicated, promotions, 'held'))
+    if (reply.affectedRows === 0) return null
+    if (this.#isDedicated && reply.insertId) return { kind: 'granted', fence: sql.grantedFence(seen, reply.insertId) }
+    // A lock wait must not reach the caller, who would conclude that nothing was written.
+    const [written] = await this.#rows(sql.readCommitted([id])).catch(() => [])
+    if (written?.version === version) return { kind: 'granted', fence: written.fence }
+    throw new StoreError(`${this.#executor.location}: a grant could not be confirmed`, 'unknown')
   }
 
   /** Grants free keys, and renews the leases of repeated requests. Returns the version of the rows that changed. */
@@ -252,6 +284,15 @@ export class MysqlTableDialect implements TableDialect {
     return ids.map((id) => rows.get(id)?.holding ?? null)
   }
 
+  async poll(keys: readonly Key[]): Promise<(Holding | null)[]> {
+    if (keys.length > MAX_READ_AHEAD) return this.read(keys)
+    const ids = keys.map(sql.idOf)
+    const turnIds = keys.filter(({ namespace }) => namespace).map((key) => sql.idOf(reservationKey(key)))
+    const rows = await this.#readForGrant([...new Set([...ids, ...turnIds])])
+    this.#lastPoll.set(this.#connection?.id, rows)
+    return ids.map((id) => rows.get(id)?.holding ?? null)
+  }
+
   async list(namespace: string, prefix: string, range: PageRange): Promise<Page<Holding>> {
     const [[end = null] = []] = await this.#executor.select(sql.listEnd(range)).catch(emptyIfMissing)
     const rows = await this.#rows(sql.list(namespace, prefix, range.after, end))
@@ -341,6 +382,14 @@ export class MysqlTableDialect implements TableDialect {
   }
 }
 
+const turnIdsOf = ({ key, yieldsExceptTo }: TableClaim): string[] =>
+  yieldsExceptTo ? [sql.idOf(reservationKey(key))] : []
+
+function reservedRefusal(claim: TableClaim, rows: ReadonlyMap<string, sql.LeaseRow>): TableGrant | undefined {
+  const [turn] = turnIdsOf(claim).map((id) => rows.get(id)?.holding)
+  return turn && turn.label !== claim.yieldsExceptTo ? { kind: 'held', retryAfterMs: turn.remainingMs } : undefined
+}
+
 function refusalOf({ owner }: Claim, row: sql.LeaseRow | undefined): TableGrant | undefined {
   if (!row?.holding) return undefined
   const { state, label, remainingMs } = row.holding
@@ -371,7 +420,6 @@ function lossReason(held: HeldRef, row: sql.LeaseRow | undefined): LossReason | 
 function selectWriters(attempts: readonly Attempt[], rows: ReadonlyMap<string, sql.LeaseRow>): Map<string, Attempt> {
   const writers = new Map<string, Attempt>()
   for (const attempt of attempts) {
-    attempt.first ??= rows.get(attempt.id)
     attempt.result = refusalOf(attempt, rows.get(attempt.id))
     if (!attempt.result && !writers.has(attempt.id)) writers.set(attempt.id, attempt)
   }

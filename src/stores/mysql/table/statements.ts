@@ -193,6 +193,7 @@ export function grant(
   version: string,
   reportsBase: boolean,
   promotions: bigint,
+  from: 'free' | 'held' = 'free',
 ): Statement {
   const clock = `${NOW} + ${promotions * PROMOTION_US}`
   const pruned = `COALESCE((SELECT p.fence FROM ${PRUNED} p WHERE p.id = 0), 0)`
@@ -205,7 +206,8 @@ export function grant(
       `version = x'${version}', state = ${HELD}, owner = ${owners(batch)}, ` +
       `label = ${perRow(batch, ({ label }) => (label ? bytes(label) : 'NULL'))}, granted_at = ${NOW}, ` +
       `expires_at = ${perRow(batch, (claim) => after(Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)))}`,
-    `version = ${perRow(batch, ({ row }) => `x'${row.version}'`)} AND NOT (${IS_LIVE}) LIMIT ${batch.length}`,
+    `version = ${perRow(batch, ({ row }) => `x'${row.version}'`)} ` +
+      `AND ${from === 'held' ? IS_LIVE : `NOT (${IS_LIVE})`} LIMIT ${batch.length}`,
   )
 }
 

@@ -50,6 +50,8 @@ const toHolding = (row: HoldingRow): Holding => ({
   remainingMs: Math.max(row.remainingMs, 0),
 })
 
+const durationMs = (claim: TableClaim): number => Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
+
 function toGrant(row: AcquireRow): TableGrant {
   if (row[0] === 'granted') return { kind: 'granted', fence: BigInt(row[2]) }
   const [, , holder, remainingMs] = row
@@ -104,7 +106,7 @@ export class PostgresTableDialect implements TableDialect {
   async acquire(batch: readonly TableClaim[]): Promise<TableGrant[]> {
     const values = batch.map((claim) => {
       const { key, label = '', fenceFloor, yieldsExceptTo = '' } = claim
-      const ms = Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
+      const ms = durationMs(claim)
       const turn = yieldsExceptTo && rowId(reservationKey(key))
       return [...identify(claim), ms, fenceFloor, turn, ...[key.namespace, key.name, label, yieldsExceptTo].map(toHex)]
     })
@@ -127,6 +129,16 @@ export class PostgresTableDialect implements TableDialect {
       }
     }
     return this.#tables.runOrCreate<AcquireRow>(this.#sql.acquireWithoutTimeline, values)
+  }
+
+  async handOver(ref: ClaimRef, claim: TableClaim): Promise<TableGrant | null> {
+    const { key, owner, label = '', fenceFloor, yieldsExceptTo = '' } = claim
+    const lease = [sha256(owner), durationMs(claim), fenceFloor, toHex(label)]
+    const turn = [yieldsExceptTo && rowId(reservationKey(key)), toHex(yieldsExceptTo)]
+    const text = this.#inspector.hasTimeline ? this.#sql.handOver : this.#sql.handOverWithoutTimeline
+    const [row] = await this.#tables.run<AcquireRow>(text, [...identify(ref), ...lease, ...turn])
+    if (row?.[0] === 'granted') await this.#executor.confirm(row[3])
+    return row ? toGrant(row) : null
   }
 
   async reserve(batch: readonly Reservation[], storeId: string): Promise<void> {

@@ -131,6 +131,29 @@ select result from granted union all
 select json_build_array('held', i, encode(holder, 'hex'), ${msBetween(NOW, 'held_until')})::text
 from attempts where held_until is not null`
 
+/**
+ * Passes one live lease to a new owner, or frees it if another store has reserved the key. Like `acquire`, it locks the
+ * counter before the lease. Parameters: ID, old owner, new owner, duration, floor, label, reservation ID and store ID.
+ */
+const handOver = (leases: string, fences: string, offset: string) => `with turn as materialized (
+  select expires_at from ${leases} where id = ${bytes(7)} and label <> ${bytes(8)} and expires_at > ${NOW}
+), counter as (
+  update ${fences}
+  set fence = greatest(fence + 1, $5::text::bigint, (date_part('epoch', ${NOW}) * 1000000)::bigint + ${offset})
+  where bucket = get_byte(${bytes(1)}, 0) and not exists (select from turn) and ${BRIEFLY} returning fence
+), granted as (
+  update ${leases} l set owner = ${bytes(3)}, label = nullif(${bytes(6)}, ''), fence = counter.fence, revoked = false,
+    granted_at = ${NOW}, expires_at = ${fromNow('$4::text')}
+  from counter where id = ${bytes(1)} and owner = ${bytes(2)} and l.expires_at > ${NOW}
+  returning json_build_array('granted', 1, l.fence::text, ${XID}, ${DURABLE})::text as result
+), freed as (
+  update ${leases} l set owner = null, expires_at = 'epoch'
+  from turn where id = ${bytes(1)} and owner = ${bytes(2)} and l.expires_at > ${NOW} and ${BRIEFLY}
+  returning json_build_array('held', 1, null, ${msBetween(NOW, 'turn.expires_at')},
+    (select ${RELEASE_COMMIT} from ${leases} where id = ${bytes(1)}))::text as result
+)
+select result from granted union all select result from freed`
+
 const lockOwn = (leases: string, ...columns: string[]) => `select r.*
   from ${requests('owner', ...columns)}, ${lookUp(leases, 'for update')} where l.owner = decode(r.owner, 'hex')`
 
@@ -196,6 +219,8 @@ export function tableStatements(schema: string) {
   return {
     acquire: acquire(leases, fences, TIMELINE_OFFSET),
     acquireWithoutTimeline: acquire(leases, fences, '0'),
+    handOver: handOver(leases, fences, TIMELINE_OFFSET),
+    handOverWithoutTimeline: handOver(leases, fences, '0'),
     reserve: reserve(leases),
     testCommit: testCommit(leases),
     renew: renew(leases),
