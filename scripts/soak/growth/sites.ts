@@ -49,10 +49,10 @@ const opening = (urls: string | string[]) => (options: LeasesOptions) => connect
 /** Moves the time after which an entry may be deleted forward by the hour that an unused entry stays. */
 const withoutIdleHour = <V>(backend: CasBackend<V>): CasBackend<V> => ({
   ...backend,
-  write(key, version, next, signal) {
+  write(key, version, next, ...rest) {
     const deleteAfter = next.deleteAfterMs - HOUR_MS
     const value = JSON.stringify({ ...JSON.parse(next.value), deleteAfter })
-    return backend.write(key, version, { ...next, value, deleteAfterMs: deleteAfter }, signal)
+    return backend.write(key, version, { ...next, value, deleteAfterMs: deleteAfter }, ...rest)
   },
 })
 
@@ -163,6 +163,8 @@ export const SITES: Record<Kind, () => Promise<Site>> = {
     const backend = () => mongodbBackend(client.db(), 'leases', 'mongodb', clock)
     return {
       unit: 'documents',
+      // If the machine falls behind, the calls in flight look like growth.
+      keysPerSecond: 50,
       open: (options) => createLeases(casStore(withoutIdleHour(backend())), options),
       count: () => client.db().collection('leases').countDocuments(),
       end: () => client.close().finally(server.end),

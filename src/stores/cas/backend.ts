@@ -21,7 +21,7 @@ export interface CasWrite {
   readonly id: string
   /** JSON text, which `read` must return unchanged. */
   readonly value: string
-  /** The time of the read that this write is based on. */
+  /** The time of the read that this write is based on, or an estimate if there was none. */
   readonly nowMs: number
   /** The server may delete the entry after this time, unless it is written again. */
   readonly deleteAfterMs: number
@@ -72,8 +72,17 @@ export interface CasBackend<V> {
   /**
    * Atomically and durably replaces the entry if it has `version`, or creates it if `version` is undefined and there is
    * no entry. Otherwise changes nothing and returns false. The driver may send the request more than once.
+   *
+   * Before it returns true, it may pass `onWritten` the new version and the server's time during this request, as in
+   * `CasRead`. The store then makes most writes without a read.
    */
-  write(key: Key, version: V | undefined, next: CasWrite, signal: AbortSignal): Promise<boolean>
+  write(
+    key: Key,
+    version: V | undefined,
+    next: CasWrite,
+    signal: AbortSignal,
+    onWritten?: (version: V, nowMs: number) => void,
+  ): Promise<boolean>
   /** Returns the first page of a namespace's entries. It may include others. Listing leases and jobs requires it. */
   list?(namespace: string, signal: AbortSignal, filter?: CasFilter): Promise<CasListing<V>>
   /** Deletes the entry if it has `version`. With `list`, it lets the store prune. Omit it if the server does that. */

@@ -8,8 +8,9 @@ import { StoreWarnings } from '../../util/warnings.js'
 import { pauseAfterConflict } from '../shared/conflict-retry.js'
 import { closedError } from '../shared/outcomes.js'
 import { finishWithin } from '../shared/within.js'
-import type { CasBackend, CasFilter, CasListing } from './backend.js'
+import type { CasBackend, CasFilter, CasListing, CasRead, CasWrite } from './backend.js'
 import { decode, encode, type Snapshot, type State } from './entry.js'
+import { Guesses } from './guesses.js'
 import { Pruner } from './pruner.js'
 import { ServerClocks, type ServerTime } from './server-clocks.js'
 
@@ -26,10 +27,16 @@ interface Task {
 export interface Decision<T> {
   readonly result: T
   readonly change?: Partial<State>
+  /** The time from which the change counts a duration. If a guess of it proves too early, the decision is repeated. */
+  readonly countsFrom?: number
 }
 
 /** Returning `undefined` asks for another read. */
 export type Decide<T> = (snapshot: Snapshot) => Decision<T> | Promise<Decision<T> | undefined>
+
+type Reading<V> = Snapshot<V> & { readonly time: ServerTime }
+/** `stored` is the entry after the write, if the backend reports its version and time. */
+type WriteResult<V> = { readonly isWritten: boolean; readonly stored?: Snapshot<V>; readonly refusal?: StoreError }
 
 /** Reads and changes a backend's entries, and turns its failures into store errors. */
 export class Entries<V> {
@@ -39,6 +46,7 @@ export class Entries<V> {
   readonly #backend: CasBackend<V>
   readonly #environment: Environment
   readonly #pruner: Pruner<V>
+  readonly #guesses: Guesses<V>
   readonly #background = new Set<Task>()
   #closing: Promise<void> | undefined
 
@@ -48,6 +56,7 @@ export class Entries<V> {
     this.#environment = environment
     this.marginMs = clockResolutionMs + maxSkewMs
     this.clocks = new ServerClocks(environment.clock, location, clockResolutionMs, maxSkewMs, this.warnings.warn)
+    this.#guesses = new Guesses(environment.clock, clockResolutionMs, this.marginMs)
     this.#pruner = new Pruner(backend, environment, (...page) => this.#decodePage(...page), this.warnings.warn)
   }
 
@@ -57,17 +66,15 @@ export class Entries<V> {
     try {
       return await unlessAborted(request(signal), signal)
     } catch (error) {
+      this.#guesses.forget()
       throw this.#storeError(error, 'none')
     }
   }
 
-  read(key: Key, call: CallOptions): Promise<Snapshot<V> & { readonly time: ServerTime }> {
+  read(key: Key, call: CallOptions): Promise<Reading<V>> {
     return this.query(call, async (signal) => {
-      const compare = this.clocks.begin()
-      const { nowMs, entry } = await this.#backend.read(key, signal)
-      if (entry && entry.version === undefined) throw markPermanent(new Error('the entry has no version'))
-      const time = compare(serverTime(nowMs))
-      return { ...decode(entry, nowMs + time.behindMs, this.marginMs, nowMs - time.aheadMs), time }
+      const toReading = this.#beginRequest(key, 'read')
+      return toReading(await this.#backend.read(key, signal))
     })
   }
 
@@ -90,40 +97,35 @@ export class Entries<V> {
     }
   }
 
-  /** Reads, decides and writes, and starts over if the entry has changed in between. */
-  async update<T>(key: Key, call: CallOptions, decide: Decide<T>): Promise<T> {
+  /**
+   * Reads, decides and writes, and starts over if the entry has changed in between. With `mayGuess`, the first round
+   * may go without the read. Its result counts only if a write confirms it.
+   */
+  async update<T>(key: Key, call: CallOptions, decide: Decide<T>, mayGuess = false): Promise<T> {
     const { clock, random } = this.#environment
-    const { signal } = call
-    let sent: { readonly id: string; readonly result: T } | undefined
+    let sent: { readonly id: string; readonly result: T; readonly validUntil: number } | undefined
+    let known = mayGuess ? this.#guesses.guess(key, call.timeoutMs) : undefined
     try {
       for (let conflicts = 0; ; ) {
-        const snapshot = await this.read(key, call)
-        const { state, now, version, isForeign } = snapshot
-        // The driver sent the write twice, and reported the conflict between the two copies.
-        if (sent && state.write === sent.id && !isForeign) return sent.result
+        const snapshot = known ?? (await this.read(key, call))
+        known = undefined
+        const { state, now, isForeign, guess } = snapshot
+        // This also finds a write that the driver sent twice, and that conflicted with its own copy.
+        if (sent && state.write === sent.id && !isForeign && now <= sent.validUntil) return sent.result
         const decision = await decide(snapshot)
-        if (!decision) continue
-        const { result, change } = decision
+        if (!decision || (guess && !decision.change)) continue
+        const { result, change, countsFrom } = decision
         if (!change) return result
-        this.#assertUsable(signal)
+        this.#assertUsable(call.signal)
         const next = encode(key, { ...state, ...change }, random.id(), now, this.marginMs)
         const earlier = sent
-        sent = { id: next.id, result }
-        const write = async () => {
-          try {
-            return await this.#backend.write(key, version, next, signal)
-          } catch (error) {
-            if (!(error instanceof StoreError) || error.effect !== 'none') throw error
-            sent = earlier
-            // The refusal may come from a quota, which only pruning can free.
-            if (version === undefined) this.#pruner.onCreation(key.namespace, now)
-            throw error
-          }
-        }
-        const isWritten = await unlessAborted(write(), signal, () => new StoreError('no reply to a write', 'unknown'))
-        if (typeof isWritten !== 'boolean') throw markPermanent(new Error('write() must return true or false'))
-        if (isWritten && version === undefined) this.#pruner.onCreation(key.namespace, now)
-        if (isWritten) return result
+        sent = { id: next.id, result, validUntil: (guess && countsFrom) ?? Number.POSITIVE_INFINITY }
+        const { isWritten, stored, refusal } = await this.#write(key, snapshot, next, call.signal)
+        if (refusal) sent = earlier
+        // An account that may not create entries can still use one that exists.
+        if (refusal && !guess) throw refusal
+        if (isWritten && !guess) return result
+        known = stored
         await pauseAfterConflict(clock, ++conflicts)
       }
     } catch (error) {
@@ -160,6 +162,43 @@ export class Entries<V> {
       timer.cancel()
     }
     await this.#backend.close?.()
+  }
+
+  async #write(key: Key, { version, now }: Snapshot<V>, next: CasWrite, signal: AbortSignal): Promise<WriteResult<V>> {
+    const toReading = this.#beginRequest(key, 'write')
+    let reply: CasRead<V> | undefined
+    const onWritten = (version: V, nowMs: number) => {
+      if (Number.isFinite(nowMs)) reply = { nowMs, entry: { version, value: next.value } }
+    }
+    try {
+      const writing = Promise.resolve(this.#backend.write(key, version, next, signal, onWritten))
+      const isWritten = await unlessAborted(writing, signal, () => new StoreError('no reply to a write', 'unknown'))
+      if (typeof isWritten !== 'boolean') throw markPermanent(new Error('write() must return true or false'))
+      if (!isWritten) return { isWritten }
+      if (version === undefined) this.#pruner.onCreation(key.namespace, now)
+      this.#guesses.isEnabled = reply !== undefined
+      return { isWritten, ...(reply && { stored: toReading(reply) }) }
+    } catch (error) {
+      this.#guesses.forget()
+      if (!(error instanceof StoreError) || error.effect !== 'none') throw error
+      // The refusal may come from a quota, which only pruning can free.
+      if (version === undefined) this.#pruner.onCreation(key.namespace, now)
+      return { isWritten: false, refusal: error }
+    }
+  }
+
+  /** Call this before a request, and pass its reply to the result. */
+  #beginRequest(key: Key, kind: 'read' | 'write'): (reply: CasRead<V>) => Reading<V> {
+    const { clock } = this.#environment
+    const sentAt = clock.now()
+    const compare = this.clocks.begin()
+    return ({ nowMs, entry }) => {
+      if (entry && entry.version === undefined) throw markPermanent(new Error('the entry has no version'))
+      const time = compare(serverTime(nowMs))
+      const snapshot = decode(entry, nowMs + time.behindMs, this.marginMs, nowMs - time.aheadMs)
+      this.#guesses.learn(key, entry, time, sentAt, kind)
+      return { ...snapshot, time, roundTripMs: clock.now() - sentAt }
+    }
   }
 
   #decodePage(namespace: string, { nowMs, entries }: CasListing<V>): [Key, Snapshot<V>][] {

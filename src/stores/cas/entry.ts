@@ -42,6 +42,10 @@ export interface Snapshot<V = unknown> {
   readonly now: number
   readonly version: V | undefined
   readonly isForeign: boolean
+  /** How long the request took. */
+  readonly roundTripMs?: number
+  /** Set if nothing was read. `executesBy` estimates the latest server time for a write that is sent now. */
+  readonly guess?: { executesBy(): number }
 }
 
 /**

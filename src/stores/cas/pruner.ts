@@ -12,7 +12,8 @@ const PAUSE = { minMs: 60_000, maxMs: 3_600_000, perWastedMs: 30, usefulPage: 50
 /** A pass ends when the store has created nothing for this long, so that it does not keep the process running. */
 const QUIET_MS = 60_000
 const REPLY_MS = 30_000
-const CONCURRENCY = 8
+/** More than the entries that a Kubernetes store can create in one round trip. */
+const CONCURRENCY = 16
 /** This many entries of a page that were already gone show that another process is deleting the same ones. */
 const MAX_MISSES = 16
 /** A pass does not start over if it would read more entries than this again. */

@@ -23,12 +23,13 @@ import { unlessAborted } from '../../util/cancellation.js'
 import { markPermanent } from '../../util/permanent-error.js'
 import { Steps } from '../../util/steps.js'
 import { sha256 } from '../shared/key-hash.js'
+import { keyId } from '../shared/key-id.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
 import { matchesName } from '../shared/record-listing.js'
 import type { CasBackend } from './backend.js'
 import { type Decide, Entries } from './entries.js'
-import { filterFor, micros, type State, type StoredLease, toHolding } from './entry.js'
+import { filterFor, micros, type Snapshot, type State, type StoredLease, toHolding } from './entry.js'
 import { Floors } from './floors.js'
 import { Turns } from './turns.js'
 
@@ -39,7 +40,7 @@ const TRAITS: StoreTraits = {
   ttlMinMs: 100,
   ttlMaxMs: 2 ** 31 - 1,
 }
-const TUNING = { maxCalls: 64, maxRenewals: 128, maxWaitersPerKey: 1, maxPollMs: 1_000 }
+const TUNING = { maxCalls: 64, maxRenewals: 128, maxWaitersPerKey: 1, maxPollMs: 1_000, handsOver: true }
 /** The longest time for which an unanswered call delays its holder's next one. */
 const STALL_MS = 1_000
 const MAX_UNSETTLED = 1_024
@@ -49,6 +50,13 @@ type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 const lost = (reason: LossReason): Lost => ({ kind: 'lost', reason })
 const highest = (...all: bigint[]): string =>
   String(all.reduce((top: bigint, next: bigint) => (next > top ? next : top)))
+
+/** The time from which a write that is sent now counts its durations. */
+const startOf = ({ now, guess }: Snapshot): number => guess?.executesBy() ?? now
+
+function dropOldest(owners: Set<string> | Map<string, unknown>): void {
+  if (owners.size > MAX_UNSETTLED) owners.delete(owners.keys().next().value as string)
+}
 
 /** Returns why the caller does not hold the lease, or `undefined` if it does. */
 function lossOf({ lease }: State, fence: bigint, ...owners: string[]): Lost | undefined {
@@ -65,12 +73,21 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   const traits = { ...TRAITS, listsNames: backend.list !== undefined }
   /** The owners whose acquire request may still take effect. */
   const unsettled = new Set<string>()
+  /** The owners whose token comes from an unconfirmed guess of the time, and how far ahead of the clock it must be. */
+  const guessedTokens = new Map<string, number>()
+  /** The releases in flight, by key. */
+  const releases = new Map<string, { readonly done: Promise<void>; readonly hasSuccessor: boolean }>()
   /** The end of each owner's latest call. */
   const latestCalls = new Map<string, Promise<void>>()
   const after = (now: number, ms: number) => Math.ceil(now + ms + marginMs)
 
   /** Runs one owner's changes in order. Otherwise a series of record writes could beat a renewal in every round. */
-  async function inOrder<T>({ key, owner }: ClaimRef, call: CallOptions, decide: Decide<T>): Promise<T> {
+  async function inOrder<T>(
+    { key, owner }: ClaimRef,
+    call: CallOptions,
+    mayGuess: boolean,
+    decide: Decide<T>,
+  ): Promise<T> {
     const previous = latestCalls.get(owner)
     const { promise, resolve } = deferred()
     const mine = previous ? previous.then(() => promise) : promise
@@ -79,7 +96,7 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     try {
       if (previous) await unlessAborted(previous, call.signal)
       const timer = environment.clock.timer(Math.min(STALL_MS, (call.timeoutMs ?? 2 * STALL_MS) / 2), resolve)
-      return await entries.update(key, call, decide).finally(() => timer.cancel())
+      return await entries.update(key, call, decide, mayGuess).finally(() => timer.cancel())
     } finally {
       resolve()
     }
@@ -91,18 +108,33 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     const turn = turns.open(key, claim.queue, call)
     const seen = floors.highestSeen(key)
     let onGranted: ((fence: bigint) => void) | undefined
-    const outcome = await entries.update<AcquireOutcome>(key, call, async (snapshot) => {
+    const grant = (snapshot: Snapshot, lease: StoredLease, change?: Partial<State>) => {
+      const { state, guess, version } = snapshot
+      dropOldest(unsettled.add(claim.owner))
+      if (guess) dropOldest(guessedTokens.set(claim.owner, version === undefined ? marginMs : 0))
+      const fence = BigInt(lease.fence)
+      const countsFrom = startOf(snapshot)
+      const endsAt = after(countsFrom, Math.max(ttlMs + claim.lockDelayMs, claim.minHoldMs))
+      const freeAt = Math.max(state.lease ? state.freeAt : 0, endsAt)
+      return {
+        result: { kind: 'granted', fence, ttlMs } as const,
+        change: { counter: highest(BigInt(state.counter), fence), lease, freeAt, ...change },
+        countsFrom,
+      }
+    }
+    /** A token from a wrong guess can be below those of a deleted entry. No caller has seen it, so it may change. */
+    const repeatGrant = (snapshot: Snapshot, lease: StoredLease) => {
+      const aheadMs = guessedTokens.get(claim.owner)
+      if (aheadMs === undefined) return grant(snapshot, lease)
+      const fence = highest(BigInt(lease.fence), micros(snapshot.now + aheadMs))
+      return grant(snapshot, { ...lease, fence, grantedAt: snapshot.now })
+    }
+    const decide: Decide<AcquireOutcome> = async (snapshot) => {
       const { state, now } = snapshot
       const { lease } = state
+      if (lease && snapshot.guess) return undefined
       floors.remember(key, BigInt(state.counter), now)
-      const freeAt = after(now, Math.max(ttlMs + claim.lockDelayMs, claim.minHoldMs))
-      const grant = (fence: string, change: Partial<State>) => {
-        unsettled.add(claim.owner)
-        if (unsettled.size > MAX_UNSETTLED) unsettled.delete(unsettled.values().next().value as string)
-        return { result: { kind: 'granted', fence: BigInt(fence), ttlMs } as const, change }
-      }
-      if (lease?.owner === owner && !lease.revoked)
-        return grant(lease.fence, { freeAt: Math.max(state.freeAt, freeAt) })
+      if (lease?.owner === owner && !lease.revoked) return repeatGrant(snapshot, lease)
       await turn.observe(snapshot)
       if (lease) {
         const retryAfterMs = turn.retryAfter(state.freeAt > now ? state.freeAt - now : TUNING.maxPollMs)
@@ -120,11 +152,13 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
         if (snapshot.version === undefined) floors.onCreated(granted, now)
         floors.publish(claim.fenceFloor, now)
       }
-      return (
-        taken && grant(fence, { counter: fence, lease: { owner, fence, label, grantedAt: now }, freeAt, turn: taken })
-      )
-    })
+      return taken && grant(snapshot, { owner, fence, label, grantedAt: now }, { turn: taken })
+    }
+    const release = releases.get(keyId(key))
+    if (release && (claim.queue || release.hasSuccessor)) await unlessAborted(release.done, call.signal)
+    const outcome = await entries.update(key, call, decide, true)
     unsettled.delete(claim.owner)
+    guessedTokens.delete(claim.owner)
     if (outcome.kind !== 'granted') return outcome
     turn.onGranted()
     onGranted?.(outcome.fence)
@@ -134,7 +168,10 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   /** Renews the lease, and gives it to `newOwner`. */
   function extend(held: HeldRef, { newOwner, label }: Pick<Adoption, 'newOwner' | 'label'>, call: CallOptions) {
     const { fence, ttlMs } = held
-    return inOrder<RenewOutcome>(held, call, ({ state, now }) => {
+    // An adoption can shorten the lease, so it needs the real time.
+    return inOrder<RenewOutcome>(held, call, newOwner === held.owner, (snapshot) => {
+      const { state } = snapshot
+      const countsFrom = startOf(snapshot)
       const loss = lossOf(state, fence, held.owner, newOwner)
       if (loss) return { result: loss }
       const lease = state.lease as StoredLease
@@ -143,26 +180,34 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
         result: { kind: 'renewed', fence, ttlMs },
         change: {
           lease: { ...lease, owner, label: label ?? lease.label },
-          freeAt: Math.max(owner === lease.owner ? state.freeAt : 0, after(now, ttlMs + held.lockDelayMs)),
+          freeAt: Math.max(owner === lease.owner ? state.freeAt : 0, after(countsFrom, ttlMs + held.lockDelayMs)),
           counter: highest(BigInt(state.counter), held.fenceFloor),
         },
+        countsFrom,
       }
     })
   }
 
   async function release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
-    const { keepMs = 0 } = call
-    // After a write, a copy of that write is the likely reason why the lease is gone.
+    const { keepMs = 0, hasSuccessor = false } = call
+    // If the lease was read and is gone after a write, a copy of that write is the likely reason.
     let result: ReleaseOutcome = ABSENT
-    const outcome = await inOrder<ReleaseOutcome>(ref, call, ({ state: { lease }, now }) => {
+    // A tombstone has no owner who could correct its time.
+    const releasing = inOrder<ReleaseOutcome>(ref, call, keepMs === 0, ({ state: { lease }, now, guess }) => {
       // A new version makes the acquire request fail if it still arrives.
       if (!lease && unsettled.has(ref.owner) && result === ABSENT) return { result, change: {} }
       if (lease?.owner !== sha256(ref.owner)) return { result }
-      result = RELEASED
+      if (!guess) result = RELEASED
       if (keepMs > 0) return { result, change: { lease: { ...lease, owner: null }, freeAt: after(now, keepMs) } }
-      return { result, change: { lease: undefined, freeAt: now } }
+      return { result: RELEASED, change: { lease: undefined, freeAt: now } }
     })
+    const id = keyId(ref.key)
+    const done = latestCalls.get(ref.owner) as Promise<void>
+    releases.set(id, { done, hasSuccessor })
+    void done.then(() => releases.get(id)?.done === done && releases.delete(id))
+    const outcome = await releasing
     unsettled.delete(ref.owner)
+    guessedTokens.delete(ref.owner)
     return outcome
   }
 
@@ -228,10 +273,12 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       return lossOf(state, held.fence, held.owner) ?? { kind: 'read', values: valuesOf(state) }
     },
     writeRecord: (held, { value, retainMs }, call) =>
-      inOrder<WriteRecordOutcome>(held, call, ({ state, now }) => {
-        const loss = lossOf(state, held.fence, held.owner)
+      inOrder<WriteRecordOutcome>(held, call, true, (snapshot) => {
+        const loss = lossOf(snapshot.state, held.fence, held.owner)
         if (loss) return { result: loss }
-        return { result: { kind: 'written' }, change: { record: { value, until: after(now, retainMs) } } }
+        const countsFrom = startOf(snapshot)
+        const record = { value, until: after(countsFrom, retainMs) }
+        return { result: { kind: 'written' }, change: { record }, countsFrom }
       }),
     async probe(call) {
       const { time } = await entries.read({ namespace: '', name: 'probe' }, call)

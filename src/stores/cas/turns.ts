@@ -66,14 +66,13 @@ export class Turns<V> {
     const place = { namespace: '', name: `turn ${name}` }
     // The caller waits for another's turn within its call, so that `held` always means that the key has a holder.
     const { timeoutMs = Number.POSITIVE_INFINITY } = call
-    const startedAt = clock.now()
-    const patientUntil = startedAt + Math.min(TURN_MS, timeoutMs / 2)
+    const patientUntil = clock.now() + Math.min(TURN_MS, timeoutMs / 2)
     let roundTripMs: number | undefined
     let waiter: Waiter | undefined
     return {
       observe: async (snapshot) => {
         const isFirstRead = roundTripMs === undefined
-        roundTripMs ??= clock.now() - startedAt
+        if (!snapshot.guess) roundTripMs ??= snapshot.roundTripMs
         if (!isWaiting) return
         waiter = this.#waiter(name, snapshot)
         const { counter } = snapshot.state

@@ -50,7 +50,7 @@ export function dynamodbBackend(
     location: `DynamoDB table ${table}`,
     clockResolutionMs: 1_000,
     read,
-    async write(key, version, { id, value, deleteAfterMs }, signal) {
+    async write(key, version, { id, value, deleteAfterMs }, signal, onWritten) {
       const expiry = { [layout.ttlAttribute]: { N: String(Math.ceil(deleteAfterMs / 1_000)) } }
       const Item = { ...primaryKey(layout, key), version: { S: id }, value: { S: value }, ...expiry }
       const names = { '#key': layout.partitionKey }
@@ -59,7 +59,8 @@ export function dynamodbBackend(
           ? { ConditionExpression: 'attribute_not_exists(#key)', ExpressionAttributeNames: names }
           : { ConditionExpression: 'version = :version', ExpressionAttributeValues: { ':version': { S: version } } }
       try {
-        await send('PutItem', { Item, ...condition }, signal)
+        const { nowMs } = await send<object>('PutItem', { Item, ...condition }, signal)
+        onWritten?.(id, nowMs)
         if (version === undefined && ++createdItems === GROWTH.items) void warnOfGrowth()
         return true
       } catch (error) {

@@ -24,7 +24,7 @@ const IDLE_MS = 11_000
  * keeps the server slow. `maxCalls` applies to each of three kinds of call, and abandoned requests get the remainder.
  */
 export const TUNING = { maxCalls: 12, maxRenewals: 16 }
-const MAX_CONNECTIONS = 64
+const MAX_CONNECTIONS = 72
 const METHODS = { get: 'GET', list: 'GET', create: 'POST', update: 'PUT', delete: 'DELETE' } as const
 const SET_CA = "set caFile (ca in a store URL), or certificate-authority in the kubeconfig, to the cluster's authority"
 

@@ -1,5 +1,6 @@
 /** One document per key, as described in `docs/internals/formats/mongodb.md`. */
 import type { Clock } from '../../runtime/environment.js'
+import { errorMessage } from '../../util/error-message.js'
 import { isPermanent, markPermanent } from '../../util/permanent-error.js'
 import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
@@ -8,7 +9,7 @@ import { keyHash, sha256 } from '../shared/key-hash.js'
 import { finishWithin } from '../shared/within.js'
 import { findProblems, hasTtlIndex, indexAdvice, ON_SECONDARY, TTL_INDEX } from './checks.js'
 import { CollectionGuard } from './collection.js'
-import { Commands, type WriteError } from './commands.js'
+import { Commands } from './commands.js'
 import { type ClusterTime, isOnSecondary, type MongodbDatabase } from './driver.js'
 import { CODES, codeOf } from './errors.js'
 import { listEntries } from './listing.js'
@@ -31,8 +32,7 @@ interface Timestamp {
 
 interface Reply<Row> {
   readonly cursor: { readonly firstBatch: readonly Row[] }
-  readonly n: number
-  readonly writeErrors?: readonly WriteError[]
+  readonly value?: { readonly version: string; readonly now?: Date } | null
   /** Absent on a standalone server. */
   readonly operationTime?: Timestamp
   readonly $clusterTime?: ClusterTime
@@ -59,7 +59,7 @@ export function mongodbBackend(
   async function send<Row>(command: object, signal: AbortSignal, proof?: ClusterTime): Promise<Reply<Row>> {
     const reply = await commands.send<Reply<Row>>(command, signal, proof)
     const time = reply.operationTime
-    if (time && !reply.writeErrors && (!seen || time.greaterThan(seen.time))) seen = { time, proof: reply.$clusterTime }
+    if (time && (!seen || time.greaterThan(seen.time))) seen = { time, proof: reply.$clusterTime }
     if (time && isOnSecondary(db)) warnings.warn('HOLDFAST_UNSUPPORTED_SERVER', `${location}: ${ON_SECONDARY}`, 'role')
     return reply
   }
@@ -113,21 +113,24 @@ export function mongodbBackend(
     location,
     clockResolutionMs: 1,
     read: (key, signal) => read(keyHash(key), signal),
-    async write(key, version, { id, value, deleteAfterMs, holder }, signal) {
+    async write(key, version, { id, value, deleteAfterMs, holder }, signal, onWritten) {
       // A holder may still release its lease in a collection that has become unsafe.
       if (holder || version === undefined) await guard.assertSafe(version === undefined, signal)
       const _id = keyHash(key)
-      const entry = { _id, ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
-      const command =
+      const entry = { ns: sha256(key.namespace), version: id, value, deleteAfter: new Date(deleteAfterMs) }
+      const change =
         version === undefined
-          ? { insert: collection, documents: [entry] }
-          : { update: collection, updates: [{ q: { _id, version }, u: entry }] }
+          ? { query: { _id }, update: { $setOnInsert: entry }, upsert: true }
+          : { query: { _id, version }, update: { _id, ...entry } }
+      // Unlike insert and update, this command can return the server's time.
+      const command = { findAndModify: collection, ...change, new: true, fields: { version: 1, now: '$$NOW' } }
       // A conflict also waits for the write concern, so the next read sees the write that won.
-      const { n, writeErrors: [refusal] = [] } = await send({ ...command, writeConcern: WRITE_CONCERN }, signal)
-      if (refusal) return rejectUnlessConflict(refusal)
+      const reply = await send({ ...command, writeConcern: WRITE_CONCERN }, signal).catch(rejectUnlessConflict)
+      if (reply?.value?.version !== id) return false
+      onWritten?.(id, Number(reply.value.now))
       if (version === undefined) indexing ??= commands.inBackground(INDEX.timeoutMs, createIndex)
       if (version === undefined) identifying ??= commands.inBackground(INDEX.timeoutMs, identify)
-      return n === 1
+      return true
     },
     list: (namespace, signal, filter) => listEntries(query, clock, collection, namespace, filter, signal),
     check: (signal) => findProblems(commands, db, collection, signal),
@@ -140,9 +143,11 @@ export function mongodbBackend(
   }
 }
 
-function rejectUnlessConflict({ errmsg }: WriteError): false {
+function rejectUnlessConflict(error: unknown): undefined {
+  if (codeOf(error) !== CODES.duplicateKey) throw error
+  const errmsg = errorMessage(error)
   // Another unique index would reject every attempt.
   if (/ index: (?!_id_ )/.test(errmsg))
     throw markPermanent(new Error(`${errmsg}. Give holdfast a collection of its own`))
-  return false
+  return undefined
 }

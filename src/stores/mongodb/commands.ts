@@ -14,11 +14,6 @@ import { CODES, codeOf, nameOf, refusalOf } from './errors.js'
 const SWEEP = { waves: [4, 8, 16, 32, 64], everyMs: 50, timeoutMs: 1_000 }
 const LINGER_MS = 2_000
 
-export interface WriteError {
-  readonly code: number
-  readonly errmsg: string
-}
-
 export class Commands {
   readonly #db: MongodbDatabase
   readonly #location: string
@@ -73,12 +68,8 @@ export class Commands {
     for (const controller of this.#background) controller.abort()
   }
 
-  async #attempt(command: object, signal: AbortSignal, time?: ClusterTime): Promise<unknown> {
-    const reply = await this.#linger(signal, (signal) => runCommand(this.#db, command, signal, time))
-    // A write reports the refusal of its document in a successful reply.
-    const [{ code, errmsg } = {}] = (reply as { writeErrors?: readonly WriteError[] }).writeErrors ?? []
-    if (code !== undefined && code !== CODES.duplicateKey) throw Object.assign(new Error(errmsg), { code })
-    return reply
+  #attempt(command: object, signal: AbortSignal, time?: ClusterTime): Promise<unknown> {
+    return this.#linger(signal, (signal) => runCommand(this.#db, command, signal, time))
   }
 
   /**

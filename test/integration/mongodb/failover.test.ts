@@ -19,10 +19,13 @@ test('a holder writes to a majority, and reads no view that lacks its own grant'
   const [writes, reads, concerns]: unknown[][] = [[], [], []]
   client.on(
     'commandSucceeded',
-    ({ commandName, reply }) => commandName === 'insert' && writes.push(Object(reply).operationTime),
+    ({ commandName, reply }) =>
+      commandName === 'findAndModify' &&
+      Object(reply).lastErrorObject.upserted &&
+      writes.push(Object(reply).operationTime),
   )
   client.on('commandStarted', ({ command }) => command.aggregate && reads.push(command.readConcern))
-  client.on('commandStarted', ({ command }) => command.insert && concerns.push(command.writeConcern))
+  client.on('commandStarted', ({ command }) => command.upsert && concerns.push(command.writeConcern))
   await using leases = createLeases(mongodbStore(client.db()), { ttlMs: 120_000 })
   await leases.run('causal', () => {})
   assert.deepEqual(concerns, [{ w: 'majority', j: true, wtimeout: 30_000 }])

@@ -185,8 +185,8 @@ describe('the collection', () => {
       return sent
     }
     const checks = ['listCollections', 'listCollections', 'explain']
-    assert.deepEqual((await commandsOfFirstLease()).slice(0, 5), ['aggregate', ...checks, 'insert'])
-    assert.deepEqual(await commandsOfFirstLease(), ['aggregate', 'update', 'aggregate', 'update'])
+    assert.deepEqual((await commandsOfFirstLease()).slice(0, 5), ['aggregate', ...checks, 'findAndModify'])
+    assert.deepEqual(await commandsOfFirstLease(), ['aggregate', 'findAndModify', 'findAndModify'])
   })
 
   test('works with a warning if its kind cannot be checked', async () => {
@@ -373,7 +373,7 @@ describe('the network', () => {
     let writes = 0
     const command = async (...args: Parameters<typeof db.command>) => {
       const reply = await db.command(...args)
-      if ('insert' in args[0] && writes++ === 0) throw new Error('read ECONNRESET')
+      if ('findAndModify' in args[0] && writes++ === 0) throw new Error('read ECONNRESET')
       return reply
     }
     await using leases = createLeases(mongodbStore({ databaseName: 'app', command }), { ttlMs: 120_000 })

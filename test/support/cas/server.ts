@@ -5,7 +5,7 @@ import type { Key } from '../../../src/store.js'
 import { type CasBackend, type CasEntry, casStore, keyHash } from '../../../src/stores/cas.js'
 
 /** An in-memory server for the compare-and-swap engine. */
-export function casServer({ clock }: Environment, clockResolutionMs = 0) {
+export function casServer({ clock }: Environment, clockResolutionMs = 0, reportsWrites = true) {
   const entries = new Map<string, CasEntry<string>>()
   const requests: { method: string; key?: Key; conflict?: boolean }[] = []
   const now = () => (clockResolutionMs ? clock.wall() - (clock.wall() % clockResolutionMs) : clock.wall())
@@ -26,11 +26,12 @@ export function casServer({ clock }: Environment, clockResolutionMs = 0) {
           requests.push({ method: 'read', key })
           return { nowMs: now(), entry: entries.get(keyHash(key)) }
         }),
-      write: (key, version, { id, value }, _signal) =>
+      write: (key, version, { id, value }, _signal, onWritten?) =>
         travel(() => {
           const conflict = entries.get(keyHash(key))?.version !== version
           requests.push({ method: 'write', key, conflict })
           if (!conflict) entries.set(keyHash(key), { version: id, value })
+          if (!conflict && reportsWrites) onWritten?.(id, now())
           return !conflict
         }),
       list: () =>

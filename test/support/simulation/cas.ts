@@ -30,7 +30,13 @@ export async function simulateCas(seed: number, defects: Defects = {}) {
   const isFaulty = () => env.clock.now() < FAULTS_MS
   const fault = (probability: number) => isFaulty() && random.chance(probability)
 
+  function serverTime(): number {
+    const time = env.clock.wall() + phaseMs + random.pick([0, SKEW_MS / 2, SKEW_MS])
+    return time - (time % RESOLUTION_MS)
+  }
+
   function connect(machine, link): CasBackend<string> {
+    const reportsWrites = random.chance(0.7)
     const hop = () => sleep(env.clock, random.next() * (fault(0.02) ? 5_000 : maxHopMs))
     const reply = <T>(value: T) =>
       hop().then(() => new Promise<T>((resolve) => link.isCut || machine.clock.arrive(() => resolve(value))))
@@ -40,11 +46,11 @@ export async function simulateCas(seed: number, defects: Defects = {}) {
       clockResolutionMs,
       async read(key) {
         await hop()
-        const time = env.clock.wall() + phaseMs + random.pick([0, SKEW_MS / 2, SKEW_MS])
+        const nowMs = serverTime()
         const entry = versions.get(keyHash(key))?.at(fault(0.05) ? -2 - random.below(3) : -1)
-        return reply({ nowMs: time - (time % RESOLUTION_MS), entry })
+        return reply({ nowMs, entry })
       },
-      async write(key, version, { id, value }) {
+      async write(key, version, { id, value }, _signal, onWritten) {
         const deliver = async () => {
           await hop()
           const all = versions.get(keyHash(key)) ?? []
@@ -54,7 +60,9 @@ export async function simulateCas(seed: number, defects: Defects = {}) {
         }
         if (fault(0.2)) void deliver()
         if (fault(0.05)) throw new Error('connection reset')
-        return reply(await deliver())
+        const isWritten = await deliver()
+        if (isWritten && reportsWrites) onWritten?.(id, serverTime())
+        return reply(isWritten)
       },
     }
   }

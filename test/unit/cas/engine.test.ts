@@ -108,7 +108,8 @@ test('a foreign holder is listed, cannot be revoked, and is replaced only after 
   assert.equal((await client.acquire(claim('a'), call)).kind, 'held')
   await env.advance(1)
   const { fence } = await client.acquire(claim('a'), call)
-  server.entries.get(keyHash(key)).foreign = { label: 'scheduler', expiresAtMs: Number.POSITIVE_INFINITY }
+  const foreign = { label: 'scheduler', expiresAtMs: Number.POSITIVE_INFINITY }
+  Object.assign(server.entries.get(keyHash(key)), { version: 'y', foreign })
   assert.deepEqual(await client.renew({ ...claim('a'), fence }, call), { kind: 'lost', reason: 'taken' })
 })
 

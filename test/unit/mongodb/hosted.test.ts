@@ -6,10 +6,11 @@ import { mongodbStore } from '../../../src/stores/mongodb.js'
 
 /** `answer(name)` may return or throw the reply to a command. Otherwise the collection is empty and takes any write. */
 function open(answer, client?) {
-  const command = async (sent: object) => {
+  const command = async (sent) => {
     const [name] = Object.keys(sent)
     const firstBatch = name === 'aggregate' ? [{ found: [], now: new Date() }] : []
-    return answer(name) ?? { n: 1, cursor: { firstBatch }, authInfo: { authenticatedUsers: [], ...NO_PRIVILEGES } }
+    const value = sent.update?.$setOnInsert ?? sent.update
+    return answer(name) ?? { value, cursor: { firstBatch }, authInfo: { authenticatedUsers: [], ...NO_PRIVILEGES } }
   }
   const store = mongodbStore({ databaseName: 'app', command, client })
   const warnings: string[] = []
@@ -21,7 +22,7 @@ const failure = (code: number, message: string) => Promise.reject(Object.assign(
 
 test('a refusal that cannot pass ends the wait after one request', async () => {
   for (const [command, code, text, message] of [
-    ['insert', 8_000, 'user is not allowed to do action [insert] on [app.holdfast_leases]', /readWrite role/],
+    ['findAndModify', 8_000, 'user is not allowed to do action [insert] on [app.holdfast_leases]', /readWrite role/],
     ['aggregate', 8_000, 'bad auth : Authentication failed.', /Check the user, the password/],
     ['aggregate', 303, "Aggregation stage not supported: '$facet'", /not Amazon DocumentDB/],
     ['aggregate', 17_276, 'Use of undefined variable: NOW', /use a current MongoDB/],
@@ -35,20 +36,22 @@ test('a refusal that cannot pass ends the wait after one request', async () => {
 
 test('a full cluster is explained, and a waiting call outlasts it', async () => {
   const errmsg = 'you are over your space quota, using 513 MB of 512 MB'
-  for (const refuse of [() => failure(8_000, errmsg), () => ({ n: 0, writeErrors: [{ code: 8_000, errmsg }] })]) {
-    let refusals = 3
-    await using leases = open((name) => (name === 'insert' && refusals-- > 0 ? refuse() : undefined)).leases
-    await assert.rejects(leases.tryAcquire('key'), /512 MB\. Delete data or enlarge the cluster/)
-    assert.equal(refusals, 2)
-    await using lease = await leases.acquire('key')
-    assert.equal(lease.held, true)
-  }
+  let refusals = 3
+  await using leases = open((name) =>
+    name === 'findAndModify' && refusals-- > 0 ? failure(8_000, errmsg) : undefined,
+  ).leases
+  await assert.rejects(leases.tryAcquire('key'), /512 MB\. Delete data or enlarge the cluster/)
+  assert.equal(refusals, 2)
+  await using lease = await leases.acquire('key')
+  assert.equal(lease.held, true)
 })
 
 test('another error of Atlas is retried', async () => {
   let failures = 3
   const text = 'Error determining if update will go over space quota'
-  await using leases = open((name) => (name === 'insert' && failures-- > 0 ? failure(8_000, text) : undefined)).leases
+  await using leases = open((name) =>
+    name === 'findAndModify' && failures-- > 0 ? failure(8_000, text) : undefined,
+  ).leases
   await using lease = await leases.acquire('key')
   assert.equal(lease.held, true)
 })

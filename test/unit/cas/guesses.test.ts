@@ -1,0 +1,173 @@
+/** Writes that go without a read, and the handovers that they make fast. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { StoreError } from '../../../src/errors.js'
+import { casStore, keyHash } from '../../../src/stores/cas.js'
+import { casWorld } from '../../support/cas/server.js'
+import { plainClaim } from '../../support/core/claims.js'
+
+const call = { signal: new AbortController().signal }
+const key = { namespace: 'default', name: 'k' }
+const claim = (owner: string, more = {}) => plainClaim(owner, { key, ttlMs: 10_000, ...more })
+const claimOf = (name: string) => claim(name, { key: { ...key, name } })
+
+/** A store that has made one write. `freeze` lets time pass without its clocks, and `faults` replace its next writes. */
+async function usedStore(resolutionMs = 0) {
+  const world = casWorld('guesses', resolutionMs)
+  const { env, server } = world
+  let frozenMs = 0
+  const clock = {
+    now: () => env.clock.now() - frozenMs,
+    wall: () => env.clock.wall() - frozenMs,
+    timer: env.clock.timer.bind(env.clock),
+  }
+  const backend = server.connect()
+  const faults: ((write: () => Promise<boolean>) => Promise<boolean>)[] = []
+  const write = (...args) => faults.shift()?.(() => backend.write(...args)) ?? backend.write(...args)
+  const environment = { clock, host: env.host, random: env.random }
+  const store = casStore({ ...backend, write, list: undefined }, { environment })
+  const requests = () =>
+    server.requests
+      .splice(0)
+      .map(({ method, conflict }) => (conflict ? 'conflict' : method))
+      .join(' ')
+  const hold = async (wanted = claim('a')) => ({ ...wanted, fence: (await store.acquire(wanted, call)).fence })
+  const freeze = (ms: number) => env.advance(ms).then(() => (frozenMs += ms))
+  await hold(claimOf('first'))
+  assert.equal(requests(), 'read write')
+  return { env, server, store, other: world.store(0, { list: undefined }), faults, requests, hold, freeze }
+}
+
+const loseReply = (write) => write().then(() => Promise.reject(new Error('reset')))
+
+for (const resolutionMs of [0, 1_000])
+  test(`a new key, a renewal and a release take one write each, at a resolution of ${resolutionMs} ms`, async () => {
+    const { env, store, requests, hold } = await usedStore(resolutionMs)
+    const held = await hold()
+    assert.equal(requests(), 'write')
+    for (let n = 0; n < 20; n++) {
+      await env.advance(3_333)
+      assert.deepEqual([(await store.renew(held, call)).kind, requests()], ['renewed', 'write'])
+    }
+    assert.deepEqual([(await store.release(held, call)).kind, requests()], ['released', 'write'])
+  })
+
+test('a backend that does not report its writes gets a read before each', async () => {
+  const { server, client, run } = casWorld()
+  const { write } = server.connect()
+  const leases = client(0, {}, { list: undefined, write: (...args) => write(...args.slice(0, 4)) })
+  for (const name of ['a', 'a', 'b']) await run(() => leases.run(name, () => {}))
+  assert.equal(server.requests.map(({ method }) => method[0]).join(''), 'rw'.repeat(6))
+})
+
+for (const [name, fault] of Object.entries({ once: (write) => write(), twice: (write) => write().then(write) }))
+  test(`after a freeze, a write that arrives ${name} is corrected to the full duration`, async () => {
+    for (const step of ['acquire', 'renew', 'writeRecord']) {
+      const { env, server, store, faults, hold, freeze } = await usedStore()
+      const wanted = claim('a', { lockDelayMs: 500 })
+      const held = step === 'acquire' ? wanted : await hold(wanted)
+      await freeze(5_000)
+      faults.push(fault)
+      if (step === 'writeRecord') await store.writeRecord(held, { value: 'v', retainMs: 10_500 }, call)
+      else await store[step](held, call)
+      const { freeAt, record } = JSON.parse(server.entries.get(keyHash(key)).value)
+      assert.equal((record?.until ?? freeAt) - env.clock.wall(), 11_500, step)
+    }
+  })
+
+test('a lease that has expired, or was revoked or taken, is not renewed from memory', async () => {
+  for (const [reason, released, disturb] of [
+    ['missing', 'absent', ({ env }) => env.advance(11_100)],
+    ['missing', 'absent', ({ freeze }) => freeze(11_100)],
+    ['revoked', 'released', ({ other }) => other.revoke(key, { force: false }, call)],
+    [
+      'taken',
+      'absent',
+      ({ other }) => other.revoke(key, { force: true }, call).then(() => other.acquire(claim('b'), call)),
+    ],
+  ] as const) {
+    const world = await usedStore()
+    const held = await world.hold()
+    await disturb(world)
+    assert.deepEqual(await world.store.renew(held, call), { kind: 'lost', reason })
+    assert.equal((await world.store.release(held, call)).kind, released)
+  }
+})
+
+for (const isReplyLost of [false, true])
+  test(`a token exceeds those pruned during a freeze${isReplyLost ? ', even after a lost reply' : ''}`, async () => {
+    const { server, other, faults, hold, freeze } = await usedStore()
+    await freeze(60_000)
+    const { fence } = await other.acquire(claim('b'), call)
+    await freeze(7_200_000)
+    server.entries.clear()
+    const wanted = claim('a', { ttlMs: 36_000_000 })
+    if (isReplyLost) {
+      faults.push(loseReply)
+      await assert.rejects(hold(wanted), { effect: 'unknown' })
+    }
+    const held = await hold(wanted)
+    assert.ok(held.fence > fence)
+    assert.equal((await hold(wanted)).fence, held.fence)
+  })
+
+test('a store stops expecting new keys when one exists, even if it may not create entries', async () => {
+  for (const mayCreate of [true, false]) {
+    const { other, faults, requests, hold } = await usedStore()
+    for (const name of ['x', 'y'])
+      await other.acquire(claimOf(name), call).then(() => other.release(claimOf(name), call))
+    requests()
+    if (!mayCreate) faults.push(() => Promise.reject(new StoreError('forbidden', 'none')))
+    for (const name of ['x', 'y']) assert.ok((await hold(claimOf(name))).fence)
+    assert.equal(requests(), `${mayCreate ? 'conflict ' : ''}read write read write`)
+  }
+})
+
+test('versions are forgotten after a failure, and when they take too much memory', async () => {
+  const { store, faults, requests, hold } = await usedStore()
+  const held = await hold()
+  const renew = async () => requests() && (await store.renew(held, call)).kind === 'renewed' && requests()
+  faults.push(loseReply)
+  await assert.rejects(hold(claimOf('x')))
+  assert.equal(await renew(), 'read write')
+  const record = { value: 'v'.repeat(50_000), retainMs: 1_000 }
+  for (let n = 0; n < 100; n++) await store.writeRecord(await hold(claimOf(`${n}`)), record, call)
+  assert.equal(await renew(), 'read write')
+})
+
+test('either call of a handover can be cancelled alone', async () => {
+  for (const cancelled of ['release', 'acquire']) {
+    const { store, hold } = await usedStore()
+    const held = await hold()
+    const signalOf = (name: string) => (name === cancelled ? AbortSignal.abort() : call.signal)
+    const results = await Promise.allSettled([
+      store.release(held, { signal: signalOf('release'), hasSuccessor: true }),
+      store.acquire(claim('b'), { signal: signalOf('acquire') }),
+    ])
+    const expected = cancelled === 'release' ? ['none', 'held'] : ['released', 'none']
+    assert.deepEqual(
+      results.map(({ value, reason }) => value?.kind ?? reason.effect),
+      expected,
+    )
+  }
+})
+
+// After a long hold, the next holder also reads the reservation.
+for (const [holdMs, roundTrips] of [
+  [20, 2],
+  [2_500, 3],
+])
+  test(`holds of ${holdMs} ms are ${roundTrips} round trips apart, and another process gets its turn`, async () => {
+    const { client, run, pause, now } = casWorld()
+    const leases = client()
+    const starts: number[] = []
+    await run(async () => {
+      const work = () => starts.push(now()) && pause(holdMs)
+      const all = Promise.all(Array.from({ length: 60 }, () => leases.run('k', work)))
+      await pause(1_000)
+      await client().run('k', { waitMs: 3_000 + 2 * holdMs }, () => assert.ok(starts.length < 60))
+      await all
+    })
+    const gaps = starts.slice(1).map((at, n) => Math.round(at - starts[n] - holdMs))
+    assert.ok(gaps.filter((ms) => ms <= roundTrips * 60).length > 45, `${gaps}`)
+  })
