@@ -4,7 +4,7 @@ import * as check from '../util/validate.js'
 import type { CasBackend } from './cas/backend.js'
 import { createCasStore } from './cas/store.js'
 
-export type { CasBackend, CasEntry, CasFilter, CasListing, CasRead, CasWrite } from './cas/backend.js'
+export type { CasBackend, CasEntry, CasFilter, CasListing, CasRead, CasReport, CasWrite } from './cas/backend.js'
 export { keyHash } from './cas/entry.js'
 
 export interface CasOptions {

@@ -35,6 +35,14 @@ export interface CasRead<V> {
   readonly entry?: CasEntry<V> | undefined
 }
 
+/** What a backend may tell the store before `write` returns. It lets the store make most writes without a read. */
+export interface CasReport<V> {
+  /** The write succeeded. `nowMs` is the server's time at some moment during this request, as in `CasRead`. */
+  written(version: V, nowMs: number): void
+  /** The request was sent more than once, so a conflict may be with its own copy. */
+  repeated(): void
+}
+
 /** One page of a listing. */
 export interface CasListing<V> {
   /** The server's Unix time, no later than the moment at which these entries were current. */
@@ -72,17 +80,8 @@ export interface CasBackend<V> {
   /**
    * Atomically and durably replaces the entry if it has `version`, or creates it if `version` is undefined and there is
    * no entry. Otherwise changes nothing and returns false. The driver may send the request more than once.
-   *
-   * Before it returns true, it may pass `onWritten` the new version and the server's time during this request, as in
-   * `CasRead`. The store then makes most writes without a read.
    */
-  write(
-    key: Key,
-    version: V | undefined,
-    next: CasWrite,
-    signal: AbortSignal,
-    onWritten?: (version: V, nowMs: number) => void,
-  ): Promise<boolean>
+  write(key: Key, version: V | undefined, next: CasWrite, signal: AbortSignal, report?: CasReport<V>): Promise<boolean>
   /** Returns the first page of a namespace's entries. It may include others. Listing leases and jobs requires it. */
   list?(namespace: string, signal: AbortSignal, filter?: CasFilter): Promise<CasListing<V>>
   /** Deletes the entry if it has `version`. With `list`, it lets the store prune. Omit it if the server does that. */

@@ -29,6 +29,8 @@ export interface Decision<T> {
   readonly change?: Partial<State>
   /** The time from which the change counts a duration. If a guess of it proves too early, the decision is repeated. */
   readonly countsFrom?: number
+  /** Called if the backend reports that it has sent the write more than once. */
+  readonly onRepeated?: () => void
 }
 
 /** Returning `undefined` asks for another read. */
@@ -114,16 +116,16 @@ export class Entries<V> {
         if (sent && state.write === sent.id && !isForeign && now <= sent.validUntil) return sent.result
         const decision = await decide(snapshot)
         if (!decision || (guess && !decision.change)) continue
-        const { result, change, countsFrom } = decision
+        const { result, change, countsFrom, onRepeated } = decision
         if (!change) return result
         this.#assertUsable(call.signal)
         const next = encode(key, { ...state, ...change }, random.id(), now, this.marginMs)
         const earlier = sent
         sent = { id: next.id, result, validUntil: (guess && countsFrom) ?? Number.POSITIVE_INFINITY }
-        const { isWritten, stored, refusal } = await this.#write(key, snapshot, next, call.signal)
+        const { isWritten, stored, refusal } = await this.#write(key, snapshot, next, call.signal, onRepeated)
         if (refusal) sent = earlier
         // An account that may not create entries can still use one that exists.
-        if (refusal && !guess) throw refusal
+        if (refusal && !isGuessedNew(snapshot)) throw refusal
         if (isWritten && !guess) return result
         known = stored
         await pauseAfterConflict(clock, ++conflicts)
@@ -164,14 +166,20 @@ export class Entries<V> {
     await this.#backend.close?.()
   }
 
-  async #write(key: Key, { version, now }: Snapshot<V>, next: CasWrite, signal: AbortSignal): Promise<WriteResult<V>> {
+  async #write(
+    key: Key,
+    { version, now }: Snapshot<V>,
+    next: CasWrite,
+    signal: AbortSignal,
+    repeated = () => {},
+  ): Promise<WriteResult<V>> {
     const toReading = this.#beginRequest(key, 'write')
     let reply: CasRead<V> | undefined
-    const onWritten = (version: V, nowMs: number) => {
+    const written = (version: V, nowMs: number) => {
       if (Number.isFinite(nowMs)) reply = { nowMs, entry: { version, value: next.value } }
     }
     try {
-      const writing = Promise.resolve(this.#backend.write(key, version, next, signal, onWritten))
+      const writing = Promise.resolve(this.#backend.write(key, version, next, signal, { written, repeated }))
       const isWritten = await unlessAborted(writing, signal, () => new StoreError('no reply to a write', 'unknown'))
       if (typeof isWritten !== 'boolean') throw markPermanent(new Error('write() must return true or false'))
       if (!isWritten) return { isWritten }
@@ -230,6 +238,8 @@ export class Entries<V> {
     return isPermanent(error) ? markPermanent(wrapped) : wrapped
   }
 }
+
+const isGuessedNew = ({ guess, version }: Snapshot): boolean => guess !== undefined && version === undefined
 
 function serverTime(nowMs: unknown): number {
   if (typeof nowMs === 'number' && Number.isFinite(nowMs) && nowMs >= 0) return nowMs

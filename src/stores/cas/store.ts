@@ -190,8 +190,11 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
 
   async function release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     const { keepMs = 0, hasSuccessor = false } = call
-    // If the lease was read and is gone after a write, a copy of that write is the likely reason.
+    // After a write, a copy of it is the likely reason why the lease is gone, unless it was one request on a guess.
     let result: ReleaseOutcome = ABSENT
+    const onRepeated = () => {
+      result = RELEASED
+    }
     // A tombstone has no owner who could correct its time.
     const releasing = inOrder<ReleaseOutcome>(ref, call, keepMs === 0, ({ state: { lease }, now, guess }) => {
       // A new version makes the acquire request fail if it still arrives.
@@ -199,7 +202,7 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       if (lease?.owner !== sha256(ref.owner)) return { result }
       if (!guess) result = RELEASED
       if (keepMs > 0) return { result, change: { lease: { ...lease, owner: null }, freeAt: after(now, keepMs) } }
-      return { result: RELEASED, change: { lease: undefined, freeAt: now } }
+      return { result: RELEASED, change: { lease: undefined, freeAt: now }, onRepeated }
     })
     const id = keyId(ref.key)
     const done = latestCalls.get(ref.owner) as Promise<void>

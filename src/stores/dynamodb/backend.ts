@@ -22,6 +22,7 @@ export function dynamodbBackend(
   const warn = (code: string, message: string) => requests.warnings.warn(code, `DynamoDB table ${table}: ${message}`)
   let createdItems = 0
   let keysMatch = false
+  let hasReadItem = false
 
   const send: Requests['send'] = (operation, input, signal) =>
     requests.send<never>(operation, input, signal).catch(async (error) => {
@@ -32,6 +33,7 @@ export function dynamodbBackend(
     const input = { Key: primaryKey(layout, key), ConsistentRead: true }
     const { Item, nowMs } = await send<{ Item?: Item }>('GetItem', input, signal)
     keysMatch = true
+    if (Item) hasReadItem = true
     if (Item?.['aws:rep:updateregion']) warn('HOLDFAST_UNSUPPORTED_SERVER', LEGACY_GLOBAL)
     return { nowMs, entry: Item && toEntry(Item) }
   }
@@ -50,7 +52,7 @@ export function dynamodbBackend(
     location: `DynamoDB table ${table}`,
     clockResolutionMs: 1_000,
     read,
-    async write(key, version, { id, value, deleteAfterMs }, signal, onWritten) {
+    async write(key, version, { id, value, deleteAfterMs }, signal, report) {
       const expiry = { [layout.ttlAttribute]: { N: String(Math.ceil(deleteAfterMs / 1_000)) } }
       const Item = { ...primaryKey(layout, key), version: { S: id }, value: { S: value }, ...expiry }
       const names = { '#key': layout.partitionKey }
@@ -60,12 +62,14 @@ export function dynamodbBackend(
           : { ConditionExpression: 'version = :version', ExpressionAttributeValues: { ':version': { S: version } } }
       try {
         const { nowMs } = await send<object>('PutItem', { Item, ...condition }, signal)
-        onWritten?.(id, nowMs)
+        // Only a stored item reveals a legacy global table, so the store keeps reading until it has seen one.
+        if (hasReadItem) report?.written(id, nowMs)
         if (version === undefined && ++createdItems === GROWTH.items) void warnOfGrowth()
         return true
       } catch (error) {
-        if ((error as Error).name === 'ConditionalCheckFailedException') return false
-        throw error
+        if ((error as Error).name !== 'ConditionalCheckFailedException') throw error
+        if ((error as { isRepeated?: boolean }).isRepeated) report?.repeated()
+        return false
       }
     },
     list: (namespace, signal, filter) => listEntries(send, layout, namespace, filter, signal),

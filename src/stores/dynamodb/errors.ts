@@ -48,7 +48,8 @@ export const isKeyMismatch = (error: unknown): boolean =>
   /^Validation\w*: (?!KMS )(?!.*\bindex key\b).*\bkeys?\b/i.test(errorMessage(error))
 
 export function explain(error: SdkError, operation: string, isOnlyCopy: boolean, region: string): Error {
-  if (error.name === 'ConditionalCheckFailedException') return error
+  const isRepeated = error.$metadata?.attempts !== 1 || !isOnlyCopy
+  if (error.name === 'ConditionalCheckFailedException') return Object.assign(error, { isRepeated })
   const status = statusOf(error) ?? 0
   // The SDK adds lines of debugging advice to some messages.
   const [message] = errorMessage(error).split('\n')
@@ -59,7 +60,7 @@ export function explain(error: SdkError, operation: string, isOnlyCopy: boolean,
     refusal?.advice?.(operation, region) ??
     (isForeign && `the response (HTTP ${status}) is not from DynamoDB; check the endpoint`)
   // An earlier copy of a refused request may have been executed.
-  const effect = status >= 400 && status < 500 && error.$metadata?.attempts === 1 && isOnlyCopy ? 'none' : 'unknown'
+  const effect = status >= 400 && status < 500 && !isRepeated ? 'none' : 'unknown'
   const explained = new StoreError(advice ? `${text} (${advice})` : text, effect, { cause: error })
   return refusal && !refusal.canPass ? markPermanent(explained) : explained
 }

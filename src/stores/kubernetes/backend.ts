@@ -26,13 +26,19 @@ export function kubernetesBackend(client: ApiClient, prunesPlainNames: boolean):
       if (object) isNamespaceChecked = true
       return { nowMs, entry: object && (await others.toEntry(object, nowMs, signal)) }
     },
-    async write(key, previous, next, signal, onWritten) {
+    async write(key, previous, next, signal, report) {
       const lease = toLease(key, previous, next)
       const [verb, path] = previous ? (['update', `/${lease.metadata.name}`] as const) : (['create', ''] as const)
       // The default is the user agent, which a proxy may replace.
-      const { object, nowMs } = await client.call<Lease>(verb, `${path}?fieldManager=${MANAGER}`, signal, lease)
+      const { object, nowMs } = await client.call<Lease>(
+        verb,
+        `${path}?fieldManager=${MANAGER}`,
+        signal,
+        lease,
+        report?.repeated,
+      )
       if (object && !previous) pruning.onCreated(key)
-      if (object) onWritten?.(object, nowMs)
+      if (object) report?.written(object, nowMs)
       return object !== undefined
     },
     list(namespace, signal) {

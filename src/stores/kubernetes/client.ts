@@ -68,12 +68,16 @@ export class ApiClient {
     path: string,
     signal: AbortSignal,
     content?: object,
+    onRepeat?: () => void,
   ): Promise<{ nowMs: number; object?: T }> {
     let mayHaveRun = false
     for (;;) {
       const reply = await this.#send(verb, this.#leases + path, signal, content)
-      mayHaveRun ||= !reply
-      if (!reply) continue
+      if (!reply) {
+        mayHaveRun = true
+        onRepeat?.()
+        continue
+      }
       const { statusCode: status = 0, headers } = reply.response
       const { kind, details, metadata } = reply.body ?? {}
       const nowMs = Date.parse(headers.date ?? '')

@@ -56,8 +56,8 @@ export function mongodbBackend(
   let indexing: Promise<void> | undefined
   let identifying: Promise<void> | undefined
 
-  async function send<Row>(command: object, signal: AbortSignal, proof?: ClusterTime): Promise<Reply<Row>> {
-    const reply = await commands.send<Reply<Row>>(command, signal, proof)
+  async function send<Row>(...request: Parameters<Commands['send']>): Promise<Reply<Row>> {
+    const reply = await commands.send<Reply<Row>>(...request)
     const time = reply.operationTime
     if (time && (!seen || time.greaterThan(seen.time))) seen = { time, proof: reply.$clusterTime }
     if (time && isOnSecondary(db)) warnings.warn('HOLDFAST_UNSUPPORTED_SERVER', `${location}: ${ON_SECONDARY}`, 'role')
@@ -113,7 +113,7 @@ export function mongodbBackend(
     location,
     clockResolutionMs: 1,
     read: (key, signal) => read(keyHash(key), signal),
-    async write(key, version, { id, value, deleteAfterMs, holder }, signal, onWritten) {
+    async write(key, version, { id, value, deleteAfterMs, holder }, signal, report) {
       // A holder may still release its lease in a collection that has become unsafe.
       if (holder || version === undefined) await guard.assertSafe(version === undefined, signal)
       const _id = keyHash(key)
@@ -125,9 +125,10 @@ export function mongodbBackend(
       // Unlike insert and update, this command can return the server's time.
       const command = { findAndModify: collection, ...change, new: true, fields: { version: 1, now: '$$NOW' } }
       // A conflict also waits for the write concern, so the next read sees the write that won.
-      const reply = await send({ ...command, writeConcern: WRITE_CONCERN }, signal).catch(rejectUnlessConflict)
+      const sending = send({ ...command, writeConcern: WRITE_CONCERN }, signal, undefined, report?.repeated)
+      const reply = await sending.catch(rejectUnlessConflict)
       if (reply?.value?.version !== id) return false
-      onWritten?.(id, Number(reply.value.now))
+      report?.written(id, Number(reply.value.now))
       if (version === undefined) indexing ??= commands.inBackground(INDEX.timeoutMs, createIndex)
       if (version === undefined) identifying ??= commands.inBackground(INDEX.timeoutMs, identify)
       return true

@@ -30,7 +30,7 @@ export class Commands {
   }
 
   /** The command must be safe to repeat: like the driver's own operations, it is retried once, as after a failover. */
-  async send<Reply>(command: object, signal: AbortSignal, time?: ClusterTime): Promise<Reply> {
+  async send<Reply>(command: object, signal: AbortSignal, time?: ClusterTime, onRepeat?: () => void): Promise<Reply> {
     const replies = this.#replies
     for (let isRetry = false; ; isRetry = true) {
       try {
@@ -45,7 +45,10 @@ export class Commands {
           return new StoreError(message, isRetry ? 'unknown' : 'none', { cause: error })
         }
         if (refusal) throw refusal.canPass ? explained(refusal.advice) : markPermanent(explained(refusal.advice))
-        if (!isRetry && nameOf(error) !== 'MongoServerSelectionError') continue
+        if (!isRetry && nameOf(error) !== 'MongoServerSelectionError') {
+          onRepeat?.()
+          continue
+        }
         if (nameOf(error) !== 'MongoTopologyClosedError') throw error
         throw explained('The driver does not recover from a failed first connection until you call client.connect()')
       }

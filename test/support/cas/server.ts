@@ -26,12 +26,12 @@ export function casServer({ clock }: Environment, clockResolutionMs = 0, reports
           requests.push({ method: 'read', key })
           return { nowMs: now(), entry: entries.get(keyHash(key)) }
         }),
-      write: (key, version, { id, value }, _signal, onWritten?) =>
+      write: (key, version, { id, value }, _signal, report?) =>
         travel(() => {
           const conflict = entries.get(keyHash(key))?.version !== version
           requests.push({ method: 'write', key, conflict })
           if (!conflict) entries.set(keyHash(key), { version: id, value })
-          if (!conflict && reportsWrites) onWritten?.(id, now())
+          if (!conflict && reportsWrites) report?.written(id, now())
           return !conflict
         }),
       list: () =>

@@ -50,7 +50,7 @@ export async function simulateCas(seed: number, defects: Defects = {}) {
         const entry = versions.get(keyHash(key))?.at(fault(0.05) ? -2 - random.below(3) : -1)
         return reply({ nowMs, entry })
       },
-      async write(key, version, { id, value }, _signal, onWritten) {
+      async write(key, version, { id, value }, _signal, report) {
         const deliver = async () => {
           await hop()
           const all = versions.get(keyHash(key)) ?? []
@@ -61,7 +61,7 @@ export async function simulateCas(seed: number, defects: Defects = {}) {
         if (fault(0.2)) void deliver()
         if (fault(0.05)) throw new Error('connection reset')
         const isWritten = await deliver()
-        if (isWritten && reportsWrites) onWritten?.(id, serverTime())
+        if (isWritten && reportsWrites) report?.written(id, serverTime())
         return reply(isWritten)
       },
     }

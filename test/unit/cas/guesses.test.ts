@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoreError } from '../../../src/errors.js'
-import { casStore, keyHash } from '../../../src/stores/cas.js'
+import { type CasReport, casStore, keyHash } from '../../../src/stores/cas.js'
 import { casWorld } from '../../support/cas/server.js'
 import { plainClaim } from '../../support/core/claims.js'
 
@@ -22,8 +22,8 @@ async function usedStore(resolutionMs = 0) {
     timer: env.clock.timer.bind(env.clock),
   }
   const backend = server.connect()
-  const faults: ((write: () => Promise<boolean>) => Promise<boolean>)[] = []
-  const write = (...args) => faults.shift()?.(() => backend.write(...args)) ?? backend.write(...args)
+  const faults: ((write: () => Promise<boolean>, report: CasReport<string>) => Promise<boolean>)[] = []
+  const write = (...args) => faults.shift()?.(() => backend.write(...args), args[4]) ?? backend.write(...args)
   const environment = { clock, host: env.host, random: env.random }
   const store = casStore({ ...backend, write, list: undefined }, { environment })
   const requests = () =>
@@ -133,6 +133,18 @@ test('versions are forgotten after a failure, and when they take too much memory
   const record = { value: 'v'.repeat(50_000), retainMs: 1_000 }
   for (let n = 0; n < 100; n++) await store.writeRecord(await hold(claimOf(`${n}`)), record, call)
   assert.equal(await renew(), 'read write')
+})
+
+test('a release that finds another holder reports a loss, unless its own copy may have freed the key', async () => {
+  for (const isRepeated of [false, true]) {
+    const { store, other, faults, hold } = await usedStore()
+    const held = await hold()
+    faults.push(async (write, report) => {
+      await (isRepeated ? write().then(report.repeated) : other.revoke(key, { force: true }, call))
+      return other.acquire(claim('b'), call).then(write)
+    })
+    assert.equal((await store.release(held, call)).kind, isRepeated ? 'released' : 'absent')
+  }
 })
 
 test('either call of a handover can be cancelled alone', async () => {
