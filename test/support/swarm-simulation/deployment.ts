@@ -119,7 +119,7 @@ export class Deployment {
     const [server] = this.#servers
     const { scheduler } = client
     const send = (ms: number | null, message: () => void) => ms !== null && scheduler.at(scheduler.now + ms, message)
-    const request = <T>(signal: AbortSignal, execute: () => T) => {
+    const request = <T>(signal: AbortSignal, execute: () => T, onRepeat?: () => void) => {
       const response = new Promise<T>((resolve, reject) => {
         const reply = (settle: () => void) => send(link.delay(link.repliesCut), () => client.clock.arrive(settle))
         const arrive = () => {
@@ -130,7 +130,9 @@ export class Deployment {
           })
         }
         send(link.delay(link.requestsCut), arrive)
-        if (!link.requestsCut) send(link.again(), arrive)
+        const againMs = link.requestsCut ? null : link.again()
+        if (againMs !== null) onRepeat?.()
+        send(againMs, arrive)
       })
       return unlessAborted(response, signal)
     }
@@ -142,12 +144,15 @@ export class Deployment {
       location: 'cas://simulated',
       clockResolutionMs: 1,
       read: (key, signal) => request(signal, () => ({ nowMs: now(), entry: entries.get(id(key)) })),
-      write: (key, version, next, signal) =>
-        request(signal, () => {
+      write: (key, version, next, signal, report) => {
+        const execute = () => {
           if (entries.get(id(key))?.version !== version) return false
           entries.set(id(key), { version: next.id, value: next.value })
+          report?.written(next.id, now())
           return true
-        }),
+        }
+        return request(signal, execute, report?.repeated)
+      },
       list: (_namespace, signal) => request(signal, () => ({ nowMs: now(), entries: [...entries.values()] })),
     }
   }
