@@ -27,7 +27,7 @@ test('a holder writes to a majority, and reads no view that lacks its own grant'
   client.on('commandStarted', ({ command }) => command.aggregate && reads.push(command.readConcern))
   client.on('commandStarted', ({ command }) => command.upsert && concerns.push(command.writeConcern))
   await using leases = createLeases(mongodbStore(client.db()), { ttlMs: 120_000 })
-  await leases.run('causal', () => {})
+  await leases.run('causal', () => leases.inspect('causal'))
   assert.deepEqual(concerns, [{ w: 'majority', j: true, wtimeout: 30_000 }])
   assert.equal(reads.at(-1).level, 'majority')
   assert.ok(reads.at(-1).afterClusterTime.greaterThanOrEqual(writes[0]))
