@@ -40,7 +40,11 @@ test('each read waits for the write before it, on both routers and shards, and i
   await using leases = createLeases(mongodbStore(client.db()), PATIENT)
   await leases.run('first', String)
   client.on('commandStarted', record)
-  for (let i = 0; i < 20; i++) await leases.run(`causal ${i}`, String)
+  for (let i = 0; i < 20; i++) {
+    const key = `causal ${i}`
+    assert.ok(await leases.run(key, () => leases.inspect(key)))
+    assert.equal(await leases.inspect(key), null)
+  }
   client.off('commandStarted', record)
   assert.equal(reads.length, 40)
   assert.ok(reads.every(({ command }) => command.readConcern.afterClusterTime))
