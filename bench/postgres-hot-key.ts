@@ -29,12 +29,15 @@ export async function run(args: readonly string[]): Promise<void> {
       nameOf(id),
       formatNumber(middle(all, (each) => each.perSecond)),
       ratioToBaseline(results, id, (each) => each.perSecond, NAIVE),
+      ratioToBaseline(results, id, (each) => each.perSecond, 'postgres-raw'),
       formatNumber(Math.max(...all.map((each) => each.longestWaitMs))),
       `${Math.max(...all.map((each) => each.starved))}`,
       `${Math.max(...all.map((each) => each.overlaps))}`,
     ])
     console.log(`\n${what}\n`)
-    console.log(table(['', 'acquisitions/s', '× naive', 'longest wait ms', 'starved clients', 'overlaps'], rows))
+    console.log(
+      table(['', 'acquisitions/s', '× naive', '× raw', 'longest wait ms', 'starved clients', 'overlaps'], rows),
+    )
   } finally {
     await server.end()
   }

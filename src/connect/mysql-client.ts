@@ -103,7 +103,8 @@ export function createConnect(
 ): { connect: MysqlConnect; close(): Promise<void> } {
   const { mysql, config, tls } = configure(description, warn)
   const create = () => {
-    const connection = mysql.createConnection(config)
+    // A waiter requests its lock and its fencing token in one query.
+    const connection = mysql.createConnection({ ...config, multipleStatements: true })
     if (config.host) setTlsHost(connection.stream, config.host)
     tls?.watch(connection.stream, connection.config)
     return connection

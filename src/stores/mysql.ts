@@ -77,7 +77,7 @@ export function mysqlStore(connect: MysqlConnect, options: MysqlOptions = {}): S
     lockOf,
     createQueue: (getSession, sessions) =>
       new MysqlWaitQueue(
-        clock,
+        settings,
         getSession,
         new WaitConnections(settings.environment, maxConnections - 1, (ttlMs) => sessions.open({ ttlMs })),
       ),

@@ -45,7 +45,7 @@ export function postgresStore(connect: Connect, options: PostgresOptions = {}): 
     location: settings.location,
     clock,
     lockOf,
-    createQueue: (getSession) => new PostgresWaitQueue(clock, getSession),
+    createQueue: (getSession, _sessions, heldLocks) => new PostgresWaitQueue(clock, getSession, heldLocks),
     createAdmin: (heldLocks, release) => new PostgresAdmin(clock, heldLocks, release),
   })
 }

@@ -36,6 +36,7 @@ interface Connection {
     readonly port?: number
     readonly socketPath?: string
     readonly database?: string
+    readonly clientFlags?: number
   }
   connect(done: (error: unknown) => void): void
   query(request: object, done: (error: unknown, result: unknown) => void): void
@@ -44,6 +45,8 @@ interface Connection {
   on(event: 'error' | 'end', listener: (error?: unknown) => void): void
   release?(): void
 }
+
+const CLIENT_MULTI_STATEMENTS = 0x1_0000
 
 const EXPECTED = 'mysqlStore: connect must be a function that returns a new connection from mysql.createConnection()'
 const poolRemedy = (): string => `To use a pool, ${useTableStore('mysql')}`
@@ -64,6 +67,7 @@ export async function open(connect: MysqlConnect, events: ConnectionEvents): Pro
   connection.on('end', () => events.ended(new Error('the connection was closed')))
   return {
     location: formatLocation(connection),
+    allowsMultipleStatements: ((connection.config?.clientFlags ?? 0) & CLIENT_MULTI_STATEMENTS) !== 0,
     get pid() {
       return connection.threadId ?? undefined
     },
@@ -72,10 +76,12 @@ export async function open(connect: MysqlConnect, events: ConnectionEvents): Pro
     },
     connect: () =>
       new Promise<void>((resolve, reject) => connection.connect((error) => (error ? reject(error) : resolve()))),
-    query: ({ text, values = [] }) =>
+    query: ({ text, values = [], isMultiple }) =>
       new Promise((resolve, reject) => {
         const request = { sql: text, values, rowsAsArray: true, nestTables: false, typeCast: true }
-        connection.query(request, (error, result) => (error ? reject(error) : resolve(toQueryResult(result))))
+        connection.query(request, (error, result) =>
+          error ? reject(error) : resolve(toQueryResult(isMultiple ? (result as unknown[]).at(-1) : result)),
+        )
       }),
     keepProcessAlive: (keepsRunning) => (keepsRunning ? connection.stream?.ref() : connection.stream?.unref()),
     close: () => connection.end(),

@@ -1,4 +1,4 @@
-/** The SQL for named locks. Only `waitForLock` waits for another holder. The others are expressions. */
+/** The SQL for named locks. Only `waitForLock` and `waitForToken` wait for another holder. */
 import { StoreError } from '../../errors.js'
 import { PASSING_READER } from '../../util/passing-reader.js'
 import { FenceTableLockedError } from '../sql-session/backend.js'
@@ -17,7 +17,7 @@ import { isOn } from './classify.js'
 import { describeLocked, ensureFenceTable, fenceRows } from './fences.js'
 import { SESSION_LOCK, TABLE } from './keys.js'
 import { type LabelledLock, mark, needsMark, parseHolder, readHolder, unmark, withMark } from './reader-marks.js'
-import { issueFence, issueFenceBatch, raiseFences } from './tokens.js'
+import { issueFence, issueFenceBatch, issueFenceSql, raiseFences } from './tokens.js'
 
 const TRUE = '1'
 const NULL = ''
@@ -100,6 +100,21 @@ export async function waitForLock(
 ): Promise<boolean> {
   const statement = { text: `SELECT ${getLockSql(lock, seconds)} AS a`, isBackground: true, onSent }
   return (await session.run(statement, Number.POSITIVE_INFINITY)) === TRUE
+}
+
+/** Like `waitForLock`, but also issues a fencing token. After `null`, the session may or may not have the lock. */
+export function waitForToken(
+  session: Executor,
+  lock: LockRef,
+  seconds: number,
+  onSent: () => void,
+): Promise<bigint | null> {
+  const text = `SELECT ${getLockSql(lock, seconds)} AS a; ${issueFenceSql({ id: lock.id, floor: 0n })}`
+  return session.query({ text, isMultiple: true, isBackground: true, onSent }, Number.POSITIVE_INFINITY).then(
+    ({ insertId }) => insertId || null,
+    // The waiter's own request for a token reports any problem with the table.
+    () => null,
+  )
 }
 
 /** Returns the ID of the connection that holds the lock, or `null` if the lock is free. */

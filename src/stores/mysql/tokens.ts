@@ -6,16 +6,16 @@ import { bucketOf, TABLE } from './keys.js'
 /** The server's time in µs since the Unix epoch. It is constant within a statement. */
 const CLOCK = 'CAST(UNIX_TIMESTAMP(NOW(6)) * 1000000 AS SIGNED)'
 
+export const issueFenceSql = ({ id, floor }: FenceRequest): string =>
+  `UPDATE ${TABLE} SET fence = LAST_INSERT_ID(GREATEST(fence + 1, ${CLOCK}, ${BigInt(floor)})) ` +
+  `WHERE bucket = ${bucketOf(id)} AND IS_USED_LOCK('${id}') = CONNECTION_ID()`
+
 /**
  * Durably issues the token `max(stored + 1, clock, floor)`. Returns 0 if the session does not hold the lock or the row
  * is missing.
  */
-export async function issueFence(session: Executor, { id, floor }: FenceRequest): Promise<bigint> {
-  const { insertId = 0n } = await queryTable(
-    session,
-    `UPDATE ${TABLE} SET fence = LAST_INSERT_ID(GREATEST(fence + 1, ${CLOCK}, ${BigInt(floor)})) ` +
-      `WHERE bucket = ${bucketOf(id)} AND IS_USED_LOCK('${id}') = CONNECTION_ID()`,
-  )
+export async function issueFence(session: Executor, request: FenceRequest): Promise<bigint> {
+  const { insertId = 0n } = await queryTable(session, issueFenceSql(request))
   return insertId
 }
 

@@ -2,11 +2,13 @@ import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
 import type { Claim, ClaimRef } from '../../store.js'
 import { backoff } from '../../util/backoff.js'
 import { queueEntryTtl } from '../shared/options.js'
-import type { QueueEntry, QueueTurn, Waiter, WaitQueue } from '../sql-session/backend.js'
+import type { QueueEntry, QueueTurn, ReleasedLease, Waiter, WaitQueue } from '../sql-session/backend.js'
 import { STALL_MS } from '../sql-session/channel.js'
 import type { Lock } from '../sql-session/operations.js'
+import type { SessionSettings } from '../sql-session/options.js'
 import type { Session } from '../sql-session/session.js'
-import { isLockFree, relabel, release, waitForLock } from './queries.js'
+import { EarlyToken } from './early-token.js'
+import { isLockFree, relabel, release, waitForLock, waitForToken } from './queries.js'
 import { needsMark } from './reader-marks.js'
 import type { WaitConnections } from './wait-connections.js'
 
@@ -39,8 +41,11 @@ class MysqlQueueEntry implements QueueEntry {
     return this.isNext && connection?.state === 'granted' ? connection.session : this.#shared
   }
 
-  takeTurn(): QueueTurn {
-    const turn = { session: this.session, isReserved: this.#queue.connection?.state === 'granted' }
+  takeTurn(claim: Claim): QueueTurn {
+    const { connection } = this.#queue
+    const isReserved = connection?.state === 'granted'
+    const token = isReserved && connection.token?.take(claim)
+    const turn = { session: this.session, isReserved, ...(token && { token }) }
     this.isNext = false
     return turn
   }
@@ -64,6 +69,7 @@ interface WaitingConnection {
   state: 'blocked' | 'granted'
   /** Resolves to whether `GET_LOCK` succeeded. */
   readonly reply: Promise<boolean>
+  readonly token: EarlyToken | null
   /** The label for which the lock was requested. */
   leaseLabel: string | undefined
 }
@@ -83,6 +89,7 @@ const POLL = { baseMs: 50, capMs: 1_000, msPerKey: 0.25 }
  * on it. If no connection is available, the key is polled on the shared connection until one is.
  */
 export class MysqlWaitQueue implements WaitQueue {
+  readonly #settings: SessionSettings
   readonly #clock: Clock
   readonly #getSession: (preferred: Session | null) => Promise<Session>
   readonly #connections: WaitConnections
@@ -94,8 +101,13 @@ export class MysqlWaitQueue implements WaitQueue {
   #pollTimer: Timer | undefined
   #pollFailures = 0
 
-  constructor(clock: Clock, shared: (preferred: Session | null) => Promise<Session>, connections: WaitConnections) {
-    this.#clock = clock
+  constructor(
+    settings: SessionSettings,
+    shared: (preferred: Session | null) => Promise<Session>,
+    connections: WaitConnections,
+  ) {
+    this.#settings = settings
+    this.#clock = settings.environment.clock
     this.#getSession = shared
     this.#connections = connections
   }
@@ -157,6 +169,10 @@ export class MysqlWaitQueue implements WaitQueue {
   #replaceConnection(queue: KeyQueue): void {
     queue.connection = null
     if (queue.entries.size > 0) this.#wait(queue)
+  }
+
+  noteRelease(lease: ReleasedLease, heldAt: number): void {
+    this.#queues.get(lease.lock.id)?.connection?.token?.noteRelease(lease, heldAt)
   }
 
   leaveAll(session: Session): void {
@@ -271,8 +287,16 @@ export class MysqlWaitQueue implements WaitQueue {
       onSent = resolve
     })
     const { leaseLabel } = first
-    const reply = waitForLock(session, { ...queue.lock, leaseLabel }, WAIT_S, onSent)
-    queue.connection = { session, state: 'blocked', reply, leaseLabel }
+    const lock = { ...queue.lock, leaseLabel }
+    const token = EarlyToken.isPossible(session, this.#settings) ? new EarlyToken(session, this.#settings) : null
+    const reply = token
+      ? waitForToken(session, lock, WAIT_S, onSent).then((fence) => {
+          token.fence = fence
+          if (fence !== null) return true
+          return queue.connection?.session === session && session.submit(session.operations.check, lock)
+        })
+      : waitForLock(session, lock, WAIT_S, onSent)
+    queue.connection = { session, state: 'blocked', reply, token, leaseLabel }
     reply.then(
       (hasLock) => {
         if (queue.connection?.session !== session) return

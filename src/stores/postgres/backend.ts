@@ -13,11 +13,12 @@ import { sessionRecords, sessionRunner } from './records.js'
 import { MARK_APPLY_SESSION, STANDBY_WATCH } from './replication.js'
 import { inspectServer, type PostgresServerInfo, prepareToGrant, SERVER_TIME } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
+import { turnOperation } from './turns.js'
 
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
   name: 'postgres',
   product: 'PostgreSQL',
-  tuning: { maxRenewals: MAX_CHECKS },
+  tuning: { maxRenewals: MAX_CHECKS, handsOver: true },
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isServerError: (error) => sqlStateOf(error) !== null,
@@ -52,7 +53,8 @@ export const postgresBackend = (connect: Connect, settings: Settings): Backend =
   async begin(session, connection) {
     await connection.connect()
     let server = await inspectServer(session, connection, settings)
-    session.begin(server, lockOperations(server, settings), async () => {
+    const operations = { ...lockOperations(server, settings), turn: turnOperation(server, settings) }
+    session.begin(server, operations, async () => {
       server = await prepareToGrant(session, server, settings)
       return server
     })

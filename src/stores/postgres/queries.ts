@@ -30,10 +30,12 @@ import type { PostgresServerInfo } from './server-info.js'
 import { encodeName, setName } from './session-name.js'
 
 /** A queue ticket: the server's time in milliseconds, truncated to 31 bits. */
-const TICKET = '((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647)'
+export const TICKET = '((extract(epoch from clock_timestamp()) * 1000)::bigint & 2147483647)'
+/** Sorts queue entries by ticket, allowing for wraparound. The time must be the same for every row. */
+export const ARRIVAL_ORDER = `(objid::bigint - (select ${TICKET}) + 1073741824) & 2147483647, pid`
 export const MICROSECONDS = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'
 
-const LOCKS = `locks as materialized (
+export const LOCKS = `locks as materialized (
   select classid, objid, objsubid, pid, mode from pg_locks
   where locktype = 'advisory' and granted
     and database = (select oid from pg_database where datname = current_database())
@@ -92,7 +94,7 @@ export function combine(expressions: readonly Statement[]): Statement {
   return { name: NAME_PREFIX + names.join(' '), text: `select ${columns.join(', ')}`, values }
 }
 
-interface BatchStatement<Request, Result> {
+export interface BatchStatement<Request, Result> {
   readonly name: string
   /** The request fields to send, with their SQL types. The first must be `id`. */
   readonly columns: readonly (readonly [field: keyof Request & string, type: string])[]
@@ -106,7 +108,7 @@ interface BatchStatement<Request, Result> {
 }
 
 /** With `backendPid`, the statement does nothing if a pooler routes it to another backend, and the session ends. */
-function defineOperation<Request, Result>(
+export function defineOperation<Request, Result>(
   statement: BatchStatement<Request, Result>,
   backendPid?: number,
 ): Operation<Request, Result> {
@@ -148,12 +150,22 @@ const invalidResponseError = (location: string, reply: string): StoreError =>
     'unknown',
   )
 
-const ID = ['id', 'bigint'] as const
-const QUEUE_ID = ['queueId', 'int'] as const
-const FLOOR = ['floor', 'bigint'] as const
+export const ID = ['id', 'bigint'] as const
+export const QUEUE_ID = ['queueId', 'int'] as const
+export const FLOOR = ['floor', 'bigint'] as const
+
+/** Reserves `step` tokens, ending with `fence`, in each bucket of the `attempts` that `got` their lock. */
+export const raiseTokens = (table: string, timeline: number): string => `raised as (
+  insert into ${table} as f (bucket, step, fence)
+  select bucket, count(*), greatest(${MICROSECONDS} + ${BigInt(timeline) << TIMELINE_BITS}, max(floor) - 1) + count(*)
+  from (select ${BUCKET} as bucket, floor from attempts where got) wanted group by bucket order by bucket
+  on conflict (bucket) do update
+  set step = excluded.step, fence = greatest(f.fence, excluded.fence - excluded.step) + excluded.step
+  returning bucket, step, fence
+)`
 
 /**
- * Takes each lock that is free, provided that no other session is queued for it or the caller has a reservation.
+ * Takes each lock that is free, provided that no other session is queued for it.
  *
  * The same transaction durably raises the token to `max(stored + 1, clock, floor)`. Rows are locked in order, so
  * concurrent batches cannot deadlock. That write waits for a synchronous standby; without it, `awaitStandby` does.
@@ -165,12 +177,11 @@ const acquire = (
   awaitStandby: string,
 ): BatchStatement<AcquireRequest, AcquireResult | 'blocked'> => ({
   name: 'acquire',
-  columns: [ID, FLOOR, ['hasReservation', 'boolean'], ['wantsHolder', 'boolean'], ['label', 'text']],
+  columns: [ID, FLOOR, ['wantsHolder', 'boolean'], ['label', 'text']],
   sql(requests) {
-    const offset = BigInt(timeline) << TIMELINE_BITS
     const attempts = `${LOCKS}, attempts as materialized (
         select i, id, floor, wantsHolder, case when label is not null then ${setName('label')} end,
-          case when hasReservation or pg_try_advisory_xact_lock(id | 1)
+          case when pg_try_advisory_xact_lock(id | 1)
           then pg_try_advisory_lock(id) else false end as got
         from ${requests}
       )`
@@ -181,14 +192,7 @@ const acquire = (
           select string_agg(case when got then 'g 0' else ${holder} end, E'\\n' order by i)
             || case when bool_or(got) then ${awaitStandby} else '' end
           from attempts`
-    return `with ${attempts}, raised as (
-        insert into ${table} as f (bucket, step, fence)
-        select bucket, count(*), greatest(${MICROSECONDS} + ${offset}, max(floor) - 1) + count(*)
-        from (select ${BUCKET} as bucket, floor from attempts where got) wanted group by bucket order by bucket
-        on conflict (bucket) do update
-        set step = excluded.step, fence = greatest(f.fence, excluded.fence - excluded.step) + excluded.step
-        returning bucket, step, fence
-      )
+    return `with ${attempts}, ${raiseTokens(table, timeline)}
       select string_agg(case when got then 'g ' || fence - step + number
         when case when wantsHolder then ${IS_BLOCKED} end then 'b' else ${holder} end, E'\\n' order by i)
       from (
@@ -226,7 +230,7 @@ const release: BatchStatement<ReleaseRequest, boolean> = {
         and pg_notify('holdfast_' || pid, 'turn ' || id || ' ' || objid) is not null then ' notified' end
       from (
         select pid, objid from entries where classid = queueId::oid
-        order by (objid::bigint - ${TICKET} + 1073741824) & 2147483647, pid limit 1
+        order by ${ARRIVAL_ORDER} limit 1
       ) first), '') else '' end, E'\\n' order by i)
     from freed`,
   decode: (line) => line.startsWith('y'),

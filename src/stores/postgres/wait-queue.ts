@@ -1,12 +1,15 @@
+import { StoreError } from '../../errors.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import type { Cancellation, Claim, ClaimRef } from '../../store.js'
 import { shareWhilePending } from '../../util/async.js'
 import { backoff } from '../../util/backoff.js'
 import { queueEntryTtl } from '../shared/options.js'
-import type { QueueEntry, QueueTurn, Waiter, WaitQueue } from '../sql-session/backend.js'
-import type { Lock } from '../sql-session/operations.js'
+import type { HandOver, QueueEntry, QueueTurn, Waiter, WaitQueue } from '../sql-session/backend.js'
+import type { HeldLocks } from '../sql-session/held-locks.js'
+import type { AcquireRequest, Lock, TurnResult } from '../sql-session/operations.js'
 import type { Session } from '../sql-session/session.js'
-import { inspectLock, joinQueue, type LockState, leaveQueue, type QueuePosition } from './queries.js'
+import { type Join, Joins } from './joins.js'
+import { inspectLock, type LockState, leaveQueue, type QueuePosition } from './queries.js'
 
 /**
  * How long each waiter has to take a free key before the next one may try. The waiter may be paused, or may be waiting
@@ -23,10 +26,12 @@ class PostgresQueueEntry implements QueueEntry {
   readonly lock: Lock
   readonly session: Session
   readonly queueEntryTtlMs: number
+  readonly #send: HandOver
   hint: () => void = () => {}
-  /** 0 until the server has assigned a ticket. */
+  /** 0 while the entry has no ticket on the server. */
   ticket = 0
-  joined: Promise<unknown> = Promise.resolve()
+  /** Settles when no statement that changes `ticket` is pending. */
+  settled: Promise<unknown> = Promise.resolve()
   isNext = false
   /** The number of waiters ahead of this one. */
   rank = Number.POSITIVE_INFINITY
@@ -34,7 +39,8 @@ class PostgresQueueEntry implements QueueEntry {
   freeAt: number | null = null
   until: number
 
-  constructor({ owner, ttlMs }: Claim, lock: Lock, session: Session, now: number) {
+  constructor({ owner, ttlMs }: Claim, lock: Lock, session: Session, now: number, send: HandOver) {
+    this.#send = send
     this.owner = owner
     this.lock = lock
     this.session = session
@@ -49,7 +55,7 @@ class PostgresQueueEntry implements QueueEntry {
 
   takeTurn(): QueueTurn {
     this.isNext = false
-    return { session: this.session, isReserved: true }
+    return { session: this.session, isReserved: true, send: this.#send }
   }
 }
 
@@ -61,6 +67,8 @@ class PostgresQueueEntry implements QueueEntry {
 export class PostgresWaitQueue implements WaitQueue {
   readonly #clock: Clock
   readonly #getSession: (session: Session | null) => Promise<Session>
+  readonly #heldLocks: HeldLocks
+  readonly #joins: Joins
   /** Entries by owner token. */
   readonly #entries = new Map<string, PostgresQueueEntry>()
   /** Entries by lock ID, in arrival order. */
@@ -70,7 +78,9 @@ export class PostgresWaitQueue implements WaitQueue {
   #failures = 0
   #nextPollAt = Number.POSITIVE_INFINITY
 
-  constructor(clock: Clock, getSession: (preferred: Session | null) => Promise<Session>) {
+  constructor(clock: Clock, getSession: (preferred: Session | null) => Promise<Session>, heldLocks: HeldLocks) {
+    this.#heldLocks = heldLocks
+    this.#joins = new Joins(clock)
     this.#clock = clock
     this.#getSession = getSession
   }
@@ -84,7 +94,8 @@ export class PostgresWaitQueue implements WaitQueue {
   }
 
   async join(claim: Claim, lock: Lock, session: Session, signal: Cancellation): Promise<PostgresQueueEntry> {
-    const entry = new PostgresQueueEntry(claim, lock, session, this.#clock.now())
+    const send: HandOver = (request, call) => this.#sendTurn(entry, request, false, call)
+    const entry = new PostgresQueueEntry(claim, lock, session, this.#clock.now(), send)
     this.#entries.set(entry.owner, entry)
     const queue = this.#queues.get(lock.id)
     if (queue) queue.add(entry)
@@ -92,12 +103,15 @@ export class PostgresWaitQueue implements WaitQueue {
     session.addRef()
     // The holder may release the key before this entry is visible, and then sends no notification.
     let isFree = false
-    entry.joined = session.submit(joinQueue, lock, signal).then((result) => {
-      isFree = result.isFree
+    const [first] = queue ?? []
+    const isBehindLocal = first?.session === session && first.ticket !== 0
+    const expectsHandover = isBehindLocal && this.#heldLocks.at(lock)?.session === session
+    entry.settled = this.#joins.add(session, lock, expectsHandover, signal).then((result) => {
+      isFree = result.isFree && !isBehindLocal
       entry.ticket = result.ticket
     })
     try {
-      await entry.joined
+      await entry.settled
     } catch (error) {
       this.#remove(entry)
       throw error
@@ -107,9 +121,49 @@ export class PostgresWaitQueue implements WaitQueue {
   }
 
   leave(entry: PostgresQueueEntry): void {
-    const { lock, session, joined } = entry
+    const { lock, session, settled } = entry
     if (!this.#remove(entry)) return
-    joined.then(() => session.submit(leaveQueue, { ...lock, ticket: entry.ticket })).catch(() => {})
+    const leave = () => (entry.ticket === 0 ? undefined : session.submit(leaveQueue, { ...lock, ticket: entry.ticket }))
+    settled.then(leave).catch(() => {})
+  }
+
+  handoverTo(entry: PostgresQueueEntry): HandOver | null {
+    const [first] = this.#queues.get(entry.lock.id) ?? []
+    if (first !== entry || entry.ticket === 0) return null
+    return (request, signal) => this.#sendTurn(entry, request, true, signal)
+  }
+
+  async #sendTurn(
+    entry: PostgresQueueEntry,
+    request: AcquireRequest,
+    isHandover: boolean,
+    signal: Cancellation,
+  ): Promise<TurnResult> {
+    const { session, lock, ticket } = entry
+    const { turn } = session.operations
+    // Entries can share a ticket, so removing one twice would remove another.
+    if (!turn || this.#entries.get(entry.owner) !== entry)
+      throw new StoreError(`${session.location}: the waiter has left the queue`, 'none')
+    let joins: readonly Join[] = []
+    const collectJoins = (): number => {
+      joins = this.#joins.take(session, lock)
+      return joins.length
+    }
+    const onQueueCleared = (): void => {
+      for (const each of [...(this.#queues.get(lock.id) ?? [])])
+        if (each.session === session && each.ticket !== 0 && this.#remove(each)) each.hint()
+      entry.ticket = 0
+    }
+    const turnRequest = { ...request, ...lock, ticket, isHandover, collectJoins, onQueueCleared }
+    const answered = session.submit(turn, turnRequest, signal).then((result) => {
+      for (const join of joins) join.resolve({ ticket: result.newTicket, isFree: false })
+      if (result.kind !== 'granted') return result
+      entry.ticket = 0
+      this.#remove(entry)
+      return result
+    })
+    entry.settled = answered.catch(() => this.#joins.send(session, lock, joins))
+    return answered
   }
 
   #remove(entry: PostgresQueueEntry): boolean {
@@ -166,6 +220,15 @@ export class PostgresWaitQueue implements WaitQueue {
     for (const entry of [...this.#entries.values()]) if (now >= entry.until) this.leave(entry)
     const waiters: readonly Waiter[] = [...this.#entries.values(), ...this.#listeners]
     const locks = new Map(waiters.map(({ lock }) => [lock.id, lock]))
+    // The state of a key that this store has is known, and a poll would delay its release.
+    for (const lock of locks.values()) {
+      if (!this.#heldLocks.at(lock)?.session.isUsable) continue
+      locks.delete(lock.id)
+      for (const [rank, entry] of [...(this.#queues.get(lock.id) ?? [])].entries()) {
+        entry.rank = rank
+        entry.freeAt = null
+      }
+    }
     if (locks.size === 0) return
     const [first] = this.#entries.values()
     const session = await this.#getSession(first?.session ?? null)

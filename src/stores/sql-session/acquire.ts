@@ -12,7 +12,8 @@ import { keyId } from '../shared/key-id.js'
 import type { AbandonedLocks } from './abandoned-locks.js'
 import type { QueueEntry, WaitQueue } from './backend.js'
 import { type Backend, FenceTableLockedError } from './backend.js'
-import type { HeldLock, HeldLocks, LockManager } from './held-locks.js'
+import type { HeldLock, HeldLocks } from './held-locks.js'
+import type { LockManager } from './lock-manager.js'
 import type { Lock, LockOf } from './operations.js'
 import type { Session } from './session.js'
 import { RefusalCheck } from './stuck-commits.js'
@@ -130,11 +131,8 @@ export class Acquirer {
     if (held?.owner === claim.owner) return this.#repeatAcquire(held, claim, signal)
     // This store is already releasing the key, so wait for that instead of reporting it as held.
     if (held?.releasing && held.session.isUsable) {
-      await unlessAborted(
-        held.releasing.catch(() => {}),
-        signal,
-      )
-      if (this.#heldLocks.at(lock) !== held) return 'key-released'
+      const result = await this.#followRelease(held, claim, session, signal)
+      if (result) return result
     }
     if (held && !claim.queue) return this.#refuseLocally(held, signal)
     const entry = this.#queue.findEntry(claim)
@@ -144,7 +142,7 @@ export class Acquirer {
     if (entry) this.#queue.leave(entry)
     if (held || this.#queue.hasWaiters(lock)) return this.#refuseOrEnqueue(claim, lock, session, held?.label, signal)
     try {
-      const outcome = await this.#locks.acquire(claim, lock, session, false, signal)
+      const outcome = await this.#locks.acquire(claim, lock, { session, isReserved: false }, signal)
       return outcome.kind === 'held' ? this.#refuseOrEnqueue(claim, lock, session, outcome.holder, signal) : outcome
     } catch (error) {
       // A request that had no effect moves to another session if its own has stalled or ended.
@@ -152,6 +150,30 @@ export class Acquirer {
       if (hadNoEffect && (session.isStalled || (session.hasEnded && !hasFailed))) return 'request-failed'
       return this.#prepareAgain(session, error, hasFailed)
     }
+  }
+
+  /** Takes the key over from a lease that is being released, or waits for that release. `null` if it has failed. */
+  async #followRelease(
+    held: HeldLock,
+    claim: Claim,
+    session: Session,
+    signal: Cancellation,
+  ): Promise<AcquireOutcome | Retry | null> {
+    const { lock, releasing } = held
+    const entry = this.#queue.findEntry(claim)
+    if (entry) entry.until = this.#clock.now() + entry.queueEntryTtlMs
+    else if (claim.queue && this.#queue.hasWaiters(lock))
+      return this.#refuseOrEnqueue(claim, lock, session, held.label, signal)
+    const takeover = entry && this.#locks.takeOver(held, claim, entry, signal)
+    const result = takeover && (await unlessAborted(takeover, signal, cancelledInFlightError))
+    if (result?.kind === 'granted') return { kind: 'granted', fence: result.fence, ttlMs: claim.ttlMs }
+    if (result) return this.#refuseOrEnqueue(claim, lock, session, undefined, signal)
+    await unlessAborted(Promise.allSettled([releasing]), signal)
+    const next = this.#heldLocks.at(lock)
+    if (next === held) return null
+    // Handovers can follow each other without a pause, so a caller waits for only one.
+    if (!next || next.fence === null || next.owner === claim.owner) return 'key-released'
+    return this.#refuseOrEnqueue(claim, lock, session, next.label, signal)
   }
 
   /** Has the session prepare the fence table again if that may cure a first failure. Otherwise throws `error`. */
@@ -213,13 +235,13 @@ export class Acquirer {
     await held?.releasing?.catch(() => {})
     // An entry that has left the queue meanwhile must not use the reservation of the next one.
     if (entry.isNext && this.#queue.findEntry(claim) === entry && !this.#heldLocks.at(entry.lock)) {
-      const { session, isReserved } = entry.takeTurn()
+      const turn = entry.takeTurn(claim)
       // On MySQL, an entry that expires gives up the lock, which must not happen while its grant may still be used.
       entry.until = this.#clock.now() + Math.max(claim.ttlMs, entry.queueEntryTtlMs)
-      const outcome = await this.#locks.acquire(claim, entry.lock, session, isReserved, signal).finally(() => {
+      const outcome = await this.#locks.acquire(claim, entry.lock, turn, signal).finally(() => {
         entry.until = this.#clock.now() + entry.queueEntryTtlMs
       })
-      if (outcome.kind === 'granted') this.#queue.markAcquired(entry, session)
+      if (outcome.kind === 'granted') this.#queue.markAcquired(entry, turn.session)
       if (outcome.kind !== 'held') return outcome
     }
     return {

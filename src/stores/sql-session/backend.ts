@@ -5,7 +5,7 @@ import type { Cancellation, Claim, ClaimRef, Finding, Holding, Key, RevokeOutcom
 import type { Usage } from '../shared/other-clients.js'
 import type { RecordTable } from '../shared/record-table.js'
 import type { ConnectionEvents, Dialect, DriverConnection, Statement } from './driver.js'
-import type { Executor, Lock } from './operations.js'
+import type { AcquireRequest, AcquireResult, Executor, Lock, TurnResult } from './operations.js'
 import type { ServerInfo } from './server-info.js'
 import type { Session } from './session.js'
 import type { CommitWatch } from './stuck-commits.js'
@@ -76,13 +76,26 @@ export interface QueueEntry extends Waiter {
   /** Whether the waiter may now try to acquire the key. */
   readonly isNext: boolean
   /** Clears `isNext`, and returns how to make the attempt that it allowed. */
-  takeTurn(): QueueTurn
+  takeTurn(claim: Claim): QueueTurn
 }
 
 export interface QueueTurn {
   readonly session: Session
   /** Whether the server has reserved the key for the waiter. Otherwise it competes like a new caller. */
   readonly isReserved: boolean
+  /** Replaces the session's `acquire` operation. */
+  readonly send?: (request: AcquireRequest, signal: Cancellation) => Promise<AcquireResult>
+  /** A token that was issued with the reservation. Unless it is recent, the server must confirm the lock. */
+  readonly token?: { readonly fence: bigint; readonly isRecent: boolean }
+}
+
+/** Gives a lock of the session to a waiter, or releases it if another session's waiter is first. */
+export type HandOver = (request: AcquireRequest, signal: Cancellation) => Promise<TurnResult>
+
+export interface ReleasedLease {
+  readonly lock: Lock
+  readonly session: Session
+  readonly fence: bigint | null
 }
 
 /** Tracks a store's waiters and their positions in the server's queues. */
@@ -94,6 +107,10 @@ export interface WaitQueue {
   leave(entry: QueueEntry): void
   /** Removes the entry of a waiter that has acquired the key on `session`. */
   markAcquired(entry: QueueEntry, session: Session): void
+  /** Returns `null` unless the entry is the first of this store for its key. */
+  handoverTo?(entry: QueueEntry): HandOver | null
+  /** Reports that a lease of this store still had the lock at the local time `heldAt`, and has released it. */
+  noteRelease?(lease: ReleasedLease, heldAt: number): void
   /** Removes the entries of a session that has ended, and wakes their waiters so that they rejoin. */
   leaveAll(session: Session): void
   /** Notifies a waiter without a queue entry when the key is free. Returns a function that unsubscribes. */

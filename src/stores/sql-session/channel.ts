@@ -87,9 +87,13 @@ export class Channel implements Executor {
     return this.#inFlight[0]?.stallMs === Number.POSITIVE_INFINITY ? 0 : this.#clock.now() - this.#repliedAt
   }
 
+  get roundTripMs(): number {
+    return this.#roundTripMs ?? 0
+  }
+
   /** What a limit on the time of an exchange must allow for the server's distance. */
   get distanceMs(): number {
-    return STALL_ROUND_TRIPS * (this.#roundTripMs ?? 0)
+    return STALL_ROUND_TRIPS * this.roundTripMs
   }
 
   submit<Request, Result>(

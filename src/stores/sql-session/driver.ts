@@ -9,6 +9,8 @@ export interface Statement {
   readonly isBackground?: boolean
   /** Marks `text` as an expression, which may share a statement with others. It must not wait for any lock. */
   readonly expression?: Expression
+  /** For MySQL: `text` has several statements, and only the result of the last is returned. */
+  readonly isMultiple?: boolean
   readonly onSent?: () => void
 }
 
@@ -56,6 +58,8 @@ export interface DriverConnection {
   readonly pid: number | undefined
   /** The socket's file descriptor, which a child process can inherit to keep the session open. */
   readonly descriptor: number | null
+  /** For MySQL: whether a query may consist of several statements. */
+  readonly allowsMultipleStatements?: boolean
   connect(): Promise<unknown>
   query(statement: Statement): Promise<QueryResult>
   keepProcessAlive(keepsRunning: boolean): void

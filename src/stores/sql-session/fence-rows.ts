@@ -26,6 +26,15 @@ export class FenceRows {
     this.#clock = clock
   }
 
+  isSuspect({ operations: { fenceRows } }: Session, lock: Lock): boolean {
+    return fenceRows !== null && this.#suspects.has(fenceRows.bucketOf(lock.id))
+  }
+
+  /** Records that a write which did not go through `write` has met a locked row. */
+  noteConflict({ operations: { fenceRows } }: Session, lock: Lock): void {
+    if (fenceRows) this.#suspect(fenceRows.bucketOf(lock.id), this.#clock.now())
+  }
+
   /**
    * Calls `write`, and repeats it after a conflict. `mustNotWait` tests even a row that is not suspect.
    * @throws FenceTableLockedError if the row stays locked.

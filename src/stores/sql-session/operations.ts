@@ -67,6 +67,24 @@ export type AcquireResult =
   | { readonly kind: 'granted'; readonly fence: bigint }
   | { readonly kind: 'held'; readonly holder?: string }
 
+export interface TurnRequest extends AcquireRequest, Lock {
+  /** The waiter's queue entry, which a grant removes. */
+  readonly ticket: number
+  /** The session has the lock for a lease that is being released. */
+  readonly isHandover: boolean
+  /** Called as the statement is sent. Returns how many entries it should add to the queue. */
+  collectJoins(): number
+  /** Called if a failure has removed all of the session's entries from the queue. */
+  onQueueCleared(): void
+}
+
+export type TurnResult = AcquireResult & {
+  /** The ticket of the added entries. */
+  readonly newTicket: number
+  /** Whether a refused handover found the lock held, and released it. */
+  readonly isReleased?: boolean
+}
+
 export interface ReleaseRequest extends Lock {
   readonly hasLocalWaiters: boolean
   readonly leaseLabel?: string | undefined
@@ -74,6 +92,8 @@ export interface ReleaseRequest extends Lock {
 
 export interface LockOperations {
   readonly acquire: Operation<AcquireRequest, AcquireResult>
+  /** Replaces `acquire` for queued waiters, if their queue consists of tickets. */
+  readonly turn?: Operation<TurnRequest, TurnResult>
   /** Returns whether the session holds the lock. */
   readonly check: Operation<Lock, boolean>
   /** Returns whether the session held the lock. */

@@ -124,6 +124,14 @@ export class Session implements Executor {
     return this.#channel.isStalled
   }
 
+  get roundTripMs(): number {
+    return this.#channel.roundTripMs
+  }
+
+  get allowsMultipleStatements(): boolean {
+    return this.#connection.allowsMultipleStatements === true
+  }
+
   /** What a limit on the time of an exchange must allow for the server's distance. */
   get distanceMs(): number {
     return this.#channel.distanceMs
@@ -245,6 +253,7 @@ export class Session implements Executor {
     if (!this.#operations) return
     const error = new StoreError(`${this.location}: the server stopped responding`, 'none')
     this.#channel.withdraw(this.#operations.acquire, error)
+    if (this.#operations.turn) this.#channel.withdraw(this.#operations.turn, error)
   }
 
   get #keepaliveMs(): number {

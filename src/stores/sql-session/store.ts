@@ -34,7 +34,8 @@ import { ServerLimits } from '../shared/server-limits.js'
 import { AbandonedLocks } from './abandoned-locks.js'
 import { Acquirer } from './acquire.js'
 import type { Admin, Backend, WaitQueue } from './backend.js'
-import { type HeldLock, HeldLocks, LockManager } from './held-locks.js'
+import { type HeldLock, HeldLocks } from './held-locks.js'
+import { LockManager } from './lock-manager.js'
 import type { LockOf } from './operations.js'
 import { SessionRecords } from './records.js'
 import type { Session } from './session.js'
@@ -55,7 +56,11 @@ export interface SessionStoreParts {
   readonly clock: Clock
   readonly lockOf: LockOf
   /** `getSession` returns the preferred session if it is usable, and otherwise the shared one. */
-  createQueue(getSession: (preferred: Session | null) => Promise<Session>, sessions: SessionManager): WaitQueue
+  createQueue(
+    getSession: (preferred: Session | null) => Promise<Session>,
+    sessions: SessionManager,
+    heldLocks: HeldLocks,
+  ): WaitQueue
   createAdmin(heldLocks: HeldLocks, release: (held: HeldLock) => Promise<boolean>): Admin
 }
 
@@ -115,7 +120,7 @@ export class SessionStore implements Store {
     this.#abandoned = new AbandonedLocks(clock, backend, (signal) => this.#use(signal))
     const getSession = async (preferred: Session | null) =>
       preferred?.isUsable ? preferred : this.#use(NEVER_CANCELLED)
-    this.#queue = createQueue(getSession, this.#sessions)
+    this.#queue = createQueue(getSession, this.#sessions, this.#heldLocks)
     this.#locks = new LockManager(clock, this.#heldLocks, this.#queue)
     this.#acquirer = new Acquirer({
       clock,
