@@ -9,22 +9,24 @@ import { inRounds, middle, nameOf, ratioToBaseline } from './support/rounds.js'
 import { formatNumber, table } from './support/table.js'
 import { Worker } from './support/workers.js'
 
-export const summary = 'One PostgreSQL key, 64 clients in 4 processes, tables and advisory locks: [--quick] [ROUNDS, 5]'
+export const summary = 'One PostgreSQL key, 64 clients in 4 processes: [--only-advisory] [--quick] [ROUNDS, 5]'
 
 const PROCESSES = 4
 const CLIENTS = 64
 const NAIVE = 'postgres-naive'
-const COMPARED = [NAIVE, 'postgres-table', 'postgres-holdfast', 'postgres-raw'] as const
+const ADVISORY = ['postgres-holdfast', 'postgres-raw'] as const
+const COMPARED = [NAIVE, 'postgres-table', ...ADVISORY] as const
 
 export async function run(args: readonly string[]): Promise<void> {
-  const { isQuick, rounds } = quickOrRounds(args)
+  const { isQuick, rounds } = quickOrRounds(args.filter((arg) => arg !== '--only-advisory'))
+  const ids = args.includes('--only-advisory') ? ADVISORY : COMPARED
   const ms = isQuick ? 1_500 : 3_000
   const what = `${CLIENTS} clients in ${PROCESSES} processes, one key, immediate release, ${ms} ms per round`
   const server = await postgresServer(['max_connections=200'])
   try {
     console.log('Compare figures only within one run.\n')
-    for (const id of COMPARED) console.log(`- ${nameOf(id)}: ${POSTGRES[id].note}`)
-    const results = await inRounds(rounds, COMPARED, what, (id) => measure(server.port, id, ms))
+    for (const id of ids) console.log(`- ${nameOf(id)}: ${POSTGRES[id].note}`)
+    const results = await inRounds(rounds, ids, what, (id) => measure(server.port, id, ms))
     const rows = [...results].map(([id, all]) => [
       nameOf(id),
       formatNumber(middle(all, (each) => each.perSecond)),

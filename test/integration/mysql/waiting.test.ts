@@ -32,7 +32,7 @@ describe('waiting on MySQL', () => {
 
   test('a lease that a retry obtains outlasts the queue entry of its cancelled first request', async (t) => {
     const proxy = await fixture.proxy(t)
-    const store = fixture.store(t, {}, { port: proxy.port })
+    const store = fixture.store(t, {}, { port: proxy.port, multipleStatements: false })
     const call = { signal: new AbortController().signal }
     const claim = plainClaim('retried', { key: { namespace: 'default', name: 'retried' }, ttlMs: 4_000, queue: true })
     const earlier = await fixture.leases(t).acquire('retried')

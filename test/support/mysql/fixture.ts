@@ -19,7 +19,7 @@ export class MysqlFixture {
   }
 
   store(t: Cleanup, options: MysqlOptions = {}, config: ConnectionOptions = {}): Store {
-    const store = mysqlStore(() => createConnection({ ...this.server.config, ...config }), {
+    const store = mysqlStore(() => createConnection({ ...this.server.config, multipleStatements: true, ...config }), {
       ...TRUST_RESTART,
       ...options,
     })

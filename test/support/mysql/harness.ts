@@ -12,9 +12,14 @@ export const TRUST_RESTART: MysqlOptions = { trustRestart: true }
 
 export function mysqlHarness(name: string, server: MariadbServer, options: MysqlOptions = {}): Omit<Harness, 'test'> {
   const given = { ...TRUST_RESTART, ...options }
+  let opened = 0
   return {
     name,
-    open: async () => mysqlStore(() => createConnection(server.config), given),
+    async open() {
+      // The two kinds of connection wait with different queries.
+      const multipleStatements = opened++ % 3 !== 0
+      return mysqlStore(() => createConnection({ ...server.config, multipleStatements }), given)
+    },
     wait: (ms) => sleep(ms),
     async truth(key) {
       const [holder] = await server.sql(`SELECT IS_USED_LOCK('${lockOf(key).id}')`)

@@ -1,0 +1,156 @@
+/** The statement that passes an advisory lock to the session's next waiter. */
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import type pg from 'pg'
+import type { Claim, ClaimRef, Store } from '../../../src/store.js'
+import { lockOf } from '../../../src/stores/postgres/keys.js'
+import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
+import { postgresFixture } from '../../support/postgres/fixture.js'
+import { awaitGrant, enqueue, handoverScenarios } from '../../support/sql-session/handovers.js'
+import { call, claimOf, hold } from '../../support/sql-session/scenarios.js'
+import { until } from '../../support/waiting/until.js'
+
+const fixture = await postgresFixture()
+const { server } = fixture
+
+handoverScenarios(
+  (t, port = server.port) => fixture.store(t, {}, { port }),
+  (t) => fixture.proxy(t),
+)
+
+/** Opens a store that notes the names of its prepared statements, and calls `onTurn` as it sends a turn. */
+function observe(t: TestContext, options: PostgresOptions = {}, port = server.port) {
+  const connect = () => {
+    const client = server.client({ port })
+    const send = client.query.bind(client)
+    observed.sql = send
+    const query = (config: pg.QueryConfig) => {
+      if (config.name) observed.sent.push(config.name)
+      if (config.name === 'holdfast turn') observed.onTurn()
+      return send(config)
+    }
+    return Object.assign(client, { query })
+  }
+  const store: Store = postgresStore(connect, { trustRestart: true, ...options })
+  const observed = { store, sent: [] as string[], onTurn() {}, sql: async (_text: string): Promise<unknown> => null }
+  t.after(() => store.close())
+  return observed
+}
+
+async function handOver(store: Store, held: ClaimRef, next: Claim): Promise<string[]> {
+  const results = await Promise.allSettled([store.release(held, call), store.acquire(next, call)])
+  return results.map((result) => (result.status === 'fulfilled' ? result.value.kind : 'failed'))
+}
+
+function awaitNoLocks({ key }: ClaimRef): Promise<unknown> {
+  const { id, queueId } = lockOf(key)
+  const count = `select count(*) from pg_locks where locktype = 'advisory'
+    and (classid = ${queueId} or (classid::bigint << 32) | objid::bigint in (${id}, ${BigInt(id) | 1n}))`
+  return until('no lease, ticket or marker remains', async () => (await fixture.number(count)) === 0)
+}
+
+for (const options of [{}, { fencing: 'none' }, { pooler: 'session' }] as const)
+  test(`each handover is one statement, with ${JSON.stringify(options)}`, async (t) => {
+    const { store, sent } = observe(t, options)
+    const held = await hold(store, 'one')
+    const first = await enqueue(store, 'one')
+    const joining = Promise.all([enqueue(store, 'one'), enqueue(store, 'one', { label: 'third' })])
+    assert.deepEqual(await handOver(store, held, first), ['released', 'granted'])
+    const [second, third] = await joining
+    sent.length = 0
+    assert.deepEqual(await handOver(store, first, second), ['released', 'granted'])
+    assert.deepEqual(await handOver(store, second, third), ['released', 'granted'])
+    assert.deepEqual(sent, ['holdfast turn', 'holdfast turn'])
+    const refusal = await fixture.store(t).acquire(claimOf('one'), call)
+    assert.deepEqual(refusal, { kind: 'held', queued: false, holder: 'third' })
+    await store.release(third, call)
+    await awaitNoLocks(held)
+  })
+
+test("another session's earlier waiter goes first", async (t) => {
+  const [store, other] = [fixture.store(t), fixture.store(t)]
+  const held = await hold(store, 'fair')
+  const earlier = await enqueue(other, 'fair')
+  await server.sql('select pg_sleep(0.002)')
+  const later = await enqueue(store, 'fair')
+  assert.deepEqual(await handOver(store, held, later), ['released', 'held'])
+  const fence = await awaitGrant(other, earlier)
+  await other.release(earlier, call)
+  assert.ok((await awaitGrant(store, later)) > fence)
+})
+
+test('a lock that the session has lost is not handed over', async (t) => {
+  const observed = observe(t)
+  const held = await hold(observed.store, 'lost')
+  const next = await enqueue(observed.store, 'lost')
+  await observed.sql(`select pg_advisory_unlock(${lockOf(held.key).id})`)
+  assert.deepEqual(await handOver(observed.store, held, next), ['absent', 'held'])
+})
+
+test('a successor that gives up during the statement leaves the key free', async (t) => {
+  const observed = observe(t)
+  const { store } = observed
+  const held = await hold(store, 'cancelled')
+  const next = await enqueue(store, 'cancelled')
+  observed.onTurn = () => void store.release(next, call)
+  assert.deepEqual(await handOver(store, held, next), ['released', 'failed'])
+  await awaitNoLocks(held)
+})
+
+test('a release that is cancelled and repeated does not affect its successor', async (t) => {
+  const observed = observe(t)
+  const { store } = observed
+  const held = await hold(store, 'repeated')
+  const next = await enqueue(store, 'repeated')
+  const cancel = new AbortController()
+  observed.onTurn = () => cancel.abort()
+  const releasing = store.release(held, { signal: cancel.signal }).catch(() => store.release(held, call))
+  const [fence] = await Promise.all([awaitGrant(store, next), releasing])
+  assert.equal((await store.release(held, call)).kind, 'absent')
+  assert.equal((await store.renew({ ...next, fence }, call)).kind, 'renewed')
+  await fixture.store(t).revoke(held.key, { force: false }, call)
+  assert.deepEqual(await store.renew({ ...next, fence }, call), { kind: 'lost', reason: 'revoked' })
+})
+
+test('after a lost reply, the successor gets the key on a new connection', async (t) => {
+  const proxy = await fixture.proxy(t)
+  const observed = observe(t, {}, proxy.port)
+  const { store } = observed
+  const held = await hold(store, 'reply')
+  const next = await enqueue(store, 'reply')
+  observed.onTurn = () => proxy.loseReplies()
+  const handover = handOver(store, held, next)
+  await until('the reply is lost', async () => proxy.counts.lostReplyBytes > 0)
+  observed.onTurn = () => {}
+  proxy.heal()
+  proxy.cut()
+  assert.equal((await handover)[0], 'failed')
+  assert.ok((await awaitGrant(store, next)) > held.fence)
+})
+
+test('a locked fence row does not prevent the release', async (t) => {
+  const [store, blocker] = [fixture.store(t), server.client()]
+  const held = await hold(store, 'row')
+  const next = await enqueue(store, 'row')
+  await blocker.connect()
+  t.after(() => blocker.end())
+  await blocker.query('begin; select from holdfast.fences for update')
+  assert.deepEqual(await handOver(store, held, next), ['released', 'not-ready'])
+  await awaitNoLocks(held)
+})
+
+test('a commit that fails leaves no lock or queue entry behind', async (t) => {
+  const store = fixture.store(t, { schema: 'failing' })
+  const held = await hold(store, 'commit')
+  const waiters = await Promise.all([enqueue(store, 'commit'), enqueue(store, 'commit'), enqueue(store, 'commit')])
+  await server.sql(`create function fail() returns trigger language plpgsql as $$ begin raise 'no'; end $$;
+    create constraint trigger fail after update on failing.fences initially deferred for each row execute function fail()`)
+  const unrelated = await hold(store, 'unrelated')
+  const joining = enqueue(store, 'commit')
+  const [released, acquired] = await handOver(store, held, waiters[0])
+  assert.equal(released, 'released')
+  assert.notEqual(acquired, 'granted')
+  for (const waiter of [...waiters, await joining]) await store.release(waiter, call)
+  await awaitNoLocks(held)
+  assert.equal((await store.renew(unrelated, call)).kind, 'renewed')
+})
