@@ -60,7 +60,11 @@ const CASES: readonly (readonly [string, Wait, string[]])[] = [
   ['a short wait needs no further statement', { waitMs: 400 }, []],
   ["a long wait for the store's own lease needs none either", { waitMs: 600, isLocal: true }, []],
   ['a long wait for another store is confirmed', { waitMs: 600 }, ['SELECT']],
-  ['a grant that could outlast the restart grace period is confirmed', { waitMs: 2, claim: { ttlMs: 29_999 } }, ['SELECT']],
+  [
+    'a grant that could outlast the restart grace period is confirmed',
+    { waitMs: 2, claim: { ttlMs: 29_999 } },
+    ['SELECT'],
+  ],
   ['without multipleStatements, the token is requested afterwards', { multipleStatements: false }, ['UPDATE']],
 ]
 for (const [name, wait, expected] of CASES)
