@@ -33,8 +33,8 @@ export interface Decision<T> {
   readonly onRepeated?: () => void
 }
 
-/** Returning `undefined` asks for another read. */
-export type Decide<T> = (snapshot: Snapshot) => Decision<T> | Promise<Decision<T> | undefined>
+/** Returning `undefined` asks for another read. `isOwnWrite` is set if the entry is as this call wrote it. */
+export type Decide<T> = (snapshot: Snapshot, isOwnWrite: boolean) => Decision<T> | Promise<Decision<T> | undefined>
 
 type Reading<V> = Snapshot<V> & { readonly time: ServerTime }
 /** `stored` is the entry after the write, if the backend reports its version and time. */
@@ -111,10 +111,11 @@ export class Entries<V> {
       for (let conflicts = 0; ; ) {
         const snapshot = known ?? (await this.read(key, call))
         known = undefined
-        const { state, now, isForeign, guess } = snapshot
+        const { state, now, guess } = snapshot
         // This also finds a write that the driver sent twice, and that conflicted with its own copy.
-        if (sent && state.write === sent.id && !isForeign && now <= sent.validUntil) return sent.result
-        const decision = await decide(snapshot)
+        const isOwnWrite = isFrom(snapshot, sent?.id)
+        if (sent && isOwnWrite && now <= sent.validUntil) return sent.result
+        const decision = await decide(snapshot, isOwnWrite)
         if (!decision || (guess && !decision.change)) continue
         const { result, change, countsFrom, onRepeated } = decision
         if (!change) return result
@@ -239,6 +240,8 @@ export class Entries<V> {
   }
 }
 
+const isFrom = ({ state, isForeign }: Snapshot, id?: string): boolean =>
+  id !== undefined && state.write === id && !isForeign
 const isGuessedNew = ({ guess, version }: Snapshot): boolean => guess !== undefined && version === undefined
 
 function serverTime(nowMs: unknown): number {

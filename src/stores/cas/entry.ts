@@ -40,6 +40,8 @@ export interface State {
 export interface Snapshot<V = unknown> {
   readonly state: State
   readonly now: number
+  /** The time that decides what has expired. */
+  readonly earliest: number
   readonly version: V | undefined
   readonly isForeign: boolean
   /** How long the request took. */
@@ -76,7 +78,7 @@ export function decode<V>(entry: CasEntry<V> | undefined, now: number, marginMs:
   }
   if (state.freeAt <= earliest) state = { ...state, lease: undefined }
   if (state.record && state.record.until <= earliest) state = { ...state, record: undefined }
-  return { state, now, version: entry?.version, isForeign: Boolean(entry?.foreign) }
+  return { state, now, earliest, version: entry?.version, isForeign: Boolean(entry?.foreign) }
 }
 
 const isWhole = ({ key, counter, freeAt, lease, record }: State): boolean =>

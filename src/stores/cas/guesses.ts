@@ -34,6 +34,10 @@ export class Guesses<V> {
   #size = 0
   /** The server's clock had reached `serverMs` at the local time `at`. */
   #time: { readonly serverMs: number; readonly at: number; readonly roundTripMs: number } | undefined
+  /** The local wall time at `#time.at`. */
+  #wall = 0
+  /** Set if the last reading was far ahead of the one before. If it is wrong, it must not spread to other keys. */
+  #hasJumped = false
   /** Whether the last unfamiliar key had no entry. */
   #expectsNewKeys = false
 
@@ -44,11 +48,13 @@ export class Guesses<V> {
   }
 
   guess(key: Key, timeoutMs = Number.POSITIVE_INFINITY): Snapshot<V> | undefined {
-    if (!this.isEnabled || !this.#time) return undefined
+    if (!this.isEnabled || !this.#time || this.#hasJumped) return undefined
     const { serverMs, at, roundTripMs } = this.#time
     const known = this.#known.get(keyId(key))
     const localNow = this.#clock.now()
     if (localNow - (known?.at ?? at) > MAX_AGE_MS || MIN_ROUND_TRIPS * roundTripMs > timeoutMs) return undefined
+    // The monotonic clock can stop during a suspend.
+    if (Math.abs(this.#clock.wall() - this.#wall - (localNow - at)) > LEAD.maxMs) return undefined
     if (known ? known.entry?.foreign : !this.#expectsNewKeys) return undefined
     const now = Math.floor(serverMs + localNow - at)
     const leadMs = Math.min(roundTripMs + LEAD.jitterMs, LEAD.maxMs)
@@ -86,6 +92,8 @@ export class Guesses<V> {
   #learnTime({ nowMs, behindMs, aheadMs }: ServerTime, at: number, roundTripMs: number): void {
     const expectedMs = this.#time ? this.#time.serverMs + at - this.#time.at : nowMs
     const isPlausible = expectedMs > nowMs && expectedMs <= nowMs + this.#resolutionMs + roundTripMs
+    this.#wall = this.#clock.wall()
+    this.#hasJumped = nowMs > expectedMs + this.#marginMs + LEAD.maxMs
     this.#time = behindMs || aheadMs ? undefined : { serverMs: isPlausible ? expectedMs : nowMs, at, roundTripMs }
   }
 

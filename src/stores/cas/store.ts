@@ -73,8 +73,8 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   const traits = { ...TRAITS, listsNames: backend.list !== undefined }
   /** The owners whose acquire request may still take effect. */
   const unsettled = new Set<string>()
-  /** The owners whose token comes from an unconfirmed guess of the time, and how far ahead of the clock it must be. */
-  const guessedTokens = new Map<string, number>()
+  /** The tokens from an unconfirmed guess of the time, by owner, and how far ahead of the clock they must be. */
+  const guessedTokens = new Map<string, { readonly fence: string; readonly aheadMs: number }>()
   /** The releases in flight, by key. */
   const releases = new Map<string, { readonly done: Promise<void>; readonly hasSuccessor: boolean }>()
   /** The end of each owner's latest call. */
@@ -111,7 +111,8 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     const grant = (snapshot: Snapshot, lease: StoredLease, change?: Partial<State>) => {
       const { state, guess, version } = snapshot
       dropOldest(unsettled.add(claim.owner))
-      if (guess) dropOldest(guessedTokens.set(claim.owner, version === undefined ? marginMs : 0))
+      const aheadMs = version === undefined ? marginMs : 0
+      if (guess) dropOldest(guessedTokens.set(claim.owner, { fence: lease.fence, aheadMs }))
       const fence = BigInt(lease.fence)
       const countsFrom = startOf(snapshot)
       const endsAt = after(countsFrom, Math.max(ttlMs + claim.lockDelayMs, claim.minHoldMs))
@@ -124,9 +125,9 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     }
     /** A token from a wrong guess can be below those of a deleted entry. No caller has seen it, so it may change. */
     const repeatGrant = (snapshot: Snapshot, lease: StoredLease) => {
-      const aheadMs = guessedTokens.get(claim.owner)
-      if (aheadMs === undefined) return grant(snapshot, lease)
-      const fence = highest(BigInt(lease.fence), micros(snapshot.now + aheadMs))
+      const guessed = guessedTokens.get(claim.owner)
+      if (guessed?.fence !== lease.fence) return grant(snapshot, lease)
+      const fence = highest(BigInt(lease.fence), micros(snapshot.now + guessed.aheadMs))
       return grant(snapshot, { ...lease, fence, grantedAt: snapshot.now })
     }
     const decide: Decide<AcquireOutcome> = async (snapshot) => {
@@ -156,7 +157,7 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
     }
     const release = releases.get(keyId(key))
     if (release && (claim.queue || release.hasSuccessor)) await unlessAborted(release.done, call.signal)
-    const outcome = await entries.update(key, call, decide, true)
+    const outcome = await entries.update(key, call, decide, !guessedTokens.has(claim.owner))
     unsettled.delete(claim.owner)
     guessedTokens.delete(claim.owner)
     if (outcome.kind !== 'granted') return outcome
@@ -168,12 +169,17 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   /** Renews the lease, and gives it to `newOwner`. */
   function extend(held: HeldRef, { newOwner, label }: Pick<Adoption, 'newOwner' | 'label'>, call: CallOptions) {
     const { fence, ttlMs } = held
+    let previousFreeAt = Number.POSITIVE_INFINITY
     // An adoption can shorten the lease, so it needs the real time.
-    return inOrder<RenewOutcome>(held, call, newOwner === held.owner, (snapshot) => {
+    return inOrder<RenewOutcome>(held, call, newOwner === held.owner, (snapshot, isOwnWrite) => {
       const { state } = snapshot
       const countsFrom = startOf(snapshot)
       const loss = lossOf(state, fence, held.owner, newOwner)
       if (loss) return { result: loss }
+      // The guessed write may have revived a lease that had expired, so it is taken back.
+      if (isOwnWrite && previousFreeAt <= snapshot.earliest)
+        return { result: lost('missing'), change: { lease: undefined, freeAt: previousFreeAt } }
+      previousFreeAt = state.freeAt
       const lease = state.lease as StoredLease
       const owner = sha256(newOwner)
       return {

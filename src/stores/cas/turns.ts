@@ -73,7 +73,8 @@ export class Turns<V> {
       observe: async (snapshot) => {
         const isFirstRead = roundTripMs === undefined
         if (!snapshot.guess) roundTripMs ??= snapshot.roundTripMs
-        if (!isWaiting) return
+        // The counter of a key that is guessed to be new would make its holder look like a change of hands.
+        if (!isWaiting || (snapshot.guess && snapshot.version === undefined)) return
         waiter = this.#waiter(name, snapshot)
         const { counter } = snapshot.state
         if (waiter.counter === counter || snapshot.version === undefined || snapshot.isForeign) return

@@ -16,8 +16,9 @@ async function usedStore(resolutionMs = 0) {
   const world = casWorld('guesses', resolutionMs)
   const { env, server } = world
   let frozenMs = 0
+  let suspendedMs = 0
   const clock = {
-    now: () => env.clock.now() - frozenMs,
+    now: () => env.clock.now() - frozenMs - suspendedMs,
     wall: () => env.clock.wall() - frozenMs,
     timer: env.clock.timer.bind(env.clock),
   }
@@ -33,9 +34,10 @@ async function usedStore(resolutionMs = 0) {
       .join(' ')
   const hold = async (wanted = claim('a')) => ({ ...wanted, fence: (await store.acquire(wanted, call)).fence })
   const freeze = (ms: number) => env.advance(ms).then(() => (frozenMs += ms))
+  const suspend = (ms: number) => env.advance(ms).then(() => (suspendedMs += ms))
   await hold(claimOf('first'))
   assert.equal(requests(), 'read write')
-  return { env, server, store, other: world.store(0, { list: undefined }), faults, requests, hold, freeze }
+  return { env, server, store, other: world.store(0, { list: undefined }), faults, requests, hold, freeze, suspend }
 }
 
 const loseReply = (write) => write().then(() => Promise.reject(new Error('reset')))
@@ -92,6 +94,55 @@ test('a lease that has expired, or was revoked or taken, is not renewed from mem
     assert.deepEqual(await world.store.renew(held, call), { kind: 'lost', reason })
     assert.equal((await world.store.release(held, call)).kind, released)
   }
+})
+
+for (const resolutionMs of [0, 1_000])
+  test(`a renewal that arrives after the expiry is taken back, at a resolution of ${resolutionMs} ms`, async () => {
+    for (const cause of ['freeze', 'delay', 'copy']) {
+      const { env, store, other, faults, hold, freeze } = await usedStore(resolutionMs)
+      const held = await hold(claim('a', { lockDelayMs: 500 }))
+      await env.advance(8_000)
+      if (cause === 'delay') faults.push((write) => env.advance(6_000).then(write))
+      else await freeze(6_000)
+      if (cause === 'copy') faults.push((write) => write().then(write))
+      assert.deepEqual(await store.renew(held, call), { kind: 'lost', reason: 'missing' }, cause)
+      assert.equal((await other.acquire(claim('b'), call)).kind, 'granted')
+    }
+  })
+
+test('after a suspend, nothing is written for a lease that has expired', async () => {
+  for (const step of ['renew', 'release', 'writeRecord']) {
+    const { store, requests, hold, suspend } = await usedStore()
+    const held = await hold()
+    await suspend(12_000)
+    requests()
+    if (step === 'writeRecord') await store.writeRecord(held, { value: 'v', retainMs: 60_000 }, call)
+    else await store[step](held, call)
+    assert.equal(requests(), 'read', step)
+  }
+})
+
+test('one absurd reading does not reach the expiries and tokens of other keys', async () => {
+  const { env, server, store, faults, hold } = await usedStore()
+  const held = await hold()
+  faults.push((write, report) => write().finally(() => report.written('version', env.clock.wall() + 1e10)))
+  await store.release(held, call)
+  await Promise.all(Array.from({ length: 50 }, (_, n) => hold(claimOf(`${n}`))))
+  for (const { value } of server.entries.values()) {
+    const { freeAt, counter } = JSON.parse(value)
+    assert.ok(Math.max(freeAt, counter / 1_000) < env.clock.wall() + 100_000, value)
+  }
+})
+
+test('a wrong guess that a key is new neither changes its token nor reserves a turn', async (t) => {
+  for (const owner of ['a', 'b'])
+    await t.test(`owner ${owner}`, async () => {
+      const { env, server, store, other } = await usedStore()
+      const { fence } = await other.acquire(claim('a'), call)
+      await env.advance(100)
+      const outcome = await store.acquire(claim(owner, { queue: true }), call)
+      assert.deepEqual([outcome.fence, server.entries.size], [owner === 'a' ? fence : undefined, 2])
+    })
 })
 
 for (const isReplyLost of [false, true])
