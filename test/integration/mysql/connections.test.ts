@@ -59,6 +59,8 @@ describe('maxConnections', () => {
       leases.run(before.key, async ({ fence }) => assert.ok(!before.held && fence > before.fence)),
     )
     await until('all are waiting', async () => refused.size === held.length)
+    // A waiter can be refused before its connection has opened.
+    await until('nine connections are blocked', async () => (await fixture.waiting()) >= 9)
     const whileWaiting = await openConnections()
     await Promise.all([...held.map((lease) => lease.release()), ...waits])
     assert.equal(whileWaiting, 10)
