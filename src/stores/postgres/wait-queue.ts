@@ -130,6 +130,8 @@ export class PostgresWaitQueue implements WaitQueue {
   handoverTo(entry: PostgresQueueEntry): HandOver | null {
     const [first] = this.#queues.get(entry.lock.id) ?? []
     if (first !== entry || entry.ticket === 0) return null
+    // The successor's token waits for the standby, which a release must not.
+    if (entry.session.server.isSynchronous) return null
     return (request, signal) => this.#sendTurn(entry, request, true, signal)
   }
 
@@ -146,7 +148,7 @@ export class PostgresWaitQueue implements WaitQueue {
       throw new StoreError(`${session.location}: the waiter has left the queue`, 'none')
     let joins: readonly Join[] = []
     const collectJoins = (): number => {
-      joins = this.#joins.take(session, lock)
+      joins = this.#joins.collect(session, lock)
       return joins.length
     }
     const onQueueCleared = (): void => {

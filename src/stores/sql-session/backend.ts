@@ -107,7 +107,7 @@ export interface WaitQueue {
   leave(entry: QueueEntry): void
   /** Removes the entry of a waiter that has acquired the key on `session`. */
   markAcquired(entry: QueueEntry, session: Session): void
-  /** Returns `null` unless the entry is the first of this store for its key. */
+  /** Returns `null` unless the entry is the first of this store for its key, and the server suits a handover. */
   handoverTo?(entry: QueueEntry): HandOver | null
   /** Reports that a lease of this store still had the lock at the local time `heldAt`, and has released it. */
   noteRelease?(lease: ReleasedLease, heldAt: number): void

@@ -1,11 +1,15 @@
 /** The statement that passes an advisory lock to the session's next waiter. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type pg from 'pg'
 import type { Claim, ClaimRef, Store } from '../../../src/store.js'
 import { lockOf } from '../../../src/stores/postgres/keys.js'
 import { type PostgresOptions, postgresStore } from '../../../src/stores/postgres.js'
+import { deferred } from '../../../src/util/async.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
+import { setStandbyNames } from '../../support/postgres/synchronous.js'
+import { postgresStandby } from '../../support/servers/postgres.js'
 import { awaitGrant, enqueue, handoverScenarios } from '../../support/sql-session/handovers.js'
 import { call, claimOf, hold } from '../../support/sql-session/scenarios.js'
 import { until } from '../../support/waiting/until.js'
@@ -153,4 +157,46 @@ test('a commit that fails leaves no lock or queue entry behind', async (t) => {
   for (const waiter of [...waiters, await joining]) await store.release(waiter, call)
   await awaitNoLocks(held)
   assert.equal((await store.renew(unrelated, call)).kind, 'renewed')
+})
+
+test('a waiter that joins during a handover does not overtake one whose request is still unsent', async (t) => {
+  const observed = observe(t)
+  const { store } = observed
+  const blocker = server.client()
+  await blocker.connect()
+  t.after(() => blocker.end())
+  const held = await hold(store, 'order')
+  const next = await enqueue(store, 'order')
+  await blocker.query('select pg_advisory_lock(52)')
+  // The connection stays busy until the first waiter's request is no longer held back.
+  const busy = observed.sql('select pg_advisory_xact_lock(52)')
+  const inspecting = store.inspect(claimOf('other').key, call)
+  await sleep(10)
+  const handover = handOver(store, held, next)
+  const first = enqueue(store, 'order')
+  await sleep(110)
+  const second = inspecting.then(() => enqueue(store, 'order'))
+  // Separates the handover's tickets from later ones.
+  observed.onTurn = () => queueMicrotask(() => void observed.sql('select pg_sleep(0.003)'))
+  await blocker.query('select pg_advisory_unlock(52)')
+  const waiters = await Promise.all([first, second])
+  await Promise.all([busy, handover])
+  const woken = deferred<number>()
+  for (const [index, waiter] of waiters.entries()) await store.watch?.(waiter, () => woken.resolve(index), call)
+  await store.release(next, call)
+  assert.equal(await woken.promise, 0)
+})
+
+test("a release does not wait for the synchronous standby that its successor's token needs", async (t) => {
+  const standby = await postgresStandby(server)
+  t.after(() => standby.end())
+  t.after(() => setStandbyNames(server, ''))
+  await setStandbyNames(server, '*')
+  const store = fixture.store(t)
+  const held = await hold(store, 'standby')
+  const next = await enqueue(store, 'standby')
+  await setStandbyNames(server, 'absent')
+  const releasing = store.release(held, { signal: AbortSignal.timeout(10_000) })
+  store.acquire(next, call).catch(() => {})
+  assert.equal((await releasing).kind, 'released')
 })
