@@ -40,6 +40,11 @@ export class NextTurn {
     this.#briefTurnAt = this.#clock.now()
   }
 
+  /** Ends the postponement. A store with longer leases reserves without one, and would take most of the turns. */
+  onLongTurn(): void {
+    this.#briefTurnAt = Number.NEGATIVE_INFINITY
+  }
+
   /** Whether the next poll must also read the key's reservation. */
   isDue(polled: PolledKey): boolean {
     return (this.#passedOver(polled) ?? this.#reservedFor) !== undefined

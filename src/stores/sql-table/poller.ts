@@ -8,6 +8,8 @@ import { NextTurn, type PolledKey } from './next-turn.js'
 import type { Turns } from './turns.js'
 
 const INTERVAL_MS = { min: 20, max: 250, perKey: 0.2, afterError: 1_000 }
+/** A lease is brief if it is shorter than the average wait for a poll. */
+const BRIEF_MS = INTERVAL_MS.min / 2
 /** A poll on a dead connection may never return. */
 const POLL_TIMEOUT_MS = 5_000
 /** A waiter that has not won the key after this many hints moves to the back, so that it cannot block the others. */
@@ -88,7 +90,7 @@ export class Poller {
   onRelease(key: Key): void {
     const watched = this.#keys.get(keyId(key))
     if (watched?.grantedAt === undefined) return
-    if (this.#environment.clock.now() < watched.grantedAt + INTERVAL_MS.min / 2) watched.turn.onBriefTurn()
+    if (this.#environment.clock.now() < watched.grantedAt + BRIEF_MS) watched.turn.onBriefTurn()
   }
 
   /** Reports that this store has freed the key. */
@@ -175,6 +177,8 @@ export class Poller {
       this.#wakeOne(watched)
       return INTERVAL_MS.min
     }
+    // The server's figure includes the statements that confirm and end the lease.
+    if ((holding.heldForMs ?? 0) > BRIEF_MS + 3 * this.#connections.latencyMs) watched.turn.onLongTurn()
     const ms = Math.min(pollInterval(holding.heldForMs ?? 0), holding.remainingMs ?? INTERVAL_MS.max)
     watched.seen = { holding, freshUntil: sentAt + ms }
     return Math.max(ms, INTERVAL_MS.min)

@@ -42,6 +42,11 @@ export class ServerChecks {
     })
   }
 
+  /** Whether `recent` has its result without asking the server. */
+  get hasRecent(): boolean {
+    return this.#cached !== undefined && this.#now() - this.#cached.at < VALID_MS
+  }
+
   /**
    * Returns the result of a recent check.
    * @throws StoreUnsafeError if the server is refused.

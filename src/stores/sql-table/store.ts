@@ -139,7 +139,7 @@ export class TableStore implements Store {
   }
 
   #handOver({ ref, releaseCall, claim, acquireCall }: Handover): [Promise<ReleaseOutcome>, Promise<AcquireOutcome>] {
-    if (cancellationOf(releaseCall).aborted || !this.#contention.continuesStreak(ref.key)) {
+    if (cancellationOf(releaseCall).aborted || !this.#checks.hasRecent || !this.#contention.continuesStreak(ref.key)) {
       const released = this.#release(ref, releaseCall)
       return [released, this.#acquire(claim, acquireCall, { after: released.catch(() => {}) })]
     }
@@ -237,7 +237,10 @@ export class TableStore implements Store {
       const keepMs = Math.ceil(call.keepMs ?? 0)
       if (!(await this.#grants.release(ref, keepMs, timeoutMs, handedOver))) return ABSENT
       this.#turns.onRelease(ref.key)
-      if (keepMs <= 0 && !(await handedOver)) this.#contention.onFreed(ref.key)
+      if (keepMs > 0 || (await handedOver)) return RELEASED
+      // A handover has counted its release. A second count could call for a pause that the successor is too late to make.
+      if (handedOver) this.#poller.onFreed(ref.key)
+      else this.#contention.onFreed(ref.key)
       return RELEASED
     })
   }

@@ -79,6 +79,17 @@ function failureTests(database: TableDatabase): void {
     assert.equal(await holding(), null)
   })
 
+  test('a successor that withdraws while the write is in flight leaves the key free', async (t) => {
+    const { store, proxy, next, handOver, holding } = await setUp(t, database)
+    const controller = new AbortController()
+    proxy.delay({ replies: 400 })
+    const outcomes = handOver(next, call, { ...call, signal: controller.signal })
+    await until('the key has changed hands', async () => (await holding())?.label === 'next')
+    controller.abort()
+    await Promise.all([outcomes, store.release(next, call)])
+    assert.equal(await holding(), null)
+  })
+
   test('after a lost reply, repeating both calls keeps the grant', async (t) => {
     const { store, proxy, old, next, handOver, holding } = await setUp(t, database)
     proxy.delay({ replies: 400 })

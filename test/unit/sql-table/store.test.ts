@@ -5,9 +5,10 @@ import { createLeases, StoreError } from '../../../src/index.js'
 import { sleep } from '../../../src/runtime/environment.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryStore } from '../../../src/stores/memory.js'
-import type { TableDialect, TableGrant } from '../../../src/stores/sql-table/dialect.js'
+import type { TableClaim, TableDialect, TableGrant } from '../../../src/stores/sql-table/dialect.js'
 import { resolveTableOptions } from '../../../src/stores/sql-table/options.js'
 import { TableStore } from '../../../src/stores/sql-table/store.js'
+import { Reservations } from './reservations.js'
 
 const unexpected = () => assert.fail('unexpected statement')
 
@@ -17,7 +18,17 @@ function setUp(notDurable: string | null = null) {
   const table = memoryStore({ environment })
   const call = { signal: new AbortController().signal }
   const sent = { acquire: 0, renew: 0, release: 0, read: 0, prune: 0 }
-  const server = { startedAt: -1e6, canPrune: true, isFull: false, latencyMs: 2, inFlight: 0, mostInFlight: 0 }
+  const server = {
+    startedAt: -1e6,
+    canPrune: true,
+    canHandOver: true,
+    canReserve: false,
+    isFull: false,
+    latencyMs: 2,
+    inFlight: 0,
+    mostInFlight: 0,
+  }
+  const delays = { checkMs: 0 }
   const claimed: string[] = []
   const warnings: string[] = []
   const send = async <T>(kind: keyof typeof sent, statement: () => Promise<T>) => {
@@ -28,30 +39,41 @@ function setUp(notDurable: string | null = null) {
     const result = await statement().finally(() => sleep(clock, server.latencyMs / 2).then(() => server.inFlight--))
     return result
   }
+  const reservations = new Reservations(clock)
+  const grant = (claim: TableClaim) =>
+    reservations.refusalOf(claim) ?? (table.acquire(claim, call) as Promise<TableGrant>)
   const facts = { id: 'db', incarnation: '1', version: '1', serverTimeMs: 0, notDurable, refusal: null, findings: [] }
   const dialect: TableDialect = {
-    inspectServer: async () => ({ ...facts, uptimeMs: clock.now() - server.startedAt }),
+    async inspectServer() {
+      if (delays.checkMs) await sleep(clock, delays.checkMs)
+      return { ...facts, uptimeMs: clock.now() - server.startedAt }
+    },
     acquire(batch) {
       claimed.push(...batch.map(({ key }) => key.name))
-      return send('acquire', () => Promise.all(batch.map((claim) => table.acquire(claim, call) as Promise<TableGrant>)))
+      return send('acquire', () => Promise.all(batch.map(grant)))
     },
-    handOver: (ref, claim) =>
-      send('acquire', async () => {
-        if ((await table.release(ref, call)).kind !== 'released') return null
-        sent.release++
-        return table.acquire(claim, call) as Promise<TableGrant>
-      }),
+    handOver: async (ref, claim) =>
+      !server.canHandOver
+        ? null
+        : send('acquire', async () => {
+            if ((await table.release(ref, call)).kind !== 'released') return null
+            sent.release++
+            return grant(claim)
+          }),
     renew: (batch) => send('renew', () => Promise.all(batch.map((held) => table.renew(held, call)))),
     release: (batch) =>
       send('release', () =>
         Promise.all(batch.map(async (ref) => (await table.release(ref, call)).kind === 'released')),
       ),
-    read: (keys) => send('read', () => Promise.all(keys.map((key) => table.inspect(key, call)))),
+    read: (keys) =>
+      send('read', () => Promise.all(keys.map((key) => reservations.read(key) ?? table.inspect(key, call)))),
     prune: () => send('prune', async () => (server.canPrune ? 0 : assert.fail('permission denied'))),
     list: unexpected,
     revoke: unexpected,
     keep: unexpected,
-    reserve: async () => {},
+    reserve: async (batch, storeId) => {
+      if (server.canReserve) reservations.write(batch, storeId)
+    },
     findLocked: unexpected,
     check: unexpected,
     transfer: unexpected,
@@ -73,7 +95,7 @@ function setUp(notDurable: string | null = null) {
       ttlMs: 10_000,
       onWarning: ({ code }) => void warnings.push(code),
     })
-  return { environment, clock, sent, claimed, server, warnings, open }
+  return { environment, clock, sent, claimed, server, delays, warnings, open }
 }
 
 const times = <T>(length: number, create: (i: number) => T) => Array.from({ length }, (_, i) => create(i))
@@ -184,4 +206,46 @@ test('a wait outlasts a connection limit, with a warning if it persists', async 
   server.isFull = false
   await environment.runUntil(waiting)
   held.assertHeld()
+})
+
+test("a release does not wait for its successor's server check", async () => {
+  const { environment, delays, open } = setUp()
+  const leases = open()
+  const lease = await environment.runUntil(leases.acquire('k'))
+  const successor = leases.run('k', WAIT, () => {})
+  await environment.advance(100)
+  delays.checkMs = 60_000
+  // A failed call discards the latest check.
+  await assert.rejects(environment.runUntil(leases.revoke('other')))
+  const released = lease.release()
+  await environment.advance(10)
+  delays.checkMs = 0
+  assert.equal(await environment.runUntil(open().inspect('k')), null)
+  await environment.runUntil(Promise.all([released, successor]))
+})
+
+test('a queue of brief leases keeps its place among longer ones', async () => {
+  const { environment, clock, server, open } = setUp()
+  Object.assign(server, { canReserve: true, latencyMs: 20 })
+  const [slow, brief] = [open(), open()]
+  let [turns, isDone] = [0, false]
+  const loops = times(10, async () => {
+    for (; !isDone; turns++) await slow.run('k', WAIT, () => sleep(clock, 100))
+  })
+  await environment.advance(2_000)
+  await environment.runUntil(Promise.all(times(60, () => brief.run('k', WAIT, () => {}))), 600_000)
+  isDone = true
+  assert.ok(turns < 90, `${turns} longer leases went first`)
+  await environment.runUntil(Promise.all(loops))
+})
+
+test('a streak ends with a pause even if each handover takes two writes', async () => {
+  for (const latencyMs of [2, 8, 11]) {
+    const { environment, clock, server, open } = setUp()
+    Object.assign(server, { canHandOver: false, latencyMs })
+    const leases = open()
+    const grantedAt = await environment.runUntil(Promise.all(times(50, () => leases.run('k', WAIT, () => clock.now()))))
+    const pausedAt = grantedAt.find((at, i) => at > 100 && (grantedAt[i + 1] ?? 0) - at >= 30)
+    assert.ok(pausedAt && pausedAt < 200, `at ${latencyMs} ms, the first pause was at ${pausedAt}`)
+  }
 })
