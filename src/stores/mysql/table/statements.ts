@@ -102,8 +102,9 @@ export const read = (ids: readonly string[]): Statement => select(rowsById(ids))
 /** Sees only committed rows at every isolation level, and is sent to the primary by proxies that split reads. */
 export const readCommitted = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE')
 
+/** On MariaDB, `@@server_id` is a copy that the session made when it began, and may have changed. */
 export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): Statement =>
-  select(rowsById(ids, `${ROWS}, CONCAT(@@server_id) AS h`), lock)
+  select(rowsById(ids, `${ROWS}, CONCAT(@@global.server_id) AS h`), lock)
 
 export const findUnlocked = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE SKIP LOCKED')
 
