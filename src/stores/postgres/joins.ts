@@ -47,7 +47,7 @@ export class Joins {
     })
   }
 
-  /** Removes the requests that a statement can carry without overtaking others. The caller must resolve or `send` them. */
+  /** Removes the requests that a statement can carry without overtaking others. The caller resolves or sends them. */
   collect(session: Session, lock: Lock): readonly Join[] {
     const joins = this.#take(session, lock)
     if (!this.#separate.has(idOf(session, lock))) return joins

@@ -22,7 +22,7 @@ export class HeldLock {
   releasing: Promise<boolean> | null = null
   /** Withdraws the release if it has not been sent. Present if the key had local waiters. */
   recall: LazyAbortController | null = null
-  /** Runs in place of a withdrawn release. Returns whether the lock was held, or `null` if it is still to be released. */
+  /** Replaces a withdrawn release. Returns whether the lock was held, or `null` if it is still to be released. */
   handOver: (() => Promise<boolean | null>) | null = null
   since = 0
   /** The local time by which the holder considers the lease expired. */

@@ -238,7 +238,7 @@ export class TableStore implements Store {
       if (!(await this.#grants.release(ref, keepMs, timeoutMs, handedOver))) return ABSENT
       this.#turns.onRelease(ref.key)
       if (keepMs > 0 || (await handedOver)) return RELEASED
-      // A handover has counted its release. A second count could call for a pause that the successor is too late to make.
+      // A handover has counted its release. A second count could call for a pause that comes too late.
       if (handedOver) this.#poller.onFreed(ref.key)
       else this.#contention.onFreed(ref.key)
       return RELEASED

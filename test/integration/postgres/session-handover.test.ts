@@ -148,7 +148,8 @@ test('a commit that fails leaves no lock or queue entry behind', async (t) => {
   const held = await hold(store, 'commit')
   const waiters = await Promise.all([enqueue(store, 'commit'), enqueue(store, 'commit'), enqueue(store, 'commit')])
   await server.sql(`create function fail() returns trigger language plpgsql as $$ begin raise 'no'; end $$;
-    create constraint trigger fail after update on failing.fences initially deferred for each row execute function fail()`)
+    create constraint trigger fail after update on failing.fences initially deferred
+    for each row execute function fail()`)
   const unrelated = await hold(store, 'unrelated')
   const joining = enqueue(store, 'commit')
   const [released, acquired] = await handOver(store, held, waiters[0])

@@ -11,7 +11,7 @@ const key = { namespace: 'default', name: 'k' }
 const claim = (owner: string, more = {}) => plainClaim(owner, { key, ttlMs: 10_000, ...more })
 const claimOf = (name: string) => claim(name, { key: { ...key, name } })
 
-/** A store that has made one write. `freeze` lets time pass without its clocks, and `faults` replace its next writes. */
+/** A store after one write. `freeze` lets time pass without its clocks, and `faults` replace its next writes. */
 async function usedStore(resolutionMs = 0) {
   const world = casWorld('guesses', resolutionMs)
   const { env, server } = world
