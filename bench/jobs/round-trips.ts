@@ -45,7 +45,7 @@ async function measure(config: WorkerConfig): Promise<Timings> {
     )
   // Creates the schema and the records, and waits out a new server's grace period.
   await persist(async () => {
-    await leases.run('lease', { waitMs: 60_000 }, () => {})
+    for (const key of ['first', 'lease']) await leases.run(key, { waitMs: 60_000 }, () => {})
     await runOnce(leases, 'once', false)
     await runOnce(leases, 'history', true)
   })
@@ -54,7 +54,7 @@ async function measure(config: WorkerConfig): Promise<Timings> {
     await time('once', () => runOnce(leases, 'once', false))
     await time('history', () => runOnce(leases, 'history', true, () => note('historyStart')))
     const fresh = await open()
-    await time('first', () => fresh.run('lease', () => {})).finally(() => fresh.close())
+    await time('first', () => fresh.run('first', () => {})).finally(() => fresh.close())
   }
   for (let tries = 0; tries < TRIES; tries++) await persist(tryAll)
   await leases.close()

@@ -13,7 +13,7 @@ export const summary = '[KIND…] [--seconds 60] [--rate N] [--jobs 1]: what eac
 
 const OPTIONS = {
   seconds: { type: 'string', default: '60' },
-  /** New keys a second. Default 100, but 50 on MongoDB and 20 on Kubernetes. */
+  /** New keys a second. Default 100, but 20 on Kubernetes. */
   rate: { type: 'string' },
   /** Each store needs up to a whole core. */
   jobs: { type: 'string', default: '1' },

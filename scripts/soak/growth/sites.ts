@@ -163,8 +163,6 @@ export const SITES: Record<Kind, () => Promise<Site>> = {
     const backend = () => mongodbBackend(client.db(), 'leases', 'mongodb', clock)
     return {
       unit: 'documents',
-      // If the machine falls behind, the calls in flight look like growth.
-      keysPerSecond: 50,
       open: (options) => createLeases(casStore(withoutIdleHour(backend())), options),
       count: () => client.db().collection('leases').countDocuments(),
       end: () => client.close().finally(server.end),
