@@ -54,7 +54,7 @@ export class Admin {
 
   async *list(namespace: string, prefix: string, call: CallOptions): AsyncGenerator<Holding> {
     // The children of a znode cannot be read in pages.
-    const nodes = await this.#tree.children(`${this.#tree.root}/${encode(namespace)}`)
+    const nodes = await this.#tree.scanChildren(`${this.#tree.root}/${encode(namespace)}`)
     call.reportProgress?.()
     const steps = new Steps(call, this.#clock)
     const found: string[] = []

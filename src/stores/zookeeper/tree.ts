@@ -16,6 +16,7 @@ import {
   getData,
   type Node,
   type Request,
+  scanChildren,
   sync,
 } from './client/messages.js'
 import { type IdleParent, IdleParents } from './idle-parents.js'
@@ -141,6 +142,10 @@ export class Tree {
 
   async children(path: string): Promise<string[]> {
     return (await this.#childrenOrNull(path)) ?? []
+  }
+
+  async scanChildren(path: string): Promise<Iterable<string>> {
+    return (await nullIfMissing(this.#client.send(scanChildren(path)))) ?? []
   }
 
   #childrenOrNull(path: string): Promise<string[] | null> {

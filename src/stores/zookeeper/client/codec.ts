@@ -71,6 +71,16 @@ export class Reader {
     return Array.from({ length: count }, () => this.text())
   }
 
+  /** Checks the list, but decodes each string only when it is needed. */
+  lazyTexts(): Iterable<string> {
+    const count = this.#length('list')
+    const items = new Reader(this.#bytes.subarray(this.#offset))
+    for (let i = 0; i < count; i++) this.#take(this.#length('buffer'))
+    return (function* () {
+      for (let i = 0; i < count; i++) yield items.text()
+    })()
+  }
+
   #length(what: string): number {
     const length = this.int()
     if (length < -1) throw new MalformedError(`invalid ${what} length ${length}`)

@@ -192,6 +192,12 @@ export const getData = (path: string, watch = false): Request<Node> =>
 export const getChildren = (path: string, watch = false): Request<string[]> =>
   buildRequest(OPERATION.getChildren, [text(path), boolean(watch)], (reader) => reader.texts())
 
+/** For a znode that may have very many children. The result can be iterated once. */
+export const scanChildren = (path: string): Request<Iterable<string>> => ({
+  ...getChildren(path),
+  decode: (reader) => reader.lazyTexts(),
+})
+
 /** Makes the connected server catch up with the leader. */
 export const sync = (path: string): Request<void> => buildRequest(OPERATION.sync, [text(path)], noop)
 
