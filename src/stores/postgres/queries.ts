@@ -104,6 +104,7 @@ export interface BatchStatement<Request, Result> {
   /** Releases the locks that a failed statement may have taken. Its parameter is the array of IDs. */
   readonly undo?: string
   readonly expression?: Expression
+  readonly isUrgent?: boolean
   readonly maxBatchSize?: number
 }
 
@@ -112,13 +113,13 @@ export function defineOperation<Request, Result>(
   statement: BatchStatement<Request, Result>,
   backendPid?: number,
 ): Operation<Request, Result> {
-  const { name, columns, sql, decode, undo, expression, maxBatchSize } = statement
+  const { name, columns, sql, decode, undo, expression, isUrgent = false, maxBatchSize } = statement
   const arrays = columns.map(([, type], index) => `$${index + 1}::${type}[]`).join(', ')
   const rows = `unnest(${arrays}) with ordinality as t (${columns.map(([field]) => field).join(', ')}, i)`
   const isPinned = backendPid !== undefined
   // The ID is a parameter, because on another backend the statement may have been prepared by another client.
   const text = sql(isPinned ? `(select * from ${rows} where pg_backend_pid() = $${columns.length + 1}::int) t` : rows)
-  const properties = { isExpression: expression !== undefined, ...(maxBatchSize && { maxBatchSize }) }
+  const properties = { isExpression: expression !== undefined, isUrgent, ...(maxBatchSize && { maxBatchSize }) }
   return operation(properties, async (session, requests) => {
     const values = columns.map(([field]) => `{${requests.map((request) => request[field]).join(',')}}`)
     if (isPinned) values.push(String(backendPid))
@@ -254,6 +255,7 @@ export const OWN_LOCKS = `select ${LOCK_ID} as held from pg_locks
 const check = (awaitStandby: string): BatchStatement<Lock, boolean> => ({
   name: 'check',
   expression: EXPRESSIONS.check,
+  isUrgent: true,
   maxBatchSize: MAX_CHECKS,
   columns: [ID],
   sql: (requests) => `with mine as materialized (${OWN_LOCKS})

@@ -107,7 +107,7 @@ export class Channel implements Executor {
       batcher = new Batcher(
         (requests) => operation(this.#inBatch, requests),
         (start) => {
-          this.#queue.addBatch(start, operation.isExpression === true)
+          this.#queue.addBatch(start, operation)
           this.#schedule()
         },
         operation.maxBatchSize,

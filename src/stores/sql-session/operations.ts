@@ -33,17 +33,23 @@ export interface Executor {
   end(error: unknown): void
 }
 
-/** Executes a batch of requests. If it rejects, it must first release any locks that it took. */
-export interface Operation<Request, Result> {
-  (session: Executor, requests: readonly Request[]): BatchResults<Result>
+/** How the requests for an operation share the connection with others. */
+export interface Scheduling {
   /** Whether the first statement is an expression. */
   readonly isExpression?: boolean
+  /** Whether callers hold a key while they wait for the result. */
+  readonly isUrgent?: boolean
   readonly maxBatchSize?: number
+}
+
+/** Executes a batch of requests. If it rejects, it must first release any locks that it took. */
+export interface Operation<Request, Result> extends Scheduling {
+  (session: Executor, requests: readonly Request[]): BatchResults<Result>
 }
 
 /** Adds properties to the function of an operation. */
 export const operation = <Request, Result>(
-  properties: Pick<Operation<Request, Result>, 'isExpression' | 'maxBatchSize'>,
+  properties: Scheduling,
   execute: (session: Executor, requests: readonly Request[]) => BatchResults<Result>,
 ): Operation<Request, Result> => Object.assign(execute, properties)
 

@@ -80,7 +80,7 @@ export class SessionRecords {
     sizes = BATCH_SIZES,
   ): Operation<Request, Result>[] {
     return sizes.map((maxBatchSize) =>
-      operation({ maxBatchSize }, (session, requests: readonly Request[]) =>
+      operation({ maxBatchSize, isUrgent: true }, (session, requests: readonly Request[]) =>
         use(this.#backend.records(session), requests),
       ),
     )

@@ -1,4 +1,5 @@
 import type { QueryResult, Statement } from './driver.js'
+import type { Scheduling } from './operations.js'
 
 export interface PendingStatement {
   readonly statement: Statement
@@ -12,29 +13,34 @@ export type StartBatch = () => void
 
 /** The most statements that may overtake a waiting renewal. */
 const MAX_OVERTAKES = 3
+/** An urgent batch is placed as if it had already waited for this many statements. */
+const HEAD_START = 3
+
+interface Turn {
+  /** The number of statements that had been sent when it began to wait, less any head start. */
+  readonly since: number
+  readonly start: StartBatch
+}
 
 /**
- * Decides what a connection sends next. All waiting expressions, which include renewals and releases, travel in one
- * statement. That statement takes turns with the others, and a batch that needs several statements sends them in a row.
- * Single statements take turns with batches, because their number has no limit and some renewals need a batch.
+ * Decides what a connection sends next. Each statement costs all other callers a round trip, so whatever has waited
+ * longest goes first. All waiting expressions, which include renewals and releases, travel in one statement, and a
+ * batch that needs several statements sends them in a row. Single statements share one turn, because their number has
+ * no limit.
  */
 export class StatementQueue {
   readonly #expressions: PendingStatement[] = []
   readonly #expressionBatches: StartBatch[] = []
   /** The statements of batches that have started. */
   readonly #continuations: PendingStatement[] = []
-  readonly #batches: StartBatch[] = []
+  readonly #turns: Turn[] = []
   readonly #singles: PendingStatement[] = []
+  #sent = 0
+  #expressionsSince = Number.POSITIVE_INFINITY
   #overtakes = 0
-  #isTurnOfOthers = false
-  #isTurnOfSingles = false
 
   get isEmpty(): boolean {
-    return !this.#hasExpressions && this.#continuations.length === 0 && !this.#hasOthers
-  }
-
-  get #hasOthers(): boolean {
-    return this.#batches.length > 0 || this.#singles.length > 0
+    return !this.#hasExpressions && this.#continuations.length === 0 && this.#turns.length === 0
   }
 
   get #hasExpressions(): boolean {
@@ -42,14 +48,24 @@ export class StatementQueue {
   }
 
   add(pending: PendingStatement, isContinuation: boolean): void {
-    if (pending.statement.expression) this.#expressions.push(pending)
-    else if (isContinuation) this.#continuations.push(pending)
-    else this.#singles.push(pending)
+    if (pending.statement.expression) {
+      this.#expressions.push(pending)
+      this.#expressionsSince = Math.min(this.#expressionsSince, this.#sent)
+    } else if (isContinuation) this.#continuations.push(pending)
+    else if (this.#singles.push(pending) === 1) this.addBatch(this.#startSingle)
   }
 
-  addBatch(start: StartBatch, isExpression: boolean): void {
-    if (isExpression) this.#expressionBatches.push(start)
-    else this.#batches.push(start)
+  addBatch(start: StartBatch, { isExpression, isUrgent }: Scheduling = {}): void {
+    const since = this.#sent - (isUrgent ? HEAD_START : 0)
+    if (isExpression) {
+      this.#expressionBatches.push(start)
+      this.#expressionsSince = Math.min(this.#expressionsSince, since)
+    } else this.#turns.splice(this.#turns.findLastIndex((turn) => turn.since <= since) + 1, 0, { since, start })
+  }
+
+  readonly #startSingle = (): void => {
+    this.#continuations.push(...this.#singles.splice(0, 1))
+    if (this.#singles.length > 0) this.addBatch(this.#startSingle)
   }
 
   /** Lets nothing more overtake the expressions, for example because a statement has waited for a lock in vain. */
@@ -60,8 +76,10 @@ export class StatementQueue {
   /** Removes one statement, or all expressions in their order of evaluation. Empty if nothing is left to send. */
   take(): PendingStatement[] {
     while (!this.isEmpty) {
-      const canOvertake = this.#continuations.length > 0 || (this.#isTurnOfOthers && this.#hasOthers)
+      const [next] = this.#turns
+      const canOvertake = this.#continuations.length > 0 || (next && next.since < this.#expressionsSince)
       const isTurnOfExpressions = this.#hasExpressions && (!canOvertake || this.#overtakes >= MAX_OVERTAKES)
+      this.#sent++
       const taken = isTurnOfExpressions ? this.#takeExpressions() : this.#takeStatement()
       if (taken.length > 0) return taken
     }
@@ -71,19 +89,13 @@ export class StatementQueue {
   #takeExpressions(): PendingStatement[] {
     for (const start of this.#expressionBatches.splice(0)) start()
     this.#overtakes = 0
-    this.#isTurnOfOthers = true
+    this.#expressionsSince = Number.POSITIVE_INFINITY
     const orderOf = ({ statement }: PendingStatement) => statement.expression?.order ?? 0
     return this.#expressions.splice(0).sort((a, b) => orderOf(a) - orderOf(b))
   }
 
   #takeStatement(): PendingStatement[] {
-    if (this.#continuations.length === 0) {
-      const start = this.#isTurnOfSingles && this.#singles.length > 0 ? undefined : this.#batches.shift()
-      this.#isTurnOfOthers = false
-      if (start) start()
-      else this.#continuations.push(...this.#singles.splice(0, 1))
-      this.#isTurnOfSingles = start !== undefined && this.#singles.length > 0
-    }
+    if (this.#continuations.length === 0) this.#turns.shift()?.start()
     if (this.#hasExpressions) this.#overtakes++
     return this.#continuations.splice(0, 1)
   }
@@ -91,7 +103,7 @@ export class StatementQueue {
   /** Empties the queue and returns the statements that were never sent. */
   clear(): PendingStatement[] {
     this.#expressionBatches.length = 0
-    this.#batches.length = 0
+    this.#turns.length = 0
     return [...this.#expressions.splice(0), ...this.#continuations.splice(0), ...this.#singles.splice(0)]
   }
 }
