@@ -56,6 +56,7 @@ export interface ScheduledRun {
 
 /** One try at a planned time or a trigger. */
 export interface DueRun {
+  /** The run that `begin` returns can be for a later time. */
   readonly plannedAt: Date
   readonly triggered?: true
   /** Describes the lease, and is cancelled when the schedule stops. */
@@ -73,8 +74,14 @@ export type Runner = (due: DueRun) => Promise<void>
 
 /** What differs between a try at a planned time and at a trigger. */
 interface Occasion extends Omit<DueRun, 'request' | 'begin'> {
+  begin(lease: ActiveLease): Promise<Begun | null>
+}
+
+interface Begun {
   readonly id: FailureId
-  begin(lease: ActiveLease): Promise<{ readonly run: SlotRun; readonly attempt: number } | null>
+  readonly plannedAt: number
+  readonly attempt: number
+  readonly run: SlotRun
 }
 
 const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'onError', 'onAlert', 'signal']
@@ -243,7 +250,8 @@ export class ScheduledJob implements AsyncDisposable {
     return this.#current
   }
 
-  async #try(time: PlannedTime): Promise<void> {
+  async #try(due: PlannedTime): Promise<void> {
+    let time = due
     const context = this.#context
     const { ledger, retries, stopped } = context
     // The history often shows that another replica has the time, which saves taking the key.
@@ -254,12 +262,15 @@ export class ScheduledJob implements AsyncDisposable {
       )
       if (time.isFinished || stopped.aborted) return
     }
+    const advance = (): PlannedTime => {
+      time = this.#timeAt(context.jobs.clock.wall())
+      return time
+    }
     const run = await this.#offer({
-      id: time.at,
       plannedAt: new Date(time.at),
       async begin(lease) {
-        const begun = await begin(context, time, lease)
-        return begun && { run: begun, attempt: time.attempts }
+        const begun = await begin(context, time, lease, advance)
+        return begun && { run: begun, id: time.at, plannedAt: time.at, attempt: time.attempts }
       },
       failed(error) {
         time.error = shorten(summarize(error))
@@ -286,12 +297,11 @@ export class ScheduledJob implements AsyncDisposable {
     if (await triggers.isTaken(trigger)) return this.#alerts?.expectRun()
     if (this.#context.stopped.aborted) return
     const run = await this.#offer({
-      id: triggerSlot(trigger),
       plannedAt: new Date(trigger.plannedAt),
       triggered: true,
       async begin(lease) {
         const begun = await triggers.begin(trigger, lease)
-        return begun && { run: begun, attempt: 1 }
+        return begun && { run: begun, id: triggerSlot(trigger), plannedAt: trigger.plannedAt, attempt: 1 }
       },
       failed() {},
       held() {},
@@ -301,17 +311,18 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
-  async #offer({ id, begin: beginRun, ...due }: Occasion): Promise<SlotRun | undefined> {
+  async #offer({ begin: beginRun, ...due }: Occasion): Promise<SlotRun | undefined> {
     const { request, stopped } = this.#context
-    const { plannedAt, triggered } = due
-    let started: { readonly run: SlotRun; readonly scheduled: ScheduledRun } | undefined
+    const { triggered } = due
+    let started: (Begun & { readonly scheduled: ScheduledRun }) | undefined
     let failure: { readonly error: unknown } | undefined
     const beginWith: DueRun['begin'] = async (lease) => {
       const begun = await beginRun(coreOf(lease) as ActiveLease)
       this.#failures.end()
       if (!begun) return null
-      started = { run: begun.run, scheduled: { plannedAt, attempt: begun.attempt, ...(triggered && { triggered }) } }
-      this.#alerts?.began(id)
+      const plannedAt = new Date(begun.plannedAt)
+      started = { ...begun, scheduled: { plannedAt, attempt: begun.attempt, ...(triggered && { triggered }) } }
+      this.#alerts?.began(begun.id)
       if (this.#alerts) this.#watchForMisses()
       return { ...started.scheduled, run: begun.run }
     }
@@ -330,7 +341,7 @@ export class ScheduledJob implements AsyncDisposable {
     }
     this.#missTimer?.cancel()
     if (!started) return undefined
-    const { run, scheduled } = started
+    const { id, run, scheduled } = started
     const { outcome = 'failed', summary } = run.result ?? {}
     const details = { key: this.#key, ...scheduled, label: request.label, ...(summary && { summary }), ...failure }
     this.#alerts?.ended(id, outcome === 'succeeded' ? undefined : { ...details, outcome })

@@ -79,13 +79,30 @@ export function delayRetry({ jobs }: ScheduleContext, time: PlannedTime): void {
   time.retryAt = jobs.clock.now() + backoff(time.attempts - 1, random.next(), RETRY_BACKOFF)
 }
 
-/** Resolves with `null` if the time must not start now. Does not release the lease. */
-export async function begin(context: ScheduleContext, time: PlannedTime, lease: ActiveLease): Promise<SlotRun | null> {
+/**
+ * Resolves with `null` if nothing may start now. Does not release the lease. If the next planned time arrives while the
+ * store answers, `advance` supplies it and it takes the place of `due`. Otherwise a slow store would never start a job
+ * with a short period.
+ */
+export async function begin(
+  context: ScheduleContext,
+  due: PlannedTime,
+  lease: ActiveLease,
+  advance: () => PlannedTime,
+): Promise<SlotRun | null> {
   const { jobs, calendar, ledger, retries, catchUpMs, request } = context
   lease.suspendHoldLimits()
-  lease.trace?.slot?.(slotText(time.at))
-  const slots = await readRecords(context, time, lease)
-  if (!mayStart(context, time, slots)) {
+  lease.trace?.slot?.(slotText(due.at))
+  const slots = await readRecords(context, due, lease)
+  let time = due
+  let isAllowed = mayStart(context, due, slots)
+  if (!isAllowed && lease.isHeld && jobs.clock.wall() >= calendar.next(due.at)) {
+    time = advance()
+    lease.trace?.slot?.(slotText(time.at))
+    if (ledger.record) time.learn(ledger.record, retries)
+    isAllowed = ledger.isPlanned(time.at) && mayStart(context, time, slots)
+  }
+  if (!isAllowed) {
     lease.trace?.job?.('skipped')
     return null
   }

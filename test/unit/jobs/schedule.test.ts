@@ -342,6 +342,20 @@ test('a job that runs every second misses nothing at a round trip of 100 ms', as
   assert.deepEqual([fleet.starts.length, fleet.warnings, await fleet.outcomes()], [30, [], Array(10).fill('succeeded')])
 })
 
+for (const retries of [0, 2])
+  test(`a job keeps running if starting it takes longer than its period, with ${retries} retries`, async () => {
+    const fleet = createFleet(at('00:00'), { roundTripMs: 600 })
+    const jobs = [1, 2, 3].map(() => fleet.replica().schedule({ cron: '* * * * * *', retries }))
+    await fleet.env.advance(MINUTE)
+    await fleet.env.runUntil(Promise.all(jobs.map((job) => job.stop())))
+    const times = fleet.starts.map(({ plannedAt }) => plannedAt)
+    assert.ok(times.length >= 4, `${times.length} runs`)
+    assert.deepEqual(times, [...new Set(times)].sort())
+    const slotsOf = (outcome) => fleet.events.filter((event) => event.outcome === outcome).map(({ slot }) => +slot)
+    assert.deepEqual(slotsOf('succeeded'), times)
+    assert.ok(slotsOf('missed').length > 0)
+  })
+
 test('stop() waits for the run without aborting it, and close() limits it', async () => {
   const { leases, other, advance, runUntil, close } = testLeases()
   const running = []
