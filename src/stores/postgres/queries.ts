@@ -71,7 +71,7 @@ export const ASYNC_COMMIT = `case when pg_current_xact_id_if_assigned() is null
   then set_config('synchronous_commit', 'off', true) else '' end`
 
 /**
- * A release must not notify a queue entry that its own statement removes. It comes last, because it can fail, and
+ * A release must not notify a queue entry that its own statement removes. It comes late, because it can fail, and
  * because {@link ASYNC_COMMIT} must follow the check.
  */
 const EXPRESSIONS = {
@@ -79,6 +79,7 @@ const EXPRESSIONS = {
   check: { order: 1, isRepeatable: true },
   inspect: { order: 2, isRepeatable: true },
   release: { order: 3 },
+  pass: { order: 4 },
 }
 const NAME_PREFIX = 'holdfast '
 
@@ -216,6 +217,12 @@ function withLatestLabel(requests: readonly AcquireRequest[]): AcquireRequest[] 
   return requests.map((request, index) => ({ ...request, label: index === 0 ? first : 'null' }))
 }
 
+/** Notifies the first waiter among `entries`, if any. */
+const NOTIFY_FIRST = `coalesce((
+  select case when ${ASYNC_COMMIT} is not null
+    and pg_notify('holdfast_' || pid, 'turn ' || id || ' ' || objid) is not null then ' notified' end
+  from (select pid, objid from entries where classid = queueId::oid order by ${ARRIVAL_ORDER} limit 1) first), '')`
+
 /** Releases each lock and notifies its first waiter, if any. */
 const release: BatchStatement<ReleaseRequest, boolean> = {
   name: 'release',
@@ -226,13 +233,8 @@ const release: BatchStatement<ReleaseRequest, boolean> = {
         hasLocalWaiters or not pg_try_advisory_xact_lock(id | 1) as awaited
       from ${requests}
     )
-    select string_agg(case when was_held then 'y' else 'n' end || case when awaited then coalesce((
-      select case when ${ASYNC_COMMIT} is not null
-        and pg_notify('holdfast_' || pid, 'turn ' || id || ' ' || objid) is not null then ' notified' end
-      from (
-        select pid, objid from entries where classid = queueId::oid
-        order by ${ARRIVAL_ORDER} limit 1
-      ) first), '') else '' end, E'\\n' order by i)
+    select string_agg(case when was_held then 'y' else 'n' end || case when awaited then ${NOTIFY_FIRST}
+      else '' end, E'\\n' order by i)
     from freed`,
   decode: (line) => line.startsWith('y'),
 }
@@ -356,6 +358,16 @@ export const leaveQueue = defineOperation<Lock & { readonly ticket: number }, vo
   sql: (requests) => `select string_agg(
       pg_advisory_unlock_shared(queueId, ticket)::text || pg_advisory_unlock_shared(id | 1), E'\\n' order by i)
     from ${requests}`,
+  decode: () => {},
+})
+
+/** Follows `leaveQueue`. If the key is free, its release may have notified the waiter that has left. */
+export const passTurn = defineOperation<Lock, void>({
+  name: 'pass',
+  expression: EXPRESSIONS.pass,
+  columns: [ID, QUEUE_ID],
+  sql: (requests) => `with ${LOCKS}, ${ENTRIES}
+    select string_agg(case when ${HOLDER} is null then ${NOTIFY_FIRST} else '' end, E'\\n') from ${requests}`,
   decode: () => {},
 })
 

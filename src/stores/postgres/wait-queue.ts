@@ -9,7 +9,7 @@ import type { HeldLocks } from '../sql-session/held-locks.js'
 import type { AcquireRequest, Lock, TurnResult } from '../sql-session/operations.js'
 import type { Session } from '../sql-session/session.js'
 import { type Join, Joins } from './joins.js'
-import { inspectLock, type LockState, leaveQueue, type QueuePosition } from './queries.js'
+import { inspectLock, type LockState, leaveQueue, passTurn, type QueuePosition } from './queries.js'
 
 /**
  * How long each waiter has to take a free key before the next one may try. The waiter may be paused, or may be waiting
@@ -123,7 +123,11 @@ export class PostgresWaitQueue implements WaitQueue {
   leave(entry: PostgresQueueEntry): void {
     const { lock, session, settled } = entry
     if (!this.#remove(entry)) return
-    const leave = () => (entry.ticket === 0 ? undefined : session.submit(leaveQueue, { ...lock, ticket: entry.ticket }))
+    const leave = async (): Promise<void> => {
+      const { ticket } = entry
+      if (ticket === 0) return
+      await Promise.all([session.submit(leaveQueue, { ...lock, ticket }), session.submit(passTurn, lock)])
+    }
     settled.then(leave).catch(() => {})
   }
 

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { virtualEnvironment } from '../../../src/simulation/index.js'
 import type { Claim } from '../../../src/store.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { postgresFixture } from '../../support/postgres/fixture.js'
@@ -76,6 +77,27 @@ describe('waiting on PostgreSQL', () => {
       assert.equal((await store.acquire(first, call)).kind, 'granted')
       for (const each of waiting) await store.release(each, call)
     }
+  })
+
+  test('a waiter that leaves a free key passes its turn on', async (t) => {
+    // With this clock, no store polls.
+    const [leaving, staying] = [1, 2].map(() => fixture.store(t, { environment: virtualEnvironment('still') }))
+    const call = { signal: new AbortController().signal }
+    const key = { namespace: 'default', name: 'passed on' }
+    const [holder, first, second] = ['a', 'b', 'c'].map((owner) =>
+      plainClaim(owner, { key, queue: true, ttlMs: 30_000 }),
+    )
+    assert.equal((await leaving.acquire(holder, call)).kind, 'granted')
+    await leaving.acquire(first, call)
+    await staying.acquire(second, call)
+    let isWoken = false
+    await staying.watch(second, () => (isWoken = true), call)
+    await leaving.release(holder, call)
+    assert.equal(isWoken, false)
+    await leaving.release(first, call)
+    await until('the second waiter is woken', async () => isWoken)
+    assert.equal((await staying.acquire(second, call)).kind, 'granted')
+    await staying.release(second, call)
   })
 
   test('B128: a cancelled or timed-out wait never leaves the lock held', async (t) => {
