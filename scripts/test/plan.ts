@@ -4,7 +4,7 @@ const matcher = (patterns: readonly RegExp[]) => (file: string) => patterns.some
 
 /** `npm test` and CI leave these out to stay within 20 minutes. Most cover further setups of a tested feature. */
 export const isSlow = matcher([
-  /^unit\/(?:jobs\/health|quorum\/races|simulation\/schedules)\./,
+  /^unit\/(?:jobs\/health|patterns\/latency|quorum\/races|simulation\/schedules)\./,
   /^local\/cli\/(?:cron-limits|inaccessible-store|simulate|torture|usage|watch)\./,
   /^local\/(?:cases\/leak|conformance\/writing-a-store|sqlite\/(?:other-platforms|turns))\./,
   /^package\/(?:executable|frameworks|install|sqlite-driver)\./,
@@ -16,14 +16,14 @@ export const isSlow = matcher([
   /^integration\/all-stores\/(?:job-health|read-write|record-reads)\./,
   /^integration\/mysql\/(?:cli-tls|cut-off-primary|patterns|quorum|semi-synchronous|table-failover)\./,
   /^integration\/redis\/(?:cli-drivers|cli-errors|cli-tls|client-options|cluster-changes|connection-errors)\./,
-  /^integration\/redis\/(?:cli-listing|hosted-conformance|leaks|setups)\./,
+  /^integration\/redis\/(?:cli-listing|cli-restart|hosted-conformance|leaks|setups)\./,
   /^integration\/(?:dynamodb\/conformance|etcd\/auth|kubernetes\/access|mongodb\/(?:failover|sharded|standalone))\./,
   /^integration\/(?:fencing\/paused-holder|postgres\/hosted|quorum\/cli-concurrent|zookeeper\/(?:ensemble|growth))\./,
-  /^integration\/all-stores\/lasting-refusals\./,
+  /^integration\/(?:all-stores\/lasting-refusals|kubernetes\/conformance)\./,
   /^integration\/torture\/(?:command|partitions(?:-all)?|swarm-control)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron))\./,
   /^system\/(?:metrics\/docs|sqlite\/foreign-clock)\./,
-  /^simulation\/(?:calendar|cas|every-order|handoff|schedules|workloads)\./,
+  /^simulation\/(?:calendar|cas|every-order|handoff|job-health|schedules|workloads)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
@@ -33,7 +33,7 @@ export const isSampled = matcher([
   /^integration\/etcd\/conformance\./,
   /^matrix\/mysql\./,
   /^package\/(?:bundled-application|tarball)\./,
-  /^simulation\/(?:job-health|mutants)\./,
+  /^simulation\/mutants\./,
 ])
 
 /** Long files start first, so that none is left running alone at the end. */
