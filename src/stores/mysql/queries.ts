@@ -66,12 +66,12 @@ function endSession(session: Executor, why: string): StoreError {
   return new StoreError(`${session.location}: ${why}`, 'none')
 }
 
-const booleanOperation = (expression: Expression, sql: (lock: LockRef) => string) =>
-  operation({ isExpression: true, maxBatchSize: MAX_CHECKS }, async (session, locks: readonly LockRef[]) =>
+const booleanOperation = (expression: Expression, sql: (lock: LockRef) => string, isUrgent = false) =>
+  operation({ isExpression: true, isUrgent, maxBatchSize: MAX_CHECKS }, async (session, locks: readonly LockRef[]) =>
     (await evaluate(session, expression, locks, sql)).map((value) => value === TRUE),
   )
 
-const check = booleanOperation(READS, ({ id }) => `IS_USED_LOCK('${id}') = CONNECTION_ID()`)
+const check = booleanOperation(READS, ({ id }) => `IS_USED_LOCK('${id}') = CONNECTION_ID()`, true)
 export const release: Operation<LockRef, boolean> = booleanOperation(CHANGES_LOCKS, (lock) =>
   withMark(lock, `RELEASE_LOCK('${lock.id}')`),
 )

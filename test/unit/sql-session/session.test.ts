@@ -40,10 +40,39 @@ test('expressions share a statement, which neither a long batch nor a backlog ca
   for (const text of ['a', 'b', 'c', 'd']) add(text, true)
   for (const text of ['x', 'y']) add(text, false)
   add('release', false, 1)
-  queue.addBatch(() => add('renew', true, 0), true)
+  queue.addBatch(() => add('renew', true, 0), { isExpression: true })
   assert.deepEqual([take(), take(), take(), take()], [['a'], ['b'], ['c'], ['renew', 'release']])
   add('renew', false, 0)
   assert.deepEqual([take(), take(), take(), take(), take()], [['d'], ['x'], ['renew'], ['y'], []])
+})
+
+/** Returns the first 200 statements of a connection on which every kind of request returns with its reply. */
+function saturate(kinds) {
+  const queue = new StatementQueue()
+  const submit = (text: string) => {
+    const statement = { text, ...(kinds[text].isExpression && { expression: { order: 0 } }) }
+    queue.addBatch(() => queue.add({ statement, stallMs: 0, resolve() {}, reject() {} }, true), kinds[text])
+  }
+  Object.keys(kinds).forEach(submit)
+  return Array.from({ length: 200 }, () => {
+    const [{ statement }] = queue.take()
+    submit(statement.text)
+    return statement.text
+  })
+}
+
+test('on a saturated connection, urgent batches wait least, and releases leave room for the others', () => {
+  const sent = saturate({ release: { isExpression: true }, acquire: {}, turn: {}, join: {}, write: { isUrgent: true } })
+  const longestWait = (text: string) =>
+    Math.max(
+      ...sent
+        .map((each) => (each === text ? '|' : '.'))
+        .join('')
+        .split('|')
+        .map((gap) => gap.length),
+    )
+  for (const [text, limit] of Object.entries({ release: 3, write: 5, acquire: 7, turn: 7, join: 7 }))
+    assert.ok(longestWait(text) <= limit, `${text} waited for ${longestWait(text)} statements`)
 })
 
 test('a server of unknown age gets the whole restart grace period', () => {

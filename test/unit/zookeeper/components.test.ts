@@ -32,6 +32,8 @@ describe('ZooKeeper: frames', () => {
     assert.throws(() => new Reader(int(-2)).buffer(), MalformedError)
     // The count must be rejected before an array of that size is allocated.
     assert.throws(() => new Reader(int(2 ** 31 - 1)).texts(), MalformedError)
+    assert.throws(() => new Reader(int(2 ** 31 - 1)).lazyTexts(), MalformedError)
+    assert.throws(() => new Reader(Buffer.concat([int(1), int(5)])).lazyTexts(), MalformedError)
     assert.equal(new Reader(int(-1)).text(), '')
   })
 })
