@@ -23,7 +23,7 @@ export const isSlow = matcher([
   /^integration\/torture\/(?:command|partitions(?:-all)?|swarm-control)\./,
   /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron))\./,
   /^system\/(?:metrics\/docs|sqlite\/foreign-clock)\./,
-  /^simulation\/(?:calendar|cas|every-order|handoff|job-health|schedules|workloads)\./,
+  /^simulation\/(?:calendar|cas|every-order|handoff|schedules|workloads)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
@@ -33,7 +33,7 @@ export const isSampled = matcher([
   /^integration\/etcd\/conformance\./,
   /^matrix\/mysql\./,
   /^package\/(?:bundled-application|tarball)\./,
-  /^simulation\/mutants\./,
+  /^simulation\/(?:job-health|mutants)\./,
 ])
 
 /** Long files start first, so that none is left running alone at the end. */
