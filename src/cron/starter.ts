@@ -96,7 +96,7 @@ export async function begin(
   const slots = await readRecords(context, due, lease)
   let time = due
   let isAllowed = mayStart(context, due, slots)
-  if (!isAllowed && lease.isHeld && jobs.clock.wall() >= calendar.next(due.at)) {
+  if (!isAllowed && lease.isHeld && mayAdvance(context, due)) {
     time = advance()
     lease.trace?.slot?.(slotText(time.at))
     if (ledger.record) time.learn(ledger.record, retries)
@@ -143,6 +143,12 @@ async function readRecords(context: ScheduleContext, time: PlannedTime, lease: A
   await (isCounted ? reading : ledger.record ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional)
   if (ledger.record) time.learn(ledger.record, retries)
   return slots
+}
+
+/** A pause that was read before the next time arrived may have ended since, so that time needs a try of its own. */
+function mayAdvance({ jobs, key, calendar }: ScheduleContext, due: PlannedTime): boolean {
+  const next = calendar.next(due.at)
+  return jobs.clock.wall() >= next && !wasPaused(jobs.controls.known(key), next, Number.POSITIVE_INFINITY)
 }
 
 function mayStart(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): boolean {
