@@ -13,8 +13,8 @@ export type StartBatch = () => void
 
 /** The most statements that may overtake a waiting renewal. */
 const MAX_OVERTAKES = 3
-/** An urgent batch is placed as if it had already waited for this many statements. */
-const HEAD_START = 3
+/** An urgent batch is placed as if it had already waited for this many statements. Renewals are expressions. */
+const HEAD_START = { expression: 6, other: 3 }
 
 interface Turn {
   /** The number of statements that had been sent when it began to wait, less any head start. */
@@ -38,6 +38,8 @@ export class StatementQueue {
   #sent = 0
   #expressionsSince = Number.POSITIVE_INFINITY
   #overtakes = 0
+  /** Keeps steady renewals from using their head start twice in a row. */
+  #isTurnOfOthers = false
 
   get isEmpty(): boolean {
     return !this.#hasExpressions && this.#continuations.length === 0 && this.#turns.length === 0
@@ -56,7 +58,7 @@ export class StatementQueue {
   }
 
   addBatch(start: StartBatch, { isExpression, isUrgent }: Scheduling = {}): void {
-    const since = this.#sent - (isUrgent ? HEAD_START : 0)
+    const since = this.#sent - (isUrgent ? HEAD_START[isExpression ? 'expression' : 'other'] : 0)
     if (isExpression) {
       this.#expressionBatches.push(start)
       this.#expressionsSince = Math.min(this.#expressionsSince, since)
@@ -77,7 +79,8 @@ export class StatementQueue {
   take(): PendingStatement[] {
     while (!this.isEmpty) {
       const [next] = this.#turns
-      const canOvertake = this.#continuations.length > 0 || (next && next.since < this.#expressionsSince)
+      const isNextDue = next && (this.#isTurnOfOthers || next.since < this.#expressionsSince)
+      const canOvertake = this.#continuations.length > 0 || isNextDue
       const isTurnOfExpressions = this.#hasExpressions && (!canOvertake || this.#overtakes >= MAX_OVERTAKES)
       this.#sent++
       const taken = isTurnOfExpressions ? this.#takeExpressions() : this.#takeStatement()
@@ -89,13 +92,17 @@ export class StatementQueue {
   #takeExpressions(): PendingStatement[] {
     for (const start of this.#expressionBatches.splice(0)) start()
     this.#overtakes = 0
+    this.#isTurnOfOthers = true
     this.#expressionsSince = Number.POSITIVE_INFINITY
     const orderOf = ({ statement }: PendingStatement) => statement.expression?.order ?? 0
     return this.#expressions.splice(0).sort((a, b) => orderOf(a) - orderOf(b))
   }
 
   #takeStatement(): PendingStatement[] {
-    if (this.#continuations.length === 0) this.#turns.shift()?.start()
+    if (this.#continuations.length === 0) {
+      this.#isTurnOfOthers = false
+      this.#turns.shift()?.start()
+    }
     if (this.#hasExpressions) this.#overtakes++
     return this.#continuations.splice(0, 1)
   }

@@ -75,6 +75,13 @@ test('on a saturated connection, urgent batches wait least, and releases leave r
     assert.ok(longestWait(text) <= limit, `${text} waited for ${longestWait(text)} statements`)
 })
 
+test('steady renewals alternate with other batches', () => {
+  for (const others of [{ acquire: {} }, { read: { isUrgent: true }, write: { isUrgent: true } }]) {
+    const sent = saturate({ renew: { isExpression: true, isUrgent: true }, ...others })
+    assert.ok(sent.every((text, index) => (text === 'renew') === (index % 2 === 0)))
+  }
+})
+
 test('a server of unknown age gets the whole restart grace period', () => {
   assert.equal(restartGrace(Number.NaN, 'started', 0, { trustRestart: false, maxTtlMs: 1_000 }).readyAt, 2_020)
 })
