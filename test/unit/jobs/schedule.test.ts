@@ -356,6 +356,22 @@ for (const retries of [0, 2])
     assert.ok(slotsOf('missed').length > 0)
   })
 
+test('a job that is resumed during a slow read runs at its next planned time', async () => {
+  const fleet = createFleet(at('00:00'))
+  const [replica, { leases }] = [fleet.replica(), fleet.replica()]
+  replica.schedule({ cron: '* * * * * *' })
+  await fleet.until(at('00:00:03'))
+  await fleet.env.runUntil(leases.pauseJob('job'))
+  await fleet.until(at('00:00:05.900'))
+  fleet.intercept = ({ method, name }) => method === 'readRecord' && name === 'job' && replica.sleep(900)
+  await fleet.until(at('00:00:06.400'))
+  fleet.intercept = () => {}
+  await fleet.env.runUntil(leases.resumeJob('job'))
+  await fleet.until(at('00:00:08.900'))
+  const seconds = fleet.starts.map(({ plannedAt }) => new Date(plannedAt).getUTCSeconds())
+  assert.deepEqual(seconds, [1, 2, 3, 7, 8])
+})
+
 test('stop() waits for the run without aborting it, and close() limits it', async () => {
   const { leases, other, advance, runUntil, close } = testLeases()
   const running = []
