@@ -91,6 +91,28 @@ export function lockOperations(isFenced: boolean): LockOperations {
   return { acquire: attempt, check, release, raiseFence: raiseFences, fenceRows: isFenced ? fenceRows : null }
 }
 
+/** Reports on connections that block in `GET_LOCK`. `due` means that the lock is free, or already theirs. */
+export const inspectWait: Operation<{ readonly id: string; readonly pid: number }, 'gone' | 'waiting' | 'due'> = async (
+  session,
+  waits,
+) => {
+  const holders = waits.map(({ id, pid }) => `IFNULL(IS_USED_LOCK('${id}'), ${pid})`)
+  const { rows } = await session.query({
+    text: `SELECT id AS a, CONCAT_WS(',', ${holders}) AS b FROM information_schema.processlist
+      WHERE id IN (${waits.map(({ pid }) => pid)}) LIMIT ${waits.length}`,
+  })
+  return waits.map(({ pid }, index) => {
+    const holder = rows.find(([id]) => Number(id) === pid)?.[1]?.split(',')[index]
+    if (holder === undefined) return 'gone'
+    return Number(holder) === pid ? 'due' : 'waiting'
+  })
+}
+
+/** Interrupts the statement of the connection with this ID. */
+export const interrupt = operation<number, string>({ maxBatchSize: 1 }, async (session, [pid]) => [
+  await session.run({ text: `KILL QUERY ${pid}` }),
+])
+
 /** Blocks in the server's queue, and returns whether the lock was granted. */
 export async function waitForLock(
   session: Executor,

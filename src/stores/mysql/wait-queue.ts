@@ -1,6 +1,8 @@
+import type { StoreError } from '../../errors.js'
 import { type Clock, sleep, type Timer } from '../../runtime/environment.js'
 import type { Claim, ClaimRef } from '../../store.js'
 import { backoff } from '../../util/backoff.js'
+import { LazyAbortController } from '../../util/cancellation.js'
 import { queueEntryTtl } from '../shared/options.js'
 import type { QueueEntry, QueueTurn, ReleasedLease, Waiter, WaitQueue } from '../sql-session/backend.js'
 import { STALL_MS } from '../sql-session/channel.js'
@@ -8,7 +10,7 @@ import type { Lock } from '../sql-session/operations.js'
 import type { SessionSettings } from '../sql-session/options.js'
 import type { Session } from '../sql-session/session.js'
 import { EarlyToken } from './early-token.js'
-import { isLockFree, relabel, release, waitForLock, waitForToken } from './queries.js'
+import { inspectWait, interrupt, isLockFree, relabel, release, waitForLock, waitForToken } from './queries.js'
 import { needsMark } from './reader-marks.js'
 import type { WaitConnections } from './wait-connections.js'
 
@@ -206,13 +208,9 @@ export class MysqlWaitQueue implements WaitQueue {
     if (queue.connection?.session !== session || queue.connection.state === 'granted') return
     // Whatever broke the shared connection has probably broken this one, which the server may still keep in its queue.
     if (shared !== queue.shared) return this.#abandon(session, new Error('the shared connection was replaced'))
-    const { pid } = session.server
-    const isDue = `IFNULL(IS_USED_LOCK('${queue.lock.id}'), ${pid}) = ${pid}`
-    const state = await shared.run({
-      text: `SELECT ${isDue} AS a FROM information_schema.processlist WHERE id = ${pid}`,
-    })
-    if (state === '') return session.end(new Error('the waiting connection no longer exists on the server'))
-    if (state !== '1') return
+    const state = await shared.submit(inspectWait, { id: queue.lock.id, pid: session.server.pid })
+    if (state === 'gone') return session.end(new Error('the waiting connection no longer exists on the server'))
+    if (state === 'waiting') return
     // The lock is free or already ours, so the grant should be on its way.
     const isSilent = () => queue.connection === connection && connection.state === 'blocked'
     const abandon = () => isSilent() && this.#abandon(session, new Error('the waiting connection stopped responding'))
@@ -333,8 +331,13 @@ export class MysqlWaitQueue implements WaitQueue {
       () => true,
       () => true,
     )
+    // A lock that is granted meanwhile must not stay held until the shared connection has time for the statement.
+    const unneeded = new LazyAbortController()
+    void hasReplied.then(() => unneeded.abort('the wait has ended'))
     for (let attempt = 0; attempt < CANCEL_WAIT.attempts; attempt++) {
-      await shared.run({ text: `KILL QUERY ${session.server.pid}` })
+      await shared.submit(interrupt, session.server.pid, unneeded).catch((error: StoreError) => {
+        if (!unneeded.aborted || error.effect !== 'none') throw error
+      })
       const waited = sleep(this.#clock, CANCEL_WAIT.everyMs, { keepAlive: true }).then(() => false)
       if (await Promise.race([hasReplied, waited])) return
     }
