@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { createLeases, type Lease, type Leases } from '../../../src/index.js'
+import { plainClaim } from '../../support/core/claims.js'
 import { mysqlFixture } from '../../support/mysql/fixture.js'
+import { until } from '../../support/waiting/until.js'
 
 const fixture = await mysqlFixture()
 /** More keys than the fence table has rows. */
@@ -36,6 +38,29 @@ describe('batching on MySQL', () => {
     t.diagnostic(`${count} statements`)
     assert.ok(count < 100)
     assert.deepEqual(await fixture.locked(KEYS), [])
+  })
+
+  test('the connections that wait for eight keys are checked together', async (t) => {
+    const keys = KEYS.slice(0, 8)
+    const holder = fixture.leases(t, LONG_TTL)
+    const held = await Promise.all(keys.map((key) => holder.acquire(key)))
+    const store = fixture.store(t)
+    const call = { signal: new AbortController().signal }
+    const claims = keys.map((name) =>
+      plainClaim(name, { ...LONG_TTL, key: { namespace: 'default', name }, queue: true }),
+    )
+    const ask = () => Promise.all(claims.map((claim) => store.acquire(claim, call)))
+    const blocked = "SELECT id FROM information_schema.processlist WHERE state = 'User lock' ORDER BY id"
+    await ask()
+    await until('all wait', async () => (await fixture.server.sql(blocked)).length === keys.length)
+    const [waiting, before] = [await fixture.server.sql(blocked), await statements()]
+    for (let round = 0; round < 10; round++) await ask()
+    const count = (await statements()) - before
+    assert.ok(count < 40, `${count} statements`)
+    assert.deepEqual(await fixture.server.sql(blocked), waiting)
+    await Promise.all(claims.map((claim) => store.release(claim, call)))
+    await releaseAll(held)
+    await until('the keys are free', async () => (await fixture.locked(keys)).length === 0)
   })
 
   test('a token far ahead of the clock affects only the keys that share its row', async (t) => {
