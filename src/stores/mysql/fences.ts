@@ -4,7 +4,7 @@ import { StoreError, StoreUnsafeError } from '../../errors.js'
 import { forAudience } from '../../util/message-style.js'
 import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { QueryResult } from '../sql-session/driver.js'
-import type { Executor, FenceRowOperations } from '../sql-session/operations.js'
+import { type Executor, type FenceRowOperations, operation } from '../sql-session/operations.js'
 import { brief } from './brief.js'
 import { ERRNO, errnoOf, isReadOnlyError } from './errors.js'
 import { BUCKETS, bucketOf, TABLE } from './keys.js'
@@ -39,7 +39,7 @@ export const fenceRows: FenceRowOperations = {
   lockWaitMs: LOCK_WAIT_S * 1_000,
   bucketOf,
   describeLocked,
-  async isLocked(session, buckets) {
+  isLocked: operation({ isUrgent: true, precedesExpression: true }, async (session, buckets) => {
     const select = async (among: readonly number[], clause = '') => {
       const text = brief(`SELECT bucket AS a FROM ${BY_BUCKET} WHERE bucket IN (${among.join(', ')}) ${clause}`)
       return new Set((await session.query({ text }, TABLE_STALL_MS)).rows.flat().map(Number))
@@ -54,7 +54,7 @@ export const fenceRows: FenceRowOperations = {
       // The write reports any other problem.
       return buckets.map(() => isLockConflict(error))
     }
-  },
+  }),
 }
 
 export const isFenceTableUnavailable = (error: unknown): boolean =>

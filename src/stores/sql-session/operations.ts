@@ -39,6 +39,8 @@ export interface Scheduling {
   readonly isExpression?: boolean
   /** Whether callers hold a key while they wait for the result. */
   readonly isUrgent?: boolean
+  /** Whether callers continue with an expression, which then need not wait for a second turn. */
+  readonly precedesExpression?: boolean
   readonly maxBatchSize?: number
 }
 

@@ -20,6 +20,7 @@ interface Turn {
   /** The number of statements that had been sent when it began to wait, less any head start. */
   readonly since: number
   readonly start: StartBatch
+  readonly precedesExpression: boolean
 }
 
 /**
@@ -57,12 +58,15 @@ export class StatementQueue {
     else if (this.#singles.push(pending) === 1) this.addBatch(this.#startSingle)
   }
 
-  addBatch(start: StartBatch, { isExpression, isUrgent }: Scheduling = {}): void {
+  addBatch(start: StartBatch, { isExpression, isUrgent, precedesExpression = false }: Scheduling = {}): void {
     const since = this.#sent - (isUrgent ? HEAD_START[isExpression ? 'expression' : 'other'] : 0)
     if (isExpression) {
       this.#expressionBatches.push(start)
       this.#expressionsSince = Math.min(this.#expressionsSince, since)
-    } else this.#turns.splice(this.#turns.findLastIndex((turn) => turn.since <= since) + 1, 0, { since, start })
+    } else {
+      const place = this.#turns.findLastIndex((turn) => turn.since <= since) + 1
+      this.#turns.splice(place, 0, { since, start, precedesExpression })
+    }
   }
 
   readonly #startSingle = (): void => {
@@ -101,7 +105,9 @@ export class StatementQueue {
   #takeStatement(): PendingStatement[] {
     if (this.#continuations.length === 0) {
       this.#isTurnOfOthers = false
-      this.#turns.shift()?.start()
+      const turn = this.#turns.shift()
+      if (turn?.precedesExpression) this.#expressionsSince = Number.NEGATIVE_INFINITY
+      turn?.start()
     }
     if (this.#hasExpressions) this.#overtakes++
     return this.#continuations.splice(0, 1)

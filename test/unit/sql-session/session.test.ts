@@ -75,6 +75,11 @@ test('on a saturated connection, urgent batches wait least, and releases leave r
     assert.ok(longestWait(text) <= limit, `${text} waited for ${longestWait(text)} statements`)
 })
 
+test('the expressions follow the batch that prepares for them', () => {
+  const sent = saturate({ test: { precedesExpression: true }, acquire: { isExpression: true }, read: {}, write: {} })
+  assert.deepEqual(new Set(sent.filter((_, index) => sent[index - 1] === 'test')), new Set(['acquire']))
+})
+
 test('steady renewals alternate with other batches', () => {
   for (const others of [{ acquire: {} }, { read: { isUrgent: true }, write: { isUrgent: true } }]) {
     const sent = saturate({ renew: { isExpression: true, isUrgent: true }, ...others })
