@@ -11,7 +11,7 @@ import { formatNumber, table } from './support/table.js'
 export const summary = '10,000 keys at once and 10,000 waiters for one key, from a cold start: [kind…, all]'
 
 const WORKER = fileURLToPath(new URL('./support/burst-worker.js', import.meta.url))
-/** These stores send two requests for every renewal, so they cannot hold thousands of keys. */
+/** These stores send a request for every renewal, so they cannot hold thousands of keys. */
 const UNBATCHED = { keys: 200, waiters: 1_000 }
 const SIZES: Partial<Record<Kind, typeof UNBATCHED>> = {
   redis: { keys: 100_000, waiters: 10_000 },

@@ -6,7 +6,7 @@ import { FAULTS, KINDS } from '../../src/torture/names.js'
 import type { Summary } from '../../src/torture/result.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
-export const summary = '[KIND…] [--cycles 300] [--seed 1] [--jobs 11] [--out DIR] [--tables]: faults on real servers'
+export const summary = '[KIND…] [--cycles 300] [--seed 1] [--jobs 14] [--out DIR] [--tables]: faults on real servers'
 
 const OPTIONS = {
   cycles: { type: 'string', default: '300' },
