@@ -101,9 +101,9 @@ for (const library of NEWEST_CLIENTS) {
     const others = await redis.leases({ library })
     const held = await Promise.all(Array.from({ length: 300 }, (_, n) => others.acquire(`k ${n}`)))
     const wait = (n: number) =>
-      leases.acquire(`k ${n}`, { waitMs: 50 }).then(
+      leases.acquire(`k ${n}`, { waitMs: 2_000 }).then(
         () => assert.fail('it is held'),
-        (error) => assert.equal(error.code, 'ERR_LEASE_HELD'),
+        (error) => assert.equal(error.code, 'ERR_LEASE_HELD', error.message),
       )
     await wait(0)
     await until('the waiter has subscribed', async () => (await countClients(redis.server)).channels > 0)
@@ -141,8 +141,8 @@ describe('outages', { concurrency: true }, () => {
       )
       redis.atEnd(() => fixture.end())
       const others = await redis.leases({}, { ttlMs: 30_000 })
-      const warned: string[] = []
-      const onWarning = (warning: Error) => warned.push(warning.message)
+      const warned = []
+      const onWarning = (warning) => warned.push(warning)
       process.on('warning', onWarning)
       const signal = new AbortController().signal
       const theirs = await Promise.all(Array.from({ length: 50 }, (_, n) => others.acquire(`theirs ${n}`)))
@@ -170,7 +170,13 @@ describe('outages', { concurrency: true }, () => {
       await Promise.all([...ours, ...theirs].map((each) => each.release()))
       for (const each of await Promise.all(waiting)) await each.release?.()
       process.off('warning', onWarning)
-      assert.deepEqual(warned, [])
+      assert.deepEqual(
+        warned.filter(({ code }) => code !== 'HOLDFAST_STORE_FAILING'),
+        [],
+      )
+      const ofThisStore = warned.filter(({ message }) => message.includes(`:${fixture.proxy.port} `))
+      // All waiters share one warning a minute, and the outage can fall into two minutes.
+      assert.ok(ofThisStore.length <= 2, `the waiters warned ${ofThisStore.length} times`)
     })
   }
 })

@@ -171,12 +171,16 @@ export function stallTests(fixture: TableFixture): void {
   test('a stalled renewal, release or revocation does not affect the next holder', async () => {
     const first = await hold(store, claimOf('next', 'a'))
     const [a, b, c] = [stalledAt(/^UPDATE/), stalledAt(/^UPDATE/), stalledAt(/^UPDATE/)]
-    const late = Promise.all([a.dialect.renew([first]), b.dialect.release([first]), c.dialect.revoke(first.key, true)])
+    const late = [a.dialect.renew([first]), b.dialect.release([first]), c.dialect.revoke(first.key, true)]
     await Promise.all([a.reached, b.reached, c.reached])
     await store.release(first, call)
     const second = await hold(store, claimOf('next', 'b'))
-    for (const each of [a, b, c]) each.resume()
-    assert.deepEqual((await late)[0], [{ kind: 'lost', reason: 'taken' }])
+    // A dialect does not wait for a locked row, so the three would refuse each other if they resumed together.
+    for (const [index, each] of [a, b, c].entries()) {
+      each.resume()
+      await late[index]
+    }
+    assert.deepEqual(await late[0], [{ kind: 'lost', reason: 'taken' }])
     assert.equal((await store.renew(second, call)).kind, 'renewed')
   })
 
