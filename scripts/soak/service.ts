@@ -8,7 +8,7 @@ import type { Summary } from '../../src/torture/result.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
 export const summary =
-  '[KIND…] [--latency none|far|uneven]… [--seed 1] [--jobs 6] [--out DIR] [--tables]: work done under lasting faults'
+  '[KIND…] [--latency none|far|uneven]… [--seed 1] [--jobs 2] [--out DIR] [--tables]: work done under lasting faults'
 
 const FAULTS_OF = {
   redis: ['silence', 'read-only'],
@@ -29,8 +29,8 @@ const LATENCIES = { none: undefined, far: '60ms', uneven: '2ms,30ms,80ms' } as c
 const OPTIONS = {
   latency: { type: 'string', multiple: true },
   seed: { type: 'string', default: '1' },
-  /** Each run needs up to a third of a core. */
-  jobs: { type: 'string', default: '6' },
+  /** A run needs about half a core, or over one on Kubernetes, MongoDB and DynamoDB. */
+  jobs: { type: 'string', default: '2' },
   out: { type: 'string', default: 'torture-results' },
   /** Only prints the table, from the files of earlier runs. */
   tables: { type: 'boolean' },

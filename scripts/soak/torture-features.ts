@@ -8,7 +8,7 @@ import { schedule } from '../../src/torture/schedule.js'
 import { inParallel, markdown, readResult, select, torture } from './torture/runs.js'
 
 export const summary =
-  '[KIND…] [--mode schedule|read-write|thread]… [--latency none|far]… [--cycles N] [--seed 1] [--jobs 6] ' +
+  '[KIND…] [--mode schedule|read-write|thread]… [--latency none|far]… [--cycles N] [--seed 1] [--jobs 2] ' +
   '[--out DIR] [--tables]: schedules, read-write leases and the heartbeat thread under faults'
 
 interface Mode {
@@ -42,7 +42,7 @@ const OPTIONS = {
   /** Draws this many from all faults, in place of the short run. */
   cycles: { type: 'string' },
   seed: { type: 'string', default: '1' },
-  jobs: { type: 'string', default: '6' },
+  jobs: { type: 'string', default: '2' },
   out: { type: 'string', default: 'torture-results' },
   /** Only prints the table, from the files of earlier runs. */
   tables: { type: 'boolean' },
