@@ -200,6 +200,7 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     this.#trace?.end(this.#attempts)
     this.#lease = new ActiveLease(this, owner, status)
     this.#resolve(this.#lease)
+    this.registry.fenceMonitor.onGrant(this.#key.name, status, this.options)
   }
 
   onLateGrant(owner: Owner): void {

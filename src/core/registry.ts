@@ -6,6 +6,7 @@ import { TimerBatches } from '../util/timer-batches.js'
 import type { Owner } from './attempt.js'
 import { deadlineOf, type Validity } from './deadline.js'
 import { type Dispatcher, dispatcherFor } from './dispatcher.js'
+import { FenceMonitor } from './fence-monitor.js'
 import { LocalKey } from './local-key.js'
 import type { ResolvedAcquireOptions } from './options.js'
 import { Release } from './release.js'
@@ -43,6 +44,7 @@ export class Registry<L> {
   lastGrantAt = Number.NEGATIVE_INFINITY
   readonly remoteHeartbeat: RemoteHeartbeat | undefined
   readonly ttlMonitor: LeaseMonitor
+  readonly fenceMonitor = new FenceMonitor()
   tracer: LeaseTracer | undefined
   readonly #maxWaitersPerKey: number
   readonly #keys = new Map<string, LocalKey>()
