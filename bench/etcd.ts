@@ -16,8 +16,10 @@ export async function run(args: readonly string[]): Promise<void> {
   try {
     console.log('Compare figures only within one run.\n')
     for (const { name, note } of Object.values(ETCD)) console.log(`- ${name}: ${note}`)
-    for (const inFlight of [1, 16, 256])
-      await uncontended(cluster, inFlight === 1 ? WITH_ETCDCTL : LIBRARIES, inFlight, rounds, ms)
+    await uncontended(cluster, WITH_ETCDCTL, 1, rounds, ms)
+    await uncontended(cluster, LIBRARIES, 16, rounds, ms)
+    // With this many in flight, one lease can take over a second, and a sample must span several.
+    await uncontended(cluster, LIBRARIES, 256, rounds, isQuick ? ms : 5 * ms)
     for (const waiters of isQuick ? [8] : [8, 64])
       await handoff(cluster, waiters === 8 ? WITH_ETCDCTL : LIBRARIES, waiters, rounds, 2 * ms)
     await crash(cluster, LIBRARIES, isQuick ? 1 : 2)
