@@ -24,6 +24,13 @@ test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`,
   )
 })
 
+for (const [seed, name] of [
+  [2349, 'a trigger starts although a lost pause has to be restored first'],
+  [4204, 'a crash is erased while no replica lives'],
+  [5625, 'a time that has succeeded starts again after a failover, and fails'],
+])
+  test(`history ${seed}: ${name}`, async () => assert.deepEqual(await checkJob(seed), []))
+
 /** The unmodified code must pass the history that catches the mutant. */
 async function assertCaught(t, rule: string, only: string[], mutant): Promise<void> {
   for (let seed = 1; seed <= 40; seed++) {

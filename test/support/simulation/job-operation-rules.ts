@@ -53,7 +53,9 @@ export function* alertRules(world, tally) {
       yield `needless alert: ${time(at)} has ${exact.map(({ outcome }) => outcome)}`
     const isExcused = own.length === 0 && overlaps(pauses, at - SKEW_MS, closes + SKEW_MS)
     // What the store loses before any survivor has read it is gone.
-    const isErased = losses.some((loss) => loss > begins - MINUTE && loss < finalAt + MINUTE)
+    const isUnread = (loss: number) =>
+      loss < finalAt + MINUTE || (own.length > 0 && !overlaps(lives, lastEnd + 1, loss))
+    const isErased = losses.some((loss) => loss > begins - MINUTE && isUnread(loss))
     const hasWitness = lives.some(
       (life) =>
         (!calendar || life.calendar === calendar) &&

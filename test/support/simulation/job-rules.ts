@@ -269,7 +269,8 @@ function* stalls(world, tally) {
         !isDisturbed(run.from, run.to - 1)
       ) {
         tally.retries++
-        if (!retry && !own.some((other) => other.from > run.from))
+        // After a loss of data, a time that has succeeded can start again. That run needs no retry.
+        if (!retry && !own.some((other) => other.from > run.from || other.outcome === 'succeeded'))
           yield `no retry: attempt ${run.attempt} at ${time(at)} ended at ${time(run.to)}`
       }
       if (retry?.from > run.to + options.catchUpMs + DEATH_MS + 2 * SKEW_MS && !overlaps(wrongClocks, 0, retry.from))

@@ -59,7 +59,10 @@ export class Controls {
       this.#known.set(key, this.#byOwnClock(control, known))
     else if (control.order < known.order && isPaused) {
       const restore: ControlChange = (stored) => (stored.order < known.order ? { pauses: known.pauses } : {})
-      this.update(key, restore, known.order).catch((error) => this.#warn(key, error))
+      // The record may have a new trigger, which the replicas accept only once its order is restored.
+      this.update(key, restore, known.order)
+        .then(() => this.inbox.announce(key))
+        .catch((error) => this.#warn(key, error))
     }
   }
 
