@@ -28,6 +28,10 @@ const RELEASES = [
     commit: 'a59c0fdb8bd4c80d9fe92e3f0b8f9f45f148b2fb',
     introduced: ['history', 'schedule', 'readWrite', 'severalPermits', 'cas', 'kubernetes', 'mongodb', 'dynamodb'],
   },
+  {
+    commit: '5a912d36c24ca9a9e35730050229b46872d6e05e',
+    introduced: ['jobControl', 'alerts', 'crontab', 'fencedReaders', 'promotions'],
+  },
 ] as const
 
 export type Feature = (typeof RELEASES)[number]['introduced'][number]
