@@ -16,7 +16,7 @@ const MAX_OVERTAKES = 3
 /** An urgent batch is placed as if it had already waited for this many statements. Renewals are expressions. */
 const HEAD_START = { expression: 6, other: 3 }
 
-interface Turn {
+interface QueuedBatch {
   /** The number of statements that had been sent when it began to wait, less any head start. */
   readonly since: number
   readonly start: StartBatch
@@ -34,7 +34,7 @@ export class StatementQueue {
   readonly #expressionBatches: StartBatch[] = []
   /** The statements of batches that have started. */
   readonly #continuations: PendingStatement[] = []
-  readonly #turns: Turn[] = []
+  readonly #turns: QueuedBatch[] = []
   readonly #singles: PendingStatement[] = []
   #sent = 0
   #expressionsSince = Number.POSITIVE_INFINITY

@@ -21,7 +21,7 @@ const LIFETIME_MS = 1_000
 const REFRESH_MS = 300
 
 /** One waiter's place in the order. */
-export interface Turn {
+export interface QueuePlace {
   /** Called when the key has gone to another caller. */
   reserve(): void
   close(): void
@@ -58,7 +58,7 @@ export class Turns {
       if (this.#observer.needsObservation(snapshot)) this.#observer.recordObservation(rows, snapshot.row)
   }
 
-  open(key: Key): Turn {
+  open(key: Key): QueuePlace {
     let reservation: Key | undefined
     let timer: Timer | undefined
     let isClosed = false

@@ -12,7 +12,7 @@ import { keyId } from '../shared/key-id.js'
 import type { Observer, Snapshot } from './expiry.js'
 import type { LeaseFile } from './lease-file.js'
 import type { SqliteSession } from './session.js'
-import type { Turn, Turns } from './turns.js'
+import type { QueuePlace, Turns } from './turns.js'
 
 /** The interval for checking a holder's processes. It allows a takeover within 100 ms of their death. */
 const LIVENESS_POLL_MS = 50
@@ -34,7 +34,7 @@ interface Watcher {
   /** Whether this watcher has been notified since the key became free. */
   notified: boolean
   /** Set if the watch was started by a waiter. */
-  readonly turn: Turn | undefined
+  readonly turn: QueuePlace | undefined
   /** The fencing token of the latest lease seen on the key. */
   fence: bigint | undefined
 }

@@ -11,7 +11,7 @@ import type { Settings } from '../options.js'
 import { Subscriber } from '../subscriber.js'
 import { type ClusterSource, parseNodeAddress } from './drivers.js'
 import { parseSlotMap, type SlotMap } from './slot-map.js'
-import { Standing, Witnesses } from './witnesses.js'
+import { NodeState, Witnesses } from './witnesses.js'
 
 const SLOT_MAP_TIMEOUT_MS = 1_000
 /** If a node has not returned the slot map after this long, the next node is queried in parallel. */
@@ -31,7 +31,7 @@ export interface ClusterNode {
   readonly asking: ConnectionManager
   /** Receives this node's sharded Pub/Sub messages. */
   readonly subscriber: Subscriber
-  readonly standing: Standing
+  readonly state: NodeState
 }
 
 /** Tracks the nodes of a cluster and which node serves each bucket. */
@@ -167,7 +167,7 @@ export class ClusterTopology {
       connections: manage(client, false),
       asking: manage(withAsking(client), true),
       subscriber: new Subscriber(client, this.#settings),
-      standing: new Standing(),
+      state: new NodeState(),
     }
     this.#nodes.set(name, node)
     return node
@@ -237,8 +237,8 @@ export class ClusterTopology {
       timeout.signal.addEventListener('abort', () => connection.abandonRequest())
       const [slots, info] = await unlessAborted(both, timeout.signal)
       const map = parseSlotMap(slots, info, node.address, this.#source.translate)
-      if (askedAt >= node.standing.view.askedAt) node.standing.view = { masterIds: new Set(map.masterIds), askedAt }
-      for (const [i, address] of map.masters.entries()) this.#node(address).standing.id = map.masterIds[i]
+      if (askedAt >= node.state.view.askedAt) node.state.view = { masterIds: new Set(map.masterIds), askedAt }
+      for (const [i, address] of map.masters.entries()) this.#node(address).state.id = map.masterIds[i]
       return map
     } finally {
       timer.cancel()

@@ -18,7 +18,7 @@ const STAGGER_MS = 100
 const NEVER = Number.NEGATIVE_INFINITY
 
 /** What the store has learned from a node and about it. */
-export class Standing {
+export class NodeState {
   /** The node's ID. Nodes can know each other under different addresses. */
   id: string | undefined
   /** The IDs of the masters in the node's latest slot map, and when that was requested. */
@@ -30,7 +30,7 @@ export class Standing {
 
 interface Member {
   readonly address: Address
-  readonly standing: Standing
+  readonly state: NodeState
 }
 
 interface Cluster<Node> {
@@ -51,12 +51,12 @@ export class Witnesses<Node extends Member> {
 
   /** Called before a request to `node`, so that the confirmation travels at the same time. */
   prepare(node: Node): void {
-    const { standing } = node
+    const { state } = node
     const since = this.#cluster.clock.now() - RECONFIRM_MS
-    if (standing.confirmedAt > since || standing.isReconfirming) return
-    standing.isReconfirming = true
+    if (state.confirmedAt > since || state.isReconfirming) return
+    state.isReconfirming = true
     const finish = () => {
-      standing.isReconfirming = false
+      state.isReconfirming = false
     }
     this.#gather(node, since, false).then(finish, finish)
   }
@@ -68,7 +68,7 @@ export class Witnesses<Node extends Member> {
    */
   confirm(node: Node, isImporting: boolean, at = this.#cluster.clock.now()): Promise<void> | null {
     const since = at - CONFIRMATION_TTL_MS
-    return node.standing.confirmedAt > since ? null : this.#gather(node, since, isImporting)
+    return node.state.confirmedAt > since ? null : this.#gather(node, since, isImporting)
   }
 
   /** Resolves when enough other masters have listed `node` as a master after `since`. */
@@ -77,15 +77,15 @@ export class Witnesses<Node extends Member> {
     const masters = this.#cluster.masters()
     const needed = Math.ceil(masters.length / 2) - 1
     if (needed <= 0) {
-      node.standing.confirmedAt = clock.now()
+      node.state.confirmedAt = clock.now()
       return Promise.resolve()
     }
     // Prefer the witnesses that replied most recently.
     const others = masters
-      .filter(({ standing }) => standing !== node.standing && standing.id !== node.standing.id)
-      .sort((a, b) => b.standing.view.askedAt - a.standing.view.askedAt || 0)
-    const agrees = ({ view }: Standing) =>
-      view.askedAt > since && (isImporting || view.masterIds.has(node.standing.id ?? ''))
+      .filter(({ state }) => state !== node.state && state.id !== node.state.id)
+      .sort((a, b) => b.state.view.askedAt - a.state.view.askedAt || 0)
+    const agrees = ({ view }: NodeState) =>
+      view.askedAt > since && (isImporting || view.masterIds.has(node.state.id ?? ''))
     return new Promise((resolve, reject) => {
       const times: number[] = []
       const failures: string[] = []
@@ -102,7 +102,7 @@ export class Witnesses<Node extends Member> {
       const onAgreement = (askedAt: number) => {
         if (times.push(askedAt) !== needed) return
         stopAsking()
-        if (!isImporting) node.standing.confirmedAt = Math.max(node.standing.confirmedAt, Math.min(...times))
+        if (!isImporting) node.state.confirmedAt = Math.max(node.state.confirmedAt, Math.min(...times))
         resolve()
       }
       const onFailure = ({ address }: Node, error: unknown) => {
@@ -116,17 +116,17 @@ export class Witnesses<Node extends Member> {
   }
 
   /** Returns the time of the witness's agreement. A request that was already pending may be too old to give it. */
-  async #ask(witness: Node, agrees: (witness: Standing) => boolean): Promise<number> {
-    const { standing } = witness
-    if (!agrees(standing) && standing.fetching) await standing.fetching
-    if (!agrees(standing)) {
-      standing.fetching ??= this.#cluster.fetchMap(witness).finally(() => {
-        standing.fetching = undefined
+  async #ask(witness: Node, agrees: (witness: NodeState) => boolean): Promise<number> {
+    const { state } = witness
+    if (!agrees(state) && state.fetching) await state.fetching
+    if (!agrees(state)) {
+      state.fetching ??= this.#cluster.fetchMap(witness).finally(() => {
+        state.fetching = undefined
       })
-      await standing.fetching
+      await state.fetching
     }
-    if (!agrees(standing)) throw new Error('does not list it as a master')
-    return standing.view.askedAt
+    if (!agrees(state)) throw new Error('does not list it as a master')
+    return state.view.askedAt
   }
 
   #unconfirmedError({ address }: Node, masters: number, failures: readonly string[]): StoreError {

@@ -26,7 +26,7 @@ export interface Dialled {
   readonly sentAt: number
 }
 
-interface Turn {
+interface DialAttempt {
   readonly server: Address
   readonly withinMs: number
 }
@@ -86,9 +86,9 @@ export async function resumeSession(options: DialOptions, promptMs: number): Pro
   const { servers, clock, timeoutMs, open, handshake } = options
   const failures = new Map<Address, unknown>()
   /** The servers that have refused, with the time that each gets next. The one to ask next comes first. */
-  const refusers: Turn[] = []
+  const refusers: DialAttempt[] = []
 
-  function begin({ server, withinMs }: Turn) {
+  function begin({ server, withinMs }: DialAttempt) {
     const sentAt = clock.now()
     const connection = open(server)
     const result = handshake(connection, withinMs).then(
@@ -106,7 +106,7 @@ export async function resumeSession(options: DialOptions, promptMs: number): Pro
     while (refusers.length > 0) {
       await sleep(clock, STAGGER_MS / refusers.length, { signal: settled.signal })
       if (settled.signal.aborted) break
-      const turn = refusers.shift() as Turn
+      const turn = refusers.shift() as DialAttempt
       const attempt = begin(turn)
       const dialled = await attempt.result
       if (dialled) {
