@@ -1,10 +1,10 @@
 /** Starts the runs that `triggerJob()` asks for. Each is a named slot, so it runs once and uses up no planned time. */
 import type { ActiveLease } from '../core/active-lease.js'
 import { type StoredTrigger, triggerSlot } from '../core/jobs/control/format.js'
-import { RunRecorder } from '../core/jobs/history/run.js'
-import { DEFAULT_RETAIN_MS, SlotRecord } from '../core/jobs/slot-record.js'
-import { type SlotRun, startRun } from '../core/jobs/slot-run.js'
-import { repeat, type ScheduleContext } from './starter.js'
+import { DEFAULT_RETAIN_MS } from '../core/jobs/slot-record.js'
+import type { SlotRun } from '../core/jobs/slot-run.js'
+import { startRun } from '../core/jobs/start.js'
+import type { ScheduleContext } from './starter.js'
 
 export class Triggers {
   readonly #context: ScheduleContext
@@ -46,29 +46,29 @@ export class Triggers {
 
   /** Resolves with `null` if the trigger must not start. Does not release the lease. */
   async begin(trigger: StoredTrigger, lease: ActiveLease): Promise<SlotRun | null> {
-    const { jobs, key, ledger, request, stopped } = this.#context
+    const { jobs, ledger, request, stopped } = this.#context
     const { id, by, plannedAt } = trigger
     const slot = triggerSlot(trigger)
-    lease.suspendHoldLimits()
-    lease.trace?.slot?.(slot)
-    const slots = new SlotRecord(key, await lease.readRecord())
-    if (slots.has(slot)) this.#finished.add(id)
-    if (this.#finished.has(id) || stopped.aborted || this.#hasExpired(trigger)) {
-      lease.trace?.job?.('skipped')
-      return null
-    }
-    const recorder = new RunRecorder(jobs, lease, {
+    const run = await startRun<null>(jobs, lease, {
       slot,
-      trigger: { id, by, plannedAt },
-      attempt: 1,
-      request,
-      describe: ledger.describeTrigger(slots),
-      onUnsaved: ledger.onUnsaved,
+      readsPause: false,
+      decide: (slots) => {
+        if (slots.has(slot)) this.#finished.add(id)
+        if (this.#finished.has(id) || stopped.aborted || this.#hasExpired(trigger)) return null
+        return {
+          slot,
+          trigger: { id, by, plannedAt },
+          attempt: 1,
+          request,
+          wallMs: jobs.clock.wall(),
+          retainMs: DEFAULT_RETAIN_MS,
+          repeatsWrites: true,
+          describe: ledger.describeTrigger(slots),
+          onUnsaved: ledger.onUnsaved,
+        }
+      },
     })
-    slots.add(slot, jobs.clock.wall(), DEFAULT_RETAIN_MS, lease.fence)
-    const record = { value: slots.encode(), retainMs: slots.retainMs }
-    const run = await startRun(lease, recorder, () => repeat(jobs, lease, () => lease.writeRecord(record)), false)
-    this.#finished.add(id)
+    if (run) this.#finished.add(id)
     return run
   }
 }

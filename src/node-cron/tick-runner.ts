@@ -1,5 +1,5 @@
 import type { OnceOptions } from '../core/jobs/once.js'
-import { mayHaveUsedSlot } from '../core/jobs/slot-run.js'
+import { mayHaveUsedSlot } from '../core/jobs/start.js'
 import type { Leases } from '../core/leases.js'
 import type { Work } from '../core/run.js'
 import { LeaseLostError, StoreUnavailableError, StoreUnsafeError } from '../errors.js'

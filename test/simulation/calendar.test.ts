@@ -39,9 +39,9 @@ for (const [name, message, edit] of [
     'attempts are not counted in the store',
     /repeated an attempt|started \d+ times/,
     {
-      file: 'cron/starter.js',
-      from: 'if (retries > 0) {',
-      to: 'if (retries > 0) recorder.start = recorder.prepare = () => {}; if (false) {',
+      file: 'core/jobs/start.js',
+      from: 'if (countsAttempt)',
+      to: 'if (countsAttempt) recorder.start = recorder.prepare = () => true; if (false)',
     },
   ],
 ]) {

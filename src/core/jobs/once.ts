@@ -11,11 +11,10 @@ import { activePause } from './control/format.js'
 import { noteNewHistory, warnIfForgetting } from './entity-warnings.js'
 import { JOBS, type Jobs } from './history/jobs.js'
 import type { HistoryRecord } from './history/record.js'
-import { RunRecorder } from './history/run.js'
 import type { RunOutcome } from './history/status.js'
 import { planSlot, SLOT_OPTIONS, type SlotOptions, type SlotPlan } from './slot-plan.js'
-import { SlotRecord } from './slot-record.js'
-import { finishRun, type SlotRun, slotText, startRun } from './slot-run.js'
+import { finishRun, type SlotRun, slotText } from './slot-run.js'
+import { startRun } from './start.js'
 
 /** The options of `once()`. Exactly one of `slot` and `everyMs` is required. */
 export interface OnceOptions extends SlotOptions, TryAcquireOptions {
@@ -94,7 +93,7 @@ export function beginHeldSlot(
   return beginRun(jobs, coreOf(lease) as ActiveLease, plan, jobs.host.options.resolve('try'))
 }
 
-async function beginRun(
+function beginRun(
   jobs: Jobs,
   lease: ActiveLease,
   plan: SlotPlan,
@@ -102,34 +101,29 @@ async function beginRun(
 ): Promise<SlotRun | Skip> {
   const { slot, retry, retainMs, wallMs, history, job } = plan
   const { warn } = jobs.host.settings
-  lease.suspendHoldLimits()
-  lease.trace?.slot?.(slotText(slot))
+  const { key } = lease
   const hasHistory = history && jobs.isSupported
-  const [values, control] = await Promise.all([lease.readRecord(), hasHistory && jobs.controls.refresh(lease.key)])
-  const slots = new SlotRecord(lease.key, values)
-  slots.checkFloor(slot, wallMs)
-  if (slots.has(slot) || (control && activePause(control, jobs.clock.wall()))) {
-    lease.trace?.job?.('skipped')
-    return slots.has(slot) ? 'done' : 'paused'
-  }
-  slots.add(slot, wallMs, retainMs, hasHistory && !retry ? lease.fence : undefined)
-  warnIfForgetting(warn, lease.key, slots, plan)
-  if (hasHistory && !plan.wantsHistory && values.length === 0) noteNewHistory(warn, lease.key, jobs.clock.now())
-  const describe = (record: HistoryRecord) => {
-    record.setPlan(job, Math.floor(wallMs))
-    record.retainFor(slots.retainMs)
-  }
-  const recorder = new RunRecorder(jobs, lease, {
+  return startRun<Skip>(jobs, lease, {
     slot,
-    request,
-    describe: hasHistory ? describe : undefined,
+    readsPause: hasHistory,
+    decide(slots, isNewKey) {
+      slots.checkFloor(slot, wallMs)
+      if (slots.has(slot)) return 'done'
+      if (hasHistory && activePause(jobs.controls.known(key), jobs.clock.wall())) return 'paused'
+      if (hasHistory && !plan.wantsHistory && isNewKey) noteNewHistory(warn, key, jobs.clock.now())
+      const describe = (record: HistoryRecord) => {
+        record.setPlan(job, Math.floor(wallMs))
+        record.retainFor(slots.retainMs)
+      }
+      return {
+        slot,
+        request,
+        wallMs,
+        retainMs,
+        recordsLater: retry,
+        describe: hasHistory ? describe : undefined,
+        onSlotAdded: () => warnIfForgetting(warn, key, slots, plan),
+      }
+    },
   })
-  const write = (record: SlotRecord, retries?: number) =>
-    lease.writeRecord({ value: record.encode(), retainMs: record.retainMs }, retries)
-  const promise = () => {
-    const unused = new SlotRecord(lease.key, values)
-    unused.promise(slot, wallMs, slots.retainMs, lease.fence)
-    return write(unused, 0)
-  }
-  return startRun(lease, recorder, () => write(slots), retry, retry ? promise : undefined)
 }

@@ -1,4 +1,4 @@
-/** The steps of a run that `once()`, `schedule()` and the CLI share, from the granted lease to its release. */
+/** A run from the start of its work to the release of its lease: steps 6 and 7 of the outline in `start.ts`. */
 import type { ActiveLease } from '../active-lease.js'
 import type { PatternHost } from '../host.js'
 import type { Lease } from '../lease.js'
@@ -31,40 +31,13 @@ export const slotText = (slot: Slot): string =>
 /** Unlike a loss that the store reports, these cannot have happened earlier than they were noticed. */
 const LOCAL_ENDS: readonly unknown[] = ['expired', 'max-hold', 'closed']
 
-const unconfirmedWrites = new WeakSet<Error>()
-
-/** Returns whether the call that failed with this error may have used up its slot without running the work. */
-export const mayHaveUsedSlot = (error: Error): boolean => unconfirmedWrites.has(error)
-
-/**
- * Records the slot with `write`, now or after success, and starts the run. Does not release the lease. `leaveTrace` is
- * called if the history lacks the start.
- */
-export async function startRun(
+/** With `recordsLater`, a success calls `write` to record the slot. */
+export function runningSlot(
   lease: ActiveLease,
   recorder: RunRecorder,
   write: () => Promise<void>,
   recordsLater: boolean,
-  leaveTrace?: () => Promise<void>,
-): Promise<SlotRun> {
-  try {
-    recorder.prepare()
-    if (!recordsLater) await write()
-  } catch (error) {
-    unconfirmedWrites.add(error as Error)
-    recorder.cancel(error)
-    throw error
-  }
-  // Work that blocks the event loop and then dies would otherwise leave no trace.
-  const isInHistory = await recorder.start()
-  try {
-    if (!isInHistory) await leaveTrace?.()
-  } catch (error) {
-    // The write may still arrive, and would replace the one that records the slot.
-    void recorder.end({ error })
-    throw error
-  }
-  lease.resumeHoldLimits()
+): SlotRun {
   // Work that ignores its signal may never end.
   lease.addEndListener(() => lease.lost && void recorder.end())
   const run = {
