@@ -1,7 +1,11 @@
 /** Like `cli.test.ts`, for the patterns, jobs, `tune` and `torture`. */
 import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { userInfo } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePort } from '../../src/torture/servers/ports.js'
+import { until } from '../support/waiting/until.js'
 import { compare, Recorder, sharingOneStore } from './cli-recorder.js'
 import { fieldFacts, metricFacts } from './snapshot.js'
 import { costlyOrders, current } from './versions.js'
@@ -68,6 +72,43 @@ async function jobs(cli: Recorder): Promise<void> {
   cli.facts.push(...(stdout.match(/^HOLDFAST_(?:ATTEMPT=.*|PLANNED_AT=.*)/gm) ?? []).map((v) => v.replace(/\d/g, '0')))
 }
 
+async function jobControl(cli: Recorder): Promise<void> {
+  const cron = cli.start(['cron', '--on-failure', 'env >draft; mv draft hook', 'k', '@yearly', '--', 'false'])
+  await until('the job is registered', async () => (await cli.run(['history', 'k'])).code === 0, 30_000)
+  await cli.expect(0, 'pause --json --for 1h --reason upgrade k')
+  cli.facts.push(...metricFacts(await cli.expect(0, 'jobs --metrics')))
+  await cli.expect(1, 'trigger --json --wait 1m k')
+  await cli.expect(0, 'history --json k')
+  await cli.expect(0, 'resume --json k')
+  await until('the hook has run', async () => cli.read('hook') !== '')
+  cron.process.kill('SIGTERM')
+  cli.facts.push(`stopped: ${(await cron.ended).code}`, `no job: ${(await cli.run(['pause', 'other'])).code}`)
+  cli.facts.push(...cli.read('hook').match(/^HOLDFAST_(?:(?:KEY|OUTCOME|EXIT_CODE|ATTEMPT)=.*|\w+)/gm))
+}
+
+/** A job whose key changed would run beside its former self during an upgrade. */
+async function crontabKeys(cli: Recorder): Promise<void> {
+  const commands = [
+    '/usr/local/bin/backup --all',
+    'cd /srv && ./report.sh  >>log 2>&1 # monthly',
+    'LEVEL=2 nice "my program"\t\u00e9 ',
+    'date +\\%F \\\\',
+    'cat -n%first line%second line',
+    '(true)',
+    'x'.repeat(200),
+  ]
+  for (const [flag, user] of [
+    ['', ''],
+    [' --system', `${userInfo().username} `],
+  ]) {
+    const lines = commands.map((command, minute) => `${minute} 2 * * * ${user}${command}`)
+    const named = ['CRON_TZ=Asia/Tokyo', '# name: weekly', `@weekly ${user}true`, `@daily ${user}true`]
+    writeFileSync(join(cli.directory, 'crontab'), [...lines, ...named].join('\n'))
+    const rows = (await cli.expect(0, `cron --dry-run --file crontab${flag}`)).trim().split('\n').slice(1)
+    cli.facts.push(...rows.map((row) => row.split(/ {2,}/).slice(0, 3).join(' ') + flag))
+  }
+}
+
 async function tune(cli: Recorder): Promise<void> {
   await cli.expect(0, 'tune --json --duration 100ms')
   await cli.expect(1, 'tune --json --failover 1ms -- node -e 0')
@@ -82,6 +123,8 @@ compare('exit codes and JSON of acquire, renew and release', /outcome: "released
 compare('exit codes, output and metrics of elect and leader', /^one\tFENCE$/m, election, 'elect')
 compare('exit codes and JSON log of --once-per and --limit', /outcome: "done"/, slotsAndPermits, 'once')
 compare('exit codes, JSON and metrics of jobs, history and cron', /^HOLDFAST_PLANNED_AT=0/m, jobs, 'history')
+compare('exit codes, JSON and hooks of pause, trigger and resume', /OUTCOME=failed/, jobControl, 'jobControl')
+compare('the keys of a crontab', /^backup-[\da-f]{8} 0 2 \* \* \* UTC$/m, crontabKeys, 'crontab')
 compare('exit codes and JSON of tune', /pauses.gcMs: number/, tune, 'tune')
 compare('exit code and JSON of torture', /verdict: "pass"/, torture, 'torture')
 
@@ -93,7 +136,9 @@ const RELEASED_TORTURE_VALUES = {
   heartbeat: 'event-loop thread',
   faults:
     'kill-holder kill-waiter pause-holder pause-waiter block-holder partition lose-requests lose-replies delay ' +
-    'restart restart-empty failover clock-step silence minority-down open-transaction read-only',
+    'restart restart-empty failover clock-step silence minority-down open-transaction read-only ' +
+    'isolate-primary lagging-replica stalled-replica',
+  replication: 'async sync',
 }
 
 test('the stores, workloads and faults of torture', async (t) => {

@@ -113,9 +113,9 @@ const RELEASED_URL_PARAMETERS = {
     'enableCleartextPlugin',
   'etcd etcds': `prefix ${TLS}`,
   zookeeper: `max-ttl max-session-bytes tls ${TLS}`,
-  kubernetes: 'kubeconfig context server ca token-file max-clock-skew',
+  kubernetes: 'kubeconfig context server ca token-file prune-plain-names max-clock-skew',
   'mongodb mongodb+srv': 'holdfast-collection max-clock-skew',
-  dynamodb: 'region endpoint max-clock-skew',
+  dynamodb: 'region endpoint partition-key sort-key ttl-attribute max-clock-skew',
 }
 
 test('store URL schemes and parameters', async (t) => {

@@ -32,4 +32,16 @@ export function historyChecks(open: OpenStore, store?: Feature): void {
     assert.deepEqual(await listJobs(first), JOBS.slice(1))
     assert.equal(await runSlot(first, JOBS[0], 'a'), 'done')
   })
+
+  const pausing = 'FIRST pauses a job, and SECOND skips and resumes it'
+  pairTest(open, costlyOrders('jobControl', store), pausing, async ({ first, second }) => {
+    for (const key of JOBS) {
+      await runSlot(first, key, 'a')
+      const pause = await first.pauseJob(key, { reason: JOBS[1] })
+      assert.equal(await runSlot(second, key, 'b'), 'paused')
+      assert.deepEqual((await second.history(key))?.pause, pause)
+      assert.equal(await second.resumeJob(key), true)
+      assert.equal((await first.once(key, { slot: 'b', ...WAIT }, () => {})).ran, true)
+    }
+  })
 }

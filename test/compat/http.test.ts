@@ -19,6 +19,17 @@ after(async () => {
 
 const lease = { key: 'a "key"/\u00e9', fence: 5n, scope: 'scope' }
 
+async function guardedServer(t, version, options = {}) {
+  const { httpGuard, sqliteGuard } = await version.load('./fencing')
+  const guard = httpGuard(sqliteGuard(new Database(':memory:')), options)
+  const server = createServer(async (request, response) => {
+    if (await guard.node(request, response)) response.end(request.method === 'PUT' ? guard.fencedOf(request)?.key : '')
+  }).listen(0, '127.0.0.1')
+  t.after(() => server.close().closeAllConnections())
+  await once(server, 'listening')
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
 guardChecks('objectGuard', ({ objectGuard, s3Objects }, name) => {
   const guard = objectGuard(s3Objects(client, 'bucket'), name)
   return {
@@ -46,20 +57,20 @@ for (const [first, second] of bothOrders()) {
   })
 
   test(`httpGuard of ${first.name} serves fencedFetch of ${second.name}`, async (t) => {
-    const [{ httpGuard, sqliteGuard }, { fencedFetch }] = [
-      await first.load('./fencing'),
-      await second.load('./fencing'),
-    ]
-    const guard = httpGuard(sqliteGuard(new Database(':memory:')))
-    const server = createServer(async (request, response) => {
-      if (await guard.node(request, response)) response.end(guard.fencedOf(request)?.key)
-    }).listen(0, '127.0.0.1')
-    t.after(() => server.close().closeAllConnections())
-    await once(server, 'listening')
-    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const url = await guardedServer(t, first)
+    const { fencedFetch } = await second.load('./fencing')
     const put = (fence: bigint) => fencedFetch({ ...lease, fence })(url, { method: 'PUT' })
     assert.equal(await (await put(5n)).text(), lease.key)
     await assert.rejects(put(4n), { code: 'ERR_LEASE_STALE_FENCE', presented: 4n, current: 5n })
+  })
+}
+
+for (const [first, second] of bothOrders('fencedReaders')) {
+  test(`httpGuard of ${first.name} lets a reader of ${second.name} shut out an earlier writer`, async (t) => {
+    const url = await guardedServer(t, first, { fencedReads: true })
+    const { fencedFetch } = await second.load('./fencing')
+    assert.equal((await fencedFetch({ ...lease, fence: 0n, readFence: 6n })(url)).status, 200)
+    await assert.rejects(fencedFetch(lease)(url, { method: 'PUT' }), { code: 'ERR_LEASE_STALE_FENCE', current: 6n })
   })
 }
 

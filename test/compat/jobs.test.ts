@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
+import { mixedFleet } from './mixed-fleet.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
 import { bothOrders, current, releases, type Version } from './versions.js'
 
@@ -34,15 +35,6 @@ for (const release of releases('once')) {
     const outcomes = [8, 7, 6, 5, 4, 3, 2, 1].map((hour) => (isRecorded(hour) ? 'succeeded' : 'unrecorded'))
     assert.deepEqual(await fleet.outcomes(), outcomes)
   })
-}
-
-const codeOf = async (version: Version) => ({ ...(await version.load('.')), ...(await version.load('./cron')) })
-
-/** `upgrade` selects the version of later replicas, and of the operator who reads the history. */
-async function mixedFleet(version: Version) {
-  const code = await codeOf(version)
-  const upgrade = async (next: Version) => void Object.assign(code, await codeOf(next))
-  return { fleet: createFleet('2030-01-01T00:30Z', { code }), upgrade }
 }
 
 const HOURLY = { cron: '@hourly', timeZone: 'Europe/Berlin', catchUpMs: 10 * MINUTE, retries: 2 }
@@ -134,7 +126,8 @@ for (const release of releases('schedule')) {
       await fleet.until(Date.UTC(2030, 0, 1, hour, 40))
       const [theirs, ours] = [await fleet.env.runUntil(oldMonitor.history('job')), await fleet.history()]
       const { problem, confirmedAt, ...shared } = ours
-      assert.deepEqual([theirs, problem], [shared, hour === 5 ? 'failed' : undefined])
+      const expected = releases('jobControl').includes(release) ? ours : shared
+      assert.deepEqual([theirs, problem], [expected, hour === 5 ? 'failed' : undefined])
       assert.ok(fleet.now() - confirmedAt < 13 * MINUTE)
       // The replica whose clock is ahead runs the next time.
       old.clock.stepWall(hour % 2 === 1 ? -2_000 : 2_000)
@@ -234,10 +227,18 @@ for (const release of releases('schedule')) {
   const fleetOf = async (leases: Version, cron: Version) =>
     createFleet('2030-01-01T00:30Z', { code: { ...(await leases.load('.')), ...(await cron.load('./cron')) } })
 
-  test(`schedule() refuses the Leases of a copy of ${release.name}, and says what to do`, async () => {
-    const replica = (await fleetOf(release, current)).replica()
-    assert.throws(() => replica.schedule(HOURLY), { code: 'ERR_LEASE_UNSUPPORTED', message: /older copy.*npm ls/ })
-  })
+  if (releases('jobControl').includes(release)) {
+    test(`schedule() runs, retries and records misses with the Leases of a copy of ${release.name}`, async () => {
+      const fleet = await fleetOf(release, current)
+      await eventfulNight(fleet)
+      assert.deepEqual(await fleet.outcomes(), ['unknown', 'missed', 'succeeded', 'failed', 'succeeded'])
+    })
+  } else {
+    test(`schedule() refuses the Leases of a copy of ${release.name}, and says what to do`, async () => {
+      const replica = (await fleetOf(release, current)).replica()
+      assert.throws(() => replica.schedule(HOURLY), { code: 'ERR_LEASE_UNSUPPORTED', message: /older copy.*npm ls/ })
+    })
+  }
 
   test(`the schedule() of a copy of ${release.name} runs, retries and records misses with current Leases`, async () => {
     const fleet = await fleetOf(current, release)

@@ -39,6 +39,24 @@ pairTest(open, bothOrders('readWrite'), 'FIRST and SECOND both read and write un
   checkReadWrite([first, second]),
 )
 
+pairTest(
+  open,
+  bothOrders('fencedReaders'),
+  'a fenced reader of SECOND ranks between writers of FIRST',
+  async (pair) => {
+    for (const key of KEYS) {
+      const [first, second] = [pair.first, pair.second].map((leases) => leases.readWrite(key, { fencedReads: true }))
+      const earlier = await first.write.run(({ fence }) => fence)
+      const readers = await Promise.all([second.read.tryAcquire(), first.read.tryAcquire()])
+      assert.ok(readers.every(Boolean), 'one reader refuses another')
+      assert.equal(await first.write.tryAcquire(), null, 'a writer overlaps a reader')
+      await Promise.all(readers.map((reader) => reader.release()))
+      const later = await first.write.run(WAIT, ({ fence }) => fence)
+      for (const { readFence } of readers) assert.ok(earlier < readFence && readFence < later)
+    }
+  },
+)
+
 pairTest(open, bothOrders('severalPermits'), 'FIRST and SECOND take 3 of 5 permits in turn', async (pair) =>
   checkSeveralPermits([pair.first, pair.second], await pair.connect(pair.order[0])),
 )

@@ -1,0 +1,123 @@
+/** Pauses, triggers and alerts in fleets of several versions. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createFleet, HOUR, MINUTE } from '../support/simulation/fleet.js'
+import { mixedFleet } from './mixed-fleet.js'
+import { assertPreserved, fieldFacts } from './snapshot.js'
+import { bothOrders, current, releases } from './versions.js'
+
+const HOURLY = { cron: '@hourly', catchUpMs: 10 * MINUTE, onError() {} }
+const fail = () => Promise.reject(new RangeError('the work failed'))
+const hourOf = (time) => new Date(time).getUTCHours()
+
+for (const [first, second] of bothOrders('jobControl')) {
+  test(`a replica of ${first.name} obeys the pauses and triggers of ${second.name}`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const wait = (promise) => fleet.env.runUntil(promise)
+    // With a real wall clock, a replica learns of a trigger only by polling.
+    const replica = fleet.replica({ hasSteadyWall: false })
+    replica.schedule(HOURLY)
+    await upgrade(second)
+    const { leases: operator } = fleet.replica({ label: 'operator' })
+    await fleet.until('2030-01-01T01:30Z')
+    const pause = await wait(operator.pauseJob('job', { reason: 'upgrade' }))
+    await fleet.until('2030-01-01T02:30Z')
+    assert.deepEqual((await wait(replica.leases.history('job'))).pause, pause)
+    const backfill = { plannedAt: new Date('2029-12-31T20:00Z'), waitMs: 20_000 }
+    const { outcome, run } = await wait(operator.triggerJob('job', backfill))
+    assert.deepEqual([outcome, run.trigger.by], ['succeeded', 'operator'])
+    assert.equal(await wait(operator.resumeJob('job')), true)
+    await fleet.until('2030-01-01T03:30Z')
+    await wait(operator.pauseJob('job', { forMs: HOUR }))
+
+    // The successor neither repeats the trigger nor catches up on a paused time.
+    await fleet.until('2030-01-01T04:05Z')
+    void replica.kill()
+    fleet.replica().schedule(HOURLY)
+    await fleet.until('2030-01-01T05:30Z')
+    assert.deepEqual([fleet.starts.map(({ plannedAt }) => hourOf(plannedAt)), fleet.warnings], [[1, 20, 3, 5], []])
+    assert.deepEqual(await fleet.outcomes(), Array(4).fill('succeeded'))
+  })
+}
+
+for (const [first, second] of bothOrders('alerts')) {
+  test(`${second.name} reports the crash of ${first.name}, but no failure that was reported`, async () => {
+    const { fleet, upgrade } = await mixedFleet(first)
+    const alerts = []
+    const reportingAs = (name) => ({
+      ...HOURLY,
+      onAlert: ({ plannedAt, outcome }) => void alerts.push(`${name}: ${hourOf(plannedAt)} ${outcome}`),
+    })
+    const work = (_lease, { plannedAt }, self) => (hourOf(plannedAt) < 3 ? fail() : self.kill())
+    fleet.replica({ skewMs: 1_000 }).schedule(reportingAs('first'), work)
+    await fleet.until('2030-01-01T01:30Z')
+    await upgrade(second)
+    fleet.replica().schedule(reportingAs('second'))
+    await fleet.until('2030-01-01T04:30Z')
+    assert.deepEqual(alerts, ['first: 1 failed', 'first: 2 failed', 'second: 3 unknown'])
+  })
+}
+
+for (const [core, cron] of bothOrders('jobControl')) {
+  test(`the schedule() of ${cron.name} pauses, triggers and alerts with the Leases of ${core.name}`, async () => {
+    const code = { ...(await core.load('.')), ...(await cron.load('./cron')) }
+    const fleet = createFleet('2030-01-01T00:30Z', { code })
+    const { leases, schedule } = fleet.replica()
+    const alerts = []
+    schedule({ ...HOURLY, onAlert: ({ plannedAt }) => void alerts.push(hourOf(plannedAt)) }, fail)
+    await fleet.until('2030-01-01T01:30Z')
+    await fleet.env.runUntil(leases.pauseJob('job', { forMs: HOUR }))
+    await fleet.env.runUntil(leases.triggerJob('job', { plannedAt: new Date('2029-12-31T20:00Z') }))
+    await fleet.until('2030-01-01T03:30Z')
+    assert.deepEqual([alerts, fleet.starts.length, fleet.warnings], [[1, 20, 3], 3, []])
+  })
+}
+
+test('replicas of every version share one job, with its retries', async () => {
+  const versions = [...releases('schedule'), current]
+  const { fleet, upgrade } = await mixedFleet(current)
+  const [replicas, alerts] = [[], []]
+  for (const version of versions) {
+    await upgrade(version)
+    const hasAlerts = [...releases('alerts'), current].includes(version)
+    const options = { ...HOURLY, retries: 1, ...(hasAlerts && { onAlert: (alert) => void alerts.push(alert) }) }
+    const replica = fleet.replica({ hasSteadyWall: false })
+    replica.schedule(options, (_lease, { attempt }) => (attempt === 1 ? fail() : replica.sleep(MINUTE)))
+    replicas.push(replica)
+  }
+  for (const [index, replica] of [...replicas, ...replicas].entries()) {
+    // The replica whose clock is ahead makes the first attempt.
+    replica.clock.stepWall(1_000)
+    await fleet.until(Date.UTC(2030, 0, 1, index + 1, 30))
+    replica.clock.stepWall(-1_000)
+    const starts = fleet.starts.splice(0)
+    assert.deepEqual([starts[0].replica, starts.map(({ attempt }) => attempt)], [replica.name, [1, 2]])
+    for (const { leases } of replicas) assert.equal((await fleet.env.runUntil(leases.history('job'))).state, 'ok')
+  }
+  assert.deepEqual([alerts, fleet.warnings], [[], []])
+})
+
+test('the keys and fields of pauses, triggers and alerts', () =>
+  assertPreserved(
+    /^job#holdfast-alerts.reported\[\]: number$.*^job#holdfast-control.triggers\[\].expiresAt: number$/ms,
+    async (version) => {
+      const { fleet } = await mixedFleet(version)
+      const facts: string[] = []
+      const record = async (name, call) => facts.push(...fieldFacts(name, await fleet.env.runUntil(call)))
+      fleet.intercept = ({ method, name, args }) => {
+        if (!name.includes('#holdfast-')) return
+        if (method === 'acquire') facts.push(`${name} is locked as ${args[0].label}`)
+        if (method === 'writeRecord') facts.push(...fieldFacts(name, JSON.parse(args[1].value)))
+      }
+      const { leases, schedule } = fleet.replica()
+      schedule({ ...HOURLY, onAlert: (alert) => void facts.push(...fieldFacts('alert', alert)) }, fail)
+      await fleet.until('2030-01-01T01:30Z')
+      await record('pause', leases.pauseJob('job', { reason: 'upgrade', forMs: HOUR }))
+      await record('trigger', leases.triggerJob('job', { waitMs: MINUTE }))
+      await record('status', leases.history('job'))
+      await record('resume', leases.resumeJob('job'))
+      await fleet.until('2030-01-01T01:40Z')
+      return facts
+    },
+    'jobControl',
+  ))
