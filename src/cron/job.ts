@@ -7,9 +7,7 @@ import { summarize } from '../core/jobs/history/run.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
 import { coreOf, type Lease } from '../core/lease.js'
-import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../core/options.js'
-import type { Timer } from '../runtime/environment.js'
-import { backoff } from '../util/backoff.js'
+import { type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../core/options.js'
 import { onAbort } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
@@ -17,9 +15,12 @@ import type { FailureId, JobAlert } from './alerts/failure.js'
 import { AlertMonitor } from './alerts/monitor.js'
 import { Calendar } from './calendar.js'
 import { Ledger } from './ledger.js'
-import { Rounds } from './rounds.js'
-import { begin, delayRetry, PlannedTime, type ScheduleContext } from './starter.js'
+import { nextAction } from './next-action.js'
+import { delayRetry, PlannedTime, type ScheduleContext } from './planned-time.js'
+import { begin } from './starter.js'
 import { Triggers } from './triggers.js'
+import { Upkeep } from './upkeep.js'
+import { Sleeper, Tries } from './waiting.js'
 
 /** The options of `schedule()`. Those of an acquisition apply to each run. */
 export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
@@ -84,6 +85,12 @@ interface Begun {
   readonly run: SlotRun
 }
 
+interface Tried {
+  readonly time: PlannedTime
+  /** Set if the work ran. */
+  readonly run?: SlotRun | undefined
+}
+
 const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'onError', 'onAlert', 'signal']
 const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
 export const SCHEDULE_OPTIONS = [...OPTIONS, ...LEASE_OPTIONS]
@@ -91,10 +98,6 @@ const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000
 export const MAX_RETRIES = 1_000
-const MAX_SLEEP_MS = 60_000
-/** The pauses while a planned time is waiting to start, and while only the history is waiting to be written. */
-const POLL = { baseMs: 200, capMs: 2_000 }
-const HISTORY_POLL = { baseMs: 500, capMs: 30_000 }
 const MAX_REMEMBERED_TIMES = 64
 
 /** A schedule that runs, and keeps the process running, until it is stopped. Created by `schedule()`. */
@@ -110,16 +113,11 @@ export class ScheduledJob implements AsyncDisposable {
   readonly #finished: Promise<void>
   /** Several, because the wall clock can step back. */
   readonly #times = new Map<number, PlannedTime>()
+  readonly #upkeep: Upkeep
+  readonly #sleeper: Sleeper
+  readonly #timeTries: Tries
+  readonly #triggerTries: Tries
   #current: PlannedTime | undefined
-  /** The tries at the current time, and the failed updates of the history, since either last made progress. */
-  #tries = 0
-  #failedUpdates = 0
-  #triggerTries = 0
-  #updating: Promise<void> | undefined
-  /** When the history needs attention next, on the wall clock. */
-  #updateAt = Number.NEGATIVE_INFINITY
-  #missTimer: Timer | undefined
-  #wake: ((isUrgent?: boolean) => void) | undefined
 
   /** Use `schedule()`. */
   constructor(jobs: Jobs, key: string, options: ScheduleOptions, runner: Runner) {
@@ -153,10 +151,17 @@ export class ScheduledJob implements AsyncDisposable {
     this.#failures = new FailureStreak(request.options)
     this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)
     ledger.onRecord = (record) => this.#alerts?.examine(record)
-    ledger.onBehind = () => {
-      this.#updateAt = Number.NEGATIVE_INFINITY
-      this.#wake?.()
-    }
+    ledger.onBehind = () => this.#upkeep.request()
+    this.#upkeep = new Upkeep(this.#context, {
+      currentTime: () => this.#current ?? this.#timeAt(jobs.clock.wall()),
+      onUpdate: (isComplete) => {
+        if (!isComplete) this.#alerts?.historyFailed()
+        this.#sleeper.wake()
+      },
+    })
+    this.#sleeper = new Sleeper(jobs.clock)
+    this.#timeTries = new Tries(jobs.host.settings.environment)
+    this.#triggerTries = new Tries(jobs.host.settings.environment)
     this.#key = key
     this.#runner = runner
     this.#onError = onError
@@ -175,7 +180,7 @@ export class ScheduledJob implements AsyncDisposable {
    */
   stop(): Promise<void> {
     this.#stop.abort()
-    this.#wake?.()
+    this.#sleeper.wake()
     return this.#finished
   }
 
@@ -185,57 +190,58 @@ export class ScheduledJob implements AsyncDisposable {
 
   async #run(userSignal: AbortSignal | undefined): Promise<void> {
     if (userSignal?.aborted) return this.#stop.abort()
-    const { jobs, ledger, stopped } = this.#context
+    const { jobs, stopped } = this.#context
     const unsubscribe = userSignal && onAbort(userSignal, () => void this.stop())
     const registration = jobs.host.cancelOnClosing({ cancel: () => void this.stop() })
     const unwatch = jobs.watch(this.#key)
     // Neither the job nor a listener may run before `schedule()` has returned.
     await undefined
-    // This also goes on during a run, and finds a registration that the store has lost.
-    const leave = Rounds.of(jobs).join({
-      visit: (mayConfirm) => this.#current && this.#update(this.#current, false, mayConfirm),
-      hasRival: () => (ledger.record?.schedules.length ?? 0) > 1,
-    })
+    // The upkeep goes on during a run that outlasts `stop()`.
+    const ended = new AbortController()
+    const upkeep = this.#upkeep.run(ended.signal)
     const leaveInbox = jobs.controls.inbox.watch(this.#key, async () => {
       if (!stopped.aborted) await jobs.controls.load(this.#key)
-      if (this.#triggers.next()) this.#wake?.(true)
+      if (this.#triggers.next()) this.#sleeper.wake()
     })
     // A run can outlast `close()`, and no poll may.
     onAbort(stopped, leaveInbox)
     if (stopped.aborted) leaveInbox()
     while (!stopped.aborted) await this.#step()
     this.#failures.end()
-    leave()
-    await Promise.all([this.#updating, this.#alerts?.stop()])
+    ended.abort()
+    await Promise.all([upkeep, this.#alerts?.stop()])
     unwatch()
     registration.remove()
     unsubscribe?.()
   }
 
   async #step(): Promise<void> {
-    const { jobs, calendar, ledger, retries, stopped } = this.#context
-    const trigger = this.#triggers.next()
-    if (trigger) await this.#tryTrigger(trigger)
-    else this.#triggerTries = 0
-    if (stopped.aborted) return
+    const { jobs, calendar, ledger, retries } = this.#context
     const wallMs = jobs.clock.wall()
     const time = this.#timeAt(wallMs)
+    const trigger = this.#triggers.next()
     if (retries > 0 && ledger.record) time.learn(ledger.record, retries)
-    const isOpen = wallMs <= ledger.windowEnd(time.at, time.aliveAt) && !time.isFinished
-    const isDue = ledger.isPlanned(time.at) && isOpen
-    if (time.isFinished && !trigger) this.#failures.end()
-    if (isDue && jobs.clock.now() >= (time.retryAt ?? 0)) await this.#try(time)
-    // Only the stored registration can show that a time before this call of `schedule()` is planned.
-    else if (wallMs >= this.#updateAt) this.#update(time, isOpen && !ledger.record)
-    const wakeAt = Math.min(calendar.next(wallMs), this.#updating ? Number.POSITIVE_INFINITY : this.#updateAt)
-    let pauseMs = wakeAt - jobs.clock.wall()
-    if (isDue && !time.isFinished) {
-      const untilRetryMs = (time.retryAt ?? 0) - jobs.clock.now()
-      const pollMs = untilRetryMs > 0 ? untilRetryMs : this.#backoff(this.#tries - 1, POLL)
-      pauseMs = Math.min(pollMs, calendar.next(wallMs) - jobs.clock.wall())
+    if (!trigger) this.#triggerTries.reset()
+    if (!trigger && time.isFinished) this.#failures.end()
+    const action = nextAction({
+      now: jobs.clock.now(),
+      wallMs,
+      nextPlannedAt: calendar.next(wallMs),
+      time: this.#isOpen(time, wallMs) ? { opensAt: time.at, tryAt: this.#timeTries.tryAt } : undefined,
+      trigger: trigger && this.#triggerTries,
+    })
+    this.#upkeep.yieldToStart(action.kind === 'try-time' && this.#timeTries.count === 0)
+    if (action.kind === 'sleep') await this.#sleeper.sleep(action.ms, { keepAlive: true, prompt: true })
+    else if (action.kind === 'try-time') this.#afterTry(await this.#tryTime(time))
+    else if (trigger) {
+      await this.#tryTrigger(trigger)
+      this.#triggerTries.add()
     }
-    if (this.#triggers.next()) pauseMs = Math.min(pauseMs, this.#backoff(this.#triggerTries - 1, POLL))
-    await this.#sleep(pauseMs, isDue && !time.isFinished)
+  }
+
+  #isOpen(time: PlannedTime, wallMs: number): boolean {
+    const { ledger } = this.#context
+    return ledger.isPlanned(time.at) && !time.isFinished && wallMs <= ledger.windowEnd(time.at, time.aliveAt)
   }
 
   #timeAt(wallMs: number): PlannedTime {
@@ -245,22 +251,22 @@ export class ScheduledJob implements AsyncDisposable {
     this.#times.set(at, this.#current)
     const [oldest = at] = this.#times.keys()
     if (this.#times.size > MAX_REMEMBERED_TIMES) this.#times.delete(oldest)
-    this.#tries = 0
-    this.#updateAt = Number.NEGATIVE_INFINITY
+    this.#timeTries.reset()
+    if (!this.#isOpen(this.#current, wallMs)) this.#upkeep.request()
     return this.#current
   }
 
-  async #try(due: PlannedTime): Promise<void> {
+  async #tryTime(due: PlannedTime): Promise<Tried> {
     let time = due
     const context = this.#context
     const { ledger, retries, stopped } = context
     // The history often shows that another replica has the time, which saves taking the key.
-    if (this.#tries++ > 0) {
+    if (this.#timeTries.count > 0) {
       await ledger.read().then(
         (record) => time.learn(record, retries),
         () => {},
       )
-      if (time.isFinished || stopped.aborted) return
+      if (time.isFinished || stopped.aborted) return { time }
     }
     const advance = (): PlannedTime => {
       time = this.#timeAt(context.jobs.clock.wall())
@@ -281,18 +287,24 @@ export class ScheduledJob implements AsyncDisposable {
         time.sawHolder(holder, context.jobs.clock.wall())
       },
     })
+    return { time, run }
+  }
+
+  #afterTry({ time, run }: Tried): void {
+    const context = this.#context
+    const tries = this.#timeTries
     if (run?.recordsLater && !run.hasSucceeded) {
       time.sawAlive(context.jobs.clock.wall())
       delayRetry(context, time)
     } else if (run) time.isFinished = true
-    if (run || time.isFinished) this.#updateAt = Number.NEGATIVE_INFINITY
-    // A job that is kept from starting for several periods still has its misses recorded.
-    else if (this.#tries > 1 && context.jobs.clock.wall() >= this.#updateAt) this.#update(time, false)
+    tries.add()
+    if (time.retryAt !== undefined && time.retryAt > context.jobs.clock.now()) tries.tryAt = time.retryAt
+    // A job that is kept from starting still has its earlier misses recorded.
+    if (!context.stopped.aborted && (run || time.isFinished || tries.count === 2)) this.#upkeep.request()
   }
 
   async #tryTrigger(trigger: StoredTrigger): Promise<void> {
     const triggers = this.#triggers
-    this.#triggerTries++
     // Whoever has taken it may die.
     if (await triggers.isTaken(trigger)) return this.#alerts?.expectRun()
     if (this.#context.stopped.aborted) return
@@ -306,7 +318,7 @@ export class ScheduledJob implements AsyncDisposable {
       failed() {},
       held() {},
     })
-    if (run) this.#triggerTries = 0
+    if (run) this.#triggerTries.reset()
     else this.#alerts?.expectRun()
   }
 
@@ -323,7 +335,7 @@ export class ScheduledJob implements AsyncDisposable {
       const plannedAt = new Date(begun.plannedAt)
       started = { ...begun, scheduled: { plannedAt, attempt: begun.attempt, ...(triggered && { triggered }) } }
       this.#alerts?.began(begun.id)
-      if (this.#alerts) this.#watchForMisses()
+      this.#upkeep.yieldToStart(false)
       return { ...started.scheduled, run: begun.run }
     }
     const triedAt = this.#context.jobs.clock.now()
@@ -339,67 +351,12 @@ export class ScheduledJob implements AsyncDisposable {
         this.#warn('HOLDFAST_SCHEDULE_RETRY', 'cannot start yet, and keeps trying', error)
       }
     }
-    this.#missTimer?.cancel()
     if (!started) return undefined
     const { id, run, scheduled } = started
     const { outcome = 'failed', summary } = run.result ?? {}
     const details = { key: this.#key, ...scheduled, label: request.label, ...(summary && { summary }), ...failure }
     this.#alerts?.ended(id, outcome === 'succeeded' ? undefined : { ...details, outcome })
     return run
-  }
-
-  /** Records the times that pass during a run of this process, whose alerts would otherwise wait for a visit. */
-  #watchForMisses(): void {
-    const { jobs, calendar, ledger, stopped } = this.#context
-    const wallMs = jobs.clock.wall()
-    const delayMs = ledger.nextMissAt(calendar.next(wallMs), wallMs) - wallMs
-    this.#missTimer = jobs.clock.timer(Math.min(Math.ceil(delayMs), MAX_MS), () => {
-      if (stopped.aborted) return
-      this.#update(this.#current ?? this.#timeAt(jobs.clock.wall()), false)
-      this.#watchForMisses()
-    })
-  }
-
-  /** Runs in the background, so that a slow history cannot delay a planned time. */
-  #update(time: PlannedTime, isUrgent: boolean, mayConfirm = false): void {
-    const { jobs, ledger, stopped } = this.#context
-    const finish = (isComplete: boolean) => {
-      const wallMs = jobs.clock.wall()
-      this.#failedUpdates = isComplete ? 0 : this.#failedUpdates + 1
-      if (!isComplete) this.#alerts?.historyFailed()
-      if (!isComplete) this.#updateAt = wallMs + this.#backoff(this.#failedUpdates - 1, isUrgent ? POLL : HISTORY_POLL)
-      else if (this.#current === time) this.#updateAt = ledger.nextMissAt(time.at, startedAt)
-      this.#updating = undefined
-      this.#wake?.()
-    }
-    const startedAt = jobs.clock.wall()
-    this.#updating ??= ledger.update(time.isSlotUsed ? time.at : undefined, mayConfirm).then(finish, (error) => {
-      if (!stopped.aborted) jobs.warn(error)
-      finish(false)
-    })
-  }
-
-  #backoff(attempt: number, bounds: typeof POLL): number {
-    return backoff(Math.max(attempt, 0), this.#context.jobs.host.settings.environment.random.next(), bounds)
-  }
-
-  /** Timers do not follow the wall clock, so a long pause is divided. A `prompt` timer also notices a suspend. */
-  async #sleep(ms: number, isPolling: boolean): Promise<void> {
-    const { jobs, stopped } = this.#context
-    if (stopped.aborted) return
-    const limitMs = jobs.clock.hasSteadyWall ? MAX_MS : MAX_SLEEP_MS
-    await new Promise<void>((resolve) => {
-      const timer = jobs.clock.timer(Math.min(Math.max(Math.ceil(ms), 0), limitMs), resolve, {
-        keepAlive: true,
-        prompt: true,
-      })
-      this.#wake = (isUrgent) => {
-        if (isPolling && !isUrgent && !stopped.aborted) return
-        timer.cancel()
-        resolve()
-      }
-    })
-    this.#wake = undefined
   }
 
   async #report(error: unknown, run: ScheduledRun): Promise<void> {

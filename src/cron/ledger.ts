@@ -9,8 +9,8 @@ import type { Change } from '../core/jobs/history/writer.js'
 import type { SlotRecord } from '../core/jobs/slot-record.js'
 import type { ResolvedAcquireOptions } from '../core/options.js'
 import type { Calendar } from './calendar.js'
+import { HistoryPoller } from './history-poller.js'
 import { inheritedTime, type Predecessor, predecessorsOf } from './predecessors.js'
-import { Rounds } from './rounds.js'
 
 /** A time counts as missed this long after its window, when a start at the last moment has reached the store. */
 export const MISS_DELAY_MS = 2_000
@@ -26,7 +26,7 @@ export class Ledger {
   record: HistoryRecord | undefined
   /** What last kept this process from starting each recent planned time. */
   readonly #obstacles = new Map<number, Obstacle>()
-  readonly #rounds: Rounds
+  readonly #poller: HistoryPoller
   readonly #jobs: Jobs
   readonly #key: string
   readonly #calendar: Calendar
@@ -52,7 +52,7 @@ export class Ledger {
 
   constructor(jobs: Jobs, key: string, calendar: Calendar, catchUpMs: number, options: ResolvedAcquireOptions) {
     this.#jobs = jobs
-    this.#rounds = Rounds.of(jobs)
+    this.#poller = HistoryPoller.of(jobs)
     this.#key = key
     this.#calendar = calendar
     this.#catchUpMs = catchUpMs
@@ -65,10 +65,14 @@ export class Ledger {
     return Math.min(from + this.#catchUpMs, this.#calendar.next(plannedAt) - 1)
   }
 
-  /** Returns when the next of the times that are not accounted for, up to `latest`, can be recorded as missed. */
-  nextMissAt(latest: number, after: number): number {
-    const times = [this.#calendar.next(this.#cursor), latest].filter((time) => time <= latest)
-    return Math.min(...times.map((time) => this.windowEnd(time) + MISS_DELAY_MS + 1).filter((at) => at > after))
+  /** Returns the first moment after `after` at which a time that is not accounted for can be recorded as missed. */
+  nextMissAt(after: number): number {
+    const calendar = this.#calendar
+    const times = [calendar.next(this.#cursor), calendar.latest(after), calendar.next(after)]
+    const ends = times.filter((time) => time > this.#cursor).map((time) => this.windowEnd(time))
+    const predecessors = this.record ? predecessorsOf(this.record, calendar, this.#since, after) : []
+    ends.push(...predecessors.map(({ registration }) => registration.due))
+    return Math.min(...ends.map((end) => end + MISS_DELAY_MS + 1).filter((at) => at > after))
   }
 
   /** Returns whether the job was paused during the window of a planned time, which is then not missed. */
@@ -164,7 +168,7 @@ export class Ledger {
     const seen = await this.read()
     const isNeeded =
       this.#lacks(seen, Math.max(closedUpTo, used ?? closedUpTo)) ||
-      (mayConfirm && this.#isUnconfirmed(seen) && this.#rounds.admitConfirmation())
+      (mayConfirm && this.#isUnconfirmed(seen) && this.#poller.admitConfirmation())
     if (!isNeeded || jobs.isClosed) return !this.hasUnsaved
     const mayMiss = this.#calendar.next(this.#cursor) <= closedUpTo || this.#otherSchedules(seen).length > 0
     const [slots] = await Promise.all([jobs.peekSlots(this.#key), mayMiss && jobs.controls.refresh(this.#key)])
@@ -219,13 +223,13 @@ export class Ledger {
     const wallMs = this.#jobs.clock.wall()
     if (!own?.confirmed || own !== record.schedules[0] || isFromFuture(own, wallMs)) return true
     const { at, by } = own.confirmed
-    return wallMs >= at + Math.min(this.#rounds.confirmEveryMs, (by - at) / SILENT_INTERVALS)
+    return wallMs >= at + Math.min(this.#poller.confirmEveryMs, (by - at) / SILENT_INTERVALS)
   }
 
   #confirm(previous: Confirmation | undefined, wallMs: number): Confirmation {
     const at = Math.floor(wallMs)
     const since = previous && at <= previous.by ? Math.min(previous.since, at) : at
-    return { at, since, by: at + SILENT_INTERVALS * this.#rounds.confirmEveryMs }
+    return { at, since, by: at + SILENT_INTERVALS * this.#poller.confirmEveryMs }
   }
 
   /** Records the times up to `closedUpTo` that have not started as missed, and moves past them and `started`. */

@@ -101,7 +101,12 @@ for (const [rule, name, only, edit] of [
     ['trigger'],
     { file: 'core/jobs/start.js', from: 'slots.add(slot,', to: 'slots.add(plan.trigger ? "other" : slot,' },
   ],
-  ['not triggered', 'a sleeping schedule is not woken', ['trigger'], cron('job', 'this.#wake?.(true)', '{}')],
+  [
+    'not triggered',
+    'a sleeping schedule is not woken',
+    ['trigger'],
+    cron('job', 'if (this.#triggers.next())', 'if (false)'),
+  ],
   ['no alert', 'only the runner reports', ['crash later'], cron('job', 'this.#alerts?.examine(record)', '{}')],
   ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', '.flatMap(parse)', '.slice(0, 0)')],
   ['stalled', 'a schedule waits for work that hangs', ['hang'], cron('index', 'if (lease.lost)', 'if (false)')],

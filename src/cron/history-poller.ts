@@ -18,9 +18,9 @@ export interface Member {
   hasRival(): boolean
 }
 
-const instances = new WeakMap<Jobs, Rounds>()
+const instances = new WeakMap<Jobs, HistoryPoller>()
 
-export class Rounds {
+export class HistoryPoller {
   readonly #jobs: Jobs
   /** The next to be visited comes first. */
   readonly #members = new Set<Member>()
@@ -28,10 +28,10 @@ export class Rounds {
   #joinedAt = 0
   #confirmedAt = Number.NEGATIVE_INFINITY
 
-  static of(jobs: Jobs): Rounds {
-    const rounds = instances.get(jobs) ?? new Rounds(jobs)
-    instances.set(jobs, rounds)
-    return rounds
+  static of(jobs: Jobs): HistoryPoller {
+    const poller = instances.get(jobs) ?? new HistoryPoller(jobs)
+    instances.set(jobs, poller)
+    return poller
   }
 
   private constructor(jobs: Jobs) {
