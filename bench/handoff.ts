@@ -12,6 +12,7 @@ import { SERVERS } from '../test/integration/all-stores/network-stores.js'
 import { portOf, withPort } from '../test/support/servers/loopback-url.js'
 import type { Turn, TurnsConfig } from './jobs/take-turns.js'
 import { medianOf } from './support/median.js'
+import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
 
 export const summary =
@@ -97,4 +98,10 @@ export async function run(args: string[]): Promise<void> {
   if (rows.length === 0) throw new Error(`unknown store. Try one of: ${Object.keys(SERVERS).join(', ')}, mysql-table`)
   console.log(`In round trips of ${ROUND_TRIP_MS} ms, with ${values.hold} ms of work.\n`)
   console.log(table(['Store', 'Processes x callers', 'Build', 'Median gap', 'Mean gap', 'Longest wait'], rows))
+  if (values.against || values.callers !== options.callers.default) return
+  const medians = [...new Set(rows.map(([store]) => store as string))].map((store) => [
+    storeName(store),
+    ...rows.filter((row) => row[0] === store).map((row) => row[3] as string),
+  ])
+  console.log(`\nMedian gaps\n\n${table(['Store', 'Eight callers in one process', 'Four processes'], medians)}`)
 }

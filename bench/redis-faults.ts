@@ -16,6 +16,15 @@ const LIBRARIES = ['holdfast', ...Object.keys(PEERS)]
 const PEER_WORKER = new URL('./faults/worker.js', import.meta.url)
 const SERVER_FAULTS: readonly FaultName[] = ['restart', 'restart-empty', 'failover', 'clock-step']
 const CLIENT_FAULTS = FAULTS.filter((fault) => !SERVER_FAULTS.includes(fault))
+const FAULT_GROUPS: readonly (readonly FaultName[])[] = [
+  ['kill-holder', 'kill-waiter', 'pause-waiter'],
+  ['pause-holder'],
+  ['block-holder'],
+  ['partition', 'lose-requests', 'lose-replies'],
+  ['delay'],
+  ['restart', 'restart-empty', 'failover'],
+  ['clock-step'],
+]
 const OPTIONS = {
   cycles: { type: 'string', default: '36' },
   'server-cycles': { type: 'string', default: '12' },
@@ -76,4 +85,22 @@ export async function run(args: readonly string[]): Promise<void> {
     const rows = FAULTS.map((fault) => [fault, ...cells(fault)])
     console.log(`\n${title}\n\n${table(['Fault', ...LIBRARIES], rows)}`)
   }
+  console.log(`\nLost updates\n\n${summarize(results)}`)
+  if (stop.signal.aborted) process.exitCode = 1
+}
+
+/** Returns the table of the evidence page. `results` is in the order of `LIBRARIES`. */
+function summarize(results: readonly Row[][]): string {
+  const rows = [...FAULT_GROUPS, FAULTS].map((faults: readonly FaultName[]) => {
+    const sum = (all: readonly Row[] | undefined, of: (row: Row) => number) =>
+      `${all?.reduce((total, row) => total + (faults.includes(row.fault) ? of(row) : 0), 0)}`
+    return [
+      faults === FAULTS ? 'Total' : faults.join(', '),
+      sum(results[0], ({ cycles }) => cycles),
+      sum(results[0], ({ fenced }) => fenced.lost),
+      ...results.map((all) => sum(all, ({ unfenced }) => unfenced.lost)),
+    ]
+  })
+  const peers = Object.keys(PEERS).map((name) => name.replace('-tuned', ', tuned'))
+  return table(['Fault', 'Cycles', 'holdfast, fenced', 'holdfast, unfenced', ...peers], rows)
 }

@@ -6,6 +6,7 @@ import { shutDown } from '../src/torture/servers/process.js'
 import { WorkerProcess } from '../src/torture/worker-process.js'
 import { errorMessage } from '../src/util/error-message.js'
 import type { Report, Timings } from './jobs/round-trips.js'
+import { storeName } from './support/store-names.js'
 import { table } from './support/table.js'
 
 export const summary = 'round trips of a lease, once() and the first lease, on an idle client: [KIND...]'
@@ -17,7 +18,7 @@ const LANES = 4
 const NETWORK_KINDS: readonly Kind[] = KINDS.filter((kind) => kind !== 'sqlite')
 const COLUMNS: Record<keyof Timings, string> = {
   lease: 'Lease',
-  once: '`once()`, no history',
+  once: '`once()` with `history: false`',
   historyStart: '`once()`, until the work starts',
   history: '`once()`, until it returns',
   first: 'First lease',
@@ -45,7 +46,7 @@ export async function run(args: readonly string[]): Promise<void> {
   // Local work only adds time, so rounding down is exact while that work takes less than a round trip.
   const cell = (ms?: number) => (ms === undefined ? '-' : `${Math.floor(ms / ROUND_TRIP_MS)}`)
   const columns = Object.keys(COLUMNS) as (keyof Timings)[]
-  const rows = kinds.map((kind) => [kind, ...columns.map((column) => cell(results.get(kind)?.[column]))])
+  const rows = kinds.map((kind) => [storeName(kind), ...columns.map((column) => cell(results.get(kind)?.[column]))])
   console.log(`Round trips on an idle client, through a relay with a ${ROUND_TRIP_MS} ms round trip.`)
   console.log("The first lease includes connecting, but not TCP's handshake.\n")
   console.log(table(['Store', ...Object.values(COLUMNS)], rows))

@@ -3,6 +3,7 @@
  * neither a name nor a default.
  */
 import { readdirSync } from 'node:fs'
+import { recordResult } from './results/record.js'
 
 export interface Entry {
   /** One line for the list. */
@@ -23,7 +24,8 @@ export async function menu(what: string, directory: URL, defaultName?: string): 
   if (name === undefined || given.includes('--help')) {
     for (const each of names) console.log(`${each.padEnd(24)}${(await load(each)).summary}`)
   } else if (names.includes(name)) {
-    await (await load(name)).run(args)
+    const entry = await load(name)
+    await recordResult([what, name, ...args].join(' '), () => entry.run(args))
   } else {
     console.error(`unknown ${what} ${JSON.stringify(name)}. Valid names: ${names.join(', ')}`)
     process.exit(64)

@@ -27,8 +27,8 @@ export async function run(args: readonly string[]): Promise<void> {
   )
 
   const results = kinds.flatMap((kind) => readResult(join(values.out, `${kind}.json`)) ?? [])
-  const violations = faultTable(results, (row) => `${row.violations}/${row.cycles}`)
-  const anomalies = faultTable(results, (row) => row.waives.length > 0 && `${row.outsideAssumptions}`)
+  const violations = faultTable('Violations/cycles', results, (row) => `${row.violations}/${row.cycles}`)
+  const anomalies = faultTable('Anomalies', results, (row) => row.waives.length > 0 && `${row.outsideAssumptions}`)
   console.log([totalsTable(results), violations, anomalies].join('\n\n'))
   for (const kind of kinds) {
     const problem = findProblem(results.find(({ store }) => store === kind))
@@ -64,11 +64,11 @@ function totalsTable(results: readonly Summary[]): string {
 type FaultRow = Summary['faults'][number]
 
 /** Leaves out the faults for which no store has a cell. */
-function faultTable(results: readonly Summary[], cell: (row: FaultRow) => string | false): string {
+function faultTable(title: string, results: readonly Summary[], cell: (row: FaultRow) => string | false): string {
   const cells = (name: string) =>
     results.map(({ faults }) => faults.filter(({ fault }) => fault === name).map(cell)[0] || '-')
   return markdown(
-    ['Fault', ...results.map(({ store }) => store)],
+    [title, ...results.map(({ store }) => store)],
     FAULTS.map((name) => [name, ...cells(name)]).filter(([, ...row]) => row.some((each) => each !== '-')),
   )
 }

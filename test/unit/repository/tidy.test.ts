@@ -24,7 +24,7 @@ function readFiles(): Files {
   const visit = (directory: string) => {
     for (const entry of readdirSync(join(root, directory), { withFileTypes: true })) {
       const path = directory ? `${directory}/${entry.name}` : entry.name
-      if (['node_modules', 'dist', '.git'].includes(entry.name)) continue
+      if (['node_modules', 'dist', '.git'].includes(entry.name) || path === 'results/latest') continue
       if (entry.isDirectory()) visit(path)
       if (entry.isFile() && !/\.(?:tgz|log|db|png)$/.test(path)) files.set(path, readFileSync(join(root, path), 'utf8'))
     }

@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { fillTables, manualPages } from '../../../scripts/results/fill.js'
+import { fileNameOf, LATEST, PUBLISHED, ROOT } from '../../../scripts/results/record.js'
+
+test("the manual's tables are those of the published results", () => {
+  const commands = []
+  const resultOf = (command) => {
+    commands.push(command)
+    return readFileSync(join(ROOT, PUBLISHED, fileNameOf(command)), 'utf8')
+  }
+  const pages = manualPages().map((file) => readFileSync(file, 'utf8'))
+  for (const page of pages) assert.equal(fillTables(page, resultOf), page, 'run "npm run docs:results"')
+  assert.equal(commands.length, pages.join('').match(/<!-- result:/g).length)
+})
+
+function record(body: string): string {
+  const command = `bench example-${process.pid}`
+  const module = JSON.stringify(new URL('../../../scripts/results/record.js', import.meta.url))
+  const program = `await (await import(${module})).recordResult('${command}', async () => { ${body} })`
+  spawnSync(process.execPath, ['--input-type=module', '-e', program])
+  const file = join(ROOT, LATEST, fileNameOf(command))
+  const result = readFileSync(file, 'utf8')
+  rmSync(file)
+  return result
+}
+
+const PAGE = 'Before.\n\n<!-- result: bench example -->\n| Store | ms |\n|---|---|\n| Redis | 1 |\n\nAfter.\n'
+const PRINT = String.raw`console.log('| Other |\n| --- |\n\n| Store |   ms |\n| ----- | ---: |\n| Redis |    2 |')`
+
+test('a run fills the table that has its header, with the version and the hardware', () => {
+  const result = record(PRINT)
+  assert.match(
+    fillTables(PAGE, () => result),
+    /\| Redis \| 2 \|\n\n\*Measured with holdfast \d.*; Node.js .*; \d+ cores .*\n\nAfter.\n$/,
+  )
+  assert.throws(() => fillTables(PAGE.replace('ms', 's'), () => result), /must print one table/)
+})
+
+test('a failed run fills nothing', () => {
+  for (const failure of ['process.exitCode = 1', 'throw new Error()'])
+    assert.throws(() => fillTables(PAGE, () => record(`${PRINT}; ${failure}`)), /failed/)
+})
