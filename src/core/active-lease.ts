@@ -57,11 +57,14 @@ export interface LeaseOrigin {
  */
 export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   readonly trace: HoldTrace | undefined
+  /** When the granted request was sent. */
+  readonly sentAt: number
+  /** Set while the call that holds this lease still waits for others, so that no work runs under it. */
+  isReserved = false
   readonly #options: ResolvedAcquireOptions
   readonly #owner: Owner
-  readonly #sentAt: number
   readonly #grantedTtlMs: number
-  readonly #minHoldUntil: number | undefined
+  #minHoldUntil: number | undefined
   #maxHoldUntil: number | undefined
   #areLimitsSuspended = false
   readonly #keepAlive: boolean
@@ -94,7 +97,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   constructor({ registry, options, localKey, keepAlive, context }: LeaseOrigin, owner: Owner, grant: Grant) {
     this.#options = options
     this.#owner = owner
-    this.#sentAt = this.#renewedAt = grant.sentAt
+    this.sentAt = this.#renewedAt = grant.sentAt
     this.#grantedTtlMs = grant.ttlMs
     if (options.minHoldMs > 0) this.#minHoldUntil = grant.receivedAt + options.minHoldMs
     this.#registry = registry
@@ -150,6 +153,37 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     if (this.#state !== 'held' || !this.#areLimitsSuspended) return
     this.#areLimitsSuspended = false
     this.#limitHold(this.#now())
+  }
+
+  /** Holds the lease for a call that needs more than this grant. */
+  reserve(): void {
+    this.isReserved = true
+    this.suspendHoldLimits()
+  }
+
+  /** Ends the reservation. Both hold limits count from now. */
+  beginUse(): void {
+    this.isReserved = false
+    if (this.#minHoldUntil !== undefined) this.#minHoldUntil = this.#now() + this.#options.minHoldMs
+    this.resumeHoldLimits()
+  }
+
+  /** Makes the store keep the key for `minHoldMs` after `from` even in a crash. Returns nothing if it already does. */
+  secureMinHold(from: number): Promise<unknown> | undefined {
+    if (this.#minHoldUntil === undefined) return undefined
+    const { minHoldMs, callTimeoutMs: timeoutMs } = this.#options
+    const { ttlMs, lockDelayMs } = this.#held
+    if (from + minHoldMs <= Math.max(this.#minHoldUntil, this.deadline + lockDelayMs)) return undefined
+    // No later renewal shortens the lease.
+    const held = { ...this.#held, lockDelayMs: Math.max(lockDelayMs, minHoldMs - ttlMs) }
+    const mayRetry = () => this.isHeld
+    const send = async (call: CallContext) => (this.isHeld ? this.#store.renew(held, call) : undefined)
+    const action = `extend the minimum hold of ${JSON.stringify(this.key)}`
+    return callStore(this.#registry.dispatcher, { action, timeoutMs, retries: 1, mayRetry, send }).then(
+      (outcome) => outcome?.kind === 'lost' && this.end(outcome.reason),
+      (error) =>
+        this.isHeld && this.#options.warn('HOLDFAST_MIN_HOLD', `${error.message}. A crash could end it early.`),
+    )
   }
 
   /** Makes a heartbeat thread end this lease when it loses another that names the same `group`. */
@@ -449,7 +483,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
     if (this.#localKey.holder === this) this.#localKey.holder = undefined
     this.#registry.unreference(this.#localKey)
     this.trace?.end(outcome)
-    if (this.#endedAt - this.#sentAt >= MIN_GAP_MS) this.#checkPauses()
+    if (this.#endedAt - this.sentAt >= MIN_GAP_MS) this.#checkPauses()
   }
 
   #checkPauses(): void {
@@ -522,7 +556,7 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
   }
 
   #heldForMs(): number {
-    return (this.#endedAt || this.#now()) - this.#sentAt
+    return (this.#endedAt || this.#now()) - this.sentAt
   }
 
   #lossDetails(reason: LossReason, lateByMs: number): LossDetails {

@@ -571,14 +571,15 @@ export class Leases implements AsyncDisposable {
     const { clock } = this.#settings.environment
     const { leases, adoptions } = this.#registry
     const drainsUntil = clock.now() + drainMs
-    const drainHeld = (ms: number) => drain(clock, [...leases, ...adoptions.toArray().map(({ ended }) => ended)], ms)
-    if (drainMs > 0) await drainHeld(drainMs)
+    const drainHeld = (held: readonly ActiveLease[]) =>
+      drain(clock, [...held, ...adoptions.toArray().map(({ ended }) => ended)], Math.max(drainsUntil - clock.now(), 0))
     if (acceptCalls) {
+      await drainHeld(leases.toArray().filter(({ isReserved }) => !isReserved))
       this.#closedError = closedError('drained')
       this.#cancelAcquisitions()
-      // Leases that were granted meanwhile get the rest of the period.
-      await drainHeld(Math.max(drainsUntil - clock.now(), 0))
     }
+    // Leases that were granted meanwhile get the rest of the period.
+    if (drainMs > 0) await drainHeld(leases.toArray())
     for (const adoption of adoptions) adoption.cancel(this.#closedError)
     await Promise.all(
       leases.toArray().map(async (lease) => {

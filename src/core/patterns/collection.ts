@@ -6,6 +6,7 @@ import { releasedError } from '../messages.js'
 import { releaseAfterWork } from '../run.js'
 import { type CompositeCall, failure } from './composite-call.js'
 import { renewWhileWaiting } from './interim-renewal.js'
+import { extendEarlyParts } from './minimum-hold.js'
 
 /** The parts that a call holds while it waits for more. */
 export class Collection {
@@ -28,7 +29,7 @@ export class Collection {
   /** Keeps a grant. Returns the refusal if there was none. */
   add(result: AcquireResult): Refusal | undefined {
     if (!(result instanceof ActiveLease)) return result
-    result.suspendHoldLimits()
+    result.reserve()
     this.#group ??= result.owner
     result.endWith(this.#group)
     this.leases.push(result)
@@ -55,6 +56,7 @@ export class Collection {
     const unsubscribe = onAbort(signal, () => this.#ended.abort(signal.reason))
     const stopRenewing = renewWhileWaiting(this.leases, request.options)
     let refusal = await gather().catch(failure)
+    if (!refusal) await extendEarlyParts(this.leases, this.signal)
     for (const lease of this.leases) lease.checkExpiry()
     if (!refusal && this.signal.aborted) refusal = failure(this.signal.reason)
     unsubscribe()

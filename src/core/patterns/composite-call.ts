@@ -32,7 +32,7 @@ export function acquirePart(host: PatternHost, key: string, request: AcquireRequ
   return new Promise((resolve) => {
     try {
       host.start(key, request, false, (result) => {
-        if (result instanceof ActiveLease) result.suspendHoldLimits()
+        if (result instanceof ActiveLease) result.reserve()
         resolve(result)
       })
     } catch (error) {
@@ -132,7 +132,7 @@ export class CompositeCall implements CompositeOrigin {
     const waitedMs = this.now() - this.#startedAt
     this.reportAttempt({ outcome: 'granted', fence: result.fence, ttlMs: result.leases[0].ttlMs })
     trace?.end(this.#attempts)
-    for (const lease of result.leases) lease.resumeHoldLimits()
+    for (const lease of result.leases) lease.beginUse()
     return new CompositeLease(this, result).start(waitedMs, this.#attempts)
   }
 

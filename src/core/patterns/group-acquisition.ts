@@ -6,6 +6,7 @@ import { releasedError } from '../messages.js'
 import type { AcquireRequest } from '../options.js'
 import { releaseAfterWork } from '../run.js'
 import { renewWhileWaiting } from './interim-renewal.js'
+import { extendEarlyParts } from './minimum-hold.js'
 
 const MAX_KEYS = 100_000
 /** Groups up to this size are acquired one key at a time, because a batch would save little. */
@@ -68,7 +69,7 @@ export class GroupAcquisition {
       await this.#acquireKeys().finally(stopRenewing)
       for (const lease of [...shared, ...leases]) lease.checkExpiry()
       this.#cancelled.signal.throwIfAborted()
-      for (const lease of leases) lease.resumeHoldLimits()
+      for (const lease of leases) lease.beginUse()
       return leases
     } catch (error) {
       await Promise.all(leases.map(releaseAfterWork))
@@ -89,6 +90,7 @@ export class GroupAcquisition {
       else if (await this.#acquireBatch(size)) size = Math.min(size * BATCH_GROWTH, maxSize)
       else size = Math.min(BATCH_GROWTH, maxSize)
     }
+    await extendEarlyParts(this.#leases, this.#cancelled.signal)
   }
 
   /** Acquires the keys up to and including the first that is refused. Returns whether there was no such key. */
@@ -126,7 +128,7 @@ export class GroupAcquisition {
       const request = { ...this.#request, waitMs, signal: this.#cancelled.signal }
       try {
         this.#host.start(key, request, this.#keepAlive, (result) => {
-          if (result instanceof ActiveLease) result.suspendHoldLimits()
+          if (result instanceof ActiveLease) result.reserve()
           resolve(result)
         })
       } catch (error) {

@@ -22,8 +22,22 @@ export async function renew(claims: ClaimRegistry, held: HeldRef, signal: Cancel
   if (isAttached && state.etcdLease === etcdLease) state.etcdLease = { ...etcdLease, refreshedAt }
   if (held.fenceFloor > 0n) await fences.raise(space.lease(held.key), held.fenceFloor, signal)
   state?.recordRenewal(found.revision, clock.now())
-  return { kind: 'renewed', fence: held.fence, ttlMs: seconds * 1000 - held.lockDelayMs }
+  const ttlMs = seconds * 1000 - held.lockDelayMs
+  if (held.lockDelayMs === 0 || ttlMs >= held.ttlMs) return { kind: 'renewed', fence: held.fence, ttlMs }
+  // The lock delay has grown, but an etcd lease cannot. A tombstone keeps the key for the rest.
+  const tombstoneLease = await leasePool.grant(secondsFor(held.ttlMs + held.lockDelayMs), signal)
+  const request = transaction({
+    when: [modifiedAt(found.entry.key, found.entry.modified)],
+    operations: [putTombstone(claims, held, tombstoneLease.id)],
+  })
+  if (decodeTransaction(await claims.client.send('KV/Txn', request, signal)).succeeded)
+    return { kind: 'renewed', fence: held.fence, ttlMs: Math.min(held.ttlMs, seconds * 1000) }
+  leasePool.revokeInBackground(tombstoneLease.id)
+  return renew(claims, held, signal)
 }
+
+const putTombstone = ({ space, clock }: ClaimRegistry, { key, owner }: ClaimRef, etcdLease: bigint): Operation =>
+  put(space.lease(key).tombstoneKey, encodeRecord({ state: 'kept', owner, since: clock.wall(), ahead: 0n }), etcdLease)
 
 /**
  * Releases a lease or removes a queue entry. If `keepMs` is positive, a holder leaves a tombstone for that long.
@@ -62,19 +76,18 @@ export async function release(
  * @param keepMs `null` for a waiter, which must leave the holder's tombstone alone.
  */
 async function deleteEntries(
-  { client, batches, leasePool, clock, fences, space }: ClaimRegistry,
-  { key, owner }: ClaimRef,
+  claims: ClaimRegistry,
+  ref: ClaimRef,
   entries: readonly OwnEntry[],
   keepMs: number | null,
   signal: Cancellation,
 ): Promise<boolean> {
-  const { tombstoneKey } = space.lease(key)
+  const { client, batches, leasePool, fences, space } = claims
+  const { tombstoneKey } = space.lease(ref.key)
   const operations: Operation[] = entries.map(remove)
   const tombstoneLease = keepMs ? await leasePool.grant(secondsFor(keepMs), signal) : null
-  if (tombstoneLease) {
-    const tombstone = encodeRecord({ state: 'kept', owner, since: clock.wall(), ahead: 0n })
-    operations.push(put(tombstoneKey, tombstone, tombstoneLease.id))
-  } else if (keepMs !== null) operations.push(remove({ key: tombstoneKey }))
+  if (tombstoneLease) operations.push(putTombstone(claims, ref, tombstoneLease.id))
+  else if (keepMs !== null) operations.push(remove({ key: tombstoneKey }))
   const request = transaction({ when: entries.map((entry) => modifiedAt(entry.key, entry.modified)), operations })
   const { succeeded, revision } = tombstoneLease
     ? decodeTransaction(await client.send('KV/Txn', request, signal))

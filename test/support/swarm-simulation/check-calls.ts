@@ -157,6 +157,18 @@ function checkAdoption(world: World, call: Call): void {
     world.tally.expect('one adoption', call, false, () => `${call.error}`)
 }
 
+/** When the work that `close()` found running had ended. A call that was only waiting is no work, whatever it held. */
+function drainedAt(world: World, client: Client): number {
+  const { at } = client.closing
+  const ends = world.calls.flatMap(({ client: caller, action, holds, startedAt, settledAt = world.now }) => {
+    if (caller !== client || startedAt > at) return []
+    // A job holds its key before its work, and the lease of its history after it.
+    if (/^(once|schedule|pause|trigger)$/.test(action.pattern)) return settledAt + HISTORY_MS
+    return action.pattern === 'adopt' || holds[0]?.from <= at ? settledAt : []
+  })
+  return Math.max(at, ...ends)
+}
+
 /** No lease begins once `close()` refuses calls, and with `acceptCalls` none is refused while earlier work runs. */
 function checkRefusalAfterClose(world: World, call: Call): void {
   const { client, action, error } = call
@@ -170,6 +182,7 @@ function checkRefusalAfterClose(world: World, call: Call): void {
     const isRunning = (hold) => hold.call.client === client && hold.from < closing.at && hold.until() > at
     if (at < closing.at + atLeast(drainMs) && world.holds.some(isRunning))
       world.tally.expect('acceptCalls', call, call.holds.length > 0 || error?.code !== 'ERR_LEASE_CLOSED', describe)
+    if (call.holds.length > 0) world.tally.expect('close ends calls', call, at <= drainedAt(world, client), describe)
   } else if (call.isAfterClose)
     world.tally.expect('close ends calls', call, error?.code === 'ERR_LEASE_CLOSED' || error === CANCELLED, describe)
   else if (action.pattern !== 'once') {
@@ -212,16 +225,11 @@ function checkClose(world: World, client: Client): void {
     at,
     ...world.holds.flatMap((hold) => (hold.call.client === client ? (hold.doneAt ?? world.now) : [])),
   )
-  // With acceptCalls, a call that holds some of its keys counts as work.
-  const partsEndAt =
-    closing.options.acceptCalls && calls.some(({ action }) => COMPOSITE.test(action.pattern))
-      ? at + atMost(drainMs)
-      : at
   const storeMs = world.isCalm ? 10 * storeCallMs(world) : 12 * longest('callTimeoutMs') + 1_000
   // It gives a history that other processes are also writing one call timeout.
   const isWriting = isHistoryShared(world) && calls.some(({ action }) => /once|schedule|pause/.test(action.pattern))
   const historyMs = isWriting ? Math.max(longest('callTimeoutMs'), HISTORY_MS) : 0
-  const endsAt = Math.min(Math.max(workEndsAt, partsEndAt), at + atMost(drainMs + longest('ttlMs')))
+  const endsAt = Math.min(workEndsAt, at + atMost(drainMs + longest('ttlMs')))
   const dueAt = endsAt + storeMs + historyMs
   expect('close ends calls', settledAt <= dueAt, () => `close() took from ${ms(at)} to ${ms(settledAt)}`)
 }

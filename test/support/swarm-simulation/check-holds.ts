@@ -26,6 +26,7 @@ export function checkHolds(world: World): void {
       if (earlier.key === hold.key && sharesKey(earlier.call, hold.call)) checkSuccession(world, earlier, hold)
     checkPermits(world, hold)
     checkLoss(world, hold)
+    checkMinHold(world, hold)
     if (hold.call.client.mayStall) continue
     checkMaxHold(world, hold)
     checkRenewals(world, hold)
@@ -34,6 +35,12 @@ export function checkHolds(world: World): void {
 }
 
 const sentAt = ({ call, owners }: Hold): number => call.client.grants.get(owners[0])?.firstSentAt ?? call.startedAt
+
+/** When the request that completed the grant was sent: that for the last of its keys, permits or slots. */
+function completedAt({ call, from }: Hold): number {
+  const owners = call.holds.flatMap((hold) => (hold.from === from ? hold.owners : []))
+  return Math.max(...owners.map((owner) => call.client.grants.get(owner)?.grantSentAt ?? call.startedAt))
+}
 
 function checkSuccession(world: World, earlier: Hold, later: Hold): void {
   const { tally } = world
@@ -63,8 +70,8 @@ function checkSuccession(world: World, earlier: Hold, later: Hold): void {
   if (isAdoption || until <= earlier.from) return
   const { minHoldMs, lockDelayMs } = call.options
   if (minHoldMs > 0 && !world.has('wipe')) {
-    const isKept = later.from >= sentAt(earlier) + atLeast(minHoldMs)
-    tally.expect('minHoldMs', call, isKept, () => `it asked at ${ms(sentAt(earlier))}, but ${rival()}`)
+    const isKept = later.from >= completedAt(earlier) + atLeast(minHoldMs)
+    tally.expect('minHoldMs', call, isKept, () => `it was granted at ${ms(completedAt(earlier))}, but ${rival()}`)
   }
   if (lockDelayMs > 0 && (earlier.loss || earlier.doneAt === undefined))
     tally.expect(
@@ -105,6 +112,16 @@ function checkLoss(world: World, hold: Hold): void {
   }
   const describe = () => `it lost its lease at ${ms(loss?.at)}: ${loss?.reason}`
   tally.expect('no false loss', call, !loss || (excuses[loss.reason] ?? isRevoked), describe)
+}
+
+/** The release must keep every key, whether or not a rival happens to try it. */
+function checkMinHold(world: World, hold: Hold): void {
+  const { call, owners, from } = hold
+  const { minHoldMs } = call.options
+  if (minHoldMs === 0 || hold.loss?.at <= from) return
+  const keptUntil = Math.min(...owners.flatMap((owner) => call.client.grants.get(owner)?.keptUntil ?? []))
+  const describe = () => `it was granted at ${ms(completedAt(hold))}, and kept only until ${ms(keptUntil)}`
+  world.tally.expect('minHoldMs', call, keptUntil >= completedAt(hold) + atLeast(minHoldMs), describe)
 }
 
 function checkMaxHold(world: World, hold: Hold): void {

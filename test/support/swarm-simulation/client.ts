@@ -31,10 +31,14 @@ export interface Grant {
   readonly claim: Pick<Claim, 'key' | 'label' | 'life'>
   /** When the first request with this owner token was sent. */
   readonly firstSentAt: number
+  /** When the request that was granted first was sent. */
+  grantSentAt?: number
   firstGrantedAt?: number
   /** A repeated request can be granted again. */
   grantedAt?: number
   readonly renewals: number[]
+  /** Until when its first release asked the store to keep the key. */
+  keptUntil?: number
 }
 
 export class Client {
@@ -156,9 +160,12 @@ export class Client {
       acquire: async (claim, call) => {
         sent('acquire', claim)
         const grant = open(claim.owner, claim)
+        const sentAt = world.now
         const outcome = await store.acquire(claim, call)
-        if (outcome.kind === 'granted') grant.grantedAt = world.now
-        grant.firstGrantedAt ??= grant.grantedAt
+        if (outcome.kind !== 'granted') return outcome
+        grant.grantSentAt ??= sentAt
+        grant.firstGrantedAt ??= world.now
+        grant.grantedAt = world.now
         return outcome
       },
       adopt: (adoption, call) => {
@@ -172,8 +179,10 @@ export class Client {
         return store.renew(held, call)
       },
       release: (ref, call) => {
+        const grant = this.grants.get(ref.owner)
+        if (grant) grant.keptUntil ??= world.now + (call.keepMs ?? 0)
         // A grant that arrives after `close()` must still be released.
-        if (!(this.grants.get(ref.owner)?.grantedAt > this.closing?.settledAt)) sent('release', ref)
+        if (!(grant?.grantedAt > this.closing?.settledAt)) sent('release', ref)
         return store.release(ref, call)
       },
     }

@@ -25,7 +25,7 @@ export const isHistoryShared = (world: World): boolean =>
 export const storeCallMs = ({ plan, roundTripMs }: World): number => (plan.store === 'server' ? 1 : 5) * roundTripMs + 2
 
 /** How many store calls a pattern can make in a row after its wait has ended, including its releases. */
-function stepsOf({ action }: Call, isContended: boolean): number {
+function stepsOf({ action, options }: Call, isContended: boolean): number {
   const limit = action.lock?.limit ?? 0
   const steps: Partial<Record<Pattern, number>> = {
     group: action.keys.length + 2,
@@ -36,7 +36,8 @@ function stepsOf({ action }: Call, isContended: boolean): number {
     write: 4,
     once: 6,
   }
-  return steps[action.pattern] ?? 1
+  const extendsParts = options.minHoldMs > 0 && /^(group|permits|write)$/.test(action.pattern)
+  return (steps[action.pattern] ?? 1) + Number(extendsParts)
 }
 
 /** How long after the end of `waitMs` a call may settle or start its work. */

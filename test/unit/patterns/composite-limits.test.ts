@@ -1,0 +1,73 @@
+/** A lease with several parts follows the rules of a plain one, however long it has waited for its last part. */
+import assert from 'node:assert/strict'
+import { createLeases, sleep } from '../../../src/index.js'
+import { onFixture, settling } from '../../support/core/fixture.js'
+
+const pool = (leases) => leases.semaphore('pool', { limit: 2 })
+/** `block` takes the last part, and `rival` needs only an early one. */
+const PATTERNS = {
+  acquireAll: {
+    acquire: (leases, options) => leases.acquireAll(['a', 'b'], options),
+    block: (leases, work) => leases.run('b', work),
+    rival: (leases) => leases.tryRun('a', () => {}),
+  },
+  acquireMany: {
+    acquire: (leases, options) => pool(leases).acquireMany(2, options),
+    block: (leases, work) => pool(leases).run(work),
+    rival: (leases) => pool(leases).tryRun(() => {}),
+  },
+  write: {
+    acquire: (leases, options) => leases.readWrite('doc').write.acquire(options),
+    block: (leases, work) => leases.readWrite('doc').read.run(work),
+    rival: (leases) => leases.readWrite('doc').read.tryRun(() => {}),
+  },
+}
+
+for (const [name, { acquire, block, rival }] of Object.entries(PATTERNS)) {
+  const blockFor = ({ others, env }, ms) => {
+    void block(others, ({ signal }) => sleep(env.clock, ms, { signal })).catch(() => {})
+    return env.advance(1)
+  }
+
+  for (const end of ['release', 'crash'])
+    onFixture(`${name}: the minimum hold counts from the complete grant, after a ${end}`, async (f) => {
+      await blockFor(f, 4_000)
+      const lease = await f.runUntil(acquire(f.leases, { minHoldMs: 3_000 }))
+      if (end === 'release') await f.runUntil(lease.release())
+      else f.store.fail('none')
+      await f.advance(2_990)
+      assert.equal((await f.runUntil(rival(f.others))).ran, false)
+      await f.advance(20)
+      assert.equal((await f.runUntil(rival(f.others))).ran, true)
+    })
+
+  onFixture(`${name}: close() with acceptCalls does not wait for a call that is only waiting`, async (f) => {
+    await blockFor(f, 9_000)
+    const call = settling(acquire(f.leases, { minHoldMs: 3_000 }))
+    await f.advance(500)
+    const closed = settling(f.leases.close({ drainMs: 3_000, acceptCalls: true }))
+    await f.advance(1)
+    assert.deepEqual([closed.state, call.error?.code], ['resolved', 'ERR_LEASE_CLOSED'])
+    assert.equal((await f.runUntil(rival(f.others))).ran, true)
+  })
+
+  onFixture(`${name}: close() with acceptCalls accepts calls while the complete lease is held`, async (f) => {
+    const lease = await f.runUntil(acquire(f.leases, {}))
+    const closed = f.leases.close({ drainMs: 3_000, acceptCalls: true })
+    await f.advance(1_000)
+    await f.runUntil(f.leases.run('more', () => {}))
+    assert.equal(await f.runUntil(lease.release()), 'released')
+    await f.runUntil(closed)
+  })
+}
+
+onFixture('a minimum hold that the store could not extend causes a warning', async (f) => {
+  const codes = []
+  const onWarning = ({ code }) => codes.push(code)
+  const leases = createLeases(f.store, { environment: f.env, onWarning })
+  void f.others.run('b', () => sleep(f.env.clock, 200))
+  f.store.fail('none', 'renew')
+  await f.runUntil(leases.runAll(['a', 'b'], { minHoldMs: 60_000 }, () => {}))
+  assert.deepEqual(codes, ['HOLDFAST_MIN_HOLD'])
+  await leases.close()
+})
