@@ -24,15 +24,25 @@ export const describeUnreachable = (store: Store, cause: unknown): string =>
 interface NotReady {
   readonly why: string
   readonly retryAfterMs: number
+  readonly restartGrace?: boolean | undefined
 }
 
 export const describeRestartGrace = (store: Store, { why, retryAfterMs }: NotReady): string =>
   `${storeLocation(store)} grants no leases for the next ${Math.ceil(retryAfterMs / 1_000)} s: ${why}`
 
-export function notReadyError(store: Store, key: string, { why, retryAfterMs }: NotReady): StoreUnavailableError {
+/** A global symbol, because `holdfast/cron` may come from another copy of this package. */
+const GRACE_WARNING = Symbol.for('holdfast.restartGraceWarning')
+
+/** Returns the text of `HOLDFAST_RESTART_GRACE` if the error is a refusal during a restart grace period. */
+export const graceWarningOf = (error: unknown): string | undefined => Object(error)[GRACE_WARNING]
+
+export function notReadyError(store: Store, key: string, failure: NotReady): StoreUnavailableError {
+  const { why, retryAfterMs, restartGrace } = failure
   const name = JSON.stringify(key)
   const message = `${storeLocation(store)} is not ready to grant ${name}: ${why} (retry in ${formatMs(retryAfterMs)})`
-  return new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })
+  const error = new StoreUnavailableError(message, { notReady: { why, retryAfterMs } })
+  if (restartGrace) Object.defineProperty(error, GRACE_WARNING, { value: describeRestartGrace(store, failure) })
+  return error
 }
 
 interface WaitDetails {

@@ -8,6 +8,10 @@ import { CRONER_OPTIONS, otherMeaning, splitZone, toCronerPattern } from './expr
 /** Leaves room for several schedules in a history. */
 const MAX_EXPRESSION_BYTES = 200
 const MAX_PERIODS = 8
+const MAX_SHARED = 256
+const HALF_YEAR_MS = 182 * 86_400_000
+
+const shared = new Map<string, Calendar>()
 
 /** Times are in milliseconds since the Unix epoch. */
 export class Calendar {
@@ -16,6 +20,22 @@ export class Calendar {
   readonly #croner: Cron
   /** Recent planned times, each with its successor, because a computation in a time zone is slow. */
   readonly #periods = new Map<number, number>()
+  readonly #hasDefaultZone: boolean
+  #ambiguity: { readonly latest: number; readonly text: string } | undefined
+  #hostZone: { readonly variable: string | undefined; readonly name: string | undefined } | undefined
+
+  /** Like the constructor, but equal expressions share a calendar, and so compute each planned time once. */
+  static of(cron: unknown, timeZone: unknown, wallMs: number): Calendar {
+    check.text('cron', cron, MAX_EXPRESSION_BYTES)
+    if (timeZone !== undefined) check.text('timeZone', timeZone, 64)
+    const id = JSON.stringify([cron, timeZone])
+    const calendar = shared.get(id) ?? new Calendar(cron, timeZone, wallMs)
+    const [oldest = id] = shared.set(id, calendar).keys()
+    if (shared.size > MAX_SHARED) shared.delete(oldest)
+    // This remembers the current period.
+    calendar.latest(wallMs)
+    return calendar
+  }
 
   /** `timeZone` defaults to the zone that the expression names, and otherwise to UTC. */
   constructor(cron: unknown, timeZone: unknown, wallMs: number) {
@@ -24,6 +44,7 @@ export class Calendar {
     if (timeZone !== undefined) dateFormatOf(timeZone)
     this.cron = expression
     this.timeZone = zone ?? (timeZone as string | undefined) ?? 'UTC'
+    this.#hasDefaultZone = (zone ?? timeZone) === undefined
     if (zone !== undefined) checkNamedZone(zone, timeZone)
     this.#croner = new Cron(toCronerPattern(expression), { ...CRONER_OPTIONS, timezone: this.timeZone })
     dropYearTable(this.#croner)
@@ -53,12 +74,36 @@ export class Calendar {
   describeAmbiguity(wallMs: number): string | undefined {
     const meaning = otherMeaning(this.cron)
     if (meaning === undefined) return undefined
+    const latest = this.latest(wallMs)
+    if (this.#ambiguity?.latest === latest) return this.#ambiguity.text
     const format = new Intl.DateTimeFormat('en-GB', { timeZone: this.timeZone, dateStyle: 'full', timeStyle: 'medium' })
     const times = this.#croner.nextRuns(3, new Date(wallMs)).map((time) => format.format(time))
-    return (
+    const text =
       `The cron expression "${this.cron}" means something else in another scheduler. ` +
       `Its next times in ${this.timeZone} are ${times.join('; ')}. ${meaning}.`
-    )
+    this.#ambiguity = { latest, text }
+    return text
+  }
+
+  /** Returns the host's zone if no zone was given, and the expression would have other times in the host's. */
+  ignoredHostZone(wallMs: number): string | undefined {
+    if (!this.#hasDefaultZone) return undefined
+    const variable = process.env.TZ
+    if (this.#hostZone && this.#hostZone.variable === variable) return this.#hostZone.name
+    // The zone is undefined or unknown if TZ is not an IANA name.
+    const name: string | undefined = new Intl.DateTimeFormat().resolvedOptions().timeZone
+    this.#hostZone = { variable, name: name && name !== 'UTC' && this.#differsIn(name, wallMs) ? name : undefined }
+    return this.#hostZone.name
+  }
+
+  #differsIn(zone: string, wallMs: number): boolean {
+    try {
+      const other = new Calendar(this.cron, zone, wallMs)
+      // A zone such as London agrees with UTC for half of the year.
+      return [wallMs, wallMs + HALF_YEAR_MS].some((time) => this.next(time) !== other.next(time))
+    } catch {
+      return false
+    }
   }
 
   #remember(from: number, to: number): void {

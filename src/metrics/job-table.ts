@@ -1,5 +1,5 @@
-import type { JobHealth } from '../core/jobs/history/events.js'
-import type { JOBS } from '../core/jobs/history/jobs.js'
+import type { AlertDelivery, JobHealth } from '../core/jobs/history/events.js'
+import type { JOBS, Jobs } from '../core/jobs/history/jobs.js'
 import type { Leases } from '../core/leases.js'
 import type { Metric } from './table.js'
 
@@ -10,6 +10,12 @@ export const JOB_METRICS = {
     type: 'counter',
     help: 'Runs of jobs, by outcome.',
     label: { name: 'outcome', values: ['succeeded', 'failed', 'lost', 'missed', 'skipped'] },
+  },
+  alerts: {
+    name: 'holdfast_job_alerts_total',
+    type: 'counter',
+    help: 'Deliveries of alerts about jobs, by outcome.',
+    label: { name: 'outcome', values: ['delivered', 'failed', 'dropped'] },
   },
   lastSuccess: {
     name: 'holdfast_job_last_success_timestamp_seconds',
@@ -37,8 +43,14 @@ export const JOB_METRICS = {
 export const JOB_GAUGES = ['lastSuccess', 'overdue', 'paused'] as const
 
 /** This layer imports only types from the core. A `Leases` of an older copy of holdfast has no jobs. */
-const healthOf = (leases: Leases | undefined): JobHealth[] =>
-  leases?.[Symbol.for('holdfast.jobs') as typeof JOBS]?.health() ?? []
+const jobsOf = (leases: Leases | undefined): Jobs | undefined => leases?.[Symbol.for('holdfast.jobs') as typeof JOBS]
+const healthOf = (leases: Leases | undefined): JobHealth[] => jobsOf(leases)?.health() ?? []
+
+/** Returns a function that stops. */
+export function observeAlerts(leases: Leases, observer: (delivery: AlertDelivery) => void): () => void {
+  const observers = jobsOf(leases)?.alertObservers?.add(observer)
+  return () => void observers?.delete(observer)
+}
 
 /** Returns a gauge's value for each key. If several instances report one key, the most recent knowledge wins. */
 export function jobGaugeValues(

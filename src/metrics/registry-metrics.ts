@@ -1,7 +1,7 @@
 import type { LeaseEvent } from '../core/events.js'
 import type { Leases } from '../core/leases.js'
 import { LeaseError } from '../errors.js'
-import { JOB_GAUGES, JOB_METRICS, jobGaugeValues } from './job-table.js'
+import { JOB_GAUGES, JOB_METRICS, jobGaugeValues, observeAlerts } from './job-table.js'
 import { type KeyLabel, keyLabels } from './key-label.js'
 import type { Counter, Gauge, Histogram, Labels, PromClient, PrometheusRegistry } from './prom-client.js'
 import { METRICS, type Metric, type Sample, samplesOf } from './table.js'
@@ -13,6 +13,7 @@ export class RegistryMetrics {
   readonly #histograms: Readonly<Record<'heartbeat' | 'ttlRatio' | 'wait' | 'hold', Histogram>>
   readonly #held: Gauge
   readonly #jobRuns: Counter
+  readonly #jobAlerts: Counter
   /** Weak references, because a registry lasts as long as the process and must not retain discarded `Leases`. */
   readonly #attached = new Map<WeakRef<Leases>, KeyLabel>()
   readonly #stops = new WeakMap<Leases, () => void>()
@@ -45,6 +46,7 @@ export class RegistryMetrics {
       hold: histogram(hold),
     }
     this.#jobRuns = counter(JOB_METRICS.runs)
+    this.#jobAlerts = counter(JOB_METRICS.alerts)
     for (const id of JOB_GAUGES) {
       const collect = () => {
         gauge.reset()
@@ -67,9 +69,13 @@ export class RegistryMetrics {
     const stopCountingJobs = leases.observeJobs?.(({ key, outcome, count = 1 }) =>
       this.#jobRuns.inc({ ...keyLabels(key, keyLabel), outcome }, count),
     )
+    const stopCountingAlerts = observeAlerts(leases, ({ key, outcome }) =>
+      this.#jobAlerts.inc({ ...keyLabels(key, keyLabel), outcome }, 1),
+    )
     const stop = () => {
       stopListening()
       stopCountingJobs?.()
+      stopCountingAlerts()
       this.#attached.delete(ref)
       this.#stops.delete(leases)
     }

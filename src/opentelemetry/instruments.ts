@@ -1,5 +1,5 @@
 import type { Leases } from '../core/leases.js'
-import { JOB_GAUGES, JOB_METRICS, jobGaugeValues } from '../metrics/job-table.js'
+import { JOB_GAUGES, JOB_METRICS, jobGaugeValues, observeAlerts } from '../metrics/job-table.js'
 import { type KeyLabel, keyLabels } from '../metrics/key-label.js'
 import { METRICS, type Metric, type Sample, samplesOf } from '../metrics/table.js'
 import { type Api, type Attributes, type GaugeResult, type Meter, SCOPE } from './api.js'
@@ -31,9 +31,13 @@ export function reportMetrics(api: Api, leases: Leases, given: Meter | undefined
   const stopCountingJobs = leases.observeJobs(({ key, outcome, count = 1 }) =>
     bind().countJobs(count, { ...keyLabels(key, keyLabel), outcome }),
   )
+  const stopCountingAlerts = observeAlerts(leases, ({ key, outcome }) =>
+    bind().countAlerts(1, { ...keyLabels(key, keyLabel), outcome }),
+  )
   return () => {
     stopObserving()
     stopCountingJobs()
+    stopCountingAlerts()
     instruments?.sources.delete(ref)
   }
 }
@@ -45,6 +49,7 @@ class Instruments {
   /** Weak references, because a meter lasts as long as the process. */
   readonly sources = new Map<WeakRef<Leases>, KeyLabel>()
   readonly countJobs: Recorder
+  readonly countAlerts: Recorder
   readonly #recorders = new Map<string, Recorder>()
   /** By `key` attribute. Entries stay at 0, because the SDK repeats the last value of a series that is not observed. */
   readonly #held = new Map<string | undefined, number>()
@@ -56,6 +61,7 @@ class Instruments {
     if (!hasKeyLabel) this.#held.set(undefined, 0)
     meter.createObservableGauge(held.name, { description: held.help }).addCallback((result) => this.#countHeld(result))
     this.countJobs = createRecorder(meter, JOB_METRICS.runs, hasKeyLabel)
+    this.countAlerts = createRecorder(meter, JOB_METRICS.alerts, hasKeyLabel)
     for (const id of JOB_GAUGES) {
       meter.createObservableGauge(JOB_METRICS[id].name, { description: JOB_METRICS[id].help }).addCallback((result) => {
         for (const [key, value] of jobGaugeValues(id, this.sources.keys())) result.observe(value, { key })

@@ -1,7 +1,7 @@
 import type { LeaseWarning, Store, WarningListener } from '../store.js'
 
-/** Reports a warning unless one with the same `code` and `cause` was already reported. */
-export type Warn = (code: string, message: string, cause?: string) => void
+/** Reports a warning unless one with the same `code` and `cause` was already reported. `mayRepeat` leaves no such mark. */
+export type Warn = (code: string, message: string, cause?: string, mayRepeat?: boolean) => void
 
 /** A store's side of {@link Store.onWarning}: reports each cause once, and replays it to later listeners. */
 export class StoreWarnings {
@@ -32,10 +32,10 @@ export function createWarn(store: Store, listener: WarningListener = emitProcess
   const byListener = reportedCauses.get(store) ?? new WeakMap<WarningListener, Set<string>>()
   const causes = byListener.get(listener) ?? new Set<string>()
   reportedCauses.set(store, byListener.set(listener, causes))
-  return (code, message, cause = '') => {
+  return (code, message, cause = '', mayRepeat = false) => {
     const id = `${code} ${cause}`
     if (causes.has(id)) return
-    causes.add(id)
+    if (!mayRepeat) causes.add(id)
     notify(listener, { name: 'HoldfastWarning', code, message })
   }
 }

@@ -5,8 +5,6 @@ import { has, type Parsed } from '../parser/args.js'
 import type { CommandSession } from '../run/session.js'
 import type { Job, JobList } from './job.js'
 
-const HALF_YEAR_MS = 182 * 86_400_000
-
 const warning = (code: string, message: string): LeaseWarning => ({ name: 'HoldfastWarning', code, message })
 
 export function checkStoreDefault(parsed: Parsed, { request, warn }: CommandSession): void {
@@ -20,7 +18,7 @@ export function checkStoreDefault(parsed: Parsed, { request, warn }: CommandSess
 /** A dry run also gets the warnings that a schedule would give itself. */
 export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryRun = false): LeaseWarning[] {
   const ambiguities = (isDryRun ? jobs : []).flatMap(
-    ({ cron, timeZone }) => new Calendar(cron, timeZone, wallMs).describeAmbiguity(wallMs) ?? [],
+    ({ cron, timeZone }) => Calendar.of(cron, timeZone, wallMs).describeAmbiguity(wallMs) ?? [],
   )
   return [
     ...warnings.map((message) => warning('HOLDFAST_CRONTAB', message)),
@@ -30,16 +28,10 @@ export function listWarnings({ jobs, warnings }: JobList, wallMs: number, isDryR
 }
 
 function zoneWarning(jobs: readonly Job[], wallMs: number): LeaseWarning[] {
-  // The zone is undefined or unknown if TZ is not an IANA name.
-  const local: string | undefined = new Intl.DateTimeFormat().resolvedOptions().timeZone
-  if (!local || local === 'Etc/Unknown' || local === 'UTC') return []
-  const job = jobs.find(({ cron, timeZone }) => {
-    if (timeZone !== undefined) return false
-    const [inUtc, locally] = ['UTC', local].map((each) => new Calendar(cron, each, wallMs))
-    // A zone such as London agrees with UTC for half of the year.
-    return [wallMs, wallMs + HALF_YEAR_MS].some((time) => inUtc?.next(time) !== locally?.next(time))
-  })
+  const zoneOf = ({ cron, timeZone }: Job) => Calendar.of(cron, timeZone, wallMs).ignoredHostZone(wallMs)
+  const job = jobs.find(zoneOf)
   if (!job) return []
+  const local = zoneOf(job)
   const advice = `Pass --time-zone ${local} or --time-zone UTC${job.variables ? ', or set CRON_TZ in the file' : ''}.`
   const message = `"${job.cron}" is read in UTC, but this host's zone is ${local}. ${advice}`
   return [warning('HOLDFAST_DEFAULT_TIME_ZONE', message)]

@@ -33,8 +33,16 @@ interface HookEvent extends Omit<ScheduledRun, 'attempt'> {
   readonly attempt?: number
   readonly count?: number
   readonly label?: string
+  readonly summary?: string
+  readonly unconfirmed?: true
   readonly exitCode: number | undefined
   readonly output: Buffer | undefined
+}
+
+interface HookResult {
+  /** What went wrong, with the hook or with what it left in the background. */
+  readonly failure: string | null
+  readonly hasSucceeded: boolean
 }
 
 export interface HookScripts {
@@ -46,7 +54,7 @@ export class Hooks {
   readonly #session: CommandSession
   readonly #scripts: HookScripts
   readonly #limitMs: number
-  readonly #running = new Set<Promise<void>>()
+  readonly #running = new Set<Promise<unknown>>()
 
   constructor(session: CommandSession, scripts: HookScripts, limitMs = HOOK_LIMIT_MS) {
     this.#session = session
@@ -68,11 +76,13 @@ export class Hooks {
     void this.#start('on-success', this.#scripts.onSuccess, job, { ...run, outcome: 'succeeded', exitCode: 0, output })
   }
 
-  failed(job: Job, alert: JobAlert): Promise<void> {
+  /** Rejects unless the hook exits with 0, so that the alert is delivered again. */
+  async failed(job: Job, alert: JobAlert): Promise<void> {
     const own = alert.error instanceof RunFailedError ? alert.error : undefined
     const [, stored] = /^exit status (\d+)$/.exec(alert.summary ?? '') ?? []
     const exitCode = own?.exitCode ?? (stored === undefined ? undefined : Number(stored))
-    return this.#start('on-failure', this.#scripts.onFailure, job, { ...alert, exitCode, output: own?.output })
+    const event = { ...alert, exitCode, output: own?.output }
+    if (!(await this.#start('on-failure', this.#scripts.onFailure, job, event))) throw new Error('the hook failed')
   }
 
   /** Waits for the hooks that are running, and returns whether there were any. */
@@ -80,20 +90,21 @@ export class Hooks {
     return (await Promise.all(this.#running)).length > 0
   }
 
-  async #start(hook: string, script: string | undefined, job: Job, event: HookEvent): Promise<void> {
-    if (script === undefined) return
-    const running = this.#run(script, job, event).then((failure) => {
+  async #start(hook: string, script: string | undefined, job: Job, event: HookEvent): Promise<boolean> {
+    if (script === undefined) return true
+    const running = this.#run(script, job, event).then(({ failure, hasSucceeded }) => {
       this.#running.delete(running)
       const { outcome, plannedAt } = event
       this.#session.report.schedule('hook', job.key, plannedAt, { hook, outcome, message: failure })
       if (failure) say(`--${hook} for ${describeRun(job.key, event)} ${failure}`)
+      return hasSucceeded
     })
     this.#running.add(running)
-    await running
+    return running
   }
 
-  /** Resolves with what went wrong. The hook is out of reach of signals, so that a deploy does not lose an alert. */
-  async #run(script: string, job: Job, event: HookEvent): Promise<string | null> {
+  /** The hook is out of reach of signals, so that a deploy does not lose an alert. */
+  async #run(script: string, job: Job, event: HookEvent): Promise<HookResult> {
     const { clock, random } = systemEnvironment()
     await waitToSpawn()
     // A variable that is undefined is not inherited from an enclosing holdfast.
@@ -108,6 +119,9 @@ export class Hooks {
       HOLDFAST_EXIT_CODE: event.exitCode?.toString(),
       HOLDFAST_RAN_ON: event.label,
       HOLDFAST_MISSED_COUNT: event.count?.toString(),
+      HOLDFAST_SUMMARY: event.summary?.replaceAll('\0', ''),
+      HOLDFAST_TRIGGERED: event.triggered && '1',
+      HOLDFAST_UNCONFIRMED: event.unconfirmed && '1',
       HOLDFAST_FENCE: undefined,
       HOLDFAST_READ_FENCE: undefined,
     }
@@ -115,14 +129,15 @@ export class Hooks {
     const { tree, ended } = startCommand(['/bin/sh', '-c', script], env, random.id(), null, launch)
     const deadline = clock.now() + this.#limitMs
     const result = await within(clock, this.#limitMs, ended)
-    if (result?.kind === 'not-started') return `did not start: ${result.why}`
+    if (result?.kind === 'not-started') return { failure: `did not start: ${result.why}`, hasSucceeded: false }
+    const hasSucceeded = result?.exitCode === 0
     // What the hook left in the background, such as the delivery of a mail, gets the rest of the time.
     while (result) {
-      if (!tree || tree.scan().isGone) return result.exitCode === 0 ? null : result.description
+      if (!tree || tree.scan().isGone) return { failure: hasSucceeded ? null : result.description, hasSucceeded }
       if (clock.now() >= deadline) break
       await sleep(clock, LEFTOVER_POLL_MS, { keepAlive: true })
     }
     tree?.kill()
-    return `was killed after ${formatDuration(this.#limitMs)}`
+    return { failure: `was killed after ${formatDuration(this.#limitMs)}`, hasSucceeded }
   }
 }

@@ -5,7 +5,7 @@ import { redactUrl } from '../../connect/redact.js'
 import type { Observe } from '../../core/events.js'
 import { JOBS, type Jobs } from '../../core/jobs/history/jobs.js'
 import type { Leases } from '../../core/leases.js'
-import { JOB_METRICS } from '../../metrics/job-table.js'
+import { JOB_METRICS, observeAlerts } from '../../metrics/job-table.js'
 import { METRICS, type Metric, samplesOf } from '../../metrics/table.js'
 import { type Address, formatAddress } from '../../util/address.js'
 import { usageError } from '../exit.js'
@@ -83,6 +83,7 @@ function liveMetrics(ownKey: string): Omit<MetricsServer, 'close'> & { render: (
   return {
     addJobs(leases) {
       leases.observeJobs(({ key, outcome, count }) => stateOf(key).counters.count(JOB_METRICS.runs, outcome, count))
+      observeAlerts(leases, ({ key, outcome }) => stateOf(key).counters.count(JOB_METRICS.alerts, outcome))
       jobs = leases[JOBS]
     },
     observe(event) {
@@ -100,7 +101,7 @@ function liveMetrics(ownKey: string): Omit<MetricsServer, 'close'> & { render: (
       return formatTextfile([
         { metric: held, values },
         ...Object.values(counted).map(familyOf),
-        ...(health ? [familyOf(JOB_METRICS.runs), ...jobGauges(health)] : []),
+        ...(health ? [familyOf(JOB_METRICS.runs), familyOf(JOB_METRICS.alerts), ...jobGauges(health)] : []),
       ])
     },
   }

@@ -114,6 +114,8 @@ function findBlocker({ runs, nextRunAt, overdueAt }: JobStatus, plannedAt: numbe
 function explainMiss(job: JobStatus, miss: JobRun, wall: number): string {
   const { overdueAt, confirmedAt, holder } = job
   const plannedAt = Number(miss.slot)
+  if (miss.trigger)
+    return `the trigger by ${miss.trigger.by} for ${fullTime(plannedAt)} has expired, and no start is recorded`
   const subject = `no start is recorded for the run of ${fullTime(plannedAt)}`
   const previous = findBlocker(job, plannedAt)
   if (previous) return `${subject}: the previous run, on ${previous.label ?? 'an unknown host'}, was still running`

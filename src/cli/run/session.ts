@@ -58,8 +58,8 @@ export async function openSession(
   const warn: WarningListener = (warning) => {
     // Progress reports the wait unless it is quiet, and a single attempt ends with an error that gives the reason.
     if (describesWait(warning) && (!quiet || waitMs === 0)) return
-    // `cron` reports every miss, and not only the first.
-    if (warning.code === 'HOLDFAST_SCHEDULE_MISSED') return
+    // `cron` reports every miss and every failure of a hook itself.
+    if (warning.code === 'HOLDFAST_SCHEDULE_MISSED' || warning.code === 'HOLDFAST_SCHEDULE_ERROR') return
     printWarning(warning)
     current.report.warning(warning)
   }

@@ -79,7 +79,8 @@ export const TRIGGER: CommandSpec = {
   notes: [
     'A running holdfast cron or schedule() starts the job within 15s, once the key is free, and even if the job is ' +
       'paused. The run is not retried and uses up no planned time. Its success clears a failure.',
-    'The trigger expires if no host takes it within the catch-up window. Ending the wait does not withdraw it.',
+    'The trigger expires if no host takes it within the catch-up window, plus an allowance for each trigger ' +
+      'ahead of it. Ending the wait does not withdraw it.',
   ],
   examples: [
     ['holdfast trigger --wait 10m backup', 'run the job now, and report how it ended'],

@@ -47,6 +47,9 @@ export const CHILD_VARIABLES: readonly Variable[] = [
   { name: 'HOLDFAST_EXIT_CODE', meaning: 'hooks of `cron` only: the exit code of the run, if it is known' },
   { name: 'HOLDFAST_RAN_ON', meaning: '`cron --on-failure` only: the label of the process that ran the job' },
   { name: 'HOLDFAST_MISSED_COUNT', meaning: 'hooks of `cron` only: how many times were missed, up to the planned one' },
+  { name: 'HOLDFAST_SUMMARY', meaning: '`cron --on-failure` only: the exit status, or the name and code of the error' },
+  { name: 'HOLDFAST_TRIGGERED', meaning: 'hooks of `cron` only: `1` if the run or miss is that of a trigger' },
+  { name: 'HOLDFAST_UNCONFIRMED', meaning: '`cron --on-failure` only: `1` if the store could not confirm the failure' },
   { name: 'HOLDFAST_TREE', meaning: "an ID that holdfast uses to find the command's descendants" },
 ]
 

@@ -12,7 +12,10 @@ export interface JobAlert {
   readonly attempt?: number
   /** With `missed`: the number of times since the last alert. */
   readonly count?: number
+  /** With `missed`, a trigger has expired. */
   readonly triggered?: true
+  /** The store could not confirm the failure, so the job may have succeeded on another replica. */
+  readonly unconfirmed?: true
   /** The label of the process that ran it. */
   readonly label?: string
   /** What the history has: the error's name and code, or a command's exit status. */

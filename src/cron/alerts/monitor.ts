@@ -1,10 +1,15 @@
 /** Finds the failures of a job, whichever replica ran it, and decides when each is final. */
+
+import type { JobTrigger } from '../../core/jobs/control/status.js'
 import type { HistoryRecord } from '../../core/jobs/history/record.js'
-import type { JobRun, JobStatus } from '../../core/jobs/history/status.js'
+import type { JobRun } from '../../core/jobs/history/status.js'
+import { MAX_MS } from '../../core/options.js'
 import type { Timer } from '../../runtime/environment.js'
 import { MISS_DELAY_MS } from '../ledger.js'
-import type { PlannedTime, ScheduleContext } from '../starter.js'
+import type { PlannedTime, ScheduleContext } from '../planned-time.js'
+import { Expiries } from './expiries.js'
 import { alertOf, type FailureId, idOf, type JobAlert } from './failure.js'
+import { Outage } from './outage.js'
 import { type AlertListener, LISTENER_LIMIT_MS, Reporter } from './reporter.js'
 
 /** How often the job's status is read while another replica runs it, or a failure may still be retried. */
@@ -13,8 +18,11 @@ const WATCH_MS = 8_000
 const HEAD_START_MS = 3_000
 /** After this long, a replica stops waiting for another one that is reporting. */
 const MAX_DEFER_MS = 2 * LISTENER_LIMIT_MS
-/** Misses that the store cannot confirm are summed up for this long. */
-const OUTAGE_ALERT_GAP_MS = 60_000
+/**
+ * A run without an end may have ended while its replica could not write. That replica needs the history's lease, which
+ * can stay taken for a TTL or `leaseMs`, and then `writeMs`. If no lease is granted for `limitMs`, nobody waits longer.
+ */
+const LATE_END = { leaseMs: 10_000, writeMs: 5_000, limitMs: 300_000 }
 /** A new replica ignores what precedes a run that began this long before it. */
 const LOOK_BACK_MS = 3_600_000
 const MAX_OWN_SUCCESSES = 32
@@ -25,12 +33,22 @@ interface Suspect {
   readonly seenAt: number
   /** Whether this process saw it happen, and so needs no second look. */
   readonly isOwn: boolean
+  /** With `unknown`: when the runner will have had the time to record an end. Absent while the store is failing. */
+  readonly deadAt?: number | undefined
+}
+
+/** When a check began, and whether it could read the job's status. */
+interface Check {
+  readonly readAt: number
+  readonly isRead: boolean
 }
 
 export class AlertMonitor {
   readonly #context: ScheduleContext
   readonly #times: ReadonlyMap<number, PlannedTime>
   readonly #reporter: Reporter
+  readonly #outage: Outage
+  readonly #expiries: Expiries
   readonly #horizon: number
   readonly #suspects = new Map<FailureId, Suspect>()
   /** The history may lack their ends. */
@@ -41,23 +59,32 @@ export class AlertMonitor {
   #next: { readonly at: number; readonly timer: Timer } | undefined
   #working: Promise<void> = Promise.resolve()
   #isReportQueued = false
-  #outageAlertAt = Number.NEGATIVE_INFINITY
   #deferredAt: number | undefined
 
   constructor(context: ScheduleContext, times: ReadonlyMap<number, PlannedTime>, listener: AlertListener) {
     this.#context = context
     this.#times = times
     this.#reporter = new Reporter(context, listener)
+    this.#outage = new Outage(context.jobs.clock)
+    this.#expiries = new Expiries(context)
     this.#horizon = context.jobs.clock.wall() - LOOK_BACK_MS
   }
 
   /** Plans a check if the history has something new other than a success. */
-  examine({ runs }: HistoryRecord): void {
-    const open = runs.filter(({ slot, outcome }) => outcome !== 'succeeded' && !this.#isSettled(slot))
+  examine(record: HistoryRecord): void {
+    this.examineTriggers()
+    if (this.#outage.endsWith(record.registration(this.#context.calendar)?.through))
+      for (const [id, { alert }] of this.#suspects) if (alert.unconfirmed) this.#suspects.delete(id)
+    const open = record.runs.filter(({ slot, outcome }) => outcome !== 'succeeded' && !this.#isSettled(slot))
     const marks = open.map(({ slot, attempt, outcome }) => `${outcome} ${attempt} ${slot}`)
     const added = marks.filter((mark) => !this.#examined.includes(mark))
     this.#examined = marks
     if (added.length > 0) this.#plan(added.every((mark) => mark.startsWith('running')) ? WATCH_MS : 0)
+  }
+
+  /** Call this when the job's triggers have been read. */
+  examineTriggers(): void {
+    if (this.#expiries.notice()) this.expectRun()
   }
 
   /** Plans a check for a run that may not be in the history yet. */
@@ -67,6 +94,8 @@ export class AlertMonitor {
 
   began(id: FailureId): void {
     this.#ownRun = id
+    // This replaces the check that was planned for its expiry.
+    if (this.#expiries.began(id)) this.expectRun()
     this.#suspects.delete(id)
   }
 
@@ -79,24 +108,21 @@ export class AlertMonitor {
 
   /** Reports the times that a failing store kept from starting here. Another replica may have run them. */
   historyFailed(): void {
-    const { jobs, key, ledger } = this.#context
-    if (jobs.clock.now() < this.#outageAlertAt + OUTAGE_ALERT_GAP_MS) return
-    const missed = [...this.#times.values()].filter(
-      (time) => time.error && time.attempts === 0 && !time.isFinished && this.#isClosed(time.at),
-    )
-    for (const time of missed) time.isFinished = true
-    const unexcused = missed.filter(({ at }) => !ledger.isExcused(at))
-    const latest = unexcused.at(-1)
-    if (!latest?.error) return
-    this.#outageAlertAt = jobs.clock.now()
-    const details = { plannedAt: new Date(latest.at), count: unexcused.length, summary: latest.error }
-    this.#addOwn(latest.at, { key, outcome: 'missed', ...details })
+    const { key, ledger } = this.#context
+    for (const time of this.#times.values()) {
+      if (!time.error || time.attempts > 0 || time.isFinished || !this.#isClosed(time.at)) continue
+      time.isFinished = true
+      if (!ledger.isExcused(time.at) && !ledger.isPassed(time.at)) this.#outage.add(time.at, time.error)
+    }
+    const alert = this.#outage.takeAlert(key)
+    // What the history later shows about these times is reported as usual.
+    if (alert) this.#addOwn(`unconfirmed-${+alert.plannedAt}`, alert)
   }
 
   /** Call this when the schedule has stopped. The failures of other replicas are left to those that remain. */
   stop(): Promise<void> {
     this.#next?.timer.cancel()
-    return this.#working.then(() => this.#report(false))
+    return this.#working.then(() => this.#report())
   }
 
   #isSettled(id: FailureId): boolean {
@@ -109,7 +135,7 @@ export class AlertMonitor {
     this.#isReportQueued = true
     this.#enqueue(async () => {
       this.#isReportQueued = false
-      await this.#report(false)
+      await this.#report()
       if (this.#suspects.size > 0) this.#plan(HEAD_START_MS)
     })
   }
@@ -128,24 +154,52 @@ export class AlertMonitor {
   }
 
   async #check(): Promise<void> {
-    const { jobs, key, stopped } = this.#context
+    const { jobs, stopped } = this.#context
     this.#next = undefined
     if (stopped.aborted) return
     const readAt = jobs.clock.now()
-    const status = await jobs.ownStatus(key, stopped).catch(() => undefined)
-    const isOpen = status === undefined || (status !== null && this.#learn(status, readAt))
-    await this.#report(true, readAt)
-    if ([...this.#suspects.values()].some(({ seenAt }) => seenAt + HEAD_START_MS > readAt)) this.#plan(HEAD_START_MS)
-    else if (isOpen || this.#suspects.size > 0) this.#plan(WATCH_MS)
+    const isOpen = await this.#read(readAt).catch(() => undefined)
+    const isRead = isOpen !== undefined
+    await this.#awaitLateEnds(isRead)
+    await this.#report({ readAt, isRead })
+    if (isOpen !== false || this.#suspects.size > 0) this.#plan(WATCH_MS)
+    for (const { seenAt, deadAt = seenAt + HEAD_START_MS } of this.#suspects.values())
+      if (deadAt > readAt) this.#plan(Math.max(Math.ceil(deadAt - jobs.clock.now()), 0))
+    const { nextInMs } = this.#expiries
+    if (isRead && nextInMs < MAX_MS) this.#plan(Math.max(Math.ceil(nextInMs), 0))
   }
 
-  /** Returns whether another replica is running the job. */
-  #learn({ key, runs, triggers = [] }: JobStatus, readAt: number): boolean {
+  /** Resolves with whether another replica is running the job. */
+  async #read(readAt: number): Promise<boolean> {
+    const { jobs, key, stopped } = this.#context
+    const status = await jobs.ownStatus(key, stopped)
+    stopped.throwIfAborted()
+    const { runs = [], triggers = [] } = status ?? {}
     const oldest = runs.findIndex(({ attempt, startedAt }) => attempt && Number(startedAt) < this.#horizon)
+    const recent = runs.slice(0, oldest < 0 ? undefined : oldest + 1)
+    for (const [id, alert] of await this.#expiries.take(recent))
+      this.#suspects.set(id, { alert, seenAt: readAt, isOwn: false })
+    return this.#learn(recent, triggers, readAt)
+  }
+
+  /** Counts only the time in which the store has worked without a break. */
+  async #awaitLateEnds(isRead: boolean): Promise<void> {
+    const { jobs, request, stopped } = this.#context
+    const unended = () => [...this.#suspects].filter(([, { alert }]) => alert.outcome === 'unknown')
+    if (stopped.aborted || (isRead && unended().every(([, { deadAt }]) => deadAt !== undefined))) return
+    const isWorking = isRead && (await this.#reporter.canWrite())
+    const at = jobs.clock.now() + Math.min(request.options.ttlMs, LATE_END.leaseMs) + LATE_END.writeMs
+    for (const [id, suspect] of unended())
+      this.#suspects.set(id, { ...suspect, deadAt: isWorking ? (suspect.deadAt ?? at) : undefined })
+  }
+
+  #learn(runs: readonly JobRun[], triggers: readonly JobTrigger[], readAt: number): boolean {
+    const { key } = this.#context
     const latest = new Map<FailureId, JobRun>()
-    for (const run of runs.slice(0, oldest < 0 ? undefined : oldest + 1).toReversed()) {
+    for (const run of runs.toReversed()) {
       const id = idOf(run)
-      if (id !== undefined && !this.#isSettled(id)) latest.set(id, run)
+      const isExpiry = run.trigger && run.outcome === 'missed'
+      if (id !== undefined && !isExpiry && !this.#isSettled(id)) latest.set(id, run)
     }
     let isOpen = false
     for (const [id, run] of latest) {
@@ -155,30 +209,40 @@ export class AlertMonitor {
       // This process knows better how its own run ended, and may know more than this reading.
       if (known?.isOwn && (isSameRun || known.seenAt >= readAt)) continue
       isOpen ||= mayStart || run.outcome === 'running'
-      if (alert) this.#suspects.set(id, { alert, seenAt: isSameRun ? known.seenAt : readAt, isOwn: false })
+      if (alert) this.#suspects.set(id, { seenAt: readAt, ...(isSameRun && known), alert, isOwn: false })
       else this.#suspects.delete(id)
     }
     return isOpen
   }
 
-  /** `readAt` is when the check began that precedes this call. */
-  async #report(hasChecked: boolean, readAt = 0): Promise<void> {
+  /** Without a preceding `check`, only what this process saw happen can be due. */
+  async #report(check?: Check): Promise<void> {
     const { jobs, ledger, stopped } = this.#context
-    for (const [id, { alert }] of this.#suspects)
-      if (this.#reporter.has(id) || (alert.outcome === 'missed' && ledger.isExcused(+alert.plannedAt)))
-        this.#suspects.delete(id)
-    const isDue = ({ alert, seenAt, isOwn }: Suspect) => {
-      const isConfirmed = hasChecked && !stopped.aborted && readAt >= seenAt + HEAD_START_MS
-      return this.#isLast(alert) ? isOwn || isConfirmed : isConfirmed && this.#isGivenUp(+alert.plannedAt)
+    for (const [id, { alert }] of this.#suspects) {
+      const isExcused = alert.outcome === 'missed' && !alert.triggered && ledger.isExcused(+alert.plannedAt)
+      if (isExcused || this.#reporter.has(id)) this.#suspects.delete(id)
     }
-    const due = [...this.#suspects].filter(([, suspect]) => isDue(suspect))
+    const due = [...this.#suspects].flatMap(([id, suspect]) => {
+      const alert = this.#dueAlert(suspect, stopped.aborted ? undefined : check)
+      return alert && !this.#reporter.isWaiting(id) ? [[id, alert] as const] : []
+    })
     if (due.length === 0) return
     this.#deferredAt ??= jobs.clock.now()
     const mayDefer = !stopped.aborted && jobs.clock.now() < this.#deferredAt + MAX_DEFER_MS
-    const failures = due.map(([id, { alert }]) => [id, alert] as const)
-    if (!(await this.#reporter.report(failures, mayDefer))) return
+    if (!(await this.#reporter.report(due, mayDefer))) return
     this.#deferredAt = undefined
-    for (const [id] of due) this.#suspects.delete(id)
+    for (const [id] of due) if (!this.#reporter.isUndelivered(id)) this.#suspects.delete(id)
+  }
+
+  #dueAlert({ alert, seenAt, isOwn, deadAt }: Suspect, check: Check | undefined): JobAlert | undefined {
+    const isLast = this.#isLast(alert)
+    if (isLast && isOwn) return alert
+    if (!check || check.readAt < seenAt + HEAD_START_MS) return undefined
+    if (!isLast && !this.#isGivenUp(+alert.plannedAt)) return undefined
+    const unconfirmed = { ...alert, unconfirmed: true } as const
+    if (alert.outcome !== 'unknown') return isLast || check.isRead ? alert : unconfirmed
+    if (deadAt !== undefined) return check.readAt >= deadAt ? alert : undefined
+    return check.readAt >= seenAt + LATE_END.limitMs ? unconfirmed : undefined
   }
 
   #isLast({ outcome, triggered, attempt = outcome === 'unknown' ? 1 : 0 }: JobAlert): boolean {

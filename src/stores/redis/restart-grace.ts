@@ -2,7 +2,7 @@
  * Computes the restart grace period: a server that may have lost leases grants none until all of them have expired. See
  * "Performance, crash recovery and fsync" in "Distributed Locks" on redis.io.
  */
-import { optionMs, optionName } from '../../util/message-style.js'
+import { optionMs, optionName, trustRestartName } from '../../util/message-style.js'
 import { noServerChecksName } from './obstacles.js'
 import type { Settings } from './options.js'
 
@@ -64,7 +64,7 @@ export function computeGracePeriod(
       ? `the server started ${Math.round(ageMs / 1000)} s ago, and ${cause}. ${describeWait(settings)}. ` +
         'To avoid this wait, ' +
         (canPersist ? 'configure appendonly yes and appendfsync always before the next restart, or ' : '') +
-        `use ${optionName('trustRestart')} (development only)`
+        `use ${trustRestartName()} (development only)`
       : `the server's uptime is unreliable (${clockProblem}), so it may have just restarted. ` +
         `${describeWait(settings)}. Each new process may have to wait again. ` +
         'To avoid this wait, keep the clocks of this host and the server synchronized with NTP'
@@ -95,5 +95,5 @@ const describeWait = ({ maxTtlMs }: Settings): string =>
 /** Explains a grace period that the incarnation record imposes; see `lua/restart-checks.ts`. */
 export const describeRecordedRestart = (settings: Settings): string =>
   'restart grace period: this is the first use of the server since it started, failed over or lost its data, and ' +
-  `scripts cannot read its uptime. ${describeWait(settings)}. To avoid this wait, use ${optionName('trustRestart')} ` +
+  `scripts cannot read its uptime. ${describeWait(settings)}. To avoid this wait, use ${trustRestartName()} ` +
   `(development only). If the wait keeps starting over, this server needs ${noServerChecksName()}`

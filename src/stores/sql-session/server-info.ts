@@ -1,5 +1,5 @@
 import type { Finding, LeaseWarning } from '../../store.js'
-import { formatMs, optionMs, optionName } from '../../util/message-style.js'
+import { formatMs, optionMs, optionName, trustRestartName } from '../../util/message-style.js'
 
 /** What a session learned about its server when it connected. */
 export interface ServerInfo {
@@ -48,7 +48,7 @@ export function restartGrace(
     why:
       `the server ${event} ${Math.round(knownAgeMs / 1_000)} s ago and is in its restart grace period until all ` +
       `earlier leases have expired (${optionName('maxTtlMs')} ${optionMs(maxTtlMs)}). ` +
-      `In development, skip the wait with ${optionName('trustRestart')}`,
+      `In development, skip the wait with ${trustRestartName()}`,
   }
 }
 

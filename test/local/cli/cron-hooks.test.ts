@@ -77,13 +77,33 @@ describe('the hooks of cron', { concurrency: 2 }, () => {
     assert.ok(stdout.includes('\n25000\n'), 'the output is complete')
   })
 
+  isolatedTest('--on-failure runs again after it has failed', async (cli) => {
+    const { cron } = await registerEarlier(cli, 'k')
+    const hook = 'mkdir tried 2> /dev/null && exit 7; echo "hook $HOLDFAST_SUMMARY|${HOLDFAST_UNCONFIRMED-none}|$(cat)"'
+    const replica = cli.start(['cron', '--on-failure', hook, 'k', cron, '-c', 'echo no; exit 3'])
+    await replica.waitForOutput(/--on-failure .* exited with code 7/)
+    await replica.waitForOutput(/^hook exit status 3\|none\|no$/m)
+    replica.process.kill('SIGTERM')
+    assert.doesNotMatch((await replica.ended).stderr, /onAlert/)
+  })
+
+  isolatedTest('a hook can tell an unconfirmed alert and a trigger', async (cli) => {
+    const session = { request: { inheritStore: false }, report: { schedule() {} } }
+    const file = join(cli.directory, 'marks')
+    const hooks = new Hooks(session, { onFailure: `echo "$HOLDFAST_UNCONFIRMED|$HOLDFAST_TRIGGERED" >> ${file}` })
+    for (const mark of ['unconfirmed', 'triggered'])
+      await hooks.failed({ key: 'k' }, { outcome: 'missed', plannedAt: new Date(), [mark]: true })
+    assert.equal(readFileSync(file, 'utf8'), '1|\n|1\n')
+  })
+
   isolatedTest('a hook is killed with its children at the time limit', async (cli) => {
     const logged = []
     const session = { request: { inheritStore: false }, report: { schedule: (...args) => logged.push(args.at(-1)) } }
     const check = async (end: string) => {
       const file = join(cli.directory, end)
       const hooks = new Hooks(session, { onFailure: `sleep 30 & echo $! > ${file}; ${end}` }, 1_500)
-      await hooks.failed({ key: 'k' }, { outcome: 'unknown', plannedAt: new Date() })
+      const delivery = hooks.failed({ key: 'k' }, { outcome: 'unknown', plannedAt: new Date() })
+      await (end === 'wait' ? assert.rejects(delivery) : delivery)
       assert.match(String(logged.at(-1).message), /was killed after/)
       await eventually('the child is dead', () => !alive(Number(readFileSync(file, 'utf8'))))
     }

@@ -3,6 +3,7 @@ import * as cron from '../../../src/cron/index.js'
 import * as core from '../../../src/index.js'
 import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
+import { plainClaim } from '../core/claims.js'
 
 export const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
 const CALLS = ['acquire', 'renew', 'release', 'inspect', 'readRecord', 'writeRecord', 'peekRecord']
@@ -12,6 +13,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
   const env = virtualEnvironment(seed, { wallMs: Date.parse(start) })
   const newServer = () => memoryServer({ environment: env })
   let machines = 0
+  let writes = []
   const fleet = {
     env,
     server: newServer(),
@@ -27,7 +29,23 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     until: (time: string | number) => env.advance(new Date(time).getTime() - env.clock.wall()),
     loseData() {
       fleet.server = newServer()
+      writes = []
     },
+    /** The new server has no lease, and the records as they were at `time`. Set `keepsWrites` before they are written. */
+    async restore(time: number) {
+      const server = newServer()
+      const store = server.connect()
+      const call = { signal: new AbortController().signal, timeoutMs: SECOND }
+      writes = writes.filter(({ at }) => at < time)
+      for (const { key, record } of new Map(writes.map((each) => [each.key.name, each])).values()) {
+        const claim = plainClaim('replay', { key })
+        const { fence } = await store.acquire(claim, call)
+        await store.writeRecord({ ...claim, fence }, record, call)
+        await store.release(claim, call)
+      }
+      fleet.server = server
+    },
+    keepsWrites: false,
     /** Returns the planned times that have started, in order. */
     started: () => fleet.starts.map(({ plannedAt }) => new Date(plannedAt).toISOString().slice(0, 16)),
     /** Reads the history as an operator would, from a process that has no faults. */
@@ -50,9 +68,11 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
         await travel()
         if (fleet.store === 'down') throw new core.StoreError('connection refused', 'none')
         if (fleet.store === 'grace' && method === 'acquire')
-          return { kind: 'not-ready', why: 'restarted', retryAfterMs: 1_000 }
+          return { kind: 'not-ready', why: 'restarted', retryAfterMs: 1_000, restartGrace: true }
         const verdict = await fleet.intercept({ method, name: (args[0].key ?? args[0]).name, args, replica: self })
         const result = await fleet.server.connect()[method](...args)
+        if (fleet.keepsWrites && result?.kind === 'written')
+          writes.push({ at: fleet.now(), key: args[0].key, record: args[1] })
         await travel()
         if (verdict === 'lose-reply') throw new core.StoreError('connection reset', 'unknown')
         return result

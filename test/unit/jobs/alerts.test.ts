@@ -1,7 +1,9 @@
 /** `onAlert`, in virtual time at a round trip of 60 ms. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Registry } from 'prom-client'
 import { StoreError } from '../../../src/index.js'
+import { prometheus } from '../../../src/metrics/index.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
 const fail = () => Promise.reject(new RangeError('secret'))
@@ -129,12 +131,93 @@ test('a new listener hears nothing of failures that later runs have long replace
   assert.deepEqual([await fleet.outcomes(), heard], [['succeeded', 'failed', 'failed'], []])
 })
 
-test('a listener that throws or hangs causes a warning, and changes nothing else', async () => {
+test('the replicas share seven calls of a listener that throws or hangs, count them, and go on', async () => {
   for (const listener of [fail, () => new Promise(() => {})]) {
-    const { fleet, heard } = await setUp({}, fail, listener)
-    await fleet.until('2030-01-01T02:30Z')
-    assert.deepEqual([heard(), fleet.warnings[0]], [['failed 01:00 1', 'failed 02:00 1'], 'HOLDFAST_SCHEDULE_ERROR'])
+    const { fleet, heard, replicas } = await setUp({}, fail, listener)
+    const registry = new Registry()
+    for (const { leases } of replicas) prometheus(leases, registry)
+    await fleet.until('2030-01-01T02:50Z')
+    assert.deepEqual(heard(), [...Array(7).fill('failed 01:00 1'), ...Array(7).fill('failed 02:00 1')])
+    assert.deepEqual([...new Set(fleet.warnings)], ['HOLDFAST_SCHEDULE_ERROR', 'HOLDFAST_ALERT_DROPPED'])
+    assert.match(await registry.metrics(), /alerts_total{outcome="failed"} 14\n.*alerts_total{outcome="dropped"} 2\n/)
   }
+})
+
+test('an alert arrives once if the receiver is down for 20 s, or out of reach for the runner', async () => {
+  for (const trouble of ['down', 'out of reach']) {
+    let delivered = 0
+    const { fleet, alerts } = await setUp({}, fail, async ({ name }) => {
+      if (trouble === 'down' && fleet.now() < alerts[0].at + 20 * SECOND) throw new Error('refused')
+      if (trouble === 'out of reach' && name === alerts[0].by) throw new Error('no route')
+      delivered++
+    })
+    await fleet.until('2030-01-01T01:30Z')
+    assert.equal(delivered, 1, trouble)
+  }
+})
+
+test('stop() tries a waiting alert once more, and leaves it to the next replica', async () => {
+  const { fleet, boot, replicas, alerts } = await setUp({}, fail, () => alerts.length < 3 && fail())
+  await fleet.until('2030-01-01T01:00:02Z')
+  await fleet.env.runUntil(Promise.all(replicas.map(({ job }) => job.stop())))
+  assert.equal(alerts.length, 2)
+  boot()
+  await fleet.until('2030-01-01T01:30Z')
+  assert.equal(alerts.length, 3)
+})
+
+test('an hour without the store causes two unconfirmed alerts in each replica, and then the whole count', async () => {
+  const { fleet, alerts } = await setUp({ cron: '* * * * *' })
+  fleet.store = 'down'
+  await fleet.env.advance(HOUR)
+  fleet.store = 'up'
+  await fleet.env.advance(3 * MINUTE)
+  assert.deepEqual(
+    alerts.map(({ unconfirmed, count }) => unconfirmed ?? count),
+    [...Array(6).fill(true), 59],
+  )
+})
+
+test('a replica that is cut off confirms nothing', async () => {
+  const { fleet, alerts, replicas } = await setUp({ cron: '* * * * *' })
+  fleet.intercept = ({ replica }) => replica === replicas[0] && Promise.reject(new StoreError('no route', 'none'))
+  await fleet.env.advance(10 * MINUTE)
+  fleet.intercept = () => {}
+  await fleet.env.advance(10 * MINUTE)
+  assert.deepEqual([alerts.map(({ unconfirmed }) => unconfirmed), fleet.starts.length], [[true], 20])
+})
+
+test('a run that succeeds while the store is down or grants nothing is not reported as dead', async () => {
+  for (const state of ['down', 'grace'])
+    for (const seconds of [20, 45, 70, 118]) {
+      const { fleet, heard } = await setUp({}, (_lease, _run, { sleep }) => sleep(15 * SECOND))
+      await fleet.until('2030-01-01T01:00:10Z')
+      fleet.store = state
+      await fleet.env.advance(seconds * SECOND)
+      fleet.store = 'up'
+      await fleet.env.advance(2 * MINUTE)
+      assert.deepEqual([heard(), await fleet.outcomes()], [[], ['succeeded']], `${state} for ${seconds} s`)
+    }
+})
+
+test('an expired trigger is reported once, also in a pause or by a later replica', async () => {
+  const { fleet, boot, replicas, alerts, heard } = await setUp(
+    { cron: '0 0 * * *', catchUpMs: MINUTE },
+    undefined,
+    undefined,
+    false,
+  )
+  const { leases } = fleet.replica()
+  await fleet.env.runUntil(Promise.all([leases.pauseJob('job'), leases.acquire('job')]))
+  await fleet.env.runUntil(leases.triggerJob('job'))
+  await fleet.until('2030-01-01T00:52Z')
+  assert.deepEqual([heard(), alerts[0]?.triggered], [['missed 00:50 1'], true])
+  for (const replica of replicas) replica.kill()
+  await fleet.env.runUntil(leases.triggerJob('job'))
+  await fleet.env.advance(5 * MINUTE)
+  boot()
+  await fleet.env.advance(5 * MINUTE)
+  assert.deepEqual(heard(), ['missed 00:50 1', 'missed 00:52 1'])
 })
 
 const isAlerts = (name: string) => name.endsWith('#holdfast-alerts')

@@ -1,7 +1,7 @@
 /** Pauses and triggers, in virtual time at a round trip of 60 ms. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isAbandoned } from '../../../src/cli/output/job-reasons.js'
+import { explain, isAbandoned } from '../../../src/cli/output/job-reasons.js'
 import { StoreError } from '../../../src/index.js'
 import { createFleet, DAY, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
 
@@ -11,6 +11,7 @@ const isControl = (name: string) => name.endsWith('#holdfast-control')
 /** Two replicas and an operator, ten minutes before the first planned time. A steady clock makes polls rare. */
 async function setUp(options = HOURLY, work = undefined, hasSteadyWall = true) {
   const fleet = createFleet('2030-01-01T00:50Z')
+  fleet.keepsWrites = true
   const boot = () => {
     const replica = fleet.replica({ hasSteadyWall })
     return Object.assign(replica, { job: replica.schedule(options, work) })
@@ -293,3 +294,58 @@ test('triggerJob() does not take a start that failed for the outcome of the next
   }
   assert.equal((await wait(leases.triggerJob('job', { waitMs: 5 * MINUTE }))).outcome, 'succeeded')
 })
+
+test('seven triggers backfill a 25-minute job, also if its window is short', async () => {
+  for (const options of [{ cron: '0 0 * * *' }, { cron: '0 1 * * *', catchUpMs: 5 * MINUTE }]) {
+    const { fleet, replicas, leases, wait } = await setUp(options, (_lease, _run, { sleep }) => sleep(25 * MINUTE))
+    replicas[1].kill()
+    await fleet.until('2030-01-01T01:30Z')
+    const days = [1, 2, 3, 4, 5, 6, 7].map((day) => `2029-12-0${day}T00:00`)
+    for (const day of days) await wait(leases.triggerJob('job', { plannedAt: new Date(`${day}Z`) }))
+    await fleet.env.advance(3 * HOUR + 10 * MINUTE)
+    assert.deepEqual([fleet.started().slice(-7), (await fleet.history()).state], [days, 'ok'])
+  }
+})
+
+test('triggers expire within a day, and each is a miss until the history is cleared', async () => {
+  const { fleet, boot, replicas, leases, wait } = await setUp({ cron: '0 0 1 * *', catchUpMs: 10 * HOUR })
+  for (const replica of replicas) replica.kill()
+  for (const hours of [10, 20, 24])
+    assert.equal(Math.round(((await wait(leases.triggerJob('job'))).expiresAt - fleet.now()) / HOUR), hours)
+  await fleet.env.advance(DAY + MINUTE)
+  boot()
+  await fleet.env.advance(MINUTE)
+  const job = await fleet.history()
+  assert.deepEqual([job.problem, await fleet.outcomes(), fleet.starts], ['overdue', ['missed', 'missed', 'missed'], []])
+  assert.match(explain(job, fleet.now()), /^the trigger by operator for .* has expired/)
+  await wait(leases.clearHistory('job'))
+  await fleet.env.advance(10 * MINUTE)
+  assert.deepEqual(await fleet.outcomes(), [])
+})
+
+for (const [event, state, starts] of [
+  ['a restart grace period', 'ok', 1],
+  ['a trigger', 'ok', 2],
+  ['a new pause and a trigger', 'paused', 1],
+])
+  test(`a job whose resume the store has lost is ${state} after ${event} and a deploy`, async () => {
+    const { fleet, boot, replicas, leases, wait } = await setUp(HOURLY, undefined, false)
+    await wait(leases.pauseJob('job'))
+    const snapshotAt = fleet.now()
+    await wait(leases.resumeJob('job'))
+    await fleet.env.advance(10 * SECOND)
+    await fleet.restore(snapshotAt)
+    if (event.includes('grace')) fleet.store = 'grace'
+    else {
+      fleet.intercept = ({ replica }) => replicas.includes(replica) && Promise.reject(new StoreError('away', 'none'))
+      if (event.includes('pause')) await wait(leases.pauseJob('job'))
+      await wait(leases.triggerJob('job'))
+    }
+    await fleet.env.advance(MINUTE)
+    Object.assign(fleet, { store: 'up', intercept() {} })
+    await fleet.env.advance(MINUTE)
+    for (const replica of replicas) replica.kill()
+    boot()
+    await fleet.until('2030-01-01T01:01Z')
+    assert.deepEqual([(await fleet.history()).state, fleet.starts.length], [state, starts])
+  })

@@ -1,6 +1,7 @@
 /** Reads and writes the pauses and triggers of jobs, and remembers them for the jobs that this process runs. */
 import type { LeaseError } from '../../../errors.js'
-import type { Clock } from '../../../runtime/environment.js'
+import { type Clock, sleep } from '../../../runtime/environment.js'
+import { backoff } from '../../../util/backoff.js'
 import { errorMessage } from '../../../util/error-message.js'
 import type { Settings } from '../../options.js'
 import type { Companions } from '../companions.js'
@@ -11,19 +12,39 @@ import {
   controlRecord,
   encodeControl,
   isFromNewerVersion,
+  MAX_PAUSES,
+  MAX_TRIGGERS,
   NO_CONTROL,
   parseControl,
   tryParse,
 } from './format.js'
 import { Inbox } from './inbox.js'
 
+const RESTORE_RETRY = { baseMs: 1_000, capMs: 10_000 }
+
 /** It is called again if the write has to be repeated, and its effect may then already be there. */
 export type ControlChange = (control: Control) => Partial<Omit<Control, 'order'>>
 
 /** Returns whether `known` lacks the newest pause or trigger of `control`. */
 function hasNews({ pauses, triggers }: Control, known: Control): boolean {
-  const ids = [...known.pauses, ...known.triggers].map(({ id }) => id)
-  return [pauses[0], triggers.at(-1)].some((each) => each && !ids.includes(each.id))
+  const [pause, trigger] = [pauses[0], triggers.at(-1)]
+  if (trigger && !known.triggers.some(({ id }) => id === trigger.id)) return true
+  return (
+    !!pause && !known.pauses.some(({ id, repeatedAt = 0 }) => id === pause.id && repeatedAt >= (pause.repeatedAt ?? 0))
+  )
+}
+
+/** Returns whether the store has gone back to before a pause or a resume that this process has seen. */
+function hasLostChange(stored: Control, known: Control, wallMs: number): boolean {
+  const isOlder = stored.order < known.order
+  if (activePause(known, wallMs)) return isOlder
+  const pause = activePause(stored, wallMs)
+  if (!pause) return false
+  const ended = known.pauses.find(({ id }) => id === pause.id)
+  if (!ended) return isOlder && pause.from < (known.pauses[MAX_PAUSES - 1]?.from ?? 0)
+  if ((pause.repeatedAt ?? 0) > (ended.repeatedAt ?? 0)) return false
+  // A trigger raises the order of the old record, and so does an operator with 0.4.0 who pauses the job again.
+  return isOlder || (!!ended.resumedAt && pause.by === ended.by && hasNews({ ...stored, pauses: [] }, known))
 }
 
 export class Controls {
@@ -33,6 +54,7 @@ export class Controls {
   readonly #clock: Clock
   /** Has only the jobs that somebody has paused or triggered. */
   readonly #known = new Map<string, Control>()
+  readonly #restoring = new Set<string>()
 
   constructor(companions: Companions, settings: Settings) {
     this.#companions = companions
@@ -49,21 +71,40 @@ export class Controls {
     return parseControl(key, await this.#companions.peek(controlRecord(key)))
   }
 
-  /** Updates `known`. If the store has lost a pause, the job stays paused, and the pause is written again. */
+  /** Updates `known`. A pause or a resume that the store has lost stays in force, and is written again. */
   async load(key: string): Promise<void> {
     const control = await this.peek(key)
-    const known = this.known(key)
-    const isPaused = activePause(known, this.#clock.wall()) !== undefined
+    const [known, wallMs] = [this.known(key), this.#clock.wall()]
+    if (hasLostChange(control, known, wallMs)) return void this.#restore(key)
     // After a loss of data, the order starts again from an operator's clock, which can be behind the previous one's.
-    if (control.order > known.order || (!isPaused && hasNews(control, known)))
-      this.#known.set(key, this.#byOwnClock(control, known))
-    else if (control.order < known.order && isPaused) {
-      const restore: ControlChange = (stored) => (stored.order < known.order ? { pauses: known.pauses } : {})
-      // The record may have a new trigger, which the replicas accept only once its order is restored.
-      this.update(key, restore, known.order)
-        .then(() => this.inbox.announce(key))
-        .catch((error) => this.#warn(key, error))
+    if (control.order <= known.order && (activePause(known, wallMs) || !hasNews(control, known))) return
+    // A lost trigger is not written again, because it may have run and lost its slot too.
+    const lost = known.triggers.filter(
+      ({ id, expiresAt }) => wallMs <= expiresAt && !control.triggers.some((each) => each.id === id),
+    )
+    const triggers = [...lost.slice(-MAX_TRIGGERS), ...control.triggers]
+    this.#known.set(key, this.#byOwnClock({ ...control, triggers }, known))
+  }
+
+  /** Keeps trying, because a store that has lost data usually grants no lease for a while. */
+  async #restore(key: string): Promise<void> {
+    if (this.#restoring.has(key)) return
+    this.#restoring.add(key)
+    const change: ControlChange = (stored) =>
+      hasLostChange(stored, this.known(key), this.#clock.wall()) ? { pauses: this.known(key).pauses } : {}
+    for (let tries = 0; ; tries++) {
+      try {
+        await this.update(key, change, this.known(key).order)
+        // The record may have a new trigger, which the replicas accept only once its order is restored.
+        await this.inbox.announce(key)
+        break
+      } catch (error) {
+        this.#warn(key, error)
+        if (/^ERR_LEASE_(?:CLOSED|BAD_RECORD)$/.test((error as LeaseError).code)) break
+      }
+      await sleep(this.#clock, backoff(tries, this.#settings.environment.random.next(), RESTORE_RETRY))
     }
+    this.#restoring.delete(key)
   }
 
   /** Like `load`, but falls back on what is known. */

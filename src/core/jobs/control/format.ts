@@ -3,6 +3,10 @@ import { LeaseError } from '../../../errors.js'
 import { type SideRecord, sideRecord, stringify } from '../side-record.js'
 
 const VERSION = 1
+export const MAX_PAUSES = 4
+export const MAX_TRIGGERS = 8
+/** A trigger counts as expired this long after `expiresAt`, when a start at the last moment has reached the store. */
+export const EXPIRY_DELAY_MS = 5_000
 
 export interface StoredPause {
   readonly id: string
@@ -12,6 +16,8 @@ export interface StoredPause {
   readonly reason?: string | undefined
   /** When it ends by itself. */
   readonly until?: number | undefined
+  /** When the job was last paused again during this pause. Version 0.4.0 does not set it. */
+  readonly repeatedAt?: number | undefined
   readonly resumedAt?: number | undefined
 }
 

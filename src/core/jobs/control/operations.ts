@@ -13,10 +13,17 @@ import type { Jobs } from '../history/jobs.js'
 import type { HistoryRecord } from '../history/record.js'
 import type { JobRun, RunOutcome } from '../history/status.js'
 import { DAY_MS, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
-import type { ControlChange } from './controls.js'
-import { activePause, type StoredPause, type StoredTrigger, triggerSlot } from './format.js'
+import {
+  activePause,
+  EXPIRY_DELAY_MS,
+  MAX_PAUSES,
+  MAX_TRIGGERS,
+  type StoredPause,
+  type StoredTrigger,
+  triggerSlot,
+} from './format.js'
 import { POLL_MS } from './inbox.js'
-import { type JobPause, type JobTrigger, toJobPause, toJobTrigger } from './status.js'
+import { type JobPause, type JobTrigger, toJobPause, toJobTrigger, waitingTriggers } from './status.js'
 
 /** The options of `pauseJob()`. */
 export interface PauseOptions {
@@ -46,12 +53,8 @@ export const PAUSE_OPTIONS = ['forMs', 'reason']
 export const TRIGGER_OPTIONS = ['plannedAt', 'waitMs']
 
 export const MAX_REASON_BYTES = 256
-const MAX_PAUSES = 4
-const MAX_TRIGGERS = 8
 /** Replicas need time to notice a trigger, and its slot must be remembered for as long as it could start. */
 const TRIGGER_LIFE = { minMs: 3 * POLL_MS, maxMs: DAY_MS }
-/** A start at the last moment has reached the store by then. */
-const EXPIRY_DELAY_MS = 5_000
 const RESULT_POLL = { baseMs: 250, capMs: 2_000 }
 const SUGGESTION_MS = 2_000
 
@@ -66,7 +69,8 @@ export async function pauseJob(jobs: Jobs, key: string, options: PauseOptions): 
   const terms = { by: operatorOf(jobs), reason, until: forMs && wallMs + forMs }
   let pause: StoredPause = { id: newId(jobs), from: wallMs, ...terms }
   await jobs.controls.update(key, (control) => {
-    pause = { ...(activePause(control, wallMs) ?? pause), ...terms }
+    const active = activePause(control, wallMs)
+    if (active) pause = { ...active, ...terms, repeatedAt: Math.max(wallMs, (active.repeatedAt ?? 0) + 1) }
     const earlier = control.pauses.filter(({ id }) => id !== pause.id).map((each) => ({ ...each, reason: undefined }))
     return { pauses: [pause, ...earlier].slice(0, MAX_PAUSES) }
   })
@@ -108,10 +112,14 @@ export async function triggerJob(jobs: Jobs, key: string, options: TriggerOption
       'ERR_LEASE_NO_JOB',
       `the job ${JSON.stringify(key)} has no schedule, so no replica is waiting for a trigger; run it with a new slot`,
     )
-  const lifeMs = Math.min(Math.max(schedule.due - schedule.next, TRIGGER_LIFE.minMs), TRIGGER_LIFE.maxMs)
-  const expiresAt = Math.floor(jobs.clock.wall()) + lifeMs
-  const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by: operatorOf(jobs), expiresAt }
-  await jobs.controls.update(key, addTrigger(jobs, key, trigger, slots))
+  const windowMs = Math.max(schedule.due - schedule.next, TRIGGER_LIFE.minMs)
+  const trigger = { id: newId(jobs), plannedAt: plannedAt.getTime(), by: operatorOf(jobs), expiresAt: 0 }
+  await jobs.controls.update(key, (control) => {
+    const wallMs = Math.floor(jobs.clock.wall())
+    trigger.expiresAt ||= expiryOf(record, waitingTriggers(control, slots, wallMs), windowMs, wallMs)
+    const others = control.triggers.filter(({ id }) => id !== trigger.id)
+    return { triggers: [...makeRoom(key, others, slots, wallMs), trigger] }
+  })
   await jobs.controls.inbox.announce(key).catch((cause) => {
     throw storedDespite('the replicas were not told', cause)
   })
@@ -125,16 +133,29 @@ function storedDespite(failure: string, cause: LeaseError): LeaseError {
   return new LeaseError(cause.code ?? 'ERR_LEASE_UNAVAILABLE', message, { cause })
 }
 
-const addTrigger =
-  (jobs: Jobs, key: string, trigger: StoredTrigger, slots: SlotRecord): ControlChange =>
-  (control) => {
-    const others = control.triggers.filter(({ id }) => id !== trigger.id)
-    const isOver = (each: StoredTrigger) => slots.has(triggerSlot(each)) || each.expiresAt < jobs.clock.wall()
-    if (others.length < MAX_TRIGGERS) return { triggers: [...others, trigger] }
-    const over = others.find(isOver)
-    if (over) return { triggers: [...others.filter((each) => each !== over), trigger] }
-    throw new LeaseError('ERR_LEASE_OVERLOADED', `${JSON.stringify(key)} has ${MAX_TRIGGERS} triggers waiting already`)
-  }
+/** Each trigger ahead may use its own window and then run, and a planned time may run after it. */
+function expiryOf(
+  { runs }: HistoryRecord,
+  waiting: readonly StoredTrigger[],
+  windowMs: number,
+  wallMs: number,
+): number {
+  const latest = runs.find(({ attempt }) => attempt > 0)
+  const ahead = waiting.length + (latest?.trigger && latest.outcome === 'running' ? 1 : 0)
+  const longestMs = Math.max(
+    0,
+    ...runs.map(({ startedAt, endedAt }) => (startedAt && endedAt ? endedAt - startedAt : 0)),
+  )
+  return wallMs + Math.ceil(Math.min(windowMs + ahead * (windowMs + 2 * longestMs), TRIGGER_LIFE.maxMs))
+}
+
+/** A trigger that has run makes room first, because an expired one is the only record of its miss. */
+function makeRoom(key: string, triggers: StoredTrigger[], slots: SlotRecord, wallMs: number): StoredTrigger[] {
+  if (triggers.length < MAX_TRIGGERS) return triggers
+  const over = triggers.find((each) => slots.has(triggerSlot(each))) ?? triggers.find((each) => each.expiresAt < wallMs)
+  if (over) return triggers.filter((each) => each !== over)
+  throw new LeaseError('ERR_LEASE_OVERLOADED', `${JSON.stringify(key)} has ${MAX_TRIGGERS} triggers waiting already`)
+}
 
 /** Polls until the run has ended, or the monotonic clock has reached `until`. */
 export async function awaitRun(jobs: Jobs, key: string, trigger: JobTrigger, until: number): Promise<TriggerResult> {

@@ -1,6 +1,6 @@
 /** What pauses and triggers add to the status of a job. */
 import type { SlotRecord } from '../slot-record.js'
-import { type Control, endOf, type StoredPause, type StoredTrigger, triggerSlot } from './format.js'
+import { type Control, EXPIRY_DELAY_MS, endOf, type StoredPause, type StoredTrigger, triggerSlot } from './format.js'
 
 /** A pause that is in force. */
 export interface JobPause {
@@ -38,6 +38,9 @@ export const toJobTrigger = ({ id, by, plannedAt, expiresAt }: StoredTrigger): J
 
 export const waitingTriggers = ({ triggers }: Control, slots: SlotRecord, wallMs: number): StoredTrigger[] =>
   triggers.filter((trigger) => wallMs <= trigger.expiresAt && !slots.has(triggerSlot(trigger)))
+
+export const expiredTriggers = ({ triggers }: Control, slots: SlotRecord, wallMs: number): StoredTrigger[] =>
+  triggers.filter((trigger) => wallMs > trigger.expiresAt + EXPIRY_DELAY_MS && !slots.has(triggerSlot(trigger)))
 
 /** A job's next run, and when it becomes overdue for lack of it. */
 export interface Expectation {

@@ -20,6 +20,12 @@ export interface JobEvent {
 
 export type ObserveJobs = (event: JobEvent) => void
 
+/** A call of `onAlert` that returned or failed, or an alert that will not be tried again. */
+export interface AlertDelivery {
+  readonly key: string
+  readonly outcome: 'delivered' | 'failed' | 'dropped'
+}
+
 /** What a process last read about a job that it runs and that can become overdue. */
 export interface JobHealth {
   readonly key: string

@@ -10,6 +10,7 @@ import * as check from '../../../util/validate.js'
 import { notify } from '../../events.js'
 import { acquireUnlessClosing, leaseOrThrow, type PatternHost } from '../../host.js'
 import { readListing } from '../../listing.js'
+import { graceWarningOf } from '../../messages.js'
 import { checkCallOptions, type ResolvedAcquireOptions } from '../../options.js'
 import { releaseAfterWork } from '../../run.js'
 import { callStore } from '../../store-call.js'
@@ -17,7 +18,7 @@ import { Companions, patienceOf } from '../companions.js'
 import { Controls } from '../control/controls.js'
 import type { Control } from '../control/format.js'
 import { DEFAULT_RETAIN_MS, digest, type Slot, SlotRecord } from '../slot-record.js'
-import { healthOf, type JobEvent, type JobHealth, type ObserveJobs } from './events.js'
+import { type AlertDelivery, healthOf, type JobEvent, type JobHealth, type ObserveJobs } from './events.js'
 import { HISTORY_SUFFIX, historyFilter, historyRecord, isFromNewerVersion, ownerOf, tryParse } from './format.js'
 import { HistoryRecord } from './record.js'
 import { isHeldBy, type JobStatus, type OpenRun, openRuns, statusOf, unreadableStatus } from './status.js'
@@ -63,6 +64,8 @@ export class Jobs {
   readonly host: PatternHost
   readonly clock: Clock
   readonly observers = new Set<ObserveJobs>()
+  /** Absent in 0.4.0. */
+  readonly alertObservers?: Set<(delivery: AlertDelivery) => void> = new Set()
   readonly companions: Companions
   readonly controls: Controls
   readonly #store: Store
@@ -122,7 +125,8 @@ export class Jobs {
 
   /** Takes every run that has no recorded end to be alive. */
   statusFrom(record: HistoryRecord, slots = new SlotRecord(record.key, [])): JobStatus | null {
-    return statusOf(record, slots, () => true, this.clock.wall(), this.controls.known(record.key))
+    // Only the current slots show whether a trigger has started.
+    return statusOf(record, slots, () => true, this.clock.wall(), { ...this.controls.known(record.key), triggers: [] })
   }
 
   async #statusOf(
@@ -307,6 +311,8 @@ export class Jobs {
   }
 
   warn(error: unknown): void {
+    const grace = graceWarningOf(error)
+    if (grace) return this.host.settings.warn('HOLDFAST_RESTART_GRACE', grace)
     const consequence = 'The history of jobs may be incomplete, and no job can start while the whole store is failing'
     this.host.settings.warn('HOLDFAST_HISTORY', `${consequence}: ${errorMessage(error)}`)
   }

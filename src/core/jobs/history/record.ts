@@ -137,6 +137,11 @@ export class HistoryRecord {
     return this.runs.length === 0 && this.schedules.length === 0 && !this.plan
   }
 
+  /** Entries up to about this time may have been dropped or cleared. */
+  get completeSince(): number {
+    return Math.max(this.floor, this.#cleared)
+  }
+
   get lastSuccessAt(): number | undefined {
     return this.#success?.at
   }

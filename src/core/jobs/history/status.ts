@@ -3,6 +3,7 @@ import type { Holding } from '../../../store.js'
 import { activePause, type Control, NO_CONTROL, triggerSlot } from '../control/format.js'
 import {
   afterPauses,
+  expiredTriggers,
   type JobPause,
   type JobTrigger,
   toJobPause,
@@ -18,7 +19,7 @@ import { type HistoryRecord, MAX_RUNS, MAX_SKEW_MS, timeOf } from './record.js'
  * - `running`: the run has no recorded end, and holds the key.
  * - `succeeded`, `failed`: the work returned or threw.
  * - `lost`: the lease ended before the work did.
- * - `missed`: the catch-up window of the planned time has closed, and no start is on record.
+ * - `missed`: the catch-up window of the planned time has closed or the trigger has expired, with no start on record.
  * - `unknown`: the run has no recorded end, and no longer holds the key. Its process has probably died.
  * - `unrecorded`: the slot was used by a caller that keeps no history.
  */
@@ -142,7 +143,7 @@ export function statusOf(
   const pause = activePause(control, wallMs)
   if (record.isEmpty && bare.length === 0 && !pause) return null
 
-  const runs = listRuns(record, bare, isRunning, wallMs, control)
+  const runs = listRuns(record, slots, bare, isRunning, wallMs, control)
   const { schedule, next, due } = expectationOf(record, slots, bare, wallMs, control)
   const isOverdue = due !== undefined && wallMs > due
   if (isOverdue && next !== undefined) runs.unshift({ slot: new Date(next), outcome: 'missed', count: 1 })
@@ -182,24 +183,30 @@ export function statusOf(
 
 type BareSlots = ReturnType<typeof bareSlots>
 
-/** Returns the stored entries, with one for each slot that has none. Newest first. */
+/** Returns the stored entries, with one for each slot and expired trigger that has none. Newest first. */
 function listRuns(
   record: HistoryRecord,
+  slots: SlotRecord,
   bare: BareSlots,
   isRunning: (run: OpenRun) => boolean,
   wallMs: number,
-  { triggers }: Control,
+  control: Control,
 ): JobRun[] {
   const latest = record.runs.find(({ attempt }) => attempt > 0)
   const entries = record.runs.map((run) => ({ at: timeOf(run), run: toRun(run, run === latest && isRunning(run)) }))
-  for (const each of bare) {
-    const { id, at, open } = each
+  const insert = (at: number, run: JobRun) => {
     const index = entries.findIndex((entry) => entry.at < at || entry.at > wallMs + MAX_SKEW_MS)
-    const outcome = !open ? 'unrecorded' : each === bare.at(-1) && isRunning(open) ? 'running' : 'unknown'
-    const trigger = triggers.find((candidate) => digest(triggerSlot(candidate)) === id)
-    const run: JobRun = { slot: typeof id === 'number' ? new Date(id) : null, outcome, ...asTriggered(trigger) }
     entries.splice(index < 0 ? entries.length : index, 0, { at, run })
   }
+  for (const each of bare) {
+    const { id, at, open } = each
+    const outcome = !open ? 'unrecorded' : each === bare.at(-1) && isRunning(open) ? 'running' : 'unknown'
+    const trigger = control.triggers.find((candidate) => digest(triggerSlot(candidate)) === id)
+    insert(at, { slot: typeof id === 'number' ? new Date(id) : null, outcome, ...asTriggered(trigger) })
+  }
+  for (const trigger of expiredTriggers(control, slots, wallMs))
+    if (trigger.expiresAt > record.completeSince && !record.runs.some((run) => run.trigger?.id === trigger.id))
+      insert(trigger.expiresAt, { slot: null, outcome: 'missed', count: 1, ...asTriggered(trigger) })
   return entries.map(({ run }) => run)
 }
 
@@ -243,7 +250,7 @@ export const unreadableStatus = (key: string, error: string): JobStatus => ({
 
 function joinMisses(runs: JobRun[]): JobRun[] {
   const [first, second, ...rest] = runs
-  if (first?.outcome !== 'missed' || second?.outcome !== 'missed') return runs
+  if (first?.outcome !== 'missed' || second?.outcome !== 'missed' || first.trigger || second.trigger) return runs
   return [{ ...first, count: (first.count ?? 1) + (second.count ?? 1) }, ...rest]
 }
 
@@ -251,7 +258,8 @@ function joinMisses(runs: JobRun[]): JobRun[] {
 function placeMisses(runs: JobRun[]): JobRun[] {
   const placed: JobRun[] = []
   for (const run of runs.toReversed()) {
-    const isNewer = ({ startedAt }: JobRun) => run.outcome === 'missed' && Number(startedAt) > Number(run.slot)
+    const isNewer = ({ startedAt }: JobRun) =>
+      run.outcome === 'missed' && !run.trigger && Number(startedAt) > Number(run.slot)
     placed.splice(placed.findLastIndex(isNewer) + 1, 0, run)
   }
   return placed

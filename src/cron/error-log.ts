@@ -1,0 +1,44 @@
+/** Turns the errors that no listener receives into warnings. */
+import type { Jobs } from '../core/jobs/history/jobs.js'
+import { errorMessage } from '../util/error-message.js'
+
+/** An identical error is logged at most this often. */
+const REPEAT_MS = 600_000
+const MAX_REMEMBERED = 32
+const MAX_DEPTH = 4
+const MAX_CAUSES = 4
+
+export class ErrorLog {
+  readonly #jobs: Jobs
+  /** The least recently logged comes first. */
+  readonly #recent = new Map<string, { readonly loggedAt: number; repeats: number }>()
+
+  constructor(jobs: Jobs) {
+    this.#jobs = jobs
+  }
+
+  write(subject: string, error: unknown, code = 'HOLDFAST_SCHEDULE_ERROR'): void {
+    const { clock, host } = this.#jobs
+    const text = `${subject}: ${describe(error)}`
+    const known = this.#recent.get(text)
+    if (known && clock.now() < known.loggedAt + REPEAT_MS) return void known.repeats++
+    this.#recent.delete(text)
+    const [oldest = text] = this.#recent.set(text, { loggedAt: clock.now(), repeats: 0 }).keys()
+    if (this.#recent.size > MAX_REMEMBERED) this.#recent.delete(oldest)
+    const repeats = known?.repeats ? `\nRepeats that were not logged: ${known.repeats}` : ''
+    host.settings.warn(code, text + repeats, text, true)
+  }
+}
+
+/** Gives the stacks of an error and its causes. Its other properties are left out, because they may hold credentials. */
+function describe(error: unknown, depth = 0): string {
+  try {
+    const { stack, cause, errors } = Object(error) as Partial<AggregateError>
+    const message = errorMessage(error)
+    const own = typeof stack !== 'string' ? message : stack.includes(message) ? stack : `${message}\n${stack}`
+    const causes = depth < MAX_DEPTH ? [cause ?? [], errors ?? []].flat().slice(0, MAX_CAUSES) : []
+    return [own, ...causes.map((each) => describe(each, depth + 1))].join('\nCaused by: ')
+  } catch {
+    return 'a value that cannot be printed'
+  }
+}
