@@ -2,8 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { virtualEnvironment } from '../../src/simulation/index.js'
-import { casServer } from '../support/cas/server.js'
+import { casServer, casWorld } from '../support/cas/server.js'
+import { checkTurns, UNEQUAL } from '../support/cas/unequal.js'
 import { assertPreserved, fieldFacts } from './snapshot.js'
+import { bothOrders, current } from './versions.js'
 
 test('the names and fields of entries, including a revoked lease and a reservation', () =>
   assertPreserved(
@@ -43,3 +45,18 @@ test('the names and fields of entries, including a revoked lease and a reservati
     },
     'cas',
   ))
+
+for (const [busy, waiter] of bothOrders('cas'))
+  test(`a busy process with ${busy.name} lets in a waiter with ${waiter.name}`, async () => {
+    // A release before 0.5.0 stands aside for only half of its call timeout.
+    const ordinary = { holdMs: 200, ttlMs: 10_000, roundTripMs: 60, waitMs: 5_000 }
+    for (const setup of busy === current ? Object.values(UNEQUAL) : [ordinary]) {
+      const { env: environment, server, run, pause } = casWorld()
+      const open = async (version, roundTripMs, ttlMs) => {
+        const store = (await version.load('./cas')).casStore(server.connect(roundTripMs), { environment })
+        return (await version.load('.')).createLeases(store, { environment, ttlMs, onWarning() {} })
+      }
+      const [near, far] = [await open(busy, 4, setup.ttlMs), await open(waiter, setup.roundTripMs, 10_000)]
+      await run(() => checkTurns(near, far, pause, setup))
+    }
+  })

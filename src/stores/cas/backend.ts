@@ -73,6 +73,8 @@ export interface CasBackend<V> {
   readonly location: string
   /** How far `nowMs` can be behind the server's clock because of rounding: 1,000 for an HTTP `Date` header. */
   readonly clockResolutionMs: number
+  /** Set if creating an entry that already exists counts against a quota. The store then risks that less often. */
+  readonly chargesFailedCreations?: boolean
   /** Overrides the limits on load. */
   readonly tuning?: StoreTuning
   /** Returns the latest entry. The key may have the empty namespace, which the store uses for its own entries. */

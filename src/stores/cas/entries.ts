@@ -169,7 +169,7 @@ export class Entries<V> {
 
   async #write(
     key: Key,
-    { version, now }: Snapshot<V>,
+    { version, now, guess }: Snapshot<V>,
     next: CasWrite,
     signal: AbortSignal,
     repeated = () => {},
@@ -183,6 +183,8 @@ export class Entries<V> {
       const writing = Promise.resolve(this.#backend.write(key, version, next, signal, { written, repeated }))
       const isWritten = await unlessAborted(writing, signal, () => new StoreError('no reply to a write', 'unknown'))
       if (typeof isWritten !== 'boolean') throw markPermanent(new Error('write() must return true or false'))
+      if (!isWritten && guess && version === undefined && this.#backend.chargesFailedCreations)
+        this.#guesses.suspendCreations()
       if (!isWritten) return { isWritten }
       if (version === undefined) this.#pruner.onCreation(key.namespace, now)
       this.#guesses.isEnabled = reply !== undefined

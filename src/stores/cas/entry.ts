@@ -17,7 +17,22 @@ export interface StoredLease {
   readonly fence: string
   readonly label?: string | undefined
   readonly grantedAt?: number
+  /** The time from which `freeAt` was counted. An estimate can be ahead of a later reading of the clock. */
+  readonly countsFrom?: number | undefined
   readonly revoked?: true
+}
+
+/** A waiter's claim to the next turn. */
+export interface Reservation {
+  readonly id: string
+  /** When the wait began. */
+  readonly since: number
+  /** When the waiter will have given up. */
+  readonly until?: number
+  /** How long a distant waiter needs to take the free key. */
+  readonly turnMs?: number
+  /** The waiter has outlived a turn that was too short, so no caller may cut this one short. */
+  readonly insists?: true
 }
 
 export interface State {
@@ -29,10 +44,10 @@ export interface State {
   /** When the lease ends or ended, including the margin. */
   readonly freeAt: number
   readonly record?: { readonly value: string; readonly until: number } | undefined
-  /** When a grant last took reservations into account, and the last reservation that has had its turn. */
-  readonly turn?: { readonly at: number; readonly spent?: string | undefined }
+  /** When the slice began, the last reservation that has had its turn, and the last look for an urgent one. */
+  readonly turn?: { readonly at: number; readonly spent?: string | undefined; readonly lookedAt?: number }
   /** Only in the entry that holds another key's reservation. */
-  readonly reservation?: { readonly id: string; readonly since: number }
+  readonly reservation?: Reservation
   readonly deleteAfter?: number
 }
 
@@ -44,7 +59,7 @@ export interface Snapshot<V = unknown> {
   readonly earliest: number
   readonly version: V | undefined
   readonly isForeign: boolean
-  /** How long the request took. */
+  /** How long the request took, or the latest one if nothing was read. */
   readonly roundTripMs?: number
   /** Set if nothing was read. `executesBy` estimates the latest server time for a write that is sent now. */
   readonly guess?: { executesBy(): number }
@@ -125,6 +140,7 @@ export function filterFor(namespace: string, prefixes: readonly string[], text: 
 export function toHolding(key: Key, { state, now }: Snapshot, marginMs: number): Holding | null {
   const { lease, freeAt } = state
   if (!lease) return null
+  const remainingMs = Math.max(freeAt - marginMs - Math.max(now, lease.countsFrom ?? 0), 0)
   return {
     namespace: key.namespace,
     key: key.name,
@@ -132,6 +148,6 @@ export function toHolding(key: Key, { state, now }: Snapshot, marginMs: number):
     state: lease.owner === null ? 'kept' : lease.revoked ? 'revoked' : 'held',
     ...(lease.label !== undefined && { label: lease.label }),
     ...(lease.grantedAt !== undefined && { heldForMs: Math.max(now - lease.grantedAt, 0) }),
-    ...(Number.isFinite(freeAt) && { remainingMs: Math.max(freeAt - marginMs - now, 0) }),
+    ...(Number.isFinite(freeAt) && { remainingMs }),
   }
 }

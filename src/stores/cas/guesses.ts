@@ -17,6 +17,8 @@ const SIZE = { max: 4_000_000, perEntry: 600 }
 const LEAD = { jitterMs: 50, maxMs: 250 }
 /** After a wrong guess, a call must still have time to read the entry and its reservation, and to write. */
 const MIN_ROUND_TRIPS = 5
+/** How long a failed creation can count against a quota. Kubernetes recounts every five minutes. */
+const CHARGED_MS = 300_000
 
 interface Known<V> extends CasRead<V> {
   readonly at: number
@@ -40,6 +42,7 @@ export class Guesses<V> {
   #hasJumped = false
   /** Whether the last unfamiliar key had no entry. */
   #expectsNewKeys = false
+  #readsNewKeysUntil = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock, resolutionMs: number, marginMs: number) {
     this.#clock = clock
@@ -56,12 +59,13 @@ export class Guesses<V> {
     // The monotonic clock can stop during a suspend.
     if (Math.abs(this.#clock.wall() - this.#wall - (localNow - at)) > LEAD.maxMs) return undefined
     if (known ? known.entry?.foreign : !this.#expectsNewKeys) return undefined
+    if (!known?.entry && localNow < this.#readsNewKeysUntil) return undefined
     const now = Math.floor(serverMs + localNow - at)
     const leadMs = Math.min(roundTripMs + LEAD.jitterMs, LEAD.maxMs)
     // Only a real reading decides that something has expired.
     const snapshot = decode(known?.entry, now, this.#marginMs, known?.nowMs)
     if (snapshot.state.lease && snapshot.state.freeAt <= now + leadMs) return undefined
-    return { ...snapshot, guess: { executesBy: () => now + leadMs + this.#clock.now() - localNow } }
+    return { ...snapshot, roundTripMs, guess: { executesBy: () => now + leadMs + this.#clock.now() - localNow } }
   }
 
   /** Records a reply to a request that was sent at `sentAt`. */
@@ -79,6 +83,11 @@ export class Guesses<V> {
     this.#known.set(id, { entry, nowMs: time.nowMs - time.aheadMs, at, size })
     this.#size += size
     while (this.#size > SIZE.max) this.#remove(this.#known.keys().next().value as string)
+  }
+
+  /** Stops guessing that keys are new, for as long as the server may charge for the last such mistake. */
+  suspendCreations(): void {
+    this.#readsNewKeysUntil = this.#clock.now() + CHARGED_MS
   }
 
   /** After a failed request, the server may come back from a backup and repeat its versions. */

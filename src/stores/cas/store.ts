@@ -47,12 +47,26 @@ const MAX_UNSETTLED = 1_024
 
 type Lost = Extract<RenewOutcome, { kind: 'lost' }>
 
+/** A token from an unconfirmed guess of the time. */
+interface GuessedToken {
+  readonly fence: string
+  /** How far ahead of the clock it must be. */
+  readonly aheadMs: number
+  /** Set once a request has chosen another token, whether or not its write has arrived. */
+  isReplaced?: true
+}
+
 const lost = (reason: LossReason): Lost => ({ kind: 'lost', reason })
 const highest = (...all: bigint[]): string =>
   String(all.reduce((top: bigint, next: bigint) => (next > top ? next : top)))
 
 /** The time from which a write that is sent now counts its durations. */
 const startOf = ({ now, guess }: Snapshot): number => guess?.executesBy() ?? now
+
+const countedFrom = (lease: StoredLease, time: number): StoredLease => ({
+  ...lease,
+  countsFrom: Math.max(lease.countsFrom ?? 0, Math.ceil(time)),
+})
 
 function dropOldest(owners: Set<string> | Map<string, unknown>): void {
   if (owners.size > MAX_UNSETTLED) owners.delete(owners.keys().next().value as string)
@@ -69,12 +83,12 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   const entries = new Entries(backend, environment, maxSkewMs)
   const { marginMs } = entries
   const floors = new Floors(entries, backend.location)
-  const turns = new Turns(entries, environment)
+  const turns = new Turns(entries, environment, backend.clockResolutionMs)
   const traits = { ...TRAITS, listsNames: backend.list !== undefined }
   /** The owners whose acquire request may still take effect. */
   const unsettled = new Set<string>()
-  /** The tokens from an unconfirmed guess of the time, by owner, and how far ahead of the clock they must be. */
-  const guessedTokens = new Map<string, { readonly fence: string; readonly aheadMs: number }>()
+  /** By owner. */
+  const guessedTokens = new Map<string, GuessedToken>()
   /** The releases in flight, by key. */
   const releases = new Map<string, { readonly done: Promise<void>; readonly hasSuccessor: boolean }>()
   /** The end of each owner's latest call. */
@@ -105,29 +119,38 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   async function acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
     const { key, label, ttlMs } = claim
     const owner = sha256(claim.owner)
-    const turn = turns.open(key, claim.queue, call)
+    const release = releases.get(keyId(key))
+    const contender = turns.open(key, claim.queue, release !== undefined, call)
     const seen = floors.highestSeen(key)
     let onGranted: ((fence: bigint) => void) | undefined
+    let guessed: GuessedToken | undefined
     const grant = (snapshot: Snapshot, lease: StoredLease, change?: Partial<State>) => {
       const { state, guess, version } = snapshot
       dropOldest(unsettled.add(claim.owner))
       const aheadMs = version === undefined ? marginMs : 0
       if (guess) dropOldest(guessedTokens.set(claim.owner, { fence: lease.fence, aheadMs }))
+      guessed = guessedTokens.get(claim.owner)
       const fence = BigInt(lease.fence)
       const countsFrom = startOf(snapshot)
       const endsAt = after(countsFrom, Math.max(ttlMs + claim.lockDelayMs, claim.minHoldMs))
       const freeAt = Math.max(state.lease ? state.freeAt : 0, endsAt)
       return {
         result: { kind: 'granted', fence, ttlMs } as const,
-        change: { counter: highest(BigInt(state.counter), fence), lease, freeAt, ...change },
+        change: {
+          counter: highest(BigInt(state.counter), fence),
+          lease: countedFrom(lease, countsFrom),
+          freeAt,
+          ...change,
+        },
         countsFrom,
       }
     }
-    /** A token from a wrong guess can be below those of a deleted entry. No caller has seen it, so it may change. */
+    /** A token from a wrong guess can be below those of a deleted entry. It may change until a call has returned it. */
     const repeatGrant = (snapshot: Snapshot, lease: StoredLease) => {
-      const guessed = guessedTokens.get(claim.owner)
+      guessed = guessedTokens.get(claim.owner)
       if (guessed?.fence !== lease.fence) return grant(snapshot, lease)
       const fence = highest(BigInt(lease.fence), micros(snapshot.now + guessed.aheadMs))
+      if (fence !== lease.fence) guessed.isReplaced = true
       return grant(snapshot, { ...lease, fence, grantedAt: snapshot.now })
     }
     const decide: Decide<AcquireOutcome> = async (snapshot) => {
@@ -136,15 +159,16 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       if (lease && snapshot.guess) return undefined
       floors.remember(key, BigInt(state.counter), now)
       if (lease?.owner === owner && !lease.revoked) return repeatGrant(snapshot, lease)
-      await turn.observe(snapshot)
+      await contender.observe(snapshot)
       if (lease) {
-        const retryAfterMs = turn.retryAfter(state.freeAt > now ? state.freeAt - now : TUNING.maxPollMs)
+        const retryAfterMs = contender.retryAfter(state.freeAt > now ? state.freeAt - now : TUNING.maxPollMs)
         const holder = lease.label !== undefined && { holder: lease.label }
         return {
           result: { kind: 'held', queued: false, ...holder, ...(Number.isFinite(retryAfterMs) && { retryAfterMs }) },
         }
       }
-      const taken = await turn.take(snapshot)
+      const taken = await contender.take(snapshot)
+      if (taken && 'kind' in taken) return { result: taken }
       const next = BigInt(highest(BigInt(state.counter) + 1n, claim.fenceFloor, micros(now)))
       const fence = highest(next, seen + 1n)
       onGranted = (granted) => {
@@ -155,13 +179,14 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       }
       return taken && grant(snapshot, { owner, fence, label, grantedAt: now }, { turn: taken })
     }
-    const release = releases.get(keyId(key))
     if (release && (claim.queue || release.hasSuccessor)) await unlessAborted(release.done, call.signal)
     const outcome = await entries.update(key, call, decide, !guessedTokens.has(claim.owner))
+    if (outcome.kind === 'granted' && guessed?.isReplaced && guessed.fence === String(outcome.fence))
+      throw new StoreError(`${backend.location}: a retry of this request has replaced its fencing token`, 'unknown')
     unsettled.delete(claim.owner)
     guessedTokens.delete(claim.owner)
     if (outcome.kind !== 'granted') return outcome
-    turn.onGranted()
+    contender.onGranted()
     onGranted?.(outcome.fence)
     return outcome
   }
@@ -182,10 +207,11 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       previousFreeAt = state.freeAt
       const lease = state.lease as StoredLease
       const owner = sha256(newOwner)
+      const next = owner === lease.owner ? lease : { ...lease, owner, countsFrom: undefined }
       return {
         result: { kind: 'renewed', fence, ttlMs },
         change: {
-          lease: { ...lease, owner, label: label ?? lease.label },
+          lease: countedFrom({ ...next, label: label ?? lease.label }, countsFrom),
           freeAt: Math.max(owner === lease.owner ? state.freeAt : 0, after(countsFrom, ttlMs + held.lockDelayMs)),
           counter: highest(BigInt(state.counter), held.fenceFloor),
         },
@@ -207,7 +233,11 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       if (!lease && unsettled.has(ref.owner) && result === ABSENT) return { result, change: {} }
       if (lease?.owner !== sha256(ref.owner)) return { result }
       if (!guess) result = RELEASED
-      if (keepMs > 0) return { result, change: { lease: { ...lease, owner: null }, freeAt: after(now, keepMs) } }
+      if (keepMs > 0)
+        return {
+          result,
+          change: { lease: { ...lease, owner: null, countsFrom: undefined }, freeAt: after(now, keepMs) },
+        }
       return { result: RELEASED, change: { lease: undefined, freeAt: now }, onRepeated }
     })
     const id = keyId(ref.key)

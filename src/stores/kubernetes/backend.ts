@@ -19,6 +19,7 @@ export function kubernetesBackend(client: ApiClient, prunesPlainNames: boolean):
   return {
     name: 'kubernetes',
     location: client.location,
+    chargesFailedCreations: true,
     clockResolutionMs: 1_000,
     tuning: TUNING,
     async read(key, signal) {

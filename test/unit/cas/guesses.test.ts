@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoreError } from '../../../src/errors.js'
 import { type CasReport, casStore, keyHash } from '../../../src/stores/cas.js'
+import { deferred } from '../../../src/util/async.js'
 import { casWorld } from '../../support/cas/server.js'
 import { plainClaim } from '../../support/core/claims.js'
 
@@ -234,3 +235,45 @@ for (const [holdMs, roundTrips] of [
     const gaps = starts.slice(1).map((at, n) => Math.round(at - starts[n] - holdMs))
     assert.ok(gaps.filter((ms) => ms <= roundTrips * 60).length > 45, `${gaps}`)
   })
+
+for (const first of ['reply', 'write'])
+  test(`a late grant does not return a token that its retry replaces, if the ${first} arrives first`, async () => {
+    const { env, store, faults } = await usedStore()
+    const gates = { reply: deferred(), write: deferred() }
+    faults.push(
+      (write) => write().finally(() => gates.reply.promise),
+      (write) => gates.write.promise.then(write),
+    )
+    const late = assert.rejects(store.acquire(claim('a'), call), { name: 'StoreError', effect: 'unknown' })
+    await env.advance(1_700)
+    const retry = store.acquire(claim('a'), call)
+    for (const gate of [gates[first], gates.reply, gates.write]) await env.advance(1).then(() => gate.resolve())
+    await late
+    assert.equal((await store.renew({ ...claim('a'), fence: (await retry).fence }, call)).kind, 'renewed')
+  })
+
+test('a clock of whole seconds never makes the remaining time exceed the TTL', async () => {
+  const { env, store, other, hold } = await usedStore(1_000)
+  const held = await hold()
+  for (let n = 0; n < 20; n++) {
+    const { remainingMs } = await other.inspect(key, call)
+    assert.ok(remainingMs > 9_000 && remainingMs <= 10_000, `${remainingMs} ms remain`)
+    await env.advance(330)
+    await store.renew(held, call)
+  }
+})
+
+test('where a failed creation counts against a quota, a store risks one in five minutes', async () => {
+  const { server, client, run, pause } = casWorld()
+  const [a, b] = [4, 4].map((ms) => client(ms, {}, { chargesFailedCreations: true }))
+  await run(async () => {
+    for (const round of [1, 2]) {
+      for (let n = 0; n < 20; n++) {
+        await b.run(`b ${round} ${n}`, () => {})
+        for (const name of 'ab') await a.run(`${name} ${round} ${n}`, () => {})
+      }
+      assert.equal(server.requests.filter(({ conflict }) => conflict).length, round)
+      if (round === 1) await pause(300_000)
+    }
+  })
+})

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { schedule } from '../../../src/cron/index.js'
 import { casWorld } from '../../support/cas/server.js'
+import { checkTurns, UNEQUAL } from '../../support/cas/unequal.js'
 import { plainClaim } from '../../support/core/claims.js'
 
 const call = { signal: new AbortController().signal }
@@ -233,4 +234,45 @@ test('a leader that resigns hands over to a candidate that polls', async () => {
     leaders.slice(0, 12),
     times(12, (n) => (leaders[0] + n) % 2),
   )
+})
+
+for (const [name, setup] of Object.entries({
+  ...UNEQUAL,
+  'a short wait': { holdMs: 100, ttlMs: 10_000, roundTripMs: 4, waitMs: 500, rounds: 20 },
+  'a round trip of 1.2 s': { holdMs: 500, ttlMs: 2_000, roundTripMs: 1_200, waitMs: 20_000, rounds: 2 },
+  'rivals that wait briefly': { holdMs: 50, ttlMs: 1_000, roundTripMs: 250, waitMs: 15_000, busyWaitMs: 200 },
+  'a rival that does not wait': { holdMs: 200, ttlMs: 1_000, roundTripMs: 100, waitMs: 10_000, busyWaitMs: 0 },
+}))
+  test(`a waiter gets its turn despite ${name}`, async () => {
+    for (const resolutionMs of [0, 1_000]) {
+      const { client, run, pause, warnings } = casWorld(name, resolutionMs)
+      const [busy, waiter] = [client(4, { ttlMs: setup.ttlMs }), client(setup.roundTripMs, { ttlMs: 40_000 })]
+      await run(() => checkTurns(busy, waiter, pause, setup))
+      assert.ok(!warnings.includes('HOLDFAST_UNCERTAIN_REFUSAL'))
+    }
+  })
+
+test('a waiter that insists and then dies gets no caller refused that does not wait', async () => {
+  const { server, store, client, run, pause } = casWorld()
+  const [busy, gone] = [client(4, { ttlMs: 1_000 }), store(4)]
+  const insists = () => [...server.entries.values()].some(({ value }) => JSON.parse(value).reservation?.insists)
+  const ask = () => gone.acquire(plainClaim('gone', { key, queue: true }), call)
+  await run(async () => {
+    for (let n = 0; n < 30; n++)
+      assert.ok((await busy.tryRun('k', () => pause(200).then(() => insists() || ask()))).ran)
+  })
+  assert.ok(insists())
+})
+
+test('a reservation delays nobody once its wait has ended', async () => {
+  const { server, store, client, run, pause, now } = casWorld()
+  const [busy, gone] = [client(4), store(4)]
+  await run(async () => {
+    for (const owner of ['a', 'b'])
+      await busy.run('k', () => gone.acquire(plainClaim(owner, { key, queue: true }), { ...call, waitMs: 300 }))
+    assert.equal(server.entries.size, 2, 'the waiter has reserved a turn')
+    const startedAt = now()
+    for (let n = 0; n < 20; n++) await busy.run('k', () => pause(100))
+    assert.ok(now() - startedAt < 2_300)
+  })
 })
