@@ -1,8 +1,10 @@
 import type { EtcdOptions } from '../stores/etcd.js'
 import type { Address } from '../util/address.js'
+import type { Warn } from '../util/warnings.js'
 import { type StoreAdapter, serverId } from './adapter.js'
+import { withWarnings } from './extend-store.js'
 import { nonEmpty, type ParameterTable, readParameters, writeParameters } from './parameters.js'
-import { readTlsFiles, rejectTlsParameters, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
+import { rejectTlsParameters, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 export interface EtcdDescription {
@@ -32,12 +34,16 @@ function formatEtcdUrl({ endpoints, credentials, tls, parameters }: EtcdDescript
   return `etcd${tls ? 's' : ''}://${formatCredentials(credentials, mask)}${formatHosts(endpoints)}${query}`
 }
 
-function etcdOptions({ endpoints, credentials, tls, parameters }: EtcdDescription): EtcdOptions {
+async function etcdOptions(
+  { endpoints, credentials, tls, parameters }: EtcdDescription,
+  warn: Warn,
+): Promise<EtcdOptions> {
+  const { tlsOptions } = await import('./renewable-tls.js')
   const { prefix, ...files } = parameters
   return {
     endpoints: endpoints.map((endpoint) => `http${tls ? 's' : ''}://${formatHosts([endpoint])}`),
     ...(credentials && { auth: credentials }),
-    ...(tls && { tls: readTlsFiles(files) }),
+    ...(tls && { tls: tlsOptions(files, warn) }),
     ...(prefix !== undefined && { prefix }),
   }
 }
@@ -59,7 +65,7 @@ export const etcdAdapter: StoreAdapter<EtcdDescription> = {
   describe,
   async open(description) {
     const { etcdStore } = await import('../stores/etcd.js')
-    return etcdStore(etcdOptions(description))
+    return withWarnings(async (warn) => etcdStore(await etcdOptions(description, warn)))
   },
   quorumMember: (store) => ({ serverId: serverId(store.kind, store.endpoints), name: describe(store) }),
 }

@@ -1,6 +1,6 @@
 /** Adds to a store what only its URL adapter knows. The store is changed in place, so its other members stay intact. */
 import type { Store } from '../store.js'
-import type { StoreWarnings } from '../util/warnings.js'
+import { StoreWarnings, type Warn } from '../util/warnings.js'
 
 /** Runs `cleanup` once, after the store has closed. */
 export function withCleanup(store: Store, cleanup: () => Promise<void>): Store {
@@ -10,7 +10,10 @@ export function withCleanup(store: Store, cleanup: () => Promise<void>): Store {
   return store
 }
 
-export function withWarnings(store: Store, warnings: StoreWarnings): Store {
+/** Opens a store whose warnings include those passed to `warn`. */
+export async function withWarnings(open: (warn: Warn) => Store | Promise<Store>): Promise<Store> {
+  const warnings = new StoreWarnings()
+  const store = await open(warnings.warn)
   const subscribe = store.onWarning?.bind(store)
   store.onWarning = (listener) => {
     const subscriptions = [subscribe?.(listener), warnings.subscribe(listener)]

@@ -1,4 +1,5 @@
 /** Opens a store on a client of its own, for a `mongodb://` URL. */
+import { existsSync } from 'node:fs'
 import { StoreError } from '../errors.js'
 import { systemEnvironment } from '../runtime/environment.js'
 import type { Store } from '../store.js'
@@ -6,14 +7,17 @@ import { casStore } from '../stores/cas.js'
 import { DEFAULT_COLLECTION, mongodbBackend } from '../stores/mongodb/backend.js'
 import type { MongodbDatabase } from '../stores/mongodb/driver.js'
 import { lacksPackage } from '../stores/mongodb/errors.js'
+import { describeRefusedCertificate } from '../stores/shared/certificates.js'
 import { finishWithin } from '../stores/shared/within.js'
 import { errorMessage } from '../util/error-message.js'
+import type { Warn } from '../util/warnings.js'
 import { installedDriver, installedVersion, orRegister } from './drivers.js'
-import { withCleanup } from './extend-store.js'
+import { withCleanup, withWarnings } from './extend-store.js'
 import { InputError } from './input-error.js'
 import { keepOneConnection } from './mongodb-idle.js'
 import { describe, formatMongodbUrl, type MongodbDescription, secretsOf } from './mongodb-url.js'
 import { quoteInput, redactText } from './redact.js'
+import { renewableTls } from './renewable-tls.js'
 
 interface TopologyDescription {
   readonly type: string
@@ -28,8 +32,13 @@ interface ClientEvents {
   readonly serverHeartbeatFailed: { readonly connectionId: string; readonly failure: Error }
 }
 
+type TlsFile = 'tlsCAFile' | 'tlsCRLFile' | 'tlsCertificateKeyFile'
+
 interface MongoClient {
-  readonly options: { readonly tls?: boolean; readonly maxIdleTimeMS: number }
+  readonly options: { readonly [Name in TlsFile | 'passphrase']?: string } & {
+    readonly tls?: boolean
+    readonly maxIdleTimeMS: number
+  }
   /** Internal to the driver. */
   readonly topology?: { close?(): void }
   db(name: string): MongodbDatabase
@@ -68,13 +77,13 @@ export function loadMongoClient(neededBy: string): MongoClientClass {
   )
 }
 
-function createClient(description: MongodbDescription, location: string): MongoClient {
+function createClient(description: MongodbDescription, location: string, tls?: object): MongoClient {
   const Client = loadMongoClient(location)
   const given = Object.keys(description.driverParameters).map((name) => name.toLowerCase())
   const defaults = Object.entries(DEFAULTS).filter(([name]) => !given.includes(name.toLowerCase()))
   const url = formatMongodbUrl({ ...description, parameters: {} })
   try {
-    return new Client(url, Object.fromEntries(defaults))
+    return new Client(url, { ...Object.fromEntries(defaults), ...tls })
   } catch (error) {
     // The driver's error may quote a value, so it is not kept as the cause.
     const reason = secretsOf(description).reduce((text, secret) => text.replaceAll(secret, '***'), errorMessage(error))
@@ -87,12 +96,31 @@ function createClient(description: MongodbDescription, location: string): MongoC
   }
 }
 
+/** The driver reads its TLS files only once, unless it is given their contents. */
+function createRenewingClient(description: MongodbDescription, location: string, warn: Warn): MongoClient {
+  const client = createClient(description, location)
+  const { options } = client
+  const file = (name: TlsFile) => [name, options[name]] as const
+  const cert = file('tlsCertificateKeyFile')
+  const files = { ca: file('tlsCAFile'), crl: file('tlsCRLFile'), cert, key: cert }
+  // The driver reports a missing file when it connects, and the file may have appeared by then.
+  if (!options.tls || Object.values(files).some(([, path]) => path && !existsSync(path))) return client
+  return createClient(description, location, renewableTls(files, warn, options.passphrase))
+}
+
 /** The driver ignores a server of another replica set, and then waits for one that it will never find. */
 function wrongSet({ type, setName, servers }: TopologyDescription, found: string | undefined): string | undefined {
   if (!setName || found === setName || !(servers.size === 0 || (type === 'Single' && found))) return undefined
   const actual = found ? `it belongs to ${JSON.stringify(found)}` : 'it belongs to none'
   return `the server is not a member of the replica set ${quoteInput(setName)} (${actual}); check replicaSet`
 }
+
+/** MongoDB refuses a certificate by closing the connection. */
+const tlsHint = (reason: string): string =>
+  (NO_TLS.test(reason) ? '; if the server has no TLS, set tls (or ssl) to false' : '') +
+  (/closed$|ECONNRESET|EPIPE/.test(reason)
+    ? '; the server may have refused the client certificate, or require one'
+    : '')
 
 /** `Commands` does not retry an error with this name. */
 const selectionError = (message: string, options?: ErrorOptions): Error =>
@@ -119,9 +147,8 @@ function connectingDatabase(client: MongoClient, databaseName: string): MongodbD
   client.on('serverHeartbeatFailed', ({ connectionId, failure }) => {
     const servers = [...(topology?.servers.values() ?? [])]
     if (!servers.every(({ address, error }) => error || address === connectionId)) return
-    const reason = errorMessage(failure)
-    const hint =
-      client.options.tls && NO_TLS.test(reason) ? '; if the server has no TLS, set tls (or ssl) to false' : ''
+    const reason = describeRefusedCertificate(failure) ?? errorMessage(failure)
+    const hint = client.options.tls ? tlsHint(reason) : ''
     const error = selectionError(`no server is reachable: ${reason}${hint}`, { cause: failure })
     for (const fail of pending) fail(lacksPackage(failure) ? failure : error)
   })
@@ -153,11 +180,14 @@ function connectingDatabase(client: MongoClient, databaseName: string): MongodbD
   }
 }
 
-export function openMongodb(description: MongodbDescription): Store {
+export const openMongodb = (description: MongodbDescription): Promise<Store> =>
+  withWarnings((warn) => open(description, warn))
+
+function open(description: MongodbDescription, warn: Warn): Store {
   const location = describe(description)
   const { collection = DEFAULT_COLLECTION, maxClockSkewMs } = description.parameters
   const { clock } = systemEnvironment()
-  const client = createClient(description, location)
+  const client = createRenewingClient(description, location, warn)
   const pool = keepOneConnection(connectingDatabase(client, description.database), client.options.maxIdleTimeMS, clock)
   const backend = mongodbBackend(pool.db, collection, location, clock)
   return withCleanup(casStore(backend, { maxClockSkewMs }), async () => {

@@ -8,6 +8,7 @@ import { bundledDriver, installedDriver } from './drivers.js'
 import { type ConnectionSettings, PreferredTls } from './mysql-tls.js'
 import type { MysqlDescription } from './mysql-url.js'
 import { PoolSockets, poolLimits } from './pool.js'
+import { renewableTls } from './renewable-tls.js'
 import { readParameterFile, setTlsHost } from './tls-files.js'
 
 type Callback = (error: unknown, connection?: Connection) => void
@@ -51,6 +52,15 @@ function watchedPlugins(mysql: Mysql, password: string | undefined, onExposed: (
 const awaitConnection = (start: (callback: Callback) => void): Promise<Connection> =>
   new Promise((resolve, reject) => start((error, connection) => (connection ? resolve(connection) : reject(error))))
 
+/** mysql2 keeps this object, and reuses its TLS context and sessions until a property has another value. */
+function sslOptions({ ssl, sslCa, sslCert, sslKey }: MysqlDescription['transport'], warn: Warn): object {
+  const options = { rejectUnauthorized: ssl !== 'encrypt', verifyIdentity: ssl === 'verify' }
+  const files = renewableTls({ ca: ['ssl-ca', sslCa], cert: ['ssl-cert', sslCert], key: ['ssl-key', sslKey] }, warn)
+  for (const [name, current] of Object.entries(files))
+    Object.defineProperty(options, name, { enumerable: true, get: () => current[0] })
+  return options
+}
+
 function configure(
   { endpoints: [server], credentials, database, parameters, transport }: MysqlDescription,
   warn: Warn,
@@ -84,15 +94,7 @@ function configure(
       }),
     ...(serverPublicKey && { serverPublicKey: readParameterFile('server-public-key', serverPublicKey) }),
     ...driverOptions,
-    ...(ssl && {
-      ssl: {
-        rejectUnauthorized: ssl !== 'encrypt',
-        verifyIdentity: ssl === 'verify',
-        ...(sslCa && { ca: readParameterFile('ssl-ca', sslCa) }),
-        ...(sslCert && { cert: readParameterFile('ssl-cert', sslCert) }),
-        ...(sslKey && { key: readParameterFile('ssl-key', sslKey) }),
-      },
-    }),
+    ...(ssl && { ssl: sslOptions(transport, warn) }),
   }
   return { mysql, config, tls: prefersTls ? new PreferredTls(parameters.connectTimeoutMs) : undefined }
 }

@@ -1,5 +1,5 @@
 import type { Store } from '../store.js'
-import { StoreWarnings, type Warn } from '../util/warnings.js'
+import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withCleanup, withWarnings } from './extend-store.js'
 import { formatMysqlUrl, type MysqlDescription, parseMysqlUrl } from './mysql-url.js'
@@ -35,10 +35,7 @@ export const mysqlAdapter: StoreAdapter<MysqlDescription> = {
   format: formatMysqlUrl,
   describe,
   describeLockKind,
-  async open(description, { trustRestart }) {
-    const warnings = new StoreWarnings()
-    return withWarnings(await open(description, trustRestart, warnings.warn), warnings)
-  },
+  open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
   quorumMember: (store) => ({
     serverId: store.transport.socket || serverId(store.kind, store.endpoints),
     name: describe({ ...store, database: '' }),

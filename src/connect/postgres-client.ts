@@ -4,14 +4,17 @@ import type { Socket } from 'node:net'
 import type { PgClientLike } from '../stores/postgres.js'
 import { dedicatedPools } from '../stores/sql-table/client.js'
 import { errorMessage } from '../util/error-message.js'
+import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import { PoolSockets, poolLimits } from './pool.js'
+import { TLS_FILES } from './postgres-tls.js'
 import { driverParameters, type PostgresDescription } from './postgres-url.js'
+import { renewableTls } from './renewable-tls.js'
 import { setTlsHost } from './tls-files.js'
 import { invalidUrl } from './url-parts.js'
 
 type Connection = EventEmitter & { readonly stream: Socket }
-type Client = PgClientLike & { readonly host: string; readonly connection: Connection }
+type Client = PgClientLike & { readonly host: string; readonly ssl: boolean | object; readonly connection: Connection }
 
 interface Pool extends EventEmitter {
   query(text: string, values?: unknown[]): Promise<{ rows: Record<string, unknown>[] }>
@@ -31,22 +34,40 @@ function loadPg(description: PostgresDescription): Pg {
   return (installedDriver('pg', 8, minMinor) ?? bundledDriver('pg')) as Pg
 }
 
+const TLS_PARAMETERS = [...TLS_FILES, 'ssl', 'sslmode', 'sslnegotiation']
+
+/** pg reads the TLS files for each client, but throws where nobody can catch it while they are being replaced. */
+function clientConfig(description: PostgresDescription, warn: Warn): () => object {
+  const { url } = description
+  const { Client } = loadPg(description)
+  let ssl: Client['ssl']
+  try {
+    ssl = new Client({ connectionString: url }).ssl
+  } catch (error) {
+    // The cause is omitted, because it can contain the URL.
+    throw invalidUrl(url, errorMessage(error))
+  }
+  const query = driverParameters(description)
+  if (typeof ssl !== 'object' || !TLS_FILES.some((name) => query.get(name))) return () => ({ connectionString: url })
+  const file = (name: string) => [name, query.getAll(name).at(-1)] as const
+  const files = renewableTls({ ca: file('sslrootcert'), cert: file('sslcert'), key: file('sslkey') }, warn)
+  // Any TLS parameter in the URL would override the `ssl` option.
+  const isOther = (pair: string) => !TLS_PARAMETERS.some((name) => new URLSearchParams(pair).has(name))
+  const connectionString = url.replace(/(?<=\?).*/s, (pairs) => pairs.split('&').filter(isOther).join('&'))
+  const sslnegotiation = query.get('sslnegotiation') ?? undefined
+  return () => ({ connectionString, sslnegotiation, ssl: { ...ssl, ...files } })
+}
+
 /** Returns a client class that is bound to the URL. */
-export function createClientClass(description: PostgresDescription): new (config?: object) => Client {
+export function createClientClass(description: PostgresDescription, warn: Warn): new (config?: object) => Client {
   const binding = driverParameters(description).get('channel_binding') ?? 'disable'
+  const urlConfig = clientConfig(description, warn)
   class UrlClient extends loadPg(description).Client {
     constructor(config?: object) {
-      super({ ...config, connectionString: description.url, enableChannelBinding: binding !== 'disable' })
+      super({ ...config, ...urlConfig(), enableChannelBinding: binding !== 'disable' })
       setTlsHost(this.connection.stream, this.host)
       if (binding === 'require') requireChannelBinding(this.connection)
     }
-  }
-  try {
-    // The constructor reads the TLS files in the URL, so call it now to report a bad path as invalid input.
-    new UrlClient()
-  } catch (error) {
-    // The cause is omitted, because it can contain the URL.
-    throw invalidUrl(description.url, errorMessage(error))
   }
   return UrlClient
 }
@@ -71,10 +92,10 @@ function requireChannelBinding(connection: Connection): void {
   connection.on('authenticationOk', () => isBound || refuse()).once('readyForQuery', () => isBound || refuse())
 }
 
-export function createPool(description: PostgresDescription): { pool: Pool; close(): Promise<void> } {
+export function createPool(description: PostgresDescription, warn: Warn): { pool: Pool; close(): Promise<void> } {
   const { maxConnections, connectTimeoutMs } = poolLimits(description.parameters)
   const sockets = new PoolSockets()
-  class PooledClient extends createClientClass(description) {
+  class PooledClient extends createClientClass(description, warn) {
     constructor() {
       super()
       sockets.add(this.connection.stream)

@@ -1,6 +1,6 @@
 import type { Store } from '../store.js'
 import { type Address, formatAddress } from '../util/address.js'
-import { StoreWarnings } from '../util/warnings.js'
+import type { Warn } from '../util/warnings.js'
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
 import { withCleanup, withWarnings } from './extend-store.js'
 import { describeIgnoredTls } from './postgres-tls.js'
@@ -29,17 +29,19 @@ function describe(store: PostgresDescription): string {
   return `postgres at ${server}${store.database && `, database ${store.database}`}`
 }
 
-async function open(description: PostgresDescription, trustRestart: boolean): Promise<Store> {
+async function open(description: PostgresDescription, trustRestart: boolean, warn: Warn): Promise<Store> {
+  const ignored = describeIgnoredTls(driverParameters(description))
+  if (ignored) warn('HOLDFAST_TLS_PARAMETER', `in the URL of ${describe(description)}, ${ignored}`)
   const { postgresStore, postgresTableStore } = await import('../stores/postgres.js')
   const { createClientClass, createPool } = await import('./postgres-client.js')
   const { locks, maxConnections, ...parameters } = description.parameters
   const options = { location: describe(description), ...parameters, ...(trustRestart && { trustRestart }) }
   if (locks === 'table') {
     const { connectTimeoutMs, ...tableOptions } = options
-    const { pool, close } = createPool(description)
+    const { pool, close } = createPool(description, warn)
     return withCleanup(postgresTableStore(pool, tableOptions), close)
   }
-  const Client = createClientClass(description)
+  const Client = createClientClass(description, warn)
   return postgresStore(() => new Client(), options)
 }
 
@@ -53,12 +55,7 @@ export const postgresAdapter: StoreAdapter<PostgresDescription> = {
   format: formatPostgresUrl,
   describe,
   describeLockKind,
-  async open(description, { trustRestart }) {
-    const warnings = new StoreWarnings()
-    const ignored = describeIgnoredTls(driverParameters(description))
-    if (ignored) warnings.warn('HOLDFAST_TLS_PARAMETER', `in the URL of ${describe(description)}, ${ignored}`)
-    return withWarnings(await open(description, trustRestart), warnings)
-  },
+  open: (description, { trustRestart }) => withWarnings((warn) => open(description, trustRestart, warn)),
   quorumMember: (store) => ({
     serverId: serverId(store.kind, [addressOf(store)]),
     name: describe({ ...store, database: '' }),

@@ -1,9 +1,11 @@
 /** Creates the client for `redisStore`. This client never connects: the store duplicates it. */
 
 import { type RedisClientLike, redisSentinel } from '../stores/redis.js'
+import type { Warn } from '../util/warnings.js'
 import { bundledDriver, installedDriver } from './drivers.js'
 import type { AnyRedis, ClusterDescription, RedisDescription, SentinelDescription } from './redis-url.js'
-import { readParameterFile, readTlsFiles } from './tls-files.js'
+import { tlsOptions } from './renewable-tls.js'
+import { readParameterFile } from './tls-files.js'
 
 interface Library {
   readonly name: string
@@ -11,9 +13,9 @@ interface Library {
   readonly minMajor: number
   readonly minMajorForCluster: number
   /** Each factory takes the driver module's exports and creates a client. */
-  readonly client: (library: never, description: RedisDescription) => RedisClientLike
-  readonly sentinel: (library: never, description: SentinelDescription) => RedisClientLike
-  readonly cluster: (library: never, description: ClusterDescription) => RedisClientLike
+  readonly client: (library: never, description: RedisDescription, tls: object | null) => RedisClientLike
+  readonly sentinel: (library: never, description: SentinelDescription, tls: object | null) => RedisClientLike
+  readonly cluster: (library: never, description: ClusterDescription, tls: object | null) => RedisClientLike
 }
 
 type Ioredis = new (options: object) => RedisClientLike
@@ -26,8 +28,7 @@ const IOREDIS: Library = {
   name: 'ioredis',
   minMajor: 5,
   minMajorForCluster: 5,
-  client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }) => {
-    const tls = readTlsOptions(description)
+  client: ({ default: Redis }: { readonly default: Ioredis }, { database, ...description }, tls) => {
     return new Redis({
       ...addressOptions(description),
       ...authOptions(description),
@@ -36,8 +37,7 @@ const IOREDIS: Library = {
       lazyConnect: true,
     })
   },
-  sentinel: ({ default: Redis }: { readonly default: Ioredis }, description) => {
-    const tls = readTlsOptions(description)
+  sentinel: ({ default: Redis }: { readonly default: Ioredis }, description, tls) => {
     const { username, password } = readSentinelAuth(description)
     return new Redis({
       sentinels: description.endpoints.map((endpoint) => ({ ...endpoint, ...familyOption(description) })),
@@ -54,8 +54,8 @@ const IOREDIS: Library = {
   cluster: (
     { Cluster }: { readonly Cluster: new (nodes: object, options: object) => RedisClientLike },
     description,
+    tls,
   ) => {
-    const tls = readTlsOptions(description)
     const redisOptions = { ...familyOption(description), ...authOptions(description), ...(tls && { tls }) }
     return new Cluster([...description.endpoints], { redisOptions, lazyConnect: true })
   },
@@ -65,13 +65,11 @@ const NODE_REDIS: Library = {
   name: 'redis',
   minMajor: 4,
   minMajorForCluster: 5,
-  client: ({ createClient }: NodeRedis, { database, ...description }) => {
-    const tls = readTlsOptions(description)
+  client: ({ createClient }: NodeRedis, { database, ...description }, tls) => {
     const socket = { ...addressOptions(description), ...(tls && { ...tls, tls: true }) }
     return createClient({ socket, ...authOptions(description), database })
   },
-  sentinel: ({ createClient }: NodeRedis, description) => {
-    const tls = readTlsOptions(description)
+  sentinel: ({ createClient }: NodeRedis, description, tls) => {
     const socket = { ...familyOption(description), ...(tls && { ...tls, tls: true }) }
     return redisSentinel(createClient, {
       name: description.master,
@@ -80,8 +78,7 @@ const NODE_REDIS: Library = {
       sentinelClientOptions: { ...readSentinelAuth(description), socket },
     })
   },
-  cluster: ({ createCluster }: NodeRedis, description) => {
-    const tls = readTlsOptions(description)
+  cluster: ({ createCluster }: NodeRedis, description, tls) => {
     const defaults = {
       ...authOptions(description),
       socket: { ...familyOption(description), ...(tls && { ...tls, tls: true }) },
@@ -91,25 +88,27 @@ const NODE_REDIS: Library = {
 }
 
 /** @throws InputError if a TLS file cannot be read. */
-export function createRedisClient(description: AnyRedis): RedisClientLike {
+export function createRedisClient(description: AnyRedis, warn: Warn): RedisClientLike {
+  const tls = readTlsOptions(description, warn)
   // ioredis comes first because it loads in half the time.
   for (const library of [IOREDIS, NODE_REDIS]) {
     const driver = installedDriver(
       library.name,
       description.kind === 'redis-cluster' ? library.minMajorForCluster : library.minMajor,
     )
-    if (driver) return createDriverClient(library, driver as never, description)
+    if (driver) return createDriverClient(library, driver as never, description, tls)
   }
-  return createDriverClient(IOREDIS, bundledDriver('ioredis') as never, description)
+  return createDriverClient(IOREDIS, bundledDriver('ioredis') as never, description, tls)
 }
 
 function createDriverClient(
   { client, sentinel, cluster }: Library,
   driver: never,
   description: AnyRedis,
+  tls: object | null,
 ): RedisClientLike {
-  if (description.kind === 'redis-cluster') return cluster(driver, description)
-  return description.kind === 'redis' ? client(driver, description) : sentinel(driver, description)
+  if (description.kind === 'redis-cluster') return cluster(driver, description, tls)
+  return description.kind === 'redis' ? client(driver, description, tls) : sentinel(driver, description, tls)
 }
 
 function addressOptions({ endpoints, parameters }: Pick<RedisDescription, 'endpoints' | 'parameters'>): object {
@@ -134,7 +133,7 @@ function readSentinelAuth({ parameters }: SentinelDescription): { username?: str
   return { ...(sentinelUser !== undefined && { username: sentinelUser }), password }
 }
 
-function readTlsOptions({ tls, parameters }: Pick<RedisDescription, 'tls' | 'parameters'>): object | null {
+function readTlsOptions({ tls, parameters }: Pick<RedisDescription, 'tls' | 'parameters'>, warn: Warn): object | null {
   const { serverName } = parameters
-  return tls ? { ...readTlsFiles(parameters), ...(serverName !== undefined && { servername: serverName }) } : null
+  return tls ? { ...tlsOptions(parameters, warn), ...(serverName !== undefined && { servername: serverName }) } : null
 }

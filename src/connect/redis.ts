@@ -1,4 +1,5 @@
 import { RESTART_GRACE_MAX_TTL, type StoreAdapter, serverId } from './adapter.js'
+import { withWarnings } from './extend-store.js'
 import {
   type AnyRedis,
   formatRedisUrl,
@@ -43,7 +44,9 @@ export const redisAdapter: StoreAdapter<AnyRedis> = {
     const { redisStore } = await import('../stores/redis.js')
     const { family, socket, sentinelUser, sentinelPasswordFile, ca, cert, key, verify, serverName, ...options } =
       description.parameters
-    return redisStore(createRedisClient(description), { ...options, ...(trustRestart && { trustRestart }) })
+    return withWarnings((warn) =>
+      redisStore(createRedisClient(description, warn), { ...options, ...(trustRestart && { trustRestart }) }),
+    )
   },
   quorumMember: (store) => ({
     serverId: store.parameters.socket ?? serverId(store.kind, store.endpoints, 'master' in store ? store.master : ''),

@@ -1,6 +1,5 @@
 /** TLS and password files that a store URL refers to by path, so that the URL's parameters contain no secrets. */
 import { readFileSync } from 'node:fs'
-import type { ConnectionOptions } from 'node:tls'
 import { InputError } from './input-error.js'
 import { file, flag, namesOf, type ParameterTable, type Query } from './parameters.js'
 import { invalidUrl } from './url-parts.js'
@@ -32,14 +31,6 @@ export function validateTls(url: string, { ca, cert, key, verify }: TlsParameter
     throw invalidUrl(url, 'a client certificate requires both cert=/path.pem and key=/path.pem')
   if (ca !== undefined && verify === false)
     throw invalidUrl(url, 'tls-verify=no would ignore ca; remove one of the two')
-}
-
-export function readTlsFiles(paths: TlsParameters): ConnectionOptions {
-  const files = (['ca', 'cert', 'key'] as const).flatMap((name) => {
-    const path = paths[name]
-    return path === undefined ? [] : [[name, readParameterFile(name, path)] as const]
-  })
-  return { ...Object.fromEntries(files), ...(paths.verify !== undefined && { rejectUnauthorized: paths.verify }) }
 }
 
 /**

@@ -1,6 +1,8 @@
 import type { ZookeeperOptions } from '../stores/zookeeper.js'
 import type { Address } from '../util/address.js'
+import type { Warn } from '../util/warnings.js'
 import type { StoreAdapter } from './adapter.js'
+import { withWarnings } from './extend-store.js'
 import { InputError } from './input-error.js'
 import {
   choice,
@@ -12,7 +14,7 @@ import {
   translate,
   writeParameters,
 } from './parameters.js'
-import { readTlsFiles, TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
+import { TLS_PARAMETERS, type TlsParameters, validateTls } from './tls-files.js'
 import { type Credentials, formatCredentials, formatHosts, formatQuery, invalidUrl, splitUrl } from './url-parts.js'
 
 interface ZookeeperParameters extends TlsParameters {
@@ -60,11 +62,15 @@ function formatZookeeperUrl(
 }
 
 /** @throws InputError if a TLS file cannot be read. */
-function zookeeperOptions({ endpoints, credentials, chroot, parameters }: ZookeeperDescription): ZookeeperOptions {
+async function zookeeperOptions(
+  { endpoints, credentials, chroot, parameters }: ZookeeperDescription,
+  warn: Warn,
+): Promise<ZookeeperOptions> {
+  const { tlsOptions } = await import('./renewable-tls.js')
   const { maxTtlMs, maxSessionBytes, ...tls } = parameters
   return {
     servers: `${formatHosts(endpoints)}${chroot}`,
-    tls: Object.keys(tls).length > 0 && readTlsFiles(tls),
+    tls: Object.keys(tls).length > 0 && tlsOptions(tls, warn),
     ...(credentials && { auth: credentials }),
     ...(maxTtlMs !== undefined && { sessionTimeoutMs: maxTtlMs }),
     ...(maxSessionBytes !== undefined && { maxSessionBytes }),
@@ -84,7 +90,7 @@ export const zookeeperAdapter: StoreAdapter<ZookeeperDescription> = {
   describe,
   async open(description) {
     const { zookeeperStore } = await import('../stores/zookeeper.js')
-    return zookeeperStore(zookeeperOptions(description))
+    return withWarnings(async (warn) => zookeeperStore(await zookeeperOptions(description, warn)))
   },
   quorumMember(store) {
     throw new InputError(

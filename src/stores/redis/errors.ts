@@ -105,7 +105,7 @@ export function describeDisconnect(error: unknown, hasReplied: boolean): string 
   if (hasReplied || !/^(?:read|write) E|closed/.test(message)) return message
   return (
     `connection closed before the first reply (${message}). ` +
-    'Check the port, the TLS settings and the maxclients limit of the server'
+    'Check the port, the TLS settings, any client certificate, and the maxclients limit of the server'
   )
 }
 

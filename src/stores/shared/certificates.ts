@@ -14,6 +14,18 @@ export interface TlsSettings {
 
 export const TLS_SETTINGS: TlsSettings = { option: 'tls.', ca: 'ca=FILE', unverified: 'tls-verify=no' }
 
+/** The TLS alerts with which a server refuses a client's certificate, as OpenSSL and BoringSSL write them. */
+const REFUSAL =
+  /alert[ _](certificate[ _](?:expired|required|revoked|unknown)|(?:bad|unsupported)[ _]certificate|unknown[ _]ca)/i
+
+/** Explains that the server did not accept this client's certificate. Returns `null` for any other error. */
+export function describeRefusedCertificate(error: unknown): string | null {
+  const alert = REFUSAL.exec(errorMessage(error))?.[1]
+  if (alert === undefined) return null
+  const problem = /required/i.test(alert) ? 'requires a' : 'refused the'
+  return `the server ${problem} client certificate (${alert}); provide an unexpired one from an authority that it trusts`
+}
+
 /** Explains a failed certificate check. Returns `null` for any other error. `howToTrust` replaces the usual advice. */
 export function describeCertificateError(error: unknown, settings = TLS_SETTINGS, howToTrust?: string): string | null {
   // mysql2 overwrites the error's code, so only the message identifies the cause.
@@ -25,7 +37,7 @@ export function describeCertificateError(error: unknown, settings = TLS_SETTINGS
   if (/^certificate (has expired|is not yet valid)/.test(message))
     return `the server ${message}; renew it, or correct this host's clock`
   if (!/self.signed certificate|unable to (get|verify) [a-z ]*certificate|^certificate signature failure/.test(message))
-    return null
+    return describeRefusedCertificate(error)
   // Node.js may append advice of its own.
   if (howToTrust) return `the server certificate is not trusted (${message.split(';')[0]}); ${howToTrust}`
   const set = (name: string, cli: string) =>

@@ -1,12 +1,12 @@
 /** TLS in the CLI with each Redis driver and topology, through proxies that terminate TLS and record SNI. */
 import assert from 'node:assert/strict'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, type TestContext, test } from 'node:test'
 import { createServer } from 'node:tls'
 import { freePort } from '../../../src/torture/servers/ports.js'
 import { MASTER, Sentinel } from '../../../src/torture/servers/redis-sentinel.js'
-import { cliFixture } from '../../support/cli/fixture.js'
+import { CODE_CACHE, cliFixture } from '../../support/cli/fixture.js'
 import {
   assertRan,
   assertRejected,
@@ -79,6 +79,18 @@ for (const [driver, packages] of Object.entries({ ioredis: {}, 'node-redis': { r
   })
 
   for (const scheme of ['rediss', 'rediss+sentinel', 'rediss+cluster']) {
+    test(`${driver}, ${scheme}: a new connection reads a TLS file that was replaced`, async (t) => {
+      const { url } = await startProxies(t, scheme, 'both', 'localhost')
+      const ca = join(cli.directory, 'replaced.crt')
+      copyFileSync(certificates.localhost.certFile, ca)
+      const store = url('localhost').replace(certificates.both.certFile, ca)
+      const args = ['run', '--store', store, ...'--trust-restart --wait 15s --wait-for-store k -- echo ran'.split(' ')]
+      const { waitForOutput, ended } = cli.spawn(process.execPath, [CODE_CACHE, main, ...args])
+      await waitForOutput(/not trusted/)
+      copyFileSync(certificates.both.certFile, ca)
+      assertRan(await ended)
+    })
+
     for (const [host, otherHost] of [HOSTS, HOSTS.toReversed()]) {
       test(`${driver}, ${scheme}://${host}: each server gets its own name as SNI, but no address`, async (t) => {
         const { seed, node, url } = await startProxies(t, scheme, 'both', otherHost)

@@ -90,7 +90,7 @@ function describeError(error: unknown): string {
   if (error instanceof GrpcError) return describeGrpcError(error)
   if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG' || code === NO_TLS_HANDSHAKE)
     return (
-      'TLS handshake failed: the server does not use TLS or is not etcd; ' +
+      'TLS handshake failed: the server does not use TLS or is not etcd, or has refused the client certificate; ' +
       'to connect without TLS, use etcd:// in a store URL, or http:// with etcdStore()'
     )
   if (code === 'ERR_HTTP2_ERROR' || code === NO_HANDSHAKE || /Protocol error/.test(message))

@@ -58,7 +58,11 @@ export class Channel {
     // The client keeps the process alive while a caller waits; a connection never does.
     session.unref()
     let failure: Error | undefined
-    socket.on('error', (error) => (failure ??= error))
+    socket.on('error', (error) => {
+      failure ??= error
+      // After a TLS alert, the session would wait forever to send its last frames.
+      socket.destroy()
+    })
     session.on('error', (error) => (failure ??= error))
     session.on('goaway', (code) => (failure ??= new Error(`the server closed the connection (GOAWAY ${code})`)))
     session.on('close', () => events.ended(failure ?? new Error('the connection was closed')))

@@ -56,7 +56,7 @@ const CLOSED = ['ECONNRESET', 'EPIPE']
 /** Likely causes when the server closes the connection during the handshake. */
 const HANDSHAKE_HINTS = {
   plain: ' during the handshake (it may be starting, require TLS, or have reached maxClientCnxns for this host)',
-  tls: ' during the handshake (check that this port uses TLS)',
+  tls: ' during the handshake (check that this port uses TLS and accepts any client certificate that is set)',
 }
 
 /** A connection to one server. Requests that are pending when it ends have an unknown outcome. */
