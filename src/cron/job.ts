@@ -4,10 +4,12 @@ import { type StoredTrigger, triggerSlot } from '../core/jobs/control/format.js'
 import { shorten } from '../core/jobs/history/format.js'
 import type { Jobs } from '../core/jobs/history/jobs.js'
 import { summarize } from '../core/jobs/history/run.js'
+import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle } from '../core/jobs/idle-poll.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
 import { coreOf, type Lease } from '../core/lease.js'
-import { type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../core/options.js'
+import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../core/options.js'
+import { LeaseError } from '../errors.js'
 import { onAbort } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
@@ -16,7 +18,7 @@ import { AlertMonitor } from './alerts/monitor.js'
 import { Calendar } from './calendar.js'
 import { Ledger } from './ledger.js'
 import { nextAction } from './next-action.js'
-import { delayRetry, PlannedTime, type ScheduleContext } from './planned-time.js'
+import { delayRetry, type PlannedTime, planTime, type ScheduleContext } from './planned-time.js'
 import { begin } from './starter.js'
 import { Triggers } from './triggers.js'
 import { Upkeep } from './upkeep.js'
@@ -35,6 +37,16 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
   readonly catchUpMs?: number
   /** How often a run that failed, lost its lease or died is started again, by any replica. Default 0. */
   readonly retries?: number
+  /**
+   * Each replica waits a random time of up to this long after a planned time, so that jobs that are due together spread
+   * over the replicas. Uses at most half of the catch-up window. Default 0.
+   */
+  readonly jitterMs?: number
+  /**
+   * How often an idle schedule looks for triggers. With `Infinity`, it sends nothing while no planned time, run or retry
+   * is open. Default 4,800.
+   */
+  readonly idlePollMs?: number
   /** Stops the schedule, like `stop()`. */
   readonly signal?: AbortSignal
   /** Receives the error of each run that fails or loses its lease. By default the first one becomes a warning. */
@@ -91,14 +103,25 @@ interface Tried {
   readonly run?: SlotRun | undefined
 }
 
-const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'onError', 'onAlert', 'signal']
+const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
 const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
 export const SCHEDULE_OPTIONS = [...OPTIONS, ...LEASE_OPTIONS]
 const DEFAULT_CATCH_UP_MS = 3_600_000
 /** A punctual run also needs some time to take its lease. */
 export const MIN_CATCH_UP_MS = 1_000
 export const MAX_RETRIES = 1_000
+export const MIN_IDLE_POLL_MS = 1_000
+/** While the same run holds the key, the history is read only once in this many tries. */
+const TRIES_PER_READ = 16
 const MAX_REMEMBERED_TIMES = 64
+
+function checkIdlePoll(jobs: Jobs, ms: number): void {
+  if (ms !== Number.POSITIVE_INFINITY) check.duration('idlePollMs', ms, MAX_MS, MIN_IDLE_POLL_MS, ', or Infinity')
+  if (jobs.controls.inbox.hasIntervals) return
+  const message =
+    'schedule: leases comes from an older copy of holdfast, which lacks idlePollMs. Find it with npm ls holdfast'
+  throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
+}
 
 /** A schedule that runs, and keeps the process running, until it is stopped. Created by `schedule()`. */
 export class ScheduledJob implements AsyncDisposable {
@@ -123,11 +146,14 @@ export class ScheduledJob implements AsyncDisposable {
   constructor(jobs: Jobs, key: string, options: ScheduleOptions, runner: Runner) {
     check.key(key)
     checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
-    const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...rest } = options
+    const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
+    const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, ...rest } = others
     const calendar = new Calendar(cron, timeZone, jobs.clock.wall())
     if (catchUpMs !== Number.POSITIVE_INFINITY)
       check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
     check.integer('retries', retries, [0, MAX_RETRIES])
+    check.duration('jitterMs', jitterMs, MAX_MS)
+    if (options.idlePollMs !== undefined) checkIdlePoll(jobs, idlePollMs)
     if (onError !== undefined) check.callable('onError', onError)
     if (onAlert !== undefined) check.callable('onAlert', onAlert)
     const request = jobs.host.options.resolve('try', rest)
@@ -136,7 +162,7 @@ export class ScheduledJob implements AsyncDisposable {
     const ambiguity = calendar.describeAmbiguity(jobs.clock.wall())
     if (ambiguity) jobs.host.settings.warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
     const stopped = this.#stop.signal
-    const ledger = new Ledger(jobs, key, calendar, catchUpMs, request.options)
+    const ledger = new Ledger(jobs, key, calendar, { catchUpMs, idlePollMs }, request.options)
     this.#context = {
       jobs,
       key,
@@ -144,6 +170,8 @@ export class ScheduledJob implements AsyncDisposable {
       ledger,
       retries,
       catchUpMs,
+      jitterMs,
+      idlePollMs,
       request: { ...request, signal: stopped },
       stopped,
     }
@@ -199,13 +227,7 @@ export class ScheduledJob implements AsyncDisposable {
     // The upkeep goes on during a run that outlasts `stop()`.
     const ended = new AbortController()
     const upkeep = this.#upkeep.run(ended.signal)
-    const leaveInbox = jobs.controls.inbox.watch(this.#key, async () => {
-      if (!stopped.aborted) await jobs.controls.load(this.#key)
-      if (this.#triggers.next()) this.#sleeper.wake()
-    })
-    // A run can outlast `close()`, and no poll may.
-    onAbort(stopped, leaveInbox)
-    if (stopped.aborted) leaveInbox()
+    this.#watchInbox()
     while (!stopped.aborted) await this.#step()
     this.#failures.end()
     ended.abort()
@@ -215,11 +237,22 @@ export class ScheduledJob implements AsyncDisposable {
     unsubscribe?.()
   }
 
+  #watchInbox(): void {
+    const { jobs, key, stopped, idlePollMs } = this.#context
+    if (stopped.aborted || idlePollMs === Number.POSITIVE_INFINITY) return
+    const refresh = async () => {
+      if (!stopped.aborted) await jobs.controls.load(key)
+      if (this.#triggers.next()) this.#sleeper.wake()
+    }
+    // A run can outlast `close()`, and no poll may.
+    onAbort(stopped, jobs.controls.inbox.watch(key, refresh, idlePollMs))
+  }
+
   async #step(): Promise<void> {
     const { jobs, calendar, ledger, retries } = this.#context
     const wallMs = jobs.clock.wall()
     const time = this.#timeAt(wallMs)
-    const trigger = this.#triggers.next()
+    const trigger = ledger.clockCheck.isBehind ? undefined : this.#triggers.next()
     if (retries > 0 && ledger.record) time.learn(ledger.record, retries)
     if (!trigger) this.#triggerTries.reset()
     if (!trigger && time.isFinished) this.#failures.end()
@@ -227,7 +260,7 @@ export class ScheduledJob implements AsyncDisposable {
       now: jobs.clock.now(),
       wallMs,
       nextPlannedAt: calendar.next(wallMs),
-      time: this.#isOpen(time, wallMs) ? { opensAt: time.at, tryAt: this.#timeTries.tryAt } : undefined,
+      time: this.#isOpen(time, wallMs) ? { opensAt: time.opensAt, tryAt: this.#timeTries.tryAt } : undefined,
       trigger: trigger && this.#triggerTries,
     })
     this.#upkeep.yieldToStart(action.kind === 'try-time' && this.#timeTries.count === 0)
@@ -236,6 +269,7 @@ export class ScheduledJob implements AsyncDisposable {
     else if (trigger) {
       await this.#tryTrigger(trigger)
       this.#triggerTries.add()
+      if (sleepsWhenIdle(this.#context.idlePollMs) && !this.#triggers.next()) this.#upkeep.request()
     }
   }
 
@@ -247,12 +281,12 @@ export class ScheduledJob implements AsyncDisposable {
   #timeAt(wallMs: number): PlannedTime {
     const at = this.#context.calendar.latest(wallMs)
     if (this.#current?.at === at) return this.#current
-    this.#current = this.#times.get(at) ?? new PlannedTime(at)
+    this.#current = this.#times.get(at) ?? planTime(this.#context, at)
     this.#times.set(at, this.#current)
     const [oldest = at] = this.#times.keys()
     if (this.#times.size > MAX_REMEMBERED_TIMES) this.#times.delete(oldest)
     this.#timeTries.reset()
-    if (!this.#isOpen(this.#current, wallMs)) this.#upkeep.request()
+    if (!this.#isOpen(this.#current, wallMs) || sleepsWhenIdle(this.#context.idlePollMs)) this.#upkeep.request()
     return this.#current
   }
 
@@ -261,7 +295,8 @@ export class ScheduledJob implements AsyncDisposable {
     const context = this.#context
     const { ledger, retries, stopped } = context
     // The history often shows that another replica has the time, which saves taking the key.
-    if (this.#timeTries.count > 0) {
+    const { count } = this.#timeTries
+    if (count > 0 && (!time.isHeldByRunner || count % TRIES_PER_READ === 0)) {
       await ledger.read().then(
         (record) => time.learn(record, retries),
         () => {},
@@ -279,12 +314,13 @@ export class ScheduledJob implements AsyncDisposable {
         return begun && { run: begun, id: time.at, plannedAt: time.at, attempt: time.attempts }
       },
       failed(error) {
-        time.error = shorten(summarize(error))
-        ledger.noteObstacle(time.at, { error: time.error })
+        const summary = shorten(summarize(error))
+        time.sawFailure(summary)
+        ledger.noteObstacle(time.at, { error: summary })
       },
       held(holder) {
         ledger.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
-        time.sawHolder(holder, context.jobs.clock.wall())
+        time.sawHolder(holder, context.jobs.clock)
       },
     })
     return { time, run }
@@ -295,7 +331,7 @@ export class ScheduledJob implements AsyncDisposable {
     const tries = this.#timeTries
     if (run?.recordsLater && !run.hasSucceeded) {
       time.sawAlive(context.jobs.clock.wall())
-      delayRetry(context, time)
+      delayRetry(context, time, true)
     } else if (run) time.isFinished = true
     tries.add()
     if (time.retryAt !== undefined && time.retryAt > context.jobs.clock.now()) tries.tryAt = time.retryAt

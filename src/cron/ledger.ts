@@ -1,14 +1,16 @@
 /** Keeps a schedule's registration in the history, and accounts for the planned times that have passed. */
 
 import { wasPaused } from '../core/jobs/control/format.js'
-import { confirmationOf, DEPLOY_MS, isFromFuture } from '../core/jobs/history/deadline.js'
+import { confirmationOf, DEFAULT_SILENCE_MS, DEPLOY_MS, isFromFuture } from '../core/jobs/history/deadline.js'
 import type { Confirmation, Registration } from '../core/jobs/history/format.js'
 import type { Jobs } from '../core/jobs/history/jobs.js'
 import { type HistoryRecord, MAX_SKEW_MS, type Obstacle } from '../core/jobs/history/record.js'
 import type { Change } from '../core/jobs/history/writer.js'
+import { sleepsWhenIdle } from '../core/jobs/idle-poll.js'
 import type { SlotRecord } from '../core/jobs/slot-record.js'
 import type { ResolvedAcquireOptions } from '../core/options.js'
 import type { Calendar } from './calendar.js'
+import { ClockCheck } from './clock-check.js'
 import { HistoryPoller } from './history-poller.js'
 import { inheritedTime, type Predecessor, predecessorsOf } from './predecessors.js'
 
@@ -21,18 +23,27 @@ const MAX_OBSTACLES = 8
 /** A scheduler counts as silent after this many intervals without a confirmation. */
 const SILENT_INTERVALS = 2.5
 
+interface Timing {
+  readonly catchUpMs: number
+  readonly idlePollMs: number
+}
+
 export class Ledger {
   /** The history as last read or written, with whatever the store has lost since an earlier read. */
   record: HistoryRecord | undefined
   /** What last kept this process from starting each recent planned time. */
   readonly #obstacles = new Map<number, Obstacle>()
+  readonly clockCheck: ClockCheck
+  /** What the registration says about `idlePollMs`, and whether the store has had that since this process began. */
+  readonly #idlePollMs: number | undefined
+  #isPollPublished = false
   readonly #poller: HistoryPoller
   readonly #jobs: Jobs
   readonly #key: string
   readonly #calendar: Calendar
   readonly #catchUpMs: number
   readonly #options: ResolvedAcquireOptions
-  readonly #createdAt: number
+  #createdAt: number
   /** Only later times are planned. */
   #since: number
   /** Where to resume if the registration is cleared or lost. */
@@ -50,9 +61,17 @@ export class Ledger {
   /** The latest missed time that this process has reported. */
   #reported = Number.NaN
 
-  constructor(jobs: Jobs, key: string, calendar: Calendar, catchUpMs: number, options: ResolvedAcquireOptions) {
+  constructor(
+    jobs: Jobs,
+    key: string,
+    calendar: Calendar,
+    { catchUpMs, idlePollMs }: Timing,
+    options: ResolvedAcquireOptions,
+  ) {
     this.#jobs = jobs
-    this.#poller = HistoryPoller.of(jobs)
+    this.#poller = HistoryPoller.of(jobs, idlePollMs)
+    this.#idlePollMs = sleepsWhenIdle(idlePollMs) ? Math.min(idlePollMs, Number.MAX_SAFE_INTEGER) : undefined
+    this.clockCheck = new ClockCheck(jobs, key)
     this.#key = key
     this.#calendar = calendar
     this.#catchUpMs = catchUpMs
@@ -88,6 +107,7 @@ export class Ledger {
 
   /** Returns whether the time is later than the registration, as far as this process knows. */
   isPlanned(time: number): boolean {
+    if (this.clockCheck.isBehind) return false
     const wallMs = this.#jobs.clock.wall()
     // The clock was wrong, and has been corrected.
     if (this.#since > wallMs + MAX_SKEW_MS) this.#since = this.#cursor = Math.floor(wallMs)
@@ -117,12 +137,14 @@ export class Ledger {
     if (record !== this.record) this.#isStoreBehind = !!this.record && record.restore(this.record, wallMs)
     this.record = record
     const own = record.registration(this.#calendar)
+    if (!this.#checkClock(own ?? record.schedules[0], wallMs)) return record
     const inherited =
       own || this.#wasCurrent ? undefined : inheritedTime(record, this.#calendar, this.#createdAt, wallMs)
     if (inherited !== undefined) this.#since = this.#cursor = Math.min(this.#since, inherited - 1)
     if (own) {
       this.#since = Math.min(this.#since, own.since)
       this.#cursor = this.#throughOf(record) ?? Math.min(this.#cursor, own.since)
+      this.#isPollPublished ||= own.confirmed?.idlePollMs === this.#idlePollMs
       this.#wasCurrent ||= own === record.schedules[0]
     }
     const other = record.schedules.find(
@@ -135,6 +157,16 @@ export class Ledger {
     }
     this.onRecord?.(record)
     return record
+  }
+
+  /** Returns whether this replica takes part in the job. */
+  #checkClock(registration: Registration | undefined, wallMs: number): boolean {
+    const wasBehind = this.clockCheck.isBehind
+    this.clockCheck.examine(registration)
+    if (this.clockCheck.isBehind) return false
+    const isCorrected = wasBehind && !(registration && isFromFuture(registration, wallMs))
+    if (isCorrected) this.#createdAt = this.#since = this.#cursor = Math.floor(wallMs)
+    return true
   }
 
   /** Keeps the end of a run for the next write. */
@@ -169,7 +201,7 @@ export class Ledger {
     const isNeeded =
       this.#lacks(seen, Math.max(closedUpTo, used ?? closedUpTo)) ||
       (mayConfirm && this.#isUnconfirmed(seen) && this.#poller.admitConfirmation())
-    if (!isNeeded || jobs.isClosed) return !this.hasUnsaved
+    if (!isNeeded || jobs.isClosed || this.clockCheck.isBehind) return !this.hasUnsaved
     const mayMiss = this.#calendar.next(this.#cursor) <= closedUpTo || this.#otherSchedules(seen).length > 0
     const [slots] = await Promise.all([jobs.peekSlots(this.#key), mayMiss && jobs.controls.refresh(this.#key)])
     const unsaved = this.#unsaved
@@ -210,6 +242,8 @@ export class Ledger {
   #lacks(record: HistoryRecord, upTo: number): boolean {
     const own = record.registration(this.#calendar)
     if (!own || !this.#wasCurrent || this.hasUnsaved || this.#isStoreBehind) return true
+    // Where replicas differ, the one that polls most often decides which triggers are accepted.
+    if (!this.#isPollPublished || (own.confirmed?.idlePollMs ?? 0) > (this.#idlePollMs ?? 0)) return true
     const wallMs = this.#jobs.clock.wall()
     const isLeftBehind = ({ registration }: Predecessor) => wallMs > registration.due + MISS_DELAY_MS
     if (predecessorsOf(record, this.#calendar, own.since, wallMs).some(isLeftBehind)) return true
@@ -226,10 +260,13 @@ export class Ledger {
     return wallMs >= at + Math.min(this.#poller.confirmEveryMs, (by - at) / SILENT_INTERVALS)
   }
 
-  #confirm(previous: Confirmation | undefined, wallMs: number): Confirmation {
+  #confirm(previous: Confirmation | undefined, wallMs: number, due: number): Confirmation {
     const at = Math.floor(wallMs)
     const since = previous && at <= previous.by ? Math.min(previous.since, at) : at
-    return { at, since, by: at + SILENT_INTERVALS * this.#poller.confirmEveryMs }
+    const by = at + Math.ceil(SILENT_INTERVALS * this.#poller.confirmEveryMs)
+    if (this.#idlePollMs === undefined) return { at, since, by }
+    // However long a schedule sleeps, it writes the start or the miss of its next time.
+    return { at, since, by: Math.min(by, Math.max(due, at) + DEFAULT_SILENCE_MS), idlePollMs: this.#idlePollMs }
   }
 
   /** Records the times up to `closedUpTo` that have not started as missed, and moves past them and `started`. */
@@ -247,7 +284,7 @@ export class Ledger {
     if (started !== undefined) through = Math.max(through ?? started, started)
     const next = calendar.next(through ?? since)
     const deadlines = { next, due: this.windowEnd(next), laterDue: this.windowEnd(calendar.next(next)) }
-    const confirmed = this.#confirm(own?.confirmed, wallMs)
+    const confirmed = this.#confirm(own?.confirmed, wallMs, deadlines.due)
     record.register(
       { cron: calendar.cron, timeZone: calendar.timeZone, since, through, ...deadlines, confirmed },
       wallMs,

@@ -3,12 +3,22 @@
  * and a long run cannot delay the report of a miss. An update is due on request, after a failed one, and when a
  * catch-up window has closed.
  */
+import { sleepsWhenIdle } from '../core/jobs/idle-poll.js'
+import type { LeaseError } from '../errors.js'
 import { onAbort } from '../util/cancellation.js'
 import { HistoryPoller } from './history-poller.js'
 import type { PlannedTime, ScheduleContext } from './planned-time.js'
 import { Sleeper, START_POLL, Tries } from './waiting.js'
 
 const HISTORY_POLL = { baseMs: 500, capMs: 30_000 }
+/** Until the end of a run is stored, the other replicas may take it for dead. */
+const UNSAVED_POLL = { baseMs: 500, capMs: 1_000 }
+/** A store that can be read and has refused this many writes is not recovering from an outage. */
+const MAX_PROMPT_WRITES = 60
+/** How often a sleeping schedule looks at the run of another replica, so that its gauges show the result. */
+const FOLLOW_RUN_MS = 60_000
+
+const isBadRecord = (error: unknown): boolean => (error as LeaseError).code === 'ERR_LEASE_BAD_RECORD'
 
 export interface UpkeepOwner {
   currentTime(): PlannedTime
@@ -22,6 +32,7 @@ export class Upkeep {
   readonly #failures: Tries
   #request: { readonly mayConfirm: boolean } | undefined
   #isYielding = false
+  #failedWrites = 0
 
   constructor(context: ScheduleContext, owner: UpkeepOwner) {
     this.#context = context
@@ -44,44 +55,63 @@ export class Upkeep {
 
   /** Resolves once `ended` has aborted and no update is in progress. */
   async run(ended: AbortSignal): Promise<void> {
-    const { jobs, ledger } = this.#context
+    const { jobs, ledger, idlePollMs } = this.#context
     const { clock } = jobs
-    const leave = HistoryPoller.of(jobs).join({
+    const leave = HistoryPoller.of(jobs, idlePollMs).join({
       visit: (mayConfirm) => this.request(mayConfirm),
       hasRival: () => (ledger.record?.schedules.length ?? 0) > 1,
     })
     onAbort(ended, () => this.#sleeper.wake())
-    let missAt = Number.POSITIVE_INFINITY
+    let dueAt = Number.POSITIVE_INFINITY
     while (!ended.aborted && !jobs.isClosed) {
-      const waitMs = this.#failures.count > 0 ? this.#failures.tryAt - clock.now() : missAt - clock.wall()
+      const waitMs = this.#failures.count > 0 ? this.#failures.tryAt - clock.now() : dueAt - clock.wall()
       const mayWait = !this.#request?.mayConfirm && !ledger.hasUnsaved
       if (this.#isYielding && mayWait) await this.#sleeper.sleep(Number.POSITIVE_INFINITY)
       else if (waitMs > 0 && !this.#request) await this.#sleeper.sleep(waitMs)
-      else {
-        const startedAt = clock.wall()
-        await this.#update()
-        missAt = ledger.nextMissAt(startedAt)
-      }
+      else dueAt = await this.#update()
     }
     leave()
   }
 
-  async #update(): Promise<void> {
-    const { jobs, ledger, stopped } = this.#context
+  /** Resolves with when the next update is due if this one has succeeded, on the wall clock. */
+  async #update(): Promise<number> {
+    const { jobs, ledger, stopped, idlePollMs } = this.#context
+    const startedAt = jobs.clock.wall()
+    const time = this.#owner.currentTime()
     const mayConfirm = this.#request?.mayConfirm ?? false
     this.#request = undefined
-    const time = this.#owner.currentTime()
-    const isComplete = await ledger.update(time.isSlotUsed ? time.at : undefined, mayConfirm).catch((error) => {
+    let isComplete = false
+    let isRunning = false
+    try {
+      const isSaved = await ledger.update(time.isSlotUsed ? time.at : undefined, mayConfirm)
+      this.#failedWrites = isSaved ? 0 : this.#failedWrites + 1
+      if (sleepsWhenIdle(idlePollMs) && !stopped.aborted) isRunning = await this.#readBeforeSleep()
+      isComplete = isSaved
+    } catch (error) {
+      if (isBadRecord(error)) this.#failedWrites++
       if (!stopped.aborted) jobs.warn(error)
-      return false
-    })
+      ledger.clockCheck.storeFailed()
+    }
     if (isComplete) this.#failures.reset()
     else this.#failures.add(this.#pauseAfterFailure(time))
     this.#owner.onUpdate(isComplete)
+    return Math.min(ledger.nextMissAt(startedAt), isRunning ? startedAt + FOLLOW_RUN_MS : Number.POSITIVE_INFINITY)
+  }
+
+  /** Reads the triggers, which no poll may do in time. Resolves with whether a run is in progress. */
+  async #readBeforeSleep(): Promise<boolean> {
+    const { jobs, key, ledger, stopped } = this.#context
+    await jobs.controls.load(key).catch((error) => {
+      // Each start warns of it.
+      if (!isBadRecord(error)) throw error
+    })
+    if (stopped.aborted || ledger.record?.runs.find(({ attempt }) => attempt > 0)?.outcome !== 'running') return false
+    return !!(await jobs.ownStatus(key, stopped))?.runs.some(({ outcome }) => outcome === 'running')
   }
 
   #pauseAfterFailure(time: PlannedTime): typeof HISTORY_POLL {
     const { jobs, ledger } = this.#context
+    if (ledger.hasUnsaved && this.#failedWrites < MAX_PROMPT_WRITES) return UNSAVED_POLL
     // Only the stored registration can show that a time before this call of `schedule()` is planned.
     const mayCatchUp = !ledger.record && !ledger.isPlanned(time.at) && jobs.clock.wall() <= ledger.windowEnd(time.at)
     return mayCatchUp ? START_POLL : HISTORY_POLL

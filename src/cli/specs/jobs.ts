@@ -1,4 +1,4 @@
-import { isBareZero, parseDurationOrForever } from '../../connect/duration.js'
+import { isBareZero, parseDuration, parseDurationOrForever } from '../../connect/duration.js'
 import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
 import type * as job from '../../cron/job.js'
 import { usageError } from '../exit.js'
@@ -9,6 +9,14 @@ import { type CommandSpec, type Flags, HELP, type OptionSpec, STORE } from './sp
 // The types keep these equal to the library's limits. Importing them would load the scheduler for every command.
 const MAX_RETRIES: typeof job.MAX_RETRIES = 1_000
 const MIN_CATCH_UP_MS: typeof job.MIN_CATCH_UP_MS = 1_000
+const MIN_IDLE_POLL_MS: typeof job.MIN_IDLE_POLL_MS = 1_000
+
+function parseIdlePoll(flag: string, text: string): number {
+  if (text === 'never') return Number.POSITIVE_INFINITY
+  const ms = isBareZero(text) ? 0 : parseDurationOrForever(flag, text)
+  if (ms >= MIN_IDLE_POLL_MS) return ms
+  throw usageError(`${flag} must be at least 1s; to send nothing between runs, use ${flag} never`)
+}
 
 function parseCatchUp(flag: string, text: string): number {
   const ms = isBareZero(text) ? 0 : parseDurationOrForever(flag, text, MAX_RETAIN_MS)
@@ -34,6 +42,18 @@ export const CRON_FLAGS = {
     value: 'N',
     parse: integer(0, MAX_RETRIES),
     help: 'how often a run that failed or died is started again (default: 0)',
+  },
+  jitterMs: {
+    name: 'jitter',
+    value: 'DURATION',
+    parse: (flag: string, text: string) => (isBareZero(text) ? 0 : parseDuration(flag, text)),
+    help: 'start up to this much later, at random, so that jobs spread over the hosts (default: 0s)',
+  },
+  idlePollMs: {
+    name: 'idle-poll',
+    value: 'DURATION',
+    parse: parseIdlePoll,
+    help: 'how often to look for triggers between runs, or never (default: 4.8s)',
   },
 } satisfies Flags
 

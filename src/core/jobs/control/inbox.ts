@@ -6,18 +6,19 @@ import { createHash } from 'node:crypto'
 import type { LeaseError } from '../../../errors.js'
 import type { Clock, Timer } from '../../../runtime/environment.js'
 import type { Companions } from '../companions.js'
+import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle, testClockPause, untilWake } from '../idle-poll.js'
 import type { SideRecord } from '../side-record.js'
 import { MAX_RETAIN_MS } from '../slot-record.js'
 
 const INBOX: SideRecord = { name: '#holdfast-inbox', title: "the notices for the namespace's schedules" }
+/** By default, a replica notices a change within this time. */
 export const POLL_MS = 5_000
-/** A test's clock passes through years, so its polls are this share of the time since a schedule was added apart. */
-const TEST_POLL_SHARE = 1 / 40
 
 type Marks = Map<string, number>
 
 interface Watcher {
   readonly group: string
+  readonly everyMs: number
   /** The group's mark before the last successful `refresh`. */
   mark: number | undefined
   refresh(): Promise<void>
@@ -30,6 +31,8 @@ const neighbours = new WeakMap<Clock, Set<Inbox>>()
 const groupOf = (key: string): string => createHash('sha256').update(key).digest('hex').slice(0, 2)
 
 export class Inbox {
+  /** Absent in 0.4.0, whose `watch` ignores `everyMs`. */
+  readonly hasIntervals?: boolean = true
   readonly #companions: Companions
   readonly #clock: Clock
   readonly #watchers = new Set<Watcher>()
@@ -45,14 +48,15 @@ export class Inbox {
   }
 
   /** Calls `refresh` after each change that may concern the key, until it succeeds. Returns a function that stops. */
-  watch(key: string, refresh: () => Promise<void>): () => void {
-    const watcher: Watcher = { group: groupOf(key), mark: undefined, refresh }
+  watch(key: string, refresh: () => Promise<void>, everyMs = DEFAULT_IDLE_POLL_MS): () => void {
+    const watcher: Watcher = { group: groupOf(key), everyMs, mark: undefined, refresh }
     const inProcess = neighbours.get(this.#clock) ?? new Set()
     neighbours.set(this.#clock, inProcess.add(this))
+    const isNewInterval = !this.#hasInterval(everyMs)
     this.#watchers.add(watcher)
     this.#joinedAt = this.#clock.now()
     // A trigger may have been waiting for a replica to start.
-    if (!this.#timer || this.#clock.hasSteadyWall) this.#plan(0)
+    if (isNewInterval || this.#clock.hasSteadyWall) this.#plan(0)
     return () => {
       this.#watchers.delete(watcher)
       if (this.#watchers.size > 0) return
@@ -60,6 +64,11 @@ export class Inbox {
       this.#timer?.cancel()
       this.#timer = undefined
     }
+  }
+
+  #hasInterval(everyMs: number): boolean {
+    for (const watcher of this.#watchers) if (watcher.everyMs === everyMs) return true
+    return false
   }
 
   /** Call this after the job's record has been written. Calls that are waiting together share a write. */
@@ -88,19 +97,29 @@ export class Inbox {
   #plan(delayMs: number): void {
     this.#timer?.cancel()
     const timer = this.#clock.timer(delayMs, async () => {
+      const startedAt = this.#clock.now()
       // The schedules report an outage themselves.
-      await this.#poll().catch(() => {})
-      if (this.#timer !== timer) return
-      const restMs = this.#clock.hasSteadyWall ? (this.#clock.now() - this.#joinedAt) * TEST_POLL_SHARE : 0
-      this.#plan(Math.max(POLL_MS, Math.ceil(restMs)))
+      const isComplete = await this.#poll().catch(() => false)
+      if (this.#timer === timer) this.#plan(this.#pauseAfter(startedAt, isComplete))
     })
     this.#timer = timer
   }
 
-  async #poll(): Promise<void> {
+  /** A failed poll is repeated soon, because it may only have woken up the database. */
+  #pauseAfter(startedAt: number, isComplete: boolean): number {
+    const clock = this.#clock
+    const intervals = new Set([...this.#watchers].map(({ everyMs }) => everyMs))
+    if (!isComplete) intervals.add(DEFAULT_IDLE_POLL_MS)
+    const pauses = [...intervals].map((ms) =>
+      sleepsWhenIdle(ms) ? untilWake(clock, ms) : Math.ceil(Math.max(startedAt + ms - clock.now(), ms / 2)),
+    )
+    return Math.max(Math.min(...pauses), testClockPause(clock, this.#joinedAt))
+  }
+
+  async #poll(): Promise<boolean> {
     const marks = parse(await this.#companions.peek(INBOX))
     const changed = [...this.#watchers].filter(({ group, mark }) => marks.get(group) !== mark)
-    await Promise.allSettled(
+    const results = await Promise.allSettled(
       changed.map(async (watcher) => {
         await watcher.refresh().catch((error: LeaseError) => {
           // The change that replaces an unreadable record sets a new mark.
@@ -109,6 +128,7 @@ export class Inbox {
         watcher.mark = marks.get(watcher.group)
       }),
     )
+    return results.every(({ status }) => status === 'fulfilled')
   }
 }
 

@@ -6,7 +6,7 @@ import { MAX_SKEW_MS } from './record.js'
 /** Two schedules for one key are expected for this long, during a rolling deploy. */
 export const DEPLOY_MS = 3_600_000
 /** An older release makes no promise to write again, so it gets the usual time. */
-const DEFAULT_SILENCE_MS = 1_500_000
+export const DEFAULT_SILENCE_MS = 1_500_000
 
 export interface Deadline {
   readonly registration: Registration
@@ -62,7 +62,11 @@ export function deadlineOf(all: readonly Registration[], slots: SlotRecord, wall
     const wasLeftBehind = each !== newest && each.next <= Math.min(newest.since, takenOverAt(each, all, wallMs))
     if (wasLeftBehind) return used.some((time) => time >= each.next) ? [] : [deadline]
     if (!inForce.includes(each)) return []
-    const silentAt = othersOf(each, inForce, wallMs).map((other) => confirmationOf(other).by)
+    const silentAt = othersOf(each, inForce, wallMs).map((other) => {
+      const { at, by, idlePollMs } = confirmationOf(other)
+      // A withdrawn schedule that would sleep for a month must not hide the death of its successor for that long.
+      return idlePollMs && each === newest ? Math.min(by, at + DEFAULT_SILENCE_MS) : by
+    })
     return [{ ...deadline, due: Math.max(deadline.due, ...silentAt) }]
   })
   return deadlines.find(({ due }) => wallMs > due) ?? deadlines[0]

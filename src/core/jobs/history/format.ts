@@ -80,6 +80,8 @@ export interface Confirmation {
   readonly at: number
   readonly since: number
   readonly by: number
+  /** Set if the writer sleeps between planned times: the interval of its polls, at most `Number.MAX_SAFE_INTEGER`. */
+  readonly idlePollMs?: number | undefined
 }
 
 export interface StoredHistory {

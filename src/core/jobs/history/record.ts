@@ -28,6 +28,7 @@ export const timeOf = ({ slot, order }: StoredRun): number => (typeof slot === '
 const revisionOf = (run: StoredRun): number => run.revised ?? run.order
 const idOf = (run: Unordered<StoredRun>): string =>
   run.outcome === 'missed' ? `missed ${run.first}` : `${run.attempt} ${slotId(run)}`
+const isPromise = ({ outcome, startedAt }: StoredRun): boolean => outcome === 'running' && startedAt === undefined
 const isSameCalendar = (a: Calendar, b: Calendar): boolean => a.cron === b.cron && a.timeZone === b.timeZone
 const newer = <T extends { order: number }>(a: T | undefined, b: T | undefined): T | undefined =>
   a && (!b || a.order >= b.order) ? a : b
@@ -111,6 +112,9 @@ export class HistoryRecord {
     const revisions = this.runs.filter(isKept).sort((a, b) => revisionOf(a) - revisionOf(b))
     this.runs = [...new Map(revisions.map((run) => [idOf(run), run])).values()].sort(newestFirst)
     this.withdrawMisses((time) => this.runsOf(time).length > 0)
+    // A start that failed explains the entry that `keepPromise` made for it, whichever was written first.
+    const failed = this.runs.filter(({ attempt, outcome }) => attempt === 0 && outcome === 'failed').map(slotId)
+    this.runs = this.runs.filter((run) => !isPromise(run) || !failed.includes(slotId(run)))
     const started = new Set(this.runs.filter(({ attempt }) => attempt > 0).map(slotId))
     this.runs = this.runs.filter((run) => run.attempt > 0 || !started.has(slotId(run)))
     while (this.runs.length > MAX_RUNS) this.#dropOldestRun()
