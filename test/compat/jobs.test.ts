@@ -37,6 +37,22 @@ for (const release of releases('once')) {
   })
 }
 
+for (const release of releases('schedule'))
+  test(`${release.name} monitors a sleeping schedule, and then shares its job`, async () => {
+    const fleet = createFleet('2030-01-01T00:30Z')
+    const old = (await release.load('.')).createLeases(fleet.server.connect(), { environment: fleet.env })
+    const options = { cron: '0 */2 * * *', catchUpMs: 10 * MINUTE }
+    fleet.replica().schedule({ ...options, idlePollMs: Number.POSITIVE_INFINITY })
+    await fleet.until('2030-01-01T03:59Z')
+    const { state, overdueAt } = await old.history('job')
+    assert.deepEqual([state, overdueAt], ['ok', new Date('2030-01-01T04:10Z')])
+    const { schedule } = await release.load('./cron')
+    let oldRuns = 0
+    schedule(old, 'job', options, () => oldRuns++)
+    await fleet.until('2030-01-01T06:30Z')
+    assert.deepEqual([fleet.starts.length + oldRuns, await fleet.outcomes()], [3, Array(3).fill('succeeded')])
+  })
+
 const HOURLY = { cron: '@hourly', timeZone: 'Europe/Berlin', catchUpMs: 10 * MINUTE, retries: 2 }
 const fail = () => Promise.reject(new RangeError('the work failed'))
 

@@ -94,6 +94,7 @@ export function formatHistory(
     ['next run', nextRunAt && !isAbandoned(job, wall) ? fullTime(+nextRunAt) : undefined],
     ['overdue after', overdueAt && fullTime(+overdueAt)],
     ['confirmed', confirmedAt && fullTime(+confirmedAt)],
+    ['asleep until', job.wakesAt && fullTime(+job.wakesAt)],
     ...more,
     ['failed runs', runs.some(lacksMessage) && !why?.includes(NO_MESSAGES) ? NO_MESSAGES : undefined],
   ])

@@ -81,6 +81,7 @@ export const TRIGGER: CommandSpec = {
       'paused. The run is not retried and uses up no planned time. Its success clears a failure.',
     'The trigger expires if no host takes it within the catch-up window, plus an allowance for each trigger ' +
       'ahead of it. Ending the wait does not withdraw it.',
+    'With cron --idle-poll, the job starts when its hosts wake. A trigger that would expire first is refused.',
   ],
   examples: [
     ['holdfast trigger --wait 10m backup', 'run the job now, and report how it ended'],

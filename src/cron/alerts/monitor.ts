@@ -220,7 +220,8 @@ export class AlertMonitor {
     const { jobs, ledger, stopped } = this.#context
     for (const [id, { alert }] of this.#suspects) {
       const isExcused = alert.outcome === 'missed' && !alert.triggered && ledger.isExcused(+alert.plannedAt)
-      if (isExcused || this.#reporter.has(id)) this.#suspects.delete(id)
+      const isRerun = !this.#isLast(alert) && this.#times.get(+alert.plannedAt)?.isRerun
+      if (isExcused || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
     }
     const due = [...this.#suspects].flatMap(([id, suspect]) => {
       const alert = this.#dueAlert(suspect, stopped.aborted ? undefined : check)

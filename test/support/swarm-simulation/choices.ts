@@ -114,6 +114,8 @@ export const DRAWS: Record<string, Draw> = {
 export const EXCLUDED: Record<string, string> = {
   environment: 'Every client gets its own virtual environment.',
   onWarning: 'Every client sets it, to count the warnings.',
+  jitterMs: 'It needs a window of minutes. The simulation of job health draws it.',
+  idlePollMs: 'It needs minutes between runs. The simulation of job health draws it.',
   futureSlots: 'It needs a clock that is minutes ahead. The tests of clearHistory() have one.',
 }
 

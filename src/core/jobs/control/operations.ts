@@ -12,6 +12,7 @@ import { shorten } from '../history/format.js'
 import type { Jobs } from '../history/jobs.js'
 import type { HistoryRecord } from '../history/record.js'
 import type { JobRun, RunOutcome } from '../history/status.js'
+import { wakeTimeOf } from '../idle-poll.js'
 import { DAY_MS, MAX_RETAIN_MS, type SlotRecord } from '../slot-record.js'
 import {
   activePause,
@@ -55,6 +56,8 @@ export const TRIGGER_OPTIONS = ['plannedAt', 'waitMs']
 export const MAX_REASON_BYTES = 256
 /** Replicas need time to notice a trigger, and its slot must be remembered for as long as it could start. */
 const TRIGGER_LIFE = { minMs: 3 * POLL_MS, maxMs: DAY_MS }
+/** What a replica that has woken up needs to read a trigger and take the key. */
+const WAKE_UP_MS = 1_000
 const RESULT_POLL = { baseMs: 250, capMs: 2_000 }
 const SUGGESTION_MS = 2_000
 
@@ -118,6 +121,7 @@ export async function triggerJob(jobs: Jobs, key: string, options: TriggerOption
     const wallMs = Math.floor(jobs.clock.wall())
     trigger.expiresAt ||= expiryOf(record, waitingTriggers(control, slots, wallMs), windowMs, wallMs)
     const others = control.triggers.filter(({ id }) => id !== trigger.id)
+    if (others.length === control.triggers.length) assertWakesInTime(key, wakeTimeOf(schedule, wallMs), trigger)
     return { triggers: [...makeRoom(key, others, slots, wallMs), trigger] }
   })
   await jobs.controls.inbox.announce(key).catch((cause) => {
@@ -125,6 +129,15 @@ export async function triggerJob(jobs: Jobs, key: string, options: TriggerOption
   })
   warnOfOldReplica(jobs, record, slots)
   return awaitRun(jobs, key, toJobTrigger(trigger), waitUntil)
+}
+
+function assertWakesInTime(key: string, wakesAt: number | undefined, { expiresAt }: StoredTrigger): void {
+  if (wakesAt === undefined || wakesAt + WAKE_UP_MS <= expiresAt) return
+  throw new LeaseError(
+    'ERR_LEASE_NO_JOB',
+    `the replicas of ${JSON.stringify(key)} sleep until ${new Date(wakesAt).toJSON()}, and a trigger would expire at ` +
+      `${new Date(expiresAt).toJSON()}; start a replica without idlePollMs or --idle-poll, and try again`,
+  )
 }
 
 /** A caller who took the failure for a refusal would trigger the job twice. */

@@ -10,6 +10,7 @@ import {
   toJobTrigger,
   waitingTriggers,
 } from '../control/status.js'
+import { wakeTimeOf } from '../idle-poll.js'
 import { digest, type SlotRecord } from '../slot-record.js'
 import { confirmationOf, deadlineOf, isFromFuture, rivalOf } from './deadline.js'
 import { type StoredRun, shorten, slotId } from './format.js'
@@ -79,6 +80,8 @@ export interface JobStatus {
   readonly overdueAt?: Date
   /** For `schedule()`: when a scheduler last confirmed that it has the job. */
   readonly confirmedAt?: Date
+  /** With an `idlePollMs` above 5 s: when the schedulers next look for triggers, unless they should be awake now. */
+  readonly wakesAt?: Date
   /** With the problem `overdue`: who holds the key now, unless that is a run of the job. */
   readonly holder?: string
   /** With the problem `conflict`: the other schedule. */
@@ -157,6 +160,7 @@ export function statusOf(
       nextRunAt: pause ? undefined : next,
       overdueAt: pause ? undefined : due,
       confirmedAt: newest && confirmationOf(newest).at,
+      wakesAt: newest && wakeTimeOf(newest, wallMs),
     }),
   }
   const job = { key: record.key, ...(schedule && { schedule }) }
