@@ -65,6 +65,21 @@ describe('pause, resume and trigger', { concurrency: 2 }, () => {
     assert.equal((await leases.once('backup', { slot: 'b' }, () => {})).ran, true)
   })
 
+  isolatedTest('cron --idle-poll never runs its job, shows when it wakes, and refuses a trigger', async (cli) => {
+    const { cron } = await registerEarlier(cli, 'k')
+    const replica = cli.start(['cron', '--idle-poll', 'never', '--jitter', '1m', 'k', cron, '--', 'true'])
+    await waitForStatus(cli, 'k', ({ state }) => state === 'ok')
+    const [trigger, history, zero] = await Promise.all([
+      cli.run(['trigger', 'k']),
+      cli.run(['history', 'k']),
+      cli.run(['cron', '--idle-poll', '0', 'k', cron, '--', 'true']),
+    ])
+    replica.process.kill('SIGTERM')
+    assert.deepEqual(codes([trigger, history, zero, await replica.ended]), [1, 0, 64, 0])
+    assert.match(trigger.stderr, /sleep until .* start a replica without/)
+    assert.match(history.stdout, /^asleep until +\d/m)
+  })
+
   isolatedTest('the remedy that history suggests reruns the planned time, and --wait reports the end', async (cli) => {
     const { cron, plannedAt } = await registerEarlier(cli, 'k')
     const command = `echo $HOLDFAST_PLANNED_AT; test -e ${cli.directory}/fixed || exit 3`
