@@ -3,7 +3,8 @@
  *
  *     node dist/scripts/test.js TIER[,TIER...] [FILTER...] [--concurrency N] [--verbose]
  *
- * `all` stands for every tier. `npm test` runs `quick`, CI also `extended`, and `slow` has what those two leave out.
+ * `all` stands for every tier. `npm test` runs `quick`. CI adds `offline`, the rest of `unit` and `local`, and
+ * `extended`, the other tiers. `slow` has what CI leaves out.
  * A filter selects the directory of that name or, if there is none, the files whose path contains it.
  */
 import { readdirSync } from 'node:fs'
@@ -12,7 +13,7 @@ import { join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { installBetterSqlite } from './test/better-sqlite.js'
-import { hasDeadlines, isLong, isPatient, isSampled, isSlow } from './test/plan.js'
+import { hasDeadlines, isLong, isPatient, isQuick, isSampled, isSlow } from './test/plan.js'
 import { describeSteps, pendingSteps, SEARCH_PATH } from './test/prerequisites.js'
 import { type FileResult, runFile } from './test/run-file.js'
 import { keepTemporaryFilesInMemory } from './test/temporary-files.js'
@@ -28,9 +29,17 @@ const TIERS: Readonly<Record<string, string>> = {
   unit: 'unit tests and a short simulation',
 }
 
-const QUICK = ['local', 'unit']
+const OFFLINE = ['local', 'unit']
 const ALL = Object.keys(TIERS)
-const EXTENDED = ALL.filter((tier) => !QUICK.includes(tier))
+const EXTENDED = ALL.filter((tier) => !OFFLINE.includes(tier))
+
+const SELECTIONS: Readonly<Record<string, { tiers: string[]; includes(file: string): boolean }>> = {
+  all: { tiers: ALL, includes: () => true },
+  quick: { tiers: OFFLINE, includes: isQuick },
+  offline: { tiers: OFFLINE, includes: (file) => !isQuick(file) && !isSlow(file) },
+  extended: { tiers: EXTENDED, includes: (file) => !isSlow(file) },
+  slow: { tiers: ALL, includes: (file) => isSlow(file) || isSampled(file) },
+}
 
 /** Prints the missing servers and tools, and returns whether there are any. */
 function reportMissingPrerequisites(): boolean {
@@ -65,7 +74,7 @@ const { values, positionals } = parseArgs({
   options: { concurrency: { type: 'string' }, verbose: { type: 'boolean', default: false } },
 })
 const [tierList = 'all', ...filters] = positionals
-const tiers = { all: ALL, quick: QUICK, extended: EXTENDED, slow: ALL }[tierList] ?? tierList.split(',')
+const tiers = SELECTIONS[tierList]?.tiers ?? tierList.split(',')
 for (const tier of tiers) {
   if (!Object.hasOwn(TIERS, tier)) usageError(`Unknown tier "${tier}". Valid tiers: ${Object.keys(TIERS).join(', ')}.`)
 }
@@ -73,10 +82,10 @@ for (const tier of tiers) {
 const concurrency = Number(values.concurrency ?? Math.min(3 * availableParallelism(), 12))
 if (!Number.isInteger(concurrency) || concurrency < 1) usageError('--concurrency must be a positive integer.')
 
-const skipsSlow = tierList === 'extended' || (tierList === 'quick' && filters.length === 0)
+// `npm test -- FILTER` reaches every file of its tiers.
+const selection = tierList === 'quick' && filters.length > 0 ? undefined : SELECTIONS[tierList]
 const files = selectFiles(tiers, filters)
-  .filter((file) => !skipsSlow || !isSlow(file))
-  .filter((file) => tierList !== 'slow' || isSlow(file) || isSampled(file))
+  .filter((file) => selection?.includes(file) ?? true)
   .sort((a, b) => Number(isLong(b)) - Number(isLong(a)))
 const isExtended = tiers.some((tier) => EXTENDED.includes(tier))
 if (tiers.some((tier) => tier !== 'simulation' && EXTENDED.includes(tier)) && !(await installBetterSqlite()))
@@ -130,5 +139,5 @@ console.log(`${passed} passed, ${failures.length} failed, ${skipped} skipped`)
 const notRun = Object.entries(TIERS).filter(([tier]) => !tiers.includes(tier))
 if (notRun.length > 0) console.log('\nTiers not run by this command (npm run test:all runs every tier):')
 for (const [tier, summary] of notRun) console.log(`  ${tier.padEnd(13)}${summary}`)
-if (skipsSlow) console.log('Slow tests are left out too; npm run test:slow runs them.')
+if (selection === SELECTIONS.quick) console.log('The rest of unit and local runs with: npm test -- unit local')
 process.exitCode = failures.length > 0 || passed === 0 ? 1 : 0

@@ -2,38 +2,46 @@
 
 const matcher = (patterns: readonly RegExp[]) => (file: string) => patterns.some((pattern) => pattern.test(file))
 
-/** `npm test` and CI leave these out to stay within 20 minutes. Most cover further setups of a tested feature. */
+/** `npm test` runs these. With the installation, they must take about two minutes on two slow cores. */
+export const isQuick = matcher([
+  /^unit\/(?:cases|core|fencing|memory|repository|runtime|testing|util)\//,
+  /^unit\/(?:jobs\/history|patterns\/(?:election|once|read-write|semaphore|shutdown)|simulation\/schedules)\./,
+  /^local\/(?:cases\/crash|cli\/run|fencing\/sqlite-guard|sqlite\/(?:conformance|take-over))\./,
+])
+
+/**
+ * CI leaves these out to stay within 30 minutes, and they run nightly. A file belongs here only if CI has another test
+ * of each guarantee that it checks, on the same store and runtime.
+ */
 export const isSlow = matcher([
-  /^unit\/(?:jobs\/health|patterns\/latency|quorum\/races|simulation\/schedules)\./,
-  /^local\/cli\/(?:cron-limits|inaccessible-store|simulate|torture|usage|watch)\./,
-  /^local\/(?:cases\/leak|conformance\/writing-a-store|sqlite\/(?:other-platforms|turns))\./,
-  /^package\/(?:executable|frameworks|install|sqlite-driver)\./,
-  /^matrix\/(?!mysql\.)/,
-  /^compat\/(?:cli-patterns|dynamodb|kubernetes|mongodb|mysql|quorum-races|zookeeper)\./,
+  /^unit\/patterns\/latency\./,
+  /^local\/cli\/(?:cron-limits|simulate|torture|usage|watch)\./,
+  /^local\/(?:cases\/leak|conformance\/writing-a-store)\./,
+  /^package\/(?:frameworks|install|sqlite-driver)\./,
+  /^matrix\/mysql-table-/,
+  /^compat\/quorum-races\./,
   /^integration\/.*\/torture-service\./,
   /^integration\/(?:dynamodb|etcd|fencing|mysql|postgres|quorum|zookeeper)\/cli\./,
   /^integration\/all-stores\/(?:bench|blocked-calls|crontab-fleet|doctor|hung-at-the-end|in-application)\./,
-  /^integration\/all-stores\/(?:job-health|read-write|record-reads)\./,
-  /^integration\/mysql\/(?:cli-tls|cut-off-primary|patterns|quorum|semi-synchronous|table-failover)\./,
-  /^integration\/redis\/(?:cli-drivers|cli-errors|cli-tls|client-options|cluster-changes|connection-errors)\./,
+  /^integration\/all-stores\/(?:job-health|lasting-refusals|record-reads)\./,
+  /^integration\/mysql\/(?:cli-tls|patterns|quorum)\./,
+  /^integration\/redis\/(?:cli-drivers|cli-errors|cli-tls|client-options|connection-errors)\./,
   /^integration\/redis\/(?:cli-listing|cli-restart|hosted-conformance|leaks|setups)\./,
-  /^integration\/(?:dynamodb\/conformance|etcd\/auth|kubernetes\/access|mongodb\/(?:failover|sharded|standalone))\./,
-  /^integration\/(?:fencing\/paused-holder|postgres\/hosted|quorum\/cli-concurrent|zookeeper\/(?:ensemble|growth))\./,
-  /^integration\/(?:all-stores\/lasting-refusals|kubernetes\/conformance)\./,
-  /^integration\/torture\/(?:command|partitions(?:-all)?|swarm-control)\./,
-  /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron))\./,
-  /^system\/(?:metrics\/docs|sqlite\/foreign-clock)\./,
-  /^simulation\/(?:calendar|cas|every-order|handoff|schedules|workloads)\./,
+  /^integration\/(?:etcd\/auth|kubernetes\/access|mongodb\/(?:sharded|standalone))\./,
+  /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
+  /^integration\/torture\/(?:command|partitions-all)\./,
+  /^system\/(?:cli\/(?:completion|interactive|metrics-file)|examples\/(?:github|systemd-cron)|metrics\/docs)\./,
+  /^simulation\/(?:calendar|every-order|handoff)\./,
 ])
 
 /** CI runs part of each of these, as `test/support/host/sample.ts` tells them. The slow tier runs them whole. */
 export const isSampled = matcher([
-  /^compat\/(?:cli|etcd|postgres|redis|sqlite)\./,
-  /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs)\./,
-  /^integration\/etcd\/conformance\./,
+  /^compat\/(?:cli|cli-patterns|dynamodb|etcd|kubernetes|mongodb|mysql|postgres|redis|sqlite|zookeeper)\./,
+  /^integration\/all-stores\/(?:distant-patterns|docs|heartbeat-thread|jobs|listing)\./,
+  /^integration\/(?:dynamodb|etcd)\/conformance\./,
   /^matrix\/mysql\./,
   /^package\/(?:bundled-application|tarball)\./,
-  /^simulation\/(?:job-health|mutants)\./,
+  /^simulation\/(?:job-health|mutants|schedules)\./,
 ])
 
 /** Long files start first, so that none is left running alone at the end. */
@@ -45,7 +53,7 @@ export const isLong = matcher([
 
 /** These require a steady load to be served, or a process to be ended, by a deadline. They run last, one per core. */
 export const hasDeadlines = matcher([
-  /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|swarm)\./,
+  /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|swarm|swarm-control|partitions)\./,
   /^system\/cli\/(?:loss|watchdog|watchdog-faults)\./,
   /^matrix\/runtimes\/run\./,
 ])

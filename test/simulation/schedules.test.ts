@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { ASSUMPTIONS, check, play, type Setting, scheduleOf } from '../../src/simulation/index.js'
+import { IS_SAMPLE } from '../support/host/sample.js'
 import { simulate } from '../support/simulation/simulated-schedules.js'
 
 describe('random faults never break mutual exclusion or token order', () => {
   for (const members of [3, 5]) {
     for (const memory of ['kept', 'lost'] as const) {
       // The mutants use this setting, so the unmodified code must pass every seed that catches one.
-      const schedules = members === 3 && memory === 'lost' ? 500 : 50
+      const schedules = members === 3 && memory === 'lost' && !IS_SAMPLE ? 500 : 50
       test(`${members} members, data ${memory} on restart: ${schedules} schedules`, async () => {
         const { leases, refused, overlaps } = await simulate({ members, memory }, schedules)
         assert.ok(leases > 5 * schedules && refused > schedules / 5, 'the schedules exercised too little')

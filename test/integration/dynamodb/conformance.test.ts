@@ -3,6 +3,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { DynamoDBClient } from '@aws-sdk/client-dynamodb'
 import { conformance } from '../../../src/conformance/index.js'
 import { dynamodbStore } from '../../../src/stores/dynamodb.js'
+import { IS_SAMPLE } from '../../support/host/sample.js'
 import { dynamodbServer } from '../../support/servers/dynamodb.js'
 import { until } from '../../support/waiting/until.js'
 
@@ -12,7 +13,8 @@ after(() => server.end())
 await until('the table exists', () => server.createTable('sorted', 'pk', 'sk').then(() => true))
 
 const suites = new Map()
-for (const table of [{ table: server.table }, { table: 'sorted', partitionKey: 'pk', sortKey: 'sk' }]) {
+const TABLES = [{ table: server.table }, { table: 'sorted', partitionKey: 'pk', sortKey: 'sk' }]
+for (const table of TABLES.slice(0, IS_SAMPLE ? 1 : undefined)) {
   // An allowance for skew would hide early expiry.
   const options = { ...table, maxClockSkewMs: 0 }
   const checks: [string, () => Promise<void>][] = []

@@ -1,4 +1,4 @@
-/** CI runs a sample of the files listed as `SAMPLED` in `scripts/test/plan.ts`. The slow tier runs all of each. */
+/** CI runs a sample of the files that match `isSampled` in `scripts/test/plan.ts`. The slow tier runs all of each. */
 export const IS_SAMPLE = process.env.HOLDFAST_TEST_SAMPLE === '1'
 
 /** In a sample, MongoDB stands for the three stores on the compare-and-swap engine. */

@@ -84,6 +84,8 @@ export async function establishedPostgres(options: PostgresLaunchOptions = {}): 
     await created.create()
     created.stepClock(-60_000)
   })
+  // The statistics date from initdb, which may have just run, and a recent reset looks like crash recovery.
+  await server.sql("select pg_stat_reset_shared(unnest(array['wal', 'bgwriter', 'archiver']))")
   server.stepClock(60_000)
   return server
 }
