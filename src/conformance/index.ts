@@ -13,6 +13,7 @@ import { isolationChecks } from './checks/isolation.js'
 import { listingChecks } from './checks/listing.js'
 import { namesChecks } from './checks/names.js'
 import { orderChecks } from './checks/order.js'
+import { readAheadChecks } from './checks/read-ahead.js'
 import { recordChecks } from './checks/records.js'
 import { releaseChecks } from './checks/release.js'
 import { renewChecks } from './checks/renew.js'
@@ -41,6 +42,7 @@ const checks: readonly Check[] = [
   ...orderChecks,
   ...handoverChecks,
   ...recordChecks,
+  ...readAheadChecks,
   ...adoptionChecks,
   ...deathChecks,
   ...traitsChecks,

@@ -138,10 +138,11 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     }
     const { dispatcher, storeHasResponded } = this.registry
     const { ttlMs, minHoldMs, fenceFloor, life, callTimeoutMs } = this.options
-    const { label, waitMs } = this.#request
+    const { label, waitMs, readAhead } = this.#request
     const { key, owner } = this.#owner
     const lockDelayMs = this.options.lockDelayMs + this.options.extraTtlMs
-    const claim = { key, owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue: waitMs > 0, label, life }
+    const plain = { key, owner, ttlMs, lockDelayMs, minHoldMs, fenceFloor, queue: waitMs > 0, label, life }
+    const claim = readAhead ? { ...plain, readAhead } : plain
     this.registry.remoteHeartbeat?.expectGrant(claim, this.options)
     this.#attempts++
     this.#attemptedAt = now

@@ -328,7 +328,8 @@ export class ActiveLease implements LeaseCore, RenewerEvents, TimerTarget {
 
   async readRecord(): Promise<readonly string[]> {
     const read = this.#store.readRecord?.bind(this.#store, this.#held)
-    return (await this.#accessRecord('read', 'read', read)).values
+    const send = read && ((call: CallContext) => read(Object.assign(call, { sinceGrantTo: this.#held.owner })))
+    return (await this.#accessRecord('read', 'read', send)).values
   }
 
   /** An earlier request may arrive after its retry, so pass 0 if this lease will write another value. */

@@ -43,6 +43,8 @@ export interface LeasesOptions {
   readonly waitForStore?: boolean
   /** Lets `run`, `tryRun` and `runAll` join a lease that the calling work already holds. Default `false`. */
   readonly reentrant?: boolean
+  /** How many jobs of `schedule()` this instance runs at once. The others wait, and hold no key. Default `Infinity`. */
+  readonly maxRunningJobs?: number
   /** Receives every lease event. Use `Leases.observe` to add more observers. */
   readonly observe?: Observe
   /** Receives warnings, once per store and cause. By default they go to `process.emitWarning`. */
@@ -114,6 +116,10 @@ const RULES = {
   label: { default: DEFAULTS.label, check: text(255) },
   waitForStore: OFF_BY_DEFAULT,
   reentrant: OFF_BY_DEFAULT,
+  maxRunningJobs: {
+    check: (name, value) =>
+      value === Number.POSITIVE_INFINITY || check.integer(name, value, [1, Number.MAX_SAFE_INTEGER]),
+  },
   observe: { check: check.callable },
   onWarning: { check: check.callable },
   environment: { default: systemEnvironment, check: check.environment },
@@ -142,6 +148,7 @@ export interface Settings {
   readonly fenceScope: string
   readonly label: string
   readonly waitForStore: boolean
+  readonly maxRunningJobs?: number | undefined
   readonly observers: Observers
   readonly warn: Warn
   readonly environment: Environment
@@ -167,6 +174,8 @@ export interface AcquireRequest {
   readonly untraced?: boolean
   /** The slot of a job, for its span. */
   readonly slot?: string
+  /** See `Claim.readAhead`. */
+  readonly readAhead?: readonly string[] | undefined
   /** Returns the async context of the caller that would receive a grant now, if that can change during the wait. */
   readonly contextOf?: () => AsyncResource
   /** Called whenever the store reports a holder and the wait goes on. */

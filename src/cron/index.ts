@@ -53,7 +53,7 @@ export function schedule(
       'schedule: leases comes from an older copy of holdfast than holdfast/cron does. ' +
         'Find the copies with npm ls holdfast, and upgrade the older one or import both from the same',
     )
-  return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin, held }) => {
+  return new ScheduledJob(jobs, key, options, async ({ plannedAt, request, begin, held, working }) => {
     const active = await acquireUnlessClosing(jobs.host, key, { ...request, slot: slotText(plannedAt.getTime()) })
     // `instanceof` would fail if `leases` comes from another copy of this package.
     if ('isBusy' in active) {
@@ -68,6 +68,7 @@ export function schedule(
     const { run, ...scheduled } = started
     await new Promise((resolve, reject) => {
       const watchedWork = async (lease: Lease) => {
+        working()
         const unwatch = watchForHang(jobs.clock, active, reject)
         try {
           return await work(lease, scheduled)

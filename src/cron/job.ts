@@ -19,7 +19,8 @@ import { Calendar } from './calendar.js'
 import { Ledger } from './ledger.js'
 import { nextAction } from './next-action.js'
 import { delayRetry, type PlannedTime, planTime, type ScheduleContext } from './planned-time.js'
-import { begin } from './starter.js'
+import { StartQueue } from './start-queue.js'
+import { begin, recordsToRead } from './starter.js'
 import { Triggers } from './triggers.js'
 import { Upkeep } from './upkeep.js'
 import { Sleeper, Tries } from './waiting.js'
@@ -80,13 +81,16 @@ export interface DueRun {
   failed(error: unknown): void
   /** Call this if the key was held, with the holder's label if it is known. */
   held(holder: string | undefined): void
+  /** Call this as the work begins, so that another schedule may start. */
+  working(): void
 }
 
 /** Tries once to acquire the key, and if that succeeds, does the run. Rejects if the work or the store fails. */
 export type Runner = (due: DueRun) => Promise<void>
 
 /** What differs between a try at a planned time and at a trigger. */
-interface Occasion extends Omit<DueRun, 'request' | 'begin'> {
+interface Occasion extends Omit<DueRun, 'request' | 'begin' | 'working'> {
+  readonly readAhead: AcquireRequest['readAhead']
   begin(lease: ActiveLease): Promise<Begun | null>
 }
 
@@ -138,6 +142,7 @@ export class ScheduledJob implements AsyncDisposable {
   readonly #times = new Map<number, PlannedTime>()
   readonly #upkeep: Upkeep
   readonly #sleeper: Sleeper
+  readonly #queue: StartQueue
   readonly #timeTries: Tries
   readonly #triggerTries: Tries
   #current: PlannedTime | undefined
@@ -188,6 +193,7 @@ export class ScheduledJob implements AsyncDisposable {
       },
     })
     this.#sleeper = new Sleeper(jobs.clock)
+    this.#queue = StartQueue.of(jobs)
     this.#timeTries = new Tries(jobs.host.settings.environment)
     this.#triggerTries = new Tries(jobs.host.settings.environment)
     this.#key = key
@@ -229,6 +235,7 @@ export class ScheduledJob implements AsyncDisposable {
     const upkeep = this.#upkeep.run(ended.signal)
     this.#watchInbox()
     while (!stopped.aborted) await this.#step()
+    this.#queue.leave(this.#sleeper)
     this.#failures.end()
     ended.abort()
     await Promise.all([upkeep, this.#alerts?.stop()])
@@ -263,14 +270,33 @@ export class ScheduledJob implements AsyncDisposable {
       time: this.#isOpen(time, wallMs) ? { opensAt: time.opensAt, tryAt: this.#timeTries.tryAt } : undefined,
       trigger: trigger && this.#triggerTries,
     })
-    this.#upkeep.yieldToStart(action.kind === 'try-time' && this.#timeTries.count === 0)
-    if (action.kind === 'sleep') await this.#sleeper.sleep(action.ms, { keepAlive: true, prompt: true })
-    else if (action.kind === 'try-time') this.#afterTry(await this.#tryTime(time))
+    if (action.kind === 'sleep') this.#queue.leave(this.#sleeper)
+    const sleepMs =
+      action.kind === 'sleep' ? action.ms : this.#enterQueue(time, wallMs, action.kind === 'try-trigger' && trigger)
+    const sleeps = action.kind === 'sleep' || sleepMs > 0
+    this.#upkeep.yieldToStart(!sleeps && action.kind === 'try-time' && this.#timeTries.count === 0)
+    if (sleeps) return this.#sleeper.sleep(sleepMs, { keepAlive: true, prompt: true })
+    if (action.kind === 'try-time') this.#afterTry(await this.#tryTime(time))
     else if (trigger) {
       await this.#tryTrigger(trigger)
       this.#triggerTries.add()
       if (sleepsWhenIdle(this.#context.idlePollMs) && !this.#triggers.next()) this.#upkeep.request()
     }
+    this.#queue.leave(this.#sleeper)
+  }
+
+  /** Returns 0 if the trigger, or else the time, may be tried now. Otherwise returns the longest wait. */
+  #enterQueue(time: PlannedTime, wallMs: number, trigger: StoredTrigger | false | undefined): number {
+    const { calendar, ledger } = this.#context
+    const isOpen = this.#isOpen(time, wallMs)
+    const windowEnd = isOpen ? ledger.windowEnd(time.at, time.aliveAt) : Number.POSITIVE_INFINITY
+    const waitMs = this.#queue.enter(this.#sleeper, {
+      deadline: trigger ? Math.min(trigger.expiresAt, windowEnd) : windowEnd,
+      isPoll: (trigger ? this.#triggerTries : this.#timeTries).count > 0,
+    })
+    const error = waitMs > 0 && isOpen && this.#queue.obstacle
+    if (error) ledger.noteObstacle(time.at, { error })
+    return Math.min(waitMs, calendar.next(wallMs) - wallMs)
   }
 
   #isOpen(time: PlannedTime, wallMs: number): boolean {
@@ -309,6 +335,8 @@ export class ScheduledJob implements AsyncDisposable {
     }
     const run = await this.#offer({
       plannedAt: new Date(time.at),
+      // A poll is usually refused, and Redis would read the records all the same.
+      readAhead: count === 0 ? recordsToRead(this.#key) : undefined,
       async begin(lease) {
         const begun = await begin(context, time, lease, advance)
         return begun && { run: begun, id: time.at, plannedAt: time.at, attempt: time.attempts }
@@ -347,6 +375,7 @@ export class ScheduledJob implements AsyncDisposable {
     const run = await this.#offer({
       plannedAt: new Date(trigger.plannedAt),
       triggered: true,
+      readAhead: this.#triggerTries.count === 0 ? [] : undefined,
       async begin(lease) {
         const begun = await triggers.begin(trigger, lease)
         return begun && { run: begun, id: triggerSlot(trigger), plannedAt: trigger.plannedAt, attempt: 1 }
@@ -359,7 +388,7 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   /** Lets the runner try once, and reports how that ends. Resolves with the run, if it started. */
-  async #offer({ begin: beginRun, ...due }: Occasion): Promise<SlotRun | undefined> {
+  async #offer({ begin: beginRun, readAhead, ...due }: Occasion): Promise<SlotRun | undefined> {
     const { request, stopped } = this.#context
     const { triggered } = due
     let started: (Begun & { readonly scheduled: ScheduledRun }) | undefined
@@ -376,7 +405,8 @@ export class ScheduledJob implements AsyncDisposable {
     }
     const triedAt = this.#context.jobs.clock.now()
     try {
-      await this.#runner({ ...due, request, begin: beginWith })
+      const working = () => this.#queue.markRunning(this.#sleeper)
+      await this.#runner({ ...due, request: { ...request, readAhead }, begin: beginWith, working })
       this.#failures.end()
     } catch (error) {
       failure = { error }

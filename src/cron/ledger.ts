@@ -127,8 +127,12 @@ export class Ledger {
     return through !== undefined && through <= this.#jobs.clock.wall() + MAX_SKEW_MS ? through : undefined
   }
 
-  async read(): Promise<HistoryRecord> {
-    this.#lastRead = await this.#jobs.peek(this.#key, this.#lastRead === this.record ? this.record : undefined)
+  async read(sinceGrantTo?: string): Promise<HistoryRecord> {
+    this.#lastRead = await this.#jobs.peek(
+      this.#key,
+      this.#lastRead === this.record ? this.record : undefined,
+      sinceGrantTo,
+    )
     return this.#see(this.#lastRead)
   }
 

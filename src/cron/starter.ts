@@ -1,19 +1,21 @@
 /** Decides, under the job's lease, whether a planned time starts, and records that it does. */
 
 import type { ActiveLease } from '../core/active-lease.js'
-import { wasPaused } from '../core/jobs/control/format.js'
+import { controlRecord, wasPaused } from '../core/jobs/control/format.js'
+import { historyRecord } from '../core/jobs/history/format.js'
 import { within } from '../core/jobs/history/within.js'
 import { DAY_MS, DEFAULT_RETAIN_MS, MAX_RETAIN_MS, type SlotRecord } from '../core/jobs/slot-record.js'
 import { type SlotRun, slotText } from '../core/jobs/slot-run.js'
 import { type RunPlan, startRun } from '../core/jobs/start.js'
 import { mayStart, type PlannedTime, type ScheduleContext } from './planned-time.js'
 
-export { delayRetry, PlannedTime, type ScheduleContext } from './planned-time.js'
-
 /** How long a job that has not used retries lately waits for its history, after its slots have been read. */
 const HISTORY_PATIENCE_MS = 50
 /** A run that can be retried reports that it is alive four times in each catch-up window, within these limits. */
 const LIFE_REPORT = { perWindow: 4, minMs: 15_000, maxMs: 900_000 }
+
+/** The `readAhead` of the lease that is passed to `begin`. */
+export const recordsToRead = (key: string): string[] => [controlRecord(key).name, historyRecord(key).name]
 
 /**
  * Resolves with `null` if nothing may start now. Does not release the lease. If the next planned time arrives while the
@@ -27,7 +29,7 @@ export async function begin(
   advance: () => PlannedTime,
 ): Promise<SlotRun | null> {
   const { jobs, ledger, retries } = context
-  const waitForHistory = readHistory(context, due)
+  const waitForHistory = readHistory(context, due, lease)
   let time = due
   const run = await startRun<null>(jobs, lease, {
     slot: due.at,
@@ -48,9 +50,13 @@ export async function begin(
 }
 
 /** Starts to read the history, and returns a function that waits for it. Only counted attempts depend on it. */
-function readHistory({ jobs, calendar, ledger, retries }: ScheduleContext, time: PlannedTime): () => Promise<unknown> {
+function readHistory(
+  { jobs, calendar, ledger, retries }: ScheduleContext,
+  time: PlannedTime,
+  { owner }: ActiveLease,
+): () => Promise<unknown> {
   const isCounted = retries > 0 || !!ledger.record?.hasAttemptsSince(calendar.latest(time.at - 1))
-  const reading = ledger.read()
+  const reading = ledger.read(owner)
   const optional = reading.catch((error) => jobs.warn(error))
   return () => (isCounted ? reading : ledger.record ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional)
 }

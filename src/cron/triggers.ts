@@ -4,7 +4,7 @@ import { type StoredTrigger, triggerSlot } from '../core/jobs/control/format.js'
 import { DEFAULT_RETAIN_MS } from '../core/jobs/slot-record.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
 import { startRun } from '../core/jobs/start.js'
-import type { ScheduleContext } from './starter.js'
+import type { ScheduleContext } from './planned-time.js'
 
 export class Triggers {
   readonly #context: ScheduleContext

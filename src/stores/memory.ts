@@ -25,6 +25,7 @@ import { Steps } from '../util/steps.js'
 import * as check from '../util/validate.js'
 import { keyId } from './shared/key-id.js'
 import { closedError } from './shared/outcomes.js'
+import { keysToRead, type OutcomeWithRecords, serveReadsFromGrants } from './shared/read-ahead.js'
 import { matchesName } from './shared/record-listing.js'
 
 export interface MemoryOptions {
@@ -328,11 +329,15 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
     if (cancellationOf(call).aborted) throw cancelledError(cancellationOf(call))
     return operation()
   }
-  return {
+  const acquire = (claim: Claim): OutcomeWithRecords => {
+    const outcome = table.acquire(claim)
+    return claim.readAhead ? { ...outcome, records: keysToRead(claim).map((key) => table.peekRecord(key)) } : outcome
+  }
+  return serveReadsFromGrants({
     name: 'memory',
     traits,
     tuning,
-    acquire: (claim, call) => execute(call, () => table.acquire(claim)),
+    acquire: (claim, call) => execute(call, () => acquire(claim)),
     renew: (held, call) => execute(call, () => table.renew(held)),
     release: (ref, call) => execute(call, () => table.release(ref, call.keepMs ?? 0)),
     inspect: (key, call) => execute(call, () => table.inspect(key)),
@@ -360,7 +365,7 @@ function createClient(table: LeaseTable, traits: StoreTraits, probe: () => Probe
       for (const stop of subscriptions) stop()
       subscriptions.clear()
     },
-  }
+  })
 }
 
 const max = (a: bigint, b: bigint): bigint => (a > b ? a : b)

@@ -1,5 +1,7 @@
+import { JOBS } from '../../core/jobs/history/jobs.js'
 import { Calendar } from '../../cron/calendar.js'
 import { splitZone } from '../../cron/expression.js'
+import { StartQueue } from '../../cron/start-queue.js'
 import { systemEnvironment } from '../../runtime/environment.js'
 import { checkStoreDefault, listWarnings } from '../cron/cron-warnings.js'
 import { loadCrontab } from '../cron/crontab-file.js'
@@ -25,7 +27,14 @@ import { parseKey } from './common.js'
 export const cron = (parsed: Parsed): Promise<number> =>
   withReport(parsed, IdleReport, async ({ report, log }) => {
     const { timeZone, retries = 0, ...options } = readFlags(parsed, CRON_FLAGS)
-    const { path, isSystem = false, isDryRun, drainMs, ...scripts } = readFlags(parsed, CRON_PROCESS_FLAGS)
+    const {
+      path,
+      isSystem = false,
+      isDryRun,
+      drainMs,
+      maxRunningJobs,
+      ...scripts
+    } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
     const source = path === undefined ? undefined : { path, isSystem, timeZone }
     if (source) checkFileArguments(parsed, timeZone)
@@ -42,13 +51,18 @@ export const cron = (parsed: Parsed): Promise<number> =>
       if (!source) assertExecutable(parsed.command[0] ?? '')
       checkStoreDefault(parsed, session)
       for (const warning of listWarnings(list, wall())) session.warn(warning)
+      StartQueue.of(session.leases[JOBS]).hasLastChance = false
       const hooks = new Hooks(session, scripts)
       const scheduler = new Scheduler({ session, options: { ...options, retries }, idle: report, log, hooks })
       scheduler.setJobs(list.jobs)
       reloader?.attach(scheduler, session)
       return scheduler.run()
     }
-    return withSession(parsed, report, 'cron', run, { drainMs, ...(source && { key: '', isCrontab: true }) })
+    return withSession(parsed, report, 'cron', run, {
+      drainMs,
+      maxRunningJobs,
+      ...(source && { key: '', isCrontab: true }),
+    })
   })
 
 function checkFileArguments({ positionals, command }: Parsed, timeZone: string | undefined): void {

@@ -10,7 +10,7 @@ import { storeVariables } from '../run/runner.js'
 import type { CommandSession } from '../run/session.js'
 import { describeRun, type Job } from './job.js'
 import { OutputCapture } from './output-capture.js'
-import { waitToSpawn } from './start-queue.js'
+import { waitToSpawn } from './spawn-queue.js'
 
 /** Less than the library waits for an alert, so that no other replica repeats it meanwhile. */
 const HOOK_LIMIT_MS = 30_000

@@ -11,7 +11,7 @@ import { formatDuration } from '../../util/format-duration.js'
 import { EXIT, exitCodeOf } from '../exit.js'
 import { say } from '../output/output.js'
 import { fullTime } from '../output/wall-time.js'
-import { leaseOptions } from '../run/acquire.js'
+import { acquireForJob } from '../run/acquire.js'
 import { type Grant, releaseUnstarted } from '../run/grant.js'
 import type { JsonLog } from '../run/json-log.js'
 import { formatStore } from '../run/progress.js'
@@ -21,7 +21,7 @@ import { suggestCommand } from '../stores/target.js'
 import { type Hooks, RunFailedError } from './hooks.js'
 import { describeRun, type Job } from './job.js'
 import { runJob } from './run-job.js'
-import { takeTurn, waitToSpawn } from './start-queue.js'
+import { waitToSpawn } from './spawn-queue.js'
 
 /** What the jobs of one process share. */
 export interface CronContext {
@@ -131,14 +131,8 @@ export class ScheduledCommand {
     const acquisition = new IdleReport(null, this.#clock, job.key)
     const attempt = session
       .branch(job, acquisition, async (own) => {
-        const endTurn = await takeTurn()
-        try {
-          if (due.request.signal?.aborted) return undefined
-          const started = await this.#begin(own, due).catch((error) => this.#reportDelay(due, error))
-          return started ? await this.#run(own, job, started, acquisition.lastAcquired, endTurn) : undefined
-        } finally {
-          endTurn()
-        }
+        const started = await this.#begin(own, due).catch((error) => this.#reportDelay(due, error))
+        return started ? this.#run(own, job, started, acquisition.lastAcquired, due.working) : undefined
       })
       .catch((error) => {
         fail(error)
@@ -155,7 +149,7 @@ export class ScheduledCommand {
 
   /** Resolves with `null` if the planned time must not start now. */
   async #begin(session: CommandSession, due: DueRun): Promise<(Grant & ScheduledRun) | null> {
-    const lease = await session.leases.acquire(session.request.key, { ...leaseOptions(session), waitMs: 0 })
+    const lease = await acquireForJob(session, 0, due.request.readAhead)
     let started: Awaited<ReturnType<DueRun['begin']>> = null
     try {
       started = await due.begin(lease)
@@ -170,7 +164,7 @@ export class ScheduledCommand {
     job: Job,
     started: Grant & ScheduledRun,
     acquired: LeaseEvent | undefined,
-    endTurn: () => void,
+    onSpawn: () => void,
   ): Promise<RunFailedError | undefined> {
     const { log, hooks, options } = this.#context
     const { signals, request } = session
@@ -178,7 +172,7 @@ export class ScheduledCommand {
     this.isRunning = true
     const capture = await hooks.captureOutput()
     await waitToSpawn()
-    endTurn()
+    onSpawn()
     // The planned time is used up, so a drain lets it run.
     if (signals.stopping.aborted) {
       await capture?.finish()

@@ -120,6 +120,9 @@ function explainMiss(job: JobStatus, miss: JobRun, wall: number): string {
   const previous = findBlocker(job, plannedAt)
   if (previous) return `${subject}: the previous run, on ${previous.label ?? 'an unknown host'}, was still running`
   if (miss.holder) return `${subject}: when a scheduler last tried, the key was held by ${miss.holder}`
+  const [, kind, limit] = /^limit on (running|starting) jobs: (\d+)$/.exec(miss.error ?? '') ?? []
+  const option = kind === 'running' ? ' (--max-running or maxRunningJobs)' : ''
+  if (kind) return `${subject}: it waited for a scheduler's limit of ${limit} on ${kind} jobs${option}`
   if (miss.error?.endsWith('ERR_LEASE_BAD_RECORD'))
     return `${subject}: a scheduler found a record damaged, or filled by a clock that was ahead; see its log`
   if (miss.error) return `${subject}: a process that tried could not use the store (${miss.error}); see its log`

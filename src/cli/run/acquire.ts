@@ -1,8 +1,10 @@
 /** Acquires the key of a request, and explains why if that is not possible. */
 
-import { beginHeldSlot } from '../../core/jobs/once.js'
+import { acquire, leaseOrThrow } from '../../core/host.js'
+import { JOBS } from '../../core/jobs/history/jobs.js'
+import { beginHeldSlot, recordsToRead } from '../../core/jobs/once.js'
 import type { SlotPlan } from '../../core/jobs/slot-plan.js'
-import type { Lease } from '../../core/lease.js'
+import { Lease } from '../../core/lease.js'
 import type { AcquireOptions } from '../../core/options.js'
 import { AcquireTimeoutError, LeaseLostError } from '../../errors.js'
 import { formatDuration } from '../../util/format-duration.js'
@@ -61,8 +63,19 @@ async function requestGrant(session: CommandSession): Promise<Grant> {
   const options = { ...leaseOptions(session), waitMs }
   if (side) return { lease: await leases.readWrite(key, { fencedReads })[side].acquire(options) }
   if (limit > 1) return { lease: await leases.semaphore(key, { limit }).acquire(options) }
-  const lease = await leases.acquire(key, options)
-  return slot ? beginSlot(session, lease, slot) : { lease }
+  if (!slot) return { lease: await leases.acquire(key, options) }
+  return beginSlot(session, await acquireForJob(session, waitMs, recordsToRead(key, slot)), slot)
+}
+
+/** Like `leases.acquire()`, but the grant may carry the job's records. */
+export async function acquireForJob(
+  session: CommandSession,
+  waitMs: number,
+  readAhead: readonly string[] | undefined,
+): Promise<Lease> {
+  const { host } = session.leases[JOBS]
+  const request = host.options.resolve('wait', { ...leaseOptions(session), waitMs })
+  return new Lease(leaseOrThrow(await acquire(host, session.request.key, { ...request, readAhead }, false)))
 }
 
 async function beginSlot(session: CommandSession, lease: Lease, plan: SlotPlan): Promise<Grant> {

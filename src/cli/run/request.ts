@@ -31,6 +31,7 @@ export interface Request extends SignalOptions {
   readonly label?: string
   readonly waitMs: number
   readonly waitForStore: boolean
+  readonly maxRunningJobs?: number | undefined
   readonly conflictExitCode: number
   readonly notReadyExitCode?: number
   readonly inheritStore: boolean

@@ -110,7 +110,7 @@ async function preconnect(store: Store, ttlMs: number, signal: AbortSignal): Pro
   ])
 }
 
-function leasesOptions({ target, durations, label, fenceFloor, waitForStore }: Request): LeasesOptions {
+function leasesOptions({ target, durations, label, fenceFloor, waitForStore, maxRunningJobs }: Request): LeasesOptions {
   const { ttlMs, lockDelayMs } = durations
   const { namespace } = target
   return {
@@ -118,6 +118,7 @@ function leasesOptions({ target, durations, label, fenceFloor, waitForStore }: R
     lockDelayMs,
     fenceFloor,
     waitForStore,
+    ...(maxRunningJobs !== undefined && { maxRunningJobs }),
     ...(namespace !== undefined && { namespace }),
     ...(label !== undefined && { label }),
   }

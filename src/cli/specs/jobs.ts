@@ -76,6 +76,12 @@ export const CRON_PROCESS_FLAGS = {
     help: 'with --file: the lines have a user column, as in /etc/crontab',
   },
   isDryRun: { name: 'dry-run', help: "print each job's key, zone and next three times, without a store" },
+  maxRunningJobs: {
+    name: 'max-running',
+    value: 'N',
+    parse: integer(1, 1_000_000),
+    help: 'how many jobs this process runs at once; the others wait or run elsewhere (default: no limit)',
+  },
   drainMs: {
     name: 'drain',
     value: 'DURATION',

@@ -7,7 +7,7 @@ import { describeCurrentTimeSlot } from '../messages.js'
 import { ACQUIRE_OPTIONS, type AcquireRequest, checkCallOptions, type TryAcquireOptions } from '../options.js'
 import { noteCall } from '../patterns/early-calls.js'
 import { releaseAfterWork, type Work } from '../run.js'
-import { activePause } from './control/format.js'
+import { activePause, controlRecord } from './control/format.js'
 import { noteNewHistory, warnIfForgetting } from './entity-warnings.js'
 import { JOBS, type Jobs } from './history/jobs.js'
 import type { HistoryRecord } from './history/record.js'
@@ -46,7 +46,11 @@ export async function once<T>(jobs: Jobs, key: string, options: OnceOptions, wor
   if (overdueAfterMs !== undefined) jobs.assertSupported('overdueAfterMs')
   if (isCurrentTime(slot, plan.wallMs)) host.settings.warn('HOLDFAST_SLOT_IS_NOW', describeCurrentTimeSlot(key))
   const warnIfEarly = noteCall(host.settings.warn, key, plan)
-  const request = { ...host.options.resolve('wait', { ...rest, waitMs }), slot: slotText(plan.slot) }
+  const request = {
+    ...host.options.resolve('wait', { ...rest, waitMs }),
+    slot: slotText(plan.slot),
+    readAhead: recordsToRead(key, plan),
+  }
   const active = leaseOrNull(await acquireUnlessClosing(host, key, request))
   if (overdueAfterMs !== undefined) jobs.watch(key)
   if (!active) return skip(jobs, key, plan, 'held')
@@ -62,6 +66,10 @@ export async function once<T>(jobs: Jobs, key: string, options: OnceOptions, wor
   const [, result] = await Promise.all([releaseAfterWork(active), skip(jobs, key, plan, run)])
   return result
 }
+
+/** The `readAhead` of the job's lease. */
+export const recordsToRead = (key: string, { history }: SlotPlan): string[] =>
+  history ? [controlRecord(key).name] : []
 
 /** Recognizes `new Date()`. A scheduler's planned time is also recent, but is a round number. */
 function isCurrentTime(slot: unknown, wallMs: number): boolean {

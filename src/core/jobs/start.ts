@@ -1,8 +1,8 @@
 /**
  * Starts a run, for `once()`, a planned time or a trigger. The whole life of a run is:
  *
- * 1. Acquire the job's key (the caller).
- * 2. Read the job's slots and its pause.
+ * 1. Acquire the job's key (the caller), and ask for the records of step 2 with `readAhead`.
+ * 2. Read the job's slots and its pause. This takes no round trip if the grant has carried them.
  * 3. Decide whether to run (`StartRules`).
  * 4. Write the slot. Meanwhile, acquire the history's key and read the history.
  * 5. Write the start to the history.
@@ -58,12 +58,12 @@ export async function startRun<Skip extends string | null>(
   lease: ActiveLease,
   rules: StartRules<Skip>,
 ): Promise<SlotRun | Skip> {
-  const { key, fence } = lease
+  const { key, owner, fence } = lease
   lease.suspendHoldLimits()
   lease.trace?.slot?.(slotText(rules.slot))
 
-  // Step 2. Reading the pause under the lease means that no run starts after `pauseJob()` has returned.
-  const [values] = await Promise.all([lease.readRecord(), rules.readsPause && jobs.controls.refresh(key)])
+  // Step 2. A pause that was stored before the grant is seen.
+  const [values] = await Promise.all([lease.readRecord(), rules.readsPause && jobs.controls.refresh(key, owner)])
   const slots = new SlotRecord(key, values)
 
   // Step 3.

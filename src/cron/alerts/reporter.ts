@@ -5,11 +5,11 @@
  */
 
 import { notify } from '../../core/events.js'
-import type { Companion } from '../../core/jobs/companions.js'
 import { triggerSlot } from '../../core/jobs/control/format.js'
 import type { AlertDelivery } from '../../core/jobs/history/events.js'
 import { within } from '../../core/jobs/history/within.js'
 import { sideRecord } from '../../core/jobs/side-record.js'
+import type { LockedRecord } from '../../core/jobs/side-records.js'
 import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
 import type { LeaseError } from '../../errors.js'
 import { backoff } from '../../util/backoff.js'
@@ -77,11 +77,11 @@ export class Reporter {
    */
   async report(failures: readonly (readonly [FailureId, JobAlert])[], mayDefer: boolean): Promise<boolean> {
     const { jobs } = this.#context
-    let companion: Companion | undefined
+    let locked: LockedRecord | undefined
     let isRead = false
     try {
-      companion = await this.#lock()
-      for (const stored of (await companion.read()).flatMap(parse)) this.#learn(stored)
+      locked = await this.#lock()
+      for (const stored of (await locked.read()).flatMap(parse)) this.#learn(stored)
       isRead = true
     } catch (error) {
       if (mayDefer && (error as LeaseError).code === 'ERR_LEASE_HELD') return false
@@ -93,16 +93,16 @@ export class Reporter {
     await Promise.all(due.map(([id, alert]) => this.#deliver(id, counted(id, alert))))
     for (const id of this.#undelivered.keys()) if (this.#undelivered.size > MAX_WAITING) this.#finish(id, 'dropped')
     this.#forgetOldest()
-    if (!companion) return true
+    if (!locked) return true
     // After a failure, another replica reports the same again.
     const undelivered = [...this.#undelivered].map(([id, each]) => [id, each.failures])
     const value = JSON.stringify({ alerts: 1, reported: [...this.#reported], undelivered })
-    if (isRead && due.length > 0) await companion.write({ value, retainMs: MAX_RETAIN_MS }).catch(() => {})
-    jobs.companions.release(companion)
+    if (isRead && due.length > 0) await locked.write({ value, retainMs: MAX_RETAIN_MS }).catch(() => {})
+    jobs.companions.release(locked)
     return true
   }
 
-  #lock(): Promise<Companion> {
+  #lock(): Promise<LockedRecord> {
     const { jobs, key, request } = this.#context
     return jobs.companions.acquire(sideRecord(key, '#holdfast-alerts', 'reported failures'), request.options, true)
   }

@@ -26,6 +26,7 @@ import { sha256 } from '../shared/key-hash.js'
 import { keyId } from '../shared/key-id.js'
 import { EXPIRING_TRAITS } from '../shared/options.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
+import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { matchesName } from '../shared/record-listing.js'
 import type { CasBackend } from './backend.js'
 import { type Decide, Entries } from './entries.js'
@@ -135,7 +136,8 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       const endsAt = after(countsFrom, Math.max(ttlMs + claim.lockDelayMs, claim.minHoldMs))
       const freeAt = Math.max(state.lease ? state.freeAt : 0, endsAt)
       return {
-        result: { kind: 'granted', fence, ttlMs } as const,
+        // The write succeeds only if the entry, and so its record, is still as it was seen.
+        result: { kind: 'granted', fence, ttlMs, ...(claim.readAhead && { records: [valuesOf(state)] }) } as const,
         change: {
           counter: highest(BigInt(state.counter), fence),
           lease: countedFrom(lease, countsFrom),
@@ -288,7 +290,7 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
   }
   const valuesOf = ({ record }: State) => (record ? [record.value] : [])
 
-  return {
+  return serveReadsFromGrants({
     name: backend.name,
     location: backend.location,
     traits,
@@ -336,5 +338,5 @@ export function createCasStore<V>(backend: CasBackend<V>, environment: Environme
       }
     },
     close: () => entries.close(),
-  }
+  })
 }

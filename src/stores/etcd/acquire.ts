@@ -2,6 +2,7 @@ import { StoreError } from '../../errors.js'
 import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
 import { cancelledError } from '../../util/cancellation.js'
 import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../shared/conflict-retry.js'
+import { keysToRead, type OutcomeWithRecords } from '../shared/read-ahead.js'
 import type { ClaimRegistry, ClaimState, OwnEntry, QueueEntry } from './claims.js'
 import { isLeaseNotFound } from './client/errors.js'
 import {
@@ -93,7 +94,7 @@ class Attempt {
   }
 
   /** Sends the acquire transaction once. Returns `null` if it must be retried. */
-  async run(tombstoneLease: EtcdLease | null, handover: Handover | undefined): Promise<AcquireOutcome | null> {
+  async run(tombstoneLease: EtcdLease | null, handover: Handover | undefined): Promise<OutcomeWithRecords | null> {
     const { leasePool, fences, clock } = this.#claims
     const etcdLease = this.#state.etcdLease ?? (await this.#takeEtcdLease())
     this.throwIfReleased()
@@ -110,6 +111,7 @@ class Attempt {
       tombstoneLease: tombstoneLease?.id ?? null,
       fence,
       since: clock.wall(),
+      recordKeys: keysToRead(this.#claim).map((key) => this.#claims.space.record(key)),
     }
     const refreshed = leasePool.refresh(etcdLease, this.#signal)
     refreshed.catch(() => {})
@@ -126,7 +128,12 @@ class Attempt {
     if (outcome.succeeded) {
       fences.recordCommit(this.#keys, fence, outcome.revision)
       this.#state.entry = { key: ownKey, modified: outcome.revision }
-      return this.#grant(outcome.revision + fence.offset, ms)
+      const token = outcome.revision + fence.offset
+      if (params.recordKeys.length === 0) return this.#grant(token, ms)
+      const found = outcome.operations.slice(-params.recordKeys.length).map(decodeRead)
+      const { modified = 0n, lease = 0n } = found[0]?.[0] ?? {}
+      this.#state.recordBasis = { fence: token, holder: this.#state.entry, previous: { modified, lease } }
+      return { ...this.#grant(token, ms), records: found.map((entries) => entries.map(({ value }) => value)) }
     }
     const conflict = decodeConflict(outcome, ownKey)
     fences.observeRevision(outcome.revision)
@@ -244,6 +251,8 @@ interface AcquireParams {
   readonly fence: FencePlan
   /** Wall-clock time, for display only. */
   readonly since: number
+  /** The records to read with a grant. */
+  readonly recordKeys: readonly string[]
 }
 
 /**
@@ -253,7 +262,7 @@ interface AcquireParams {
  */
 function buildTransaction(
   keys: LeaseKeys,
-  { claim, ownKey, queueEntry, released, etcdLease, tombstoneLease, fence, since }: AcquireParams,
+  { claim, ownKey, queueEntry, released, etcdLease, tombstoneLease, fence, since, recordKeys }: AcquireParams,
 ): Transaction {
   const { owner, label } = claim
   const entry = (state: 'held' | 'waiting' | 'kept') =>
@@ -271,6 +280,7 @@ function buildTransaction(
       put(ownKey, entry('held'), queueEntry ? null : etcdLease),
       ...(tombstoneLease === null ? [] : [put(keys.tombstoneKey, entry('kept'), tombstoneLease)]),
       ...fence.operations,
+      ...recordKeys.map((key) => read({ key })),
     ],
     otherwise: [
       ...(claim.queue && !queueEntry ? [nested(join)] : []),

@@ -26,6 +26,7 @@ import type {
 import { deferred } from '../../util/async.js'
 import { cancellationOf, cancelledError, unlessAborted } from '../../util/cancellation.js'
 import { Handovers } from '../shared/handovers.js'
+import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { acquire } from './acquire.js'
 import { Admin } from './admin.js'
 import { adopt, detach } from './adopt.js'
@@ -72,6 +73,7 @@ export class EtcdStore implements Store {
     this.#space = space
     this.#claims = new ClaimRegistry(client, environment, space)
     this.#admin = new Admin(client, environment.clock, space)
+    serveReadsFromGrants(this)
   }
 
   get location(): string {

@@ -3,7 +3,7 @@
 import { StoreUnsafeError } from '../../errors.js'
 import type { HeldRef, Key } from '../../store.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
-import type { PageRequest, RecordPage, RecordTable, RecordWrite } from '../shared/record-table.js'
+import type { PageRequest, RecordPage, RecordRef, RecordTable, RecordWrite } from '../shared/record-table.js'
 import { TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { QueryResult } from '../sql-session/driver.js'
 import type { Executor } from '../sql-session/operations.js'
@@ -22,6 +22,7 @@ import {
   idIn,
   idOf,
   isOwned,
+  LEASES,
   NOW,
   pageEnd,
   perRow,
@@ -41,8 +42,13 @@ const BY_RECORD_ID = `${TABLE} FORCE INDEX (PRIMARY)`
 const LIVE_ROWS = `LOWER(HEX(id)) AS a, HEX(value) AS b FROM ${BY_RECORD_ID} WHERE expires_at > ${NOW}`
 const fromHex = (hex = ''): string => Buffer.from(hex, 'hex').toString()
 
-const identified = <T extends HeldRef>(batch: readonly T[]): Identified<T>[] =>
-  batch.map((each) => ({ ...each, id: idOf(each.key) }))
+/** A column for a query on the lease table: `=` and the key's record in hexadecimal, or `-` if it has none. */
+export const RECORD_COLUMN = `COALESCE((SELECT CONCAT('=', HEX(r.value)) FROM ${TABLE} r WHERE r.id = ${LEASES}.id AND r.expires_at > ${NOW}), '-')`
+
+export const parseRecordColumn = (text: string): string[] => (text === '-' ? [] : [fromHex(text.slice(1))])
+
+const identified = <T extends RecordRef>(batch: readonly T[]): Identified<T>[] =>
+  batch.map((each) => ({ ...each, id: idOf(each.recordKey ?? each.key) }))
 
 interface RecordConnection {
   readonly location: string

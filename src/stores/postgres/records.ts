@@ -42,7 +42,7 @@ export class PostgresRecords implements RecordTable {
         `select json_build_array(i, (
           select encode(value, 'hex') from ${this.#name} where id = owned.id and expires_at > ${NOW}
         ))::text as result from (${filter(requests(...columns))}) owned`,
-        toColumns(batch.map((each) => [rowId(each.key), ...valuesOf(each)])),
+        toColumns(batch.map((each) => [rowId(each.recordKey ?? each.key), ...valuesOf(each)])),
       )
       // Without a lease table, no lease is held.
       .catch((error: unknown) => (isTableMissing(error) ? [] : Promise.reject(error)))

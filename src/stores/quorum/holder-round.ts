@@ -1,5 +1,5 @@
 import { StoreError } from '../../errors.js'
-import type { CallOptions, HeldRef, LossReason, RenewOutcome } from '../../store.js'
+import type { CallOptions, HeldRef, LossReason, ReadOptions, RenewOutcome } from '../../store.js'
 import type { QuorumContext } from './context.js'
 import { Round } from './fan-out.js'
 import type { QuorumLeaseState } from './lease-state.js'
@@ -42,12 +42,13 @@ export function confirmByMajority<T extends Confirmation>(
 }
 
 class HolderRound<T extends Confirmation> extends Round<T | Lost, T | Lost> implements MemberRequest<T | Lost> {
-  readonly call: CallOptions
+  readonly call: ReadOptions
   readonly #all: readonly Member[]
   readonly #state: QuorumLeaseState
   readonly #operation: HolderOperation<T>
   readonly #repairAfter: number
   readonly #confirmations: T[] = []
+  #confirmedBy = 0
   #losses = 0
 
   constructor(
@@ -81,6 +82,7 @@ class HolderRound<T extends Confirmation> extends Round<T | Lost, T | Lost> impl
     // A member with a skewed clock has no vote, because correcting its clock could expire the lease.
     if (member.exclusionReason !== null) return this.onError(member, new StoreError(member.exclusionReason, 'unknown'))
     this.#confirmations.push(reply)
+    this.#confirmedBy |= member.bit
     super.onReply(member, reply)
   }
 
@@ -97,7 +99,8 @@ class HolderRound<T extends Confirmation> extends Round<T | Lost, T | Lost> impl
   protected decide(): T | Lost | undefined {
     if (this.isEnough()) {
       if (this.#operation.awaitsAll && !this.isFinal) return undefined
-      this.#state.markVerified(this.#operation.targets)
+      // Answers that came with the grants do not rule out a successor, but the holder has seen these members' values.
+      this.#state.markVerified(this.call.sinceGrantTo ? this.#confirmedBy : this.#operation.targets)
       return this.#operation.combine(this.#confirmations)
     }
     // The remaining members cannot form a majority, whatever they reply.

@@ -1,6 +1,6 @@
 import { StoreError } from '../../errors.js'
 import type { Clock } from '../../runtime/environment.js'
-import type { CallOptions, ClaimRef, HeldRef, Probe, Store, Watch } from '../../store.js'
+import type { CallOptions, ClaimRef, HeldRef, Probe, ReadOptions, Store, Watch } from '../../store.js'
 import { CallContext, cancellationOf } from '../../util/cancellation.js'
 import { Prober, type ServerInfo } from './prober.js'
 
@@ -18,7 +18,7 @@ export type MemberReport = readonly [member: Member, result: unknown]
 
 /** A request that can be sent to several members. Each sending calls exactly one of `onReply` and `onError`. */
 export interface MemberRequest<T> {
-  readonly call: CallOptions
+  readonly call: ReadOptions
   execute(member: Member): Promise<T>
   onReply(member: Member, value: T): void
   onError(member: Member, error: unknown): void
@@ -128,7 +128,8 @@ export class Member {
     try {
       request.execute(this).then((value) => {
         if (value === undefined) return fail(new StoreError('the store returned no result', 'unknown'))
-        this.#onResponse(this.#clock.now() - sentAt)
+        // An answer that came with the grant says nothing about the distance.
+        this.#onResponse(request.call.sinceGrantTo ? this.latencyMs : this.#clock.now() - sentAt)
         request.onReply(this, value)
       }, fail)
     } catch (error) {

@@ -151,6 +151,7 @@ export class Batch implements ReplyHandler {
     if (settings.waitReplicas > 0 && SCRIPTS[operation.script].isReplicated)
       new ReplicatedCommand(transmission.connection, settings.waitReplicas, this).send(command, this.#stallMs())
     else transmission.connection.send(command, this.#stallMs(), this)
+    operation.onSent?.(requests, transmission.connection)
     mismatch.onScript(operation.script, transmission.connection)
   }
 

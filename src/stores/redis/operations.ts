@@ -1,21 +1,16 @@
 /** Describes each store call: its script, how a request is encoded, and how its reply becomes an outcome. */
+
 import { StoreError } from '../../errors.js'
-import type {
-  AcquireOutcome,
-  Adoption,
-  Cancellation,
-  Claim,
-  HeldRef,
-  KeyRecord,
-  ReleaseOutcome,
-  RenewOutcome,
-} from '../../store.js'
+import type { Adoption, Cancellation, Claim, HeldRef, KeyRecord, ReleaseOutcome, RenewOutcome } from '../../store.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
-import type { Connection } from './connection.js'
-import type { KeySpace } from './keys.js'
+import { type GrantRecords, keysToRead, type OutcomeWithRecords } from '../shared/read-ahead.js'
+import { type Connection, DEFAULT_STALL_MS } from './connection.js'
+import { replyToText } from './errors.js'
+import { type KeySpace, keyPath } from './keys.js'
 import type { BuiltScript, ScriptName } from './lua/scripts.js'
 import type { Settings } from './options.js'
 import {
+  decodeRecord,
   encodeAcquire,
   encodeAdopt,
   encodeRecord,
@@ -35,6 +30,8 @@ export interface Request<I = unknown> {
   readonly input: I
   readonly signal: Cancellation
   isCancelled: boolean
+  /** The reads that followed the latest transmission of an acquire request. */
+  records?: GrantRecords
   resolve(outcome: unknown): void
   reject(error: unknown): void
 }
@@ -63,6 +60,8 @@ export interface Operation<S extends ScriptName = ScriptName, I = unknown, T = u
   prepare?(): string
   /** Returns the TTL, which determines how soon the connection counts as stalled. */
   ttlOf?(input: I): number
+  /** Called after each transmission. The server executes what this sends after the script. */
+  onSent?(requests: readonly Request<I>[], connection: Connection): void
   toOutcome(reply: Replies[S], request: Request<I>, transmission: Transmission): T | Promise<T>
 }
 
@@ -141,7 +140,7 @@ export function createOperations(context: OperationContext) {
   }
 }
 
-type Acquire = Operation<'acquire', Claim, AcquireOutcome>
+type Acquire = Operation<'acquire', Claim, OutcomeWithRecords>
 
 /** `retry` repeats a request once after the server's clock has jumped. */
 function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
@@ -156,11 +155,16 @@ function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
       context.checkDatabase?.()
       return waiters.subscribedChannel
     },
-    toOutcome(reply, { path, input: claim, signal }, { connection, channel, sentAt }) {
+    onSent(requests, connection) {
+      for (const request of requests)
+        if (request.input.readAhead) request.records = readAhead(connection, context.keys, request.input)
+    },
+    toOutcome(reply, { path, input: claim, signal, records }, { connection, channel, sentAt }) {
       if (!signal.aborted) waiters.onAcquireReply(claim.owner, channel, reply)
       if (reply.kind === 'granted') {
         const fence = reply.isMinimum && claim.fenceFloor > reply.fence ? claim.fenceFloor : reply.fence
-        return { kind: 'granted', fence, ttlMs: claim.ttlMs }
+        const grant = { kind: 'granted', fence, ttlMs: claim.ttlMs } as const
+        return records ? { ...grant, records } : grant
       }
       if (reply.kind === 'held') return reply.outcome
       if (reply.kind === 'grace-period') {
@@ -181,3 +185,16 @@ function createAcquire(context: OperationContext, retry?: Acquire): Acquire {
     },
   }
 }
+
+/** An error or foreign data is left for the ordinary read to report. */
+const readAhead = (connection: Connection, keys: KeySpace, claim: Claim): GrantRecords =>
+  keysToRead(claim).map((key) =>
+    connection
+      .request(['GET', keys.prefixes.record + keyPath(key)], DEFAULT_STALL_MS)
+      .then((reply) => {
+        if (reply === null) return []
+        const value = decodeRecord(replyToText(reply))
+        return value === undefined ? undefined : [value]
+      })
+      .catch(() => undefined),
+  )

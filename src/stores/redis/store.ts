@@ -24,6 +24,7 @@ import type {
 } from '../../store.js'
 import { cancellationOf, NEVER_CANCELLED, unlessAborted } from '../../util/cancellation.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
+import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { withRosterKeeper } from '../shared/roster.js'
 import { Batcher } from './batcher.js'
 import { BACKGROUND_CALL, type Connection, DEFAULT_STALL_MS } from './connection.js'
@@ -102,6 +103,7 @@ export class RedisStore implements Store {
       onGracePeriod: (connection, isRecorded) => (isRecorded ? this.onGracePeriod() : this.#touchOnce(connection)),
       request: (...args) => this.#batcher.request(...args),
     })
+    serveReadsFromGrants(this)
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {

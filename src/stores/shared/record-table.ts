@@ -6,6 +6,8 @@ import { MAX_RECORD_READS } from './record-listing.js'
 export interface RecordRef extends HeldRef {
   /** For a session lock, the server's ID of the session that took it. */
   readonly sessionId?: number
+  /** For a read under a session lock: the key whose record is wanted, if it is not the locked one. */
+  readonly recordKey?: Key
 }
 
 export type RecordWrite = RecordRef & KeyRecord

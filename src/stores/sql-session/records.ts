@@ -1,6 +1,6 @@
 import { StoreError } from '../../errors.js'
 import { type Clock, sleep } from '../../runtime/environment.js'
-import type { Cancellation, HeldRef, Key } from '../../store.js'
+import type { Cancellation, Key } from '../../store.js'
 import type { Warn } from '../../util/warnings.js'
 import { keyId } from '../shared/key-id.js'
 import { Pruner } from '../shared/pruner.js'
@@ -48,7 +48,7 @@ export class SessionRecords {
   }
 
   /** Returns `null` if the session does not hold the lock. */
-  read({ session }: HeldLock, ref: HeldRef, signal: Cancellation): Promise<string[] | null> {
+  read({ session }: HeldLock, ref: RecordRef, signal: Cancellation): Promise<string[] | null> {
     return this.#retry(session, this.#reads, { ...ref, sessionId: session.server.pid }, signal)
   }
 

@@ -2,7 +2,6 @@ import { StoreError } from '../../errors.js'
 import { ENGINE } from '../../runtime/engine.js'
 import type { Clock } from '../../runtime/environment.js'
 import type {
-  AcquireOutcome,
   CallOptions,
   Cancellation,
   Claim,
@@ -29,6 +28,7 @@ import { StoreWarnings } from '../../util/warnings.js'
 import { MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, RELEASED } from '../shared/outcomes.js'
+import { keysToRead, type OutcomeWithRecords, serveReadsFromGrants } from '../shared/read-ahead.js'
 import { scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
 import { AbandonedLocks } from './abandoned-locks.js'
@@ -134,6 +134,7 @@ export class SessionStore implements Store {
     })
     const admin = createAdmin(this.#heldLocks, (held) => this.#locks.release(held))
     this.#admin = admin
+    serveReadsFromGrants(this)
     if (admin.list) {
       this.list = async function* (this: SessionStore, namespace, prefix, call) {
         const session = await this.#use(cancellationOf(call))
@@ -148,10 +149,17 @@ export class SessionStore implements Store {
     return this.#sessions.location ?? this.#location
   }
 
-  async acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
+  async acquire(claim: Claim, call: CallOptions): Promise<OutcomeWithRecords> {
     const outcome = await this.#limits.observe(this.#acquirer.acquire(claim, cancellationOf(call), call.timeoutMs))
     this.#others.onUse(claim.key)
-    return outcome
+    const held = claim.readAhead?.length && this.#heldLocks.of(claim, this.#lockOf(claim.key))
+    if (!held || outcome.kind !== 'granted') return outcome
+    // The reads share one statement. Those of the holder would take one for its own record, and one for the others.
+    const read = async (recordKey: Key) => {
+      const values = await this.#records.read(held, { ...claim, fence: outcome.fence, recordKey }, cancellationOf(call))
+      return this.#heldLocks.isCurrent(held) ? values : null
+    }
+    return { ...outcome, records: keysToRead(claim).map(read) }
   }
 
   /** Returns the lock of a lease that is valid as far as this process knows. */

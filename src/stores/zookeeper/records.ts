@@ -52,6 +52,7 @@ export class Records {
    * them while it holds the key, and either makes a write that relies on this list fail.
    */
   readonly #knownPaths = new WeakMap<QueueEntry, readonly string[]>()
+  readonly #expectedPaths = new WeakMap<QueueEntry, Promise<string[]>>()
 
   constructor(client: Client, tree: Tree, queue: WaitQueue, acl: Acl, environment: Environment) {
     this.#client = client
@@ -62,6 +63,16 @@ export class Records {
     this.#candidates = new PruneCandidates(tree, environment.random)
   }
 
+  /** Finds the record's znodes before the key is held. Never rejects. */
+  locate(key: Key): Promise<string[]> {
+    return this.#childPaths(recordPath(this.#tree.root, key)).catch(() => [])
+  }
+
+  /** Lets the holder's first read fetch these znodes together with the listing that shows whether they are current. */
+  expect(entry: QueueEntry, paths: Promise<string[]>): void {
+    this.#expectedPaths.set(entry, paths)
+  }
+
   /**
    * Returns `null` if the lease is lost. The listing need not wait for the confirmation: earlier holders wrote before
    * their znodes were deleted, and this session has already seen those deletions.
@@ -69,14 +80,18 @@ export class Records {
   async read(entry: QueueEntry): Promise<string[] | null> {
     const parentPath = recordPath(this.#tree.root, entry.key)
     const explain = (error: unknown) => this.#explainDenial(entry.key, error)
+    // The holder's znode is read last: while it exists, no successor can have replaced the record.
+    const fetch = (paths: string[]) => Promise.all([this.#readNodes(paths).catch(explain), this.#serverTime(entry)])
+    const expected = await this.#expectedPaths.get(entry)
+    this.#expectedPaths.delete(entry)
     for (let attempts = 1; ; attempts++) {
-      const [isHeld, paths] = await Promise.all([
+      const [isHeld, paths, early] = await Promise.all([
         this.#queue.confirm(entry),
         this.#childPaths(parentPath).catch(explain),
+        attempts === 1 && expected && fetch(expected),
       ])
       if (!isHeld) return null
-      // The holder's znode is read last: while it exists, no successor can have replaced the record.
-      const [records, now] = await Promise.all([this.#readNodes(paths).catch(explain), this.#serverTime(entry)])
+      const [records, now] = early && paths.join() === expected?.join() ? early : await fetch(paths)
       if (now === null) return null
       if (records) {
         this.#knownPaths.set(entry, paths)

@@ -206,6 +206,7 @@ export class ZookeeperStore implements Store {
   ): Promise<AcquireOutcome> {
     assertTtlFitsSession(claim.ttlMs, session, this.#settings)
     this.#client.lowerStallThreshold(claim.ttlMs / REQUESTS_PER_TTL)
+    const recordPaths = claim.readAhead && this.#records.locate(claim.key)
     if (!this.#queue.get(claim) && !claim.queue) {
       const holder = await awaitResponse(this.#readHolder(claim.key), signal)
       if (holder !== null) return { kind: 'held', queued: false, ...(holder && { holder }) }
@@ -228,6 +229,7 @@ export class ZookeeperStore implements Store {
         if (entry.isRevoked) return held
         throw entryLostError()
       }
+      if (recordPaths) this.#records.expect(entry, recordPaths)
       return { kind: 'granted', fence: entry.fence, ttlMs: this.#extend(entry, claim.ttlMs, enteredAt) }
     }
     if (claim.queue) return { ...held, queued: true, retryAfterMs: Math.ceil(entry.queueEntryTtlMs / 3) }

@@ -74,17 +74,17 @@ export async function checkJobControl({ open, openReader, canList, replicaOption
 }
 
 async function checkSideLeasesAreHidden(holder, other): Promise<void> {
-  const { companions, host } = holder[JOBS]
+  const { sideRecords, host } = holder[JOBS]
   const records = [controlRecord('job'), { name: '#holdfast-inbox', title: 'the inbox' }]
   const { options } = host.options.resolve('try')
   // The store may know a label only for the whole session.
   await holder.run('visible', { waitMs: WAIT_MS }, async () => {
-    const held = await Promise.all(records.map((record) => companions.acquire(record, options, true)))
+    const held = await Promise.all(records.map((record) => sideRecords.acquire(record, options, true)))
     for (const leases of [holder, other]) {
       const keys = []
       for await (const { key } of leases.list()) if (key !== 'job') keys.push(key)
       assert.deepEqual(keys, ['visible'])
     }
-    for (const companion of held) companions.release(companion)
+    for (const locked of held) sideRecords.release(locked)
   })
 }

@@ -9,7 +9,45 @@ import { memoryServer } from '../../../src/stores/memory.js'
 /** `asHolder` replaces the owner token and fence with the stored ones, which defeats the ownership check. */
 type Change = (right: Required<Store>, asHolder: <T extends HeldRef>(held: T) => T) => Partial<Store>
 
+/** A store that fetches records with its grants, and has the named flaw. */
+const readsAhead =
+  (flaw: string): Change =>
+  (right) => {
+    const kept = new Map()
+    const fetch = async ({ key, readAhead }, call) => {
+      for (const name of readAhead ? [key.name, ...readAhead] : [])
+        kept.set(key.namespace + name, await right.peekRecord(flaw === 'mixes' ? key : { ...key, name }, call))
+    }
+    const find = (key, call) => (call.sinceGrantTo || flaw === 'always') && kept.get(key.namespace + key.name)
+    const forget =
+      (method) =>
+      (...args) => {
+        if (flaw !== method) kept.clear()
+        return right[method](...args)
+      }
+    return {
+      async acquire(claim, call) {
+        await fetch(claim, call)
+        // The request travels.
+        for (let step = 0; step < 50; step++) await undefined
+        const outcome = await right.acquire(claim, call)
+        if (flaw !== 'early') await fetch(claim, call)
+        return outcome
+      },
+      peekRecord: async (key, call) => find(key, call) || right.peekRecord(key, call),
+      readRecord: async (held, call) =>
+        find(held.key, call) ? { kind: 'read', values: find(held.key, call) } : right.readRecord(held, call),
+      writeRecord: forget('writeRecord'),
+      release: forget('release'),
+    }
+  }
+
 const FAULTS: readonly (readonly [fault: string, check: string, change: Change])[] = [
+  ['reads ahead before it locks', 'readAhead: a grant that races', readsAhead('early')],
+  ['mixes up the records of a grant', 'readAhead: each read', readsAhead('mixes')],
+  ['answers every reader from a grant', 'readAhead: each read', readsAhead('always')],
+  ["keeps a grant's record after a write", 'readAhead: a write', readsAhead('writeRecord')],
+  ["keeps a grant's record after the release", 'readAhead: a write', readsAhead('release')],
   [
     'truncates a record',
     'records: the next holder',

@@ -4,7 +4,7 @@ import { type Clock, sleep } from '../../../runtime/environment.js'
 import { backoff } from '../../../util/backoff.js'
 import { errorMessage } from '../../../util/error-message.js'
 import type { Settings } from '../../options.js'
-import type { Companions } from '../companions.js'
+import type { SideRecords } from '../side-records.js'
 import { MAX_RETAIN_MS } from '../slot-record.js'
 import {
   activePause,
@@ -49,31 +49,31 @@ function hasLostChange(stored: Control, known: Control, wallMs: number): boolean
 
 export class Controls {
   readonly inbox: Inbox
-  readonly #companions: Companions
+  readonly #sideRecords: SideRecords
   readonly #settings: Settings
   readonly #clock: Clock
   /** Has only the jobs that somebody has paused or triggered. */
   readonly #known = new Map<string, Control>()
   readonly #restoring = new Set<string>()
 
-  constructor(companions: Companions, settings: Settings) {
-    this.#companions = companions
+  constructor(sideRecords: SideRecords, settings: Settings) {
+    this.#sideRecords = sideRecords
     this.#settings = settings
     this.#clock = settings.environment.clock
-    this.inbox = new Inbox(companions, this.#clock)
+    this.inbox = new Inbox(sideRecords, this.#clock)
   }
 
   known(key: string): Control {
     return this.#known.get(key) ?? NO_CONTROL
   }
 
-  async peek(key: string): Promise<Control> {
-    return parseControl(key, await this.#companions.peek(controlRecord(key)))
+  async peek(key: string, sinceGrantTo?: string): Promise<Control> {
+    return parseControl(key, await this.#sideRecords.peek(controlRecord(key), sinceGrantTo))
   }
 
   /** Updates `known`. A pause or a resume that the store has lost stays in force, and is written again. */
-  async load(key: string): Promise<void> {
-    const control = await this.peek(key)
+  async load(key: string, sinceGrantTo?: string): Promise<void> {
+    const control = await this.peek(key, sinceGrantTo)
     const [known, wallMs] = [this.known(key), this.#clock.wall()]
     if (hasLostChange(control, known, wallMs)) return void this.#restore(key)
     // After a loss of data, the order starts again from an operator's clock, which can be behind the previous one's.
@@ -108,8 +108,8 @@ export class Controls {
   }
 
   /** Like `load`, but falls back on what is known. */
-  async refresh(key: string): Promise<Control> {
-    await this.load(key).catch((error) => this.#warn(key, error))
+  async refresh(key: string, sinceGrantTo?: string): Promise<Control> {
+    await this.load(key, sinceGrantTo).catch((error) => this.#warn(key, error))
     return this.known(key)
   }
 
@@ -127,7 +127,7 @@ export class Controls {
   /** Also replaces a damaged record. It is kept for good, so that its absence can only mean that it was lost. */
   async update(key: string, change: ControlChange, afterOrder = 0): Promise<void> {
     const isIntact = (value: string) => tryParse(value) !== null || isFromNewerVersion(value)
-    await this.#companions.rewrite(controlRecord(key), (values) => {
+    await this.#sideRecords.rewrite(controlRecord(key), (values) => {
       const control = parseControl(key, values.filter(isIntact))
       const order = Math.max(control.order + 1, afterOrder + 1, Math.floor(this.#clock.wall()))
       return { value: encodeControl({ ...control, ...change(control), order }), retainMs: MAX_RETAIN_MS }

@@ -5,9 +5,9 @@
 import { createHash } from 'node:crypto'
 import type { LeaseError } from '../../../errors.js'
 import type { Clock, Timer } from '../../../runtime/environment.js'
-import type { Companions } from '../companions.js'
 import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle, testClockPause, untilWake } from '../idle-poll.js'
 import type { SideRecord } from '../side-record.js'
+import type { SideRecords } from '../side-records.js'
 import { MAX_RETAIN_MS } from '../slot-record.js'
 
 const INBOX: SideRecord = { name: '#holdfast-inbox', title: "the notices for the namespace's schedules" }
@@ -33,7 +33,7 @@ const groupOf = (key: string): string => createHash('sha256').update(key).digest
 export class Inbox {
   /** Absent in 0.4.0, whose `watch` ignores `everyMs`. */
   readonly hasIntervals?: boolean = true
-  readonly #companions: Companions
+  readonly #sideRecords: SideRecords
   readonly #clock: Clock
   readonly #watchers = new Set<Watcher>()
   #timer: Timer | undefined
@@ -42,8 +42,8 @@ export class Inbox {
   #next: { readonly groups: Set<string>; readonly written: Promise<void> } | undefined
   #last: Promise<unknown> = Promise.resolve()
 
-  constructor(companions: Companions, clock: Clock) {
-    this.#companions = companions
+  constructor(sideRecords: SideRecords, clock: Clock) {
+    this.#sideRecords = sideRecords
     this.#clock = clock
   }
 
@@ -85,7 +85,7 @@ export class Inbox {
 
   async #write(groups: ReadonlySet<string>): Promise<void> {
     this.#next = undefined
-    await this.#companions.rewrite(INBOX, (values) => {
+    await this.#sideRecords.rewrite(INBOX, (values) => {
       const marks = parse(values)
       for (const group of groups)
         marks.set(group, Math.max((marks.get(group) ?? 0) + 1, Math.floor(this.#clock.wall())))
@@ -117,7 +117,7 @@ export class Inbox {
   }
 
   async #poll(): Promise<boolean> {
-    const marks = parse(await this.#companions.peek(INBOX))
+    const marks = parse(await this.#sideRecords.peek(INBOX))
     const changed = [...this.#watchers].filter(({ group, mark }) => marks.get(group) !== mark)
     const results = await Promise.allSettled(
       changed.map(async (watcher) => {

@@ -14,9 +14,9 @@ import { graceWarningOf } from '../../messages.js'
 import { checkCallOptions, type ResolvedAcquireOptions } from '../../options.js'
 import { releaseAfterWork } from '../../run.js'
 import { callStore } from '../../store-call.js'
-import { Companions, patienceOf } from '../companions.js'
 import { Controls } from '../control/controls.js'
 import type { Control } from '../control/format.js'
+import { patienceOf, SideRecords } from '../side-records.js'
 import { DEFAULT_RETAIN_MS, digest, type Slot, SlotRecord } from '../slot-record.js'
 import { type AlertDelivery, healthOf, type JobEvent, type JobHealth, type ObserveJobs } from './events.js'
 import { HISTORY_SUFFIX, historyFilter, historyRecord, isFromNewerVersion, ownerOf, tryParse } from './format.js'
@@ -66,7 +66,7 @@ export class Jobs {
   readonly observers = new Set<ObserveJobs>()
   /** Absent in 0.4.0. */
   readonly alertObservers?: Set<(delivery: AlertDelivery) => void> = new Set()
-  readonly companions: Companions
+  readonly sideRecords: SideRecords
   readonly controls: Controls
   readonly #store: Store
   readonly #writes = new Set<Promise<unknown>>()
@@ -82,8 +82,13 @@ export class Jobs {
     this.host = host
     this.clock = host.settings.environment.clock
     this.#store = store
-    this.companions = new Companions(host, store)
-    this.controls = new Controls(this.companions, host.settings)
+    this.sideRecords = new SideRecords(host, store)
+    this.controls = new Controls(this.sideRecords, host.settings)
+  }
+
+  /** The name that 0.4.0 uses. `holdfast/cron` and `Leases` can come from different copies of the package. */
+  get companions(): SideRecords {
+    return this.sideRecords
   }
 
   get isClosed(): boolean {
@@ -204,7 +209,7 @@ export class Jobs {
     const { namespace } = this.host.settings
     // This detects an outage within the usual timeout.
     await this.#call('list jobs', async (each) => this.#store.peekRecord?.(this.#ref(HISTORY_SUFFIX), each))
-    const values = readListing(this.companions.registry.dispatcher, {
+    const values = readListing(this.sideRecords.registry.dispatcher, {
       action: 'list jobs',
       nextTimeoutMs: () => {
         this.host.assertOpen()
@@ -228,12 +233,12 @@ export class Jobs {
     const { futureSlots = false } = options
     check.boolean('futureSlots', futureSlots)
     const hasFreed = futureSlots && (await this.#freeFutureSlots(key))
-    const [values, slots] = await Promise.all([this.companions.peek(historyRecord(key)), this.peekSlots(key)])
+    const [values, slots] = await Promise.all([this.sideRecords.peek(historyRecord(key)), this.peekSlots(key)])
     const isIntact = (value: string) => tryParse(value) !== null || isFromNewerVersion(value)
     const wallMs = this.clock.wall()
     const isEmpty = values.every(isIntact) && !statusOf(new HistoryRecord(key, values), slots, () => false, wallMs)
     if (isEmpty && !hasFreed) return false
-    const writer = new HistoryWriter(this.companions, key, this.host.options.resolve('try').options, isIntact)
+    const writer = new HistoryWriter(this.sideRecords, key, this.host.options.resolve('try').options, isIntact)
     const change: Change = (record) => {
       record.clear(slots, wallMs)
       if (futureSlots) record.forgetFuture(wallMs)
@@ -256,17 +261,17 @@ export class Jobs {
   }
 
   /** Resolves with `known` itself if the store still has the values from which that was read. */
-  async peek(key: string, known?: HistoryRecord): Promise<HistoryRecord> {
-    const values = await this.companions.peek(historyRecord(key))
+  async peek(key: string, known?: HistoryRecord, sinceGrantTo?: string): Promise<HistoryRecord> {
+    const values = await this.sideRecords.peek(historyRecord(key), sinceGrantTo)
     return this.#see(known?.isReadFrom(values) ? known : new HistoryRecord(key, values))
   }
 
   async peekSlots(key: string): Promise<SlotRecord> {
-    return new SlotRecord(key, await this.companions.peek({ ...historyRecord(key), name: key }))
+    return new SlotRecord(key, await this.sideRecords.peek({ ...historyRecord(key), name: key }))
   }
 
   writer(key: string, options: ResolvedAcquireOptions): HistoryWriter {
-    return new HistoryWriter(this.companions, key, options)
+    return new HistoryWriter(this.sideRecords, key, options)
   }
 
   /** Makes a change whose failure must not affect the job. Resolves with whether it was stored. */
@@ -342,7 +347,7 @@ export class Jobs {
     this.#watched.clear()
     this.#isClosed = true
     for (const timer of this.#resaves.values()) timer.cancel()
-    return this.companions.close([...this.#writes])
+    return this.sideRecords.close([...this.#writes])
   }
 
   #see(record: HistoryRecord): HistoryRecord {
@@ -361,7 +366,7 @@ export class Jobs {
   }
 
   #call<T>(action: string, send: (call: CallContext) => Promise<T>): Promise<T> {
-    const { dispatcher } = this.companions.registry
+    const { dispatcher } = this.sideRecords.registry
     return callStore(dispatcher, { action, timeoutMs: patienceOf(this.host.settings), send })
   }
 }

@@ -1,6 +1,6 @@
 import type { Timer } from '../../../runtime/environment.js'
 import type { ResolvedAcquireOptions } from '../../options.js'
-import type { Companion, Companions } from '../companions.js'
+import type { LockedRecord, SideRecords } from '../side-records.js'
 import { historyRecord } from './format.js'
 import { HistoryRecord } from './record.js'
 
@@ -11,13 +11,13 @@ const LINGER_MS = 2_000
 export type Change = (record: HistoryRecord) => void
 
 interface OpenRecord {
-  readonly companion: Companion
+  readonly locked: LockedRecord
   values: readonly string[]
 }
 
 /** Applies changes to one history, in order. Those that are waiting together share a write. */
 export class HistoryWriter {
-  readonly #companions: Companions
+  readonly #sideRecords: SideRecords
   readonly #key: string
   readonly #options: ResolvedAcquireOptions
   readonly #accepts: (value: string) => boolean
@@ -31,8 +31,8 @@ export class HistoryWriter {
   #last: Promise<unknown> = Promise.resolve()
 
   /** Stored values for which `accepts` returns false are discarded. */
-  constructor(companions: Companions, key: string, options: ResolvedAcquireOptions, accepts = (_: string) => true) {
-    this.#companions = companions
+  constructor(sideRecords: SideRecords, key: string, options: ResolvedAcquireOptions, accepts = (_: string) => true) {
+    this.#sideRecords = sideRecords
     this.#key = key
     this.#options = options
     this.#accepts = accepts
@@ -87,11 +87,11 @@ export class HistoryWriter {
   async #openRecord(): Promise<OpenRecord> {
     if (this.#open) return this.#open
     const open: OpenRecord = {
-      companion: await this.#companions.acquire(historyRecord(this.#key), this.#options),
+      locked: await this.#sideRecords.acquire(historyRecord(this.#key), this.#options),
       values: [],
     }
     this.#open = open
-    open.values = (await open.companion.read()).filter(this.#accepts)
+    open.values = (await open.locked.read()).filter(this.#accepts)
     return open
   }
 
@@ -104,7 +104,7 @@ export class HistoryWriter {
     const record = new HistoryRecord(this.#key, open.values)
     for (const change of takeBatch()) change(record)
     const value = record.encode(this.#options.namespace, this.#options.environment.clock.wall())
-    await open.companion.write({ value, retainMs: record.retainMs })
+    await open.locked.write({ value, retainMs: record.retainMs })
     open.values = [value]
     return record
   }
@@ -112,12 +112,12 @@ export class HistoryWriter {
   #lingerOrRelease(): void {
     if (!this.#open || this.#next) return
     if (!this.#expectsMore) return this.#release()
-    const ms = Math.min(LINGER_MS, this.#open.companion.lease.remainingMs() / 2)
+    const ms = Math.min(LINGER_MS, this.#open.locked.lease.remainingMs() / 2)
     this.#lingering = this.#options.environment.clock.timer(ms, () => this.#release())
   }
 
   #release(): void {
-    if (this.#open) this.#companions.release(this.#open.companion)
+    if (this.#open) this.#sideRecords.release(this.#open.locked)
     this.#open = undefined
   }
 }

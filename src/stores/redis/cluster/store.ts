@@ -96,7 +96,8 @@ export class ClusterStore implements Store {
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {
-    return this.#bucketFor(claim.key).acquire(claim, call)
+    // The other records belong to other buckets, and so perhaps to other masters.
+    return this.#bucketFor(claim.key).acquire(claim.readAhead ? { ...claim, readAhead: [] } : claim, call)
   }
 
   renew(ref: HeldRef, call: CallOptions): Promise<RenewOutcome> {

@@ -18,7 +18,7 @@ const MIN_WAIT_MS = 1_000
 const REPEATED_AFTER = ['ERR_LEASE_LOST', 'ERR_LEASE_UNAVAILABLE']
 
 /** The lease on the key of a side record. The store checks each write against it. */
-export interface Companion {
+export interface LockedRecord {
   readonly lease: ActiveLease
   read(): Promise<readonly string[]>
   /** Sends one request. After a failure it may still arrive, so the lease must not be used for another value. */
@@ -26,7 +26,7 @@ export interface Companion {
 }
 
 /** Reads side records, and takes the leases on them. Their own registry keeps those out of sight, and of `close()`. */
-export class Companions {
+export class SideRecords {
   readonly registry: Registry<ActiveLease>
   readonly #host: PatternHost
   #isClosed = false
@@ -36,33 +36,37 @@ export class Companions {
     this.registry = new Registry(store, host.settings.environment.clock)
   }
 
-  /** Takes no lease and writes nothing. */
-  peek({ name, title }: SideRecord): Promise<readonly string[]> {
+  /** Takes no lease and writes nothing. See `ReadOptions` for `sinceGrantTo`. */
+  peek({ name, title }: SideRecord, sinceGrantTo?: string): Promise<readonly string[]> {
     const { settings } = this.#host
     const { dispatcher } = this.registry
     return callStore(dispatcher, {
       action: `read ${title}`,
       timeoutMs: patienceOf(settings),
-      send: async (call) => (await dispatcher.store.peekRecord?.({ namespace: settings.namespace, name }, call)) ?? [],
+      send: async (call) =>
+        (await dispatcher.store.peekRecord?.(
+          { namespace: settings.namespace, name },
+          Object.assign(call, { sinceGrantTo }),
+        )) ?? [],
     })
   }
 
   /** Replaces the record. After a failure under the lease, `change` is called once more under a new one. */
   async rewrite(record: SideRecord, change: (values: readonly string[]) => KeyRecord): Promise<void> {
     for (let tries = 1; ; tries++) {
-      const companion = await this.acquire(record, this.#host.options.resolve('try').options)
+      const locked = await this.acquire(record, this.#host.options.resolve('try').options)
       try {
-        return await companion.write(change(await companion.read()))
+        return await locked.write(change(await locked.read()))
       } catch (error) {
         if (tries > 1 || !REPEATED_AFTER.includes((error as LeaseError).code)) throw error
       } finally {
-        this.release(companion)
+        this.release(locked)
       }
     }
   }
 
   /** `like` is the job's own lease, so that after a crash this one does not outlast it by much. */
-  async acquire({ name, title }: SideRecord, like: ResolvedAcquireOptions, heartbeat = false): Promise<Companion> {
+  async acquire({ name, title }: SideRecord, like: ResolvedAcquireOptions, heartbeat = false): Promise<LockedRecord> {
     if (this.#isClosed) throw closedError('closed')
     const ttlMs = heartbeat ? like.ttlMs : Math.max(Math.min(like.ttlMs, MAX_TTL_MS), this.#host.traits.ttlMinMs)
     const options: ResolvedAcquireOptions = {
@@ -77,7 +81,13 @@ export class Companions {
       warn: () => {},
     }
     const key = { namespace: options.namespace, name }
-    const request = { options, waitMs: 2 * patienceOf(options), signal: undefined, label: HISTORY_SUFFIX }
+    const request = {
+      options,
+      waitMs: 2 * patienceOf(options),
+      signal: undefined,
+      label: HISTORY_SUFFIX,
+      readAhead: [],
+    }
     const lease = leaseOrThrow(
       await new Promise<AcquireResult>((resolve) =>
         new Acquisition(this.registry, key, request, false, resolve).start(),
@@ -98,7 +108,9 @@ export class Companions {
     return {
       lease,
       async read() {
-        const outcome = await call('read', (context) => dispatcher.store.readRecord?.(held, context))
+        const outcome = await call('read', (context) =>
+          dispatcher.store.readRecord?.(held, Object.assign(context, { sinceGrantTo: owner })),
+        )
         if (outcome?.kind !== 'read') throw refused()
         return outcome.values
       },
@@ -109,7 +121,7 @@ export class Companions {
     }
   }
 
-  release({ lease }: Companion): void {
+  release({ lease }: LockedRecord): void {
     this.registry.track(lease.releaseOnce())
   }
 

@@ -1,0 +1,101 @@
+/** Many schedules in one process: the limit on starts, and `maxRunningJobs`. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { explain } from '../../../src/cli/output/job-reasons.js'
+import { createFleet, HOUR, MINUTE, SECOND } from '../../support/simulation/fleet.js'
+
+const DUE = Date.parse('2030-01-01T02:00Z')
+const NIGHTLY = { cron: '0 2 * * *' }
+const newFleet = (options?) => createFleet('2030-01-01T01:59:50Z', options)
+const keys = (count: number) => Array.from({ length: count }, (_, n) => `job ${n}`)
+const started = (fleet) => fleet.starts.map(({ key }) => key)
+const lasting = (ms: number) => (_lease, _run, self) => self.sleep(ms)
+
+test('a stall as 500 schedules start costs only the starts in progress', async () => {
+  const fleet = newFleet()
+  const replica = fleet.replica()
+  const work = () => fleet.starts.length === 1 && replica.clock.pause(12 * SECOND)
+  for (const key of keys(500)) replica.schedule(NIGHTLY, work, key)
+  await fleet.until(DUE + MINUTE)
+  assert.ok(fleet.starts.length >= 500 - 32, `${fleet.starts.length} ran`)
+  assert.equal(new Set(started(fleet)).size, fleet.starts.length)
+})
+
+test('the limit on starts neither counts running jobs nor makes a short window close', async () => {
+  for (const catchUpMs of [SECOND, HOUR]) {
+    const fleet = newFleet({ roundTripMs: 150 })
+    const replica = fleet.replica()
+    for (const key of keys(100)) replica.schedule({ ...NIGHTLY, catchUpMs }, lasting(HOUR), key)
+    await fleet.until(DUE + 5 * SECOND)
+    assert.equal(fleet.starts.length, 100)
+  }
+})
+
+test('the earliest deadline goes first, a waiting job holds no key, and a miss names the limit', async () => {
+  const fleet = newFleet()
+  const replica = fleet.replica({ maxRunningJobs: 1 })
+  const alerts = []
+  const onAlert = ({ key, outcome, summary }) => alerts.push([key, outcome, summary])
+  for (const [key, seconds] of Object.entries({ last: 900, missed: 8, second: 90, first: 5 }))
+    replica.schedule({ ...NIGHTLY, catchUpMs: seconds * SECOND, onAlert }, lasting(MINUTE), key)
+  await fleet.until(DUE + 3 * SECOND)
+  assert.deepEqual(replica.leases.heldKeys(), ['first'])
+  await fleet.until(DUE + 4 * MINUTE)
+  assert.deepEqual(started(fleet), ['first', 'second', 'last'])
+  assert.deepEqual(alerts, [['missed', 'missed', 'limit on running jobs: 1']])
+  assert.match(explain(await fleet.history('missed'), fleet.now()), /limit of 1 on running jobs \(--max-running/)
+})
+
+test('a trigger waits for the limit, and a stopped schedule gives up its place', async () => {
+  const fleet = newFleet()
+  const replica = fleet.replica({ maxRunningJobs: 1 })
+  const [, waiting] = ['a', 'b'].map((key) => replica.schedule(NIGHTLY, lasting(MINUTE), key))
+  replica.schedule({ cron: '0 9 * * *' }, undefined, 'c')
+  await fleet.until(DUE + SECOND)
+  await fleet.env.runUntil(Promise.all([waiting.stop(), replica.leases.triggerJob('c')]))
+  await fleet.until(DUE + 50 * SECOND)
+  assert.deepEqual(started(fleet), ['a'])
+  await fleet.until(DUE + 70 * SECOND)
+  assert.deepEqual(started(fleet), ['a', 'c'])
+})
+
+test('polls for jobs that run elsewhere do not keep a later deadline from the only place', async () => {
+  const fleet = newFleet({ roundTripMs: 200 })
+  const [busy, limited] = [fleet.replica({ skewMs: SECOND }), fleet.replica({ maxRunningJobs: 1 })]
+  for (const key of keys(20))
+    for (const each of [busy, limited]) each.schedule({ ...NIGHTLY, retries: 1 }, lasting(HOUR), key)
+  limited.schedule({ ...NIGHTLY, catchUpMs: 5 * HOUR }, undefined, 'own')
+  await fleet.until(DUE + 15 * SECOND)
+  assert.equal(started(fleet).at(-1), 'own')
+})
+
+test('with random limits, durations and failures, no replica exceeds its limit and every job succeeds once', async () => {
+  for (let seed = 1; seed <= 8; seed++) {
+    const fleet = newFleet({ seed: `limits ${seed}` })
+    const upTo = (max: number) => 1 + Math.floor(fleet.env.random.next() * max)
+    const [succeeded, problems] = [[], []]
+    for (let replicas = upTo(3); replicas > 0; replicas--) {
+      const maxRunningJobs = upTo(3)
+      const replica = fleet.replica({ maxRunningJobs })
+      let running = 0
+      const work = async ({ key }, { attempt }) => {
+        if (++running > maxRunningJobs) problems.push(`${running} at once`)
+        await replica.sleep(upTo(5 * SECOND))
+        running--
+        if (attempt === 1 && upTo(3) === 1) throw new Error('the first attempt fails')
+        succeeded.push(key)
+      }
+      const onAlert = (alert) => problems.push(alert)
+      for (const key of keys(10)) replica.schedule({ ...NIGHTLY, retries: 1, onError() {}, onAlert }, work, key)
+    }
+    await fleet.until(DUE + 3 * MINUTE)
+    assert.deepEqual([succeeded.sort(), problems], [keys(10), []], `seed ${seed}`)
+  }
+})
+
+test('maxRunningJobs is a positive integer or Infinity, and belongs to the Leases', () => {
+  const fleet = newFleet()
+  for (const maxRunningJobs of [0, 1.5, '2']) assert.throws(() => fleet.replica({ maxRunningJobs }), /maxRunningJobs/)
+  const replica = fleet.replica({ maxRunningJobs: Number.POSITIVE_INFINITY })
+  assert.throws(() => replica.schedule({ ...NIGHTLY, maxRunningJobs: 1 }), /pass it to createLeases/)
+})
