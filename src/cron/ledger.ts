@@ -198,7 +198,7 @@ export class Ledger {
    * Writes whatever the history lacks, and resolves with whether it is then up to date. `used` is a planned time whose
    * slot is known to be recorded. With `mayConfirm`, a confirmation that has grown old is reason enough to write.
    */
-  async update(used: number | undefined, mayConfirm: boolean): Promise<boolean> {
+  async update(used: number | undefined, mayConfirm: boolean, mayBeBusy: boolean): Promise<boolean> {
     const jobs = this.#jobs
     const closedUpTo = this.#latestClosed()
     const seen = await this.read()
@@ -218,7 +218,7 @@ export class Ledger {
       this.#account(record, slots, used - 1, used)
       record.keepPromise(used, slots, jobs.clock.wall())
     }
-    if (!(await jobs.save(this.#key, jobs.writer(this.#key, this.#options), change, false))) return false
+    if (!(await jobs.save(this.#key, jobs.writer(this.#key, this.#options), change, false, mayBeBusy))) return false
     if (written) this.#see(written)
     this.#unsaved = this.#unsaved.filter((each) => !unsaved.includes(each))
     return !this.hasUnsaved

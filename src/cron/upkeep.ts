@@ -15,6 +15,8 @@ const HISTORY_POLL = { baseMs: 500, capMs: 30_000 }
 const UNSAVED_POLL = { baseMs: 500, capMs: 1_000 }
 /** A store that can be read and has refused this many writes is not recovering from an outage. */
 const MAX_PROMPT_WRITES = 60
+/** Replicas that start together queue to write the same registration. Those that give up find it at their next read. */
+const QUIET_WRITES = 3
 /** How often a sleeping schedule looks at the run of another replica, so that its gauges show the result. */
 const FOLLOW_RUN_MS = 60_000
 
@@ -83,7 +85,11 @@ export class Upkeep {
     let isComplete = false
     let isRunning = false
     try {
-      const isSaved = await ledger.update(time.isSlotUsed ? time.at : undefined, mayConfirm)
+      const isSaved = await ledger.update(
+        time.isSlotUsed ? time.at : undefined,
+        mayConfirm,
+        this.#failedWrites < QUIET_WRITES,
+      )
       this.#failedWrites = isSaved ? 0 : this.#failedWrites + 1
       if (sleepsWhenIdle(idlePollMs) && !stopped.aborted) isRunning = await this.#readBeforeSleep()
       isComplete = isSaved

@@ -274,8 +274,11 @@ export class Jobs {
     return new HistoryWriter(this.sideRecords, key, options)
   }
 
-  /** Makes a change whose failure must not affect the job. Resolves with whether it was stored. */
-  save(key: string, writer: HistoryWriter, change: Change, expectsMore: boolean): Promise<boolean> {
+  /**
+   * Makes a change whose failure must not affect the job. Resolves with whether it was stored. With `mayBeBusy`, a
+   * history that other writers keep locked does not count as failing.
+   */
+  save(key: string, writer: HistoryWriter, change: Change, expectsMore: boolean, mayBeBusy = false): Promise<boolean> {
     const saved = writer.update(change, expectsMore).then(
       (record) => {
         this.#failing.delete(key)
@@ -283,6 +286,7 @@ export class Jobs {
         return true
       },
       (error) => {
+        if (mayBeBusy && (error as LeaseError).code === 'ERR_LEASE_HELD') return false
         this.markFailing(key)
         this.warn(error)
         return false
