@@ -1,6 +1,6 @@
 import { StoreError } from '../../errors.js'
-import type { AcquireOutcome, Cancellation, Claim } from '../../store.js'
-import { cancelledError } from '../../util/cancellation.js'
+import type { AcquireOutcome, CallOptions, Cancellation, Claim } from '../../store.js'
+import { cancellationOf, cancelledError } from '../../util/cancellation.js'
 import { IMMEDIATE_RETRIES, pauseAfterConflict } from '../shared/conflict-retry.js'
 import { keysToRead, type OutcomeWithRecords } from '../shared/read-ahead.js'
 import type { ClaimRegistry, ClaimState, OwnEntry, QueueEntry } from './claims.js'
@@ -16,6 +16,7 @@ import {
   nothingAt,
   put,
   read,
+  remove,
   type Transaction,
   type TransactionResult,
   transaction,
@@ -28,6 +29,8 @@ import { type EtcdLease, secondsFor } from './lease-pool.js'
 
 /** How many times per TTL a waiter refreshes its queue entry. */
 const REFRESHES_PER_TTL = 3
+/** A waiter with less time left than this is making its last attempt. Its timer can fire slightly early. */
+const LAST_ATTEMPT_MS = 2
 
 /**
  * Acquires the key or joins its wait queue. Retries if the key changed while the request was in flight.
@@ -36,11 +39,13 @@ const REFRESHES_PER_TTL = 3
 export async function acquire(
   claims: ClaimRegistry,
   claim: Claim,
-  signal: Cancellation,
+  call: CallOptions,
   handover?: Handover,
 ): Promise<AcquireOutcome> {
+  const signal = cancellationOf(call)
   if (signal.aborted) throw cancelledError(signal)
-  const attempt = new Attempt(claims, claim, claims.space.lease(claim.key), claims.getOrCreate(claim), signal)
+  const isLast = call.waitMs !== undefined && call.waitMs < LAST_ATTEMPT_MS
+  const attempt = new Attempt(claims, isLast ? { ...claim, queue: false } : claim, signal)
   try {
     return await acquireWithRetry(claims, claim, attempt, signal, handover)
   } catch (error) {
@@ -85,11 +90,11 @@ class Attempt {
   readonly #state: ClaimState
   readonly #signal: Cancellation
 
-  constructor(claims: ClaimRegistry, claim: Claim, keys: LeaseKeys, state: ClaimState, signal: Cancellation) {
+  constructor(claims: ClaimRegistry, claim: Claim, signal: Cancellation) {
     this.#claims = claims
     this.#claim = claim
-    this.#keys = keys
-    this.#state = state
+    this.#keys = claims.space.lease(claim.key)
+    this.#state = claims.getOrCreate(claim)
     this.#signal = signal
   }
 
@@ -259,6 +264,9 @@ interface AcquireParams {
  * Builds the acquire transaction. A new claim succeeds if the key has no entries, and a queued claim if no older entry
  * or tombstone remains. Otherwise the transaction reads the blocking entries and, if requested, appends the claim to
  * the wait queue.
+ *
+ * A waiter's last attempt leaves the queue if it fails. Until a separate release, its entry would block the last attempt
+ * of the next waiter, and that one the next, so that nobody with a short wait would get the free key.
  */
 function buildTransaction(
   keys: LeaseKeys,
@@ -274,6 +282,8 @@ function buildTransaction(
     when: [nothingAt({ key: ownKey })],
     operations: [put(ownKey, entry('waiting'), etcdLease)],
   })
+  const leave = ({ modified }: QueueEntry) =>
+    transaction({ when: [...fence.when, modifiedAt(ownKey, modified)], operations: [remove({ key: ownKey })] })
   return {
     when: [...fence.when, ...isFirst],
     operations: [
@@ -284,6 +294,7 @@ function buildTransaction(
     ],
     otherwise: [
       ...(claim.queue && !queueEntry ? [nested(join)] : []),
+      ...(!claim.queue && queueEntry && !released ? [nested(leave(queueEntry))] : []),
       read({ ...keys.all, sort: 'newest', limit: 2, createdUpTo: queueEntry ? queueEntry.created : 0n }),
       read({ key: ownKey }),
       read({ ...keys.all, sort: 'oldest', limit: 1 }),

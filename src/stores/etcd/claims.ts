@@ -164,7 +164,9 @@ export class ClaimState {
       this.#hasMissedEvent = this.#listeners.size === 0
       for (const listener of [...this.#listeners]) listener()
     }
-    const stop = this.#watches.watch({ range, startRevision: this.revision + 1n, deletesOnly, onChange })
+    const stop = deletesOnly
+      ? this.#watches.watchDeletion(range, this.revision, onChange)
+      : this.#watches.watch({ range, startRevision: this.revision + 1n, deletesOnly, onChange })
     this.#watch = { key: range.key, stop }
   }
 

@@ -57,12 +57,12 @@ export class EtcdStore implements Store {
   readonly #claims: ClaimRegistry
   readonly #admin: Admin
   readonly #handovers = new Handovers({
-    acquire: (claim, call) => acquire(this.#claims, claim, cancellationOf(call)),
+    acquire: (claim, call) => acquire(this.#claims, claim, call),
     release: (ref, call) => release(this.#claims, ref, call.keepMs ?? 0, cancellationOf(call)),
     handOver: ({ ref, releaseCall, claim, acquireCall }) => {
       const signal = cancellationOf(releaseCall)
       const handover = Handover.between(this.#claims, ref, claim, signal)
-      const acquired = acquire(this.#claims, claim, cancellationOf(acquireCall), handover)
+      const acquired = acquire(this.#claims, claim, acquireCall, handover)
       return [release(this.#claims, ref, 0, signal, handover?.deletion), acquired]
     },
   })
@@ -158,13 +158,13 @@ export class EtcdStore implements Store {
     let isClosed = false
     let timer: Timer | undefined
     let stop = () => {}
-    const { promise, resolve: onReady } = deferred()
+    const { promise, resolve } = deferred()
     const listen = () => {
       stop = this.#claims.watches.watch({
         range: this.#space.lease(key).all,
         startRevision: 0n,
         deletesOnly: true,
-        onReady,
+        onReady: () => resolve(),
         onChange: (hasEnded) => {
           if (hasEnded && !isClosed) timer = clock.timer(WATCH_RETRY_MS, listen)
           onHint()

@@ -4,13 +4,53 @@ import { describe, test } from 'node:test'
 import type { Lease } from '../../../src/index.js'
 import { plainClaim } from '../../support/core/claims.js'
 import { etcdFixture } from '../../support/etcd/fixture.js'
+import { grpcProxy } from '../../support/etcd/proxy.js'
 import { until } from '../../support/waiting/until.js'
 
 const fixture = await etcdFixture()
 const countWaiters = async (key: string): Promise<number> =>
   (await fixture.cluster.count(`holdfast/default/${key}/`)) - 1
 
+const call = { signal: new AbortController().signal }
+const claimsOf = (name: string, ...owners: string[]) =>
+  owners.map((owner) => plainClaim(owner, { key: { namespace: 'default', name }, ttlMs: 60_000, queue: true }))
+
 describe('waiting on etcd', () => {
+  test("a waiter's last attempt leaves the queue, so that it cannot block the next waiter's", async (t) => {
+    const store = fixture.store(t)
+    const [holder, first, second, late] = claimsOf('short', 'holder', 'first', 'second', 'late')
+    for (const claim of [holder, first, second]) await store.acquire(claim, call)
+    const last = { ...call, waitMs: 0 }
+    for (const claim of [first, late]) assert.equal((await store.acquire(claim, last)).queued, false)
+    await store.release(holder, call)
+    const grant = await store.acquire(second, last)
+    assert.equal(grant.kind, 'granted')
+    assert.equal((await store.acquire(second, last)).fence, grant.fence)
+    assert.equal(await countWaiters('short'), 0)
+    await store.release(second, call)
+  })
+
+  for (const isEarly of [true, false])
+    test(`a release ${isEarly ? 'before' : 'after'} the watch exists is noticed without etcd's history`, async (t) => {
+      const proxy = await grpcProxy(t, fixture.cluster.port, { Watch: { delayMs: 1_000 } })
+      const [near, far] = [fixture.store(t), fixture.store(t, { endpoints: proxy.endpoints })]
+      const [holder, waiter] = claimsOf(`gap ${isEarly}`, 'holder', 'waiter')
+      await near.acquire(holder, call)
+      await far.acquire(waiter, call)
+      let hints = 0
+      await far.watch(waiter, () => hints++, call)
+      await (isEarly ? near.release(holder, call) : fixture.cluster.post('kv/put', { key: btoa('unrelated') }))
+      await until('the waiter has checked its predecessor', () => proxy.count('Range') > 0)
+      if (!isEarly) {
+        await far.inspect(waiter.key, call)
+        assert.equal(hints, 0)
+        await near.release(holder, call)
+      }
+      await until('the waiter is told', () => hints > 0)
+      assert.equal((await far.acquire(waiter, call)).kind, 'granted')
+      await far.release(waiter, call)
+    })
+
   test('30 waiters acquire in order with one watch and one wakeup each, despite compaction', async (t) => {
     const clients = Array.from({ length: 4 }, () => fixture.leases(t, { ttlMs: 60_000 }))
     const first = await clients[0]?.acquire('k')

@@ -183,6 +183,7 @@ export const cancelWatchRequest = (id: bigint): Buffer => bytes(WATCH.cancel, in
 
 interface WatchResponse {
   readonly id: bigint
+  readonly revision: bigint
   readonly isCreated: boolean
   readonly isCancelled: boolean
   readonly hasEvents: boolean
@@ -190,6 +191,7 @@ interface WatchResponse {
 
 export const decodeWatchResponse = (response: ProtoMessage): WatchResponse => ({
   id: response.int(WATCH_RESPONSE.id),
+  revision: decodeRevision(response),
   isCreated: response.flag(WATCH_RESPONSE.created),
   isCancelled: response.flag(WATCH_RESPONSE.canceled),
   hasEvents: response.messages(WATCH_RESPONSE.events).length > 0,

@@ -1,8 +1,16 @@
 import { type Environment, sleep } from '../../../runtime/environment.js'
 import { backoff } from '../../../util/backoff.js'
+import { LazyAbortController } from '../../../util/cancellation.js'
 import type { Client } from './client.js'
 import type { Stream } from './grpc.js'
-import { cancelWatchRequest, createWatchRequest, decodeWatchResponse, type Range } from './messages.js'
+import {
+  cancelWatchRequest,
+  createWatchRequest,
+  decodeRange,
+  decodeWatchResponse,
+  type Range,
+  rangeRequest,
+} from './messages.js'
 import type { ProtoMessage } from './protobuf.js'
 
 export interface Watcher {
@@ -12,8 +20,8 @@ export interface Watcher {
   readonly deletesOnly: boolean
   /** Called on a change. If `hasEnded` is true, the watch has stopped and may have missed events. */
   readonly onChange: (hasEnded: boolean) => void
-  /** Called when the watch is established, or when it ends. */
-  readonly onReady?: () => void
+  /** Called when the watch is established, with the revision at that time, or without one when it ends. */
+  readonly onReady?: (revision?: bigint) => void
 }
 
 const REOPEN = { baseMs: 100, capMs: 2_000 }
@@ -30,6 +38,7 @@ export class Watches {
   #streams: WatchStream[] = []
   /** Consecutive streams on which no watch was established. */
   #failures = 0
+  #isClosed = false
 
   constructor(client: Client, environment: Environment) {
     this.#client = client
@@ -42,8 +51,30 @@ export class Watches {
     return (latest?.state === 'open' ? latest : this.#open(latest)).watch(watcher)
   }
 
+  /**
+   * Watches for the deletion of a key that existed at `seenAt`. etcd serves a watch that starts in the past only every
+   * 100 ms, so this one starts in the present, and a read covers any writes in between.
+   */
+  watchDeletion(range: Range, seenAt: bigint, onChange: Watcher['onChange']): () => void {
+    const reading = new LazyAbortController()
+    const onReady = async (revision = seenAt) => {
+      if (revision === seenAt) return
+      const [entry] = await this.#client
+        .send('KV/Range', rangeRequest(range), reading)
+        .then(decodeRange)
+        .catch(() => [])
+      if (!reading.aborted && !this.#isClosed && (!entry || entry.created > seenAt)) onChange(false)
+    }
+    const stop = this.watch({ range, startRevision: 0n, deletesOnly: true, onChange, onReady })
+    return () => {
+      reading.abort()
+      stop()
+    }
+  }
+
   /** Stops all notifications. */
   close(): void {
+    this.#isClosed = true
     for (const stream of this.#streams) stream.mute()
   }
 
@@ -106,10 +137,10 @@ class WatchStream {
   }
 
   #receive(response: ProtoMessage): void {
-    const { id, isCreated, isCancelled, hasEvents } = decodeWatchResponse(response)
+    const { id, revision, isCreated, isCancelled, hasEvents } = decodeWatchResponse(response)
     if (this.state === 'ended') return
     if (isCreated && isCancelled) return this.#drain()
-    if (isCreated) this.#establish(id)
+    if (isCreated) this.#establish(id, revision)
     const watcher = this.#byId.get(id)
     if (!watcher) return
     // The server cancels a watch whose start revision was compacted, so an event may have been missed.
@@ -120,13 +151,13 @@ class WatchStream {
     } else if (hasEvents && this.#active.has(watcher)) watcher.onChange(false)
   }
 
-  #establish(id: bigint): void {
+  #establish(id: bigint, revision: bigint): void {
     this.hasWorked = true
     const watcher = this.#requested.shift()
     if (!watcher || !this.#active.has(watcher)) return this.#cancel(id)
     this.#active.set(watcher, id)
     this.#byId.set(id, watcher)
-    watcher.onReady?.()
+    watcher.onReady?.(revision)
   }
 
   /**
