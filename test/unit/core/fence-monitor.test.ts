@@ -24,6 +24,14 @@ for (const [name, fence] of Object.entries({ repeats: AHEAD + 5n, falls: AHEAD +
     assert.match(warnings.join(), new RegExp(`^HOLDFAST_FENCE_WENT_BACK .*"k" is ${fence}.*${AHEAD + 5n}.*fenceFloor`))
   })
 
+test('a revision that falls is reported, also if a floor has put it near the clock', () => {
+  for (const offset of [0n, NOW]) {
+    const { grant, warnings } = setup()
+    for (const revision of [2n, 42n, 4n]) grant('k', offset + revision)
+    assert.equal(warnings.length, 1)
+  }
+})
+
 test('other keys, overtaken responses and stores without tokens are not reported', () => {
   const { grant, warnings } = setup()
   grant('k', AHEAD)
