@@ -44,6 +44,6 @@ export function kubernetesStore(options: KubernetesOptions = {}): Store {
   const { prunePlainNames = false, maxClockSkewMs, environment = systemEnvironment() } = options
   check.boolean('prunePlainNames', prunePlainNames)
   check.environment('environment', environment)
-  const client = new ApiClient(findCluster(options), environment.clock)
+  const client = new ApiClient(findCluster(options, environment.clock), environment.clock)
   return casStore(kubernetesBackend(client, prunePlainNames), { maxClockSkewMs, environment })
 }

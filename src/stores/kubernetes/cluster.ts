@@ -1,6 +1,7 @@
 /** Finds the API server, the namespace and the credentials. */
 import { readFileSync } from 'node:fs'
 import { StoreError } from '../../errors.js'
+import type { Clock } from '../../runtime/environment.js'
 import { formatAddress } from '../../util/address.js'
 import { forAudience } from '../../util/message-style.js'
 import * as check from '../../util/validate.js'
@@ -33,13 +34,16 @@ export interface Cluster {
   authorize(options: { headers: Record<string, string>; ca?: string; agent?: unknown }): Promise<void> | void
 }
 
+/** A credential plugin that has run for longer may be stuck, so the next request starts it again. */
+const PLUGIN_MS = 3_000
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
 export const NAMESPACE_NAME = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/
 
-export function findCluster(options: ClusterOptions): Cluster {
+export function findCluster(options: ClusterOptions, clock: Clock): Cluster {
   for (const name of ['kubernetesNamespace', 'server', 'caFile', 'tokenFile'] as const)
     if (options[name] !== undefined) check.text(name, options[name], 4_096)
-  const { server, namespace, authorize } = options.kubeConfig === undefined ? fromFiles(options) : fromConfig(options)
+  const { server, namespace, authorize } =
+    options.kubeConfig === undefined ? fromFiles(options) : fromConfig(options, clock)
   const url = URL.canParse(server) ? new URL(server) : undefined
   if (url?.protocol !== 'https:' || url.username || url.password || url.search)
     throw new TypeError('the Kubernetes API server must be an https:// URL without credentials or parameters')
@@ -52,12 +56,16 @@ export function findCluster(options: ClusterOptions): Cluster {
 
 type Found = Omit<Cluster, 'server'> & { readonly server: string }
 
-function fromConfig({ kubeConfig, kubernetesNamespace, server, caFile, tokenFile }: ClusterOptions): Found {
+function fromConfig(
+  { kubeConfig, kubernetesNamespace, server, caFile, tokenFile }: ClusterOptions,
+  clock: Clock,
+): Found {
   if (typeof kubeConfig?.applyToHTTPSOptions !== 'function')
     throw new TypeError('kubeConfig must be a KubeConfig from @kubernetes/client-node')
   if (server ?? caFile) throw new TypeError('kubeConfig cannot be used with server or caFile')
   const cluster = kubeConfig.getCurrentCluster()
   if (!cluster) throw new TypeError('kubeConfig has no current cluster. Load a configuration and select a context')
+  const credentials = sharedCredentials(kubeConfig, clock)
   return {
     server: cluster.server,
     namespace:
@@ -65,12 +73,31 @@ function fromConfig({ kubeConfig, kubernetesNamespace, server, caFile, tokenFile
     async authorize(options) {
       if (kubeConfig.getCurrentCluster()?.server !== cluster.server)
         throw new Error('kubeConfig now selects another cluster. Give the store a KubeConfig of its own')
-      const { agent } = options
-      await kubeConfig.applyToHTTPSOptions(options)
+      const { agent, headers, ...tls } = await credentials()
+      Object.assign(options, tls)
+      Object.assign(options.headers, headers)
       if (tokenFile) setToken(options.headers, tokenFile)
       // The client makes a new agent for every request, which would cost a TLS handshake each time.
-      if (!cluster.proxyUrl) options.agent = agent
+      if (cluster.proxyUrl && agent) options.agent = agent
     },
+  }
+}
+
+type Credentials = Parameters<Cluster['authorize']>[0]
+
+/** Concurrent requests share one lookup. The client would run its credential plugin for each of them. */
+function sharedCredentials(kubeConfig: KubeConfigLike, clock: Clock): () => Promise<Credentials> {
+  let pending: { readonly startedAt: number; readonly result: Promise<Credentials> } | undefined
+  return () => {
+    if (pending && clock.now() - pending.startedAt < PLUGIN_MS) return pending.result
+    const credentials: Credentials = { headers: {} }
+    const result: Promise<Credentials> = Promise.resolve(kubeConfig.applyToHTTPSOptions(credentials))
+      .then(() => credentials)
+      .finally(() => {
+        if (pending?.result === result) pending = undefined
+      })
+    pending = { startedAt: clock.now(), result }
+    return result
   }
 }
 

@@ -1,6 +1,6 @@
 /** Permissions, credentials, wrong settings and the CLI, against a real API server. */
 import assert from 'node:assert/strict'
-import { copyFileSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { kubernetesStore } from '../../../src/stores/kubernetes.js'
@@ -85,6 +85,51 @@ describe('permissions', () => {
 })
 
 describe('refusals', () => {
+  test('16 concurrent requests run the plugin for an expired credential once', async (t) => {
+    const { name } = await fixture.namespace()
+    const { KubeConfig } = await import(consumerTool('@kubernetes/client-node/dist/config.js'))
+    const runs = join(server.home, 'plugin-runs')
+    const status = { token: readFileSync(server.options.tokenFile, 'utf8'), expirationTimestamp: new Date(0) }
+    const args = ['-c', 'printf x >> "$0"; printf %s "$1"', runs, JSON.stringify({ status })]
+    const kubeConfig = new KubeConfig()
+    kubeConfig.loadFromFile(fixture.kubeconfig(name, { exec: { command: 'sh', args } }))
+    const store = kubernetesStore({ kubeConfig })
+    t.after(() => store.close())
+    const keys = Array.from({ length: 16 }, (_, n) => ({ ...claim.key, name: `k${n}` }))
+    await Promise.all(keys.map((key) => store.peekRecord(key, call)))
+    assert.equal(readFileSync(runs, 'utf8'), 'x')
+    assert.equal((await store.acquire(claim, call)).kind, 'granted')
+  })
+
+  test('a credential plugin that fails or hangs is run again', async (t) => {
+    const { name } = await fixture.namespace()
+    const ca = readFileSync(server.options.caFile)
+    const faults = [() => Promise.reject(new Error('login failed')), () => new Promise(() => {})]
+    const kubeConfig = {
+      getCurrentCluster: () => server.options,
+      applyToHTTPSOptions: async (options) => faults.shift()?.() ?? Object.assign(options, { ca }),
+    }
+    const store = kubernetesStore({ kubeConfig, kubernetesNamespace: name, tokenFile: server.options.tokenFile })
+    t.after(() => store.close())
+    await assert.rejects(store.peekRecord(claim.key, call), /login failed/)
+    await assert.rejects(store.peekRecord(claim.key, { signal: AbortSignal.timeout(3_200) }))
+    assert.deepEqual(await store.peekRecord(claim.key, call), [])
+  })
+
+  test("another client's keys do not use up a quota", async (t) => {
+    const { name, options, names } = await fixture.namespace()
+    const quotas = `/api/v1/namespaces/${name}/resourcequotas`
+    const [hard, used] = ['14', '0'].map((count) => ({ 'count/leases.coordination.k8s.io': count }))
+    const quota = await api('POST', quotas, { metadata: { name: 'few' }, spec: { hard } })
+    await api('PUT', `${quotas}/few/status`, { ...quota, status: { hard, used } })
+    const [a, b] = [fixture.leases(t, options), fixture.leases(t, options)]
+    for (let n = 0; n < 6; n++) {
+      await b.run(`b${n}`, { waitMs: 5_000 }, () => {})
+      for (const key of [`a${n}`, `b${n}`]) await a.run(key, { waitMs: 5_000 }, () => {})
+    }
+    assert.equal((await names()).length, 12)
+  })
+
   test('a wait outlasts a quota, whose error has a remedy', async (t) => {
     const { name, options } = await fixture.namespace()
     const quotas = `/api/v1/namespaces/${name}/resourcequotas`
