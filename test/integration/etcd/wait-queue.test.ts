@@ -40,13 +40,13 @@ describe('waiting on etcd', () => {
       let hints = 0
       await far.watch(waiter, () => hints++, call)
       await (isEarly ? near.release(holder, call) : fixture.cluster.post('kv/put', { key: btoa('unrelated') }))
-      await until('the waiter has checked its predecessor', () => proxy.count('Range') > 0)
+      await until('the waiter has checked its predecessor', async () => proxy.count('Range') > 0)
       if (!isEarly) {
         await far.inspect(waiter.key, call)
         assert.equal(hints, 0)
         await near.release(holder, call)
       }
-      await until('the waiter is told', () => hints > 0)
+      await until('the waiter is told', async () => hints > 0)
       assert.equal((await far.acquire(waiter, call)).kind, 'granted')
       await far.release(waiter, call)
     })

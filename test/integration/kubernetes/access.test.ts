@@ -96,7 +96,7 @@ describe('refusals', () => {
     const store = kubernetesStore({ kubeConfig })
     t.after(() => store.close())
     const keys = Array.from({ length: 16 }, (_, n) => ({ ...claim.key, name: `k${n}` }))
-    await Promise.all(keys.map((key) => store.peekRecord(key, call)))
+    await Promise.all(keys.map((key) => store.peekRecord(key, { signal: new AbortController().signal })))
     assert.equal(readFileSync(runs, 'utf8'), 'x')
     assert.equal((await store.acquire(claim, call)).kind, 'granted')
   })

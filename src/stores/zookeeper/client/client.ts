@@ -7,7 +7,7 @@ import { backoff } from '../../../util/backoff.js'
 import { cancelledError, unlessAborted } from '../../../util/cancellation.js'
 import { Batcher } from './batcher.js'
 import { Connection } from './connection.js'
-import { type DialOptions, resumeSession, startSession } from './dial.js'
+import { type Dialled, type DialOptions, resumeSession, startSession } from './dial.js'
 import { DisconnectedError } from './errors.js'
 import {
   authenticate,
@@ -161,8 +161,11 @@ export class Client {
 
   async #connect(): Promise<void> {
     const previous = this.#session
-    const options = this.#dialOptions(previous)
-    const dialled = await (previous ? resumeSession(options, this.#promptHandshakeMs) : startSession(options))
+    const dialled = await (previous ? this.#redial(previous) : startSession(this.#dialOptions(null)))
+    if (!dialled) {
+      this.#expire()
+      return this.#connect()
+    }
     const { server, connection, response, sentAt } = dialled
     this.#next = this.#servers.indexOf(server)
     this.#promptHandshakeMs = 2 * (this.#clock.now() - sentAt) + HANDSHAKE_SLACK_MS
@@ -187,6 +190,23 @@ export class Client {
     await this.#restoreState(connection)
     if (this.#isClosed) connection.end('the store is closed')
     else if (previous) this.#options.onResumed()
+  }
+
+  /**
+   * Returns `undefined` if the session's timeout has passed, and the ensemble refuses it but accepts a new one. A server
+   * that was restored from a backup never reports the expiry: it hangs up on a client that has seen later transactions.
+   */
+  async #redial(session: ZooKeeperSession): Promise<Dialled | undefined> {
+    const resume = () => resumeSession(this.#dialOptions(session), this.#promptHandshakeMs)
+    try {
+      return await resume()
+    } catch (error) {
+      if (!this.#outage || this.#clock.now() - this.#outage.since < session.timeoutMs) throw error
+    }
+    const { connection } = await startSession(this.#dialOptions(null))
+    connection.end('the server accepts new sessions')
+    // It may have started only just now.
+    return resume().catch(() => undefined)
   }
 
   #dialOptions(previous: ZooKeeperSession | null): DialOptions {
@@ -264,6 +284,7 @@ export class Client {
   #expire(): void {
     const session = this.#session
     this.#session = null
+    this.#lastZxid = 0n
     this.#watches.clear()
     if (session) this.#options.onExpired(session)
   }
