@@ -28,4 +28,4 @@ export class FenceMonitor {
 const describe = (key: string, fence: bigint, seen: bigint): string =>
   `The fencing token of ${JSON.stringify(key)} is ${fence}, but it had already reached ${seen}. This happens when ` +
   'the store loses data or is restored from a backup. Guards may now reject current holders and accept stale ones; ' +
-  `set ${optionName('fenceFloor')} above every token that was issued before, or reset the guards if the store has no floor.`
+  `set ${optionName('fenceFloor')} above every earlier token, or reset the guards if the store has no floor.`

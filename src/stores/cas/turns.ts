@@ -151,7 +151,7 @@ export class Turns<V> {
     }
   }
 
-  /** Has a caller that does not wait ask again after the turn. Returns `undefined` when it does, so it is not refused. */
+  /** Has a caller that does not wait ask again after the turn. Returns `undefined` when it does. */
   #postpone(name: string, turnMs: number): Refusal | undefined {
     const { clock } = this.#environment
     if (!this.#postponed.has(name)) {

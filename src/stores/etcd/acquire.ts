@@ -265,7 +265,7 @@ interface AcquireParams {
  * or tombstone remains. Otherwise the transaction reads the blocking entries and, if requested, appends the claim to
  * the wait queue.
  *
- * A waiter's last attempt leaves the queue if it fails. Until a separate release, its entry would block the last attempt
+ * A waiter's last attempt leaves the queue if it fails. Until its release, its entry would block the last attempt
  * of the next waiter, and that one the next, so that nobody with a short wait would get the free key.
  */
 function buildTransaction(

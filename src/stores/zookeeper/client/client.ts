@@ -193,7 +193,7 @@ export class Client {
   }
 
   /**
-   * Returns `undefined` if the session's timeout has passed, and the ensemble refuses it but accepts a new one. A server
+   * Returns `undefined` if the session has timed out, and the ensemble refuses it but accepts a new one. A server
    * that was restored from a backup never reports the expiry: it hangs up on a client that has seen later transactions.
    */
   async #redial(session: ZooKeeperSession): Promise<Dialled | undefined> {
