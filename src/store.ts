@@ -330,6 +330,11 @@ export interface StoreTuning {
    * between them. The core then sends the next local waiter's attempt together with each release.
    */
   readonly handsOver?: boolean
+  /**
+   * The name of the store's connection timeout, and its value if the user has set it. Before the first call, and the
+   * first after an idle minute, the core then waits up to `ms` for a brief `probe`.
+   */
+  readonly connectTimeout?: { readonly option: string; readonly ms?: number | undefined }
 }
 
 /** What error messages and `holdfast tune` say about a store's TTL. It never affects a lease. */

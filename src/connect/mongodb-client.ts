@@ -38,6 +38,7 @@ interface MongoClient {
   readonly options: { readonly [Name in TlsFile | 'passphrase']?: string } & {
     readonly tls?: boolean
     readonly maxIdleTimeMS: number
+    readonly connectTimeoutMS: number
   }
   /** Internal to the driver. */
   readonly topology?: { close?(): void }
@@ -190,7 +191,10 @@ function open(description: MongodbDescription, warn: Warn): Store {
   const client = createRenewingClient(description, location, warn)
   const pool = keepOneConnection(connectingDatabase(client, description.database), client.options.maxIdleTimeMS, clock)
   const backend = mongodbBackend(pool.db, collection, location, clock)
-  return withCleanup(casStore(backend, { maxClockSkewMs }), async () => {
+  const isSet = Object.keys(description.driverParameters).some((name) => /^connectTimeoutMS$/i.test(name))
+  const connectTimeout = { option: 'connectTimeoutMS', ms: isSet ? client.options.connectTimeoutMS : undefined }
+  const store = casStore(backend, { maxClockSkewMs })
+  return withCleanup(Object.assign(store, { tuning: { ...store.tuning, connectTimeout } }), async () => {
     pool.stop()
     // A connection attempt that is still resolving names or reading files would outlive the close.
     client.on('topologyOpening', () => queueMicrotask(() => void client.close().catch(() => {})))

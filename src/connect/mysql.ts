@@ -20,7 +20,7 @@ async function open(description: MysqlDescription, trustRestart: boolean, warn: 
     const { connect, close } = createConnect(description, warn)
     return withCleanup(mysqlStore(connect, options), close)
   }
-  const { connectTimeoutMs, maxConnections, ...tableOptions } = options
+  const { maxConnections, ...tableOptions } = options
   const { pool, close } = createPool(description, warn)
   return withCleanup(mysqlTableStore(pool, tableOptions), close)
 }

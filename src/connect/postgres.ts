@@ -37,9 +37,8 @@ async function open(description: PostgresDescription, trustRestart: boolean, war
   const { locks, maxConnections, ...parameters } = description.parameters
   const options = { location: describe(description), ...parameters, ...(trustRestart && { trustRestart }) }
   if (locks === 'table') {
-    const { connectTimeoutMs, ...tableOptions } = options
     const { pool, close } = createPool(description, warn)
-    return withCleanup(postgresTableStore(pool, tableOptions), close)
+    return withCleanup(postgresTableStore(pool, options), close)
   }
   const Client = createClientClass(description, warn)
   return postgresStore(() => new Client(), options)

@@ -26,6 +26,7 @@ import type { Registry } from './registry.js'
 import { RetryScheduler } from './retry-scheduler.js'
 import { CallTimeoutError } from './store-errors.js'
 import type { WaitTrace } from './tracing.js'
+import { slowStartAdvice } from './wake-up.js'
 
 /** How long timeouts are retried if the store has never responded, regardless of `callTimeoutMs`. */
 const FIRST_RESPONSE_MS = 3_000
@@ -163,6 +164,8 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     const { responses } = dispatcher
     this.#waitTimer?.cancel()
     this.#waitTimer = dispatcher.clock.timer(Math.max(this.#endsAt - this.#now(), 0), () => {
+      // The connection timeout applies instead.
+      if (dispatcher.waking) return void dispatcher.waking.then(() => this.#isQueuedLocally && this.#limitLocalWait())
       if (this.#attempt) this.#attempts--
       const { lastFailure, holder } = this.localKey
       // What another caller was told earlier does not show that a store which this one could not reach has a holder.
@@ -171,6 +174,10 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
       const isResponding = dispatcher.responses !== responses
       this.#refuse({ isBusy: false, toError: () => backlogError(this.#store, this.#details(undefined), isResponding) })
     })
+  }
+
+  get #isQueuedLocally(): boolean {
+    return !this.#isDone && (this.#attempts === 0 || this.#attempt?.wasSent === false)
   }
 
   remainingWaitMs(now: number): number | undefined {
@@ -388,7 +395,9 @@ export class Acquisition implements AttemptListener, LocalWaiter, Successor, Lea
     if (failure.kind === 'held') return heldError(this.#details(failure.holder), this.localKey.holder?.isHeld ?? false)
     if (failure.kind === 'not-ready') return notReadyError(this.#store, name, failure)
     if (failure.error instanceof StoreUnsafeError) return failure.error
-    return unavailableError(this.#store, `acquire ${JSON.stringify(name)}`, failure.error)
+    const isWaiting = this.options.waitForStore && this.#request.waitMs > 0
+    const advice = slowStartAdvice(this.registry.dispatcher, failure.error, !isWaiting)
+    return unavailableError(this.#store, `acquire ${JSON.stringify(name)}`, failure.error, advice)
   }
 
   #details(holder: string | undefined) {

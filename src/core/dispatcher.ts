@@ -6,11 +6,13 @@
 import { inRootContext } from '../runtime/async-context.js'
 import type { Clock, Timer } from '../runtime/environment.js'
 import type { Store } from '../store.js'
+import { LazyAbortController } from '../util/cancellation.js'
 import { DEFAULT_TUNING } from '../util/default-tuning.js'
 import { LinkedList, ListNode } from '../util/linked-list.js'
 import { TimerBatches, type TimerTarget, toleranceOf } from '../util/timer-batches.js'
 import { MAX_MS } from './options.js'
 import { CallTimeoutError } from './store-errors.js'
+import { IDLE_MS, wakeUp } from './wake-up.js'
 
 /** A synchronous store never yields to the event loop, so acquisitions pause if no timer has run for this long. */
 const MAX_TURN_MS = 20
@@ -100,8 +102,14 @@ export class Dispatcher {
   readonly acquisitions: Lane
   /** The number of responses so far. A change shows that the store is working. */
   responses = 0
+  /** Whether a call has had a response. A release does not count, because a store may answer it locally. */
+  wasReached = false
   /** The number of pages that listings have reported so far. */
   listedPages = 0
+  /** Present while calls other than renewals and releases wait for the store to wake up. */
+  waking: Promise<void> | undefined
+  #wakeUpEnded: LazyAbortController | undefined
+  #usedAt = Number.NEGATIVE_INFINITY
   readonly #lanes: readonly Lane[]
   readonly #timeouts: TimerBatches
   readonly #backgroundTimeouts: TimerBatches
@@ -130,12 +138,41 @@ export class Dispatcher {
   /** Sends the request immediately if the lane has room, and otherwise queues it. `now` is a recent clock reading. */
   submit<T>(lane: Lane, request: StoreRequest<T>, timeoutMs: number, now: number): Call {
     const call = new Call(this, lane, request, timeoutMs)
+    if (now - this.#usedAt > IDLE_MS && this.#waitsForWakeUp(lane)) inRootContext(this.#wake, this, timeoutMs)
     if (lane.queue.size === 0 && this.#hasRoom(lane)) inRootContext(this.#send, this, call, now)
     else {
       lane.queue.append(call.node)
       this.#backlog ??= { progressAt: now, keepAlive: keepProcessAlive(this.clock) }
     }
     return call
+  }
+
+  #waitsForWakeUp(lane: Lane): boolean {
+    return lane === this.acquisitions || lane === this.others
+  }
+
+  #wake(callTimeoutMs: number): void {
+    const limitMs = Math.min(this.store.tuning?.connectTimeout?.ms ?? 0, MAX_MS)
+    if (this.waking || !(limitMs > callTimeoutMs)) return
+    const ended = new LazyAbortController()
+    const timeoutError = () => new CallTimeoutError(limitMs)
+    this.#wakeUpEnded = ended
+    this.waking = wakeUp(this.store, this.clock, { limitMs, callTimeoutMs, timeoutError }, ended).then((error) => {
+      if (this.#wakeUpEnded !== ended) return
+      this.#stopWaking()
+      // In an outage of a store that has worked, later calls have their usual timeouts.
+      if (this.wasReached) this.#usedAt = this.clock.now()
+      if (this.#backlog) this.#backlog.progressAt = this.clock.now()
+      const failed = error ? [...this.others.queue, ...this.acquisitions.queue] : []
+      for (const call of failed) this.abandon(call)
+      for (const call of failed) call.request.onError(error, call)
+      this.#drain()
+    })
+  }
+
+  #stopWaking(): void {
+    this.#wakeUpEnded?.abort()
+    this.waking = this.#wakeUpEnded = undefined
   }
 
   /** Drops a queued call, or stops waiting for one in flight. Does nothing if the call has ended. */
@@ -152,6 +189,7 @@ export class Dispatcher {
   onResponse(call: Call, response: unknown): void {
     this.#settle(call)
     this.responses++
+    this.wasReached ||= call.lane !== this.releases
     if (this.#backlog) this.#backlog.progressAt = this.clock.now()
     call.request.onResponse(response, call)
   }
@@ -184,7 +222,7 @@ export class Dispatcher {
   }
 
   #hasRoom(lane: Lane): boolean {
-    if (lane.inFlight >= lane.limit) return false
+    if (lane.inFlight >= lane.limit || (this.waking && this.#waitsForWakeUp(lane))) return false
     if (lane !== this.acquisitions) return true
     return !this.#isYielding && !this.#areRenewalsQueued && this.releases.queue.size === 0
   }
@@ -197,7 +235,7 @@ export class Dispatcher {
   #send(call: Call, now: number): void {
     const { request } = call
     call.state = 'sent'
-    call.sentAt = now
+    call.sentAt = this.#usedAt = now
     call.lane.inFlight++
     let response: Promise<unknown>
     try {
@@ -251,6 +289,7 @@ export class Dispatcher {
     if (this.#areRenewalsQueued) this.#checkOverload()
     else this.#renewalsQueuedSince = undefined
     if (this.#lanes.some((lane) => lane.queue.size > 0)) return
+    this.#stopWaking()
     this.#backlog?.keepAlive.cancel()
     this.#backlog = undefined
   }

@@ -10,11 +10,11 @@ const MIN_REPORTED_DELAY_MS = 20
 const storeLocation = (store: Store): string => store.location ?? store.name
 
 /** Wraps the error of a failed store call. `action` completes the phrase "could not ...". */
-export function unavailableError(store: Store, action: string, cause: unknown): StoreUnavailableError {
+export function unavailableError(store: Store, action: string, cause: unknown, advice = ''): StoreUnavailableError {
   const location = storeLocation(store)
   const reason = stripLocation(errorMessage(cause), location)
   const errors = cause instanceof StoreError ? cause.errors : []
-  return new StoreUnavailableError(`${location} could not ${action}: ${reason}`, { errors }, { cause })
+  return new StoreUnavailableError(`${location} could not ${action}: ${reason}${advice}`, { errors }, { cause })
 }
 
 export const describeUnreachable = (store: Store, cause: unknown): string =>

@@ -4,6 +4,7 @@ import { sleep } from '../runtime/environment.js'
 import { CallContext } from '../util/cancellation.js'
 import type { Dispatcher, StoreRequest } from './dispatcher.js'
 import { unavailableError } from './messages.js'
+import { slowStartAdvice } from './wake-up.js'
 
 const RETRY_DELAY_MS = 50
 
@@ -29,7 +30,8 @@ export async function callStore<T>(dispatcher: Dispatcher, call: StoreCall<T>): 
     } catch (error) {
       if (error instanceof StoreUnsafeError) throw error
       if (retries > 0) await sleep(dispatcher.clock, RETRY_DELAY_MS, { keepAlive: true })
-      if (retries === 0 || call.mayRetry?.() === false) throw unavailableError(dispatcher.store, call.action, error)
+      if (retries > 0 && call.mayRetry?.() !== false) continue
+      throw unavailableError(dispatcher.store, call.action, error, slowStartAdvice(dispatcher, error, false))
     }
   }
 }

@@ -81,7 +81,13 @@ export interface PostgresTableOptions extends TableStoreOptions {
 export function postgresTableStore(pool: PostgresQueryable, options: PostgresTableOptions = {}): Store {
   const client = adaptClient(pool)
   const settings = resolveTableOptions('postgresTableStore', options, { schema: SCHEMA_RULE })
-  return new TableStore(postgresTableBackend(client, settings.schema, settings), settings)
+  const connectTimeoutMs = settings.connectTimeoutMs ?? (client.pool?.isDedicated ? undefined : connectTimeoutOf(pool))
+  return new TableStore(postgresTableBackend(client, settings.schema, settings), { ...settings, connectTimeoutMs })
+}
+
+function connectTimeoutOf(pool: object): number | undefined {
+  const ms = Number((pool as { options?: { connectionTimeoutMillis?: unknown } }).options?.connectionTimeoutMillis)
+  return ms > 0 ? ms : undefined
 }
 
 /** The traits of a PostgreSQL table store with default options, on a server whose commits are durable. */

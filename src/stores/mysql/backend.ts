@@ -14,7 +14,7 @@ export const mysqlBackend = (connect: MysqlConnect, settings: SessionSettings): 
   name: 'mysql',
   product: 'MySQL',
   // Checks share a statement with acquisitions, which the core holds back only while renewals are queued.
-  tuning: { maxRenewals: MAX_CHECKS, hasLimitedQueue: true },
+  tuning: { ...settings.connectTuning, maxRenewals: MAX_CHECKS, hasLimitedQueue: true },
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isServerError: (error) => errnoOf(error) !== null,

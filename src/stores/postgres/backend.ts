@@ -18,7 +18,7 @@ import { turnOperation } from './turns.js'
 export const postgresBackend = (connect: Connect, settings: Settings): Backend => ({
   name: 'postgres',
   product: 'PostgreSQL',
-  tuning: { maxRenewals: MAX_CHECKS, handsOver: true },
+  tuning: { ...settings.connectTuning, maxRenewals: MAX_CHECKS, handsOver: true },
   connectTimeoutMs: settings.connectTimeoutMs,
   open: (events) => open(connect, events),
   isServerError: (error) => sqlStateOf(error) !== null,

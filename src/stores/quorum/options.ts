@@ -83,11 +83,15 @@ function validateMembers(members: readonly Store[], allowFewer: boolean): void {
 export function combineTuning(members: readonly Store[]): StoreTuning {
   const lowest = (limit: keyof typeof DEFAULT_TUNING) =>
     Math.min(...members.map(({ tuning }) => tuning?.[limit] ?? DEFAULT_TUNING[limit]))
+  const [connectTimeout] = members
+    .flatMap(({ tuning }) => tuning?.connectTimeout ?? [])
+    .sort((a, b) => (b.ms ?? 0) - (a.ms ?? 0))
   // Every call goes to every member, and the client must process all replies within the short member timeout.
   return {
     maxCalls: Math.min(lowest('maxCalls'), 512),
     maxRenewals: lowest('maxRenewals'),
     maxWaitersPerKey: lowest('maxWaitersPerKey'),
+    ...(connectTimeout && { connectTimeout }),
     replaysHints: members.every(({ tuning }) => tuning?.replaysHints),
   }
 }

@@ -10,7 +10,14 @@ import {
 } from '../../util/option-table.js'
 import * as check from '../../util/validate.js'
 import { StoreWarnings } from '../../util/warnings.js'
-import { EXPIRING_TRAITS, MAX_TTL_MS, type TtlLimits, ttlLimits } from '../shared/options.js'
+import {
+  type ConnectTuning,
+  connectTuning,
+  EXPIRING_TRAITS,
+  MAX_TTL_MS,
+  type TtlLimits,
+  ttlLimits,
+} from '../shared/options.js'
 
 /** Options of `redisStore()`. */
 export interface RedisOptions {
@@ -53,8 +60,8 @@ export interface RedisOptions {
    */
   readonly database?: number
   /**
-   * Time limit in ms for opening a connection, including TLS, fetching credentials and logging in. Each call is still
-   * limited by `callTimeoutMs`. Default 2,000; from 100 to 60,000.
+   * Time limit in ms for opening a connection, including TLS, fetching credentials and logging in. If it is set, the
+   * first call waits that long for the server. Default 2,000; from 100 to 60,000.
    */
   readonly connectTimeoutMs?: number
   /** Clock and randomness. Default: the system's. */
@@ -82,12 +89,14 @@ const RULES = {
 } satisfies OptionTable<RedisOptions>
 
 export interface Settings extends Resolved<RedisOptions, typeof RULES> {
+  readonly connectTuning: ConnectTuning
   readonly ttlLimits: TtlLimits
   readonly warnings: StoreWarnings
 }
 
 export const validateOptions = (options: RedisOptions): Settings => ({
   ...applyTable('redisStore', options, RULES),
+  connectTuning: connectTuning(options.connectTimeoutMs),
   ttlLimits: ttlLimits(options.maxTtlMs),
   warnings: new StoreWarnings(),
 })

@@ -43,7 +43,8 @@ import type { Notifications } from './subscriber.js'
 import { Waiters } from './waiters.js'
 
 /** With `waitReplicas`, each batch blocks the connection for a round trip to the replicas, so fewer may be pending. */
-export const tuningFor = ({ waitReplicas }: Settings): StoreTuning => ({
+export const tuningFor = ({ waitReplicas, connectTuning }: Settings): StoreTuning => ({
+  ...connectTuning,
   maxCalls: waitReplicas > 0 ? 512 : 2_048,
   replaysHints: true,
   handsOver: true,

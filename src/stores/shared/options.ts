@@ -1,4 +1,4 @@
-import type { StoreTraits, TtlAdvice } from '../../store.js'
+import type { StoreTraits, StoreTuning, TtlAdvice } from '../../store.js'
 
 const QUEUE_ENTRY_TTL_MS = { min: 1_000, max: 10_000 }
 
@@ -43,6 +43,13 @@ export const MAX_TTL_ADVICE: TtlAdvice = {
     caveat: 'all clients must use the same value, and the restart grace period grows to match',
   },
 }
+
+export type ConnectTuning = Pick<StoreTuning, 'connectTimeout'>
+
+/** Returns the tuning for the `connectTimeoutMs` option as the user gave it. */
+export const connectTuning = (ms: number | undefined): ConnectTuning => ({
+  connectTimeout: { option: 'connectTimeoutMs', ms },
+})
 
 export type TtlLimits = Pick<StoreTraits, 'ttlMaxMs' | 'longTtlMaxMs'>
 

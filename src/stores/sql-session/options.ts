@@ -4,7 +4,7 @@ import { type Environment, systemEnvironment } from '../../runtime/environment.j
 import type { StoreTraits } from '../../store.js'
 import { applyTable, duration, OFF_BY_DEFAULT, type OptionTable, only, type Resolved } from '../../util/option-table.js'
 import * as check from '../../util/validate.js'
-import { MAX_TTL_MS, SESSION_TRAITS, ttlLimits } from '../shared/options.js'
+import { type ConnectTuning, connectTuning, MAX_TTL_MS, SESSION_TRAITS, ttlLimits } from '../shared/options.js'
 
 export interface SessionStoreOptions {
   /**
@@ -26,7 +26,7 @@ export interface SessionStoreOptions {
   readonly location?: string
   /**
    * The time allowed for opening a connection, in ms: the `connect` function, the login and the server checks.
-   * Default 3,000; from 1 to 600,000.
+   * If it is set, the first call waits that long for the server. Default 3,000; from 1 to 600,000.
    */
   readonly connectTimeoutMs?: number
   /** Clock and randomness. Default: the system's. */
@@ -51,6 +51,7 @@ export interface SessionSettings extends Resolved<SessionStoreOptions, typeof RU
   /** Whether the user set `maxTtlMs`, which disables long TTLs. */
   readonly isMaxTtlSet: boolean
   readonly isFenced: boolean
+  readonly connectTuning: ConnectTuning
 }
 
 /** Validates the options and applies defaults. `own` has the rules of the options that the store adds. */
@@ -59,7 +60,12 @@ export function resolveSessionOptions<
   T extends OptionTable<Omit<O, keyof typeof RULES>>,
 >(caller: string, options: O, own: T): SessionSettings & Resolved<O, T> {
   const settings = applyTable(caller, options, { ...RULES, ...own }) as SessionSettings & Resolved<O, T>
-  return { ...settings, isMaxTtlSet: options.maxTtlMs !== undefined, isFenced: options.fencing === undefined }
+  return {
+    ...settings,
+    isMaxTtlSet: options.maxTtlMs !== undefined,
+    isFenced: options.fencing === undefined,
+    connectTuning: connectTuning(options.connectTimeoutMs),
+  }
 }
 
 export type TraitSettings = Pick<SessionSettings, 'maxTtlMs' | 'isMaxTtlSet' | 'isFenced'>

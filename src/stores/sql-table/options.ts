@@ -16,6 +16,11 @@ export interface TableStoreOptions {
   readonly trustRestart?: boolean
   /** The server's name in messages, such as `'postgres at db-1:5432'`. Must not contain a password. */
   readonly location?: string
+  /**
+   * How long the first call waits for a server that is waking up, in ms, from 1 to 600,000. Default: the
+   * `connectionTimeoutMillis` of a `pg` pool. Without either, the call timeout applies.
+   */
+  readonly connectTimeoutMs?: number
   /** Clock and randomness. Default: the system's. */
   readonly environment?: Environment
 }
@@ -24,6 +29,7 @@ const RULES = {
   maxTtlMs: { check: duration(MAX_TTL_MS.min, MAX_TTL_MS.max) },
   trustRestart: OFF_BY_DEFAULT,
   location: { check: text(1_024) },
+  connectTimeoutMs: { check: duration(1, 600_000) },
   environment: { default: systemEnvironment, check: check.environment },
 } satisfies OptionTable<TableStoreOptions>
 

@@ -31,7 +31,7 @@ import { errorMessage } from '../../util/error-message.js'
 import { Steps } from '../../util/steps.js'
 import { StoreWarnings } from '../../util/warnings.js'
 import { type Handover, Handovers } from '../shared/handovers.js'
-import { MAX_TTL_ADVICE } from '../shared/options.js'
+import { connectTuning, MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
 import { Pruner } from '../shared/pruner.js'
@@ -69,7 +69,7 @@ export class TableStore implements Store {
   readonly ttlAdvice = MAX_TTL_ADVICE
   readonly location: string
   readonly traits: StoreTraits
-  readonly tuning: StoreTuning = { handsOver: true }
+  readonly tuning: StoreTuning
   readonly onWarning: StoreWarnings['subscribe']
   readonly #backend: TableBackend
   readonly #clock: Clock
@@ -106,6 +106,7 @@ export class TableStore implements Store {
     this.name = backend.name
     this.location = backend.location
     this.traits = tableTraits(settings.maxTtlMs)
+    this.tuning = { ...connectTuning(settings.connectTimeoutMs), handsOver: true }
     this.onWarning = subscribe
     this.#backend = backend
     this.#clock = clock

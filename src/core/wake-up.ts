@@ -1,0 +1,75 @@
+/**
+ * Waits for a store that is slow to accept its first connection, such as a serverless database that has been paused.
+ * Only probes are sent meanwhile, so no TTL is running and no call is repeated.
+ */
+import { type Clock, sleep } from '../runtime/environment.js'
+import type { Store } from '../store.js'
+import { CallContext, type LazyAbortController } from '../util/cancellation.js'
+import { errorMessage } from '../util/error-message.js'
+import { optionName } from '../util/message-style.js'
+
+/** A store that this process has not used for this long may have gone to sleep. */
+export const IDLE_MS = 60_000
+const RETRY_PAUSE_MS = 100
+
+/** Drivers and stores with several servers have time limits of their own, and share only the wording of the errors. */
+const isSilence = (error: unknown): boolean =>
+  /no response|did not respond|timed out|ETIMEDOUT|connection timeout|timeout exceeded/.test(errorMessage(error))
+
+/** Says how to give a store that has never responded more time. */
+export function slowStartAdvice(
+  { store, wasReached }: { readonly store: Store; readonly wasReached: boolean },
+  error: unknown,
+  canWait: boolean,
+): string {
+  const { option, ms } = store.tuning?.connectTimeout ?? {}
+  if (wasReached || store.traits.scope !== 'network' || !isSilence(error)) return ''
+  if (option && errorMessage(error).includes(optionName(option))) return ''
+  const wait = canWait && `set ${optionName('waitForStore')} and ${optionName('waitMs')}`
+  const remedy = option ? `${ms === undefined ? 'set' : 'raise'} the store's ${optionName(option)}` : wait
+  return remedy ? `; if the server needs time to wake up, ${remedy}` : ''
+}
+
+interface Limits {
+  readonly limitMs: number
+  readonly callTimeoutMs: number
+  timeoutError(): Error
+}
+
+/**
+ * Resolves with an error if the store stays silent for `limitMs`. Any other failure is left for the calls to meet.
+ * Aborts `ended` when it is done, and stops if the caller does.
+ */
+export async function wakeUp(
+  store: Store,
+  clock: Clock,
+  { limitMs, callTimeoutMs, timeoutError }: Limits,
+  ended: LazyAbortController,
+): Promise<unknown> {
+  let lastError: unknown
+  let failure: unknown
+  const giveUp = () => {
+    failure = lastError ?? timeoutError()
+    ended.abort()
+  }
+  const limit = clock.timer(limitMs, giveUp, { afterIo: true })
+  // A probe may be stuck on a dead connection, so each has a timeout too.
+  for (let timeoutMs = callTimeoutMs; !ended.aborted; timeoutMs = Math.min(2 * timeoutMs, limitMs)) {
+    const call = Object.assign(new CallContext(0, timeoutMs), { brief: true })
+    const cancel = () => call.abort()
+    const onError = (error: unknown) => {
+      if (call.aborted) return
+      lastError = error
+      if (isSilence(error)) cancel()
+      else ended.abort()
+    }
+    ended.addEventListener('abort', cancel)
+    new Promise((resolve) => resolve(store.probe(call))).then(() => ended.abort(), onError)
+    await sleep(clock, timeoutMs, { signal: call })
+    ended.removeEventListener('abort', cancel)
+    cancel()
+    await sleep(clock, RETRY_PAUSE_MS, { signal: ended })
+  }
+  limit.cancel()
+  return failure
+}
