@@ -8,6 +8,7 @@ import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle } from '../core/jobs/idle-poll.js'
 import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
 import { coreOf, type Lease } from '../core/lease.js'
+import { graceWarningOf } from '../core/messages.js'
 import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../core/options.js'
 import { LeaseError } from '../errors.js'
 import { onAbort } from '../util/cancellation.js'
@@ -16,7 +17,9 @@ import * as check from '../util/validate.js'
 import type { FailureId, JobAlert } from './alerts/failure.js'
 import { AlertMonitor } from './alerts/monitor.js'
 import { Calendar } from './calendar.js'
+import { ErrorLog } from './error-log.js'
 import { Ledger } from './ledger.js'
+import { warnOfMistakes } from './mistakes.js'
 import { nextAction } from './next-action.js'
 import { delayRetry, type PlannedTime, planTime, type ScheduleContext } from './planned-time.js'
 import { StartQueue } from './start-queue.js'
@@ -50,11 +53,11 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
   readonly idlePollMs?: number
   /** Stops the schedule, like `stop()`. */
   readonly signal?: AbortSignal
-  /** Receives the error of each run that fails or loses its lease. By default the first one becomes a warning. */
+  /** Receives the error of each run that fails or loses its lease. By default each becomes a warning. */
   readonly onError?: (error: unknown, run: ScheduledRun) => void
   /**
    * Called in one replica when a last attempt has failed, lost its lease or died, or a planned time was missed. It may
-   * take a minute. If the replicas cannot agree, several call it.
+   * take a minute. If it throws, it is called again. If the replicas cannot agree, several call it.
    */
   readonly onAlert?: (alert: JobAlert) => unknown
 }
@@ -133,6 +136,7 @@ export class ScheduledJob implements AsyncDisposable {
   readonly #key: string
   readonly #runner: Runner
   readonly #onError: ScheduleOptions['onError']
+  readonly #errorLog: ErrorLog
   readonly #triggers: Triggers
   readonly #failures: FailureStreak
   readonly #alerts: AlertMonitor | undefined
@@ -153,7 +157,7 @@ export class ScheduledJob implements AsyncDisposable {
     checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
     const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
     const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, ...rest } = others
-    const calendar = new Calendar(cron, timeZone, jobs.clock.wall())
+    const calendar = Calendar.of(cron, timeZone, jobs.clock.wall())
     if (catchUpMs !== Number.POSITIVE_INFINITY)
       check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
     check.integer('retries', retries, [0, MAX_RETRIES])
@@ -164,8 +168,6 @@ export class ScheduledJob implements AsyncDisposable {
     const request = jobs.host.options.resolve('try', rest)
     jobs.assertSupported('schedule()')
     jobs.host.assertNotClosing()
-    const ambiguity = calendar.describeAmbiguity(jobs.clock.wall())
-    if (ambiguity) jobs.host.settings.warn('HOLDFAST_CRON_AMBIGUOUS', ambiguity, calendar.cron)
     const stopped = this.#stop.signal
     const ledger = new Ledger(jobs, key, calendar, { catchUpMs, idlePollMs }, request.options)
     this.#context = {
@@ -199,7 +201,9 @@ export class ScheduledJob implements AsyncDisposable {
     this.#key = key
     this.#runner = runner
     this.#onError = onError
+    this.#errorLog = new ErrorLog(jobs)
     this.#finished = this.#run(request.signal)
+    if (!stopped.aborted) warnOfMistakes(this.#context)
   }
 
   /** The next planned time, or `null` once the schedule has been stopped. */
@@ -249,6 +253,7 @@ export class ScheduledJob implements AsyncDisposable {
     if (stopped.aborted || idlePollMs === Number.POSITIVE_INFINITY) return
     const refresh = async () => {
       if (!stopped.aborted) await jobs.controls.load(key)
+      this.#alerts?.examineTriggers()
       if (this.#triggers.next()) this.#sleeper.wake()
     }
     // A run can outlast `close()`, and no poll may.
@@ -413,8 +418,7 @@ export class ScheduledJob implements AsyncDisposable {
       if (started) void this.#report(error, started.scheduled)
       else if (!stopped.aborted) {
         due.failed(error)
-        this.#failures.onFailure(triedAt, () => error)
-        this.#warn('HOLDFAST_SCHEDULE_RETRY', 'cannot start yet, and keeps trying', error)
+        this.#warnOfFailedStart(error, triedAt)
       }
     }
     if (!started) return undefined
@@ -426,17 +430,24 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   async #report(error: unknown, run: ScheduledRun): Promise<void> {
-    if (!this.#onError)
-      return this.#warn('HOLDFAST_SCHEDULE_ERROR', 'failed (set onError to receive every error)', error)
+    const job = `The job ${JSON.stringify(this.#key)}`
+    if (!this.#onError) return this.#errorLog.write(`${job} failed`, error)
     try {
       await this.#onError.call(undefined, error, run)
     } catch (listenerError) {
-      this.#warn('HOLDFAST_SCHEDULE_ERROR', 'has an onError listener that threw', listenerError)
+      this.#errorLog.write(`${job} has an onError listener that threw`, listenerError)
     }
   }
 
-  #warn(code: string, what: string, error: unknown): void {
-    const subject = `The job ${JSON.stringify(this.#key)} ${what}`
-    this.#context.jobs.host.settings.warn(code, `${subject}: ${errorMessage(error)}`, subject)
+  #warnOfFailedStart(error: unknown, triedAt: number): void {
+    const { jobs, key, ledger } = this.#context
+    // The acquisition has given the one warning that a restart grace period needs.
+    if (graceWarningOf(error)) {
+      ledger.noteRestartGrace()
+      return this.#failures.end()
+    }
+    this.#failures.onFailure(triedAt, () => error)
+    const message = `The job ${JSON.stringify(key)} cannot start yet, and keeps trying: ${errorMessage(error)}`
+    jobs.host.settings.warn('HOLDFAST_SCHEDULE_RETRY', message, key)
   }
 }

@@ -60,6 +60,9 @@ export class Ledger {
   onRecord: ((record: HistoryRecord) => void) | undefined
   /** The latest missed time that this process has reported. */
   #reported = Number.NaN
+  /** When a restart grace period last refused a start, before this schedule had stored anything. */
+  #inGraceAt = Number.NEGATIVE_INFINITY
+  #hasWritten = false
 
   constructor(
     jobs: Jobs,
@@ -98,6 +101,11 @@ export class Ledger {
   isExcused(plannedAt: number): boolean {
     const control = this.#jobs.controls.known(this.#key)
     return control.pauses.length > 0 && wasPaused(control, plannedAt, this.windowEnd(plannedAt))
+  }
+
+  /** The times that a new schedule misses while it waits for a new server are recorded, but need no second warning. */
+  noteRestartGrace(): void {
+    if (!this.#hasWritten) this.#inGraceAt = this.#jobs.clock.wall()
   }
 
   noteObstacle(plannedAt: number, obstacle: Obstacle): void {
@@ -277,6 +285,7 @@ export class Ledger {
   #account(record: HistoryRecord, slots: SlotRecord, closedUpTo: number, started?: number): void {
     const calendar = this.#calendar
     const wallMs = this.#jobs.clock.wall()
+    this.#hasWritten = true
     if (this.record) record.restore(this.record, wallMs)
     const own = record.registration(calendar)
     let through = this.#throughOf(record)
@@ -339,6 +348,8 @@ export class Ledger {
     if (latest === undefined) return
     this.#reported = latest
     this.#jobs.emit(this.#key, latest, { outcome: 'missed', count: unreported.length })
+    const isOwn = unreported.every((time) => time > this.#createdAt)
+    if (isOwn && this.windowEnd(latest) <= this.#inGraceAt + MISS_DELAY_MS) return
     const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
     const count = `${unreported.length >= MAX_COUNTED_MISSES ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`

@@ -17,7 +17,7 @@ export function predecessorsOf(record: HistoryRecord, own: Calendar, takeover: n
     const until = Math.min(takeover, takenOverAt(registration, record.schedules, wallMs))
     if (registration === record.registration(own) || registration.next > until) return []
     try {
-      return [{ registration, calendar: new Calendar(registration.cron, registration.timeZone, wallMs), until }]
+      return [{ registration, calendar: Calendar.of(registration.cron, registration.timeZone, wallMs), until }]
     } catch {
       // A later release may accept more expressions.
       return []

@@ -31,7 +31,7 @@ export class Triggers {
     if (jobs.clock.wall() <= expiresAt) return false
     this.#finished.add(id)
     const message = `A trigger of the job ${JSON.stringify(key)} expired while its key was held or the store failed.`
-    if (this.#tried.has(id)) jobs.host.settings.warn('HOLDFAST_TRIGGER_EXPIRED', message, key)
+    if (this.#tried.has(id)) jobs.host.settings.warn('HOLDFAST_TRIGGER_EXPIRED', message, key, true)
     return true
   }
 

@@ -5,6 +5,9 @@ import { virtualEnvironment } from '../../../src/simulation/index.js'
 import { memoryServer } from '../../../src/stores/memory.js'
 import { plainClaim } from '../core/claims.js'
 
+// A schedule without a zone warns on a host that is not on UTC.
+process.env.TZ = 'UTC'
+
 export const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
 const CALLS = ['acquire', 'renew', 'release', 'inspect', 'readRecord', 'writeRecord', 'peekRecord']
 
@@ -62,6 +65,9 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     const machine = env.machine(name, { wallMs: env.clock.wall() + skewMs })
     const clock = Object.assign(machine.clock, { hasSteadyWall })
     const travel = () => core.sleep(clock, roundTripMs / 2)
+    const connections = new WeakMap()
+    const connection = () =>
+      connections.get(fleet.server) ?? connections.set(fleet.server, fleet.server.connect()).get(fleet.server)
     const link =
       (method: string) =>
       async (...args) => {
@@ -70,7 +76,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
         if (fleet.store === 'grace' && method === 'acquire')
           return { kind: 'not-ready', why: 'restarted', retryAfterMs: 1_000, restartGrace: true }
         const verdict = await fleet.intercept({ method, name: (args[0].key ?? args[0]).name, args, replica: self })
-        const result = await fleet.server.connect()[method](...args)
+        const result = await connection()[method](...args)
         if (fleet.keepsWrites && result?.kind === 'written')
           writes.push({ at: fleet.now(), key: args[0].key, record: args[1] })
         await travel()

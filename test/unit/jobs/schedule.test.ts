@@ -62,7 +62,7 @@ for (const state of ['down', 'grace']) {
     assert.deepEqual(fleet.started(), [TONIGHT])
     await fleet.until(at('12:00'))
     assert.deepEqual([fleet.started(), await fleet.outcomes()], [[TONIGHT], ['succeeded']])
-    assert.ok(fleet.warnings.includes('HOLDFAST_SCHEDULE_RETRY'))
+    assert.ok(fleet.warnings.includes(state === 'grace' ? 'HOLDFAST_RESTART_GRACE' : 'HOLDFAST_SCHEDULE_RETRY'))
   })
 }
 
