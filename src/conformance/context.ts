@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { StoreError } from '../errors.js'
 import { type Environment, systemEnvironment } from '../runtime/environment.js'
-import type { AcquireOutcome, CallOptions, Claim, HeldRef, Holding, Key, Store, StoreTraits } from '../store.js'
+import type { AcquireOutcome, CallOptions, Claim, HeldRef, Key, Store, StoreTraits } from '../store.js'
 import type { Harness } from './harness.js'
 
 const MIN_LONG_TTL_MS = 15_000
@@ -22,11 +22,6 @@ export class InconclusiveError extends Error {
 /** A lease that was granted to a check. */
 export interface Hold extends HeldRef {
   readonly grantedTtlMs: number
-}
-
-/** Asserts that a store shows the holder's fencing token, unless it marks what it shows as an estimate. */
-export function assertShownFence(holding: Holding | null, hold: Hold | undefined): void {
-  if (holding?.fenceIsEstimate !== true) assert.equal(holding?.fence, hold?.fence)
 }
 
 /** The clients, keys, claims and clock of one check. */

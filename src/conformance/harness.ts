@@ -34,6 +34,11 @@ export interface Harness {
    * discards the result. A TCP proxy also tests how the client handles the loss.
    */
   lostReply?(): Promise<LossyLink>
+  /**
+   * Whether `inspect` and `list` may show an estimate instead of the holder's token, as a quorum does. An estimate must
+   * set `fenceIsEstimate`, and rise with the grants of a key. If this is omitted, such an estimate causes a warning.
+   */
+  readonly fenceEstimates?: boolean
   /** Checks to skip, by their names in `checkNames`, each with a reason. An unknown name is an error. */
   readonly skip?: readonly Skip[]
   /**

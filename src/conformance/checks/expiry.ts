@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
-import type { Store } from '../../store.js'
+import type { Key, Store } from '../../store.js'
 import type { Check } from '../check.js'
-import { assertShownFence } from '../context.js'
+import { assertShownFence } from '../shown-fence.js'
 
 /** Leases that are bound to a session do not expire individually. */
 const expiresByTtl = (store: Store) => store.traits.expiry !== 'session'
@@ -47,11 +47,13 @@ export const expiryChecks: readonly Check[] = [
       const hold = await context.holdBriefly(store, context.key())
       await context.wait(hold.grantedTtlMs * 0.6)
       await context.assertTaken(hold.key, '0.6 of a TTL after the grant')
-      await context.whileValid(hold.key, async () => {
-        const holding = await store.inspect(hold.key, context.call)
-        assert.equal(holding?.state, 'held')
-        assertShownFence(holding, hold)
+      const show = (key: Key) => store.inspect(key, context.call)
+      const holding = await context.whileValid(hold.key, async () => {
+        const shown = await show(hold.key)
+        assert.equal(shown?.state, 'held')
+        return shown
       })
+      await assertShownFence(context, { store, show }, holding, hold)
     },
   },
   {

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
-import type { Holding, Store } from '../../store.js'
+import type { Holding, Key, Store } from '../../store.js'
 import type { Check } from '../check.js'
-import { assertShownFence, type CheckContext, formatValue, type Hold } from '../context.js'
+import { type CheckContext, formatValue, type Hold } from '../context.js'
+import { assertShownFence } from '../shown-fence.js'
 
 const lists = (store: Store) => store.list !== undefined && store.traits.listsNames
 
@@ -26,12 +27,13 @@ export const listingChecks: readonly Check[] = [
         holdings.map(({ key }) => key),
         ['B', 'a', 'a/b', 'ab', 'b'],
       )
+      const show = async ({ name }: Key) => (await list(context, store, namespace, name))[0]
       for (const holding of holdings) {
         const hold = holds.find(({ key }) => key.name === holding.key)
         assert.equal(holding.namespace, namespace)
         assert.equal(holding.state, 'held')
-        assertShownFence(holding, hold)
         assert.ok(hold && !formatValue(holding).includes(hold.owner), 'the owner token is shown')
+        await assertShownFence(context, { store, show }, holding, hold)
       }
     },
   },

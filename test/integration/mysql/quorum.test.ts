@@ -25,6 +25,7 @@ const redis = (server: RedisServer): Store => {
 const checks: [string, () => Promise<void>][] = []
 await conformance({
   name: 'two MariaDB servers and one Redis server',
+  fenceEstimates: true,
   open: async () => quorumStore([...databases.map(mysql), redis(cache)], { memberTimeoutMs: 1_500 }),
   wait: (ms) => sleep(ms),
   ttlMs: 3_000,

@@ -26,6 +26,7 @@ for (const count of [3, 4, 5]) {
   const all = servers(count, `of ${count}`)
   await conformance({
     name: `quorum of ${count}`,
+    fenceEstimates: true,
     test,
     open: async () => quorum(all.map((server) => server.connect())),
     truth: async (key) => truth(all, key),
@@ -47,6 +48,7 @@ function withHigherTokens(member: Store): Store {
 }
 await conformance({
   name: 'quorum whose last member grants higher tokens',
+  fenceEstimates: true,
   test: (name, run) => /list: everything|expiry: never before/.test(name) && test(name, run),
   open: async () => quorum(uneven.map((server, i) => (i < 2 ? server.connect() : withHigherTokens(server.connect())))),
   wait: environment.advance,
@@ -57,6 +59,7 @@ await conformance({
 const groups = [0, 1, 2].map((group) => servers(3, `group ${group}`))
 await conformance({
   name: 'quorum of quorums',
+  fenceEstimates: true,
   test,
   open: async () => quorum(groups.map((group) => quorum(group.map((server) => server.connect())))),
   wait: environment.advance,

@@ -22,6 +22,7 @@ after(() => {
 
 await conformance({
   name: 'quorum over a network',
+  fenceEstimates: true,
   test,
   async open() {
     const machine = world.machine(`client ${++clients}`)
