@@ -11,9 +11,10 @@ import { now } from '../../src/torture/time.js'
 import { errorMessage } from '../../src/util/error-message.js'
 import { SEARCH_PATH } from '../test/prerequisites.js'
 import { keepTemporaryFilesInMemory } from '../test/temporary-files.js'
-import { drawPlan, drawSite, ROUNDS_PER_SITE } from './swarm/plan.js'
+import { drawPlan, drawSite } from './swarm/draw.js'
+import { ROUNDS_PER_SITE } from './swarm/plan.js'
 import { Coverage, describeRound } from './swarm/report.js'
-import { runRound } from './swarm/round.js'
+import { runRound, untilConclusive } from './swarm/round.js'
 import { select } from './torture/runs.js'
 
 export const summary =
@@ -48,6 +49,10 @@ export async function run(args: readonly string[]): Promise<void> {
   const log = (text: string) => console.log(`[${((now() - startedAt) / 60_000).toFixed(1)} min] ${text}`)
   const coverage = new Coverage()
   let servers: Deployment | undefined
+  async function endServers(): Promise<void> {
+    await servers?.end()
+    servers = undefined
+  }
   let notRun = 0
   log(`seed ${seed}`)
   for (let round = only ?? 0; round === only || (only === undefined && now() < startedAt + durationMs); round++) {
@@ -56,24 +61,26 @@ export async function run(args: readonly string[]): Promise<void> {
       ...['npm', 'run', 'soak', '--', 'swarm', '--deployment', site.kind, '--seed', `${seed}`, '--round', `${round}`],
       ...(values.library ? ['--library', library] : []),
     ])
-    let isReusable = false
     try {
-      servers ??= await launchDeployment(site.kind, site.maxTtlMs, undefined, site.replication)
-      const plan = await drawPlan(seed, round, site, servers)
-      const outcome = await runRound(plan, servers, library)
+      const { plan, ...outcome } = await untilConclusive(async () => {
+        servers ??= await launchDeployment(site.kind, site.maxTtlMs, undefined, site.replication)
+        const plan = await drawPlan(seed, round, site, servers)
+        const outcome = await runRound(plan, servers, library)
+        log(describeRound(plan, outcome, command))
+        if (outcome.history.incomplete) await endServers()
+        return { plan, ...outcome }
+      })
       coverage.add(plan, outcome)
-      log(describeRound(plan, outcome, command))
-      isReusable = !outcome.history.incomplete && (round + 1) % ROUNDS_PER_SITE !== 0
     } catch (error) {
       notRun++
       log(`round ${round}, ${site.kind}: could not run: ${errorMessage(error)}\n  repeat: ${command}`)
+      await endServers()
     }
-    if (isReusable) continue
-    await servers?.end()
-    servers = undefined
+    if ((round + 1) % ROUNDS_PER_SITE === 0) await endServers()
   }
-  await servers?.end()
+  await endServers()
   await shutDown()
   console.log(`\n${coverage}${notRun > 0 ? `\n${notRun} more rounds could not run` : ''}`)
-  if (coverage.verdicts.fail > 0 || coverage.verdicts.pass === 0 || notRun > 0) process.exitCode = 1
+  const { pass, fail, inconclusive } = coverage.verdicts
+  if (pass === 0 || fail + inconclusive + notRun > 0) process.exitCode = 1
 }

@@ -1,4 +1,6 @@
 /** Prints each round, and what a run has covered. */
+import { workerName } from '../../../src/torture/history.js'
+import type { Client } from './clients.js'
 import type { Plan } from './plan.js'
 import type { Outcome } from './round.js'
 
@@ -6,19 +8,31 @@ const MAX_MESSAGES = 6
 
 const pairs = (values: object): string[] => Object.entries(values).map(([name, value]) => `${name}=${value}`)
 
+function featuresOfClient(client: Client): Record<string, readonly string[]> {
+  return {
+    version: [client.release?.name ?? 'under-test'],
+    latency: [`${client.latencyMs}ms`],
+    pace: [client.isEager ? 'eager' : 'pausing', `holdMs=${client.holdMs}`],
+    'shared pool': client.poolSize ? [`${client.poolSize}`] : [],
+    'quorum options': pairs(client.quorum),
+    'lease options': pairs({ ttlMs: client.ttlMs, ...client.leases }),
+    'call options': pairs(client.calls),
+  }
+}
+
+const lines = (features: Record<string, readonly string[]>): string[] =>
+  Object.entries(features).flatMap(([name, list]) => (list.length > 0 ? `${name}: ${list.join(' ')}` : []))
+
 /** Lists what a round drew, by category. */
 function featuresOf(plan: Plan): Record<string, readonly string[]> {
   return {
     deployment: [plan.replication ? `${plan.kind}/${plan.replication}` : plan.kind],
     'URL parameters': pairs(plan.parameters),
-    'quorum options': pairs(plan.quorum),
-    'lease options': pairs({ ttlMs: plan.ttlMs, ...plan.leases }),
-    'call options': pairs(plan.calls),
+    'TTLs and distances': [plan.spread],
     labels: [plan.labels],
     heartbeat: [plan.hasThread ? 'thread' : 'event-loop'],
     workloads: [...plan.workloads, ...(plan.fencedReads ? ['fenced-reads'] : [])],
     'calls on free keys': [`${plan.callsPerSecond}/s`],
-    latency: [`${plan.latencyMs}ms`],
     storm: plan.pulses,
     fault: plan.fault ? [plan.fault] : [],
   }
@@ -27,16 +41,15 @@ function featuresOf(plan: Plan): Record<string, readonly string[]> {
 export function describeRound(plan: Plan, outcome: Outcome, command: string): string {
   const { verdict, violations, doubts, history } = outcome
   const seconds = ((history.endedAt - history.startedAt) / 1_000).toFixed(0)
-  const faults = [...plan.pulses, ...(plan.fault ? [plan.fault] : [])].join(', ')
+  const faults = [...plan.pulses, ...(plan.fault ? [plan.fault] : [])].join(', ') || 'undisturbed'
   const head = `round ${plan.round}, ${plan.kind}: ${verdict} (${seconds} s, ${history.holds.length} leases; ${faults})`
   if (verdict === 'pass') return head
   const messages = [...violations, ...doubts.map((message) => `(the machine stalled) ${message}`)]
   const shown = messages.slice(0, verdict === 'fail' ? MAX_MESSAGES : 1)
   const more = messages.length > shown.length ? [`and ${messages.length - shown.length} more`] : []
   const configuration = [
-    ...Object.entries(featuresOf(plan)).flatMap(([name, list]) =>
-      list.length > 0 ? `${name}: ${list.join(' ')}` : [],
-    ),
+    ...lines(featuresOf(plan)),
+    ...plan.clients.map((client, index) => `${workerName(index)}: ${lines(featuresOfClient(client)).join('; ')}`),
     `max-ttl: ${plan.maxTtlMs}ms; workers that call: ${plan.callers}; workers in the storm: ${plan.targets}`,
     ...history.cycles.map(
       ({ fault, from }) => `${fault} began at ${((from - history.startedAt) / 1_000).toFixed(2)} s`,
@@ -59,7 +72,8 @@ export class Coverage {
     this.#waived += waived
     // A round that ended early has not tested what it drew.
     if (history.incomplete) return
-    for (const [category, features] of Object.entries(featuresOf(plan))) {
+    const drawn = [featuresOf(plan), ...plan.clients.map(featuresOfClient)]
+    for (const [category, features] of drawn.flatMap((each) => Object.entries(each))) {
       const counts = this.#counts.get(category) ?? new Map<string, number>()
       for (const name of features.map((each) => each.replace(/=.*/, ''))) counts.set(name, (counts.get(name) ?? 0) + 1)
       this.#counts.set(category, counts)
@@ -73,7 +87,7 @@ export class Coverage {
       [...counts.keys()].sort(byName).map((name) => `${name} (${counts.get(name)})`)
     return [
       `Rounds: ${pass} passed, ${fail} failed, ` +
-        `${inconclusive} safe but inconclusive for progress because the machine stalled`,
+        `${inconclusive} safe but inconclusive for progress because the machine stalled in every repetition`,
       `${this.#leases} leases, ${this.#calls} calls on free keys, ${this.#waived} anomalies outside the assumptions`,
       ...[...this.#counts].map(([category, counts]) => `${category}: ${list(counts).join(', ') || 'none'}`),
     ].join('\n')

@@ -7,8 +7,6 @@ const TICK_MS = 20
 const MIN_STALL_MS = 10
 const SAMPLE_MS = 250
 const SAMPLES_PER_SCAN = 4
-/** A call passes through at least three processes, and needs some of its timeout for the round trips. */
-const STALLED_SHARE = 1 / 4
 
 function cpuMs(): number {
   const { user, system } = process.cpuUsage()
@@ -68,12 +66,36 @@ export interface Stall extends Span {
   readonly worker?: number
 }
 
-/** Returns whether the stalls took a large part of any period of `timeoutMs` that overlaps the span. */
-export function wasStalled(stalls: readonly Stall[], span: Span, timeoutMs: number): boolean {
-  const near = stalls.filter(({ from, until }) => from < span.until && until > span.from)
-  return near.some(({ from, worker }) => {
-    const onPath = near.filter((each) => each.from >= from && (each.worker === undefined || each.worker === worker))
-    const lostMs = onPath.map((each) => Math.max(Math.min(each.until, from + timeoutMs) - each.from, 0))
-    return lostMs.reduce((sum, ms) => sum + ms, 0) >= STALLED_SHARE * timeoutMs
+/** Something that took too long, with the period in which a stall could have caused that. */
+export interface Delay extends Span {
+  /** By how much it exceeded what a healthy store may need. Default: half of the span, because a wait allows double. */
+  readonly delayMs?: number
+  /** The length of the part of the span in which the delay arose. Default: all of it. */
+  readonly withinMs?: number
+}
+
+/** A healthy call may need three quarters of its timeout for round trips and queues. */
+export const missedTimeout = (ms: number): { delayMs: number; withinMs: number } => ({ delayMs: ms / 4, withinMs: ms })
+
+/** Counts a moment once, however many processes were stalled in it. The stalls are sorted by their start. */
+function stalledMs(stalls: readonly Span[], span: Span): number {
+  let [sumMs, at] = [0, span.from]
+  for (const { from, until } of stalls) {
+    sumMs += Math.max(Math.min(until, span.until) - Math.max(from, at), 0)
+    at = Math.max(at, until)
+  }
+  return sumMs
+}
+
+/** Returns whether the machine stalled for at least as long as the delay. */
+export function explains(stalls: readonly Stall[], delay: Delay): boolean {
+  const { delayMs = (delay.until - delay.from) / 2, withinMs = Infinity } = delay
+  const near = stalls.filter(({ from, until }) => from < delay.until && until > delay.from)
+  near.sort((a, b) => a.from - b.from)
+  return [...new Set(near.map(({ worker }) => worker))].some((worker) => {
+    const onPath = near.filter((each) => each.worker === undefined || each.worker === worker)
+    return onPath
+      .map(({ from }) => Math.max(from, delay.from))
+      .some((from) => stalledMs(onPath, { from, until: Math.min(from + withinMs, delay.until) }) >= delayMs)
   })
 }

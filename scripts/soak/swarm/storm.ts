@@ -54,7 +54,6 @@ export function availablePulses(kind: Kind, { isFile, replication }: Deployment)
 
 export interface Storm {
   readonly pulses: readonly PulseName[]
-  readonly targets: number
   readonly latencyMs: number
   readonly callTimeoutMs: number
   readonly renewEveryMs: number
@@ -69,16 +68,16 @@ function aim(random: SeededRandom, { callTimeoutMs, renewEveryMs, validityMs, la
   return Math.max(targetMs * (0.75 + 0.45 * random.next()) - latencyMs, 1)
 }
 
+/** Each storm hits the worker with its index, and is aimed at that worker's timeouts. */
 export async function runStorm(
-  coordinator: Coordinator,
+  { workers }: Coordinator,
   { replication }: Deployment,
-  storm: Storm,
+  storms: readonly Storm[],
   random: SeededRandom,
 ): Promise<void> {
-  const workers = coordinator.workers.slice(0, storm.targets)
   await Promise.all([
-    ...workers.map((worker) => disturbWorker(worker, storm, random.fork(`${worker.index}`))),
-    replication && disturbReplicas(replication, storm, random.fork('replicas')),
+    ...storms.map((storm, index) => disturbWorker(workers[index] as WorkerProcess, storm, random.fork(`${index}`))),
+    replication && disturbReplicas(replication, pick(random.fork('aim'), storms), random.fork('replicas')),
   ])
 }
 

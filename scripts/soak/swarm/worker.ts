@@ -1,37 +1,43 @@
 /** A worker process. Its arguments are the directory of the package whose public API it tests, and the plan. */
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { pathToFileURL } from 'node:url'
+
 import type { Leases } from '../../../src/core/leases.js'
+import { workerName } from '../../../src/torture/history.js'
 import { now } from '../../../src/torture/time.js'
 import type { LockClient, WorkerConfig } from '../../../src/torture/worker/protocol.js'
 import { reportStoreError, send, serveWorker } from '../../../src/torture/worker/serve.js'
 import { errorMessage } from '../../../src/util/error-message.js'
-import type { Plan } from './plan.js'
+import { BUSY_KEY, openApplication } from './application.js'
+import { loader, optionsOf } from './library.js'
+import { type Plan, planOf } from './plan.js'
 import { watchStalls } from './stalls.js'
 import { Workloads } from './workloads.js'
 
 async function open(config: WorkerConfig): Promise<LockClient> {
   const [library, json] = process.argv.slice(2) as [string, string]
-  const plan: Plan = JSON.parse(json)
-  const { exports } = JSON.parse(readFileSync(join(library, 'package.json'), 'utf8'))
-  const load = (entry: string) => import(pathToFileURL(join(library, exports[entry].default)).href)
-  const [{ LeaseError }, { connect }] = await Promise.all([load('.'), load('./connect')])
+  const { urls, namespace, label, maxBlockedMs } = config
+  const round: Plan = JSON.parse(json)
+  const worker = round.clients.findIndex((_, index) => workerName(index) === label)
+  const plan = planOf(round, worker)
+  const load = loader(plan.release?.root ?? library)
+  const [{ LeaseError, createLeases }, { connect }] = await Promise.all([load('.'), load('./connect')])
   const { schedule } = plan.workloads.includes('schedule') ? await load('./cron') : { schedule: undefined }
 
-  const { urls, namespace, label, ttlMs, maxBlockedMs } = config
-  const leases: Leases = await connect(urls, {
-    ...{ ...plan.leases, namespace, label, ttlMs, quorum: plan.quorum, onWarning() {} },
-    fenceFloor: BigInt(`${plan.leases.fenceFloor ?? 0}`),
-    ...(maxBlockedMs && { heartbeat: 'thread', maxBlockedMs }),
-  })
+  const onWarning = ({ name, code = name, message }: { name: string; code?: string; message: string }) =>
+    send({ type: 'warning', at: now(), code, message })
+  process.on('warning', onWarning)
+  const options = { ...optionsOf(plan), namespace, label, onWarning }
+  const application = plan.poolSize ? await openApplication(urls[0] as string, plan, load) : undefined
+  const thread = maxBlockedMs && { heartbeat: 'thread', maxBlockedMs }
+  const leases: Leases = application
+    ? createLeases(application.store, options)
+    : await connect(urls, { ...options, ...thread, quorum: plan.quorum })
   leases.observe((event) => {
     if ('error' in event && event.error) reportStoreError(event.error)
   })
   watchStalls((stall) => send({ type: 'stalled', ...stall }), true)
 
   const isExpected = (error: unknown) => error instanceof LeaseError
-  const workloads = new Workloads({ leases, plan, label, schedule, isExpected })
+  const workloads = new Workloads({ leases, plan, worker, label, schedule, isExpected })
   return {
     isExpected,
     attempt: (_workload, section, signal) =>
@@ -50,6 +56,7 @@ async function open(config: WorkerConfig): Promise<LockClient> {
       if (instruction.type === 'campaign') return instruction.isOn ? workloads.start() : workloads.stop()
       const answer = (failure: string | null) => send({ type: 'answered', id: instruction.id, at: now(), failure })
       try {
+        if (instruction.key === BUSY_KEY) return await application?.saturate().then(() => answer(null))
         const result = await leases.tryRun(instruction.key, { label: workloads.nextLabel() }, () => {})
         answer(result.ran ? null : `the result was "${result.reason}"`)
       } catch (error) {
@@ -57,7 +64,11 @@ async function open(config: WorkerConfig): Promise<LockClient> {
         throw error
       }
     },
-    close: () => workloads.stop().then(() => leases.close()),
+    async close() {
+      await workloads.stop()
+      await leases.close()
+      await application?.end()
+    },
   }
 }
 

@@ -1,4 +1,5 @@
 /** The loops that a worker runs side by side. Each reports the periods in which it may rely on a lease. */
+import { setMaxListeners } from 'node:events'
 import type { Lease } from '../../../src/core/lease.js'
 import type { Leases } from '../../../src/core/leases.js'
 import type { AcquireOptions } from '../../../src/core/options.js'
@@ -9,22 +10,26 @@ import { delay, now } from '../../../src/torture/time.js'
 import { SEMAPHORE_LIMIT } from '../../../src/torture/worker/protocol.js'
 import { send } from '../../../src/torture/worker/serve.js'
 import { errorMessage } from '../../../src/util/error-message.js'
-import type { Plan, Workload } from './plan.js'
+import type { WorkerPlan, Workload } from './plan.js'
+import { pairKey, rivalsOf } from './turns.js'
+import type { HoldLimits } from './undisturbed.js'
 
 const SAMPLE_MS = 50
 const SLOT_MS = 250
 const KEYS = 4
 const KEY_LOOPS = 2
+const EAGER_CALLERS = 4
 
 export interface Context {
   readonly leases: Leases
-  readonly plan: Plan
+  readonly plan: WorkerPlan
+  readonly worker: number
   readonly label: string
   readonly schedule: typeof schedule
   isExpected(error: unknown): boolean
 }
 
-type Details = Pick<Hold, 'workload'> & Partial<Pick<Hold, 'slot' | 'isShared'>>
+type Details = Pick<Hold, 'workload'> & Partial<Pick<Hold, 'slot' | 'isShared'>> & HoldLimits
 type Attempt = (random: SeededRandom, options: AcquireOptions) => Promise<unknown>
 
 export class Workloads {
@@ -36,6 +41,7 @@ export class Workloads {
 
   constructor(context: Context) {
     this.#context = context
+    setMaxListeners(0, this.#stop.signal)
   }
 
   nextLabel(): string {
@@ -52,13 +58,16 @@ export class Workloads {
   }
 
   start(): void {
-    const { leases, label, plan } = this.#context
+    const { leases, label, plan, worker } = this.#context
     const { signal } = this.#stop
     const attempts = this.#attempts()
     const names = plan.workloads.flatMap((name) => Array<Workload>(name === 'keys' ? KEY_LOOPS : 1).fill(name))
     const keepOwnKey = () => leases.run(`own ${label}`, { signal }, (lease) => this.#hold(lease, Infinity))
     this.#loops = [keepOwnKey, ...names.map((name) => attempts[name])].map((each, index) => this.#loop(each, index))
     this.#loops.push(this.#tryKeys())
+    for (const rival of rivalsOf(worker))
+      for (let caller = 0; caller < (plan.isEager ? EAGER_CALLERS : 1); caller++)
+        this.#loops.push(this.#contend(pairKey(worker, rival), caller))
   }
 
   async stop(): Promise<void> {
@@ -71,8 +80,13 @@ export class Workloads {
     const { signal } = this.#stop
     const onError = (error: unknown) => this.#report(error)
     /** A few holds need renewals. */
-    const lengthMs = (random: SeededRandom) => (random.chance(0.05) ? 1.2 * plan.ttlMs : 20 + random.below(250))
-    const holdAll = (all: readonly Lease[], ms: number, details?: Details) =>
+    const lengthMs = (random: SeededRandom) => (random.chance(0.05) ? 1.2 * plan.ttlMs : 20 + random.below(plan.holdMs))
+    const limited = (workload: Hold['workload'], { minHoldMs, maxHoldMs }: AcquireOptions) => ({
+      workload,
+      minHoldMs,
+      maxHoldMs,
+    })
+    const holdAll = (all: readonly Lease[], ms: number, details: Details) =>
       Promise.all(all.map((lease) => this.#hold(lease, ms, details)))
     // Nothing here calls `renew()`, so only a plain lease that is held briefly does without the heartbeat.
     const renewed = ({ heartbeat, ...options }: AcquireOptions) => options
@@ -82,7 +96,10 @@ export class Workloads {
         const [key, ms] = [`keys-${random.below(KEYS)}`, options.heartbeat === false ? SAMPLE_MS : lengthMs(random)]
         return leases.run(key, options, async (lease) => {
           const isNested = plan.leases.reentrant && random.chance(0.5)
-          await Promise.all([this.#hold(lease, ms), isNested && leases.run(key, { signal }, () => {})])
+          await Promise.all([
+            this.#hold(lease, ms, limited('lease', options)),
+            isNested && leases.run(key, { signal }, () => {}),
+          ])
         })
       },
       groups: (random, options) => {
@@ -92,12 +109,13 @@ export class Workloads {
           holdAll(
             keys.map((key) => group.get(key)),
             lengthMs(random),
+            limited('lease', options),
           ),
         )
       },
       permits: (random, options) => {
         const semaphore = leases.semaphore('permits', { limit: SEMAPHORE_LIMIT })
-        const hold = (permits: readonly Lease[]) => holdAll(permits, lengthMs(random), { workload: 'semaphore' })
+        const hold = (permits: readonly Lease[]) => holdAll(permits, lengthMs(random), limited('semaphore', options))
         return random.chance(0.3)
           ? semaphore.runMany(SEMAPHORE_LIMIT, renewed(options), ({ permits }) => hold(permits))
           : semaphore.run(renewed(options), (permit) => hold([permit]))
@@ -105,7 +123,8 @@ export class Workloads {
       'read-write': async (random, options) => {
         const isShared = random.chance(0.6)
         const lock = leases.readWrite('read-write', { fencedReads: plan.fencedReads })
-        const hold = (lease: Lease) => this.#hold(lease, lengthMs(random), { workload: 'read-write', isShared })
+        const hold = (lease: Lease) =>
+          this.#hold(lease, lengthMs(random), { ...limited('read-write', options), isShared })
         await lock[isShared ? 'read' : 'write'].run(renewed(options), hold)
         // A writer takes 65 keys, so a faster loop would use most of the round's CPU time.
         if (!isShared) await delay(random.below(1_000), signal)
@@ -151,6 +170,21 @@ export class Workloads {
       pending.add(call)
     }
     await Promise.all(pending)
+  }
+
+  async #contend(key: string, caller: number): Promise<void> {
+    const { leases, plan, label } = this.#context
+    const { signal } = this.#stop
+    const random = new SeededRandom(`${plan.seed}/${plan.round}/${label}/${key}/${caller}`)
+    while (!signal.aborted) {
+      try {
+        await leases.run(key, { label: this.nextLabel(), signal }, (lease) => this.#hold(lease, plan.holdMs))
+        if (plan.isEager) continue
+      } catch (error) {
+        if (error !== signal.reason) this.#report(error)
+      }
+      await delay(50 + random.below(1_000), signal)
+    }
   }
 
   async #loop(attempt: Attempt, index: number): Promise<void> {

@@ -101,6 +101,7 @@ export type WorkerEvent =
   | { readonly type: 'reported'; readonly slot: number; readonly count: number; readonly outcome: string }
   /** The machine did not let the worker run in this period. */
   | { readonly type: 'stalled'; readonly from: number; readonly until: number }
+  | { readonly type: 'warning'; readonly at: number; readonly code: string; readonly message: string }
   | { readonly type: 'locked'; readonly keys: readonly string[] }
   | { readonly type: 'store-error'; readonly message: string }
   | { readonly type: 'error'; readonly message: string; readonly expected: boolean }

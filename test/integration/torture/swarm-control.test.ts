@@ -20,7 +20,7 @@ test('control: a library whose processes do not exclude each other fails', async
     export { schedule } from ${built('cron')}
     export const connect = (urls, options) => open(urls, { ...options, namespace: options.label })`,
   )
-  const { verdict, violations, report } = await sample(t, 'redis', 12, library)
+  const { verdict, violations, report } = await sample(t, 'redis', 356, library)
   assert.equal(verdict, 'fail', report)
   assert.match(violations.join('\n'), /^exclusion .* both held/m)
   assert.match(report, /^ {2}workloads: .*^ {2}repeat: npm run soak/ms)

@@ -1,9 +1,9 @@
 /** Runs the first round of a seed of `npm run soak -- swarm`. */
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { drawPlan, drawSite } from '../../../scripts/soak/swarm/plan.js'
+import { drawPlan, drawSite } from '../../../scripts/soak/swarm/draw.js'
 import { describeRound } from '../../../scripts/soak/swarm/report.js'
-import { runRound } from '../../../scripts/soak/swarm/round.js'
+import { runRound, untilConclusive } from '../../../scripts/soak/swarm/round.js'
 import { launchDeployment } from '../../../src/torture/deployments/launch.js'
 import type { Kind } from '../../../src/torture/names.js'
 
@@ -14,7 +14,11 @@ export async function sample(t: TestContext, kind: Kind, seed: number, library =
   const servers = await launchDeployment(kind, site.maxTtlMs, () => undefined, site.replication)
   t.after(() => servers.end())
   const plan = await drawPlan(seed, 0, site, servers)
-  const outcome = await runRound(plan, servers, library)
   const command = `npm run soak -- swarm --deployment ${kind} --seed ${seed} --round 0`
-  return { ...outcome, report: describeRound(plan, outcome, command) }
+  return untilConclusive(async () => {
+    const outcome = await runRound(plan, servers, library)
+    const report = describeRound(plan, outcome, command)
+    t.diagnostic(report)
+    return { ...outcome, plan, report }
+  })
 }

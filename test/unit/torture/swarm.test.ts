@@ -3,9 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as choices from '../../../scripts/soak/swarm/choices.js'
-import { drawSite, type Plan, ROUNDS_PER_SITE } from '../../../scripts/soak/swarm/plan.js'
+import { drawSite } from '../../../scripts/soak/swarm/draw.js'
+import { type Plan, ROUNDS_PER_SITE } from '../../../scripts/soak/swarm/plan.js'
 import { Progress } from '../../../scripts/soak/swarm/progress.js'
-import { judgeRound } from '../../../scripts/soak/swarm/round.js'
+import { judgeRound, untilConclusive } from '../../../scripts/soak/swarm/round.js'
+import { missedTimeout } from '../../../scripts/soak/swarm/stalls.js'
+import { missingTurns } from '../../../scripts/soak/swarm/turns.js'
+import { brokenLimits, unexplainedWarnings } from '../../../scripts/soak/swarm/undisturbed.js'
 import { ADAPTERS } from '../../../src/connect/store-url.js'
 import { createLeases } from '../../../src/core/leases.js'
 import { ACQUIRE_OPTIONS } from '../../../src/core/options.js'
@@ -67,11 +71,12 @@ test('a run reaches every deployment, and a round has the same servers when it i
   for (const [round, site] of sites.entries()) assert.deepEqual(drawSite(7, round, [site.kind]), site)
 })
 
-const PLAN = { ttlMs: 1_200, leases: {} } as Plan
+const CLIENT = { ttlMs: 1_200, latencyMs: 1, leases: {} }
+const PLAN = { ...CLIENT, round: 0, workloads: [], clients: [CLIENT, CLIENT, { ...CLIENT, latencyMs: 40 }] } as Plan
 const HOLD = { worker: 0, workload: 'lease', key: 'k', slot: undefined, requestedAt: 0, state: 'released' }
 
 test('a stall makes a failure of progress inconclusive, but only if it was long and near', () => {
-  const problem = { check: 'holders', from: 1_000, until: 2_000, message: 'failed' }
+  const problem = { check: 'calls', from: 1_000, until: 2_000, ...missedTimeout(200), message: 'failed' }
   const verdict = (...stalls) => judgeRound(PLAN, new History(), [problem], stalls).verdict
   assert.equal(verdict(), 'fail')
   assert.equal(verdict({ from: 1_500, until: 1_600 }), 'inconclusive')
@@ -80,11 +85,54 @@ test('a stall makes a failure of progress inconclusive, but only if it was long 
   assert.equal(verdict({ from: 2_500, until: 9_000 }), 'fail')
 })
 
-test('a stall elsewhere in the round leaves a few failed calls in doubt, but not many', () => {
-  const problems = (length) => Array.from({ length }, () => ({ check: 'calls', from: 0, until: 500, message: '' }))
-  const history = { ...new History(), endedAt: 9_000 }
-  const verdict = (count) => judgeRound(PLAN, history, problems(count), [{ from: 5_000, until: 6_000 }]).verdict
-  assert.deepEqual([0, 4, 5].map(verdict), ['pass', 'inconclusive', 'fail'])
+test('a stall excuses only a delay of its own length', () => {
+  const problem = { check: 'turns', from: 0, until: 12_000, message: 'the once workload got no lease' }
+  const history = { ...new History(), endedAt: 12_000, incomplete: 'the workloads did not settle before the storm' }
+  const verdict = (...stalls) => judgeRound(PLAN, history, [problem], stalls).verdict
+  assert.equal(verdict({ from: 5_000, until: 5_100 }), 'fail')
+  assert.equal(verdict({ from: 0, until: 4_000 }, { from: 0, until: 4_000, worker: 0 }), 'fail')
+  assert.equal(verdict({ from: 11_900, until: 30_000 }), 'fail')
+  assert.equal(verdict({ from: 0, until: 4_000 }, { from: 6_000, until: 10_000 }), 'inconclusive')
+})
+
+test('only an inconclusive round is repeated, and at most twice', async () => {
+  const last = async (...verdicts) => (await untilConclusive(async () => ({ verdict: verdicts.shift() }))).verdict
+  assert.equal(await last('fail', 'pass'), 'fail')
+  assert.equal(await last('inconclusive', 'inconclusive', 'pass'), 'pass')
+  assert.equal(await last('inconclusive', 'inconclusive', 'inconclusive', 'pass'), 'inconclusive')
+})
+
+test('each worker needs a turn, and being first at a free key is none', () => {
+  const orders = { 'pair-1-2': [0, 1, 0], 'pair-1-3': [2, 0, 0], 'pair-2-3': [2, 1, 2], 'groups-0': [0, 2], once: [0] }
+  const holds = Object.entries(orders).flatMap(([key, order]) => order.map((worker) => ({ key, worker })))
+  assert.deepEqual(missingTurns(['groups', 'once', 'election'], holds), [
+    'worker 2 got no lease in the groups workload',
+    'the election workload got no lease',
+    'worker 3 got no turn on "pair-1-3" while worker 1 got 2',
+  ])
+})
+
+test('a warning fails a round unless the configuration explains it, or a stall can have caused it', () => {
+  const verdict = (code, worker, ...stalls) => {
+    const problems = unexplainedWarnings(PLAN, [{ worker, at: 2_000, code: `HOLDFAST_${code}`, message: '' }], 1_000)
+    return judgeRound(PLAN, new History(), problems, stalls).verdict
+  }
+  assert.equal(verdict('SLOW_HEARTBEAT', 0), 'fail')
+  assert.equal(verdict('SLOW_HEARTBEAT', 2), 'pass')
+  assert.equal(verdict('SLOW_HEARTBEAT', 0, { from: 0, until: 2_000 }), 'inconclusive')
+  assert.equal(verdict('FENCE_WENT_BACK', 0, { from: 0, until: 2_000 }), 'fail')
+})
+
+test('a hold keeps its key for minHoldMs, and ends at maxHoldMs', () => {
+  const count = (first, next) =>
+    brokenLimits(PLAN, [
+      { ...HOLD, from: 0, until: 20, ...first },
+      { ...HOLD, from: 30, until: 900, ...next },
+    ]).length
+  assert.equal(count({ minHoldMs: 400 }), 1)
+  assert.equal(count({ minHoldMs: 400 }, { from: 400 }), 0)
+  assert.equal(count({ minHoldMs: 400, isShared: true }, { isShared: true }), 0)
+  assert.equal(count({}, { maxHoldMs: 150 }), 1)
 })
 
 test('no stall excuses an overlap, and a round that ends early does not pass', () => {
