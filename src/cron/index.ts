@@ -9,10 +9,12 @@ import { releaseAfterWork } from '../core/run.js'
 import { type AcquireTimeoutError, LeaseError } from '../errors.js'
 import type { Clock, Timer } from '../runtime/environment.js'
 import * as check from '../util/validate.js'
-import { ScheduledJob, type ScheduledRun, type ScheduleOptions } from './job.js'
+import { ScheduledJob } from './job.js'
+import type { ScheduledRun, ScheduleOptions } from './options.js'
 
 export type { JobAlert } from './alerts/failure.js'
-export type { ScheduledJob, ScheduledRun, ScheduleOptions } from './job.js'
+export type { ScheduledJob } from './job.js'
+export type { ScheduledRun, ScheduleOptions } from './options.js'
 
 /** Work that ends this soon after losing its lease has its own error reported. */
 const REACTION_MS = 1_000

@@ -4,72 +4,27 @@ import { type StoredTrigger, triggerSlot } from '../core/jobs/control/format.js'
 import { shorten } from '../core/jobs/history/format.js'
 import type { Jobs } from '../core/jobs/history/jobs.js'
 import { summarize } from '../core/jobs/history/run.js'
-import { DEFAULT_IDLE_POLL_MS, sleepsWhenIdle } from '../core/jobs/idle-poll.js'
-import { MAX_RETAIN_MS } from '../core/jobs/slot-record.js'
+import { sleepsWhenIdle } from '../core/jobs/idle-poll.js'
 import type { SlotRun } from '../core/jobs/slot-run.js'
 import { coreOf, type Lease } from '../core/lease.js'
 import { graceWarningOf } from '../core/messages.js'
-import { type AcquireRequest, checkCallOptions, MAX_MS, type TryAcquireOptions } from '../core/options.js'
-import { LeaseError } from '../errors.js'
+import type { AcquireRequest } from '../core/options.js'
 import { onAbort } from '../util/cancellation.js'
 import { errorMessage } from '../util/error-message.js'
 import * as check from '../util/validate.js'
-import type { FailureId, JobAlert } from './alerts/failure.js'
+import type { FailureId } from './alerts/failure.js'
 import { AlertMonitor } from './alerts/monitor.js'
-import { Calendar } from './calendar.js'
 import { ErrorLog } from './error-log.js'
-import { Ledger } from './ledger.js'
 import { warnOfMistakes } from './mistakes.js'
 import { nextAction } from './next-action.js'
+import { resolveOptions, type ScheduledRun, type ScheduleOptions } from './options.js'
 import { delayRetry, type PlannedTime, planTime, type ScheduleContext } from './planned-time.js'
+import { ScheduleHistory } from './schedule-history.js'
 import { StartQueue } from './start-queue.js'
 import { begin, recordsToRead } from './starter.js'
 import { Triggers } from './triggers.js'
 import { Upkeep } from './upkeep.js'
 import { Sleeper, Tries } from './waiting.js'
-
-/** The options of `schedule()`. Those of an acquisition apply to each run. */
-export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
-  /** Five fields, six with seconds first, or a nickname such as `@daily`. */
-  readonly cron: string
-  /** An IANA name. Default: the zone after `CRON_TZ=` in `cron`, or `'UTC'`, whatever the zone of the host. */
-  readonly timeZone?: string
-  /**
-   * How long after its planned time a run may start, and how long after a failure a retry. Neither starts at or after
-   * the next planned time. Default 1 hour.
-   */
-  readonly catchUpMs?: number
-  /** How often a run that failed, lost its lease or died is started again, by any replica. Default 0. */
-  readonly retries?: number
-  /**
-   * Each replica waits a random time of up to this long after a planned time, so that jobs that are due together spread
-   * over the replicas. Uses at most half of the catch-up window. Default 0.
-   */
-  readonly jitterMs?: number
-  /**
-   * How often an idle schedule looks for triggers. With `Infinity`, it sends nothing while no planned time, run or retry
-   * is open. Default 4,800.
-   */
-  readonly idlePollMs?: number
-  /** Stops the schedule, like `stop()`. */
-  readonly signal?: AbortSignal
-  /** Receives the error of each run that fails or loses its lease. By default each becomes a warning. */
-  readonly onError?: (error: unknown, run: ScheduledRun) => void
-  /**
-   * Called in one replica when a last attempt has failed, lost its lease or died, or a planned time was missed. It may
-   * take a minute. If it throws, it is called again. If the replicas cannot agree, several call it.
-   */
-  readonly onAlert?: (alert: JobAlert) => unknown
-}
-
-/** Identifies a run of a schedule. */
-export interface ScheduledRun {
-  readonly plannedAt: Date
-  /** Counts from 1, across all replicas. */
-  readonly attempt: number
-  /** Set if `triggerJob()` asked for the run. */
-  readonly triggered?: true
-}
 
 /** One try at a planned time or a trigger. */
 export interface DueRun {
@@ -110,25 +65,9 @@ interface Tried {
   readonly run?: SlotRun | undefined
 }
 
-const OPTIONS = ['cron', 'timeZone', 'catchUpMs', 'retries', 'jitterMs', 'idlePollMs', 'onError', 'onAlert', 'signal']
-const LEASE_OPTIONS = ['ttlMs', 'label', 'minHoldMs', 'maxHoldMs', 'life']
-export const SCHEDULE_OPTIONS = [...OPTIONS, ...LEASE_OPTIONS]
-const DEFAULT_CATCH_UP_MS = 3_600_000
-/** A punctual run also needs some time to take its lease. */
-export const MIN_CATCH_UP_MS = 1_000
-export const MAX_RETRIES = 1_000
-export const MIN_IDLE_POLL_MS = 1_000
 /** While the same run holds the key, the history is read only once in this many tries. */
 const TRIES_PER_READ = 16
 const MAX_REMEMBERED_TIMES = 64
-
-function checkIdlePoll(jobs: Jobs, ms: number): void {
-  if (ms !== Number.POSITIVE_INFINITY) check.duration('idlePollMs', ms, MAX_MS, MIN_IDLE_POLL_MS, ', or Infinity')
-  if (jobs.controls.inbox.hasIntervals) return
-  const message =
-    'schedule: leases comes from an older copy of holdfast, which lacks idlePollMs. Find it with npm ls holdfast'
-  throw new LeaseError('ERR_LEASE_UNSUPPORTED', message)
-}
 
 /** A schedule that runs, and keeps the process running, until it is stopped. Created by `schedule()`. */
 export class ScheduledJob implements AsyncDisposable {
@@ -154,43 +93,22 @@ export class ScheduledJob implements AsyncDisposable {
   /** Use `schedule()`. */
   constructor(jobs: Jobs, key: string, options: ScheduleOptions, runner: Runner) {
     check.key(key)
-    checkCallOptions('schedule', options, SCHEDULE_OPTIONS)
-    const { cron, timeZone, catchUpMs = DEFAULT_CATCH_UP_MS, retries = 0, onError, onAlert, ...others } = options
-    const { jitterMs = 0, idlePollMs = DEFAULT_IDLE_POLL_MS, ...rest } = others
-    const calendar = Calendar.of(cron, timeZone, jobs.clock.wall())
-    if (catchUpMs !== Number.POSITIVE_INFINITY)
-      check.duration('catchUpMs', catchUpMs, MAX_RETAIN_MS, MIN_CATCH_UP_MS, ', or Infinity')
-    check.integer('retries', retries, [0, MAX_RETRIES])
-    check.duration('jitterMs', jitterMs, MAX_MS)
-    if (options.idlePollMs !== undefined) checkIdlePoll(jobs, idlePollMs)
-    if (onError !== undefined) check.callable('onError', onError)
-    if (onAlert !== undefined) check.callable('onAlert', onAlert)
-    const request = jobs.host.options.resolve('try', rest)
+    const { onError, onAlert, request, ...timing } = resolveOptions(jobs, options)
     jobs.assertSupported('schedule()')
     jobs.host.assertNotClosing()
     const stopped = this.#stop.signal
-    const ledger = new Ledger(jobs, key, calendar, { catchUpMs, idlePollMs }, request.options)
-    this.#context = {
-      jobs,
-      key,
-      calendar,
-      ledger,
-      retries,
-      catchUpMs,
-      jitterMs,
-      idlePollMs,
-      request: { ...request, signal: stopped },
-      stopped,
-    }
+    const history = new ScheduleHistory(jobs, key, timing.calendar, timing, request.options)
+    this.#context = { jobs, key, history, ...timing, request: { ...request, signal: stopped }, stopped }
     this.#triggers = new Triggers(this.#context)
     this.#failures = new FailureStreak(request.options)
     this.#alerts = onAlert && new AlertMonitor(this.#context, this.#times, onAlert)
-    ledger.onRecord = (record) => this.#alerts?.examine(record)
-    ledger.onBehind = () => this.#upkeep.request()
+    history.onRecord = (record) => this.#alerts?.examine(record)
+    history.onBehind = () => this.#upkeep.request()
     this.#upkeep = new Upkeep(this.#context, {
       currentTime: () => this.#current ?? this.#timeAt(jobs.clock.wall()),
       onUpdate: (isComplete) => {
         if (!isComplete) this.#alerts?.historyFailed()
+        else if (sleepsWhenIdle(timing.idlePollMs)) this.#alerts?.examineTriggers()
         this.#sleeper.wake()
       },
     })
@@ -261,11 +179,11 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   async #step(): Promise<void> {
-    const { jobs, calendar, ledger, retries } = this.#context
+    const { jobs, calendar, history, retries } = this.#context
     const wallMs = jobs.clock.wall()
     const time = this.#timeAt(wallMs)
-    const trigger = ledger.clockCheck.isBehind ? undefined : this.#triggers.next()
-    if (retries > 0 && ledger.record) time.learn(ledger.record, retries)
+    const trigger = history.clockCheck.isBehind ? undefined : this.#triggers.next()
+    if (retries > 0 && history.record) time.learn(history.record, retries)
     if (!trigger) this.#triggerTries.reset()
     if (!trigger && time.isFinished) this.#failures.end()
     const action = nextAction({
@@ -292,21 +210,21 @@ export class ScheduledJob implements AsyncDisposable {
 
   /** Returns 0 if the trigger, or else the time, may be tried now. Otherwise returns the longest wait. */
   #enterQueue(time: PlannedTime, wallMs: number, trigger: StoredTrigger | false | undefined): number {
-    const { calendar, ledger } = this.#context
+    const { calendar, history } = this.#context
     const isOpen = this.#isOpen(time, wallMs)
-    const windowEnd = isOpen ? ledger.windowEnd(time.at, time.aliveAt) : Number.POSITIVE_INFINITY
+    const windowEnd = isOpen ? history.windowEnd(time.at, time.aliveAt) : Number.POSITIVE_INFINITY
     const waitMs = this.#queue.enter(this.#sleeper, {
       deadline: trigger ? Math.min(trigger.expiresAt, windowEnd) : windowEnd,
       isPoll: (trigger ? this.#triggerTries : this.#timeTries).count > 0,
     })
     const error = waitMs > 0 && isOpen && this.#queue.obstacle
-    if (error) ledger.noteObstacle(time.at, { error })
+    if (error) history.noteObstacle(time.at, { error })
     return Math.min(waitMs, calendar.next(wallMs) - wallMs)
   }
 
   #isOpen(time: PlannedTime, wallMs: number): boolean {
-    const { ledger } = this.#context
-    return ledger.isPlanned(time.at) && !time.isFinished && wallMs <= ledger.windowEnd(time.at, time.aliveAt)
+    const { history } = this.#context
+    return history.isPlanned(time.at) && !time.isFinished && wallMs <= history.windowEnd(time.at, time.aliveAt)
   }
 
   #timeAt(wallMs: number): PlannedTime {
@@ -324,11 +242,11 @@ export class ScheduledJob implements AsyncDisposable {
   async #tryTime(due: PlannedTime): Promise<Tried> {
     let time = due
     const context = this.#context
-    const { ledger, retries, stopped } = context
+    const { history, retries, stopped } = context
     // The history often shows that another replica has the time, which saves taking the key.
     const { count } = this.#timeTries
     if (count > 0 && (!time.isHeldByRunner || count % TRIES_PER_READ === 0)) {
-      await ledger.read().then(
+      await history.read().then(
         (record) => time.learn(record, retries),
         () => {},
       )
@@ -349,10 +267,10 @@ export class ScheduledJob implements AsyncDisposable {
       failed(error) {
         const summary = shorten(summarize(error))
         time.sawFailure(summary)
-        ledger.noteObstacle(time.at, { error: summary })
+        history.noteObstacle(time.at, { error: summary })
       },
       held(holder) {
-        ledger.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
+        history.noteObstacle(time.at, { holder: shorten(holder ?? 'another process') })
         time.sawHolder(holder, context.jobs.clock)
       },
     })
@@ -440,10 +358,10 @@ export class ScheduledJob implements AsyncDisposable {
   }
 
   #warnOfFailedStart(error: unknown, triedAt: number): void {
-    const { jobs, key, ledger } = this.#context
+    const { jobs, key, history } = this.#context
     // The acquisition has given the one warning that a restart grace period needs.
     if (graceWarningOf(error)) {
-      ledger.noteRestartGrace()
+      history.noteRestartGrace()
       return this.#failures.end()
     }
     this.#failures.onFailure(triedAt, () => error)

@@ -7,7 +7,7 @@ import type { AcquireRequest } from '../core/options.js'
 import type { Clock } from '../runtime/environment.js'
 import { backoff } from '../util/backoff.js'
 import type { Calendar } from './calendar.js'
-import type { Ledger } from './ledger.js'
+import type { ScheduleHistory } from './schedule-history.js'
 import { START_POLL } from './waiting.js'
 
 const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
@@ -104,7 +104,7 @@ export interface ScheduleContext {
   readonly jobs: Jobs
   readonly key: string
   readonly calendar: Calendar
-  readonly ledger: Ledger
+  readonly history: ScheduleHistory
   readonly retries: number
   readonly catchUpMs: number
   readonly jitterMs: number
@@ -114,15 +114,15 @@ export interface ScheduleContext {
 }
 
 /** Each replica draws its own jitter, so that each is equally likely to come first. */
-export function planTime({ jobs, ledger, jitterMs }: ScheduleContext, at: number): PlannedTime {
+export function planTime({ jobs, history, jitterMs }: ScheduleContext, at: number): PlannedTime {
   if (jitterMs === 0) return new PlannedTime(at)
-  const limitMs = Math.min(jitterMs, (ledger.windowEnd(at) - at) / 2)
+  const limitMs = Math.min(jitterMs, (history.windowEnd(at) - at) / 2)
   return new PlannedTime(at, Math.floor(jobs.host.settings.environment.random.next() * limitMs))
 }
 
 /** Returns how long a retry can wait and still start within its window. */
-const spareMs = ({ jobs, ledger }: ScheduleContext, time: PlannedTime): number =>
-  ledger.windowEnd(time.at, time.aliveAt) - START_MS - jobs.clock.wall()
+const spareMs = ({ jobs, history }: ScheduleContext, time: PlannedTime): number =>
+  history.windowEnd(time.at, time.aliveAt) - START_MS - jobs.clock.wall()
 
 /** The host of a failed attempt may be broken, so with `isOwn` the other replicas get to go first. */
 export function delayRetry(context: ScheduleContext, time: PlannedTime, isOwn: boolean): void {
@@ -137,18 +137,18 @@ export function delayRetry(context: ScheduleContext, time: PlannedTime, isOwn: b
 }
 
 export function mayStart(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): boolean {
-  const { jobs, key, ledger, stopped } = context
+  const { jobs, key, history, stopped } = context
   const wallMs = jobs.clock.wall()
-  if (ledger.clockCheck.isBehind) return false
+  if (history.clockCheck.isBehind) return false
   time.sawFreeKey(jobs.clock)
   slots.checkFloor(time.at, wallMs)
   time.isSlotUsed ||= slots.hasRun(time.at, wallMs)
-  time.isFinished ||= slots.has(time.at) || ledger.isPassed(time.at)
+  time.isFinished ||= slots.has(time.at) || history.isPassed(time.at)
   if (!time.isFinished && wasPaused(jobs.controls.known(key), time.at, Number.POSITIVE_INFINITY)) {
     time.isFinished = true
     if (time.attempts === 0) jobs.emit(key, time.at, { outcome: 'skipped' })
   }
-  if (time.isFinished || stopped.aborted || wallMs > ledger.windowEnd(time.at, time.aliveAt)) return false
+  if (time.isFinished || stopped.aborted || wallMs > history.windowEnd(time.at, time.aliveAt)) return false
   if (time.attempts === 0) return true
   if (time.retryAt === undefined) delayRetry(context, time, false)
   // The attempt may have succeeded during an outage. The wait for that news ends while another poll fits the window.

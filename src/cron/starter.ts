@@ -28,7 +28,7 @@ export async function begin(
   lease: ActiveLease,
   advance: () => PlannedTime,
 ): Promise<SlotRun | null> {
-  const { jobs, ledger, retries } = context
+  const { jobs, history, retries } = context
   const waitForHistory = readHistory(context, due, lease)
   let time = due
   const run = await startRun<null>(jobs, lease, {
@@ -36,13 +36,13 @@ export async function begin(
     readsPause: true,
     async decide(slots) {
       await waitForHistory()
-      if (ledger.record) due.learn(ledger.record, retries)
+      if (history.record) due.learn(history.record, retries)
       if (mayStart(context, due, slots)) return planRun(context, due, slots)
       if (!lease.isHeld || !mayAdvance(context, due)) return null
       time = advance()
       lease.trace?.slot?.(slotText(time.at))
-      if (ledger.record) time.learn(ledger.record, retries)
-      return ledger.isPlanned(time.at) && mayStart(context, time, slots) ? planRun(context, time, slots) : null
+      if (history.record) time.learn(history.record, retries)
+      return history.isPlanned(time.at) && mayStart(context, time, slots) ? planRun(context, time, slots) : null
     },
   })
   if (run && retries === 0) time.attempts = 1
@@ -51,18 +51,18 @@ export async function begin(
 
 /** Starts to read the history, and returns a function that waits for it. Only counted attempts depend on it. */
 function readHistory(
-  { jobs, calendar, ledger, retries }: ScheduleContext,
+  { jobs, calendar, history, retries }: ScheduleContext,
   time: PlannedTime,
   { owner }: ActiveLease,
 ): () => Promise<unknown> {
-  const isCounted = retries > 0 || !!ledger.record?.hasAttemptsSince(calendar.latest(time.at - 1))
-  const reading = ledger.read(owner)
+  const isCounted = retries > 0 || !!history.record?.hasAttemptsSince(calendar.latest(time.at - 1))
+  const reading = history.read(owner)
   const optional = reading.catch((error) => jobs.warn(error))
-  return () => (isCounted ? reading : ledger.record ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional)
+  return () => (isCounted ? reading : history.record ? within(jobs.clock, HISTORY_PATIENCE_MS, optional) : optional)
 }
 
 function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord): RunPlan {
-  const { jobs, calendar, ledger, retries, catchUpMs, request } = context
+  const { jobs, calendar, history, retries, catchUpMs, request } = context
   const attempt = time.attempts + 1
   const recordsLater = attempt <= retries
   const twoPeriodsMs = calendar.next(calendar.next(time.at)) - time.at
@@ -77,8 +77,8 @@ function planRun(context: ScheduleContext, time: PlannedTime, slots: SlotRecord)
     countsAttempt: retries > 0,
     repeatsWrites: true,
     reportLifeMs: recordsLater ? Math.min(Math.max(Math.ceil(catchUpMs / perWindow), minMs), maxMs) : undefined,
-    describe: ledger.describeRun(time.at, slots),
-    onUnsaved: ledger.onUnsaved,
+    describe: history.describeRun(time.at, slots),
+    onUnsaved: history.onUnsaved,
     onSlotAdded() {
       if (retries > 0) [time.attempts, time.retryAt] = [attempt, undefined]
     },

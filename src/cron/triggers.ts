@@ -46,7 +46,7 @@ export class Triggers {
 
   /** Resolves with `null` if the trigger must not start. Does not release the lease. */
   async begin(trigger: StoredTrigger, lease: ActiveLease): Promise<SlotRun | null> {
-    const { jobs, ledger, request, stopped } = this.#context
+    const { jobs, history, request, stopped } = this.#context
     const { id, by, plannedAt } = trigger
     const slot = triggerSlot(trigger)
     const run = await startRun<null>(jobs, lease, {
@@ -63,8 +63,8 @@ export class Triggers {
           wallMs: jobs.clock.wall(),
           retainMs: DEFAULT_RETAIN_MS,
           repeatsWrites: true,
-          describe: ledger.describeTrigger(slots),
-          onUnsaved: ledger.onUnsaved,
+          describe: history.describeTrigger(slots),
+          onUnsaved: history.onUnsaved,
         }
       },
     })

@@ -57,17 +57,17 @@ export class Upkeep {
 
   /** Resolves once `ended` has aborted and no update is in progress. */
   async run(ended: AbortSignal): Promise<void> {
-    const { jobs, ledger, idlePollMs } = this.#context
+    const { jobs, history, idlePollMs } = this.#context
     const { clock } = jobs
     const leave = HistoryPoller.of(jobs, idlePollMs).join({
       visit: (mayConfirm) => this.request(mayConfirm),
-      hasRival: () => (ledger.record?.schedules.length ?? 0) > 1,
+      hasRival: () => (history.record?.schedules.length ?? 0) > 1,
     })
     onAbort(ended, () => this.#sleeper.wake())
     let dueAt = Number.POSITIVE_INFINITY
     while (!ended.aborted && !jobs.isClosed) {
       const waitMs = this.#failures.count > 0 ? this.#failures.tryAt - clock.now() : dueAt - clock.wall()
-      const mayWait = !this.#request?.mayConfirm && !ledger.hasUnsaved
+      const mayWait = !this.#request?.mayConfirm && !history.hasUnsaved
       if (this.#isYielding && mayWait) await this.#sleeper.sleep(Number.POSITIVE_INFINITY)
       else if (waitMs > 0 && !this.#request) await this.#sleeper.sleep(waitMs)
       else dueAt = await this.#update()
@@ -77,7 +77,7 @@ export class Upkeep {
 
   /** Resolves with when the next update is due if this one has succeeded, on the wall clock. */
   async #update(): Promise<number> {
-    const { jobs, ledger, stopped, idlePollMs } = this.#context
+    const { jobs, history, stopped, idlePollMs } = this.#context
     const startedAt = jobs.clock.wall()
     const time = this.#owner.currentTime()
     const mayConfirm = this.#request?.mayConfirm ?? false
@@ -85,7 +85,7 @@ export class Upkeep {
     let isComplete = false
     let isRunning = false
     try {
-      const isSaved = await ledger.update(
+      const isSaved = await history.update(
         time.isSlotUsed ? time.at : undefined,
         mayConfirm,
         this.#failedWrites < QUIET_WRITES,
@@ -96,30 +96,30 @@ export class Upkeep {
     } catch (error) {
       if (isBadRecord(error)) this.#failedWrites++
       if (!stopped.aborted) jobs.warn(error)
-      ledger.clockCheck.storeFailed()
+      history.clockCheck.storeFailed()
     }
     if (isComplete) this.#failures.reset()
     else this.#failures.add(this.#pauseAfterFailure(time))
     this.#owner.onUpdate(isComplete)
-    return Math.min(ledger.nextMissAt(startedAt), isRunning ? startedAt + FOLLOW_RUN_MS : Number.POSITIVE_INFINITY)
+    return Math.min(history.nextMissAt(startedAt), isRunning ? startedAt + FOLLOW_RUN_MS : Number.POSITIVE_INFINITY)
   }
 
   /** Reads the triggers, which no poll may do in time. Resolves with whether a run is in progress. */
   async #readBeforeSleep(): Promise<boolean> {
-    const { jobs, key, ledger, stopped } = this.#context
+    const { jobs, key, history, stopped } = this.#context
     await jobs.controls.load(key).catch((error) => {
       // Each start warns of it.
       if (!isBadRecord(error)) throw error
     })
-    if (stopped.aborted || ledger.record?.runs.find(({ attempt }) => attempt > 0)?.outcome !== 'running') return false
+    if (stopped.aborted || history.record?.runs.find(({ attempt }) => attempt > 0)?.outcome !== 'running') return false
     return !!(await jobs.ownStatus(key, stopped))?.runs.some(({ outcome }) => outcome === 'running')
   }
 
   #pauseAfterFailure(time: PlannedTime): typeof HISTORY_POLL {
-    const { jobs, ledger } = this.#context
-    if (ledger.hasUnsaved && this.#failedWrites < MAX_PROMPT_WRITES) return UNSAVED_POLL
+    const { jobs, history } = this.#context
+    if (history.hasUnsaved && this.#failedWrites < MAX_PROMPT_WRITES) return UNSAVED_POLL
     // Only the stored registration can show that a time before this call of `schedule()` is planned.
-    const mayCatchUp = !ledger.record && !ledger.isPlanned(time.at) && jobs.clock.wall() <= ledger.windowEnd(time.at)
+    const mayCatchUp = !history.record && !history.isPlanned(time.at) && jobs.clock.wall() <= history.windowEnd(time.at)
     return mayCatchUp ? START_POLL : HISTORY_POLL
   }
 }

@@ -1,4 +1,4 @@
-import type { ScheduledRun } from '../../cron/job.js'
+import type { ScheduledRun } from '../../cron/options.js'
 import { fullTime } from '../output/wall-time.js'
 import type { Variables } from './crontab.js'
 

@@ -1,6 +1,6 @@
 /** Runs the command of a job under its lease, apart from the other jobs of the process. */
 import { statSync } from 'node:fs'
-import type { ScheduledRun } from '../../cron/job.js'
+import type { ScheduledRun } from '../../cron/options.js'
 import { EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import type { LaunchOptions } from '../process/child.js'

@@ -1,6 +1,6 @@
 import { isBareZero, parseDuration, parseDurationOrForever } from '../../connect/duration.js'
 import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
-import type * as job from '../../cron/job.js'
+import type * as job from '../../cron/options.js'
 import { usageError } from '../exit.js'
 import { integer, positiveDuration } from '../parser/flags.js'
 import { SUPERVISE_FLAGS } from './run.js'

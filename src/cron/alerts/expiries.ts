@@ -39,13 +39,13 @@ export class Expiries {
 
   /** Returns each expiry once. One from before this schedule counts only if it is among the `recent` entries. */
   async take(recent: readonly JobRun[]): Promise<[FailureId, JobAlert][]> {
-    const { jobs, key, ledger } = this.#context
+    const { jobs, key, history } = this.#context
     this.notice()
     if (this.#open.size === 0) return []
     const wallMs = jobs.clock.wall()
     const slots = await jobs.peekSlots(key)
     return [...this.#open].flatMap(([slot, { id, plannedAt, expiresAt }]): [FailureId, JobAlert][] => {
-      const hasStarted = slots.has(slot) || !!ledger.record?.runsOf(slot).length
+      const hasStarted = slots.has(slot) || !!history.record?.runsOf(slot).length
       if (!hasStarted && wallMs <= expiresAt + EXPIRY_DELAY_MS) return []
       this.#open.delete(slot)
       const entry = recent.find(({ trigger }) => trigger?.id === id)

@@ -5,8 +5,8 @@ import type { HistoryRecord } from '../../core/jobs/history/record.js'
 import type { JobRun } from '../../core/jobs/history/status.js'
 import { MAX_MS } from '../../core/options.js'
 import type { Timer } from '../../runtime/environment.js'
-import { MISS_DELAY_MS } from '../ledger.js'
 import type { PlannedTime, ScheduleContext } from '../planned-time.js'
+import { MISS_DELAY_MS } from '../schedule-history.js'
 import { Expiries } from './expiries.js'
 import { alertOf, type FailureId, idOf, type JobAlert } from './failure.js'
 import { Outage } from './outage.js'
@@ -108,11 +108,11 @@ export class AlertMonitor {
 
   /** Reports the times that a failing store kept from starting here. Another replica may have run them. */
   historyFailed(): void {
-    const { key, ledger } = this.#context
+    const { key, history } = this.#context
     for (const time of this.#times.values()) {
       if (!time.error || time.attempts > 0 || time.isFinished || !this.#isClosed(time.at)) continue
       time.isFinished = true
-      if (!ledger.isExcused(time.at) && !ledger.isPassed(time.at)) this.#outage.add(time.at, time.error)
+      if (!history.isExcused(time.at) && !history.isPassed(time.at)) this.#outage.add(time.at, time.error)
     }
     const alert = this.#outage.takeAlert(key)
     // What the history later shows about these times is reported as usual.
@@ -217,9 +217,9 @@ export class AlertMonitor {
 
   /** Without a preceding `check`, only what this process saw happen can be due. */
   async #report(check?: Check): Promise<void> {
-    const { jobs, ledger, stopped } = this.#context
+    const { jobs, history, stopped } = this.#context
     for (const [id, { alert }] of this.#suspects) {
-      const isExcused = alert.outcome === 'missed' && !alert.triggered && ledger.isExcused(+alert.plannedAt)
+      const isExcused = alert.outcome === 'missed' && !alert.triggered && history.isExcused(+alert.plannedAt)
       const isRerun = !this.#isLast(alert) && this.#times.get(+alert.plannedAt)?.isRerun
       if (isExcused || isRerun || this.#reporter.has(id)) this.#suspects.delete(id)
     }
@@ -257,7 +257,7 @@ export class AlertMonitor {
   }
 
   #isClosed(plannedAt: number): boolean {
-    const { jobs, ledger } = this.#context
-    return jobs.clock.wall() > ledger.windowEnd(plannedAt, this.#times.get(plannedAt)?.aliveAt) + MISS_DELAY_MS
+    const { jobs, history } = this.#context
+    return jobs.clock.wall() > history.windowEnd(plannedAt, this.#times.get(plannedAt)?.aliveAt) + MISS_DELAY_MS
   }
 }

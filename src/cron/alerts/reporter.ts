@@ -115,9 +115,9 @@ export class Reporter {
 
   /** Keeps what the history still has, which would be found again. One entry can stand for any number of misses. */
   #forgetOldest(): void {
-    const { jobs, key, ledger } = this.#context
+    const { jobs, key, history } = this.#context
     const listed = [
-      ...(ledger.record?.runs ?? []).map(({ slot }) => slot),
+      ...(history.record?.runs ?? []).map(({ slot }) => slot),
       ...jobs.controls.known(key).triggers.map(triggerSlot),
     ]
     for (const id of this.#reported)

@@ -9,7 +9,7 @@ import { ELECT_OPTIONS } from '../../../src/core/patterns/election.js'
 import { LEADERS_OPTIONS } from '../../../src/core/patterns/leaders.js'
 import { READ_WRITE_OPTIONS } from '../../../src/core/patterns/read-write.js'
 import { SEMAPHORE_OPTIONS } from '../../../src/core/patterns/semaphore.js'
-import { SCHEDULE_OPTIONS } from '../../../src/cron/job.js'
+import { SCHEDULE_OPTIONS } from '../../../src/cron/options.js'
 
 export const OPTION_NAMES = {
   createLeases: LEASES_OPTIONS,

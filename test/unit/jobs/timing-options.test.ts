@@ -112,6 +112,17 @@ test('a trigger is refused if it would expire before a replica wakes', async () 
   assert.deepEqual(await fleet.outcomes(), ['succeeded', 'succeeded'])
 })
 
+test('a silent schedule reports a trigger that expires behind its run', async () => {
+  const { fleet, boot, trigger } = start('01:00')
+  const alerts = []
+  const onAlert = ({ outcome, triggered }) => alerts.push([outcome, triggered])
+  boot({ ...SILENT, onAlert }, (_lease, _run, self) => self.sleep(10 * MINUTE))
+  await fleet.until(at('01:33'))
+  await trigger()
+  await fleet.until(at('02:35'))
+  assert.deepEqual(alerts, [['missed', true]])
+})
+
 test('a replica that polls makes the job accept triggers again', async () => {
   const { fleet, boot, trigger } = start('12:00')
   boot(NIGHTLY)

@@ -28,7 +28,7 @@ interface Timing {
   readonly idlePollMs: number
 }
 
-export class Ledger {
+export class ScheduleHistory {
   /** The history as last read or written, with whatever the store has lost since an earlier read. */
   record: HistoryRecord | undefined
   /** What last kept this process from starting each recent planned time. */
