@@ -42,6 +42,11 @@ export interface Claim extends ClaimRef {
   /** A human-readable name for the caller. */
   readonly label?: string
   readonly life: Life
+  /**
+   * If present, the holder will at once read the key's record, and those of these other names in its namespace. The
+   * store may ignore this, or fetch them with the grant and keep them for calls that have `sinceGrantTo`.
+   */
+  readonly readAhead?: readonly string[]
 }
 
 /** Identifies a granted lease in a renewal. */
@@ -92,6 +97,14 @@ export interface CallOptions {
    * item does, so a store reports every page that it has read.
    */
   reportProgress?(): void
+}
+
+export interface ReadOptions extends CallOptions {
+  /**
+   * An owner token. The store may answer with what was true at any moment since it granted that owner's lease, but
+   * not from before the grant, or before that owner's latest `writeRecord` or `release`.
+   */
+  readonly sinceGrantTo?: string | undefined
 }
 
 export interface ProbeOptions extends CallOptions {
@@ -386,7 +399,7 @@ export interface Store {
    */
   watch?(ref: ClaimRef | HeldRef, onHint: () => void, call: CallOptions): Promise<Watch>
   /** Reads the key's record if the caller holds the lease. The result includes every write by an earlier holder. */
-  readRecord?(held: HeldRef, call: CallOptions): Promise<ReadRecordOutcome>
+  readRecord?(held: HeldRef, call: ReadOptions): Promise<ReadRecordOutcome>
   /**
    * Replaces the key's record, atomically with a check that the caller holds the lease. The record outlasts the lease.
    * A holder may repeat a request. If the store has `peekRecord`, the holder may also write another value, provided
@@ -397,7 +410,7 @@ export interface Store {
    * Reads the key's record without a lease, and writes nothing. The result is empty if there is no unexpired record.
    * A quorum returns the values of a majority.
    */
-  peekRecord?(key: Key, call: CallOptions): Promise<readonly string[]>
+  peekRecord?(key: Key, call: ReadOptions): Promise<readonly string[]>
   /**
    * Yields at least every unexpired value that matches the filter, in any order and possibly more than once. Every
    * value starts with `valuePrefix`, but may belong to another key. Takes no lease and writes nothing.

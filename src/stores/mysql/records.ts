@@ -43,7 +43,9 @@ const LIVE_ROWS = `LOWER(HEX(id)) AS a, HEX(value) AS b FROM ${BY_RECORD_ID} WHE
 const fromHex = (hex = ''): string => Buffer.from(hex, 'hex').toString()
 
 /** A column for a query on the lease table: `=` and the key's record in hexadecimal, or `-` if it has none. */
-export const RECORD_COLUMN = `COALESCE((SELECT CONCAT('=', HEX(r.value)) FROM ${TABLE} r WHERE r.id = ${LEASES}.id AND r.expires_at > ${NOW}), '-')`
+export const RECORD_COLUMN =
+  `COALESCE((SELECT CONCAT('=', HEX(r.value)) FROM ${TABLE} r ` +
+  `WHERE r.id = ${LEASES}.id AND r.expires_at > ${NOW}), '-')`
 
 export const parseRecordColumn = (text: string): string[] => (text === '-' ? [] : [fromHex(text.slice(1))])
 

@@ -93,13 +93,3 @@ export function serveReadsFromGrants(store: RecordStore): Store {
   }
   return store
 }
-
-declare module '../../store.js' {
-  interface Claim {
-    readonly readAhead?: readonly string[]
-  }
-  interface CallOptions {
-    readonly sinceGrantTo?: string | undefined
-  }
-  export type ReadOptions = CallOptions
-}

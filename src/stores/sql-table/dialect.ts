@@ -14,6 +14,7 @@ import type {
 } from '../../store.js'
 import { keyId } from '../shared/key-id.js'
 import type { Usage } from '../shared/other-clients.js'
+import type { GrantRecords } from '../shared/read-ahead.js'
 import type { Page, PageRange, RecordTable } from '../shared/record-table.js'
 import type { PooledConnection, Query, TableClient } from './client.js'
 
@@ -40,7 +41,7 @@ export interface TableServer {
 }
 
 export type TableGrant =
-  | { readonly kind: 'granted'; readonly fence: bigint }
+  | { readonly kind: 'granted'; readonly fence: bigint; readonly records?: GrantRecords }
   | { readonly kind: 'held'; readonly holder?: string; readonly retryAfterMs?: number }
 
 export interface TableClaim extends Claim {

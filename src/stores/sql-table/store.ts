@@ -35,6 +35,7 @@ import { connectTuning, MAX_TTL_ADVICE } from '../shared/options.js'
 import { OtherClients } from '../shared/other-clients.js'
 import { ABSENT, closedError, RELEASED } from '../shared/outcomes.js'
 import { Pruner } from '../shared/pruner.js'
+import { serveReadsFromGrants } from '../shared/read-ahead.js'
 import { MAX_RECORD_READS } from '../shared/record-listing.js'
 import { type Page, type PageRange, type RecordWrite, scanTable } from '../shared/record-table.js'
 import { ServerLimits } from '../shared/server-limits.js'
@@ -133,6 +134,7 @@ export class TableStore implements Store {
       const found = await connections.whenIdle(() => connections.run({ run: (sql) => sql.findMismatches(usage) }))
       return found.map((text) => `${backend.location}: ${text}`)
     })
+    serveReadsFromGrants(this)
   }
 
   acquire(claim: Claim, call: CallOptions): Promise<AcquireOutcome> {

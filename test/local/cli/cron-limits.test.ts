@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe } from 'node:test'
 import { connect } from '../../../src/connect/index.js'
@@ -15,6 +15,14 @@ describe('cron with many jobs, a stalled reader or a slow store', { concurrency:
     let open = 0
     for await (const { runs } of leases.jobs()) if (runs.length === 0) open++
     assert.ok(open > 0 && open < keys.length, `${open} times are open`)
+  })
+
+  isolatedTest('--max-running keeps jobs that are due together apart', async (cli) => {
+    const command = 'echo start >> log; sleep 0.5; echo end >> log; [ $(wc -l < log) -lt 6 ] || kill $PPID'
+    await crontabDueNow(cli, { a: command, b: command, c: command })
+    await cli.run(['cron', '--file=tab', '--max-running=1'])
+    assert.equal(readFileSync(join(cli.directory, 'log'), 'utf8'), 'start\nend\n'.repeat(3))
+    assert.match((await cli.run(['cron', '--file=tab', '--max-running=0'])).stderr, /--max-running must/)
   })
 
   isolatedTest('output does not pile up behind a reader that has stalled', async (cli) => {

@@ -69,7 +69,7 @@ test('polls for jobs that run elsewhere do not keep a later deadline from the on
   assert.equal(started(fleet).at(-1), 'own')
 })
 
-test('with random limits, durations and failures, no replica exceeds its limit and every job succeeds once', async () => {
+test('with random limits and failures, no replica exceeds its limit and every job succeeds once', async () => {
   for (let seed = 1; seed <= 8; seed++) {
     const fleet = newFleet({ seed: `limits ${seed}` })
     const upTo = (max: number) => 1 + Math.floor(fleet.env.random.next() * max)

@@ -22,7 +22,7 @@ import {
 } from '../../sql-table/dialect.js'
 import { ERRNO, serverErrno } from '../errors.js'
 import { findTableMismatches } from '../other-clients.js'
-import { tableRecords } from '../records.js'
+import { parseRecordColumn, RECORD_COLUMN, tableRecords } from '../records.js'
 import type { TableReply } from './client.js'
 import { emptyIfMissing, isMissingTable, type TableExecutor, UNSUPPORTED } from './executor.js'
 import type { LastPoll } from './last-poll.js'
@@ -40,6 +40,8 @@ const MAX_READ_AHEAD = 16
 interface Attempt extends sql.Identified<TableClaim> {
   /** The first row that this call read. */
   first?: sql.LeaseRow | undefined
+  /** The record in the version of the row that the latest write was to replace. */
+  record?: string | undefined
   result?: TableGrant | undefined
 }
 
@@ -107,14 +109,17 @@ export class MysqlTableDialect implements TableDialect {
     } finally {
       this.#running.delete(batch)
     }
-    return batch.map(({ result }) => result as TableGrant)
+    return batch.map(
+      ({ result, record, readAhead }) =>
+        (readAhead && record ? { ...result, records: [parseRecordColumn(record)] } : result) as TableGrant,
+    )
   }
 
   async #acquire(batch: readonly Attempt[]): Promise<void> {
     const undecided = () => batch.filter(({ result }) => !result)
     const ids = batch.map(({ id }) => id)
     const polled = this.#lastPoll.take(this.#connection?.id, ids)
-    let rows = polled ?? (await this.#readForGrant([...ids, ...batch.flatMap(turnIdsOf)]))
+    let rows = polled ?? (await this.#readWithRecords([...ids, ...batch.flatMap(turnIdsOf)], batch))
     const primary = rows.get(sql.PRIMARY_ID)
     let promotions = this.#promotionsIn(rows)
     for (const attempt of batch) if (!rows.get(attempt.id)?.holding) attempt.result ??= reservedRefusal(attempt, rows)
@@ -138,6 +143,16 @@ export class MysqlTableDialect implements TableDialect {
           attempt.result = { kind: 'granted', fence: row.fence }
       }
     }
+  }
+
+  /** A record table that is missing, locked or forbidden is left for the holder's own read to report. */
+  #readWithRecords(ids: readonly string[], batch: readonly Attempt[]): Promise<Map<string, sql.LeaseRow>> {
+    const wanted = batch.filter(({ readAhead }) => readAhead).map(({ id }) => id)
+    if (wanted.length === 0 || !this.#inspector.hasOneWriter) return this.#readForGrant(ids)
+    return this.#executor.select(sql.readWithRecords([...ids, sql.PRIMARY_ID], wanted, RECORD_COLUMN)).then(
+      (rows) => new Map(rows.map(sql.parseRow).map((row) => [row.id, row])),
+      (error) => (serverErrno(error) ? this.#readForGrant(ids) : Promise.reject(error)),
+    )
   }
 
   #readForGrant(ids: readonly string[]): Promise<Map<string, sql.LeaseRow>> {
@@ -176,6 +191,7 @@ export class MysqlTableDialect implements TableDialect {
     promotions: bigint,
   ): Promise<string> {
     const inserted = { version: this.#newVersion(), fence: 0n, fenceFloor: 0n, holding: null }
+    for (const attempt of attempts) attempt.record = rows.get(attempt.id)?.record
     const missing = attempts.filter(({ id }) => !rows.has(id))
     await this.#insert(missing, inserted.version)
     const seen = attempts

@@ -68,6 +68,8 @@ export interface LeaseRow {
   readonly readAtUs: number
   /** The ID of the server that read the row. Only from `readWithServerId`. */
   readonly serverId: bigint | undefined
+  /** The record's column, if the key was released. Only from `readWithRecords`. */
+  readonly record?: string | undefined
   /** `null` if the key is free. */
   readonly holding: (Holding & { readonly remainingMs: number }) | null
 }
@@ -91,7 +93,8 @@ export function parseRow(columns: readonly string[]): LeaseRow {
       ? null
       : { namespace, key, fence, state, heldForMs, remainingMs, ...(label ? { label } : {}) }
   const serverId = columns[7] ? BigInt(columns[7]) : undefined
-  return { id, version, owner, fence, fenceFloor: BigInt(floor), expiresAtUs, readAtUs, serverId, holding }
+  const record = columns[8]
+  return { id, version, owner, fence, fenceFloor: BigInt(floor), expiresAtUs, readAtUs, serverId, record, holding }
 }
 
 const rowsById = (ids: readonly string[], columns = ROWS): string =>
@@ -105,6 +108,15 @@ export const readCommitted = (ids: readonly string[]): Statement => select(rowsB
 /** On MariaDB, `@@server_id` is a copy that the session made when it began, and may have changed. */
 export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): Statement =>
   select(rowsById(ids, `${ROWS}, CONCAT(@@global.server_id) AS h`), lock)
+
+/**
+ * Also reads the records of the `wanted` keys that were released. Such a record cannot change before the row's version
+ * does. The holder of a key that has merely expired may still be committing a write.
+ */
+export function readWithRecords(ids: readonly string[], wanted: readonly string[], column: string): Statement {
+  const record = `IF(state = ${FREE} AND ${idIn(wanted)}, ${column}, '')`
+  return select(rowsById(ids, `${ROWS}, CONCAT(@@global.server_id) AS h, ${record} AS i`))
+}
 
 export const findUnlocked = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE SKIP LOCKED')
 

@@ -20,7 +20,8 @@ export function postgresTableBackend(
     location,
     client,
     transactionView: 'in pg_stat_activity',
-    dialect: (query) => new PostgresTableDialect(new TableExecutor(query, location, environment), shared),
+    dialect: (query, connection) =>
+      new PostgresTableDialect(new TableExecutor(query, location, environment), shared, !!connection),
     isServerLimit,
     isConnectionLimit: (error) => codeOf(error) === SQLSTATE.tooManyConnections,
     isLockWait: (error) => codeOf(error) === SQLSTATE.lockNotAvailable,

@@ -1,3 +1,4 @@
+import type { StoreError } from '../../../errors.js'
 import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
@@ -19,6 +20,7 @@ import { findTableMismatches } from '../other-clients.js'
 import { PostgresRecords } from '../records.js'
 import { fromHex, identify, rowId, toColumns, toHex, type Values } from './encoding.js'
 import type { TableExecutor } from './executor.js'
+import { type RecordRow, recordsOf, withReads } from './read-ahead.js'
 import type { KeyReuse } from './reuse.js'
 import { isUnavailable, type ServerInspector } from './server-info.js'
 import type { tableStatements } from './statements.js'
@@ -72,8 +74,11 @@ export class PostgresTableDialect implements TableDialect {
   readonly #inspector: ServerInspector
   readonly #sql: Shared['sql']
   readonly #reuse: KeyReuse
+  readonly #canCombine: boolean
 
-  constructor(executor: TableExecutor, { schema, sql, inspector, reuse }: Shared) {
+  /** `canCombine` is whether the client sends several statements in one message. */
+  constructor(executor: TableExecutor, { schema, sql, inspector, reuse }: Shared, canCombine = false) {
+    this.#canCombine = canCombine
     this.#executor = executor
     this.#inspector = inspector
     this.#sql = sql
@@ -110,14 +115,29 @@ export class PostgresTableDialect implements TableDialect {
       const turn = yieldsExceptTo && rowId(reservationKey(key))
       return [...identify(claim), ms, fenceFloor, turn, ...[key.namespace, key.name, label, yieldsExceptTo].map(toHex)]
     })
-    const rows = await this.#grant(toColumns(values))
+    const columns = toColumns(values)
+    const wantsRecords = this.#canCombine && batch.some(({ readAhead }) => readAhead)
+    const all = await (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(columns))
+    const rows = all.filter((row) => row[0] !== 'record')
+    const records = all.filter((row) => row[0] === 'record')
     const xid = rows.find((row) => row[0] === 'granted')?.[3]
     if (xid) await this.#executor.confirm(xid)
     const results = new Map(rows.map((row) => [row[1] - 1, toGrant(row)]))
     const winners = batch.filter((_, i) => results.get(i)?.kind === 'granted')
     const labels = new Map(winners.map(({ key, label }) => [keyId(key), label]))
     // A request has no row if another owner won the key, in this batch or after the statement took its snapshot.
-    return batch.map(({ key }, i) => results.get(i) ?? heldBy(labels.get(keyId(key))))
+    return batch.map(({ key, readAhead }, i) => {
+      const result = results.get(i) ?? heldBy(labels.get(keyId(key)))
+      return readAhead ? { ...result, records: recordsOf(records, i) } : result
+    })
+  }
+
+  /** A record table that is missing, locked or forbidden rolls the grants back, so they are repeated alone. */
+  #grantAndRead(batch: readonly TableClaim[], values: Values): Promise<(AcquireRow | RecordRow)[]> {
+    const text = this.#inspector.hasTimeline ? this.#sql.acquire : this.#sql.acquireWithoutTimeline
+    return this.#executor
+      .run<AcquireRow | RecordRow>(...withReads(this.#tables.schema, batch, text, values))
+      .catch((error: StoreError) => (error.effect === 'none' ? this.#grant(values) : Promise.reject(error)))
   }
 
   async #grant(values: Values): Promise<AcquireRow[]> {

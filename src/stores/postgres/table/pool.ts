@@ -110,6 +110,6 @@ function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {
 async function send(client: PgPoolClient, text: string, values: string[]): Promise<unknown> {
   if (values.length === 0 || !values.every((value) => /^[0-9a-f,.]*$/.test(value))) return client.query(text, values)
   const inlined = text.replace(/"[^"]*"|\$(\d+)/g, (match, n?: string) => (n ? `'${values[Number(n) - 1]}'` : match))
-  const results = (await client.query(`select ${SET_LOCK_TIMEOUT}; ${inlined}`)) as unknown[]
-  return results[1]
+  const results = (await client.query(`select ${SET_LOCK_TIMEOUT}; ${inlined}`)) as { rows: unknown[] }[]
+  return results.length > 2 ? results.slice(1).flatMap(({ rows }) => rows) : results[1]
 }

@@ -10,7 +10,7 @@ export const NOW = 'clock_timestamp()'
 export const fromNow = (ms: string) => `${NOW} + ${ms}::float8 * interval '1 millisecond'`
 const msBetween = (from: string, to: string) => `ceil(date_part('epoch', ${to} - ${from}) * 1000)`
 const bytes = (n: number) => `decode($${n}::text, 'hex')`
-const array = (n: number) => `string_to_array($${n}::text, ',')`
+export const array = (n: number) => `string_to_array($${n}::text, ',')`
 
 /** Long enough for the commit of another client, and short enough that a blocked batch can be split and repeated. */
 export const SET_LOCK_TIMEOUT = "set_config('lock_timeout', '250ms', true)"
