@@ -54,9 +54,11 @@ export class ClockCheck {
   #warn(registration: Registration, wallMs: number): void {
     const [own, theirs] = [wallMs, confirmationOf(registration).at].map((time) => new Date(time).toJSON())
     const advice = this.isBehind
-      ? 'This replica does not run it. Correct this clock or, if it is right, run holdfast history --clear --future-slots.'
+      ? 'This replica does not run it. Correct this clock or, if it is right, ' +
+        'run holdfast history --clear --future-slots.'
       : 'This replica follows its own clock. Correct the one that is wrong.'
-    const message = `This host's clock reads ${own}, but the job ${JSON.stringify(this.#key)} was last scheduled at ${theirs}.`
+    const message =
+      `This host's clock reads ${own}, ` + `but the job ${JSON.stringify(this.#key)} was last scheduled at ${theirs}.`
     this.#jobs.host.settings.warn('HOLDFAST_SCHEDULE_CLOCK', `${message} ${advice}`, `${this.#state} ${this.#key}`)
   }
 }

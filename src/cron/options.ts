@@ -26,8 +26,8 @@ export interface ScheduleOptions extends Omit<TryAcquireOptions, 'heartbeat'> {
    */
   readonly jitterMs?: number
   /**
-   * How often an idle schedule looks for triggers. With `Infinity`, it sends nothing while no planned time, run or retry
-   * is open. Default 4,800.
+   * How often an idle schedule looks for triggers. With `Infinity`, it sends nothing while no planned time, run or
+   * retry is open. Default 4,800.
    */
   readonly idlePollMs?: number
   /** Stops the schedule, like `stop()`. */

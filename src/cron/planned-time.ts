@@ -11,7 +11,7 @@ import type { ScheduleHistory } from './schedule-history.js'
 import { START_POLL } from './waiting.js'
 
 const RETRY_BACKOFF = { baseMs: 2_000, capMs: 60_000 }
-/** The replica whose attempt failed draws its pause from this share at the end of the range, and the others at the start. */
+/** The replica that failed draws its pause from this share at the top of the range, the others at the bottom. */
 const RETRY_SHARE = 0.2
 /** What a retry needs of its window to take the key. */
 const START_MS = 1_000

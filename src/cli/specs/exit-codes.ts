@@ -51,7 +51,8 @@ export const EXIT_CODES: readonly ExitCode[] = [
   {
     code: `${EXIT.no}`,
     commands: ['trigger'],
-    meaning: 'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed, was lost or died, or the trigger expired',
+    meaning:
+      'the job has no schedule, its hosts sleep too long or, with `--wait`, the run failed or the trigger expired',
   },
   { code: `${EXIT.no}`, commands: ['leader', 'show'], meaning: 'the key is not held' },
   { code: `${EXIT.no}`, commands: ['revoke'], meaning: 'the key is not held, or `--force` was not confirmed' },

@@ -94,6 +94,8 @@ export class AlertMonitor {
 
   began(id: FailureId): void {
     this.#ownRun = id
+    // A sleeping schedule may first read a trigger as it starts a planned time.
+    this.examineTriggers()
     // This replaces the check that was planned for its expiry.
     if (this.#expiries.began(id)) this.expectRun()
     this.#suspects.delete(id)

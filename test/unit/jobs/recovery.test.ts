@@ -97,7 +97,7 @@ test('30 distant replicas that start together do not warn, but a history that st
 })
 
 for (const ageDays of [0, 2, 40])
-  test(`a replica whose clock is 30 days behind leaves a job of ${ageDays} days alone until it is corrected`, async () => {
+  test(`a replica that is 30 days behind leaves a job of ${ageDays} days alone until it is corrected`, async () => {
     const fleet = createFleet(at('00:00'))
     const options = { ...NIGHTLY, idlePollMs: Number.POSITIVE_INFINITY }
     const right = fleet.replica()
