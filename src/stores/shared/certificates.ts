@@ -23,7 +23,7 @@ export function describeRefusedCertificate(error: unknown): string | null {
   const alert = REFUSAL.exec(errorMessage(error))?.[1]
   if (alert === undefined) return null
   const problem = /required/i.test(alert) ? 'requires a' : 'refused the'
-  return `the server ${problem} client certificate (${alert}); provide an unexpired one from an authority that it trusts`
+  return `the server ${problem} client certificate (${alert}); use a valid one from an authority that it trusts`
 }
 
 /** Explains a failed certificate check. Returns `null` for any other error. `howToTrust` replaces the usual advice. */
