@@ -68,10 +68,6 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
     const connections = new WeakMap()
     const connection = () =>
       connections.get(fleet.server) ?? connections.set(fleet.server, fleet.server.connect()).get(fleet.server)
-    // A client keeps the records that its grants have carried.
-    const clients = new WeakMap()
-    const client = () =>
-      clients.get(fleet.server) ?? clients.set(fleet.server, fleet.server.connect()).get(fleet.server)
     const link =
       (method: string) =>
       async (...args) => {
