@@ -44,14 +44,14 @@ test('a repeated acquire does not use an etcd lease that its first request has r
   assert.equal(await store.inspect(claim.key, call), null)
 })
 
-test('reused etcd leases make a lease take two round trips, once() five, and nine with history', async (t) => {
+test('reused etcd leases make a lease take two round trips, once() four, and eight with history', async (t) => {
   const turnsOf = lockstep(t, Client.prototype, ['send', 'sendMany'])
   const leases = fixture.leases(t, { namespace: 'trips', ttlMs: 60_000, callTimeoutMs: 10_000 })
   await leases.once('warm', { slot: 'a' }, () => {})
   assert.equal(await turnsOf(() => leases.run('k', () => {})), 2)
   for (const slot of ['first', 'second']) {
-    assert.equal(await turnsOf(() => leases.once('plain', { slot, history: false }, () => {})), 5)
-    assert.equal(await turnsOf(() => leases.once('recorded', { slot }, () => {})), 9)
+    assert.equal(await turnsOf(() => leases.once('plain', { slot, history: false }, () => {})), 4)
+    assert.equal(await turnsOf(() => leases.once('recorded', { slot }, () => {})), 8)
   }
 })
 

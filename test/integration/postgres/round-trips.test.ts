@@ -58,7 +58,6 @@ function leasesOn(t: TestContext, store: Store, namespace: string) {
 }
 
 const LEASE = ['acquire', 'release']
-const ONCE = ['acquire', 'read', 'write', 'release']
 
 for (const [name, open, startUp] of [
   ['session locks', onSession, ['facts', 'settings', 'fence table']],
@@ -70,6 +69,8 @@ for (const [name, open, startUp] of [
     await creator.once('create the tables', { slot: 'a', history: false }, () => {})
     await creator.close()
 
+    // A table reads the records in the message of the grant, and a session in one statement after it.
+    const grant = open === onSession ? ['acquire', 'read'] : ['acquire']
     const sent: string[] = []
     const leases = leasesOn(t, open(noting(sent)), name)
     await leases.run('key', () => {})
@@ -77,16 +78,15 @@ for (const [name, open, startUp] of [
     await leases.run('key', () => {})
     assert.deepEqual(sent.splice(0), LEASE)
     assert.equal((await leases.once('job', { slot: 'a', history: false }, () => {})).ran, true)
-    assert.deepEqual(sent.splice(0), ONCE)
+    assert.deepEqual(sent.splice(0), [...grant, 'write', 'release'])
     assert.equal((await leases.once('job', { slot: 'a', history: false }, () => {})).ran, false)
-    assert.deepEqual(sent.splice(0), ['acquire', 'read', 'release'])
+    assert.deepEqual(sent.splice(0), [...grant, 'release'])
     assert.equal((await leases.once('job', { slot: 'b' }, () => {})).ran, true)
     await leases.close()
     // The releases of the job and of its history can share a statement.
     const others = sent.filter((statement) => statement !== 'release')
-    // The first two reads, of the slots and the pause, are sent together.
-    assert.deepEqual(others, ['acquire', 'read', 'read', 'write', 'acquire', 'read', 'write', 'write'])
-    assert.ok(sent.length <= 2 * ONCE.length + 2, sent.join())
+    assert.deepEqual(others, [...grant, 'write', ...grant, 'write', 'write'])
+    assert.ok(sent.length <= others.length + 2, sent.join())
   })
 
 describe('the checks that share a statement', () => {

@@ -177,7 +177,7 @@ describe('ZooKeeper records and limits', () => {
     assert.deepEqual(await store.readRecord?.(held, call), { kind: 'read', values: ['second'] })
   })
 
-  test('once() takes six round trips, also in a namespace without records, and at most 11 with history', async (t) => {
+  test('once() takes five round trips, also in a namespace without records, and at most 9 with history', async (t) => {
     const turnsOf = lockstep(t, Client.prototype, ['send'])
     const store = open()
     const leases = createLeases(store, { namespace: 'trips', ttlMs: 60_000, callTimeoutMs: 10_000 })
@@ -185,8 +185,8 @@ describe('ZooKeeper records and limits', () => {
     // Keeps the server from removing the namespace.
     await hold(store, 'trips', 'anchor')
     for (const slot of ['first', 'second']) {
-      assert.equal(await turnsOf(() => leases.once(`plain ${slot}`, { slot, history: false }, () => {})), 6)
-      assert.ok((await turnsOf(() => leases.once(`recorded ${slot}`, { slot }, () => {}))) <= 11)
+      assert.equal(await turnsOf(() => leases.once(`plain ${slot}`, { slot, history: false }, () => {})), 5)
+      assert.ok((await turnsOf(() => leases.once(`recorded ${slot}`, { slot }, () => {}))) <= 9)
     }
   })
 
