@@ -434,6 +434,8 @@ export interface Store {
    * none. While another process keeps a copy of it open, the lease survives the exit of this process.
    */
   carrier?(ref: ClaimRef): number | null
+  /** Returns what is delaying calls at this moment, if the store knows. The core adds it to a timeout's message. */
+  explainTimeout?(): string | undefined
   /** Subscribes to the store's warnings, including earlier ones. Returns a function that unsubscribes. */
   onWarning?(listener: WarningListener): () => void
   /** Closes the connections that the store opened, but not a client that was passed to it. Idempotent. */

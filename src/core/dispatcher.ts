@@ -155,7 +155,7 @@ export class Dispatcher {
     const limitMs = Math.min(this.store.tuning?.connectTimeout?.ms ?? 0, MAX_MS)
     if (this.waking || !(limitMs > callTimeoutMs)) return
     const ended = new LazyAbortController()
-    const timeoutError = () => new CallTimeoutError(limitMs)
+    const timeoutError = () => new CallTimeoutError(limitMs, this.#explainTimeout())
     this.#wakeUpEnded = ended
     this.waking = wakeUp(this.store, this.clock, { limitMs, callTimeoutMs, timeoutError }, ended).then((error) => {
       if (this.#wakeUpEnded !== ended) return
@@ -208,7 +208,15 @@ export class Dispatcher {
     this.abandon(call)
     // If one shard hangs, its calls fill the lane. The leases on other shards must not expire in the queue.
     if (call.lane === this.renewals) while (this.renewals.queue.size > 0) this.#sendNext(this.renewals)
-    this.#fail(call, new CallTimeoutError(call.timeoutMs))
+    this.#fail(call, new CallTimeoutError(call.timeoutMs, this.#explainTimeout()))
+  }
+
+  #explainTimeout(): string | undefined {
+    try {
+      return this.store.explainTimeout?.()
+    } catch {
+      return undefined
+    }
   }
 
   /** Reports whether renewals are queued on the heartbeat thread. Acquisitions wait for those too. */

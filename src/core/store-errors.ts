@@ -7,8 +7,8 @@ import { StoreTimeoutError } from '../util/timeout-error.js'
 
 /** A store call timed out. The store may have executed the request, or may still execute it. */
 export class CallTimeoutError extends StoreTimeoutError {
-  constructor(ms: number) {
-    super(`timed out: no response within ${formatMs(ms)}`, 'unknown')
+  constructor(ms: number, explanation?: string) {
+    super(`timed out: no response within ${formatMs(ms)}${explanation ? `; ${explanation}` : ''}`, 'unknown')
   }
 }
 

@@ -142,6 +142,7 @@ export function faultyStore(store: Store, options: FaultOptions = {}): FaultySto
     ...(store.location !== undefined && { location: store.location }),
     ...(store.tuning && { tuning: store.tuning }),
     ...(store.ttlAdvice && { ttlAdvice: store.ttlAdvice }),
+    ...(store.explainTimeout && { explainTimeout: () => store.explainTimeout?.() }),
     get traits() {
       return store.traits
     },

@@ -1,8 +1,11 @@
 /** How each member of a store crosses the thread boundary. The type checker rejects a missing or wrong entry. */
 import type { CallOptions, Store } from '../store.js'
 
-/** Members that need code of their own. `carrier` is left out: only the CLI uses it, and it is synchronous. */
-type Special = 'watch' | 'onWarning' | 'close' | 'carrier'
+/**
+ * Members that need code of their own. Two synchronous ones are left out: only the CLI uses `carrier`, and
+ * `explainTimeout` only adds to a message.
+ */
+type Special = 'watch' | 'onWarning' | 'close' | 'carrier' | 'explainTimeout'
 
 type Callable = (...args: never[]) => unknown
 
@@ -55,6 +58,7 @@ export const MEMBERS: {
   adopt: 'call',
   probe: 'call',
   carrier: 'carrier',
+  explainTimeout: 'explainTimeout',
   onWarning: 'onWarning',
   close: 'close',
 }

@@ -10,6 +10,7 @@ export interface BatchPolicy<Request, Result> {
   /** The number of batches in flight. Default 2. */
   readonly concurrency?: number
   readonly isRenewal?: boolean
+  readonly isForHolder?: boolean
   /** Whether the commit may wait for a synchronous standby. */
   readonly isWrite?: boolean
   /** The minimum time since the previous batch, in which requests accumulate. */
@@ -79,6 +80,7 @@ export class PoolBatcher<Request, Result> {
     }
     const job = {
       isRenewal: this.#policy.isRenewal,
+      isForHolder: this.#policy.isForHolder,
       timeoutMs,
       run: async (dialect: TableDialect) => {
         batch = this.#takeBatch()

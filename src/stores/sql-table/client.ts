@@ -17,7 +17,31 @@ export interface ConnectionPool<Reply> {
   /** Whether only the store uses the pool. */
   readonly isDedicated: boolean
   idleCount(): number
+  /** Whether the pool is open, and has neither an idle connection nor room for a new one. */
+  isFull(): boolean
   checkOut(): Promise<PooledConnection<Reply>>
+  /** Creates a pool of one with this pool's settings and hooks. Absent if they cannot be copied. */
+  createExtra?(connectTimeoutMs: number): ExtraPool<Reply>
+}
+
+/** Its open connection does not keep the process running. */
+export interface ExtraPool<Reply> extends ConnectionPool<Reply> {
+  end(): void
+}
+
+/** Calls `callback` once, after the connection has been released or discarded. */
+export function onReturn<Reply>(connection: PooledConnection<Reply>, callback: () => void): PooledConnection<Reply> {
+  let isReturned = false
+  const returnBy = (method: 'release' | 'discard') => () => {
+    if (isReturned) return
+    isReturned = true
+    try {
+      connection[method]()
+    } finally {
+      callback()
+    }
+  }
+  return { ...connection, release: returnBy('release'), discard: returnBy('discard') }
 }
 
 export interface TableClient<Reply> {
@@ -33,16 +57,27 @@ export interface TableClient<Reply> {
 /** The pools that holdfast has opened for a store URL. */
 export const dedicatedPools = new WeakSet<object>()
 
+/** Returns the object in the prototype chain that defines `method`. */
+export function ownerOf(pool: object, method: string): object | null {
+  let owner: object | null = pool
+  while (owner && !Object.hasOwn(owner, method)) owner = Object.getPrototypeOf(owner)
+  return owner
+}
+
 /** Returns whether `query` is still the pool's own. An application that replaced it expects to see every statement. */
 export function hasOriginalQuery(pool: object, checkOutMethod: string): boolean {
-  let owner: object | null = pool
-  while (owner && !Object.hasOwn(owner, 'query')) owner = Object.getPrototypeOf(owner)
+  const owner = ownerOf(pool, 'query')
   return owner !== null && owner !== pool && Object.hasOwn(owner, checkOutMethod)
 }
+
+/** A replacement may prepare each connection, for example with `SET ROLE`, which a copy of the pool would not do. */
+export const hasOriginalCheckOut = (pool: object, method: string): boolean =>
+  ownerOf(pool, method) === ownerOf(pool, 'end')
 
 interface Socket {
   destroy(): unknown
   resetAndDestroy?(): unknown
+  unref?(): unknown
 }
 
 /** A reset also drops unsent data, which an ordinary close would go on retransmitting. Only plain TCP supports it. */

@@ -1,7 +1,9 @@
 import { type Clock, type Environment, sleep, type Timer } from '../../runtime/environment.js'
+import { errorMessage } from '../../util/error-message.js'
 import { formatMs } from '../../util/message-style.js'
-import type { PooledConnection, Query } from './client.js'
+import { type ConnectionPool, onReturn, type PooledConnection, type Query } from './client.js'
 import { isWrongServer, type TableBackend, type TableDialect } from './dialect.js'
+import { ExtraConnection } from './extra-connection.js'
 import { PoolHealth } from './pool-health.js'
 import { Slots } from './slots.js'
 import { StalledCommits } from './stalled-commits.js'
@@ -19,8 +21,13 @@ const CONNECTION_RETRY_MS = [5, 10, 20, 40, 80, 160]
 /** Housekeeping waits for at most ten round trips, which covers a run of `once()`. */
 const IDLE_WAIT = { checks: 40, everyLatencies: 1 / 4 }
 
+/** A statement that waits this long for a lock may outlast its call, so the following timeouts name the lock. */
+const LONG_LOCK_WAIT = { minMs: 900, explainsMs: 3_000 }
+
 export interface Job<T> {
   readonly isRenewal?: boolean | undefined
+  /** Whether a held lease depends on the job, which may then use the extra connection. */
+  readonly isForHolder?: boolean | undefined
   /** Read before each statement. */
   readonly timeoutMs?: number | undefined
   /** Called when a connection is ready. Its statements must follow one another. */
@@ -29,13 +36,15 @@ export interface Job<T> {
   onVacated?(): void
 }
 
-/** The means by which a job waits for the pool or the server. */
-interface Waits {
-  /** Calls `onLate` if `work` takes longer than the job's patience. */
-  watch<T>(work: Promise<T>, onLate: (waitedMs: number) => void): Promise<T>
+interface Slot {
   /** Frees the slot of a job whose wait cannot be cancelled. */
   markOverdue(): void
+  vacate(): void
 }
+
+const POOL_REMEDY = 'Take leases outside transactions, or give the store a pool of its own'
+const describeFull = ({ size }: ConnectionPool<unknown>): string =>
+  `the connection pool is exhausted (${size} of ${size} in use). ${POOL_REMEDY}`
 
 /**
  * Runs a store's work on a bounded number of connections. Work waits here rather than in the pool's queue, where it
@@ -44,16 +53,23 @@ interface Waits {
 export class Connections<Reply = unknown> {
   readonly clock: Clock
   readonly stalledCommits: StalledCommits
+  readonly extra: ExtraConnection<Reply> | undefined
   readonly #backend: TableBackend<Reply>
   readonly #slots: Slots
   readonly #health: PoolHealth
   #overdue = 0
+  /** The number of jobs in the pool's queue, and of those that have one of its connections. */
+  #waiting = 0
+  #borrowed = 0
+  #lockedAt = Number.NEGATIVE_INFINITY
 
   constructor(backend: TableBackend<Reply>, { clock, random }: Environment) {
     this.clock = clock
     this.#backend = backend
-    this.#slots = new Slots(backend.client.pool)
-    this.#health = new PoolHealth(clock, backend.client.pool)
+    const { pool } = backend.client
+    this.#slots = new Slots(pool)
+    this.#health = new PoolHealth(clock, pool)
+    this.extra = pool?.createExtra && !pool.isDedicated ? new ExtraConnection(pool, this.#health, clock) : undefined
     this.stalledCommits = new StalledCommits(backend, this, random.id())
   }
 
@@ -79,47 +95,115 @@ export class Connections<Reply = unknown> {
     return start()
   }
 
+  /** Names a lock or the application's pool, if it may be what a call is waiting for. */
+  explainTimeout(): string | undefined {
+    if (this.clock.now() < this.#lockedAt + LONG_LOCK_WAIT.explainsMs)
+      return ['another transaction has locked a lease table', this.#backend.lockHint].filter(Boolean).join('. ')
+    const { pool, isPoolExhausted } = this.#backend.client
+    if (pool) {
+      const isCause = !pool.isDedicated && pool.isFull() && this.#waiting > 0 && this.#borrowed < pool.size
+      return isCause ? describeFull(pool) : undefined
+    }
+    const isExhausted = isPoolExhausted()
+    if (isExhausted) return `the connection pool is exhausted. ${POOL_REMEDY}`
+    if (isExhausted === false) return undefined
+    return `if the server is responding, the client's connection pool may be exhausted. ${POOL_REMEDY}`
+  }
+
   async run<T>(job: Job<T>): Promise<T> {
-    const { isRenewal = false } = job
-    await this.#slots.take(isRenewal)
-    let state: 'running' | 'overdue' | 'vacated' = 'running'
-    let forgetTimer: Timer | undefined
-    const vacate = (next: typeof state) => {
-      const previous = state
-      state = next
-      this.#overdue += Number(next === 'overdue') - Number(previous === 'overdue')
-      if (previous !== 'running') return
-      this.#slots.free(isRenewal)
+    const { pool } = this.#backend.client
+    let isVacated = false
+    const onVacated = () => {
+      if (isVacated) return
+      isVacated = true
       job.onVacated?.()
     }
-    const markOverdue = () => {
-      if (state === 'running' && this.#overdue < this.#slots.size) vacate('overdue')
-      forgetTimer ??= this.clock.timer(FORGET_MS, () => vacate('vacated'))
-    }
-    const watch: Waits['watch'] = (work, onLate) => {
-      const ms = this.#health.patienceMs(job.timeoutMs ?? DEFAULT_TIMEOUT_MS)
-      const timer = this.clock.timer(ms, () => onLate(ms), { afterIo: true })
-      return work.finally(() => timer.cancel())
-    }
     try {
-      return await this.#runOnConnection(job, { watch, markOverdue })
+      return await (pool ? this.#runOnConnection(pool, job, onVacated) : this.#runOnClient(job, onVacated))
     } finally {
-      forgetTimer?.cancel()
-      vacate('vacated')
+      onVacated()
     }
   }
 
-  async #runOnConnection<T>(job: Job<T>, waits: Waits): Promise<T> {
-    const { pool, query } = this.#backend.client
-    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) => job.run(this.#backend.dialect(send, lent))
-    if (!pool)
-      return runWith((text, values) =>
-        this.#retryIfFull(() => this.#send(query(text, values), waits, waits.markOverdue)),
-      )
+  async #takeSlot({ isRenewal = false }: Job<unknown>, onOverdue: () => void): Promise<Slot> {
+    await this.#slots.take(isRenewal)
+    let state: 'running' | 'overdue' | 'vacated' = 'running'
+    let forgetTimer: Timer | undefined
+    const leave = (next: typeof state) => {
+      if (state === 'running') this.#slots.free(isRenewal)
+      this.#overdue += Number(next === 'overdue') - Number(state === 'overdue')
+      state = next
+    }
+    const giveUp = (next: typeof state) => {
+      leave(next)
+      onOverdue()
+    }
+    return {
+      markOverdue: () => {
+        if (state === 'running' && this.#overdue < this.#slots.size) giveUp('overdue')
+        forgetTimer ??= this.clock.timer(FORGET_MS, () => giveUp('vacated'))
+      },
+      vacate() {
+        forgetTimer?.cancel()
+        leave('vacated')
+      },
+    }
+  }
 
+  /** Calls `onLate` if `work` takes longer than the job's patience. */
+  #watch<T>(job: Job<unknown>, work: Promise<T>, onLate: (waitedMs: number) => void): Promise<T> {
+    const ms = this.#health.patienceMs(job.timeoutMs ?? DEFAULT_TIMEOUT_MS)
+    const timer = this.clock.timer(ms, () => onLate(ms), { afterIo: true })
+    return work.finally(() => timer.cancel())
+  }
+
+  async #runOnClient<T>(job: Job<T>, onOverdue: () => void): Promise<T> {
+    const { query } = this.#backend.client
+    const slot = await this.#takeSlot(job, onOverdue)
+    const send: Query<Reply> = (text, values) =>
+      this.#retryIfFull(() => this.#send(query(text, values), job, slot.markOverdue))
+    try {
+      return await job.run(this.#backend.dialect(send))
+    } finally {
+      slot.vacate()
+    }
+  }
+
+  async #borrow(pool: ConnectionPool<Reply>, job: Job<unknown>, onOverdue: () => void) {
+    if (!this.extra || !job.isForHolder) return this.#checkOut(pool, job, await this.#takeSlot(job, onOverdue))
+    const fromPool = async (isWanted: () => boolean) => {
+      const slot = await this.#takeSlot(job, onOverdue)
+      return isWanted() ? this.#checkOut(pool, job, slot) : void slot.vacate()
+    }
+    return this.extra.borrow(fromPool, job.timeoutMs ?? DEFAULT_TIMEOUT_MS, job.isRenewal === true)
+  }
+
+  async #checkOut(pool: ConnectionPool<Reply>, job: Job<unknown>, slot: Slot): Promise<PooledConnection<Reply>> {
+    const wasFull = pool.isFull() && !pool.isDedicated
+    this.#waiting++
+    try {
+      const connection = await this.#retryIfFull(() => this.#watch(job, this.#health.checkOut(pool), slot.markOverdue))
+      this.#borrowed++
+      return onReturn(connection, () => {
+        this.#borrowed--
+        slot.vacate()
+      })
+    } catch (cause) {
+      slot.vacate()
+      // An error of the server or the network has a code, by which the dialect recognises it.
+      const { code = 'POOL_' } = cause as { code?: string }
+      if (!wasFull || !pool.isFull() || !String(code).startsWith('POOL_')) throw cause
+      throw new Error(`${errorMessage(cause).replace(/\.$/, '')}; ${describeFull(pool)}`, { cause })
+    } finally {
+      this.#waiting--
+    }
+  }
+
+  async #runOnConnection<T>(pool: ConnectionPool<Reply>, job: Job<T>, onOverdue: () => void): Promise<T> {
+    const runWith = (send: Query<Reply>, lent?: PooledConnection<Reply>) => job.run(this.#backend.dialect(send, lent))
     let connection: PooledConnection<Reply>
     try {
-      connection = await this.#retryIfFull(() => waits.watch(this.#health.checkOut(pool), waits.markOverdue))
+      connection = await this.#borrow(pool, job, onOverdue)
     } catch (error) {
       // The dialect explains the driver's errors.
       return runWith(() => Promise.reject(error))
@@ -134,7 +218,7 @@ export class Connections<Reply = unknown> {
               reject(new Error(`the server did not respond within ${formatMs(waitedMs)}`))
             }
             if (!isUsable) return reject(new Error('the connection was closed'))
-            this.#send(connection.query(text, values), waits, abandon, connection).then(resolve, reject)
+            this.#send(connection.query(text, values), job, abandon, connection).then(resolve, reject)
           }),
         connection,
       )
@@ -150,16 +234,20 @@ export class Connections<Reply = unknown> {
 
   async #send(
     reply: Promise<Reply>,
-    waits: Waits,
+    job: Job<unknown>,
     onSilence: (waitedMs: number) => void,
     connection?: PooledConnection<Reply>,
   ): Promise<Reply> {
     const sentAt = this.clock.now()
-    const result = await waits.watch(reply, (waitedMs) => {
+    const result = await this.#watch(job, reply, (waitedMs) => {
       this.#health.onSilence(sentAt, waitedMs)
       this.stalledCommits.onSilence(waitedMs)
       if (this.stalledCommits.isSynchronous) this.#health.replaceAll()
       onSilence(waitedMs)
+    }).catch((error: unknown) => {
+      const now = this.clock.now()
+      if (now - sentAt >= LONG_LOCK_WAIT.minMs && this.#backend.isLockWait(error)) this.#lockedAt = now
+      throw error
     })
     this.#health.onReply(sentAt, connection)
     return result

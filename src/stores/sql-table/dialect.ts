@@ -62,6 +62,8 @@ export interface Reservation {
  */
 export const reservationKey = (key: Key): Key => ({ namespace: '', name: keyId(key) })
 
+export const claimId = ({ key, owner }: ClaimRef): string => `${owner} ${keyId(key)}`
+
 export type KeepRequest = ClaimRef & { readonly keepMs: number }
 
 export const heldBy = (holder: string | undefined): TableGrant => ({ kind: 'held', ...(holder && { holder }) })

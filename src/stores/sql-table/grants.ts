@@ -5,7 +5,7 @@ import { keyId } from '../shared/key-id.js'
 import { resultWithin } from '../shared/within.js'
 import { PoolBatcher, type Submission } from './batcher.js'
 import type { Connections } from './connections.js'
-import type { KeepRequest, TableBackend, TableClaim, TableGrant } from './dialect.js'
+import { claimId, type KeepRequest, type TableBackend, type TableClaim, type TableGrant } from './dialect.js'
 import type { RowLocks } from './row-locks.js'
 import { type Predecessor, Successions } from './successions.js'
 
@@ -20,8 +20,6 @@ interface InFlight {
   /** Set when a release for the same owner has been sent. */
   release?: { readonly keepMs: number; readonly ended: Promise<unknown> }
 }
-
-const claimId = ({ key, owner }: ClaimRef): string => `${owner} ${keyId(key)}`
 
 /**
  * Sends acquire and release statements. A pool does not keep them in order, so a release is repeated after any acquire
@@ -46,8 +44,9 @@ export class Grants {
     // One connection is for renewals, and one for releases and everything else.
     const byClaim = { ...byKey, idOf: claimId, concurrency: Math.max(connections.size - 2, 1) }
     this.#acquires = new PoolBatcher(connections, { ...byClaim, send: (sql, batch) => sql.acquire(batch) })
-    this.#releases = new PoolBatcher(connections, { ...byKey, send: (sql, batch) => sql.release(batch) })
-    this.#keeps = new PoolBatcher(connections, { ...byKey, send: (sql, batch) => sql.keep(batch) })
+    const ending = { ...byKey, isForHolder: true }
+    this.#releases = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.release(batch) })
+    this.#keeps = new PoolBatcher(connections, { ...ending, send: (sql, batch) => sql.keep(batch) })
   }
 
   /**

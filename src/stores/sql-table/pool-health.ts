@@ -4,8 +4,11 @@ import { resultWithin } from '../shared/within.js'
 import type { ConnectionPool, PooledConnection } from './client.js'
 
 const PING = { minMs: 400, inLatencies: 4 }
-/** How long a statement may go unanswered, if that is longer than its caller's timeout. */
-const PATIENCE = { minMs: 1_000, inLatencies: 4, maxBackoffMs: 30_000 }
+/**
+ * How long a statement may go unanswered, if that is longer than its caller's timeout. The minimum exceeds MySQL's
+ * shortest lock timeout of 1 s, so that a locked table is not taken for a dead connection.
+ */
+const PATIENCE = { minMs: 1_200, inLatencies: 4, maxBackoffMs: 30_000 }
 /** The weight of a new sample in the average latency. */
 const SMOOTHING = 1 / 8
 const MIN_PURGE_GAP_MS = 1_000

@@ -5,7 +5,7 @@ import { MAX_RECORD_BATCH, type RecordWrite } from '../shared/record-table.js'
 import { PoolBatcher } from './batcher.js'
 import type { Connections } from './connections.js'
 
-const BY_KEY = { maxSize: MAX_RECORD_BATCH, idOf: ({ key }: HeldRef) => keyId(key) }
+const BY_KEY = { maxSize: MAX_RECORD_BATCH, isForHolder: true, idOf: ({ key }: HeldRef) => keyId(key) }
 
 export const recordReader = (connections: Connections): PoolBatcher<HeldRef, ReadRecordOutcome> =>
   new PoolBatcher(connections, {

@@ -27,6 +27,7 @@ export class Renewals {
     this.#batcher = new PoolBatcher(connections, {
       maxSize: MAX_BATCH,
       isRenewal: true,
+      isForHolder: true,
       isWrite: true,
       idOf: ({ key }) => keyId(key),
       // A quorum raises the floor as part of an acquisition, so a caller is waiting.

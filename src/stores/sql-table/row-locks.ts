@@ -48,7 +48,11 @@ export class RowLocks {
     this.#backend = backend
     this.#connections = connections
     this.#warn = warn
-    this.#probes = new PoolBatcher(connections, { maxSize: MAX_BATCH, send: (sql, keys) => sql.findLocked(keys) })
+    this.#probes = new PoolBatcher(connections, {
+      maxSize: MAX_BATCH,
+      isForHolder: true,
+      send: (sql, keys) => sql.findLocked(keys),
+    })
   }
 
   /** Calls `send` until no lock is in its way. `send` must be safe to repeat. */

@@ -181,6 +181,7 @@ export class TableStore implements Store {
 
   async renew(held: HeldRef, call: CallOptions): Promise<RenewOutcome> {
     const outcome = await this.#runOnRow(held.key, call, (each) => this.#renewals.submit(this.#limitTtl(held), each))
+    if (outcome.kind === 'renewed') this.#connections.extra?.onRenewed(held)
     this.#others.onUse(held.key)
     return outcome
   }
@@ -232,6 +233,7 @@ export class TableStore implements Store {
 
   release(ref: ClaimRef, call: ReleaseOptions): Promise<ReleaseOutcome> {
     this.#poller.onRelease(ref.key)
+    this.#connections.extra?.onRelease(ref)
     return this.#handovers.release(ref, call)
   }
 
@@ -302,9 +304,14 @@ export class TableStore implements Store {
     })
   }
 
+  explainTimeout(): string | undefined {
+    return this.#connections.explainTimeout()
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     this.#poller.close()
+    this.#connections.extra?.close()
     await Promise.all([this.#pruner.finish(), this.#recordPruner.finish(), this.#turns.finish(), this.#others.finish()])
   }
 

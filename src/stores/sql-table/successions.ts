@@ -40,6 +40,7 @@ export class Successions {
     let wasSent = false
     try {
       return await this.#connections.run({
+        isForHolder: true,
         timeoutMs: submission.timeoutMs,
         run: async (sql) => {
           submission.assertWanted?.()

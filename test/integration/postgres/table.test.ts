@@ -246,8 +246,9 @@ test('simultaneous renewals share a statement and get their own outcomes', async
 
 test('competing batches grant each key once', () => assertBatchesExclude([store, postgresTableStore(pool)]))
 
-test('an exhausted pool causes a warning', async () => {
+test('an exhausted pool that allows no extra connection causes a warning', async () => {
   const single = openPool(server, { max: 1 })
+  single.connect = single.connect.bind(single)
   const starved = postgresTableStore(single)
   const codes: string[] = []
   starved.onWarning?.(({ code }) => codes.push(code))
@@ -261,6 +262,7 @@ test('an exhausted pool causes a warning', async () => {
 
 test('a pause of the process is not blamed on a pool that is briefly full', async () => {
   const single = openPool(server, { max: 1 })
+  single.connect = single.connect.bind(single)
   const paused = postgresTableStore(single)
   const codes: string[] = []
   paused.onWarning?.(({ code }) => codes.push(code))

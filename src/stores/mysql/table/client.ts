@@ -1,11 +1,14 @@
 /** Adapts the clients that `mysqlTableStore` accepts. */
 
+import type { EventEmitter } from 'node:events'
 import { StoreUnsafeError } from '../../../errors.js'
 import { markPermanent } from '../../../util/permanent-error.js'
 import {
   abortSocket,
   type ConnectionPool,
   dedicatedPools,
+  type ExtraPool,
+  hasOriginalCheckOut,
   hasOriginalQuery,
   type TableClient,
 } from '../../sql-table/client.js'
@@ -30,7 +33,7 @@ export interface TableReply {
   readonly insertId?: bigint
 }
 
-type Config = NonNullable<Parameters<typeof formatLocation>[0]['config']>
+type Config = NonNullable<Parameters<typeof formatLocation>[0]['config']> & { readonly stream?: unknown }
 
 /** The members that the supported clients may have. */
 interface Client {
@@ -40,9 +43,16 @@ interface Client {
   readonly pool?: Client
   readonly config?: Config & { readonly connectionConfig?: Config; readonly connectionLimit?: number }
   readonly _closed?: boolean
+  readonly _allConnections?: { readonly length: number }
   readonly _connectionQueue?: { readonly length: number }
   readonly _freeConnections?: { readonly length: number }
   getConnection?(): Promise<PoolConnection>
+}
+
+/** A `mysql2` pool in the callback style, which a promise pool wraps. */
+interface CorePool extends Client, EventEmitter {
+  promise(): Client
+  end(callback: () => void): void
 }
 
 interface PoolConnection {
@@ -77,10 +87,17 @@ function adaptPool(promised: Client, inner: Client): ConnectionPool<TableReply> 
   const { _freeConnections: idle, config } = inner
   const getConnection = promised.getConnection?.bind(promised)
   if (!getConnection || !idle) return undefined
+  const size = config?.connectionLimit || Number.POSITIVE_INFINITY
+  // A ready-made stream, such as an SSH tunnel, carries one connection.
+  const canCopy =
+    typeof config?.connectionConfig?.stream !== 'object' &&
+    [promised, inner].every((each) => hasOriginalCheckOut(each, 'getConnection'))
   return {
-    size: config?.connectionLimit || Number.POSITIVE_INFINITY,
+    size,
     isDedicated: dedicatedPools.has(promised),
     idleCount: () => idle.length,
+    isFull: () => !inner._closed && idle.length === 0 && (inner._allConnections?.length ?? 0) >= size,
+    ...(canCopy && { createExtra: (timeoutMs) => createExtra(inner as CorePool, timeoutMs) }),
     async checkOut() {
       const lent = await getConnection()
       const discard = () => {
@@ -101,6 +118,19 @@ function adaptPool(promised: Client, inner: Client): ConnectionPool<TableReply> 
       }
     },
   }
+}
+
+function createExtra(pool: CorePool, connectTimeout: number): ExtraPool<TableReply> {
+  // A pool writes to its connection settings, so they are copied.
+  const given = pool.config?.connectionConfig
+  const connectionConfig = Object.create(Object.getPrototypeOf(given), Object.getOwnPropertyDescriptors(given))
+  connectionConfig.connectTimeout = connectTimeout
+  const limits = { connectionLimit: 1, maxIdle: 1, waitForConnections: true, resetOnRelease: false }
+  const Pool = pool.constructor as new (options: object) => CorePool
+  const extra = new Pool({ config: { ...pool.config, ...limits, connectionConfig } })
+  extra.on('connection', ({ stream }: PoolConnection['connection']) => stream?.unref?.())
+  for (const event of ['connection', 'acquire', 'release']) extra.on(event, (...args) => pool.emit(event, ...args))
+  return { ...(adaptPool(extra.promise(), extra) as ConnectionPool<TableReply>), end: () => extra.end(() => {}) }
 }
 
 function toReply(text: string, result: unknown): TableReply {

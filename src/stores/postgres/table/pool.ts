@@ -1,10 +1,14 @@
 /** Borrows single connections from a `pg` pool. */
 
+import type { EventEmitter } from 'node:events'
 import {
   abortSocket,
   type ConnectionPool,
   dedicatedPools,
+  type ExtraPool,
+  hasOriginalCheckOut,
   hasOriginalQuery,
+  ownerOf,
   type PooledConnection,
 } from '../../sql-table/client.js'
 import { unconfirmedCommit } from '../replication.js'
@@ -40,21 +44,48 @@ interface PgPoolClient {
   }
 }
 
-interface PgPool {
+interface PgPool extends EventEmitter {
   connect(): Promise<PgPoolClient>
+  end(): Promise<void>
   readonly idleCount: number
-  readonly options?: { readonly max?: number }
+  readonly totalCount: number
+  readonly waitingCount: number
+  readonly ending?: boolean
+  readonly Client?: unknown
+  readonly options?: { readonly max?: number; readonly password?: unknown; readonly stream?: unknown }
 }
 
 export function adaptPool(given: object): ConnectionPool<TableReply> | undefined {
   const pool = given as PgPool
   if (typeof pool.idleCount !== 'number' || !hasOriginalQuery(pool, 'connect')) return undefined
+  // A ready-made stream carries one connection.
+  const canCopy =
+    pool.Client !== undefined && typeof pool.options?.stream !== 'object' && hasOriginalCheckOut(pool, 'connect')
+  return { ...lender(pool), ...(canCopy && { createExtra: (timeoutMs) => createExtra(pool, timeoutMs) }) }
+}
+
+function lender(pool: PgPool): ConnectionPool<TableReply> {
+  const size = Number(pool.options?.max) || 10
   return {
-    size: Number(pool.options?.max) || 10,
+    size,
     isDedicated: dedicatedPools.has(pool),
     idleCount: () => pool.idleCount,
+    isFull: () => !pool.ending && pool.totalCount - pool.idleCount + pool.waitingCount >= size,
     checkOut: async () => adaptConnection(await pool.connect()),
   }
+}
+
+function createExtra(pool: PgPool, connectionTimeoutMillis: number): ExtraPool<TableReply> {
+  // The constructor of a subclass may take other arguments.
+  const Pool = ownerOf(pool, 'connect')?.constructor as new (options: object, Client: unknown) => PgPool
+  const limits = { max: 1, min: 0, idleTimeoutMillis: 0, allowExitOnIdle: true, connectionTimeoutMillis }
+  // The password is not enumerable.
+  const extra = new Pool({ ...pool.options, password: pool.options?.password, ...limits }, pool.Client)
+  extra.on('error', () => {})
+  extra.on('acquire', (client: PgPoolClient) => client.connection?.stream?.unref?.())
+  for (const event of ['connect', 'acquire', 'release', 'remove'])
+    extra.on(event, (...args) => pool.emit(event, ...args))
+  return { ...lender(extra), end: () => void extra.end().catch(() => {}) }
 }
 
 function adaptConnection(client: PgPoolClient): PooledConnection<TableReply> {

@@ -1,0 +1,159 @@
+/** The table stores on a pool that the application has filled. */
+import assert from 'node:assert/strict'
+import { after, describe, type TestContext, test } from 'node:test'
+import pg from 'pg'
+import { tcpProxy } from '../../../src/faults/index.js'
+import { createLeases } from '../../../src/index.js'
+import { mysqlTableStore } from '../../../src/stores/mysql.js'
+import { postgresTableStore } from '../../../src/stores/postgres.js'
+import { postgresJs } from '../../support/host/sql-clients.js'
+import { mariadbServer } from '../../support/servers/mariadb.js'
+import { postgresServer } from '../../support/servers/postgres.js'
+import { until } from '../../support/waiting/until.js'
+
+const [postgres, mariadb] = await Promise.all([postgresServer(), mariadbServer()])
+after(() => Promise.all([postgres.end(), mariadb.end()]))
+await postgres.sql('create role leaser superuser')
+
+const DEFAULTS = { size: 2, serverLimit: 50, latencyMs: 0, queues: true }
+type Settings = typeof DEFAULTS & { user: string; port: number }
+
+// Each user reaches the tables only through the pool's connect hook.
+const DATABASES = {
+  pg: {
+    server: postgres,
+    sleep: 'select pg_sleep(0.05)',
+    sessions: 'pg_stat_activity where usename',
+    async open({ user, port, size, serverLimit, queues }: Settings) {
+      await postgres.sql(`create role ${user} login noinherit connection limit ${serverLimit} in role leaser`)
+      const pool = new pg.Pool({ ...postgres.database.config, user, password: 'secret', port, max: size })
+      pool.on('error', () => {})
+      pool.on('connect', (client) => {
+        if (Reflect.get(client, 'password') === 'secret') void client.query('set role leaser')
+      })
+      async function borrow() {
+        const client = await pool.connect()
+        if (!queues && pool.totalCount === size) pool.options.connectionTimeoutMillis = 20
+        return client
+      }
+      return { pool, store: postgresTableStore(pool), borrow, query: (text: string) => pool.query(text) }
+    },
+  },
+  mysql2: {
+    server: mariadb,
+    sleep: 'select sleep(0.05)',
+    sessions: 'information_schema.processlist where user',
+    async open({ user, port, size, serverLimit, queues }: Settings) {
+      const create = `CREATE USER ${user} IDENTIFIED BY 'secret' WITH MAX_USER_CONNECTIONS ${serverLimit}`
+      await mariadb.sql(create, `GRANT ALL ON test.* TO ${user}`)
+      const pool = mariadb.pool({ user, password: 'secret', port, database: '', connectionLimit: size })
+      pool.on('connection', (connection) => void connection.query('USE test'))
+      const borrow = () =>
+        pool.getConnection().finally(() => Object.assign(pool.pool.config, { waitForConnections: queues }))
+      return { pool, store: mysqlTableStore(pool), borrow, query: (text: string) => pool.query(text) }
+    },
+  },
+}
+
+const LEASE = { ttlMs: 6_000, waitMs: 30_000 }
+let users = 0
+
+describe('a shared pool', { concurrency: true }, () => {
+  for (const [name, database] of Object.entries(DATABASES)) {
+    async function start(t: TestContext, overrides: Partial<typeof DEFAULTS> = {}) {
+      const settings = { ...DEFAULTS, ...overrides, user: `user_${++users}` }
+      const proxy = await tcpProxy({ port: database.server.port, latencyMs: settings.latencyMs })
+      const { pool, store, borrow, query } = await database.open({ ...settings, port: proxy.port })
+      let renewals = 0
+      const leases = createLeases(store, { namespace: settings.user, renewEveryMs: 700, onWarning() {} })
+      leases.observe(({ type }) => {
+        if (type === 'renewed') renewals++
+      })
+      const borrowed: { release(): void }[] = []
+      const drain = () => {
+        for (const connection of borrowed.splice(0)) connection.release()
+      }
+      t.after(async () => {
+        drain()
+        await leases.close()
+        await pool.end()
+        await proxy.close()
+      })
+      return {
+        ...{ leases, query, drain },
+        fill: async () => borrowed.push(...(await Promise.all(Array.from({ length: settings.size }, () => borrow())))),
+        async renewals(count: number) {
+          renewals = 0
+          await until('the lease has been renewed', async () => renewals >= count)
+        },
+        connections: async () =>
+          Number(await database.server.sql(`select count(*) from ${database.sessions} = '${settings.user}'`)),
+      }
+    }
+
+    for (const [title, settings] of [
+      ['a pool of one', { size: 1 }],
+      ['a pool of ten, 60 ms away', { size: 10, latencyMs: 60 }],
+      ['a pool that refuses to queue', { size: 1, queues: false }],
+    ] as const) {
+      test(`${name}, ${title}: one extra connection keeps the leases, and closes with the last`, async (t) => {
+        const { leases, fill, renewals, connections } = await start(t, settings)
+        const [first, second] = [await leases.acquire('a', LEASE), await leases.acquire('b', LEASE)]
+        await fill()
+        const refusals = [...'cdefgh'].map((key) =>
+          assert.rejects(leases.acquire(key, { ...LEASE, waitMs: 500 }), /connection pool is exhausted.* transactions/),
+        )
+        await Promise.all([renewals(4), ...refusals])
+        assert.equal(await first.release(), 'released')
+        await renewals(2)
+        assert.equal(await connections(), settings.size + 1)
+        assert.equal(await second.release(), 'released')
+        await until('the extra connection is closed', async () => (await connections()) === settings.size)
+      })
+    }
+
+    test(`${name}: a job keeps its lease behind 600 of its own queries, 60 ms away`, async (t) => {
+      const { leases, query } = await start(t, { size: 10, latencyMs: 60 })
+      await leases.run('k', LEASE, async (lease) => {
+        await Promise.all(Array.from({ length: 600 }, () => query(database.sleep)))
+        assert.equal(lease.held, true)
+      })
+    })
+
+    test(`${name}: a job that leaves the pool full is recorded`, async (t) => {
+      const { leases, fill, drain } = await start(t)
+      const options = { slot: 'today', ttlMs: 30_000 }
+      assert.equal((await leases.once('job', options, fill)).ran, true)
+      drain()
+      assert.equal((await leases.once('job', options, () => {})).ran, false)
+    })
+
+    test(`${name}: renewals wait for the pool if the server refuses another connection`, async (t) => {
+      const { leases, query, renewals } = await start(t, { serverLimit: 2 })
+      const lease = await leases.acquire('k', LEASE)
+      let isBusy = true
+      const load = Array.from({ length: 14 }, async () => {
+        while (isBusy) await query(database.sleep)
+      })
+      await renewals(3).finally(() => {
+        isBusy = false
+      })
+      await Promise.all(load)
+      assert.equal(await lease.release(), 'released')
+    })
+
+    test(`${name}: a pool with room gets no extra connection`, async (t) => {
+      const { leases, renewals, connections } = await start(t, { size: 1 })
+      await leases.acquire('k', LEASE)
+      await renewals(1)
+      assert.equal(await connections(), 1)
+    })
+  }
+
+  test('a timeout names the pool of a client that hides it', async (t) => {
+    const sql = postgresJs(`postgres://postgres@127.0.0.1:${postgres.port}/postgres`, { max: 1 })
+    const leases = createLeases(postgresTableStore(sql), { onWarning() {} })
+    t.after(() => leases.close().finally(() => sql.end()))
+    await sql.begin(() => assert.rejects(leases.acquire('k', { waitMs: 500 }), /connection pool may be exhausted/))
+  })
+})
