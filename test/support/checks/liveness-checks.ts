@@ -36,6 +36,8 @@ export async function checkThaw(t: TestContext, proxies: readonly TcpProxy[], op
 /** An acquire request that is still waiting for a connection when its call times out is never sent. */
 export async function checkUnsentAcquire(t: TestContext, proxy: TcpProxy, open: OpenStore): Promise<void> {
   const store = await open(systemEnvironment())
+  // Otherwise the core would hold the request back itself, until the server has answered a probe.
+  Object.defineProperty(store, 'tuning', { value: { ...store.tuning, connectTimeout: undefined } })
   const acquire = t.mock.method(store, 'acquire')
   const leases = createLeases(store, { callTimeoutMs: 200 })
   t.after(() => leases.close())
