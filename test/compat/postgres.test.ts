@@ -4,6 +4,8 @@ import { after, describe } from 'node:test'
 import pg from 'pg'
 import { postgresServer } from '../support/servers/postgres.js'
 import { sqlGuardChecks } from './guard-checks.js'
+import type { OpenStore } from './pair.js'
+import { promotionChecks } from './promotion-checks.js'
 import { storeChecks } from './store-checks.js'
 import { tableChecks } from './table-checks.js'
 import { current } from './versions.js'
@@ -32,15 +34,19 @@ async function createDatabase(name: string): Promise<string> {
 const urlOf = (database: string, port = server.port) =>
   `postgres://postgres@127.0.0.1:${port}/${database}?trust-restart=yes`
 
-describe('advisory locks', () => {
-  storeChecks(
-    async (version, site) => {
-      const database = await createDatabase(`session_${site}`)
-      return (await version.load('./postgres')).postgresStore(() => server.client({ database }), { trustRestart: true })
-    },
-    { url: (site) => urlOf(`session_${site}`) },
-  )
-})
+async function promote(): Promise<void> {
+  await server.stopNow()
+  writeFileSync(join(server.data, 'standby.signal'), '')
+  await server.start()
+  await server.promote()
+}
+
+const openSession: OpenStore = async (version, site) => {
+  const database = await createDatabase(`session_${site}`)
+  return (await version.load('./postgres')).postgresStore(() => server.client({ database }), { trustRestart: true })
+}
+
+describe('advisory locks', () => storeChecks(openSession, { url: (site) => urlOf(`session_${site}`) }))
 
 describe('the table store', () => {
   const options = { trustRestart: true }
@@ -54,16 +60,13 @@ describe('the table store', () => {
         grant select, insert, update, delete on all tables in schema holdfast to ${site}`)
       return (await current.load('./postgres')).postgresTableStore(poolFor(site, site), options)
     },
-    async promote() {
-      await server.stopNow()
-      writeFileSync(join(server.data, 'standby.signal'), '')
-      await server.start()
-      await server.promote()
-    },
+    promote,
     countRows: async (site, name) =>
       (await poolFor(site).query('select from holdfast.leases where name = $1', [Buffer.from(name)])).rows.length,
   })
 })
+
+describe('advisory locks on a promoted server', () => promotionChecks(openSession, promote))
 
 sqlGuardChecks({
   dialect: 'postgres',

@@ -9,6 +9,7 @@ import { plainClaim } from '../support/core/claims.js'
 import { until } from '../support/waiting/until.js'
 import { assertExclusion, assertTurns, listKeys, type OpenStore, openPair, pairTest, WAIT } from './pair.js'
 import { runSlot } from './pattern-checks.js'
+import { promotionChecks } from './promotion-checks.js'
 import { storeChecks } from './store-checks.js'
 import { costlyOrders, current, orderName, releases } from './versions.js'
 
@@ -113,7 +114,7 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     })
   }
 
-  test('after a promotion, which only current adds to its tokens, all versions share one sequence', async (t) => {
+  test('after a promotion, which the early releases do not add to their tokens, all versions share one sequence', async (t) => {
     const openHere: OpenStore = (version) => open(version, 'promoted')
     const before = await openPair(t, openHere, [current, current])
     const fence = await before.first.run('k', (lease) => lease.fence)
@@ -128,4 +129,6 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     // The releases have pruned the tables meanwhile.
     await before.first.run('new', WAIT, (lease) => assert.ok(lease.fence > fence + 2n ** 36n))
   })
+
+  promotionChecks(open, promote)
 }

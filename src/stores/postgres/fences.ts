@@ -4,7 +4,10 @@ import { type StoreError, StoreUnsafeError } from '../../errors.js'
 import { forAudience } from '../../util/message-style.js'
 import { FenceTableLockedError, TABLE_STALL_MS } from '../sql-session/backend.js'
 import type { Executor } from '../sql-session/operations.js'
+import { PROMOTION_US } from '../sql-table/promotions.js'
 import { SQLSTATE, sqlStateOf } from './errors.js'
+import type { Facts } from './facts.js'
+import { skipTokens, stamp } from './promotions.js'
 import { DEFAULT_SCHEMA, quoteSchema } from './schema.js'
 
 /** The session's `lock_timeout`. A statement that waits for a row or table delays the session's renewals. */
@@ -22,7 +25,7 @@ export const fenceTable = (schema: string): string => `${quoteSchema(schema)}.fe
 
 /**
  * Buckets 0 to 63 store the highest fencing token of their keys. A negative bucket stores when that server timeline was
- * first seen, in µs.
+ * first seen, in µs, and has its stamp in `step`.
  */
 const createTable = (schema: string): string =>
   `create table if not exists ${fenceTable(schema)} ` +
@@ -84,6 +87,29 @@ export const isFenceTableUnavailable = (error: unknown): boolean =>
     sqlStateOf((error as StoreError)?.cause) ?? '',
   )
 
+const NOW = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'
+
+const bucketOf = (timeline: number): number => -Math.min(timeline, 32_767)
+const stampOf = (timeline: number, xid?: string): string =>
+  stamp(`${timeline} || ' ' || (select system_identifier from pg_control_system())`, xid)
+
+/** Whether the row `f` was written on this timeline. The first follows no promotion, so any row will do. */
+const isRecorded = (timeline: number): string => (timeline === 1 ? 'true' : `f.step = ${stampOf(timeline, 'f.xmin')}`)
+
+/**
+ * A row that came with a migration has the time of another server's promotion. Older releases write no stamp, so their
+ * time is kept unless the row precedes the last replayed commit or a later timeline, or was restored with other rows.
+ */
+function recordTimeline(table: string, timeline: number, replayedMs: number | null): string {
+  const isOwn = `f.step = 0 and f.fence / 1000 >= ${replayedMs ?? 0}
+    and not exists(select from ${table} where bucket < f.bucket or bucket > f.bucket and xmin = f.xmin)`
+  const record = `insert into ${table} as f (bucket, step, fence)
+    values (${bucketOf(timeline)}, ${stampOf(timeline)}, ${NOW}) on conflict (bucket) do update
+    set step = excluded.step, fence = case when ${isOwn} then f.fence else excluded.fence end
+    where not ${isRecorded(timeline)}`
+  return skipTokens(table, record, `${timeline}`, `${NOW} + ${BigInt(timeline) * PROMOTION_US}`)
+}
+
 /**
  * Ensures that the table is usable and records the timeline. Returns how long ago that was first seen, in ms, or `null`
  * if no other timeline is recorded. Uptime cannot reveal a promotion: the standby has been running all along, but has
@@ -92,11 +118,10 @@ export const isFenceTableUnavailable = (error: unknown): boolean =>
 export async function prepareFenceTable(
   session: Executor,
   schema: string,
-  timeline: number | null,
+  { timeline, replayedMs }: Pick<Facts, 'timeline' | 'replayedMs'>,
 ): Promise<number | null> {
   const table = fenceTable(schema)
-  const bucket = -Math.min(timeline ?? 1, 32_767)
-  const now = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'
+  const bucket = bucketOf(timeline ?? 1)
   const run = (text: string, values?: string[]) =>
     session.query({ text, ...(values && { values }) }, TABLE_STALL_MS).catch((cause) => {
       throw isLockTimeout(cause)
@@ -105,7 +130,8 @@ export async function prepareFenceTable(
     })
   const read = async () => {
     const { rows } = await run(
-      `${CHECK_ACCESS}, (select ${now} - fence from ${table} where bucket = ${bucket})::text,
+      `${CHECK_ACCESS},
+        (select ${NOW} - fence from ${table} f where bucket = ${bucket} and ${isRecorded(timeline ?? 1)})::text,
         exists(select from ${table} where bucket < 0 and bucket <> ${bucket})::text`,
       [schema],
     )
@@ -117,8 +143,7 @@ export async function prepareFenceTable(
   if (!record?.hasAccess) await ensureFenceTable(session, schema)
   if (timeline === null) return null
   if (!record?.ageUs) {
-    const insert = `insert into ${table} (bucket, step, fence) values (${bucket}, 0, ${now}) on conflict do nothing`
-    await run(`${AWAIT_CREATOR}; ${insert}`)
+    await run(`${AWAIT_CREATOR}; ${recordTimeline(table, timeline, replayedMs)}`)
     record = await read()
   }
   return record.isPromoted ? Number(record.ageUs || Number.NaN) / 1_000 : null

@@ -18,6 +18,7 @@ import { CANNOT_AWAIT_STANDBY, STANDBY_WATCH } from './replication.js'
 export interface PostgresServerInfo extends ServerInfo {
   /** The WAL timeline, which increases with each promotion. `null` if the server does not reveal it. */
   readonly timeline: number | null
+  readonly replayedMs: Facts['replayedMs']
   readonly canAwaitStandby: boolean
   /** Whether another session had long been waiting for the standby when this one connected. */
   readonly hasSuspectCommits: boolean
@@ -47,6 +48,7 @@ export async function inspectServer(
     incarnation: `${facts.timeline} ${facts.startedMs} ${facts.statsResetMs}`,
     version: facts.version,
     timeline: facts.timeline,
+    replayedMs: facts.replayedMs,
     serverTimeMs: facts.timeMs,
     isDurable: !notDurable && !doubt,
     isSynchronous: facts.hasSynchronousStandby,
@@ -87,7 +89,7 @@ export async function prepareToGrant(
 ): Promise<PostgresServerInfo> {
   if (server.hasSuspectCommits) await assertCommitsFinish(session, STANDBY_WATCH, settings.environment.clock)
   if (!settings.isFenced) return server
-  const ageMs = await prepareFenceTable(session, settings.schema, server.timeline)
+  const ageMs = await prepareFenceTable(session, settings.schema, server)
   if (ageMs === null) return server
   const promoted = restartGrace(ageMs, 'was promoted to primary', settings.environment.clock.now(), settings)
   return promoted.readyAt > server.readyAt ? { ...server, ...promoted } : server

@@ -19,6 +19,8 @@ import { rowsOnly } from './table-fixture.js'
 
 const settingsOf = (id: number) => [`server-id=${id}`, 'log-bin=binlog', 'sync-binlog=1', 'performance-schema=OFF']
 
+const isPlainRead = (text: string) => /FORCE INDEX/.test(text) && !/UPDATE|DELETE/.test(text)
+
 function poolOn(t: TestContext, server: MariadbServer, options: PoolOptions = {}): Pool {
   const pool = server.pool({ user: 'ordinary', connectionLimit: 4, ...options })
   t.after(() => pool.end().catch(() => {}))
@@ -84,10 +86,30 @@ export function failoverTests(flavor: MysqlFlavor): void {
       await follow(replica, primary)
       const fence = await nextFence(mysqlTableStore(writer))
       await promote(replica, primary)
-      const isPlainRead = (text: string) => /FORCE INDEX/.test(text) && !/UPDATE|DELETE/.test(text)
       const split = mysqlTableStore({ query: (text) => (isPlainRead(text) ? reader : writer).query(text) })
       for (let round = 0; round < 3; round++) assert.ok((await nextFence(split)) < fence + 2n ** 32n)
     })
+
+    for (const readOnly of ['ON', 'OFF'])
+      test(`reads from the former primary do not hide a promotion: read_only is ${readOnly}`, async (t) => {
+        const database = `switched_${readOnly}`.toLowerCase()
+        for (const server of [primary, replica]) await server.sql(`CREATE DATABASE ${database}`)
+        const [one, two] = [primary, replica].map((server) => poolOn(t, server, { database }))
+        await follow(replica, primary)
+        const fence = await nextFence(mysqlTableStore(one))
+        await promote(replica, primary)
+        await follow(primary, replica)
+        t.after(() => primary.sql('SET GLOBAL read_only = OFF'))
+        await primary.sql(`SET GLOBAL read_only = ${readOnly}`)
+        const split = mysqlTableStore({ query: (text) => (isPlainRead(text) ? one : two).query(text) })
+        const first = await nextFence(split)
+        if (readOnly === 'ON') assert.ok(first > fence + 2n ** 36n)
+        await promote(primary, replica)
+        assert.ok((await nextFence(split)) > fence + 2n ** 36n)
+
+        await primary.sql('SET GLOBAL read_only = OFF')
+        await assertNewSideWins(mysqlTableStore(two), mysqlTableStore(one))
+      })
 
     test('the former primary keeps granting, and loses to the promoted replica', async (t) => {
       const [former, promoted] = [primary, replica].map((server) => mysqlTableStore(poolOn(t, server)))

@@ -133,7 +133,7 @@ export class MysqlTableDialect implements TableDialect {
       const version = await this.#writeGrants([...writers.values()], rows, promotions)
       if (undecided().length === 0) return
       const seen = rows
-      rows = await this.#rowsById(sql.readCommitted([...writers.keys()]))
+      rows = await this.#readBack([...writers.keys()], primary)
       for (const attempt of writers.values()) {
         const row = rows.get(attempt.id)
         if (!row) continue
@@ -143,6 +143,15 @@ export class MysqlTableDialect implements TableDialect {
           attempt.result = { kind: 'granted', fence: row.fence }
       }
     }
+  }
+
+  /** This read reaches the primary, so it also reveals a promotion that a replica without `read_only` has hidden. */
+  async #readBack(ids: readonly string[], primary: sql.LeaseRow | undefined): Promise<Map<string, sql.LeaseRow>> {
+    if (knownPromotions(primary) === undefined) return this.#rowsById(sql.readCommitted(ids))
+    const rows = await this.#rowsById(sql.readWithServerId(ids, 'FOR UPDATE'))
+    if ([...rows.values()].some(({ serverId }) => serverId !== primary?.serverId))
+      await recordPrimary(this.#executor, true, this.#newVersion())
+    return rows
   }
 
   /** A record table that is missing, locked or forbidden is left for the holder's own read to report. */

@@ -7,7 +7,7 @@ import { MAX_PROMOTIONS } from '../../sql-table/promotions.js'
 import type { TableExecutor } from './executor.js'
 import * as sql from './statements.js'
 
-/** Returns `undefined` unless the row was read from the server that it names. */
+/** Returns `undefined` unless the row was read from the server that it names, and that server is writable. */
 export const knownPromotions = (row: sql.LeaseRow | undefined): bigint | undefined =>
   row && row.fenceFloor === row.serverId ? row.fence : undefined
 

@@ -66,7 +66,7 @@ export interface LeaseRow {
   readonly expiresAtUs: number
   /** The server's time when it read the row. */
   readonly readAtUs: number
-  /** The ID of the server that read the row. Only from `readWithServerId`. */
+  /** The ID of the server that read the row, unless it is a read-only replica. Only from `readWithServerId`. */
   readonly serverId: bigint | undefined
   /** The record's column, if the key was released. Only from `readWithRecords`. */
   readonly record?: string | undefined
@@ -106,8 +106,12 @@ export const read = (ids: readonly string[]): Statement => select(rowsById(ids))
 export const readCommitted = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE')
 
 /** On MariaDB, `@@server_id` is a copy that the session made when it began, and may have changed. */
+const SERVER_ID = 'CONCAT(@@global.server_id)'
+/** A proxy may send a read without a lock to a replica, whose ID says nothing about the primary. */
+const WRITER_ID = `IF(CONCAT(@@global.read_only) IN ('0', 'OFF'), ${SERVER_ID}, '')`
+
 export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): Statement =>
-  select(rowsById(ids, `${ROWS}, CONCAT(@@global.server_id) AS h`), lock)
+  select(rowsById(ids, `${ROWS}, ${lock ? SERVER_ID : WRITER_ID} AS h`), lock)
 
 /**
  * Also reads the records of the `wanted` keys that were released. Such a record cannot change before the row's version
@@ -115,7 +119,7 @@ export const readWithServerId = (ids: readonly string[], lock?: 'FOR UPDATE'): S
  */
 export function readWithRecords(ids: readonly string[], wanted: readonly string[], column: string): Statement {
   const record = `IF(state = ${FREE} AND ${idIn(wanted)}, ${column}, '')`
-  return select(rowsById(ids, `${ROWS}, CONCAT(@@global.server_id) AS h, ${record} AS i`))
+  return select(rowsById(ids, `${ROWS}, ${WRITER_ID} AS h, ${record} AS i`))
 }
 
 export const findUnlocked = (ids: readonly string[]): Statement => select(rowsById(ids), 'FOR UPDATE SKIP LOCKED')

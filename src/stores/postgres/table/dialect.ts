@@ -1,4 +1,4 @@
-import type { StoreError } from '../../../errors.js'
+import { StoreError } from '../../../errors.js'
 import type { Adoption, ClaimRef, Finding, HeldRef, Holding, Key, LossReason, RenewOutcome } from '../../../store.js'
 import { sha256 } from '../../shared/key-hash.js'
 import { keyId } from '../../shared/key-id.js'
@@ -29,6 +29,8 @@ import { LEASE_TABLES, RECORD_TABLES, Tables } from './tables.js'
 type AcquireRow =
   | ['granted', position: number, fence: string, xid: string]
   | ['held', position: number, label: string | null, remainingMs: number]
+/** With `promoted`, nothing was granted, because the timeline has yet to be recorded. */
+type BatchRow = AcquireRow | RecordRow | ['promoted']
 type RenewRow = [position: number, outcome: 'held' | LossReason, xid: string]
 
 interface HoldingRow {
@@ -53,6 +55,8 @@ const toHolding = (row: HoldingRow): Holding => ({
 })
 
 const durationMs = (claim: TableClaim): number => Math.max(claim.ttlMs + claim.lockDelayMs, claim.minHoldMs)
+
+const isPromoted = (rows: readonly BatchRow[]): boolean => rows.some(([kind]) => kind === 'promoted')
 
 function toGrant(row: AcquireRow): TableGrant {
   if (row[0] === 'granted') return { kind: 'granted', fence: BigInt(row[2]) }
@@ -117,8 +121,11 @@ export class PostgresTableDialect implements TableDialect {
     })
     const columns = toColumns(values)
     const wantsRecords = this.#canCombine && batch.some(({ readAhead }) => readAhead)
-    const all = await (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(columns))
-    const rows = all.filter((row) => row[0] !== 'record')
+    const grant = () => (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(columns))
+    let all = await grant()
+    if (isPromoted(all)) all = await this.#tables.run(this.#sql.recordTimeline, []).then(grant)
+    if (isPromoted(all)) throw new StoreError(`${this.#executor.location}: the server changed during a grant`, 'none')
+    const rows = all.filter((row) => row[0] === 'granted' || row[0] === 'held')
     const records = all.filter((row) => row[0] === 'record')
     const xid = rows.find((row) => row[0] === 'granted')?.[3]
     if (xid) await this.#executor.confirm(xid)
@@ -133,22 +140,22 @@ export class PostgresTableDialect implements TableDialect {
   }
 
   /** A record table that is missing, locked or forbidden rolls the grants back, so they are repeated alone. */
-  #grantAndRead(batch: readonly TableClaim[], values: Values): Promise<(AcquireRow | RecordRow)[]> {
+  #grantAndRead(batch: readonly TableClaim[], values: Values): Promise<BatchRow[]> {
     const text = this.#inspector.hasTimeline ? this.#sql.acquire : this.#sql.acquireWithoutTimeline
     return this.#executor
-      .run<AcquireRow | RecordRow>(...withReads(this.#tables.schema, batch, text, values))
+      .run<BatchRow>(...withReads(this.#tables.schema, batch, text, values))
       .catch((error: StoreError) => (error.effect === 'none' ? this.#grant(values) : Promise.reject(error)))
   }
 
-  async #grant(values: Values): Promise<AcquireRow[]> {
+  async #grant(values: Values): Promise<BatchRow[]> {
     if (this.#inspector.hasTimeline) {
       try {
-        return await this.#tables.runOrCreate<AcquireRow>(this.#sql.acquire, values)
+        return await this.#tables.runOrCreate<BatchRow>(this.#sql.acquire, values)
       } catch (error) {
         if (!isUnavailable(error) || (await this.#inspector.testTimeline(this.#executor))) throw error
       }
     }
-    return this.#tables.runOrCreate<AcquireRow>(this.#sql.acquireWithoutTimeline, values)
+    return this.#tables.runOrCreate<BatchRow>(this.#sql.acquireWithoutTimeline, values)
   }
 
   async handOver(ref: ClaimRef, claim: TableClaim): Promise<TableGrant | null> {

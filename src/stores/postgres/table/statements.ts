@@ -3,6 +3,7 @@
 import { MAX_PAGE_HOLDINGS } from '../../shared/record-table.js'
 import { MAX_PROMOTIONS, PROMOTION_US } from '../../sql-table/promotions.js'
 import { TIMELINE } from '../facts.js'
+import { skipTokens, stamp } from '../promotions.js'
 import { quoteSchema } from '../schema.js'
 
 /** Unlike `now()`, this advances while a statement waits for a lock. */
@@ -92,24 +93,41 @@ const testCommit = (leases: string) => `insert into ${leases}
 select ${bytes(1)}, '', ${bytes(2)}, 0, false, ${NOW}, 'epoch' where ${BRIEFLY} and ${DURABLE} is not null
 on conflict (id) do update set granted_at = excluded.granted_at`
 
-/** Each grant reads the timeline itself, because a pool can reconnect to a promoted standby without any error. */
-const TIMELINE_OFFSET = `(select least(${TIMELINE} - 1, ${MAX_PROMOTIONS})::bigint * ${PROMOTION_US})`
+const CLOCK = `(date_part('epoch', ${NOW}) * 1000000)::bigint`
+const TIMELINE_OFFSET = `least(timeline - 1, ${MAX_PROMOTIONS})::bigint * ${PROMOTION_US}`
+const SERVER = `(select ${TIMELINE} as timeline offset 0) server`
+
+/**
+ * Selects what a grant adds to the clock, or no row until `recordTimeline` has run. Each grant reads the timeline
+ * itself, because a pool can reconnect to a promoted standby without any error.
+ */
+const recordedOffset = (fences: string) => `select ${TIMELINE_OFFSET} from ${SERVER}
+  where coalesce((select fence = ${stamp('timeline', 'xmin')} from ${fences} where bucket = -1), timeline = 1)`
+
+/** The grant that follows makes this commit durable. */
+function recordTimeline(fences: string): string {
+  const record = `insert into ${fences} as f (bucket, fence) select -1, ${stamp(TIMELINE)}
+    where ${BRIEFLY} and set_config('synchronous_commit', 'off', true) is not null
+    on conflict (bucket) do update set fence = excluded.fence where f.fence <> ${stamp(TIMELINE, 'f.xmin')}`
+  return skipTokens(fences, record, `(select ${TIMELINE})`, `(select ${CLOCK} + ${TIMELINE_OFFSET} from ${SERVER})`)
+}
 
 /**
  * The snapshot is only trusted to refuse. Both upserts work on the latest row versions, and the lock on the counter
  * lasts until the commit, so grants of a key commit in the order of their fencing tokens.
  * The keys of one batch that share a counter get the same token.
  */
-const acquire = (leases: string, fences: string, offset: string) => `with attempts as materialized (
+const acquire = (leases: string, fences: string, offset: string) => `with shift as (${offset}),
+attempts as materialized (
   select r.*, l.label as holder, coalesce(l.expires_at, ${reservedUntil(leases)}) as held_until
   from ${requests('owner', 'ms', 'floor', 'turn', 'namespace', 'name', 'label', 'store')} left join ${lookUp(leases)}
   on l.expires_at > ${NOW} and (l.revoked or l.owner is distinct from decode(r.owner, 'hex'))
 ), wanted as materialized (
-  select distinct on (id) *, get_byte(id, 0) as bucket from attempts where held_until is null and ${BRIEFLY}
-  order by id, i
+  select distinct on (id) *, get_byte(id, 0) as bucket from attempts
+  where held_until is null and exists (table shift) and ${BRIEFLY} order by id, i
 ), counter as (
   insert into ${fences} as f (bucket, fence)
-  select bucket, greatest(max(floor::bigint), (date_part('epoch', ${NOW}) * 1000000)::bigint + ${offset})
+  select bucket, greatest(max(floor::bigint), ${CLOCK} + (table shift))
   from wanted group by bucket order by bucket
   on conflict (bucket) do update set fence = greatest(f.fence + 1, excluded.fence)
   returning bucket, fence
@@ -129,18 +147,20 @@ const acquire = (leases: string, fences: string, offset: string) => `with attemp
 )
 select result from granted union all
 select json_build_array('held', i, encode(holder, 'hex'), ${msBetween(NOW, 'held_until')})::text
-from attempts where held_until is not null`
+from attempts where held_until is not null
+union all select '["promoted"]' where not exists (table shift)`
 
 /**
  * Passes one live lease to a new owner, or frees it if another store has reserved the key. Like `acquire`, it locks the
  * counter before the lease. Parameters: ID, old owner, new owner, duration, floor, label, reservation ID and store ID.
  */
-const handOver = (leases: string, fences: string, offset: string) => `with turn as materialized (
+const handOver = (leases: string, fences: string, offset: string) => `with shift as (${offset}), turn as materialized (
   select expires_at from ${leases} where id = ${bytes(7)} and label <> ${bytes(8)} and expires_at > ${NOW}
 ), counter as (
   update ${fences}
-  set fence = greatest(fence + 1, $5::text::bigint, (date_part('epoch', ${NOW}) * 1000000)::bigint + ${offset})
-  where bucket = get_byte(${bytes(1)}, 0) and not exists (select from turn) and ${BRIEFLY} returning fence
+  set fence = greatest(fence + 1, $5::text::bigint, ${CLOCK} + (table shift))
+  where bucket = get_byte(${bytes(1)}, 0) and not exists (select from turn) and exists (table shift) and ${BRIEFLY}
+  returning fence
 ), granted as (
   update ${leases} l set owner = ${bytes(3)}, label = nullif(${bytes(6)}, ''), fence = counter.fence, revoked = false,
     granted_at = ${NOW}, expires_at = ${fromNow('$4::text')}
@@ -217,10 +237,11 @@ export function tableStatements(schema: string) {
   const revocation = `id = ${bytes(1)} and ${isLive} and ${BRIEFLY}
     returning json_build_array(${XID}, ${DURABLE})::text as result`
   return {
-    acquire: acquire(leases, fences, TIMELINE_OFFSET),
-    acquireWithoutTimeline: acquire(leases, fences, '0'),
-    handOver: handOver(leases, fences, TIMELINE_OFFSET),
-    handOverWithoutTimeline: handOver(leases, fences, '0'),
+    acquire: acquire(leases, fences, recordedOffset(fences)),
+    acquireWithoutTimeline: acquire(leases, fences, 'select 0'),
+    handOver: handOver(leases, fences, recordedOffset(fences)),
+    handOverWithoutTimeline: handOver(leases, fences, 'select 0'),
+    recordTimeline: recordTimeline(fences),
     reserve: reserve(leases),
     testCommit: testCommit(leases),
     renew: renew(leases),

@@ -1,0 +1,31 @@
+/**
+ * Keeps tokens rising through a promotion while a counter is ahead of the clock, where the timeline's offset has no
+ * effect. A floor puts it there, and so do `pg_dump` and `pg_upgrade`, which return to the first timeline.
+ */
+
+/** More tokens than a former primary takes from one counter, yet only 67 s of the clock. */
+const SKIPPED_TOKENS = 2 ** 26
+/** Keeps a skip below the offset of one promotion, on which clients that do not skip rely. */
+const MAX_SKIPS = 512
+const MAX_BIGINT = 2n ** 63n - 1n
+
+/**
+ * A nonzero integer that marks a row as written by transaction `xid` on this timeline. Timeline numbers recur after a
+ * migration, but a restored row has another `xmin`, and an upgraded server has another major version.
+ */
+export const stamp = (timeline: string, xid = 'pg_current_xact_id()::xid'): string =>
+  `(hashtext(concat_ws(' ', ${timeline}, ${xid}, current_setting('server_version_num')::int / 10000)) | 1)`
+
+/**
+ * Runs `record`, an upsert of the stamp. If it writes, the counters skip the tokens that the former primary may have
+ * issued. A later timeline skips more, in case that primary's own skip was not replicated. Counters that would stay
+ * below `clock` are left alone, and the others are locked in the order that grants use.
+ */
+export function skipTokens(table: string, record: string, timeline: string, clock: string): string {
+  const skip = `least(${timeline} - 1, ${MAX_SKIPS})::bigint * ${SKIPPED_TOKENS}`
+  return `with recorded as (${record} returning 1)
+    update ${table} set fence = fence + ${skip} where bucket = any(array(
+      select bucket from ${table} where bucket >= 0 and exists(select from recorded)
+        and fence between ${clock} - ${skip} and ${MAX_BIGINT} - 2 * ${skip}
+      order by bucket for update))`
+}
