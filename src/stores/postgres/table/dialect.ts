@@ -123,7 +123,7 @@ export class PostgresTableDialect implements TableDialect {
     const wantsRecords = this.#canCombine && batch.some(({ readAhead }) => readAhead)
     const grant = () => (wantsRecords ? this.#grantAndRead(batch, columns) : this.#grant(columns))
     let all = await grant()
-    if (isPromoted(all)) all = await this.#tables.run(this.#sql.recordTimeline, []).then(grant)
+    if (isPromoted(all)) all = await this.#tables.run(this.#sql.recordTimeline, [1]).then(grant)
     if (isPromoted(all)) throw new StoreError(`${this.#executor.location}: the server changed during a grant`, 'none')
     const rows = all.filter((row) => row[0] === 'granted' || row[0] === 'held')
     const records = all.filter((row) => row[0] === 'record')

@@ -104,9 +104,9 @@ const SERVER = `(select ${TIMELINE} as timeline offset 0) server`
 const recordedOffset = (fences: string) => `select ${TIMELINE_OFFSET} from ${SERVER}
   where coalesce((select fence = ${stamp('timeline', 'xmin')} from ${fences} where bucket = -1), timeline = 1)`
 
-/** The grant that follows makes this commit durable. */
+/** The grant that follows makes this commit durable. `$1` is 1: a pool limits table locks only with parameters. */
 function recordTimeline(fences: string): string {
-  const record = `insert into ${fences} as f (bucket, fence) select -1, ${stamp(TIMELINE)}
+  const record = `insert into ${fences} as f (bucket, fence) select -$1::text::int, ${stamp(TIMELINE)}
     where ${BRIEFLY} and set_config('synchronous_commit', 'off', true) is not null
     on conflict (bucket) do update set fence = excluded.fence where f.fence <> ${stamp(TIMELINE, 'f.xmin')}`
   return skipTokens(fences, record, `(select ${TIMELINE})`, `(select ${CLOCK} + ${TIMELINE_OFFSET} from ${SERVER})`)
@@ -117,17 +117,17 @@ function recordTimeline(fences: string): string {
  * lasts until the commit, so grants of a key commit in the order of their fencing tokens.
  * The keys of one batch that share a counter get the same token.
  */
-const acquire = (leases: string, fences: string, offset: string) => `with shift as (${offset}),
-attempts as materialized (
-  select r.*, l.label as holder, coalesce(l.expires_at, ${reservedUntil(leases)}) as held_until
+const acquire = (leases: string, fences: string, offset: string) => `with attempts as materialized (
+  select r.*, l.label as holder, coalesce(l.expires_at, ${reservedUntil(leases)}) as held_until,
+    (${offset}) as shift
   from ${requests('owner', 'ms', 'floor', 'turn', 'namespace', 'name', 'label', 'store')} left join ${lookUp(leases)}
   on l.expires_at > ${NOW} and (l.revoked or l.owner is distinct from decode(r.owner, 'hex'))
 ), wanted as materialized (
   select distinct on (id) *, get_byte(id, 0) as bucket from attempts
-  where held_until is null and exists (table shift) and ${BRIEFLY} order by id, i
+  where held_until is null and shift is not null and ${BRIEFLY} order by id, i
 ), counter as (
   insert into ${fences} as f (bucket, fence)
-  select bucket, greatest(max(floor::bigint), ${CLOCK} + (table shift))
+  select bucket, greatest(max(floor::bigint), ${CLOCK} + max(shift))
   from wanted group by bucket order by bucket
   on conflict (bucket) do update set fence = greatest(f.fence + 1, excluded.fence)
   returning bucket, fence
@@ -146,21 +146,20 @@ attempts as materialized (
     fence::text, ${XID}, ${DURABLE})::text as result
 )
 select result from granted union all
-select json_build_array('held', i, encode(holder, 'hex'), ${msBetween(NOW, 'held_until')})::text
-from attempts where held_until is not null
-union all select '["promoted"]' where not exists (table shift)`
+select json_build_array(case when held_until is null then 'promoted' else 'held' end,
+  i, encode(holder, 'hex'), ${msBetween(NOW, 'held_until')})::text
+from attempts where held_until is not null or shift is null`
 
 /**
  * Passes one live lease to a new owner, or frees it if another store has reserved the key. Like `acquire`, it locks the
  * counter before the lease. Parameters: ID, old owner, new owner, duration, floor, label, reservation ID and store ID.
  */
-const handOver = (leases: string, fences: string, offset: string) => `with shift as (${offset}), turn as materialized (
+const handOver = (leases: string, fences: string, offset: string) => `with turn as materialized (
   select expires_at from ${leases} where id = ${bytes(7)} and label <> ${bytes(8)} and expires_at > ${NOW}
 ), counter as (
   update ${fences}
-  set fence = greatest(fence + 1, $5::text::bigint, ${CLOCK} + (table shift))
-  where bucket = get_byte(${bytes(1)}, 0) and not exists (select from turn) and exists (table shift) and ${BRIEFLY}
-  returning fence
+  set fence = greatest(fence + 1, $5::text::bigint, ${CLOCK} + shift) from (${offset}) recorded(shift)
+  where bucket = get_byte(${bytes(1)}, 0) and not exists (select from turn) and ${BRIEFLY} returning fence
 ), granted as (
   update ${leases} l set owner = ${bytes(3)}, label = nullif(${bytes(6)}, ''), fence = counter.fence, revoked = false,
     granted_at = ${NOW}, expires_at = ${fromNow('$4::text')}
