@@ -14,11 +14,11 @@ import { keepTemporaryFilesInMemory } from '../test/temporary-files.js'
 import { drawPlan, drawSite } from './swarm/draw.js'
 import { ROUNDS_PER_SITE } from './swarm/plan.js'
 import { Coverage, describeRound } from './swarm/report.js'
-import { runRound, untilConclusive } from './swarm/round.js'
+import { MAX_PLAYS, runRound, untilConclusive } from './swarm/round.js'
 import { select } from './torture/runs.js'
 
 export const summary =
-  '[--minutes 10] [--deployment NAME,…] [--seed N] [--round N] [--library DIR]: drawn configurations on real servers'
+  '[--minutes 10] [--deployment NAME,…] [--seed N] [--round N] [--plays 3] [--library DIR]: drawn rounds on real servers'
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const OPTIONS = {
@@ -27,6 +27,8 @@ const OPTIONS = {
   seed: { type: 'string', default: `${Math.floor(Math.random() * 1e6)}` },
   /** Runs only this round. */
   round: { type: 'string' },
+  /** How often to play a round that stays inconclusive. */
+  plays: { type: 'string', default: `${MAX_PLAYS}` },
   /** Tests the built package in this directory, such as an earlier release. */
   library: { type: 'string' },
 } as const
@@ -41,6 +43,7 @@ export async function run(args: readonly string[]): Promise<void> {
   const kinds = select(KINDS, values.deployment?.split(',') ?? [])
   const seed = wholeNumber('seed', values.seed)
   const only = values.round === undefined ? undefined : wholeNumber('round', values.round)
+  const plays = wholeNumber('plays', values.plays)
   const library = resolve(values.library ?? ROOT)
   const [startedAt, durationMs] = [now(), 60_000 * wholeNumber('minutes', values.minutes)]
   keepTemporaryFilesInMemory()
@@ -69,7 +72,7 @@ export async function run(args: readonly string[]): Promise<void> {
         log(describeRound(plan, outcome, command))
         if (outcome.history.incomplete) await endServers()
         return { plan, ...outcome }
-      })
+      }, plays)
       coverage.add(plan, outcome)
     } catch (error) {
       notRun++

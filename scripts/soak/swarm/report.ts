@@ -45,7 +45,8 @@ export function describeRound(plan: Plan, outcome: Outcome, command: string): st
   const head = `round ${plan.round}, ${plan.kind}: ${verdict} (${seconds} s, ${history.holds.length} leases; ${faults})`
   if (verdict === 'pass') return head
   const messages = [...violations, ...doubts.map((message) => `(the machine stalled) ${message}`)]
-  const shown = messages.slice(0, verdict === 'fail' ? MAX_MESSAGES : 1)
+  const shapes = messages.map((message) => message.replace(/\d+/g, ''))
+  const shown = messages.filter((_, index) => shapes.indexOf(shapes[index] as string) === index).slice(0, MAX_MESSAGES)
   const more = messages.length > shown.length ? [`and ${messages.length - shown.length} more`] : []
   const configuration = [
     ...lines(featuresOf(plan)),

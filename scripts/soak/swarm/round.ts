@@ -18,7 +18,7 @@ import { brokenLimits, unexplainedWarnings, type Warning } from './undisturbed.j
 
 const CALM_MS = 1_500
 const STORM_MS = 5_000
-const MAX_PLAYS = 3
+export const MAX_PLAYS = 3
 const UNSETTLED = 'the workloads did not settle before the storm'
 /** The time for clients to reconnect, and for every workload to get a turn. */
 const RECOVERY = { baseMs: 10_000, roundTrips: 100 }
@@ -34,10 +34,10 @@ export interface Outcome {
 }
 
 /** Plays a round again while it is inconclusive, but never after a failure. */
-export async function untilConclusive<T extends Pick<Outcome, 'verdict'>>(play: () => Promise<T>): Promise<T> {
+export async function untilConclusive<T extends Pick<Outcome, 'verdict'>>(play: () => Promise<T>, maxPlays = MAX_PLAYS): Promise<T> {
   for (let plays = 1; ; plays++) {
     const outcome = await play()
-    if (outcome.verdict !== 'inconclusive' || plays === MAX_PLAYS) return outcome
+    if (outcome.verdict !== 'inconclusive' || plays >= maxPlays) return outcome
   }
 }
 
