@@ -5,7 +5,7 @@ import { CAS_KINDS, type Client } from './clients.js'
 import { loader, optionsOf } from './library.js'
 import type { Plan, WorkerPlan } from './plan.js'
 
-/** Where a release has a fault that is corrected since, as listed in `docs/upgrading.md`. */
+/** Where a release has a fault that the changelog lists as corrected. */
 const KNOWN_FAULTS: Readonly<Record<string, Readonly<Record<string, (plan: WorkerPlan) => unknown>>>> = {
   a59c0fd: {
     'frees a valid lease while it waits for replicas': ({ kind, replication, parameters }) =>
@@ -19,6 +19,8 @@ const KNOWN_FAULTS: Readonly<Record<string, Readonly<Record<string, (plan: Worke
     'loses leases on a saturated pool': ({ poolSize }) => poolSize,
   },
   '5a912d3': {
+    'never repeats a failed release': ({ kind, replication, pulses }) =>
+      kind === 'postgres' && replication === 'sync' && pulses.length > 0,
     'starves other processes': ({ kind, isEager }) => CAS_KINDS.includes(kind) && isEager,
     'loses leases on a saturated pool': ({ poolSize }) => poolSize,
   },

@@ -34,7 +34,10 @@ export interface Outcome {
 }
 
 /** Plays a round again while it is inconclusive, but never after a failure. */
-export async function untilConclusive<T extends Pick<Outcome, 'verdict'>>(play: () => Promise<T>, maxPlays = MAX_PLAYS): Promise<T> {
+export async function untilConclusive<T extends Pick<Outcome, 'verdict'>>(
+  play: () => Promise<T>,
+  maxPlays = MAX_PLAYS,
+): Promise<T> {
   for (let plays = 1; ; plays++) {
     const outcome = await play()
     if (outcome.verdict !== 'inconclusive' || plays >= maxPlays) return outcome

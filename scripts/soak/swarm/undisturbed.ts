@@ -24,8 +24,10 @@ const EXPLAINED: Readonly<Record<string, (plan: WorkerPlan, isStarting: boolean)
 }
 
 /** The warnings that a stall can cause. */
-const TIMED =
-  /SLOW_HEARTBEAT|LONG_PAUSE|SELF_DEADLOCK|STORE_(FAILING|UNREACHABLE)|_RETRY|_MISSED|HISTORY|PAUSE_UNKNOWN|POOL_EXHAUSTED|ROW_LOCKED/
+const TIMED = [
+  ...['SLOW_HEARTBEAT', 'LONG_PAUSE', 'SELF_DEADLOCK', 'STORE_FAILING', 'STORE_UNREACHABLE', 'POOL_EXHAUSTED'],
+  ...['ROW_LOCKED', 'ELECTION_RETRY', 'SCHEDULE_RETRY', 'SCHEDULE_MISSED', 'HISTORY', 'PAUSE_UNKNOWN'],
+].map((name) => `HOLDFAST_${name}`)
 
 export function unexplainedWarnings(plan: Plan, warnings: readonly Warning[], settledAt: number): Problem[] {
   return warnings.flatMap(({ worker, at, code, message }) => {
@@ -34,7 +36,7 @@ export function unexplainedWarnings(plan: Plan, warnings: readonly Warning[], se
     const timeoutMs = Math.min(timesOf(own).callTimeoutMs, own.ttlMs / 10)
     // A percentile remembers every earlier heartbeat.
     const from = code === 'HOLDFAST_SLOW_HEARTBEAT' ? 0 : at - 2 * own.ttlMs
-    const delay = TIMED.test(code) ? missedTimeout(timeoutMs) : { delayMs: Infinity }
+    const delay = TIMED.includes(code) ? missedTimeout(timeoutMs) : { delayMs: Infinity }
     return { check: 'warnings', from, until: at, ...delay, message: `${workerName(worker)} got ${code}: ${message}` }
   })
 }

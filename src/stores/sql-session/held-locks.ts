@@ -4,6 +4,8 @@ import type { LazyAbortController } from '../../util/cancellation.js'
 import type { Lock } from './operations.js'
 import type { Session } from './session.js'
 
+const EXPIRY_RETRY_MS = 500
+
 /** A lock that this store holds or has requested. */
 export class HeldLock {
   readonly key: Key
@@ -167,9 +169,14 @@ export class HeldLocks {
     return this.#lost.get(owner) ?? (this.#byLock.has(lock.id) ? 'taken' : 'missing')
   }
 
+  /** Follows a failed release. Nothing else would free the key while the session lasts. */
+  expireAgain(held: HeldLock): void {
+    if (this.at(held.lock) === held) this.#scheduleExpiry(held, EXPIRY_RETRY_MS)
+  }
+
   /** Database locks have no TTL, so the store itself releases a lease that is not renewed. */
-  #scheduleExpiry(held: HeldLock): void {
-    held.timer = this.#clock.timer(Math.max(0, held.until - this.#clock.now()), () => {
+  #scheduleExpiry(held: HeldLock, minDelayMs = 0): void {
+    held.timer = this.#clock.timer(Math.max(minDelayMs, held.until - this.#clock.now()), () => {
       if (this.#clock.now() < held.until) this.#scheduleExpiry(held)
       else this.#expired(held)
     })

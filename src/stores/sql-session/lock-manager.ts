@@ -184,7 +184,7 @@ export class LockManager {
         timer = this.#clock.timer(STALL_CHECK_MS, check)
     }
     let timer = this.#clock.timer(STALL_CHECK_MS, check)
-    await this.release(held).catch(() => {})
+    await this.release(held).catch(() => this.#heldLocks.expireAgain(held))
     timer.cancel()
   }
 

@@ -71,6 +71,29 @@ for (const options of [{}, { fencing: 'none' }, { pooler: 'session' }] as const)
     await awaitNoLocks(held)
   })
 
+test('a lock whose release keeps failing beyond its TTL is freed once the server recovers', async (t) => {
+  let refusals = 0
+  const connect = () => {
+    const client = server.client()
+    const send = client.query.bind(client)
+    const query = (config: pg.QueryConfig) => {
+      if (refusals === 0 || !config.text?.includes('pg_advisory_unlock(')) return send(config)
+      refusals--
+      return send('select 1 / 0')
+    }
+    return Object.assign(client, { query })
+  }
+  const store = postgresStore(connect, { trustRestart: true })
+  t.after(() => store.close())
+  await hold(store, 'keeps the session')
+  const held = await hold(store, 'stuck', { ttlMs: 1_000 })
+  refusals = 3
+  await assert.rejects(store.release(held, call), /division by zero/)
+  await awaitNoLocks(held)
+  assert.equal(refusals, 0)
+  await hold(store, 'stuck')
+})
+
 test("another session's earlier waiter goes first", async (t) => {
   const [store, other] = [fixture.store(t), fixture.store(t)]
   const held = await hold(store, 'fair')
