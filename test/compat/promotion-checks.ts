@@ -13,11 +13,12 @@ export function promotionChecks(open: OpenStore, promote: () => Promise<unknown>
     for (const round of [0, 1, 2]) {
       if (round > 0) await promote()
       for (const order of orders) {
+        const openHere: OpenStore = (version) => open(version, `promoted_${orderName(order)}`)
         const acting: Order = round === 1 ? [order[1], order[0]] : order
         await t.test(`after ${round} promotions, ${acting[0].name} precedes ${acting[1].name}`, async (t) => {
-          const { first, second } = await openPair(t, (version) => open(version, orderName(order)), acting)
+          const { first, second } = await openPair(t, openHere, acting)
           for (const [index, leases] of [first, second, first].entries()) {
-            // A new key shows the version's own offset, unless it shares a counter with a key that had a floor.
+            // A new key shows the version's own offset, unless it shares a counter with one of the other version's.
             const keys = ['a', 'b', 'c', 'd'].map((key) => key + index)
             const seen = await Promise.all(keys.map((key) => leases.run(key, WAIT, ({ fence }) => promotionsIn(fence))))
             if (!counts.has(order)) counts.set(order, Math.min(...seen))
