@@ -114,7 +114,7 @@ export function tableChecks({ open, port, url, openRestricted, countRows, promot
     })
   }
 
-  test('after a promotion, which the early releases do not add to their tokens, all versions share one sequence', async (t) => {
+  test('after a promotion, which the early releases ignore, all versions share one sequence', async (t) => {
     const openHere: OpenStore = (version) => open(version, 'promoted')
     const before = await openPair(t, openHere, [current, current])
     const fence = await before.first.run('k', (lease) => lease.fence)
