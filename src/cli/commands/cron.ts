@@ -33,6 +33,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
       isDryRun,
       drainMs,
       maxRunningJobs,
+      leftovers,
       ...scripts
     } = readFlags(parsed, CRON_PROCESS_FLAGS)
     const wall = () => systemEnvironment().clock.wall()
@@ -61,6 +62,7 @@ export const cron = (parsed: Parsed): Promise<number> =>
     return withSession(parsed, report, 'cron', run, {
       drainMs,
       maxRunningJobs,
+      leftovers,
       ...(source && { key: '', isCrontab: true }),
     })
   })

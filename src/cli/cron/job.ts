@@ -1,5 +1,6 @@
 import type { ScheduledRun } from '../../cron/options.js'
 import { fullTime } from '../output/wall-time.js'
+import type { Leftovers } from '../run/leftovers.js'
 import type { Variables } from './crontab.js'
 
 /** A job of `holdfast cron`, from its arguments or from a line of a crontab. */
@@ -13,6 +14,8 @@ export interface Job {
   readonly variables?: Variables
   /** From a crontab: the command's stdin. Otherwise it shares that of holdfast, and its terminal. */
   readonly input?: string
+  /** Overrides `--leftovers`. */
+  readonly leftovers?: Leftovers
 }
 
 export interface JobList {

@@ -1,10 +1,12 @@
 /** Runs the command of a job under its lease, apart from the other jobs of the process. */
 import { statSync } from 'node:fs'
+import { Calendar } from '../../cron/calendar.js'
 import type { ScheduledRun } from '../../cron/options.js'
 import { EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import type { LaunchOptions } from '../process/child.js'
 import type { Grant } from '../run/grant.js'
+import type { LeftoverPolicy } from '../run/leftovers.js'
 import { runGranted } from '../run/runner.js'
 import type { CommandSession } from '../run/session.js'
 import type { Job } from './job.js'
@@ -24,7 +26,13 @@ export async function runJob(
   let output: Buffer | undefined
   try {
     const launch = launchOptions(job, capture)
-    exitCode = await runGranted(session, 'cron', started, { env, launch, say: (message) => say(prefix + message) })
+    const leftovers = leftoverPolicy(session, job)
+    exitCode = await runGranted(session, 'cron', started, {
+      env,
+      launch,
+      leftovers,
+      say: (message) => say(prefix + message),
+    })
   } catch (error) {
     exitCode = session.report.failed(error)
     throw error
@@ -34,6 +42,11 @@ export async function runJob(
   }
   return { exitCode, output }
 }
+
+const leftoverPolicy = ({ request }: CommandSession, job: Job): LeftoverPolicy => ({
+  action: job.leftovers ?? request.leftovers ?? (request.isCrontab ? 'wait' : 'kill'),
+  nextPlannedAt: (wall) => new Calendar(job.cron, job.timeZone, wall).next(wall),
+})
 
 function launchOptions({ input, variables }: Job, capture: OutputCapture | undefined): LaunchOptions {
   const stdin = input === undefined ? 'inherit' : input === '' ? 'ignore' : 'pipe'

@@ -194,7 +194,9 @@ export class ScheduledCommand {
     const failure =
       exitCode === EXIT.lost && coreOf(started.lease).lost ? 'lost its lease' : `failed with exit code ${exitCode}`
     const next =
-      hasSucceeded || attempt > retries ? this.#announceNext() : '; it is retried if the catch-up window allows'
+      hasSucceeded || started.run?.isComplete || attempt > retries
+        ? this.#announceNext()
+        : '; it is retried if the catch-up window allows'
     const duration = formatDuration(this.#clock.now() - startedAt)
     if (!request.quiet || !hasSucceeded)
       say(`${subject} ${hasSucceeded ? 'succeeded' : failure} after ${duration}${next}`)

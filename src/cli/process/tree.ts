@@ -192,6 +192,15 @@ export class ProcessTree {
     if (!left.some((each) => each.group === pid || each.session === pid)) this.#groupIsOurs = false
   }
 
+  /** Whether a member remains in the session of a command that has exited. A daemon has left that session. */
+  hasBackgroundWork(): boolean {
+    if (this.#isEmpty) return false
+    const { seen, isGone } = this.scan()
+    if (seen.length === 0) return !isGone
+    const session = this.root.ownGroup ? this.root.pid : readProcess(process.pid)?.session
+    return seen.some((each) => each.session === session)
+  }
+
   /** Returns the members that outlived the command. An empty tree cannot grow, so it is not scanned again. */
   leftBehind(): readonly ProcessInfo[] {
     return this.#isEmpty ? [] : this.members()

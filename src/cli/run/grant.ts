@@ -25,12 +25,21 @@ export interface Ending {
   readonly slotError?: unknown
 }
 
-/** Records how the command ended, and releases the lease. `ended` is `null` if holdfast terminated the command. */
-export async function releaseEnded({ lease, run }: Grant, ended: CommandResult | null): Promise<Ending> {
+/**
+ * Records how the command ended, and releases the lease. `ended` is `null` if holdfast terminated the command.
+ * `unfinished` turns a success into a failure that is not retried, since the command has done its own part.
+ */
+export async function releaseEnded(
+  { lease, run }: Grant,
+  ended: CommandResult | null,
+  unfinished?: string,
+): Promise<Ending> {
   if (!run) return { outcome: await lease.release() }
-  const summary = ended ? summarize(ended) : 'terminated: the lease was not renewed in time'
+  const own = ended ? summarize(ended) : 'terminated: the lease was not renewed in time'
+  const summary = own ?? unfinished ?? null
+  const failed = summary === null ? undefined : { ...failure(summary), isFinal: own === null }
   const wasHeld = lease.held
-  const slotError = await run.end(summary === null ? undefined : failure(summary)).catch((error: unknown) => error)
+  const slotError = await run.end(failed).catch((error: unknown) => error)
   const { reason } = lease.signal
   const outcome = await lease.release()
   // Waiting for the history must not turn a finished run into a loss.

@@ -10,6 +10,7 @@ import { flagLabel, readFlags } from '../parser/flags.js'
 import type { SignalOptions } from '../process/signals.js'
 import { RUN_FLAGS, SLOT_FLAGS, WAIT_FLAGS } from '../specs/run.js'
 import { resolveTarget, type Target } from '../stores/target.js'
+import type { Leftovers } from './leftovers.js'
 import { createPlan, type Durations } from './plan.js'
 
 export interface Request extends SignalOptions {
@@ -32,6 +33,7 @@ export interface Request extends SignalOptions {
   readonly waitMs: number
   readonly waitForStore: boolean
   readonly maxRunningJobs?: number | undefined
+  readonly leftovers?: Leftovers | undefined
   readonly conflictExitCode: number
   readonly notReadyExitCode?: number
   readonly inheritStore: boolean

@@ -110,7 +110,7 @@ export async function runGranted(
   session: CommandSession,
   mode: RunMode,
   grant: Grant,
-  { env, ...more }: Partial<Pick<RunContext, 'env' | 'launch' | 'say'>> = {},
+  { env, ...more }: Partial<Pick<RunContext, 'env' | 'launch' | 'leftovers' | 'say'>> = {},
 ): Promise<number> {
   const { request, namespace, store, leases, signals, progress, report } = session
   const { lease } = grant
@@ -134,6 +134,7 @@ export async function runGranted(
         HOLDFAST_READ_FENCE: String(lease.readFence),
       },
       plan,
+      maxHoldAt: systemEnvironment().clock.now() + (request.maxHoldMs ?? Number.POSITIVE_INFINITY),
       signals,
       progress,
       report,

@@ -15,8 +15,9 @@ import type { Signals } from '../process/signals.js'
 import { reportSurvivors } from '../process/terminate.js'
 import { type ProcessTree, QUIET_SCANS } from '../process/tree.js'
 import { WatchdogLink } from '../watchdog/link.js'
-import { type Grant, releaseEnded, releaseUnstarted } from './grant.js'
+import { releaseEnded, releaseUnstarted } from './grant.js'
 import { Guard } from './guard.js'
+import { type WaitScope, waitForBackground } from './leftovers.js'
 import type { Plan } from './plan.js'
 import type { Progress } from './progress.js'
 import type { Report } from './report.js'
@@ -24,7 +25,7 @@ import type { Report } from './report.js'
 /** `elect` and `cron` continue afterwards, so they keep the store open and terminate the processes left behind. */
 export type RunMode = 'run' | 'elect' | 'cron'
 
-export interface RunContext extends Grant {
+export interface RunContext extends WaitScope {
   readonly mode: RunMode
   readonly command: readonly string[]
   readonly env: Readonly<Record<string, string>>
@@ -52,6 +53,8 @@ let isCrashing = false
 /** How long to keep scanning for the command's processes after a crash. */
 const CRASH_CLEANUP_MS = 1_000
 const CRASH_POLL_MS = 5
+/** A run whose background work was terminated ends like a command that got TERM. */
+const UNFINISHED_EXIT_CODE = 143
 
 /** Whether {@link killEverything} was called. */
 export const hasCrashed = (): boolean => isCrashing
@@ -113,7 +116,7 @@ async function guardCommand(
   tree: ProcessTree,
   watchdog: WatchdogLink,
 ): Promise<number> {
-  const { mode, lease, plan, signals, progress, report, environment, say } = context
+  const { mode, lease, plan, signals, progress, report, environment, leftovers, say } = context
   watchdog.attach(tree)
   report.started(tree.root.pid)
   const name = JSON.stringify(lease.key)
@@ -129,7 +132,8 @@ async function guardCommand(
         watchdog.announceTermination(killInMs)
         report.terminating(killInMs)
         const next = `SIGKILL follows in ${formatDuration(killInMs)}`
-        if (hasLeftovers) return say(`sent SIGTERM to the processes that the command left running, ${next}`)
+        const advice = leftovers ? `; the setting leftovers=wait|kill|leave is ${leftovers.action}` : ''
+        if (hasLeftovers) return say(`sent SIGTERM to the processes that the command left running, ${next}${advice}`)
         const why = lease.signal.aborted
           ? ''
           : `the lease on ${name} could not be renewed in time${formatRenewalError(progress)}; `
@@ -156,33 +160,36 @@ async function guardCommand(
     // If the watchdog killed the command, its notification is already in the pipe. Read that first.
     await nextLoopIteration()
     report.ended(ended)
-    return { ended, wasProtected: guard.commandEnded() }
+    const cutShort = await waitForBackground(context, tree, guard)
+    return { ended, cutShort, wasProtected: guard.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.
   const end = await Promise.race([exited, guard.terminated.then(() => null)])
   cancelKill()
   if (isCrashing) return new Promise(() => {})
-  hasLeftovers = mode !== 'run' && end?.wasProtected === true && !tree.scan().isGone
+  const mayLeave = leftovers?.action === 'leave'
+  hasLeftovers = mode !== 'run' && !mayLeave && end?.wasProtected === true && !tree.scan().isGone
   if (hasLeftovers) await guard.terminateLeftovers()
   const survivors = end?.wasProtected ? tree.leftBehind() : await guard.terminated
   stopForwarding()
   running.delete(tree)
   const watchdogStopped = watchdog.stop()
-  const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null)
+  const unfinished = end?.cutShort ? `background work was terminated ${end.cutShort} (leftovers=wait)` : undefined
+  const { outcome, slotError } = await releaseEnded(context, end?.wasProtected ? end.ended : null, unfinished)
   await Promise.all([watchdogStopped, mode === 'run' && context.close()])
   if (!end?.wasProtected && tree.missesDescendants) say(DESCENDANTS_UNKNOWN)
   if (!end?.wasProtected) return reportLoss(context, end?.ended ?? null, survivors, outcome)
 
-  if (survivors.length > 0)
+  if (survivors.length > 0 && !mayLeave)
     say(
       `the command left processes running without the lease: ${survivors.map(formatProcess).join(', ')}; ` +
         'make it wait for them',
     )
   if (outcome === 'lost') return reportLoss(context, end.ended, [], outcome)
-  if (outcome === 'unknown') {
-    const until =
-      context.expiry === 'session' ? 'until the server ends the session' : `for up to ${formatDuration(lease.ttlMs)}`
-    say(`the store did not confirm the release of ${name}; the key may remain held ${until}`)
+  if (outcome === 'unknown') reportUnconfirmedRelease(context)
+  if (unfinished) {
+    say(unfinished)
+    return end.ended.exitCode || UNFINISHED_EXIT_CODE
   }
   return slotError === undefined ? end.ended.exitCode : reportUnrecordedSlot(context, slotError)
 }
@@ -201,6 +208,11 @@ function killAfterDrain({ signals, plan, report, environment, say }: RunContext,
     unsubscribe()
     timer?.cancel()
   }
+}
+
+function reportUnconfirmedRelease({ expiry, lease, say }: RunContext): void {
+  const until = expiry === 'session' ? 'until the server ends the session' : `for up to ${formatDuration(lease.ttlMs)}`
+  say(`the store did not confirm the release of ${JSON.stringify(lease.key)}; the key may remain held ${until}`)
 }
 
 function reportUnrecordedSlot({ report, say }: RunContext, error: unknown): number {

@@ -2,7 +2,7 @@ import { isBareZero, parseDuration, parseDurationOrForever } from '../../connect
 import { MAX_RETAIN_MS } from '../../core/jobs/slot-record.js'
 import type * as job from '../../cron/options.js'
 import { usageError } from '../exit.js'
-import { integer, positiveDuration } from '../parser/flags.js'
+import { integer, oneOf, positiveDuration } from '../parser/flags.js'
 import { SUPERVISE_FLAGS } from './run.js'
 import { type CommandSpec, type Flags, HELP, type OptionSpec, STORE } from './spec.js'
 
@@ -63,6 +63,8 @@ function parseHook(flag: string, text: string): string {
   return text
 }
 
+const LEFTOVERS = ['wait', 'kill', 'leave'] as const
+
 export const CRON_PROCESS_FLAGS = {
   path: {
     name: 'file',
@@ -87,6 +89,13 @@ export const CRON_PROCESS_FLAGS = {
     value: 'DURATION',
     parse: (flag: string, text: string) => positiveDuration(flag, text),
     help: 'on TERM, let running commands finish for this long; a second signal stops them',
+  },
+  leftovers: {
+    name: 'leftovers',
+    value: 'ACTION',
+    choice: LEFTOVERS,
+    parse: oneOf(LEFTOVERS),
+    help: 'for processes that a command leaves running: wait, kill or leave (default: wait with --file, else kill)',
   },
   onFailure: {
     name: 'on-failure',

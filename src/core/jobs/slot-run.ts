@@ -8,6 +8,9 @@ import { shorten } from './history/format.js'
 import type { RunFailure, RunRecorder, RunResult } from './history/run.js'
 import type { Slot } from './slot-record.js'
 
+/** A final failure uses the slot up as a success does, so that it is not retried. */
+type SlotFailure = RunFailure & { readonly isFinal?: boolean }
+
 /** A run whose work may start. */
 export interface SlotRun {
   /** Whether the slot is recorded only after success, for which the lease must still be held. */
@@ -16,12 +19,14 @@ export interface SlotRun {
    * Call this when the work has ended, before releasing the lease. It rejects only if the work succeeded, the lease is
    * valid and the slot could not be recorded.
    */
-  end(failure?: RunFailure): Promise<void>
+  end(failure?: SlotFailure): Promise<void>
+  /** Leaves it to the caller to limit the rest of the work. */
+  liftMaxHold(): void
   /** What the history says about its end, once it has ended or lost its lease. */
   readonly result: RunResult | undefined
   /** Set if the work returned while the lease was valid. */
   readonly hasSucceeded: boolean
-  /** Set once the work has succeeded and its slot is recorded. A later loss of the lease does not concern the work. */
+  /** Set once the slot of a success or a final failure is recorded. A later loss does not concern the work. */
   readonly isComplete: boolean
 }
 
@@ -45,14 +50,15 @@ export function runningSlot(
     get result() {
       return recorder.result
     },
+    liftMaxHold: () => lease.liftMaxHold(),
     hasSucceeded: false,
     isComplete: false,
-    async end(failure?: RunFailure) {
+    async end(failure?: SlotFailure) {
       const ended = recorder.end(failure)
       lease.liftMaxHold()
       run.hasSucceeded = !failure && !lease.lost
       try {
-        if (failure) return
+        if (failure && !failure.isFinal) return
         if (recordsLater) await write()
         run.isComplete = lease.isHeld
       } catch (error) {

@@ -17,7 +17,7 @@ describe('cron --file', { concurrency: 2 }, () => {
     const env = `echo "env $A $PWD $(cat)"; sleep 300 & echo left $!; ${WAITING}%in\\%put`
     const jobs = { ends: env, lost: WAITING, stays: `echo "stdin [$(cat)]"; ${WAITING}` }
     await crontabDueNow(cli, jobs, `A=" a"\nHOME=${home}`)
-    const replica = cli.start(['cron', '--file=tab', '--json-log=log', '--metrics-listen=0'], {
+    const replica = cli.start(['cron', '--file=tab', '--leftovers=kill', '--json-log=log', '--metrics-listen=0'], {
       input: 'not for a job',
       env: { SHELL: '/bin/false' },
     })

@@ -1,0 +1,47 @@
+/** The processes that a command leaves running when it exits. */
+import { type Environment, sleep } from '../../runtime/environment.js'
+import type { Signals } from '../process/signals.js'
+import type { ProcessTree } from '../process/tree.js'
+import type { Grant } from './grant.js'
+import type { Guard } from './guard.js'
+
+export type Leftovers = 'wait' | 'kill' | 'leave'
+
+export interface LeftoverPolicy {
+  readonly action: Leftovers
+  /** Returns the first planned time after this time on the wall clock. */
+  nextPlannedAt(wall: number): number
+}
+
+export interface WaitScope extends Grant {
+  /** Only `cron` has a choice. */
+  readonly leftovers?: LeftoverPolicy
+  /** When `--max-hold` passes, on the environment's clock. */
+  readonly maxHoldAt: number
+  readonly signals: Signals
+  readonly environment: Environment
+}
+
+const POLL_MS = 200
+
+/**
+ * With `wait`, waits until the session of a command that has exited is empty, or the guard acts. If the work has to be
+ * cut short, resolves with words that say when.
+ */
+export async function waitForBackground(context: WaitScope, tree: ProcessTree, guard: Guard): Promise<string | null> {
+  const { leftovers, run, signals, maxHoldAt, environment } = context
+  if (leftovers?.action !== 'wait' || signals.stopping.aborted || !guard.isWatching) return null
+  if (!tree.hasBackgroundWork()) return null
+  const { clock } = environment
+  const nextAt = leftovers.nextPlannedAt(clock.wall())
+  // The limit is enforced below, because only a valid lease can record that the run must not be retried.
+  run?.liftMaxHold()
+  do {
+    if (clock.now() >= maxHoldAt) return 'at max-hold'
+    if (clock.wall() >= nextAt) return 'at the next planned time'
+    // All runs wake together, and so share a scan.
+    await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
+    if (signals.stopping.aborted) return 'when holdfast was stopped'
+  } while (guard.isWatching && tree.hasBackgroundWork())
+  return null
+}

@@ -1,0 +1,54 @@
+import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe } from 'node:test'
+import { connect } from '../../../src/connect/index.js'
+import { alive, isolatedLinuxTest, pidsIn } from '../../support/cli/fixture.js'
+import { crontabDueNow } from '../../support/cli/jobs.js'
+
+const ENDLESS = 'sleep 300 & echo pid $!'
+
+describe('background work', { concurrency: 2 }, () => {
+  isolatedLinuxTest('a crontab waits for it under the lease, but not for a daemon', async (cli) => {
+    const jobs = { ends: '(sleep 1; touch done) &', daemon: `setsid ${ENDLESS}`, lost: ENDLESS, stopped: ENDLESS }
+    await crontabDueNow(cli, jobs)
+    const replica = cli.start(['cron', '--file=tab'])
+    await replica.waitForOutput(/"ends" .* succeeded/)
+    assert.ok(existsSync(join(cli.directory, 'done')))
+    await replica.waitForOutput(/"daemon": sent SIGTERM .*leftovers=[\s\S]*"daemon" .* succeeded/)
+    await replica.waitForOutput(/(pid \d+\n){3}/)
+    assert.equal(pidsIn(replica.stdout()).filter(alive).length, 2)
+    await using leases = await connect(`sqlite:${cli.db}`)
+    await leases.revoke('lost')
+    await replica.waitForOutput(/"lost" .* lost its lease/)
+    assert.equal(pidsIn(replica.stdout()).filter(alive).length, 1)
+    replica.process.kill('SIGTERM')
+    assert.match((await replica.ended).stderr, /"stopped" .* failed with exit code 143/)
+  })
+
+  isolatedLinuxTest('max-hold ends it, and the failure is reported without a retry', async (cli) => {
+    await crontabDueNow(cli, { job: ENDLESS })
+    const hook = '--on-failure=echo "alert $HOLDFAST_OUTCOME $HOLDFAST_ATTEMPT $HOLDFAST_SUMMARY"'
+    const replica = cli.start(['cron', '--file=tab', '--max-hold=2s', '--retries=2', hook])
+    const [alert] = await replica.waitForOutput(/^alert .*/m)
+    assert.equal(alert, 'alert failed 1 background work was terminated at max-hold (leftovers=wait)')
+    assert.deepEqual(pidsIn(replica.stdout()).map(alive), [false])
+    assert.doesNotMatch(replica.stderr(), /it is retried/)
+  })
+
+  isolatedLinuxTest('the next planned time ends it', async (cli) => {
+    const replica = cli.start(['cron', '--leftovers=wait', 'job', '* * * * * *', '-c', ENDLESS])
+    await replica.waitForOutput(/terminated at the next planned time[\s\S]*failed with exit code 143[\s\S]*starting/)
+    assert.ok(!alive(pidsIn(replica.stdout())[0]))
+  })
+
+  isolatedLinuxTest('with leave, it outlives the run and holdfast', async (cli) => {
+    await crontabDueNow(cli, { job: `${ENDLESS}; echo left $!; sleep 1`, other: 'echo pid $$; exec sleep 300' })
+    const replica = cli.start(['cron', '--file=tab', '--leftovers=leave'])
+    await replica.waitForOutput(/"job" .* succeeded/)
+    await replica.waitForOutput(/pid[\s\S]*pid/)
+    replica.process.kill('SIGKILL')
+    assert.equal((await cli.run(['run', 'other', '--', 'true'])).code, 0)
+    assert.deepEqual(pidsIn(replica.stdout()).filter(alive), [Number(/left (\d+)/.exec(replica.stdout())[1])])
+  })
+})
