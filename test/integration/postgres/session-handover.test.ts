@@ -86,7 +86,8 @@ test('a lock whose release keeps failing beyond its TTL is freed once the server
   const store = postgresStore(connect, { trustRestart: true })
   t.after(() => store.close())
   await hold(store, 'keeps the session')
-  const held = await hold(store, 'stuck', { ttlMs: 1_000 })
+  const held = { ...claimOf('stuck'), ttlMs: 2_000 }
+  assert.equal((await store.acquire(held, call)).kind, 'granted')
   refusals = 3
   await assert.rejects(store.release(held, call), /division by zero/)
   await awaitNoLocks(held)
