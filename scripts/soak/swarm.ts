@@ -18,7 +18,7 @@ import { MAX_PLAYS, runRound, untilConclusive } from './swarm/round.js'
 import { select } from './torture/runs.js'
 
 export const summary =
-  '[--minutes 10] [--deployment NAME,…] [--seed N] [--round N] [--plays 3] [--library DIR]: drawn rounds on real servers'
+  '[--minutes 10] [--deployment NAME,…] [--seed N] [--round N] [--plays 3] [--library DIR]: rounds on real servers'
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const OPTIONS = {
