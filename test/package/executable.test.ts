@@ -17,6 +17,7 @@ import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { PINNED_NODE, tool } from '../../scripts/executable/tools.js'
 import { alive, CliFixture, eventually, MAIN, type Options, pidsIn } from '../support/cli/fixture.js'
+import { assertExclusion } from '../support/cli/many-commands.js'
 import { assertNoOverlap, runRound } from '../support/cli/run-losses.js'
 import { manifest, ROOT, run, writeFiles } from '../support/host/packaging.js'
 import { toolchainBin } from '../support/host/toolchains.js'
@@ -52,7 +53,7 @@ const build = (...args: string[]) =>
 await build()
 for (const name of ['empty', 'bin']) mkdirSync(join(cli.directory, name))
 copyFileSync(join(output, 'holdfast'), cli.file)
-for (const name of ['sh', 'cat', 'date', 'env', 'sleep', 'true'])
+for (const name of ['sh', 'cat', 'date', 'env', 'setsid', 'sleep', 'true'])
   symlinkSync(`/bin/${name}`, join(cli.directory, 'bin', name))
 const python = execFileSync('python3', ['-c', 'import sys; print(sys.executable)'], { encoding: 'utf8' })
 symlinkSync(python.trim(), join(cli.directory, 'bin/python3'))
@@ -126,6 +127,8 @@ test('variables for Node.js reach the command unchanged, and affect neither hold
 describe('the command is dead before the next holder starts', () => {
   for (const loss of ['kill', 'stop', 'watchdog', 'both', 'backup'] as const)
     test(loss, async () => assertNoOverlap(loss, await runRound(cli, loss, '4s', 0)))
+
+  test('with many commands', () => assertExclusion(cli, `sqlite:${cli.db}`, 12, 'holdfast and the watchdog are killed'))
 
   test('control: not if both watchdogs are killed too', async () => {
     const round = await runRound(cli, 'all', '4s', 0)

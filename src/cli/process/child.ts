@@ -6,10 +6,11 @@ import type { Readable } from 'node:stream'
 import { CliError, EXIT, signalExitCode, usageError } from '../exit.js'
 import { shellWord } from '../output/shell.js'
 import type { Cgroup } from './cgroup.js'
+import { COOKIE } from './members.js'
 import { candidatePaths, describeNotFound } from './not-found.js'
 import { canSeeProcesses, readProcess } from './processes.js'
 import { controllingTerminal } from './terminal.js'
-import { COOKIE, ProcessTree } from './tree.js'
+import { ProcessTree } from './tree.js'
 
 export type CommandResult =
   | {

@@ -58,22 +58,17 @@ function readLastPid(): number | null {
 /** How often to read an empty environment. It appears empty for a fraction of a millisecond during exec. */
 const ENVIRON_READ_ATTEMPTS = 20
 
-/** Whether the process's space-separated variable `name` contains `word`. False if its environment is unreadable. */
-export function environmentContains(pid: number, name: string, word: string): boolean {
+/** Returns the words of the process's space-separated variable `name`, or none if its environment is unreadable. */
+export function environmentWords(pid: number, name: string): string[] {
   try {
     let text = ''
     for (let attempt = 0; text === '' && attempt < ENVIRON_READ_ATTEMPTS; attempt++)
       text = readFileSync(`/proc/${pid}/environ`, 'latin1')
-    return text.split('\0').some(
-      (each) =>
-        each.startsWith(`${name}=`) &&
-        each
-          .slice(name.length + 1)
-          .split(' ')
-          .includes(word),
-    )
+    return text
+      .split('\0')
+      .flatMap((each) => (each.startsWith(`${name}=`) ? each.slice(name.length + 1).split(' ') : []))
   } catch {
-    return false
+    return []
   }
 }
 

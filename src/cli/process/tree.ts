@@ -1,14 +1,18 @@
-import { killGroup, listPids } from './cgroup.js'
-import { environmentContains, type ProcessInfo, readProcess, scanProcesses } from './processes.js'
+import { nextLoopIteration, systemEnvironment } from '../../runtime/environment.js'
+import { killGroup } from './cgroup.js'
+import { findMembers, type Search } from './members.js'
+import { type ProcessInfo, readProcess } from './processes.js'
 import { PsDescendants } from './ps.js'
-
-/** The environment variable that identifies a command's descendants, even after they are reparented. */
-export const COOKIE = 'HOLDFAST_TREE'
 
 /** The number of consecutive scans that must find no new process before the result is considered complete. */
 export const QUIET_SCANS = 2
 /** Limits the scans that send STOP. Processes that fork faster than they are stopped are killed in several rounds. */
 const MAX_STOP_SCANS = 20
+/** How long the result of another tree's scan can stand in for a scan, and how long if it is only to be remembered. */
+const SHARED_SCAN_MS = 50
+const REMEMBERED_SCAN_MS = 500
+
+const now = (): number => systemEnvironment().clock.now()
 
 /** Identifies a command. Also sent to the watchdog as JSON. */
 export interface TreeRoot {
@@ -32,23 +36,36 @@ export interface TreeRoot {
  * Without `/proc`, the members are the command's own process group or, if it has none, the descendants that `ps` shows.
  */
 export class ProcessTree {
+  /** Every scan also finds the members of these trees. */
+  static readonly #sharing = new Set<ProcessTree>()
+  /** The trees that are stopped, and about to be killed together. */
+  static readonly #doomed = new Set<ProcessTree>()
   readonly root: TreeRoot
   /** Start times by process ID. A process that was found once remains a member after its parent exits. */
-  readonly #known = new Map<number, number>()
+  #known = new Map<number, number>()
   readonly #ps: PsDescendants | null
   #groupIsOurs: boolean
   #isEmpty = false
+  /** The result of the latest scan. It is used only once, so that consecutive results come from different scans. */
+  #unread: { readonly members: ProcessInfo[]; readonly at: number } | null = null
 
   constructor(root: TreeRoot) {
     this.root = root
+    if (root.pid !== null && root.started !== null) this.#known.set(root.pid, root.started)
     this.#groupIsOurs = root.ownGroup && root.pid !== null
     this.#ps = root.started === null && !root.ownGroup && root.pid !== null ? new PsDescendants(root.pid) : null
+  }
+
+  /** Shares scans with the other commands of this process, until the returned function is called. */
+  shareScans(): () => void {
+    if (this.#canScan) ProcessTree.#sharing.add(this)
+    return () => void ProcessTree.#sharing.delete(this)
   }
 
   /** Records the current members, so that they can still be found if they later detach from the command. */
   remember(): void {
     if (this.#ps) this.#ps.find()
-    else this.members()
+    else this.#tryScan(REMEMBERED_SCAN_MS)
   }
 
   /** Whether signals reach the command but not its descendants, because neither `/proc` nor `ps` can list them. */
@@ -56,63 +73,61 @@ export class ProcessTree {
     return this.#ps?.find() === null
   }
 
-  /** Returns the live members, and calls `found` for each as soon as it is identified. */
-  members(found: (each: ProcessInfo) => void = () => {}): ProcessInfo[] {
-    return this.#tryScan(found) ?? []
+  /** Returns the live members. */
+  members(): ProcessInfo[] {
+    return this.#tryScan() ?? []
   }
 
   /** Returns the live members and whether all have exited. Without `/proc`, only the latter is known. */
   scan(): { readonly seen: readonly ProcessInfo[]; readonly isGone: boolean } {
-    const seen = this.#tryScan(() => {})
+    const seen = this.#tryScan()
     return { seen: seen ?? [], isGone: seen ? seen.length === 0 : !this.#canScan && !this.#exists() }
   }
 
   /** Returns `null` if `/proc` is unavailable or file descriptors are exhausted. */
-  #tryScan(found: (each: ProcessInfo) => void): ProcessInfo[] | null {
-    const { started } = this.root
-    if (started === null) return null
+  #tryScan(maxAgeMs = SHARED_SCAN_MS): ProcessInfo[] | null {
+    if (this.#unread && now() - this.#unread.at > maxAgeMs) this.#unread = null
+    if (!this.#unread) ProcessTree.#scanAll([this])
+    const members = this.#unread?.members ?? null
+    this.#unread = null
+    return members
+  }
+
+  /** Leaves its result in each tree, unless it fails. */
+  static #scanAll(trees: readonly ProcessTree[], found?: (member: ProcessInfo, tree: ProcessTree) => void): void {
+    const all = [...new Set([...trees, ...ProcessTree.#sharing])].filter((tree) => tree.#canScan)
+    if (all.length === 0) return
+    const results = all.map((tree) => ({ tree, members: [] as ProcessInfo[] }))
+    const searches = results.map(
+      ({ tree, members }): Search => ({
+        started: tree.root.started ?? 0,
+        cookie: tree.root.cookie,
+        cgroup: tree.root.cgroup,
+        session: tree.#groupIsOurs ? tree.root.pid : null,
+        known: tree.#known,
+        found(member) {
+          members.push(member)
+          tree.#known.set(member.pid, member.started)
+          found?.(member, tree)
+        },
+      }),
+    )
     try {
-      return this.#scan(started, found)
+      findMembers(searches)
     } catch {
-      return null
+      return
     }
-  }
-
-  #scan(started: number, found: (each: ProcessInfo) => void): ProcessInfo[] {
-    const members = new Map<number, ProcessInfo>()
-    const add = (each: ProcessInfo) => {
-      members.set(each.pid, each)
-      this.#known.set(each.pid, each.started)
-      found(each)
+    const at = now()
+    for (const { tree, members } of results) {
+      tree.#known = new Map(members.map(({ pid, started }) => [pid, started]))
+      tree.#unread = { members, at }
     }
-    const grouped = new Set(this.root.cgroup === null ? [] : listPids(this.root.cgroup))
-    const candidates = scanProcesses(started, (each) => {
-      if (each.pid === process.pid) return
-      if (grouped.has(each.pid) || members.has(each.parent) || this.#belongs(each)) add(each)
-    })
-    for (let grew = true; grew; ) {
-      grew = false
-      for (const each of candidates) {
-        if (each.pid === process.pid || members.has(each.pid) || !members.has(each.parent)) continue
-        add(each)
-        grew = true
-      }
-    }
-    const alive = new Set(candidates.map(({ pid }) => pid))
-    for (const pid of this.#known.keys()) if (!alive.has(pid)) this.#known.delete(pid)
-    return [...members.values()]
-  }
-
-  #belongs(each: ProcessInfo): boolean {
-    const { pid, started, cookie } = this.root
-    if (this.#known.get(each.pid) === each.started) return true
-    if (each.pid === pid) return each.started === started
-    if (this.#groupIsOurs && (each.group === pid || each.session === pid)) return true
-    return environmentContains(each.pid, COOKIE, cookie)
   }
 
   /** Signals the command's process group, or each member individually if the group is shared with holdfast. */
   signal(signal: NodeJS.Signals): void {
+    // CONT must not resume a command that is about to be killed.
+    if (ProcessTree.#doomed.has(this)) return
     if (this.root.ownGroup) this.#signalGroup(signal)
     else if (this.#canScan) for (const member of this.members()) send(member, signal)
     else this.#signalListed(signal)
@@ -148,27 +163,42 @@ export class ProcessTree {
    * Kills every member that can be found. Members are first stopped, until two consecutive scans find no new one: a
    * stopped process cannot fork or orphan its children, so none escapes between scans. The caller must scan again
    * afterwards and repeat until no member is left.
+   *
+   * Trees that share scans are stopped at once but killed in the next iteration of the event loop, so that no command
+   * keeps running while holdfast scans for another.
    */
   kill(): void {
     if (this.root.cgroup !== null) killGroup(this.root.cgroup)
     if (this.#ps) return this.#killListed()
-    const stopped = new Map<string, ProcessInfo>()
     if (this.root.ownGroup) this.#signalGroup('SIGSTOP')
     // Stop the known members without waiting for a scan.
     for (const [pid, started] of this.#known) send({ pid, started }, 'SIGSTOP')
-    let quiet = 0
-    for (let scan = 0; scan < MAX_STOP_SCANS && quiet < QUIET_SCANS; scan++) {
+    const [sharing, doomed] = [ProcessTree.#sharing, ProcessTree.#doomed]
+    doomed.add(this)
+    if (!sharing.has(this) || sharing.size === 1) ProcessTree.#killDoomed()
+    else if (doomed.size === 1) void nextLoopIteration().then(() => ProcessTree.#killDoomed())
+  }
+
+  static #killDoomed(): void {
+    const trees = new Set(ProcessTree.#doomed)
+    ProcessTree.#doomed.clear()
+    if (trees.size === 0) return
+    const stopped = new Set<string>()
+    for (let scan = 0, quiet = 0; scan < MAX_STOP_SCANS && quiet < QUIET_SCANS; scan++) {
       const before = stopped.size
-      if (this.root.ownGroup) this.#signalGroup('SIGSTOP')
-      this.members((each) => {
-        send(each, 'SIGSTOP')
-        stopped.set(`${each.pid} ${each.started}`, each)
+      for (const tree of trees) tree.#signalGroup('SIGSTOP')
+      ProcessTree.#scanAll([...trees], (member, tree) => {
+        if (!trees.has(tree)) return
+        if (member.state !== 'T') send(member, 'SIGSTOP')
+        stopped.add(`${member.pid} ${member.started}`)
       })
       quiet = stopped.size === before ? quiet + 1 : 0
     }
-    if (this.root.ownGroup) this.#signalGroup('SIGKILL')
-    for (const each of stopped.values()) send(each, 'SIGKILL')
-    for (const [pid, started] of this.#known) send({ pid, started }, 'SIGKILL')
+    for (const tree of trees) {
+      tree.#signalGroup('SIGKILL')
+      for (const [pid, started] of tree.#known) send({ pid, started }, 'SIGKILL')
+      tree.#unread = null
+    }
   }
 
   /** Like {@link kill}, without `/proc` or a process group. */
@@ -185,7 +215,9 @@ export class ProcessTree {
   /** Call this once the command is reaped. An empty group's ID can be reused, so it must no longer be signalled. */
   commandEnded(): void {
     this.#ps?.commandEnded()
-    const left = this.#tryScan(() => {})
+    // A scan that saw the command is from before its exit.
+    if (this.#unread?.members.some(({ pid }) => pid === this.root.pid)) this.#unread = null
+    const left = this.#tryScan()
     if (!left) return
     this.#isEmpty = left.length === 0
     const { pid } = this.root

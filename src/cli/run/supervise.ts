@@ -1,17 +1,16 @@
 import type { ReleaseResult } from '../../core/lease.js'
 import { LeaseLostError } from '../../errors.js'
-import { ENGINE } from '../../runtime/engine.js'
 import { type Environment, nextLoopIteration, sleep, systemEnvironment, type Timer } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import { onAbort } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
 import { formatDuration } from '../../util/format-duration.js'
 import { StoreTimeoutError } from '../../util/timeout-error.js'
-import { CliError, EXIT } from '../exit.js'
+import { CliError, EXIT, signalExitCode } from '../exit.js'
 import type { Cgroup } from '../process/cgroup.js'
 import { type CommandResult, type LaunchOptions, startCommand } from '../process/child.js'
 import { formatProcess, type ProcessInfo } from '../process/processes.js'
-import type { Signals } from '../process/signals.js'
+import type { InterruptedError, Signals } from '../process/signals.js'
 import { reportSurvivors } from '../process/terminate.js'
 import { type ProcessTree, QUIET_SCANS } from '../process/tree.js'
 import { WatchdogLink } from '../watchdog/link.js'
@@ -85,28 +84,36 @@ export async function killEverything(): Promise<void> {
  * Runs the command and returns the exit code. The lease is released only after the command has exited or been killed.
  */
 export async function superviseCommand(context: RunContext): Promise<number> {
-  const { lease, plan, cgroup, environment } = context
+  const { lease, plan, cgroup, signals, environment } = context
   const cookie = environment.random.id()
   const watchdog = tryStartWatchdog(lease, plan, cookie, cgroup?.directory ?? null, environment, context.carriers)
   if (!watchdog) return reportNotStarted(context, null, NO_WATCHDOG)
-  // Bun buffers writes to a pipe until the end of the tick. The watchdog needs its orders before the command starts.
-  if (ENGINE !== 'node') await nextLoopIteration()
+  if (!(await watchdog.ready()) && lease.held) return reportNotStarted(context, watchdog, NO_WATCHDOG)
+  if (isCrashing) return new Promise(() => {})
   // The lease may have expired if this process was paused after acquiring it.
   if (!lease.held) {
     await watchdog.stop()
     return reportLoss(context, null, [], await releaseUnstarted(context, 'the lease had ended'))
+  }
+  // A signal that arrived during that wait would never reach the command.
+  if (signals.stopping.aborted) {
+    const { message, number } = signals.stopping.reason as InterruptedError
+    return reportNotStarted(context, watchdog, { kind: 'not-started', exitCode: signalExitCode(number), why: message })
   }
   const started = startCommand(context.command, { ...process.env, ...context.env }, cookie, cgroup, context.launch)
   const { tree } = started
   if (!tree) return reportNotStarted(context, watchdog, await started.ended)
 
   running.set(tree, watchdog)
+  const stopSharing = tree.shareScans()
   try {
     return await guardCommand(context, started.ended, tree, watchdog)
   } catch (error) {
     // After an internal error, kill the command before the lease is released.
     await killEverything()
     throw error
+  } finally {
+    stopSharing()
   }
 }
 

@@ -7,6 +7,8 @@ const MIN_BACKOFF_MS = 250
 const MAX_BACKOFF_MS = 5_000
 
 export interface HelperEvents {
+  /** Returns the lines that bring a replacement up to date. */
+  state(): string
   /** Called for each line that the process writes to stdout. */
   onLine(line: string): void
   /** Called after a replacement process has been started. */
@@ -17,14 +19,15 @@ export interface HelperEvents {
   onSpawnError(error: NodeJS.ErrnoException): void
 }
 
-/** A child process that is restarted whenever it exits. Each replacement receives the last line that was sent. */
+/** A child process that is restarted whenever it exits. Each replacement receives the current state. */
 export class HelperProcess {
   readonly #spawn: () => ChildProcess
   readonly #clock: Clock
   readonly #events: HelperEvents
   #child: ChildProcess
   #startedAt: number
-  #lastLine = ''
+  /** Replaced processes, which stay until a replacement has been sent the whole state. */
+  readonly #retired: ChildProcess[] = []
   #backoffMs = 0
   #restartDisabled = false
   #restartTimer: Timer | undefined
@@ -51,9 +54,13 @@ export class HelperProcess {
     return stdin && !stdin.destroyed && this.pid !== undefined ? stdin : null
   }
 
-  send(line: string): void {
-    this.#lastLine = line
-    this.#child.stdin?.write(line)
+  /** Whether some lines are still in this process, and would be lost if it were killed. */
+  get hasBacklog(): boolean {
+    return (this.pipe?.writableLength ?? 0) > 0
+  }
+
+  send(lines: string): void {
+    this.#child.stdin?.write(lines)
   }
 
   /** Starts a replacement, then kills the current process. */
@@ -61,14 +68,11 @@ export class HelperProcess {
     if (!this.#restartDisabled) this.#restart()
   }
 
-  disableRestart(): void {
-    this.#restartDisabled = true
-    this.#restartTimer?.cancel()
-  }
-
   /** Kills the process and resolves when it has exited. */
   stop(): Promise<void> {
-    this.disableRestart()
+    this.#restartDisabled = true
+    this.#restartTimer?.cancel()
+    this.#killRetired()
     this.#stopped ??= this.#exited
     this.#child.kill('SIGKILL')
     return this.#stopped
@@ -116,15 +120,27 @@ export class HelperProcess {
   /** Starts a new process and kills the previous one, which would otherwise act on outdated orders. */
   #restart(): void {
     this.#restartTimer?.cancel()
-    const old = this.#child
+    const [old, oldExited] = [this.#child, this.#exited]
     try {
       this.#child = this.#start()
     } catch (error) {
       this.#events.onSpawnError(error as NodeJS.ErrnoException)
       return this.#scheduleRestart()
     }
-    old.kill('SIGKILL')
-    this.send(this.#lastLine)
+    const child = this.#child
+    if (child.pid === undefined) {
+      // The previous process may still be protecting commands.
+      this.#child = old
+      this.#exited = oldExited
+      return this.#scheduleRestart()
+    }
+    this.#retired.push(old)
+    child.stdin?.write(this.#events.state(), () => child === this.#child && this.#killRetired())
+    if (!this.hasBacklog) this.#killRetired()
     this.#events.onReplaced()
+  }
+
+  #killRetired(): void {
+    for (const child of this.#retired.splice(0)) child.kill('SIGKILL')
   }
 }

@@ -1,14 +1,20 @@
 import type { Lease } from '../../core/lease.js'
-import type { Environment, Timer } from '../../runtime/environment.js'
+import { ENGINE } from '../../runtime/engine.js'
+import { type Environment, nextLoopIteration, sleep, type Timer } from '../../runtime/environment.js'
 import { canSeeProcesses, readProcess } from '../process/processes.js'
 import type { ProcessTree, TreeRoot } from '../process/tree.js'
 import type { Plan } from '../run/plan.js'
-import { Watchdog } from './watchdog.js'
+import { MIN_RENEWAL_MS, type WatchdogOrders } from './protocol.js'
+import { Watchdog, type Watched } from './watchdog.js'
 
 /** Delay before process IDs are registered with the store, which costs a renewal. Very short commands avoid it. */
 const REGISTER_AFTER_MS = 20
-/** Interval between health checks of the watchdog. */
-const HEALTH_CHECK_MS = 1_000
+/** How long a command waits for its helpers. This leaves time to replace one that is stopped. */
+const READY_TIMEOUT_MS = 30_000
+const READY_POLL_MS = 10
+
+/** Commands that had to wait start one by one, because spawning blocks the renewals. */
+let lastWait: Promise<unknown> = Promise.resolve()
 
 /** Sends the lease deadline to the watchdog, and registers the processes that the lease is tied to with the store. */
 export class WatchdogLink {
@@ -16,15 +22,15 @@ export class WatchdogLink {
   readonly #plan: Plan
   readonly #environment: Environment
   readonly #watchdog: Watchdog
+  readonly #command: Watched
   #root: TreeRoot
   /** On the host clock. */
-  #deadline = 0
+  #deadline: number
   #killAt: number | null = null
   #registerTimer: Timer | undefined
-  #healthTimer: Timer | undefined
   onActing: () => void = () => {}
 
-  /** Starts the watchdog before the command, so that any process with the cookie is supervised from its start. */
+  /** Informs the watchdog before the command starts, so that any process with the cookie is supervised. */
   constructor(
     lease: Lease,
     plan: Plan,
@@ -37,48 +43,76 @@ export class WatchdogLink {
     this.#plan = plan
     this.#environment = environment
     this.#root = { pid: null, started: readOwnStartTime(), cookie, ownGroup: false, cgroup }
-    this.#watchdog = new Watchdog(environment.clock, carriers)
-    this.#watchdog.onActing = () => this.onActing()
-    this.#watchdog.onReplaced = () => this.#registerProcesses()
-    this.updateDeadline()
-    this.#scheduleHealthCheck()
+    this.#deadline = this.#currentDeadline()
+    this.#command = {
+      cookie,
+      carriers,
+      orders: () => this.#orders(),
+      onActing: () => {
+        // A replacement must not send TERM again.
+        this.#killAt ??= this.#deadline - plan.marginMs
+        this.onActing()
+      },
+      onReplaced: () => this.#registerProcesses(),
+      onHealthCheck: () => this.#correctDeadline(),
+    }
+    this.#watchdog = Watchdog.watch(this.#command, environment.clock)
+  }
+
+  /** Resolves with true once the command may start, or with false if the helpers cannot protect it. */
+  async ready(): Promise<boolean> {
+    // Bun buffers writes to a pipe until the end of the tick.
+    if (ENGINE !== 'node') await nextLoopIteration()
+    const isReady = () => this.#watchdog.isReadyFor(this.#command)
+    if (!isReady()) {
+      const { clock } = this.#environment
+      const until = clock.now() + READY_TIMEOUT_MS
+      lastWait = lastWait.then(nextLoopIteration).then(async () => {
+        while (!isReady() && this.#lease.held && clock.now() < until)
+          await sleep(clock, READY_POLL_MS, { keepAlive: true })
+      })
+      await lastWait
+    }
+    return isReady() && this.#killAt === null
   }
 
   attach(tree: ProcessTree): void {
     this.#root = tree.root
-    this.#sendOrders()
+    this.#deadline = this.#currentDeadline()
+    this.#watchdog.sendRoot(this.#command)
     this.#registerTimer = this.#environment.clock.timer(REGISTER_AFTER_MS, () => this.#registerProcesses())
   }
 
   updateDeadline(): void {
-    this.#deadline = this.#environment.host.now() + this.#lease.remainingMs
-    this.#sendOrders()
+    this.#deadline = this.#currentDeadline()
+    this.#watchdog.send(this.#command)
   }
 
   /** Informs the watchdog that holdfast has begun to terminate the command. */
   announceTermination(killInMs: number): void {
     this.#killAt = this.#environment.host.now() + killInMs
-    this.#sendOrders()
+    this.#watchdog.send(this.#command)
   }
 
   stop(): Promise<void> {
     this.#registerTimer?.cancel()
-    this.#healthTimer?.cancel()
-    return this.#watchdog.stop()
+    return this.#watchdog.forget(this.#command)
   }
 
-  /** Each check also resends the deadline, because the shared clock stops while the host is suspended. */
-  #scheduleHealthCheck(): void {
-    this.#healthTimer = this.#environment.clock.timer(HEALTH_CHECK_MS, () => {
-      if (this.#killAt === null) this.updateDeadline()
-      this.#watchdog.checkHealth()
-      this.#scheduleHealthCheck()
-    })
+  #currentDeadline(): number {
+    return this.#environment.host.now() + this.#lease.remainingMs
   }
 
-  #sendOrders(): void {
+  /** The shared clock stops while the host is suspended, and a private one relies on a wall clock that can step. */
+  #correctDeadline(): void {
+    if (this.#killAt !== null) return
+    const hasMoved = Math.abs(this.#currentDeadline() - this.#deadline) > MIN_RENEWAL_MS
+    if (hasMoved || this.#environment.host.isPrivate) this.updateDeadline()
+  }
+
+  #orders(): WatchdogOrders {
     const { clock, host } = this.#environment
-    this.#watchdog.send({
+    return {
       key: this.#lease.key,
       holdfast: process.pid,
       root: this.#root,
@@ -86,7 +120,7 @@ export class WatchdogLink {
       deadline: this.#deadline,
       killAt: this.#killAt,
       sent: { wall: clock.wall(), host: host.now(), isPrivate: host.isPrivate === true },
-    })
+    }
   }
 
   /**

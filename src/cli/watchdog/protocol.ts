@@ -3,12 +3,14 @@ import type { TreeRoot } from '../process/tree.js'
 import type { Plan } from '../run/plan.js'
 
 /**
- * The watchdog's complete state, sent as one line on every change. A replacement watchdog needs only the last line.
+ * The complete state of one command, sent as one line on every change. A replacement needs only each command's last.
  *
  * Keep the field names stable, including those of `TreeRoot` and `Plan`: if the package is upgraded during a run, a
  * replacement watchdog is of the new version.
  */
 export interface WatchdogOrders {
+  /** A small number that is reused after the command. Releases up to 0.4.0 omit it: their watchdog has one command. */
+  readonly slot?: number
   readonly key: string
   /** The pid of holdfast. */
   readonly holdfast: number
@@ -31,8 +33,17 @@ export function senderTime({ sent }: Pick<WatchdogOrders, 'sent'>, { clock, host
   return sent.host + Math.max(clock.wall() - sent.wall, 0)
 }
 
-/** The line that the watchdog sends to holdfast before it signals the command. */
-export const ACTING = 'acting'
+/** A smaller change of the deadline is a resend of the same orders, not a renewal. */
+export const MIN_RENEWAL_MS = 10
+
+/** The line that the watchdog sends to holdfast before it signals a command. */
+export const actingLine = ({ slot, root }: WatchdogOrders): string =>
+  slot === undefined ? 'acting' : `${ACTING}${root.cookie}`
+export const ACTING = 'acting '
+/** Followed by a cookie, tells the watchdog that a command needs no more supervision. */
+export const FORGET = 'forget '
+/** The watchdog answers an empty line with one. */
+export const PING = '\n'
 /** The watchdog's descriptor for the backup's stdin. The backup waits while holdfast or the watchdog has it open. */
 export const BACKUP_PIPE = 3
 /** Written to {@link BACKUP_PIPE} when the watchdog has finished, so that the backup exits without acting. */

@@ -1,24 +1,24 @@
 /**
- * Keeps the command from outliving its lease if holdfast is killed or stopped, using two helper processes.
+ * Keeps commands from outliving their leases if holdfast is killed or stopped, using two helper processes for all.
  *
- * The watchdog (watchdog-main.ts) knows the deadline and terminates the command if holdfast does not. The backup
- * watchdog is a shell that waits until both have exited, then stops the command and starts a new watchdog.
+ * The watchdog (watchdog-main.ts) knows the deadlines and terminates a command if holdfast does not. The backup
+ * watchdog is a shell that waits until both have exited, then stops the commands and starts a new watchdog.
  *
- * The command does not wait for either to start, since their pipes buffer the orders. A helper that dies is replaced.
+ * A command does not wait for either to start, since their pipes buffer the orders. A helper that dies is replaced.
  */
 import { type ChildProcess, type IOType, spawn } from 'node:child_process'
-import { statSync } from 'node:fs'
+import { fstatSync, readlinkSync, statSync } from 'node:fs'
 import type { Stream } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import { ENGINE } from '../../runtime/engine.js'
-import type { Clock } from '../../runtime/environment.js'
+import type { Clock, Timer } from '../../runtime/environment.js'
 import { executable, WATCHDOG_ARGUMENT } from '../../runtime/executable.js'
 import { restoreSockets } from '../../runtime/socket-descriptor.js'
 import { say } from '../output/output.js'
 import { canSeeProcesses, readProcess } from '../process/processes.js'
 import { WATCHDOG_PROGRAM } from '../programs.js'
 import { HelperProcess } from './helper-process.js'
-import { ACTING, encodeOrders, type WatchdogOrders } from './protocol.js'
+import { ACTING, encodeOrders, FORGET, PING, type WatchdogOrders } from './protocol.js'
 
 /** The argument with which `process.execPath` runs the watchdog. */
 const MAIN = executable() ? WATCHDOG_ARGUMENT : fileURLToPath(WATCHDOG_PROGRAM)
@@ -26,85 +26,124 @@ const RUNNING_PROGRAM = '/proc/self/exe'
 /** Deno adds these when it spawns itself, but a shell has to name them. */
 const SHELL_FLAGS = ENGINE === 'deno' ? ['run', '--allow-all'] : []
 /**
- * The backup watchdog. It ignores broadcast signals and remembers the last orders. At end of input it stops the
- * command's process group, so that nothing runs while a new watchdog starts. If that fails, for example because an
- * upgrade removed the Node.js binary, it kills the group itself.
+ * The backup watchdog. It ignores broadcast signals and remembers the last orders for each slot. At end of input it
+ * stops the commands' process groups, so that nothing runs while a new watchdog starts. If that fails, for example
+ * because an upgrade removed the Node.js binary, it kills the groups itself. `eval` only ever parses a slot's digits.
  */
 const BACKUP_SCRIPT = [
   "trap '' HUP INT QUIT TERM TSTP TTIN TTOU USR1 USR2 PIPE ALRM",
-  'last=',
-  'while IFS= read -r line; do last=$line; case $line in -*) exit 0 ;; esac; done',
-  'group=${last%% *}',
-  'case $group in "") exit 0 ;; 0) ;; *) kill -s STOP -- "-$group" 2>/dev/null ;; esac',
-  '"$0" "$@" "$last" && exit 0',
-  'case $group in 0) ;; *) kill -s KILL -- "-$group" ;; esac',
+  'top=0 groups=',
+  'while IFS=" " read -r slot line; do',
+  '  case $slot in ""|*[!0-9]*) exit 0 ;; esac',
+  '  while [ $top -le $slot ]; do eval "orders$top="; top=$((top + 1)); done',
+  '  eval "orders$slot=\\$line"',
+  'done',
+  'slot=0 all=',
+  'while [ $slot -lt $top ]; do',
+  '  eval "line=\\$orders$slot"',
+  '  group=${line%% *}',
+  '  case $group in ""|0) ;; *) kill -s STOP -- "-$group" 2>/dev/null; groups="$groups $group" ;; esac',
+  '  [ -n "$line" ] && all="$all \\"\\$orders$slot\\""',
+  '  slot=$((slot + 1))',
+  'done',
+  '[ -z "$all" ] && exit 0',
+  'eval "set -- \\"\\$@\\" $all"',
+  '"$0" "$@" && exit 0',
+  'for group in $groups; do kill -s KILL -- "-$group"; done',
 ].join('\n')
 
-/** A watchdog that has not replied for this long is presumed stopped or starved, and is replaced. */
-const REPLY_TIMEOUT_MS = 3_000
+/** A watchdog that has not replied to this many health checks is presumed stopped or starved, and is replaced. */
+const MAX_UNANSWERED_PINGS = 3
+/** Interval between health checks of the helpers. */
+const HEALTH_CHECK_MS = 1_000
+
+/** A command, as the watchdog's owner sees it. */
+export interface Watched {
+  readonly cookie: string
+  orders(): WatchdogOrders
+  /**
+   * Returns the descriptors of the connections that the lease is tied to. Both helpers inherit them, which keeps the
+   * lease held until the command is dead. They start at descriptor 4 in both, because a watchdog started by the backup
+   * inherits the backup's descriptors and writes to descriptor 3.
+   */
+  carriers(): readonly number[]
+  /** Called when the watchdog begins to terminate the command because holdfast did not. */
+  onActing(): void
+  /** Called when {@link Watchdog.pids} changes. */
+  onReplaced(): void
+  onHealthCheck(): void
+}
+
+type Helper = 'backup' | 'watchdog'
 
 export class Watchdog {
+  /** Exists while this process has a command. */
+  static #current: Watchdog | undefined
   readonly #backup: HelperProcess
   readonly #watchdog: HelperProcess
   readonly #clock: Clock
-  readonly #carriers: () => readonly number[]
-  #awaitingReplySince: number | null = null
-  #hasActed = false
+  readonly #commands = new Map<Watched, { readonly slot: number; readonly sockets: readonly (string | null)[] }>()
+  readonly #freeSlots: number[] = []
+  /** The identities of each helper's sockets, by their descriptors in this process. */
+  readonly #inherited: Record<Helper, Map<number, string | null>> = { backup: new Map(), watchdog: new Map() }
+  #healthTimer: Timer | undefined
+  #unansweredPings = 0
   #hasFailed = false
   /** Whether the last watchdog crashed. Its replacements get no stderr, or each would repeat its stack trace. */
   #isMuted = false
-  /** Called when the watchdog begins to terminate the command because holdfast did not. */
-  onActing: () => void = () => {}
-  /** Called when {@link pids} changes. */
-  onReplaced: () => void = () => {}
 
-  /**
-   * `carriers` returns the descriptors of the connections that the lease is tied to. Both helpers inherit them, which
-   * keeps the lease held until the command is dead. They start at descriptor 4 in both, because a watchdog started by
-   * the backup inherits the backup's descriptors and writes to descriptor 3.
-   */
-  constructor(clock: Clock, carriers: () => readonly number[]) {
+  /** Adds a command to the watchdog of this process, which is started if necessary. */
+  static watch(command: Watched, clock: Clock): Watchdog {
+    if (Watchdog.#current) Watchdog.#current.#join(command)
+    else Watchdog.#current = new Watchdog(clock, command)
+    Watchdog.#current.sendRoot(command)
+    return Watchdog.#current
+  }
+
+  private constructor(clock: Clock, first: Watched) {
     this.#clock = clock
-    this.#carriers = carriers
+    this.#register(first)
     const onLine = (line: string) => this.#handleReply(line)
     const onSpawnError = (error: NodeJS.ErrnoException) => this.#reportFailure(error.code)
-    // The watchdog holds the old backup's pipe, so replacing the backup requires a new watchdog too.
-    const replaceWatchdog = () => {
-      if (this.#backup.pid !== undefined) this.#watchdog.replace()
-    }
+    const stateOf = (helper: Helper) => [...this.#commands.keys()].map((each) => this.#lineFor(helper, each)).join('')
     this.#backup = new HelperProcess(() => this.#spawnBackup(), clock, {
+      state: () => stateOf('backup'),
       onLine,
       onSpawnError,
-      onReplaced: replaceWatchdog,
+      // The watchdog holds the old backup's pipe, so replacing the backup requires a new watchdog too.
+      onReplaced: () => this.#watchdog.replace(),
     })
-    this.#watchdog = new HelperProcess(() => this.#spawnWatchdog(), clock, {
-      onLine,
-      onSpawnError,
-      onCrash: (code) => this.#handleCrash(code),
-      onReplaced: () => this.onReplaced(),
-    })
-  }
-
-  send(orders: WatchdogOrders): void {
-    const line = encodeOrders(orders)
-    this.#backup.send(line)
-    this.#watchdog.send(line)
-    this.#awaitingReplySince ??= this.#clock.now()
-  }
-
-  /** Replaces a helper that is stopped or unresponsive. Such a process emits no exit event. */
-  checkHealth(): void {
-    const now = this.#clock.now()
-    const { pid } = this.#backup
-    if (pid !== undefined && canSeeProcesses() && readProcess(pid)?.state === 'T') this.#backup.replace()
-    else if (this.#awaitingReplySince !== null && now - this.#awaitingReplySince >= REPLY_TIMEOUT_MS) {
-      this.#awaitingReplySince = now
-      this.#watchdog.replace()
+    try {
+      this.#watchdog = new HelperProcess(() => this.#spawnWatchdog(), clock, {
+        state: () => stateOf('watchdog') + PING,
+        onLine,
+        onSpawnError,
+        onCrash: (code) => this.#handleCrash(code),
+        onReplaced: () => {
+          for (const command of this.#commands.keys()) command.onReplaced()
+        },
+      })
+    } catch (error) {
+      void this.#backup.stop()
+      throw error
     }
+    this.#ping()
   }
 
-  get hasActed(): boolean {
-    return this.#hasActed
+  /** Sends new times. The backup has no use for them, because it acts only when it must kill at once. */
+  send(command: Watched): void {
+    if (this.#commands.has(command)) this.#watchdog.send(this.#lineFor('watchdog', command))
+  }
+
+  /** Sends orders that identify the command's processes in a new way. */
+  sendRoot(command: Watched): void {
+    this.#backup.send(this.#lineFor('backup', command))
+    this.send(command)
+  }
+
+  /** Whether the helpers would have the command's orders and connections if holdfast were killed now. */
+  isReadyFor(command: Watched): boolean {
+    return !this.#backup.hasBacklog && !this.#watchdog.hasBacklog && this.#hasSocketsOf(command)
   }
 
   /** The IDs of the helper processes that are currently running. */
@@ -112,24 +151,81 @@ export class Watchdog {
     return [this.#backup.pid, this.#watchdog.pid].filter((pid) => pid !== undefined)
   }
 
-  /** Kills both helpers. The backup goes first, so that it cannot react to the watchdog's exit. */
-  async stop(): Promise<void> {
-    const backupExited = this.#backup.stop()
-    await this.#watchdog.stop()
-    await backupExited
+  /** Ends the supervision of a command. After the last one, resolves when both helpers have exited. */
+  async forget(command: Watched): Promise<void> {
+    const slot = this.#commands.get(command)?.slot
+    if (slot === undefined) return
+    this.#commands.delete(command)
+    if (this.#commands.size > 0) {
+      this.#freeSlots.push(slot)
+      this.#backup.send(`${slot}\n`)
+      return this.#watchdog.send(`${FORGET}${command.cookie}\n`)
+    }
+    Watchdog.#current = undefined
+    this.#healthTimer?.cancel()
+    // The backup goes first, so that it cannot react to the watchdog's exit.
+    await Promise.all([this.#backup.stop(), this.#watchdog.stop()])
+  }
+
+  #register(command: Watched): readonly (string | null)[] {
+    const sockets = command.carriers().map(socketIdentity)
+    this.#commands.set(command, { slot: this.#freeSlots.pop() ?? this.#commands.size, sockets })
+    return sockets
+  }
+
+  /** A process inherits sockets only when it starts, so a new connection needs new helpers. */
+  #join(command: Watched): void {
+    if (this.#register(command).includes(null) || !this.#hasSocketsOf(command)) this.#backup.replace()
+  }
+
+  #hasSocketsOf(command: Watched): boolean {
+    const has = (helper: Helper, fd: number) => this.#inherited[helper].get(fd) === socketIdentity(fd)
+    return command.carriers().every((fd) => has('backup', fd) && has('watchdog', fd))
+  }
+
+  /** Whether a helper keeps a connection open, and so its locks held, that holdfast has closed and no command needs. */
+  #hasAbandonedSocket(): boolean {
+    const isNeeded = (socket: string | null) =>
+      [...this.#commands.values()].some((each) => each.sockets.includes(socket))
+    const { backup, watchdog } = this.#inherited
+    return [...backup, ...watchdog].some(([fd, socket]) => socketIdentity(fd) !== socket && !isNeeded(socket))
+  }
+
+  #lineFor(helper: Helper, command: Watched): string {
+    const slot = this.#commands.get(command)?.slot
+    if (slot === undefined) return ''
+    const line = encodeOrders({ ...command.orders(), slot })
+    return helper === 'backup' ? `${slot} ${line}` : line
+  }
+
+  #ping(): void {
+    this.#watchdog.send(PING)
+    this.#unansweredPings++
+    this.#healthTimer = this.#clock.timer(HEALTH_CHECK_MS, () => this.#checkHealth())
+  }
+
+  /** Replaces a helper that is stopped or unresponsive. Such a process emits no exit event. */
+  #checkHealth(): void {
+    for (const command of this.#commands.keys()) command.onHealthCheck()
+    const { pid } = this.#backup
+    const isBackupStopped = pid !== undefined && canSeeProcesses() && readProcess(pid)?.state === 'T'
+    if (isBackupStopped || this.#hasAbandonedSocket()) this.#backup.replace()
+    else if (this.#unansweredPings >= MAX_UNANSWERED_PINGS) {
+      this.#unansweredPings = 0
+      this.#watchdog.replace()
+    }
+    this.#ping()
   }
 
   #handleReply(line: string): void {
-    this.#awaitingReplySince = null
-    if (this.#isMuted && line !== ACTING) {
+    this.#unansweredPings = 0
+    if (line.startsWith(ACTING)) {
+      const cookie = line.slice(ACTING.length)
+      for (const command of this.#commands.keys()) if (command.cookie === cookie) command.onActing()
+    } else if (this.#isMuted) {
       this.#isMuted = false
       this.#watchdog.replace()
     }
-    if (line !== ACTING || this.#hasActed) return
-    this.#hasActed = true
-    this.#backup.disableRestart()
-    this.#watchdog.disableRestart()
-    this.onActing()
   }
 
   #handleCrash(code: number): void {
@@ -148,21 +244,34 @@ export class Watchdog {
 
   #spawnBackup() {
     const args = ['-c', BACKUP_SCRIPT, process.execPath, ...SHELL_FLAGS, MAIN]
-    return this.#spawn('/bin/sh', args, ['pipe', 'ignore', 'inherit', 'ignore'])
+    return this.#spawn('backup', '/bin/sh', args, ['pipe', 'ignore', 'inherit', 'ignore'])
   }
 
   #spawnWatchdog() {
     const stderr = this.#isMuted ? 'ignore' : 'inherit'
-    return this.#spawn(ownProgram(), [MAIN], ['pipe', 'pipe', stderr, this.#backup.pipe ?? 'ignore'])
+    return this.#spawn('watchdog', ownProgram(), [MAIN], ['pipe', 'pipe', stderr, this.#backup.pipe ?? 'ignore'])
   }
 
-  #spawn(file: string, args: readonly string[], stdio: readonly (IOType | Stream)[]): ChildProcess {
-    const carriers = this.#carriers()
+  #spawn(helper: Helper, file: string, args: readonly string[], stdio: readonly (IOType | Stream)[]): ChildProcess {
+    const carriers = [...new Set([...this.#commands.keys()].flatMap((command) => command.carriers()))]
     try {
-      return spawn(file, args, { ...spawnOptions(), stdio: [...stdio, ...carriers] })
+      const child = spawn(file, args, { ...spawnOptions(), stdio: [...stdio, ...carriers] })
+      if (child.pid !== undefined) this.#inherited[helper] = new Map(carriers.map((fd) => [fd, socketIdentity(fd)]))
+      return child
     } finally {
       restoreSockets(carriers)
     }
+  }
+}
+
+/** Tells a socket from a later one with the same descriptor. Returns `null` if it is closed or has no identity. */
+function socketIdentity(fd: number): string | null {
+  try {
+    if (process.platform === 'linux') return readlinkSync(`/proc/self/fd/${fd}`)
+    const { ino } = fstatSync(fd, { bigint: true })
+    return ino === 0n ? null : String(ino)
+  } catch {
+    return null
   }
 }
 

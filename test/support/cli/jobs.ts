@@ -5,7 +5,7 @@ import { inspect } from 'node:util'
 import { connect } from '../../../src/connect/index.js'
 import type { JobStatus } from '../../../src/index.js'
 import { until } from '../waiting/until.js'
-import type { CliFixture } from './fixture.js'
+import { type CliFixture, CODE_CACHE, MAIN } from './fixture.js'
 
 /** Waits until the history of the job is accepted. */
 export async function waitForStatus(cli: CliFixture, key: string, accept: (status: JobStatus) => unknown, env = {}) {
@@ -50,7 +50,10 @@ export async function crontabDueNow(cli: CliFixture, commands: Record<string, st
   write(commands)
   const preload = join(cli.directory, 'earlier.cjs')
   writeFileSync(preload, 'const { now } = Date; Date.now = () => now() - 600_000')
-  const first = cli.start(['cron', '--file=tab'], { env: { ...env, NODE_OPTIONS: `--require ${preload}` } })
+  // The single executable ignores NODE_OPTIONS, so this always uses the package.
+  const first = cli.spawn(process.execPath, [CODE_CACHE, MAIN, 'cron', '--file=tab'], {
+    env: { ...env, NODE_OPTIONS: `--require ${preload}` },
+  })
   await first.waitForOutput(/the next run is at/)
   for (const key of Object.keys(commands)) await waitForStatus(cli, key, () => true, env)
   first.process.kill('SIGTERM')

@@ -59,7 +59,8 @@ export async function runRound(cli: CliFixture, loss: Loss, ttl: string, delayMs
   mkdirSync(directory)
   const fault = join(directory, 'fault')
   const env = { LD_PRELOAD: failingLocks(cli), FAILING_LOCKS: fault }
-  const key = `round ${directory}`
+  // The key passes through the backup watchdog, which is a shell.
+  const key = `round  $(exit) "'; * \\ ${directory}`
   const first = cli.start(['run', '--ttl', ttl, key, '--', 'python3', source('family.py'), directory], { env })
   await eventually(
     'the process tree has started',

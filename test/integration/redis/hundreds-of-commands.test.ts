@@ -1,0 +1,26 @@
+/** Slow, and needs two idle cores. */
+import assert from 'node:assert/strict'
+import { after } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import { alive, isolatedTest } from '../../support/cli/fixture.js'
+import { assertAllSucceed, assertExclusion, FAULTS, pidsOf, startMany } from '../../support/cli/many-commands.js'
+import { establishedRedis } from '../../support/servers/redis.js'
+
+const server = await establishedRedis()
+after(() => server.end())
+const store = `redis://127.0.0.1:${server.port}`
+
+for (const count of [100, 500]) {
+  isolatedTest(`${count} jobs that are due together all succeed`, (cli) => assertAllSucceed(cli, store, count, 25))
+  for (const fault of Object.keys(FAULTS))
+    isolatedTest(`each of ${count} commands is dead before its key is free if ${fault}`, (cli) =>
+      assertExclusion(cli, store, count, fault),
+    )
+}
+
+isolatedTest('when the store goes away, 500 commands are dead within the TTL', async (cli) => {
+  const own = await establishedRedis()
+  const { replica } = await startMany(cli, `redis://127.0.0.1:${own.port}`, 500).finally(() => own.end())
+  await delay(10_000)
+  assert.deepEqual(pidsOf(replica).filter(alive), [])
+})
