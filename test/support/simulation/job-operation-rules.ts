@@ -2,6 +2,9 @@
 import { MINUTE, SECOND } from './fleet.js'
 import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 
+/** The time within which a replica hears of what an operator has done. No period is longer than 20 minutes. */
+const noticeMs = ({ options }) => Math.min(options.idlePollMs ?? 0, 20 * MINUTE) + 15 * SECOND
+
 /** Nothing starts in a pause, the check accepts it, and its times are not missed. */
 export function* pauseRules({ pauses, runs, checks, losses, outages, wrongClocks }, tally) {
   if (wrongClocks.length > 0) return
@@ -28,9 +31,9 @@ export function* triggerRules(world, tally) {
     const own = triggered.filter((run) => run.plannedAt === plannedAt)
     tally.triggers++
     if (own.length > 1 && !losses.some((loss) => loss > from)) yield `triggered twice: at ${time(from)}`
-    const [after, until] = [from - TTL_MS - 5 * SECOND, from + 15 * SECOND]
+    const [after, until] = [from - TTL_MS - 5 * SECOND, from + noticeMs(world)]
     const others = [...runs, ...triggered.filter((run) => !own.includes(run))]
-    const isClear = !isDisturbed(after, until) && !overlaps([...holds, ...others, ...wrongClocks], after, until)
+    const isClear = !isDisturbed(after, until) && !overlaps([...holds, ...world.neighbours, ...others, ...wrongClocks], after, until)
     const isServed = until < world.to && lives.some((life) => life.from < from && life.to > until)
     if (hasReturned && isClear && isServed && !(own[0]?.from < until)) yield `not triggered: at ${time(from)}`
   }
@@ -38,7 +41,7 @@ export function* triggerRules(world, tally) {
 
 /** Every planned time or trigger that did not succeed is reported if a replica lives, and without faults only once. */
 export function* alertRules(world, tally) {
-  const { planned, triggered, alerts, lives, pauses, outages, losses, wrongClocks, options, hasVisited } = world
+  const { planned, triggered, calls: alerts, lives, pauses, outages, losses, wrongClocks, options, hasVisited } = world
   if (wrongClocks.length > 0) return
   const ofTriggers = triggered.map((run) => ({ at: run.plannedAt, closes: 0, runs: [run], begins: run.from }))
   for (const { at, calendar, closes, runs: own, begins = at } of [...planned, ...ofTriggers]) {
@@ -49,7 +52,11 @@ export function* alertRules(world, tally) {
     const finalAt =
       (isLast ? lastEnd : Math.max(lastEnd, own.length > 0 ? at + calendar.periodMs : closes)) + TTL_MS + SKEW_MS
     const isCalm = !world.isDisturbed(begins - MINUTE, world.to) && outages.length === 0 && world.intended.length === 1
-    if (isCalm && lives.every((life) => !life.isCanary) && exact.length > Number(!hasSucceeded))
+    if (
+      isCalm &&
+      lives.every((life) => !life.isCanary) &&
+      exact.filter((each) => hasSucceeded || world.alerts.includes(each)).length > Number(!hasSucceeded)
+    )
       yield `needless alert: ${time(at)} has ${exact.map(({ outcome }) => outcome)}`
     const isExcused = own.length === 0 && overlaps(pauses, at - SKEW_MS, closes + SKEW_MS)
     // What the store loses before any survivor has read it is gone.
@@ -69,5 +76,72 @@ export function* alertRules(world, tally) {
       !alerts.some(({ outcome, plannedAt }) => own.length === 0 && outcome === 'missed' && plannedAt > at)
     )
       yield `no alert: ${time(at)} ended with ${own.at(-1)?.outcome ?? 'a miss'}`
+  }
+}
+
+/** A job stays resumed if a replica that has seen the resume outlives each loss of data. */
+export function* resumeRules({ pauses, lives, losses, checks, hasVisited, isDisturbed, options }, tally) {
+  for (const { to } of pauses.filter(({ isResumed }) => isResumed)) {
+    if (isDisturbed(to - 10 * SECOND, to + noticeMs({ options }))) continue
+    for (const { at, job } of checks) {
+      const lostAt = Math.max(to, ...losses.filter((loss) => loss < at))
+      if (
+        overlaps(pauses, to + 1, at) ||
+        !lives.some((life) => life.from < to - MINUTE && hasVisited(life, lostAt, at))
+      )
+        continue
+      tally.resumes++
+      if (job?.state === 'paused') yield `paused again: at ${time(at)}, after the resume of ${time(to)}`
+    }
+  }
+}
+
+/** An accepted trigger starts before it expires, or is reported. */
+export function* expiryRules(world, tally) {
+  const { triggers, triggered, calls, lives, losses, outages, wrongClocks, hasVisited } = world
+  if (wrongClocks.length > 0) return
+  for (const { plannedAt, from, expiresAt } of triggers.filter(({ hasReturned }) => hasReturned)) {
+    const run = triggered.find((each) => each.plannedAt === plannedAt)
+    if (run?.from > expiresAt + SKEW_MS + 5 * SECOND && !overlaps(outages, expiresAt - SKEW_MS, run.from))
+      yield `late trigger: that of ${time(from)} started at ${time(run.from)}`
+    const hasHeard = (life) => life.from < from && !world.isDisturbed(from, from + noticeMs(world))
+    const isWitness = (life) =>
+      hasVisited(life, expiresAt + SKEW_MS, world.to) && (hasHeard(life) || losses.every((loss) => loss < from))
+    if (!lives.some(isWitness)) continue
+    tally.accepted++
+    if (!run && !calls.some((call) => call.plannedAt === plannedAt))
+      yield `vanished: the trigger of ${time(from)} neither ran nor was reported`
+  }
+}
+
+/** An alert outlasts a brief failure of its receiver. Neither that nor an outage of the store causes a flood. */
+export function* deliveryRules(world, tally) {
+  const { calls, alerts, runs, outages, pauses, wrongClocks, faults } = world
+  for (const call of calls) {
+    const { plannedAt, at, life, outcome, unconfirmed } = call
+    const same = calls.filter((each) => each.plannedAt === plannedAt && each.unconfirmed === unconfirmed)
+    if (same.find((each) => each.life === life) !== call) continue
+    tally.deliveries++
+    const until = at + 3 * MINUTE
+    const isWithdrawn =
+      unconfirmed ||
+      overlaps([...pauses, ...wrongClocks], plannedAt, until) ||
+      runs.some((run) => run.plannedAt === plannedAt && run.to > at)
+    const mustArrive = !faults.includes('receiver gone') && !isWithdrawn && Math.min(life.to, world.to) > until
+    if (mustArrive && !alerts.some((each) => each.plannedAt === plannedAt) && !overlaps(outages, at, until))
+      yield `undelivered: the alert for ${time(plannedAt)}`
+    const isShared = !world.isDisturbed(at - MINUTE, world.to)
+    if (same.filter((each) => (isShared ? each.at >= at : each.life === life)).length > 7)
+      yield `flood: ${same.length} calls for ${time(plannedAt)}`
+    if (outcome !== 'missed' || call.triggered) continue
+    const previous = calls.findLast(
+      (each) => each.life === life && each.unconfirmed && each.outcome === 'missed' && each.plannedAt < plannedAt,
+    )
+    const previousAt = calls.find((each) => each.life === life && each.plannedAt === previous?.plannedAt)?.at
+    if (unconfirmed && at - previousAt < 14 * MINUTE)
+      yield `flood: unconfirmed alerts at ${time(previousAt)} and ${time(at)}`
+    const isBlind = outages.some(({ from, to, isPartial }) => !isPartial && from < plannedAt - SKEW_MS && to > at)
+    if (isBlind && !unconfirmed && wrongClocks.length === 0)
+      yield `unmarked: the store was down, but the miss of ${time(plannedAt)} was reported as certain`
   }
 }

@@ -1,6 +1,8 @@
 /** Compares what a monitor saw in `playJob` with what really happened. The rules use none of holdfast's code. */
-import { MINUTE, SECOND } from './fleet.js'
-import { alertRules, pauseRules, triggerRules } from './job-operation-rules.js'
+import { inspect } from 'node:util'
+import { HOUR, MINUTE, SECOND } from './fleet.js'
+import { alertRules, deliveryRules, expiryRules, pauseRules, resumeRules, triggerRules } from './job-operation-rules.js'
+import { retryRules, successRules } from './job-recovery-rules.js'
 import { overlaps, playJob, SKEW_MS, TTL_MS, time } from './job-world.js'
 
 /** The stated delays: a dead run's lease, a replica's next look at the store, and a withdrawn schedule's silence. */
@@ -27,6 +29,9 @@ function study(truth) {
     runs: runs.filter(({ plannedAt }) => plannedAt === at),
   })
   const isAnyKilled = (from: number, to: number) => lives.some((life) => life.to >= from && life.to <= to)
+  const { idlePollMs = 0 } = options
+  const wakeOf = (life, at: number) =>
+    at === life.from ? at : Math.min(at + idlePollMs, timesOf(life.calendar, at + SKEW_MS, at + HOUR)[0] ?? at)
   return {
     ...truth,
     plan,
@@ -53,8 +58,8 @@ function study(truth) {
       [Math.max(from, life.from), ...outages.map((outage) => outage.to + 1)].some(
         (at) =>
           at >= Math.max(from, life.from) &&
-          at + VISIT_MS <= Math.min(to, life.to) &&
-          !overlaps(outages, at, at + VISIT_MS),
+          wakeOf(life, at) + VISIT_MS <= Math.min(to, life.to) &&
+          !overlaps(outages, at, wakeOf(life, at) + VISIT_MS),
       ),
   }
 }
@@ -207,6 +212,7 @@ function* untruths(world, tally) {
           past.some((run) => run.life.name === name && run.from <= slot + SKEW_MS && run.to + DEATH_MS >= slot),
       ],
       [/last tried, the key was held by (operator|replica \d+)/, (name) => isFuture || wasHolder(name, ...window)],
+      [/limit of 1 on running jobs/, () => isFuture || overlaps(world.neighbours, ...window)],
       [/now held by (operator|replica \d+)/, (name) => wasHolder(name, at, at)],
       [/could not use the store \(/, () => isFuture || overlaps(outages, ...window) || between(losses, ...window)],
       [
@@ -250,10 +256,10 @@ function* stalls(world, tally) {
     to < world.to &&
     lives.some((life) => life.calendar === calendar && life.from < from && life.to > to) &&
     !isDisturbed(from, to) &&
-    !overlaps([...holds, ...world.pauses, ...world.triggered], from - (world.isOperated ? DEATH_MS : 0), to) &&
+    !overlaps([...holds, ...world.neighbours, ...world.pauses, ...world.triggered], from - (world.isOperated ? DEATH_MS : 0), to) &&
     !overlaps(wrongClocks, 0, to)
   for (const { at, calendar, runs: own } of planned) {
-    const [from, to] = [at - SKEW_MS, at + SKEW_MS + START_MS]
+    const [from, to] = [at - SKEW_MS, at + SKEW_MS + world.jitterOf(calendar) + START_MS]
     if (own.length === 0 && isClear(calendar, from, to) && !overlaps(runs, from, to))
       yield `stalled: ${time(at)} did not start`
     for (const run of own.filter(({ outcome }) => outcome && outcome !== 'succeeded')) {
@@ -284,12 +290,35 @@ function* stalls(world, tally) {
   }
 }
 
-export const newTally = () => ({ alarms: 0, healthy: 0, reasons: 0, retries: 0, alerts: 0, pauses: 0, triggers: 0 })
+/** No replica runs more jobs than its limit allows. Work that has lost its lease no longer counts. */
+function* overruns({ runs, triggered, neighbours }) {
+  for (const { life, from, to, lostAt = to } of neighbours)
+    if ([...runs, ...triggered].some((run) => run.life === life && overlaps([run], from, Math.min(to, lostAt))))
+      yield `over the limit: ${life.name}, after ${time(from)}`
+}
+
+export const newTally = () => ({
+  alarms: 0,
+  healthy: 0,
+  reasons: 0,
+  retries: 0,
+  alerts: 0,
+  pauses: 0,
+  triggers: 0,
+  resumes: 0,
+  accepted: 0,
+  deliveries: 0,
+  recoveries: 0,
+})
 
 /** Returns the violations in one history, and adds to `tally` how often each rule applied. */
 export async function checkJob(seed: number, tally = newTally(), under = undefined): Promise<string[]> {
   const world = study(await playJob(seed, under))
-  const rules = world.isOperated ? [pauseRules, triggerRules] : [alarms, droppedTimes, falseAlarms, untruths]
-  const violations = [...rules, stalls, alertRules].flatMap((rule) => [...rule(world, tally)])
-  return violations.map((each) => `${each} (seed ${seed}: ${world.faults.join(', ')})`)
+  const rules = world.isOperated
+    ? [pauseRules, resumeRules, triggerRules, expiryRules]
+    : [alarms, droppedTimes, falseAlarms, untruths]
+  const violations = [...rules, stalls, overruns, alertRules, deliveryRules, successRules, retryRules].flatMap((rule) => [
+    ...rule(world, tally),
+  ])
+  return violations.map((each) => `${each} (seed ${seed}: ${world.faults.join(', ')}; ${inspect(world.options, { breakLength: 200 })})`)
 }

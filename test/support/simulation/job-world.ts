@@ -31,13 +31,23 @@ const CALENDARS = [
 const DAILY = every('0 0 * * *', 24 * 60)
 
 /** Each history draws a few of these, so that the others do not drown them out. */
-const ENDINGS = ['throw', 'crash at once', 'crash later', 'hang', 'slow', 'fail slowly']
+const ENDINGS = [
+  'throw',
+  'crash at once',
+  'crash later',
+  'hang',
+  'slow',
+  'fail slowly',
+  'succeed in an outage',
+  'fail in an outage',
+]
 const FAULTS = [
   ...['outage', 'history outage', 'kill at a request', 'restart', 'all down', 'hold'],
   ...['flush', 'failover', 'deploy', 'new schedule', 'canary', 'clock step', 'clock ahead'],
+  ...['snapshot', 'long outage', 'receiver down', 'receiver gone'],
 ]
 /** An operator acts in every third history. */
-const OPERATIONS = ['pause', 'pause for a time', 'trigger']
+const OPERATIONS = ['pause', 'pause for a time', 'trigger', 'backfill', 'lose a resume']
 
 /** `code` and `explain` replace what is under test. `only` names the endings and faults to use. */
 export async function playJob(seed: number, { code = undefined, explain = currentExplain, only = undefined } = {}) {
@@ -57,12 +67,19 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   const [endings, faults] = only
     ? [ENDINGS, FAULTS].map((list) => list.filter((each) => only.includes(each)))
     : [some(ENDINGS, 2), some(FAULTS, 3)]
-  const operations = OPERATIONS.filter((each) => (only ? only.includes(each) : seed % 3 === 0 && random.next() < 0.7))
+  const operations = OPERATIONS.filter((each) => (only ? only.includes(each) : seed % 3 === 0 && random.next() < 0.5))
+  const has = (option: string) => (only ? only.includes(option) : random.next() < 0.2)
+  if (has('jitter')) options.jitterMs = pick([20 * SECOND, HOUR])
+  // A sleeping replica does not displace another schedule, as the manual says.
+  if (has('sleep') && !faults.includes('canary')) options.idlePollMs = pick([MINUTE, NEVER])
+  const limit = has('limit') && { maxRunningJobs: 1 }
   const failureRate = pick([0.2, 0.5, 1])
   const truth = {
     from: now(),
     options,
     faults: [...endings, ...faults, ...operations],
+    /** The longest delay that jitter may add to a start. */
+    jitterOf: ({ periodMs }) => Math.min(options.jitterMs ?? 0, options.catchUpMs / 2, periodMs / 2),
     isOperated: operations.length > 0,
     /** The schedule that the operator wants, from each time on. */
     intended: [{ from: now(), calendar: pick(CALENDARS) }],
@@ -73,13 +90,19 @@ export async function playJob(seed: number, { code = undefined, explain = curren
     triggers: [],
     pauses: [],
     errors: [],
+    /** Each call of `onAlert`, and those that the receiver took. */
+    calls: [],
     alerts: [],
     outages: [],
     holds: [],
+    /** The runs of another job, which fill a replica's limit. */
+    neighbours: [],
     wrongClocks: [],
     losses: [] as number[],
     checks: [],
   }
+  /** How long the receiver refuses each alert. */
+  let receiverDownMs = 0
   const span = (list, ms: number, more = {}) => list.push({ from: now(), to: now() + ms, ...more })
   const alive = () => truth.lives.filter(({ to }) => to === NEVER)
   const intended = () => truth.intended.at(-1).calendar
@@ -107,48 +130,67 @@ export async function playJob(seed: number, { code = undefined, explain = curren
       const ending = endings.length > 0 && random.next() < failureRate ? pick(endings) : 'return'
       if (ending === 'crash at once' && life.to === NEVER) return restart(life, 20 * SECOND)
       if (ending === 'hang') return new Promise(() => {})
+      if (ending.endsWith('in an outage')) {
+        await self.sleep(2 * SECOND)
+        outage((20 + 98 * random.next()) * SECOND)
+      }
       const isSlow = ending.includes('slow')
       if (isSlow || random.next() < 0.7)
         await self.sleep(isSlow ? (2.5 + 9 * random.next()) * MINUTE : random.next() * 5 * SECOND)
       if (ending === 'crash later' && life.to === NEVER) return restart(life, duration())
-      const fails = ending === 'throw' || ending === 'fail slowly'
+      const fails = ending === 'throw' || ending.startsWith('fail')
       end(fails ? 'failed' : 'succeeded')
       if (fails) throw new Error('the job failed')
     }
   function boot(calendar = intended(), isCanary = false) {
     const skewMs = Math.round((2 * random.next() - 1) * SKEW_MS)
-    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS })
+    const replica = fleet.replica({ skewMs, hasSteadyWall: false, ttlMs: TTL_MS, ...limit })
     const life = { replica, name: replica.name, calendar, isCanary, skewMs, from: now(), to: NEVER }
     truth.lives.push(life)
     const onError = (_error, { plannedAt, attempt }) => truth.errors.push({ plannedAt: +plannedAt, attempt, at: now() })
-    const onAlert = ({ plannedAt, outcome }) => truth.alerts.push({ plannedAt: +plannedAt, outcome, at: now() })
+    const onAlert = (alert) => {
+      const call = { ...alert, plannedAt: +alert.plannedAt, at: now(), life }
+      truth.calls.push(call)
+      const first = truth.calls.find(({ plannedAt }) => plannedAt === call.plannedAt)
+      if (now() < first.at + receiverDownMs) throw new Error('the receiver is down')
+      truth.alerts.push(call)
+    }
     replica.schedule({ ...options, cron: calendar.cron, onError, onAlert }, work(life))
+    const neighbour = async (lease) => {
+      const run = { life, from: now(), to: now() + pick([2, 4]) * MINUTE }
+      truth.neighbours.push(run)
+      lease.signal.addEventListener('abort', () => (run.lostAt = now()))
+      await replica.sleep(run.to - run.from)
+    }
+    if (limit) replica.schedule({ cron: '19,44 * * * *', idlePollMs: NEVER, onError: nothing }, neighbour, life.name)
     return life
   }
 
-  const writes = []
+  fleet.keepsWrites = true
   let killAtRequest = 0
-  fleet.intercept = ({ method, name, args, replica }) => {
+  fleet.intercept = ({ method, name, replica }) => {
     const isCut = truth.outages.some(({ to, isPartial }) => isPartial && now() < to)
     if (isCut && name !== 'job' && method !== 'peekRecord') throw new StoreError('permission denied', 'none')
     if (method !== 'writeRecord') return
-    writes.push({ at: now(), key: args[0].key, record: args[1] })
     const life = truth.lives.find((each) => each.replica === replica)
     if (life && killAtRequest > 0 && --killAtRequest === 0) void restart(life, 20 * SECOND)
   }
   /** The new server has no lease, and only the records that were written before the last `ms`. */
   async function loseData(ms: number) {
     truth.losses.push(now())
-    const kept = writes.splice(0).filter(({ at }) => at < now() - ms)
-    writes.push(...kept)
-    fleet.loseData()
-    const store = fleet.server.connect()
-    for (const { key, record } of new Map(kept.map((each) => [each.key.name, each])).values()) {
-      const claim = plainClaim('replay', { key })
-      const { fence } = await store.acquire(claim, CALL)
-      await store.writeRecord({ ...claim, fence }, record, CALL)
-      await store.release(claim, CALL)
-    }
+    await fleet.restore(now() - ms)
+  }
+  function outage(ms: number, state = 'down') {
+    span(truth.outages, ms)
+    fleet.store = state
+    clock.timer(ms, () => {
+      if (truth.outages.every(({ to, isPartial }) => isPartial || to <= now() + 1)) fleet.store = 'up'
+    })
+  }
+  /** Unlike a failover, this is followed by a restart grace period. */
+  function restoreSnapshot(ageMs: number) {
+    outage(TTL_MS + SECOND, 'grace')
+    return loseData(ageMs)
   }
   const duration = () => pick([10 * SECOND, MINUTE, 4 * MINUTE]) * (0.5 + random.next())
   function deploy(calendar) {
@@ -163,33 +205,39 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   }
   const operator = operations.length > 0 && fleet.replica({ label: 'operator' }).leases
   /** `from` and `to` enclose the pause, and it is certain from `hasReturned` to `endsFrom`. */
-  async function pause(isTimed: boolean) {
+  async function pause(isTimed: boolean, afterResume = nothing) {
     if (overlaps(truth.pauses, now(), now())) return
     const forMs = pick([1, 12, 35]) * MINUTE
     const entry = { from: now(), to: NEVER, endsFrom: now() + forMs, hasReturned: undefined }
     truth.pauses.push(entry)
     await operator.pauseJob('job', isTimed ? { forMs } : {}).then(() => (entry.hasReturned = now()), nothing)
+    const resumed = () => {
+      entry.to = now() + 10 * SECOND
+      entry.isResumed = true
+      afterResume()
+    }
     if (isTimed) entry.to = now() + forMs
-    else clock.timer(forMs, () => operator.resumeJob('job').then(() => (entry.to = now() + 10 * SECOND), nothing))
+    else clock.timer(forMs, () => operator.resumeJob('job').then(resumed, nothing))
   }
   const inject = {
     pause: () => pause(false),
     'pause for a time': () => pause(true),
+    'lose a resume': () => pause(false, () => clock.timer(MINUTE, () => void restoreSnapshot(1.5 * MINUTE))),
+    async backfill() {
+      for (let count = 0; count < 3; count++) await inject.trigger()
+    },
     async trigger() {
       const entry = { from: now(), plannedAt: truth.from + 1 + truth.triggers.length, hasReturned: false }
       truth.triggers.push(entry)
       await operator
         .triggerJob('job', { plannedAt: new Date(entry.plannedAt) })
-        .then(() => (entry.hasReturned = true), nothing)
+        .then(({ expiresAt }) => Object.assign(entry, { hasReturned: true, expiresAt: +expiresAt }), nothing)
     },
-    outage() {
-      const ms = duration()
-      span(truth.outages, ms)
-      fleet.store = 'down'
-      clock.timer(ms, () => {
-        if (truth.outages.every(({ to, isPartial }) => isPartial || to <= now() + 1)) fleet.store = 'up'
-      })
-    },
+    outage: () => outage(duration()),
+    'long outage': () => fleet.store === 'up' && outage(24 * MINUTE),
+    snapshot: () => restoreSnapshot(pick([1, 5, 25]) * MINUTE),
+    'receiver down': () => (receiverDownMs = 20 * SECOND),
+    'receiver gone': () => (receiverDownMs = NEVER),
     'history outage': () => span(truth.outages, duration(), { isPartial: true }),
     'kill at a request': () => (killAtRequest = 1 + random.below(3)),
     restart: () => alive().length > 0 && restart(pick(alive()), duration()),
