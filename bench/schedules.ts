@@ -47,7 +47,9 @@ export async function run([store = 'redis', count = '2000']: readonly string[]):
     ...[ran.length, alerts].map(String),
     warnings.join(' ') || 'none',
   ])
-  console.log(table([store, 'schedule() calls, CPU ms', 'in all, CPU ms', 'last start, ms', 'runs', 'alerts', 'warnings'], rows))
+  console.log(
+    table([store, 'schedule() calls, CPU ms', 'in all, CPU ms', 'last start, ms', 'runs', 'alerts', 'warnings'], rows),
+  )
   const isMet =
     [runs().length, new Set(runs()).size].every((each) => each === Number(count)) &&
     reports.every(({ registerMs, alerts }) => registerMs < REGISTER_GOAL_MS && alerts === 0)

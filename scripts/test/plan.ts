@@ -26,7 +26,7 @@ export const isSlow = matcher([
   /^integration\/all-stores\/(?:job-health|lasting-refusals|record-reads)\./,
   /^integration\/mysql\/(?:cli-tls|patterns|quorum)\./,
   /^integration\/redis\/(?:cli-drivers|cli-errors|cli-tls|client-options|connection-errors)\./,
-  /^integration\/redis\/(?:cli-listing|cli-restart|hosted-conformance|leaks|setups)\./,
+  /^integration\/redis\/(?:cli-listing|cli-restart|hosted-conformance|hundreds-of-commands|leaks|setups)\./,
   /^integration\/(?:etcd\/auth|kubernetes\/access|mongodb\/(?:sharded|standalone))\./,
   /^integration\/(?:postgres\/hosted|quorum\/cli-concurrent|zookeeper\/growth)\./,
   /^integration\/torture\/(?:command|partitions-all)\./,
@@ -53,7 +53,7 @@ export const isLong = matcher([
 
 /** These require a steady load to be served, or a process to be ended, by a deadline. They run last, one per core. */
 export const hasDeadlines = matcher([
-  /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls)\./,
+  /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|hundreds-of-commands)\./,
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,
   /^system\/cli\/(?:loss|watchdog|watchdog-faults)\./,
   /^matrix\/runtimes\/run\./,

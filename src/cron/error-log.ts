@@ -30,7 +30,7 @@ export class ErrorLog {
   }
 }
 
-/** Gives the stacks of an error and its causes. Its other properties are left out, because they may hold credentials. */
+/** Gives the stacks of an error and its causes. Other properties are left out, because they may hold credentials. */
 function describe(error: unknown, depth = 0): string {
   try {
     const { stack, cause, errors } = Object(error) as Partial<AggregateError>

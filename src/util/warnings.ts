@@ -1,6 +1,6 @@
 import type { LeaseWarning, Store, WarningListener } from '../store.js'
 
-/** Reports a warning unless one with the same `code` and `cause` was already reported. `mayRepeat` leaves no such mark. */
+/** Reports a warning unless one with the same `code` and `cause` was reported without `mayRepeat`. */
 export type Warn = (code: string, message: string, cause?: string, mayRepeat?: boolean) => void
 
 /** A store's side of {@link Store.onWarning}: reports each cause once, and replays it to later listeners. */

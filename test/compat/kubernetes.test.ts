@@ -43,8 +43,10 @@ for (const release of releases('kubernetes'))
     await using held = await old.acquire('held')
 
     await pruning.run('new', () => {})
-    await until('the Leases are pruned', async () => (await names()).length <= 4)
-    assert.deepEqual(await names(), ['held', 'mixed', 'new', 'twice'])
+    // 0.3.0 does not mark a plain name as its own when it rewrites a Lease.
+    const kept = release === releases('kubernetes')[0] ? ['held', 'mixed', 'new', 'twice'] : ['held', 'new']
+    await until('the Leases are pruned', async () => (await names()).length <= kept.length)
+    assert.deepEqual(await names(), kept)
     assert.equal(await pruning.tryAcquire('held'), null)
     await held.renew()
     await using again = await old.acquire('once')

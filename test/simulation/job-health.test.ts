@@ -7,7 +7,7 @@ import { explain } from '../../src/cli/output/job-reasons.js'
 import { IS_SAMPLE } from '../support/host/sample.js'
 import { runChild } from '../support/processes/child.js'
 import { checkJob, newTally } from '../support/simulation/job-rules.js'
-import { BUILT, editedText, mutate } from '../support/simulation/mutants.js'
+import { mutate } from '../support/simulation/mutants.js'
 
 const HISTORIES = IS_SAMPLE ? 40 : 200
 
@@ -24,16 +24,9 @@ test(`in ${HISTORIES} random histories, jobs --check agrees with what happened`,
   )
 })
 
-for (const [seed, name] of [
-  [2349, 'a trigger starts although a lost pause has to be restored first'],
-  [4204, 'a crash is erased while no replica lives'],
-  [5625, 'a time that has succeeded starts again after a failover, and fails'],
-])
-  test(`history ${seed}: ${name}`, async () => assert.deepEqual(await checkJob(seed), []))
-
-/** The unmodified code must pass the history that catches the mutant. */
-async function assertCaught(t, rule: string, only: string[], mutant): Promise<void> {
-  for (let seed = 1; seed <= 40; seed++) {
+/** The unmodified code must pass the history that catches the mutant. `firstSeed` only saves time. */
+async function assertCaught(t, rule: string, only: string[], mutant, firstSeed = 1): Promise<void> {
+  for (let seed = firstSeed; seed <= 40; seed++) {
     if (!(await checkJob(seed, newTally(), { ...mutant, only })).some((each) => each.startsWith(rule))) continue
     t.diagnostic(`caught by seed ${seed}`)
     return assert.deepEqual(await checkJob(seed, newTally(), { only }), [])
@@ -42,14 +35,17 @@ async function assertCaught(t, rule: string, only: string[], mutant): Promise<vo
 }
 
 const history = (file: string, from: string, to: string) => ({ file: `core/jobs/history/${file}.js`, from, to })
+const control = (from: string, to: string) => ({ file: 'core/jobs/control/controls.js', from, to })
 const cron = (file: string, from: string, to: string) => ({ file: `cron/${file}.js`, from, to })
+const LATE_END = cron('upkeep', 'return UNSAVED_POLL', 'return { baseMs: 500, capMs: 60_000 }')
 
-for (const [rule, name, only, edit] of [
+for (const [rule, name, only, edit, firstSeed] of [
   [
     'silent',
     'a slot without an entry is trusted',
     ['crash at once', 'history outage', 'kill at a request'],
     history('status', 'slots.promiseOf(id)', 'undefined'),
+    4,
   ],
   [
     'silent',
@@ -62,6 +58,7 @@ for (const [rule, name, only, edit] of [
     'a new schedule forgets the old one',
     ['new schedule'],
     cron('predecessors', 'registration.next > until', 'true'),
+    8,
   ],
   [
     'silent',
@@ -74,6 +71,7 @@ for (const [rule, name, only, edit] of [
     'a withdrawn schedule stays in force',
     ['canary'],
     history('deadline', 'Math.max(deadline.due, ...silentAt)', 'deadline.due'),
+    5,
   ],
   ['false alarm', 'every deploy is a conflict', ['canary'], history('deadline', '> DEPLOY_MS', '> -Infinity')],
   [
@@ -81,12 +79,14 @@ for (const [rule, name, only, edit] of [
     'a miss names the wrong holder',
     ['slow'],
     cron('job', "shorten(holder ?? 'another process')", "'operator'"),
+    6,
   ],
   [
     'unnamed',
     'the holder of the key is not looked up',
     ['hold', 'all down'],
     history('jobs', 'return holding ?', 'return false ?'),
+    6,
   ],
   [
     'in a pause',
@@ -94,7 +94,12 @@ for (const [rule, name, only, edit] of [
     ['pause'],
     cron('planned-time', '!time.isFinished && wasPaused', 'false && wasPaused'),
   ],
-  ['missed in a pause', 'paused times count as missed', ['pause'], cron('ledger', '!this.isExcused(time)', 'true')],
+  [
+    'missed in a pause',
+    'paused times count as missed',
+    ['pause'],
+    cron('schedule-history', '!this.isExcused(time)', 'true'),
+  ],
   [
     'triggered twice',
     'a trigger leaves no slot',
@@ -108,33 +113,95 @@ for (const [rule, name, only, edit] of [
     cron('job', 'if (this.#triggers.next())', 'if (false)'),
   ],
   ['no alert', 'only the runner reports', ['crash later'], cron('job', 'this.#alerts?.examine(record)', '{}')],
-  ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', '.flatMap(parse)', '.slice(0, 0)')],
+  ['needless alert', 'every replica reports', ['throw'], cron('alerts/reporter', '.flatMap(parse)', '.slice(0, 0)'), 3],
   ['stalled', 'a schedule waits for work that hangs', ['hang'], cron('index', 'if (lease.lost)', 'if (false)')],
   ['unreported', 'a loss is not passed to onError', ['hang'], cron('index', 'active, reject)', 'active, resolve)')],
   [
     'no retry',
     'the window of a retry counts from the planned time',
     ['fail slowly'],
-    cron('ledger', 'from + this.#catchUpMs', 'plannedAt + this.#catchUpMs'),
+    cron('schedule-history', 'from + this.#catchUpMs', 'plannedAt + this.#catchUpMs'),
+    6,
   ],
   [
     'late retry',
     'a retry has no window',
     ['crash later'],
-    cron('ledger', 'from + this.#catchUpMs', 'from > plannedAt ? Infinity : from + this.#catchUpMs'),
+    cron('schedule-history', 'from + this.#catchUpMs', 'from > plannedAt ? Infinity : from + this.#catchUpMs'),
+    6,
   ],
+  ['repeated', 'the end of a run is stored late', ['succeed in an outage'], LATE_END],
+  ['false alert', 'the end of a run is stored late', ['succeed in an outage'], LATE_END],
+  [
+    'retry not kept',
+    'a failure of the store ends the retries',
+    ['fail in an outage'],
+    cron('planned-time', 'this.error = summary;', 'this.error = summary; this.isFinished ||= this.attempts > 0;'),
+  ],
+  [
+    'vanished',
+    'an expiry is not reported',
+    ['backfill', 'slow'],
+    cron('alerts/expiries', 'this.#open.size === 0', '!this.#open.clear()'),
+    3,
+  ],
+  [
+    'late trigger',
+    'a trigger never expires',
+    ['backfill', 'slow'],
+    cron('triggers', 'jobs.clock.wall() <= expiresAt', 'true'),
+    3,
+  ],
+  [
+    'undelivered',
+    'a failed delivery is not repeated',
+    ['throw', 'receiver down'],
+    cron('alerts/reporter', 'failures >= MAX_DELIVERIES', 'true'),
+  ],
+  [
+    'flood',
+    'a failed delivery is repeated for ever',
+    ['throw', 'receiver gone'],
+    cron('alerts/reporter', 'failures >= MAX_DELIVERIES', 'false'),
+  ],
+  [
+    'flood',
+    'an outage is reported for each time',
+    ['long outage'],
+    cron('alerts/outage', 'this.#alertedAt + gapMs', '0'),
+    4,
+  ],
+  [
+    'unmarked',
+    'a miss in an outage is reported as certain',
+    ['long outage'],
+    cron('alerts/outage', ', unconfirmed: true', ''),
+  ],
+  [
+    'paused again',
+    'a lost resume is not restored',
+    ['lose a resume'],
+    control('const pause = activePause(stored, wallMs)', 'const pause = undefined'),
+  ],
+  [
+    'stalled',
+    'jitter is not limited by the window',
+    ['jitter'],
+    cron('planned-time', 'next() * limitMs', 'next() * jitterMs'),
+  ],
+  ['over the limit', 'a job does not wait for its place', ['limit', 'slow'], cron('job', ' || sleepMs > 0', '')],
 ])
   test(`mutant, ${rule}: ${name}`, async (t) => {
-    if (IS_SAMPLE) return assert.ok(editedText(BUILT, edit).includes(edit.to))
     const { module, end } = await mutate([edit])
     t.after(end)
     symlinkSync(new URL('../../../node_modules', import.meta.url), new URL('../../node_modules', module))
     const load = (path: string) => import(new URL(path, module).href)
-    await assertCaught(t, rule, only, { code: { ...(await load('../index.js')), ...(await load('../cron/index.js')) } })
+    const code = { ...(await load('../index.js')), ...(await load('../cron/index.js')) }
+    await assertCaught(t, rule, only, { code }, firstSeed)
   })
 
 test('mutant, untrue: a run without a record is said not to have started', (t) => {
   const claimMore = (job, wall) =>
     explain(job, wall)?.replace(/no start is recorded for the run of ([^:]*)/, 'the run for $1 did not start')
-  return assertCaught(t, 'untrue', ['failover'], { explain: claimMore })
+  return assertCaught(t, 'untrue', ['failover'], { explain: claimMore }, 6)
 })

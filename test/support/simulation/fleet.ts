@@ -34,7 +34,7 @@ export function createFleet(start: string, { seed = 'fleet', roundTripMs = 60, c
       fleet.server = newServer()
       writes = []
     },
-    /** The new server has no lease, and the records as they were at `time`. Set `keepsWrites` before they are written. */
+    /** The new server has no lease, and the records as they were at `time`. Set `keepsWrites` beforehand. */
     async restore(time: number) {
       const server = newServer()
       const store = server.connect()

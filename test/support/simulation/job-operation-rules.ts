@@ -33,7 +33,8 @@ export function* triggerRules(world, tally) {
     if (own.length > 1 && !losses.some((loss) => loss > from)) yield `triggered twice: at ${time(from)}`
     const [after, until] = [from - TTL_MS - 5 * SECOND, from + noticeMs(world)]
     const others = [...runs, ...triggered.filter((run) => !own.includes(run))]
-    const isClear = !isDisturbed(after, until) && !overlaps([...holds, ...world.neighbours, ...others, ...wrongClocks], after, until)
+    const isClear =
+      !isDisturbed(after, until) && !overlaps([...holds, ...world.neighbours, ...others, ...wrongClocks], after, until)
     const isServed = until < world.to && lives.some((life) => life.from < from && life.to > until)
     if (hasReturned && isClear && isServed && !(own[0]?.from < until)) yield `not triggered: at ${time(from)}`
   }

@@ -256,7 +256,11 @@ function* stalls(world, tally) {
     to < world.to &&
     lives.some((life) => life.calendar === calendar && life.from < from && life.to > to) &&
     !isDisturbed(from, to) &&
-    !overlaps([...holds, ...world.neighbours, ...world.pauses, ...world.triggered], from - (world.isOperated ? DEATH_MS : 0), to) &&
+    !overlaps(
+      [...holds, ...world.neighbours, ...world.pauses, ...world.triggered],
+      from - (world.isOperated ? DEATH_MS : 0),
+      to,
+    ) &&
     !overlaps(wrongClocks, 0, to)
   for (const { at, calendar, runs: own } of planned) {
     const [from, to] = [at - SKEW_MS, at + SKEW_MS + world.jitterOf(calendar) + START_MS]
@@ -317,8 +321,10 @@ export async function checkJob(seed: number, tally = newTally(), under = undefin
   const rules = world.isOperated
     ? [pauseRules, resumeRules, triggerRules, expiryRules]
     : [alarms, droppedTimes, falseAlarms, untruths]
-  const violations = [...rules, stalls, overruns, alertRules, deliveryRules, successRules, retryRules].flatMap((rule) => [
-    ...rule(world, tally),
-  ])
-  return violations.map((each) => `${each} (seed ${seed}: ${world.faults.join(', ')}; ${inspect(world.options, { breakLength: 200 })})`)
+  const violations = [...rules, stalls, overruns, alertRules, deliveryRules, successRules, retryRules].flatMap(
+    (rule) => [...rule(world, tally)],
+  )
+  return violations.map(
+    (each) => `${each} (seed ${seed}: ${world.faults.join(', ')}; ${inspect(world.options, { breakLength: 200 })})`,
+  )
 }

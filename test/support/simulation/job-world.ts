@@ -59,21 +59,24 @@ export async function playJob(seed: number, { code = undefined, explain = curren
   const random = env.random.fork('world')
   const pick = (list) => list[random.below(list.length)]
   const some = (list, most: number) => Array.from({ length: random.below(most + 1) }, () => pick(list))
+  // Retries and recoveries need several draws to coincide, so every fourth history has them.
+  const recovers = !only && seed % 4 === 0
   const options = {
     catchUpMs: pick([2 * MINUTE, 2 * MINUTE, HOUR]),
-    retries: pick([0, 0, 2]),
+    retries: pick(recovers ? [0, 2, 2, 2] : [0, 0, 2]),
     ...(random.next() < 0.7 && { maxHoldMs: pick([3, 12]) * MINUTE }),
   }
   const [endings, faults] = only
     ? [ENDINGS, FAULTS].map((list) => list.filter((each) => only.includes(each)))
     : [some(ENDINGS, 2), some(FAULTS, 3)]
+  if (recovers) endings.push('throw', 'succeed in an outage')
   const operations = OPERATIONS.filter((each) => (only ? only.includes(each) : seed % 3 === 0 && random.next() < 0.5))
   const has = (option: string) => (only ? only.includes(option) : random.next() < 0.2)
   if (has('jitter')) options.jitterMs = pick([20 * SECOND, HOUR])
   // A sleeping replica does not displace another schedule, as the manual says.
   if (has('sleep') && !faults.includes('canary')) options.idlePollMs = pick([MINUTE, NEVER])
   const limit = has('limit') && { maxRunningJobs: 1 }
-  const failureRate = pick([0.2, 0.5, 1])
+  const failureRate = pick(recovers ? [0.5, 1] : [0.2, 0.5, 1])
   const truth = {
     from: now(),
     options,

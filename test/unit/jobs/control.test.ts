@@ -104,6 +104,16 @@ test('a pause that cannot be read, or that the store has lost, stays in force', 
   assert.deepEqual(hours(), ['03:00'])
 })
 
+test('a trigger starts although a lost pause has to be restored first', async () => {
+  const { fleet, wait } = await setUp(HOURLY, undefined, false)
+  const [ahead, behind] = [MINUTE, 0].map((skewMs) => fleet.replica({ skewMs }).leases)
+  const snapshotAt = fleet.now()
+  await wait(ahead.pauseJob('job'))
+  await fleet.env.advance(10 * SECOND)
+  await fleet.restore(snapshotAt)
+  assert.equal((await wait(behind.triggerJob('job', { waitMs: 15 * SECOND }))).outcome, 'succeeded')
+})
+
 test('once() skips a paused job without using its slot, and the job stays listed', async () => {
   const fleet = createFleet('2030-01-01')
   const { leases } = fleet.replica()
