@@ -34,11 +34,20 @@ export class ErrorLog {
 function describe(error: unknown, depth = 0): string {
   try {
     const { stack, cause, errors } = Object(error) as Partial<AggregateError>
-    const message = errorMessage(error)
+    const message = messageOf(error)
     const own = typeof stack !== 'string' ? message : stack.includes(message) ? stack : `${message}\n${stack}`
     const causes = depth < MAX_DEPTH ? [cause ?? [], errors ?? []].flat().slice(0, MAX_CAUSES) : []
     return [own, ...causes.map((each) => describe(each, depth + 1))].join('\nCaused by: ')
   } catch {
     return 'a value that cannot be printed'
   }
+}
+
+/** Some clients reject with a plain object, such as `{ code, message }`. */
+function messageOf(error: unknown): string {
+  const text = errorMessage(error)
+  if (text !== '[object Object]' || typeof error !== 'object') return text
+  const { name, code, status, message } = error as Record<string, unknown>
+  const parts = [name, code, status, message].filter((part) => typeof part === 'string' || typeof part === 'number')
+  return parts.join(': ') || 'an object without a message'
 }

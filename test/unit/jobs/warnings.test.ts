@@ -26,6 +26,22 @@ test('each error is logged with its stack and cause, and only identical repeats 
   assert.match(fleet.messages[4], /total is negative.*not logged: (?:9|10)$/s)
 })
 
+test('a thrown plain object is logged with its name, code, status and message', async () => {
+  const fleet = createFleet(START)
+  const errors = [
+    { code: '23505', message: 'duplicate key', password: 'secret' },
+    { status: 503, message: { token: 'secret' } },
+    { token: 'secret' },
+  ]
+  fleet.replica().schedule(MINUTELY, () => Promise.reject(errors.shift()))
+  await fleet.env.advance(3 * MINUTE)
+  assert.deepEqual(fleet.messages, [
+    'The job "job" failed: 23505: duplicate key',
+    'The job "job" failed: 503',
+    'The job "job" failed: an object without a message',
+  ])
+})
+
 test('a second live schedule for a key causes a warning', () => {
   const fleet = createFleet(START)
   const { schedule } = fleet.replica()
