@@ -353,9 +353,10 @@ export class ScheduleHistory {
     const [from, to] = [unreported[0] ?? latest, latest].map((time) => new Date(time).toISOString())
     const count = `${unreported.length >= MAX_COUNTED_MISSES ? 'at least ' : ''}${unreported.length}`
     const runs = from === to ? `its run at ${to}` : `${count} runs, from ${from} to ${to}`
+    const cause = this.#obstacles.get(latest)?.error
     const message =
       `The job ${JSON.stringify(this.#key)} missed ${runs}: the store has no record of a start ` +
-      'within the catch-up window. Later misses appear only in its history.'
+      `within the catch-up window${cause ? ` (${cause})` : ''}. For later misses, see its history or use onAlert.`
     this.#jobs.host.settings.warn('HOLDFAST_SCHEDULE_MISSED', message, this.#key)
   }
 }

@@ -42,6 +42,15 @@ test('a thrown plain object is logged with its name, code, status and message', 
   ])
 })
 
+test('the warning about a miss names its cause', async () => {
+  const fleet = createFleet(START)
+  const { schedule } = fleet.replica({ maxRunningJobs: 1 })
+  for (const key of ['a', 'b'])
+    schedule({ cron: '1 0 * * *', catchUpMs: 5 * SECOND }, (_lease, _run, self) => self.sleep(MINUTE), key)
+  await fleet.env.advance(2 * MINUTE)
+  assert.match(fleet.messages.join(), /missed its run .*limit on running jobs: 1/)
+})
+
 test('a second live schedule for a key causes a warning', () => {
   const fleet = createFleet(START)
   const { schedule } = fleet.replica()
