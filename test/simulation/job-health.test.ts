@@ -130,7 +130,7 @@ for (const [rule, name, only, edit, firstSeed] of [
     cron('schedule-history', 'from + this.#catchUpMs', 'from > plannedAt ? Infinity : from + this.#catchUpMs'),
     6,
   ],
-  ['repeated', 'the end of a run is stored late', ['succeed in an outage'], LATE_END],
+  ['repeated', 'the end of a run is stored late', ['succeed in an outage'], LATE_END, 14],
   ['false alert', 'the end of a run is stored late', ['succeed in an outage'], LATE_END],
   [
     'retry not kept',

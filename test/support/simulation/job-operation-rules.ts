@@ -5,6 +5,23 @@ import { overlaps, SKEW_MS, TTL_MS, time } from './job-world.js'
 /** The time within which a replica hears of what an operator has done. No period is longer than 20 minutes. */
 const noticeMs = ({ options }) => Math.min(options.idlePollMs ?? 0, 20 * MINUTE) + 15 * SECOND
 
+/** A pause returns if the store loses its resume, and no replica that has heard of the resume can store it again. */
+export function withLostResumes(world) {
+  const { pauses, losses, lives, outages, hasVisited } = world
+  const isKept = ({ to }, loss: number) => {
+    const heardAt = to + noticeMs(world)
+    const hasWitness = lives.some((life) => life.from < to && hasVisited(life, loss, world.to))
+    return (
+      loss < to - 10 * SECOND ||
+      loss > to + 25 * MINUTE ||
+      (hasWitness && heardAt < loss && !overlaps(outages, to - 10 * SECOND, heardAt))
+    )
+  }
+  return pauses.map((pause) =>
+    !pause.isResumed || losses.every((loss) => isKept(pause, loss)) ? pause : { ...pause, to: Infinity },
+  )
+}
+
 /** Nothing starts in a pause, the check accepts it, and its times are not missed. */
 export function* pauseRules({ pauses, runs, checks, losses, outages, wrongClocks }, tally) {
   if (wrongClocks.length > 0) return
@@ -139,7 +156,7 @@ export function* deliveryRules(world, tally) {
       (each) => each.life === life && each.unconfirmed && each.outcome === 'missed' && each.plannedAt < plannedAt,
     )
     const previousAt = calls.find((each) => each.life === life && each.plannedAt === previous?.plannedAt)?.at
-    if (unconfirmed && at - previousAt < 14 * MINUTE)
+    if (unconfirmed && Math.abs(at - previousAt) < 14 * MINUTE)
       yield `flood: unconfirmed alerts at ${time(previousAt)} and ${time(at)}`
     const isBlind = outages.some(({ from, to, isPartial }) => !isPartial && from < plannedAt - SKEW_MS && to > at)
     if (isBlind && !unconfirmed && wrongClocks.length === 0)

@@ -37,7 +37,8 @@ export function* retryRules(world) {
       ? run.from
       : Math.max(run.from, run.to - (isRecorded ? 0 : options.catchUpMs / 4))
     const hasChance = (life, from: number) => {
-      const to = from + RETRY_MS
+      const looksAt = options.jitterMs && life !== run.life ? at + SKEW_MS + world.jitterOf(calendar) : 0
+      const to = Math.max(from, looksAt) + RETRY_MS
       const closes = (life === run.life ? run.to : knownAt - 2 * SKEW_MS) + options.catchUpMs
       return (
         from > Math.max(run.to, life.from) &&

@@ -1,7 +1,15 @@
 /** Compares what a monitor saw in `playJob` with what really happened. The rules use none of holdfast's code. */
 import { inspect } from 'node:util'
 import { HOUR, MINUTE, SECOND } from './fleet.js'
-import { alertRules, deliveryRules, expiryRules, pauseRules, resumeRules, triggerRules } from './job-operation-rules.js'
+import {
+  alertRules,
+  deliveryRules,
+  expiryRules,
+  pauseRules,
+  resumeRules,
+  triggerRules,
+  withLostResumes,
+} from './job-operation-rules.js'
 import { retryRules, successRules } from './job-recovery-rules.js'
 import { overlaps, playJob, SKEW_MS, TTL_MS, time } from './job-world.js'
 
@@ -268,7 +276,9 @@ function* stalls(world, tally) {
       yield `stalled: ${time(at)} did not start`
     for (const run of own.filter(({ outcome }) => outcome && outcome !== 'succeeded')) {
       const retry = own.find(({ attempt }) => attempt === run.attempt + 1)
-      const until = run.to + START_MS + 10 * SECOND
+      // If the runner has died, a survivor first looks after its own jitter.
+      const looksAt = options.jitterMs && run.outcome === 'died' ? at + SKEW_MS + world.jitterOf(calendar) : 0
+      const until = Math.max(run.to, looksAt) + START_MS + 10 * SECOND
       const hasRoom = run.attempt <= options.retries && until < at + calendar.periodMs - SKEW_MS
       const isAlone = !runs.some((other) => other.plannedAt !== at && overlaps([other], run.to, until))
       if (
@@ -318,6 +328,7 @@ export const newTally = () => ({
 /** Returns the violations in one history, and adds to `tally` how often each rule applied. */
 export async function checkJob(seed: number, tally = newTally(), under = undefined): Promise<string[]> {
   const world = study(await playJob(seed, under))
+  world.pauses = withLostResumes(world)
   const rules = world.isOperated
     ? [pauseRules, resumeRules, triggerRules, expiryRules]
     : [alarms, droppedTimes, falseAlarms, untruths]

@@ -16,6 +16,7 @@ const CONTRACT = [
   ['holdfast_acquire_wait_seconds', 'histogram', 'le'],
   ['holdfast_heartbeat_latency_seconds', 'histogram', 'le'],
   ['holdfast_heartbeat_ttl_ratio', 'histogram', 'le'],
+  ['holdfast_job_alerts_total', 'counter', 'outcome'],
   ['holdfast_job_last_success_timestamp_seconds', 'gauge', ''],
   ['holdfast_job_overdue', 'gauge', ''],
   ['holdfast_job_paused', 'gauge', ''],
