@@ -10,7 +10,16 @@ import type { Readable } from 'node:stream'
 import { ENGINE } from '../runtime/engine.js'
 import { nextLoopIteration } from '../runtime/environment.js'
 import { detachStderr, flushMessages } from './output/output.js'
-import { BACKUP_DONE, BACKUP_PIPE, decodeOrders, FORGET, type WatchdogOrders } from './watchdog/protocol.js'
+import {
+  ALL_TOLD,
+  BACKUP_DONE,
+  BACKUP_PIPE,
+  decodeOrders,
+  FORGET,
+  PONG,
+  type WatchdogOrders,
+  WITHHOLDING,
+} from './watchdog/protocol.js'
 import { Ward } from './watchdog/ward.js'
 
 /** How long to wait for stderr to drain before exiting. */
@@ -18,7 +27,6 @@ const FLUSH_MS = 500
 const STDOUT = 1
 /**
  * Writing to a holdfast that is stopped would block once the pipe is full, so further notices wait for its next ping.
- * holdfast also checks the deadline itself when a command exits.
  */
 const MAX_UNREAD_NOTICES = 100
 
@@ -33,6 +41,7 @@ let owesReply = false
 /** The first ping follows the orders for the commands that were already running. */
 let hasAllOrders = false
 let isOrphaned = false
+let pong = PONG
 
 function readLine(line: string): void {
   if (line === '') owesReply = true
@@ -43,7 +52,10 @@ function readLine(line: string): void {
     wards.set(orders.root.cookie, ward)
     latest.set(ward, orders)
     // Releases up to 0.4.0 send no pings.
-    owesReply ||= orders.slot === undefined
+    if (orders.slot === undefined) {
+      owesReply = true
+      pong = ''
+    }
   }
   hasAllOrders ||= owesReply
 }
@@ -58,7 +70,7 @@ function forget(cookie: string): void {
 
 function obey(): void {
   if (owesReply) {
-    tryWrite(STDOUT, `${heldNotices}\n`)
+    tryWrite(STDOUT, heldNotices === '' ? `${pong}\n` : `${heldNotices}${ALL_TOLD}\n`)
     owesReply = false
     heldNotices = ''
     unreadNotices = 0
@@ -68,6 +80,7 @@ function obey(): void {
 }
 
 function notify(line: string): void {
+  if (unreadNotices === MAX_UNREAD_NOTICES) tryWrite(STDOUT, `${WITHHOLDING}\n`)
   if (unreadNotices++ < MAX_UNREAD_NOTICES) tryWrite(STDOUT, `${line}\n`)
   else heldNotices += `${line}\n`
 }

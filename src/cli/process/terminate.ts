@@ -10,6 +10,8 @@ const KILL_POLL_MS = 5
 const UNKILLABLE_MS = 5_000
 
 export interface TerminationEvents {
+  /** Learns whether another process has sent TERM. Must resolve promptly once `isUrgent` holds. */
+  readNotices?(isUrgent: () => boolean): Promise<void>
   /** TERM is about to be sent; KILL follows after `killInMs`. */
   terminating(killInMs: number): void
   /** KILL is about to be sent. */
@@ -33,9 +35,9 @@ export async function terminateTree(termination: Termination): Promise<readonly 
   const { clock, tree, events } = termination
   if (clock.now() < termination.killAt()) {
     // After a pause, first read pending messages: the watchdog may have sent TERM already.
-    await nextLoopIteration()
+    await (events.readNotices?.(() => clock.now() >= termination.killAt()) ?? nextLoopIteration())
     if (!termination.wasTermSent()) {
-      events.terminating(termination.killAt() - clock.now())
+      events.terminating(Math.max(termination.killAt() - clock.now(), 0))
       tree.terminate()
     }
     let quiet = 0

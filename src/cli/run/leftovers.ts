@@ -23,6 +23,7 @@ export interface WaitScope extends Grant {
 }
 
 const POLL_MS = 200
+const STOPPED = 'when holdfast was stopped'
 
 /**
  * With `wait`, waits until the session of a command that has exited is empty, or the guard acts. If the work has to be
@@ -30,9 +31,14 @@ const POLL_MS = 200
  */
 export async function waitForBackground(context: WaitScope, tree: ProcessTree, guard: Guard): Promise<string | null> {
   const { leftovers, run, signals, maxHoldAt, environment } = context
-  if (leftovers?.action !== 'wait' || signals.stopping.aborted || !guard.isWatching) return null
+  if (leftovers?.action !== 'wait' || !guard.isWatching) return null
   if (!tree.hasBackgroundWork()) return null
   const { clock } = environment
+  if (signals.stopping.aborted) {
+    // Processes that got the signal together with the command need a moment to exit.
+    await sleep(clock, POLL_MS, { keepAlive: true })
+    return tree.hasBackgroundWork() ? STOPPED : null
+  }
   const nextAt = leftovers.nextPlannedAt(clock.wall())
   // The limit is enforced below, because only a valid lease can record that the run must not be retried.
   run?.liftMaxHold()
@@ -41,7 +47,7 @@ export async function waitForBackground(context: WaitScope, tree: ProcessTree, g
     if (clock.wall() >= nextAt) return 'at the next planned time'
     // All runs wake together, and so share a scan.
     await sleep(clock, POLL_MS - (clock.now() % POLL_MS), { keepAlive: true })
-    if (signals.stopping.aborted) return 'when holdfast was stopped'
+    if (signals.stopping.aborted) return STOPPED
   } while (guard.isWatching && tree.hasBackgroundWork())
   return null
 }

@@ -1,6 +1,6 @@
 import type { ReleaseResult } from '../../core/lease.js'
 import { LeaseLostError } from '../../errors.js'
-import { type Environment, nextLoopIteration, sleep, systemEnvironment, type Timer } from '../../runtime/environment.js'
+import { type Environment, sleep, systemEnvironment, type Timer } from '../../runtime/environment.js'
 import type { StoreTraits } from '../../store.js'
 import { onAbort } from '../../util/cancellation.js'
 import { errorMessage } from '../../util/error-message.js'
@@ -135,6 +135,7 @@ async function guardCommand(
     tree,
     {
       deadlineMoved: () => watchdog.updateDeadline(),
+      readNotices: (isUrgent) => watchdog.readNotices(isUrgent),
       terminating: (killInMs) => {
         watchdog.announceTermination(killInMs)
         report.terminating(killInMs)
@@ -164,10 +165,12 @@ async function guardCommand(
   progress.onRenewed = () => guard.check()
 
   const exited = commandEnded.then(async (ended) => {
-    // If the watchdog killed the command, its notification is already in the pipe. Read that first.
-    await nextLoopIteration()
+    // The watchdog may be what ended the command or, below, its background work.
+    const readNotices = () => watchdog.readNotices(() => !guard.isWatching)
+    await readNotices()
     report.ended(ended)
     const cutShort = await waitForBackground(context, tree, guard)
+    if (leftovers?.action === 'wait') await readNotices()
     return { ended, cutShort, wasProtected: guard.commandEnded() }
   })
   // Do not wait forever for a command that cannot be killed; report it along with the loss.

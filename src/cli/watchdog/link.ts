@@ -83,6 +83,13 @@ export class WatchdogLink {
     this.#registerTimer = this.#environment.clock.timer(REGISTER_AFTER_MS, () => this.#registerProcesses())
   }
 
+  /** Resolves once {@link onActing} has been called for any signal that the watchdog has sent, or `isUrgent` holds. */
+  async readNotices(isUrgent: () => boolean = () => false): Promise<void> {
+    await nextLoopIteration()
+    while (this.#watchdog.owesNotices && !isUrgent())
+      await sleep(this.#environment.clock, READY_POLL_MS, { keepAlive: true })
+  }
+
   updateDeadline(): void {
     this.#deadline = this.#currentDeadline()
     this.#watchdog.send(this.#command)

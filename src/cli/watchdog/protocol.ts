@@ -42,8 +42,13 @@ export const actingLine = ({ slot, root }: WatchdogOrders): string =>
 export const ACTING = 'acting '
 /** Followed by a cookie, tells the watchdog that a command needs no more supervision. */
 export const FORGET = 'forget '
-/** The watchdog answers an empty line with one. */
+/** The watchdog answers an empty line with {@link PONG}. */
 export const PING = '\n'
+/** Releases up to 0.4.0 answer with an empty line instead, and expect one. */
+export const PONG = 'pong'
+/** From this line until {@link ALL_TOLD}, the watchdog may have signalled commands that it has not named yet. */
+export const WITHHOLDING = 'withholding'
+export const ALL_TOLD = 'told'
 /** The watchdog's descriptor for the backup's stdin. The backup waits while holdfast or the watchdog has it open. */
 export const BACKUP_PIPE = 3
 /** Written to {@link BACKUP_PIPE} when the watchdog has finished, so that the backup exits without acting. */

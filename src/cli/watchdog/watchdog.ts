@@ -14,11 +14,12 @@ import { ENGINE } from '../../runtime/engine.js'
 import type { Clock, Timer } from '../../runtime/environment.js'
 import { executable, WATCHDOG_ARGUMENT } from '../../runtime/executable.js'
 import { restoreSockets } from '../../runtime/socket-descriptor.js'
+import { CliError, EXIT } from '../exit.js'
 import { say } from '../output/output.js'
 import { canSeeProcesses, readProcess } from '../process/processes.js'
 import { WATCHDOG_PROGRAM } from '../programs.js'
 import { HelperProcess } from './helper-process.js'
-import { ACTING, encodeOrders, FORGET, PING, type WatchdogOrders } from './protocol.js'
+import { ACTING, ALL_TOLD, encodeOrders, FORGET, PING, type WatchdogOrders, WITHHOLDING } from './protocol.js'
 
 /** The argument with which `process.execPath` runs the watchdog. */
 const MAIN = executable() ? WATCHDOG_ARGUMENT : fileURLToPath(WATCHDOG_PROGRAM)
@@ -29,6 +30,9 @@ const SHELL_FLAGS = ENGINE === 'deno' ? ['run', '--allow-all'] : []
  * The backup watchdog. It ignores broadcast signals and remembers the last orders for each slot. At end of input it
  * stops the commands' process groups, so that nothing runs while a new watchdog starts. If that fails, for example
  * because an upgrade removed the Node.js binary, it kills the groups itself. `eval` only ever parses a slot's digits.
+ *
+ * A watchdog of a release up to 0.4.0 would read only its first argument, so that is one on which it fails. It is then
+ * run once for each command, to find the processes outside the groups.
  */
 const BACKUP_SCRIPT = [
   "trap '' HUP INT QUIT TERM TSTP TTIN TTOU USR1 USR2 PIPE ALRM",
@@ -47,15 +51,19 @@ const BACKUP_SCRIPT = [
   '  slot=$((slot + 1))',
   'done',
   '[ -z "$all" ] && exit 0',
-  'eval "set -- \\"\\$@\\" $all"',
-  '"$0" "$@" && exit 0',
+  `eval '"$0" "$@" "${FORGET}-"' "$all" && exit 0`,
   'for group in $groups; do kill -s KILL -- "-$group"; done',
+  'for orders in $all; do eval "line=$orders"; "$0" "$@" "$line" || exit; done',
 ].join('\n')
 
 /** A watchdog that has not replied to this many health checks is presumed stopped or starved, and is replaced. */
 const MAX_UNANSWERED_PINGS = 3
 /** Interval between health checks of the helpers. */
 const HEALTH_CHECK_MS = 1_000
+
+const DOWNGRADED =
+  'holdfast was downgraded while it ran, and the older watchdog cannot supervise its commands, so they were killed; ' +
+  'start holdfast again'
 
 /** A command, as the watchdog's owner sees it. */
 export interface Watched {
@@ -88,6 +96,8 @@ export class Watchdog {
   readonly #inherited: Record<Helper, Map<number, string | null>> = { backup: new Map(), watchdog: new Map() }
   #healthTimer: Timer | undefined
   #unansweredPings = 0
+  /** Runs while the watchdog withholds notices. */
+  #noticeTimer: Timer | undefined
   #hasFailed = false
   /** Whether the last watchdog crashed. Its replacements get no stderr, or each would repeat its stack trace. */
   #isMuted = false
@@ -146,6 +156,11 @@ export class Watchdog {
     return !this.#backup.hasBacklog && !this.#watchdog.hasBacklog && this.#hasSocketsOf(command)
   }
 
+  /** Whether the watchdog may have signalled a command whose {@link Watched.onActing} has not been called yet. */
+  get owesNotices(): boolean {
+    return this.#noticeTimer !== undefined
+  }
+
   /** The IDs of the helper processes that are currently running. */
   get pids(): readonly number[] {
     return [this.#backup.pid, this.#watchdog.pid].filter((pid) => pid !== undefined)
@@ -163,6 +178,7 @@ export class Watchdog {
     }
     Watchdog.#current = undefined
     this.#healthTimer?.cancel()
+    this.#stopAwaitingNotices()
     // The backup goes first, so that it cannot react to the watchdog's exit.
     await Promise.all([this.#backup.stop(), this.#watchdog.stop()])
   }
@@ -219,13 +235,32 @@ export class Watchdog {
 
   #handleReply(line: string): void {
     this.#unansweredPings = 0
-    if (line.startsWith(ACTING)) {
+    // The handler for uncaught errors kills the commands.
+    if (line === '') throw new CliError(DOWNGRADED, { exitCode: EXIT.software })
+    if (line === WITHHOLDING) this.#awaitNotices()
+    else if (line === ALL_TOLD) this.#stopAwaitingNotices()
+    else if (line.startsWith(ACTING)) {
       const cookie = line.slice(ACTING.length)
       for (const command of this.#commands.keys()) if (command.cookie === cookie) command.onActing()
     } else if (this.#isMuted) {
       this.#isMuted = false
       this.#watchdog.replace()
     }
+  }
+
+  /** If the notices never arrive, any of the commands may have been signalled. */
+  #awaitNotices(): void {
+    const commands = [...this.#commands.keys()]
+    this.#watchdog.send(PING)
+    this.#noticeTimer ??= this.#clock.timer(MAX_UNANSWERED_PINGS * HEALTH_CHECK_MS, () => {
+      this.#stopAwaitingNotices()
+      for (const command of commands) if (this.#commands.has(command)) command.onActing()
+    })
+  }
+
+  #stopAwaitingNotices(): void {
+    this.#noticeTimer?.cancel()
+    this.#noticeTimer = undefined
   }
 
   #handleCrash(code: number): void {

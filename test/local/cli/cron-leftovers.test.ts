@@ -36,6 +36,14 @@ describe('background work', { concurrency: 2 }, () => {
     assert.doesNotMatch(replica.stderr(), /it is retried/)
   })
 
+  isolatedLinuxTest('a run fails if a drain cuts it short, even if the command then exits with 0', async (cli) => {
+    await crontabDueNow(cli, { job: `trap 'exit 0' TERM; (trap '' TERM; ${ENDLESS}; wait) & wait` })
+    const replica = cli.start(['cron', '--file=tab', '--drain=100ms', '--grace=1s'])
+    await replica.waitForOutput(/^pid/m)
+    replica.process.kill('SIGTERM')
+    assert.match((await replica.ended).stderr, /terminated when holdfast was stopped[\s\S]*failed with exit code 143/)
+  })
+
   isolatedLinuxTest('the next planned time ends it', async (cli) => {
     const replica = cli.start(['cron', '--leftovers=wait', 'job', '* * * * * *', '-c', ENDLESS])
     await replica.waitForOutput(/terminated at the next planned time[\s\S]*failed with exit code 143[\s\S]*starting/)

@@ -8,7 +8,7 @@ import { killHelper, listHelpers, waitForHelper } from './run-losses.js'
 const LIMIT_MS = 120_000
 const REPORT = 'echo pid $$; echo up $HOLDFAST_KEY $$'
 /** Two processes that ignore TERM. Only its environment ties the second to the command. */
-const STUBBORN = `trap '' TERM; (setsid sh -c '${REPORT}; exec sleep 300' &); ${REPORT}; exec sleep 300`
+export const STUBBORN = `trap '' TERM; (setsid sh -c '${REPORT}; exec sleep 300' &); ${REPORT}; exec sleep 300`
 
 let nextKey = 0
 
