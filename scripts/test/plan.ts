@@ -23,6 +23,7 @@ export const isSlow = matcher([
   /^integration\/.*\/torture-service\./,
   /^integration\/(?:dynamodb|etcd|fencing|mysql|postgres|quorum|zookeeper)\/cli\./,
   /^integration\/all-stores\/(?:bench|blocked-calls|crontab-fleet|doctor|hung-at-the-end|in-application)\./,
+  /^integration\/all-stores\/hundreds-of-commands\./,
   /^integration\/all-stores\/(?:job-health|lasting-refusals|record-reads)\./,
   /^integration\/mysql\/(?:cli-tls|patterns|quorum)\./,
   /^integration\/redis\/(?:cli-drivers|cli-errors|cli-tls|client-options|connection-errors)\./,
@@ -55,7 +56,7 @@ export const isLong = matcher([
 export const hasDeadlines = matcher([
   /^integration\/.*(?:torture-service|heartbeat-thread|distant-patterns|blocked-calls|hundreds-of-commands)\./,
   /^integration\/torture\/(?:partitions|swarm|swarm-control)\./,
-  /^system\/cli\/(?:loss|watchdog|watchdog-faults)\./,
+  /^system\/cli\/(?:loss|watchdog|watchdog-faults|watchdog-notices)\./,
   /^matrix\/runtimes\/run\./,
 ])
 
