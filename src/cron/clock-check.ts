@@ -3,7 +3,7 @@
  * could come from a host whose clock was ahead. A replica that joins therefore believes the records, unless they cover
  * less than a day and their writers have stopped running the job.
  */
-import { confirmationOf, isFromFuture } from '../core/jobs/history/deadline.js'
+import { confirmationOf, DEFAULT_SILENCE_MS, isFromFuture } from '../core/jobs/history/deadline.js'
 import type { Registration } from '../core/jobs/history/format.js'
 import type { Jobs } from '../core/jobs/history/jobs.js'
 import { MAX_SKEW_MS } from '../core/jobs/history/record.js'
@@ -16,8 +16,9 @@ export class ClockCheck {
   readonly #jobs: Jobs
   readonly #key: string
   #state: 'unchecked' | 'behind' | 'accepted' = 'unchecked'
-  /** When this version of the registration was first read, on the monotonic clock. */
-  #seen: { readonly order: number; readonly at: number } | undefined
+  /** When a live scheduler will have replaced this version of the registration, on the monotonic clock. */
+  #seen: { readonly order: number; until: number } | undefined
+  #hasStoreFailed = false
 
   constructor(jobs: Jobs, key: string) {
     this.#jobs = jobs
@@ -38,7 +39,7 @@ export class ClockCheck {
 
   /** The silence of the other replicas proves nothing while the store is failing. */
   storeFailed(): void {
-    this.#seen = undefined
+    this.#hasStoreFailed = true
   }
 
   #contradicts(registration: Registration, wallMs: number): boolean {
@@ -47,8 +48,15 @@ export class ClockCheck {
     // A clock that jumps ahead starts a new series of confirmations.
     if (since <= wallMs + MAX_SKEW_MS) return confirmed.at - Math.max(confirmed.since, wallMs) > DAY_MS
     const now = this.#jobs.clock.now()
-    if (this.#seen?.order !== order) this.#seen = { order, at: now }
-    return confirmed.at - since > DAY_MS || now - this.#seen.at < due - confirmed.at + WRITE_MS
+    // A monthly job must not wait for a month. An older release writes only at its planned times.
+    const writesBy = registration.confirmed ? Math.min(due, Math.max(confirmed.by, confirmed.at + DAY_MS)) : due
+    const silenceMs = writesBy - confirmed.at + WRITE_MS
+    if (this.#seen?.order !== order) this.#seen = { order, until: now + silenceMs }
+    // If the whole wait began again, one failed read a day would stop a daily job.
+    if (this.#hasStoreFailed)
+      this.#seen.until = Math.max(this.#seen.until, now + Math.min(silenceMs, DEFAULT_SILENCE_MS))
+    this.#hasStoreFailed = false
+    return confirmed.at - since > DAY_MS || now < this.#seen.until
   }
 
   #warn(registration: Registration, wallMs: number): void {

@@ -10,8 +10,8 @@ export class Triggers {
   readonly #context: ScheduleContext
   /** The triggers that have started here or elsewhere, or have expired. */
   readonly #finished = new Set<string>()
-  /** Those that this process has tried to start. */
-  readonly #tried = new Set<string>()
+  /** Those that this process has seen before their expiry. */
+  readonly #awaited = new Set<string>()
 
   constructor(context: ScheduleContext) {
     this.#context = context
@@ -21,26 +21,39 @@ export class Triggers {
   next(): StoredTrigger | undefined {
     const { jobs, key } = this.#context
     const { triggers } = jobs.controls.known(key)
-    for (const ids of [this.#finished, this.#tried])
+    for (const ids of [this.#finished, this.#awaited])
       for (const id of ids) if (!triggers.some((each) => each.id === id)) ids.delete(id)
-    return triggers.find((trigger) => !this.#finished.has(trigger.id) && !this.#hasExpired(trigger))
+    const open = triggers.filter((trigger) => !this.#finished.has(trigger.id) && !this.#hasExpired(trigger))
+    for (const { id } of open) this.#awaited.add(id)
+    return open[0]
   }
 
-  #hasExpired({ id, expiresAt }: StoredTrigger): boolean {
-    const { jobs, key } = this.#context
-    if (jobs.clock.wall() <= expiresAt) return false
-    this.#finished.add(id)
-    const message = `A trigger of the job ${JSON.stringify(key)} expired while its key was held or the store failed.`
-    if (this.#tried.has(id)) jobs.host.settings.warn('HOLDFAST_TRIGGER_EXPIRED', message, key, true)
+  #hasExpired(trigger: StoredTrigger): boolean {
+    if (this.#context.jobs.clock.wall() <= trigger.expiresAt) return false
+    this.#finished.add(trigger.id)
+    if (this.#awaited.has(trigger.id)) void this.#warnUnlessStarted(trigger)
     return true
+  }
+
+  /** Another replica may have run it while this one was busy. */
+  async #warnUnlessStarted(trigger: StoredTrigger): Promise<void> {
+    const { jobs, key, stopped } = this.#context
+    if (stopped.aborted || (await this.#hasStarted(trigger)) || jobs.isClosed) return
+    const message =
+      `A trigger of the job ${JSON.stringify(key)} expired while its key was held, the store failed ` +
+      'or the limit on running jobs was reached.'
+    jobs.host.settings.warn('HOLDFAST_TRIGGER_EXPIRED', message, key, true)
+  }
+
+  async #hasStarted(trigger: StoredTrigger): Promise<boolean> {
+    const { jobs, key } = this.#context
+    const slots = await jobs.peekSlots(key).catch(() => undefined)
+    return !!slots?.has(triggerSlot(trigger))
   }
 
   /** The slots often show that another replica has taken the trigger, which saves taking the key. */
   async isTaken(trigger: StoredTrigger): Promise<boolean> {
-    const { jobs, key } = this.#context
-    this.#tried.add(trigger.id)
-    const slots = await jobs.peekSlots(key).catch(() => undefined)
-    if (slots?.has(triggerSlot(trigger))) this.#finished.add(trigger.id)
+    if (await this.#hasStarted(trigger)) this.#finished.add(trigger.id)
     return this.#finished.has(trigger.id)
   }
 

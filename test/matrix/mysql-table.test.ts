@@ -21,6 +21,21 @@ test('if DDL is disabled, the error contains the migration', async () => {
   }
 })
 
+test('a grant carries the record at every isolation level', async () => {
+  for (const [n, pool] of fixture.variedPools().entries()) {
+    const store = mysqlTableStore(pool)
+    const first = await hold(store, claimOf(`carried ${n}`, 'a'))
+    await store.writeRecord?.(first, { value: 'stored', retainMs: 60_000 }, call)
+    await store.release(first, call)
+    const held = await hold(store, claimOf(`carried ${n}`, 'b', { readAhead: [] }))
+    // A statement that the server rejects falls back to an ordinary read, which would now fail.
+    await store.revoke?.(held.key, { force: false }, call)
+    const outcome = await store.readRecord?.(held, { ...call, sinceGrantTo: held.owner })
+    assert.deepEqual(outcome, { kind: 'read', values: ['stored'] })
+    await store.close()
+  }
+})
+
 tableConformance('varied sessions with the restrictions of PlanetScale', fixture.variedPools().map(likePlanetScale))
 
 lockedRowTests(mysqlDatabase(fixture.server))

@@ -99,3 +99,17 @@ test('maxRunningJobs is a positive integer or Infinity, and belongs to the Lease
   const replica = fleet.replica({ maxRunningJobs: Number.POSITIVE_INFINITY })
   assert.throws(() => replica.schedule({ ...NIGHTLY, maxRunningJobs: 1 }), /pass it to createLeases/)
 })
+
+test('a trigger that expires behind the limit is reported without onAlert, unless it ran elsewhere', async () => {
+  for (const hasOther of [false, true]) {
+    const fleet = newFleet()
+    const replica = fleet.replica({ maxRunningJobs: 1, ttlMs: MINUTE })
+    replica.schedule(NIGHTLY, lasting(2 * HOUR), 'long')
+    for (const each of hasOther ? [replica, fleet.replica()] : [replica]) each.schedule({ cron: '0 9 * * *' })
+    await fleet.until(DUE + SECOND)
+    await fleet.env.runUntil(replica.leases.triggerJob('job'))
+    await fleet.until(DUE + 90 * MINUTE)
+    assert.deepEqual(await fleet.outcomes(), [hasOther ? 'succeeded' : 'missed'])
+    assert.deepEqual(fleet.warnings, hasOther ? [] : ['HOLDFAST_TRIGGER_EXPIRED'])
+  }
+})

@@ -116,3 +116,33 @@ for (const ageDays of [0, 2, 40])
     const [run, miss] = (await fleet.history()).runs
     assert.deepEqual([run.label, fleet.now() - run.slot, miss.count], [behind.name, 30 * MINUTE, 2])
   })
+
+for (const cron of ['30 2 * * *', '30 2 2 * *'])
+  test(`a dead host that was ahead delays "${cron}" by a day, even if reads fail at times`, async () => {
+    const fleet = createFleet(at('00:00'))
+    const ahead = fleet.replica({ skewMs: 40 * DAY + 3 * HOUR })
+    ahead.schedule({ cron })
+    await fleet.env.advance(MINUTE)
+    void ahead.kill()
+    fleet.replica({ hasSteadyWall: false }).schedule({ cron })
+    for (let count = 0; count < 3; count++) {
+      await fleet.env.advance(10 * HOUR)
+      fleet.store = 'down'
+      await fleet.env.advance(3 * MINUTE)
+      fleet.store = 'up'
+    }
+    assert.deepEqual(fleet.started(), ['2030-01-02T02:30'])
+  })
+
+test('a replica that is behind does not take an outage for the death of the others', async () => {
+  const fleet = createFleet(at('00:00'))
+  const right = fleet.replica({ hasSteadyWall: false })
+  right.schedule(NIGHTLY)
+  await fleet.env.advance(MINUTE)
+  fleet.replica({ skewMs: -30 * DAY, hasSteadyWall: false }).schedule(NIGHTLY)
+  for (const state of ['up', 'down', 'up', 'up', 'up'] as const) {
+    fleet.store = state
+    await fleet.env.advance(HOUR)
+  }
+  assert.deepEqual(new Set(fleet.starts.map(({ replica }) => replica)), new Set([right.name]))
+})

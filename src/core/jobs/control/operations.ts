@@ -241,7 +241,8 @@ function warnOfOldReplica(jobs: Jobs, record: HistoryRecord, slots: SlotRecord):
   const who = run && !run.controlled && !isUnrecorded ? ` (${run.label})` : ''
   const message =
     `The job ${JSON.stringify(record.key)} was last run or scheduled by a process${who} that has holdfast 0.3.0 or ` +
-    'older, or keeps no history. Such a process ignores pauses and triggers, so upgrade or stop it.'
+    'older, or keeps no history. Such a process ignores pauses and triggers, so upgrade it, turn its history on ' +
+    'or stop it.'
   jobs.host.settings.warn('HOLDFAST_OLD_REPLICA', message, record.key)
 }
 
